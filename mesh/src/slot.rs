@@ -65,7 +65,7 @@ use presence::Presence;
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::News;
-use pubsub::{Follower, Occupancy, OpenSlots, Slot, count_from, send_lease_updates};
+use pubsub::{Occupancy, OpenSlots, Slot, Subscriber, first_oseq, send_lease_updates};
 use read::Reads;
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
@@ -109,7 +109,7 @@ impl Slots {
             reads: Reads::default(),
             presence: Presence::new(config.node, config.limits.ghost),
             occupancy: Occupancy::default(),
-            next_oseq: count_from(config.generation),
+            next_oseq: first_oseq(config.generation),
             cx: Context::new(config),
         }
     }
@@ -155,7 +155,7 @@ impl Slots {
     /// Returns the next effect that the driver must perform.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         if self.cx.outputs.is_empty() {
-            self.say_due();
+            self.flush_due();
         }
         self.cx.outputs.pop()
     }
@@ -174,25 +174,25 @@ impl Slots {
 
     /// Sends the messages batched during this turn: acks to owners, commit offsets to replicas, and subscriber lists to
     /// lease holders.
-    fn say_due(&mut self) {
-        let (mut acks, shown) = (self.cx.outputs.take_due(Due::Ack), self.cx.outputs.take_due(Due::Commit));
+    fn flush_due(&mut self) {
+        let (mut acks, committed) = (self.cx.outputs.take_due(Due::Ack), self.cx.outputs.take_due(Due::Commit));
         if self.cx.stores.has_acks_to_release() {
             acks.append(&mut self.cx.stores.release_acks());
         }
         for number in acks {
-            if let Some(seat) = self.terms.get_mut(number) {
-                seat.send_ack(number, &mut self.cx);
+            if let Some(state) = self.terms.get_mut(number) {
+                state.send_ack(number, &mut self.cx);
             }
         }
-        for number in shown {
+        for number in committed {
             if let Some(mut owner) = self.owner(number) {
                 owner.send_commit();
             }
         }
         for number in self.cx.outputs.take_due(Due::Leases) {
-            let Some(book) = self.slots.log_mut(number) else { continue };
-            self.occupancy.compare(number, book);
-            send_lease_updates(book, &mut self.cx);
+            let Some(slot_log) = self.slots.log_mut(number) else { continue };
+            self.occupancy.compare(number, slot_log);
+            send_lease_updates(slot_log, &mut self.cx);
         }
     }
 
@@ -215,12 +215,12 @@ impl Slots {
             return;
         }
         if self.cx.liveness.table().is_none() {
-            let book = self.cold_start.open_alone(number, &mut self.terms, &mut self.cx);
-            self.slots.insert(number, Slot::Owner(book));
+            let slot_log = self.cold_start.open_alone(number, &mut self.terms, &mut self.cx);
+            self.slots.insert(number, Slot::Owner(slot_log));
         } else {
             let owner = self.owner_of(number);
-            self.slots.insert(number, Slot::Follower(Follower::new(number, owner)));
-            self.open_or_follow(number);
+            self.slots.insert(number, Slot::Subscriber(Subscriber::new(number, owner)));
+            self.open_or_subscribe(number);
         }
     }
 
@@ -228,15 +228,16 @@ impl Slots {
     /// else from the ring.
     fn owner_of(&self, slot: u16) -> Option<NodeId> {
         let Some(table) = self.cx.liveness.table() else { return Some(self.cx.config.node) };
-        let seats = self.terms.get(slot).map(|seat| seat.term.triple);
-        let holders = seats.into_iter().flat_map(|triple| [Some(triple.owner), triple.replica]).flatten();
-        let holder = holders.into_iter().find(|life| !self.cx.liveness.is_gone(*life));
+        let term_states = self.terms.get(slot).map(|state| state.term.triple);
+        let holders =
+            term_states.into_iter().flat_map(|replica_set| [Some(replica_set.owner), replica_set.replica]).flatten();
+        let holder = holders.into_iter().find(|incarnation| !self.cx.liveness.is_gone(*incarnation));
         let has_failed = |node: NodeId| {
             if node == self.cx.config.node { self.cx.stores.has_failed() } else { self.cx.stores.peer_has_failed(node) }
         };
         let by_ring =
             || table.triple(slot).into_iter().flatten().find(|node| !has_failed(*node)).or_else(|| table.owner(slot));
-        holder.map(|life| life.node).or_else(|| self.cold_start.dormant().opener(slot)).or_else(by_ring)
+        holder.map(|incarnation| incarnation.node).or_else(|| self.cold_start.dormant().opener(slot)).or_else(by_ring)
     }
 
     /// The owner's view of a slot, if this node owns it in a term.

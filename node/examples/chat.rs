@@ -14,8 +14,8 @@ impl Handler for Chat {
     fn admit(&self, client: &Handshake<'_>) -> Admission {
         let auth: serde_json::Value = serde_json::from_str(client.auth.unwrap_or("{}")).unwrap_or_default();
         let name = auth["name"].as_str().map(str::to_owned);
-        let nobody = || Refused::new(Code::Unauthorized, "say your name: {auth: {name}}");
-        name.map(Identity::user).ok_or_else(nobody).into()
+        let name_required = || Refused::new(Code::Unauthorized, "say your name: {auth: {name}}");
+        name.map(Identity::user).ok_or_else(name_required).into()
     }
 
     fn on_connect(&self, socket: &mut Socket<'_>, _auth: Option<&str>) {
@@ -26,14 +26,14 @@ impl Handler for Chat {
     }
 
     fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
-        let said = named(socket, &event.args().json);
+        let message = named(socket, &event.args().json);
         let done = match (event.name(), ack) {
             // Publish to the other members and store in history. The ack carries the message's position.
-            ("say", ack) => socket.to("lobby").publish("said", &said).map(|place| place.answer(ack)),
+            ("say", ack) => socket.to("lobby").publish("said", &message).map(|pending| pending.answer(ack)),
             // Send to the socket whose id is the first argument.
-            ("whisper", _) => socket.to(event.first().unwrap_or("")).publish("whispered", &said).map(drop),
+            ("whisper", _) => socket.to(event.first().unwrap_or("")).publish("whispered", &message).map(drop),
             // Broadcast with acks, and reply with the votes that arrive within one second.
-            ("poll", Some(ack)) => socket.to("lobby").ask("vote", &said, Duration::from_secs(1), |socket, votes| {
+            ("poll", Some(ack)) => socket.to("lobby").ask("vote", &message, Duration::from_secs(1), |socket, votes| {
                 let texts: Vec<&str> = votes.answers.iter().map(|vote| &*vote.json).collect();
                 let _ = socket.ack(ack, &Args::text(format!("[[{}],{}]", texts.join(","), votes.silent)));
             }),
@@ -42,7 +42,7 @@ impl Handler for Chat {
         done.map_or_else(|_| Handled::No(None), |()| Handled::Yes)
     }
 
-    fn on_disconnect(&self, socket: &mut Socket<'_>, _why: Departure) {
+    fn on_disconnect(&self, socket: &mut Socket<'_>, _why: DisconnectReason) {
         let went = named(socket, "[]");
         let _ = socket.to("lobby").volatile().publish("went", &went);
     }

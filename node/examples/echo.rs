@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use starling::{
     app,
-    config::{self, Facts, Size, Sources},
+    config::{self, HostInfo, Size, Sources},
     handler::{Ack, Admission, Args, Event, Handled, Handler, Handshake, Layer, Message, Refused, Socket},
 };
 
@@ -46,12 +46,12 @@ impl Handler for Echo {
     }
 
     fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
-        let said = match (event.name(), ack) {
+        let result = match (event.name(), ack) {
             ("message", _) => socket.emit("message-back", &event.args()),
             ("message-with-ack", Some(ack)) => socket.ack(ack, &event.args()),
             (_, ack) => return Handled::No(ack),
         };
-        said.map_or_else(|_| Handled::No(None), |()| Handled::Yes)
+        result.map_or_else(|_| Handled::No(None), |()| Handled::Yes)
     }
 
     fn on_message(&self, message: Message) -> Option<Message> {
@@ -61,7 +61,7 @@ impl Handler for Echo {
 
 fn main() -> anyhow::Result<()> {
     let environment = SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-    let facts = Facts { host_name: "echo".to_owned(), cores: 1 };
+    let facts = HostInfo { host_name: "echo".to_owned(), cores: 1 };
     let loaded = config::load(&Sources { file: None, environment, flags: Vec::new(), facts });
     let mut config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?.config;
     let engine = std::env::args().any(|argument| argument == "--engine");

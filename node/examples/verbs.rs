@@ -9,16 +9,16 @@ use serde_json::json;
 use starling::{
     app, cli,
     handler::{
-        Ack, Admission, Args, Code, Decision, Departure, Event, Handled, Handler, Handshake, Identity, Join, Later,
-        Listing, Node, Page, Publish, Refused, SayError, Socket,
+        Ack, Admission, Args, Code, Decision, Deferred, DisconnectReason, EmitError, Event, Handled, Handler,
+        Handshake, Identity, Join, Listing, Node, Page, Publish, Refused, Socket,
     },
 };
 use tokio::sync::oneshot;
 
 /// How long to wait for clients' acks.
-const PATIENCE: Duration = Duration::from_millis(500);
+const ACK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for other nodes' replies.
-const WAIT: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Verbs;
 
@@ -27,7 +27,7 @@ impl Handler for Verbs {
         let clock = node.of("/").to("clock").volatile();
         thread::spawn(move || {
             for tick in 0.. {
-                thread::sleep(PATIENCE);
+                thread::sleep(ACK_TIMEOUT);
                 drop(clock.clone().publish("tick", &args(&json!([tick]))));
             }
         });
@@ -59,28 +59,28 @@ impl Handler for Verbs {
     }
 
     fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
-        let said = event.args();
+        let payload = event.args();
         let first: String = event.first().unwrap_or_default();
-        let reached = match event.name() {
-            "everybody" => socket.broadcast().echo().publish("news", &said).map(drop),
-            "everybody else" => socket.broadcast().publish("news", &said).map(drop),
-            "in red" => socket.to("red").echo().publish("news", &said).map(drop),
-            "to red" => socket.to("red").publish("news", &said).map(drop),
-            "to red or blue" => socket.to("red").to("blue").publish("news", &said).map(drop),
-            "to red but blue" => socket.to("red").except("blue").publish("news", &said).map(drop),
-            "all but red" => socket.broadcast().except("red").publish("news", &said).map(drop),
-            "to one" => socket.to(&first).publish("news", &said).map(drop),
-            "to one or red" => socket.to(&first).to("red").publish("news", &said).map(drop),
-            "to another namespace" => socket.of("/other").publish("news", &said).map(drop),
+        let result = match event.name() {
+            "everybody" => socket.broadcast().echo().publish("news", &payload).map(drop),
+            "everybody else" => socket.broadcast().publish("news", &payload).map(drop),
+            "in red" => socket.to("red").echo().publish("news", &payload).map(drop),
+            "to red" => socket.to("red").publish("news", &payload).map(drop),
+            "to red or blue" => socket.to("red").to("blue").publish("news", &payload).map(drop),
+            "to red but blue" => socket.to("red").except("blue").publish("news", &payload).map(drop),
+            "all but red" => socket.broadcast().except("red").publish("news", &payload).map(drop),
+            "to one" => socket.to(&first).publish("news", &payload).map(drop),
+            "to one or red" => socket.to(&first).to("red").publish("news", &payload).map(drop),
+            "to another namespace" => socket.of("/other").publish("news", &payload).map(drop),
             "to many" => {
                 let (rooms, but): (Vec<String>, Vec<String>) = event.first().unwrap_or_default();
                 let many = rooms.iter().fold(socket.broadcast(), |many, room| many.to(room));
-                but.iter().fold(many, |many, room| many.except(room)).publish("news", &said).map(drop)
+                but.iter().fold(many, |many, room| many.except(room)).publish("news", &payload).map(drop)
             }
-            "once" => socket.to("red").id(&first).publish("news", &said).map(|place| place.answer(ack)),
-            "announce" => socket.to("announcements").publish("announced", &said).map(|place| place.answer(ack)),
-            "back" => socket.emit("back", &said),
-            "back if idle" => socket.emit_volatile("back", &said).map(drop),
+            "once" => socket.to("red").id(&first).publish("news", &payload).map(|place| place.answer(ack)),
+            "announce" => socket.to("announcements").publish("announced", &payload).map(|place| place.answer(ack)),
+            "back" => socket.emit("back", &payload),
+            "back if idle" => socket.emit_volatile("back", &payload).map(drop),
             "join" => socket.join(&*first).map(|joined| joined.answer(ack)),
             "leave" => {
                 socket.leave(&first);
@@ -104,16 +104,16 @@ impl Handler for Verbs {
             "panic" => panic!("as the client wished"),
             _ => return with_ack(socket, event, ack),
         };
-        told(reached)
+        log_failure(result)
     }
 
     fn on_join(&self, _socket: &mut Socket<'_>, room: &str) -> Decision {
         match room {
             "secret" => Decision::Refuse(Refused::forbidden("this room is for others")),
             "vault" => {
-                let (tell, told) = oneshot::channel();
-                thread::spawn(move || tell.send(may_enter_vault()));
-                Decision::Later(Later::new(told, |_socket, may| match may {
+                let (sender, receiver) = oneshot::channel();
+                thread::spawn(move || sender.send(may_enter_vault()));
+                Decision::Later(Deferred::new(receiver, |_socket, may| match may {
                     Ok(true) => Decision::Allow,
                     Ok(false) | Err(_) => Decision::Refuse(Refused::forbidden("not at this time")),
                 }))
@@ -129,7 +129,7 @@ impl Handler for Verbs {
         }
     }
 
-    fn on_disconnect(&self, socket: &mut Socket<'_>, why: Departure) {
+    fn on_disconnect(&self, socket: &mut Socket<'_>, why: DisconnectReason) {
         let gone = args(&json!([socket.id(), format!("{why:?}")]));
         let _ = socket.to("red").volatile().publish("gone", &gone);
     }
@@ -137,69 +137,73 @@ impl Handler for Verbs {
 
 /// Simulates a slow authorization check in an external service.
 fn may_enter_vault() -> bool {
-    thread::sleep(PATIENCE);
+    thread::sleep(ACK_TIMEOUT);
     true
 }
 
 /// Handles the events whose ack is sent after an asynchronous operation.
 fn with_ack(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
     let Some(ack) = ack else { return Handled::No(None) };
-    let said = event.args();
+    let payload = event.args();
     let started = match event.name() {
-        "ask me" => socket.ask("question", &said, PATIENCE, |socket, answer| {
+        "ask me" => socket.ask("question", &payload, ACK_TIMEOUT, |socket, answer| {
             let answer = answer.unwrap_or_else(|error| args(&json!([error.to_string()])));
-            let _ = told(socket.ack(ack, &answer));
+            let _ = log_failure(socket.ack(ack, &answer));
         }),
-        "ask the others" => socket.to("red").ask("question", &said, PATIENCE, |socket, answers| {
+        "ask the others" => socket.to("red").ask("question", &payload, ACK_TIMEOUT, |socket, answers| {
             let texts: Vec<&str> = answers.answers.iter().map(|answer| &*answer.json).collect();
             let counts = json!([answers.asked, answers.silent, answers.unheard]).to_string();
             let text = format!("[[{}],{counts}]", texts.join(","));
-            let _ = told(socket.ack(ack, &Args::text(text)));
+            let _ = log_failure(socket.ack(ack, &Args::text(text)));
         }),
-        "history" => socket.history("red", Page { limit: 10, since: None, reverse: false }).map(|asked| {
-            asked.then(|socket, history| {
+        "history" => socket.history("red", Page { limit: 10, since: None, reverse: false }).map(|pending| {
+            pending.then(|socket, history| {
                 let events: Vec<String> =
                     history.iter().flat_map(|page| &page.items).map(|item| item.event.clone()).collect();
-                let _ = told(socket.ack(ack, &args(&json!([events]))));
+                let _ = log_failure(socket.ack(ack, &args(&json!([events]))));
             });
         }),
-        "publish and tell" => socket.to("red").publish("news", &said).map(|asked| {
-            asked.then(|socket, outcome| {
+        "publish and tell" => socket.to("red").publish("news", &payload).map(|pending| {
+            pending.then(|socket, outcome| {
                 let offset = outcome.ok().and_then(|published| published.offset);
-                let _ = told(socket.ack(ack, &args(&json!([offset]))));
+                let _ = log_failure(socket.ack(ack, &args(&json!([offset]))));
             });
         }),
         "later" => {
             let node = socket.node();
             thread::spawn(move || {
-                thread::sleep(PATIENCE);
-                node.ack(ack, said)
+                thread::sleep(ACK_TIMEOUT);
+                node.ack(ack, payload)
             });
             Ok(())
         }
-        _ => return everywhere(socket, event, ack),
+        _ => return across_cluster(socket, event, ack),
     };
-    told(started)
+    log_failure(started)
 }
 
 /// Handles the events that act on sockets across the cluster.
-fn everywhere(socket: &mut Socket<'_>, event: &Event<'_>, ack: Ack) -> Handled {
+fn across_cluster(socket: &mut Socket<'_>, event: &Event<'_>, ack: Ack) -> Handled {
     let room: String = event.first().unwrap_or_default();
     let red = socket.to("red").echo();
-    let ordered = match event.name() {
-        "who is in red" => red.fetch_sockets(Listing::default(), WAIT).map(|sockets| sockets.answer(ack)),
-        "next in red" => red.fetch_sockets(Listing { limit: 2, after: &room }, WAIT).map(|sockets| sockets.answer(ack)),
-        "who else" => socket.to(&room).fetch_sockets(Listing::default(), WAIT).map(|sockets| sockets.answer(ack)),
-        "red joins" => red.sockets_join(&[&room], WAIT).map(|reached| reached.answer(ack)),
-        "red leaves" => red.sockets_leave(&[&room], WAIT).map(|reached| reached.answer(ack)),
-        "send red away" => red.except(&room).disconnect_sockets(false, WAIT).map(|reached| reached.answer(ack)),
-        "cut off" => socket.to(&room).disconnect_sockets(true, WAIT).map(|reached| reached.answer(ack)),
+    let started = match event.name() {
+        "who is in red" => red.fetch_sockets(Listing::default(), NODE_TIMEOUT).map(|sockets| sockets.answer(ack)),
+        "next in red" => {
+            red.fetch_sockets(Listing { limit: 2, after: &room }, NODE_TIMEOUT).map(|sockets| sockets.answer(ack))
+        }
+        "who else" => {
+            socket.to(&room).fetch_sockets(Listing::default(), NODE_TIMEOUT).map(|sockets| sockets.answer(ack))
+        }
+        "red joins" => red.sockets_join(&[&room], NODE_TIMEOUT).map(|result| result.answer(ack)),
+        "red leaves" => red.sockets_leave(&[&room], NODE_TIMEOUT).map(|result| result.answer(ack)),
+        "send red away" => red.except(&room).disconnect_sockets(false, NODE_TIMEOUT).map(|result| result.answer(ack)),
+        "cut off" => socket.to(&room).disconnect_sockets(true, NODE_TIMEOUT).map(|result| result.answer(ack)),
         "from a thread" => {
-            let (node, said) = (socket.node(), event.args());
+            let (node, payload) = (socket.node(), event.args());
             thread::spawn(move || {
                 let red = node.of("/").to("red");
-                let place = red.clone().publish("news", &said).wait();
-                let sockets = red.fetch_sockets(Listing::default(), WAIT).wait();
+                let place = red.clone().publish("news", &payload).wait();
+                let sockets = red.fetch_sockets(Listing::default(), NODE_TIMEOUT).wait();
                 let offset = place.ok().and_then(|published| published.offset);
                 let count = sockets.ok().map(|sockets| sockets.count);
                 node.ack(ack, args(&json!([offset, count])))
@@ -208,7 +212,7 @@ fn everywhere(socket: &mut Socket<'_>, event: &Event<'_>, ack: Ack) -> Handled {
         }
         _ => return Handled::No(Some(ack)),
     };
-    told(ordered)
+    log_failure(started)
 }
 
 /// Builds event arguments from a JSON array.
@@ -217,7 +221,7 @@ fn args(array: &serde_json::Value) -> Args {
 }
 
 /// Logs a failed emit. It is a bug in this program, so the client is not notified.
-fn told(done: Result<(), SayError>) -> Handled {
+fn log_failure(done: Result<(), EmitError>) -> Handled {
     if let Err(error) = done {
         eprintln!("emit failed: {error}");
     }

@@ -14,6 +14,7 @@
 mod access;
 mod body;
 mod cluster;
+mod deprecated;
 mod drain;
 mod openapi;
 mod operations;
@@ -51,10 +52,11 @@ use crate::{
     shard::handler::Node,
 };
 
-pub use crate::state::health::{Check, Fact, HEARTBEAT_MAX, Health, Report};
+pub use self::deprecated::*;
+pub use crate::state::health::{Check, Condition, HEARTBEAT_MAX, Health, Report};
 pub use crate::state::shutdown::{DrainReport, DrainState};
 use access::Caller;
-use access::Holder;
+use access::CallerRole;
 pub use access::Keys;
 pub use cluster::{
     BoxFuture, ClusterInfo, ClusterReport, LinkReport, LinkState, LoadReport, MemberReport, MemberState, OpenReport,
@@ -62,9 +64,9 @@ pub use cluster::{
 };
 use drain::DrainOrder;
 pub use drain::Stop;
-pub use rebalance::{NodeMoves, Rebalance, RebalanceOrder, RebalanceReport};
-use refusal::Refusal;
-pub use rights::{RevokeOrder, RevokeReport, Rights, RightsQuestion, RightsReport};
+pub use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
+use refusal::ApiError;
+pub use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
 use routes::CALLS;
 pub use serve::{Balancers, serve};
 pub use tap::TAPS_MAX;
@@ -124,13 +126,13 @@ fn router(state: State) -> Router {
 
 /// Builds a route for each entry of `CALLS`.
 fn api() -> Router<Shared> {
-    let (mut router, bodies) = (Router::new(), body::Bodies::new());
+    let (mut router, bodies) = (Router::new(), body::BodyReader::new());
     for call in CALLS {
         let bodies = bodies.clone();
         // Every method in `CALLS` has a `MethodFilter`, so the fallback is never used.
         let method = MethodFilter::try_from(call.method.clone()).unwrap_or(MethodFilter::GET);
-        let answer = move |Extract(state): Extract<Shared>, Extension(holder): Extension<Holder>, path, request| {
-            call.answer(Caller { state, holder }, bodies, path, request)
+        let answer = move |Extract(state): Extract<Shared>, Extension(role): Extension<CallerRole>, path, request| {
+            call.handle(Caller { state, role }, bodies, path, request)
         };
         router = router.route(call.path, on(method, answer));
     }
@@ -166,10 +168,10 @@ async fn describe() -> Response {
     Json(openapi::document()).into_response()
 }
 
-async fn not_found(request: Request) -> Refusal {
-    Refusal::not_found(format!("no such call: {} {}", request.method(), request.uri().path()))
+async fn not_found(request: Request) -> ApiError {
+    ApiError::not_found(format!("no such call: {} {}", request.method(), request.uri().path()))
 }
 
-async fn method_not_allowed(request: Request) -> Refusal {
-    Refusal::method_not_allowed(format!("method {} is not allowed for this path", request.method()))
+async fn method_not_allowed(request: Request) -> ApiError {
+    ApiError::method_not_allowed(format!("method {} is not allowed for this path", request.method()))
 }

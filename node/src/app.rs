@@ -34,10 +34,10 @@ use tokio::{
 use crate::{
     api::{self, DrainReport, DrainState},
     app::{
-        reload::{Configuration, SetFilter},
-        shard_thread::Kept,
+        reload::{ConfigReloader, SetFilter},
+        shard_thread::SavedSlots,
     },
-    cluster::{Cluster, Sampler, auth_admin::Desk, key, rebalance::Coordinator, revocation::Revocations},
+    cluster::{Cluster, Sampler, auth_admin::AuthAdmin, key, rebalance::Coordinator, revocation::Revocations},
     config::{Config, Loaded, Sources, preflight},
     extensions::{
         admin_ui,
@@ -48,22 +48,22 @@ use crate::{
         context::Context,
         handler::{self, Handler, NoHandler},
     },
-    state::{anti_entropy, auth, health::Fact, memory, shutdown::Urgency},
+    state::{anti_entropy, auth, health::Condition, memory, shutdown::Urgency},
     util::{clock, runtime},
 };
-use start::{Begun, Ends, Node, Services, Serving};
+use start::{Node, Services, Serving, Started, StopTokens};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
 
 /// How often the admin thread sends a heartbeat and checks the store's status.
-const BEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node with seeds waits for its first peer before it serves alone.
-const JOIN_PATIENCE: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for the remaining webhooks to be delivered.
-const TELL_PATIENCE: Duration = Duration::from_secs(5);
+const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between retries while the store's queue is full at shutdown. `SAVE_ATTEMPTS` limits the retries.
-const KEEP_PAUSE: Duration = Duration::from_millis(20);
-const KEEP_ATTEMPTS: u32 = 250;
+const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(20);
+const SAVE_ATTEMPTS: u32 = 250;
 
 /// Runs a node until SIGTERM or SIGINT. On SIGHUP, a configuration that was loaded from sources is reloaded.
 ///
@@ -117,52 +117,52 @@ async fn run(
     let terminate = signal(SignalKind::terminate())?;
     let interrupt = signal(SignalKind::interrupt())?;
     let hangup = signal(SignalKind::hangup())?;
-    let Begun { node, admin, keys } = start::begin(config, handler, earlier).await?;
+    let Started { node, admin, keys } = start::begin(config, handler, earlier).await?;
     let (context, services) = (node.context.clone(), node.services.clone());
-    let configuration = Configuration::new(&context, services.api_keys.clone(), sources, set_filter);
+    let configuration = ConfigReloader::new(&context, services.api_keys.clone(), sources, set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port is served from before the first client until after the last, so startup and shutdown can be
     // observed.
     tokio::select! {
-        result = live(node) => result,
+        result = serve_until_shutdown(node) => result,
         () = serve_admin(&context, &services, admin) => Ok(()),
-        () = beat(&context) => Ok(()),
+        () = heartbeat(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
-        () = configuration.follow(&context, hangup) => Ok(()),
+        () = configuration.run(&context, hangup) => Ok(()),
         () = tls::watch(services.port.tls.as_ref(), &context.metrics) => Ok(()),
-        () = auth::watch(&context.gate) => Ok(()),
-        () = anti_entropy::follow(&context, &revocations) => Ok(()),
+        () = auth::watch(&context.authenticator) => Ok(()),
+        () = anti_entropy::run_anti_entropy(&context, &revocations) => Ok(()),
         () = key::watch(&context, keys) => Ok(()),
         () = services.api_keys.watch(&context.metrics) => Ok(()),
-        () = anti_entropy::follow(&context, &*context.forgotten) => Ok(()),
+        () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = memory::watch(&context) => Ok(()),
-        () = admin_ui::attend(&context, &services.visits, &services.api_keys) => Ok(()),
-        () = socket_backup::follow(&context, webhooks) => Ok(()),
-        () = backup_node::attend(&context, webhooks) => Ok(()),
+        () = admin_ui::serve_pages(&context, &services.visits, &services.api_keys) => Ok(()),
+        () = socket_backup::replicate(&context, webhooks) => Ok(()),
+        () = backup_node::report_lost_sockets(&context, webhooks) => Ok(()),
         () = listen_for_signals(terminate, interrupt, &context) => Ok(()),
     }
 }
 
 /// Joins the cluster, serves clients until shutdown is requested, then shuts down.
-async fn live(node: Node) -> anyhow::Result<()> {
+async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
     let (context, webhooks) = (node.context.clone(), node.services.webhooks.clone());
     tokio::select! {
-        () = joined(&context) => {}
-        () = context.departure.reaches(Urgency::Paced) => {}
-        () = node.ended.cancelled() => return given_up(&context, node),
+        () = wait_until_joined(&context) => {}
+        () = context.shutdown.reaches(Urgency::Paced) => {}
+        () = node.ended.cancelled() => return abort_startup(&context, node),
     }
     context.handler.on_start(&handler::Node::new(context.clone()));
-    auth::issuer::first_keys(&context.gate).await;
+    auth::issuer::wait_for_first_keys(&context.authenticator).await;
     let Serving { shards, mesh, bridge, end, ended } = start::serve_clients(node)?;
     tokio::select! {
-        () = context.departure.reaches(Urgency::Paced) => {}
+        () = context.shutdown.reaches(Urgency::Paced) => {}
         () = ended.cancelled() => tracing::error!("a thread exited unexpectedly; stopping"),
     }
     stop(&context, webhooks.as_deref(), &end, shards, mesh, bridge).await
 }
 
 /// Cleans up when the mesh stopped before any client was served, for example because another process runs as this node.
-fn given_up(context: &Context, node: Node) -> anyhow::Result<()> {
+fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
     let closed = context.store.close().context("the store was not closed cleanly");
     let ended = node.mesh.map_or(Ok(()), join_mesh);
     let later = ended.as_ref().err().and_then(|error| error.downcast_ref::<RunError>()?.later_generation());
@@ -176,16 +176,16 @@ async fn listen_for_signals(mut terminate: Signal, mut interrupt: Signal, contex
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
-        context.departure.press(signal);
+        context.shutdown.escalate(signal);
     }
 }
 
-async fn beat(context: &Context) {
-    context.threads.join(context.threads.admin());
+async fn heartbeat(context: &Context) {
+    context.threads.register(context.threads.admin());
     loop {
         context.note_store();
         context.health.beat(context.threads.admin(), clock::now());
-        sleep(BEAT).await;
+        sleep(HEARTBEAT_INTERVAL).await;
     }
 }
 
@@ -200,14 +200,14 @@ struct Stop(Arc<Context>);
 
 impl api::Stop for Stop {
     fn drain(&self, now: bool) -> DrainReport {
-        self.0.departure.ask(if now { Urgency::AtOnce } else { Urgency::Paced }, "the admin port");
+        self.0.shutdown.request(if now { Urgency::AtOnce } else { Urgency::Paced }, "the admin port");
         self.draining()
     }
 
     fn draining(&self) -> DrainReport {
-        let report = self.0.departure.report();
+        let report = self.0.shutdown.report();
         // The drain may have been requested so recently that the report does not show it yet.
-        let begun = report.state == DrainState::Serving && self.0.departure.urgency() > Urgency::None;
+        let begun = report.state == DrainState::Serving && self.0.shutdown.urgency() > Urgency::None;
         if begun { DrainReport { state: DrainState::Announced, ..report } } else { report }
     }
 }
@@ -220,7 +220,7 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: toki
         cluster: Arc::new(Cluster::new(context.clone())),
         rebalance: Arc::new(Coordinator::new(context.clone(), services.rebalancer.clone())),
         stop: Arc::new(Stop(context.clone())),
-        rights: Arc::new(Desk(context.clone())),
+        rights: Arc::new(AuthAdmin(context.clone())),
         keys: services.api_keys.clone(),
         taps: Arc::new(Semaphore::new(api::TAPS_MAX)),
         loopback: context.settings().config.server.admin_listen.ip().is_loopback(),
@@ -238,20 +238,20 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: toki
 async fn stop(
     context: &Arc<Context>,
     webhooks: Option<&Webhooks>,
-    end: &Ends,
-    shards: Vec<JoinHandle<std::io::Result<Kept>>>,
+    end: &StopTokens,
+    shards: Vec<JoinHandle<std::io::Result<SavedSlots>>>,
     mesh: Option<JoinHandle<anyhow::Result<()>>>,
     bridge: Option<JoinHandle<()>>,
 ) -> anyhow::Result<()> {
     let handed_over = drain::leave(context).await;
     end.shards.cancel();
-    let kept = join_shards(shards);
+    let saved = join_shards(shards);
     end.bridge.cancel();
     if bridge.is_some_and(|bridge| bridge.join().is_err()) {
         tracing::error!("the bridge thread panicked");
     }
     if let Some(webhooks) = webhooks {
-        webhooks.finish(TELL_PATIENCE).await;
+        webhooks.finish(WEBHOOK_FLUSH_TIMEOUT).await;
     }
     if let Some(handle) = &context.mesh {
         handle.leave().await;
@@ -259,26 +259,26 @@ async fn stop(
     end.mesh.cancel();
     let left = mesh.map_or(Ok(()), join_mesh);
     // Flush acknowledged messages even if an earlier step failed.
-    let stored = match kept {
-        Ok(kept) => keep(context, kept).await,
+    let stored = match saved {
+        Ok(saved) => save_slots(context, saved).await,
         Err(error) => Err(error),
     };
-    drain::write_out(context).await;
+    drain::flush_store(context).await;
     let closed = context.store.close().context("the store was not closed cleanly");
     stored.and(closed).and(left).and(handed_over)?;
     tracing::info!("stopped");
     Ok(())
 }
 
-fn join_shards(shards: Vec<JoinHandle<std::io::Result<Kept>>>) -> anyhow::Result<Kept> {
-    let mut kept = Kept::new();
+fn join_shards(shards: Vec<JoinHandle<std::io::Result<SavedSlots>>>) -> anyhow::Result<SavedSlots> {
+    let mut saved = SavedSlots::new();
     for shard in shards {
         match shard.join() {
-            Ok(slots) => kept.extend(slots.context("a shard failed")?),
+            Ok(slots) => saved.extend(slots.context("a shard failed")?),
             Err(_) => anyhow::bail!("a shard panicked; recent history may be missing"),
         }
     }
-    Ok(kept)
+    Ok(saved)
 }
 
 fn join_mesh(thread: JoinHandle<anyhow::Result<()>>) -> anyhow::Result<()> {
@@ -289,32 +289,32 @@ fn join_mesh(thread: JoinHandle<anyhow::Result<()>>) -> anyhow::Result<()> {
 }
 
 /// Saves the state of every slot. Retries while the store's queue is full, which may last for a commit or two.
-async fn keep(context: &Context, kept: Kept) -> anyhow::Result<()> {
-    for (slot, value) in kept {
+async fn save_slots(context: &Context, saved: SavedSlots) -> anyhow::Result<()> {
+    for (slot, value) in saved {
         let mut attempts = 0;
         while let Err(error) = context.store.put_meta(slot, value.clone()) {
             attempts += 1;
-            if error != AppendError::QueueFull || attempts > KEEP_ATTEMPTS {
+            if error != AppendError::QueueFull || attempts > SAVE_ATTEMPTS {
                 return Err(error).context("the state of a slot was not kept: writing it to the store failed");
             }
-            sleep(KEEP_PAUSE).await;
+            sleep(SAVE_RETRY_PAUSE).await;
         }
     }
     Ok(())
 }
 
 /// Waits until this node has joined its cluster, or `JOIN_TIMEOUT` has passed.
-async fn joined(context: &Context) {
+async fn wait_until_joined(context: &Context) {
     if context.settings().config.cluster.seeds.is_empty() {
-        context.health.set(Fact::Joined, true);
+        context.health.set(Condition::Joined, true);
     }
-    let waited = timeout(JOIN_PATIENCE, async {
-        while !context.health.is(Fact::Joined) {
+    let waited = timeout(JOIN_TIMEOUT, async {
+        while !context.health.is(Condition::Joined) {
             sleep(Duration::from_millis(20)).await;
         }
     });
     if waited.await.is_err() {
         tracing::warn!("no seed answered; serving alone and looking for peers");
-        context.health.set(Fact::Joined, true);
+        context.health.set(Condition::Joined, true);
     }
 }

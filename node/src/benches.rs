@@ -8,7 +8,7 @@ use mesh::room::RoomKey;
 use crate::{
     shard::{
         outbox::{Outbox, Progress},
-        room::{Form, Rooms, Saying, StreamId},
+        room::{DeliveryOptions, Encoding, Rooms, StreamId},
         tcp::Tcp,
     },
     util::conn_key::ConnKey,
@@ -24,14 +24,14 @@ fn fan_out_to_a_hundred() -> impl FnMut() {
     let mut rooms = Rooms::new(1 << 20);
     let room = rooms.find_or_create(&RoomKey::new("/", "lobby"));
     for index in 0..OUTBOXES {
-        rooms.get_mut(room).unwrap().insert(ConnKey { index, serial: 0 }, Form::default());
+        rooms.get_mut(room).unwrap().insert(ConnKey { index, serial: 0 }, Encoding::default());
     }
-    let stream = StreamId { room, form: Form::default() };
+    let stream = StreamId { room, encoding: Encoding::default() };
     let mut outboxes: Vec<Outbox> = (0..OUTBOXES).map(|_| Outbox::default()).collect();
     let (payload, mut scratch) = (Bytes::from_static(&[b'x'; 128]), vec![0; 1 << 16]);
     move || {
         let _alive = &runtime;
-        rooms.append(room, &payload, Saying::default(), |_| Bytes::new()).unwrap();
+        rooms.append(room, &payload, DeliveryOptions::default(), |_| Bytes::new()).unwrap();
         rooms.next_behind();
         let (log, _) = rooms.lend(stream).unwrap();
         while let Some((member, given)) = rooms.next_member(stream, log.end()) {

@@ -38,7 +38,7 @@ use std::process::ExitCode;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
-use self::admin_client::AskArgs;
+use self::admin_client::AdminArgs;
 use crate::config::{Loaded, Problem, check_path};
 
 /// Runs a node until it stops. Returns an error if the node could not start or failed.
@@ -253,7 +253,7 @@ struct HistoryArgs {
 #[derive(Debug, Args)]
 struct StatusArgs {
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 #[derive(Debug, Args)]
@@ -265,7 +265,7 @@ struct DrainArgs {
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 #[derive(Debug, Args)]
@@ -289,7 +289,7 @@ struct RebalanceArgs {
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 #[derive(Debug, Args)]
@@ -302,7 +302,7 @@ struct ExplainArgs {
     #[command(flatten)]
     rights: explain::RightsArgs,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 /// Runs the command given on this process's command line. Usage errors exit with code 2.
@@ -327,15 +327,15 @@ pub fn run(serve: Serve) -> ExitCode {
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "starling", &mut script);
-            say(String::from_utf8_lossy(&script).trim_end());
+            print_line(String::from_utf8_lossy(&script).trim_end());
             Exit::Ok
         }
         Command::Version { json: true } => {
-            say(serde_json::json!({ "name": "starling", "version": env!("CARGO_PKG_VERSION") }));
+            print_line(serde_json::json!({ "name": "starling", "version": env!("CARGO_PKG_VERSION") }));
             Exit::Ok
         }
         Command::Version { json: false } => {
-            say(format_args!("starling {}", env!("CARGO_PKG_VERSION")));
+            print_line(format_args!("starling {}", env!("CARGO_PKG_VERSION")));
             Exit::Ok
         }
     }
@@ -352,11 +352,11 @@ fn run_serve(arguments: &ServeArgs, serve: Serve) -> Exit {
         Ok(loaded) => loaded,
         Err(problems) => return report(&problems),
     };
-    loaded.warnings.iter().for_each(complain);
+    loaded.warnings.iter().for_each(print_error);
     match serve(loaded) {
         Ok(()) => Exit::Ok,
         Err(error) => {
-            complain(format_args!("error: {error:#}"));
+            print_error(format_args!("error: {error:#}"));
             Exit::Failed
         }
     }
@@ -365,17 +365,17 @@ fn run_serve(arguments: &ServeArgs, serve: Serve) -> Exit {
 /// Prints configuration problems, one per line.
 fn report(problems: &[Problem]) -> Exit {
     for problem in problems {
-        complain(problem);
+        print_error(problem);
     }
     Exit::BadConfig
 }
 
 /// Writes a line to standard output. A closed pipe is ignored.
-fn say(line: impl Display) {
+fn print_line(line: impl Display) {
     let _ = writeln!(std::io::stdout().lock(), "{line}");
 }
 
 /// Writes a line to standard error.
-fn complain(line: impl Display) {
+fn print_error(line: impl Display) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }

@@ -31,7 +31,7 @@ use crate::{
     },
     metrics::{self, Label as _, Lane, MeshRefusal, process},
     shard::context::Context,
-    state::{health::Fact, threads},
+    state::{health::Condition, threads},
     util::clock,
 };
 
@@ -44,10 +44,10 @@ pub(crate) use changes::changes;
 pub(crate) use load::load;
 
 /// How long a peer has to reply to a status request.
-const FIGURES_TIMEOUT: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// This node's connection count, slot counts and version.
-pub(crate) fn figures(context: &Context) -> Figures {
+pub(crate) fn node_stats(context: &Context) -> Figures {
     let connections = context.open_connections() as u64;
     let slots = context.mesh.as_ref().map_or(u64::from(SLOTS), |mesh| u64::from(slots(&mesh.view(), context.node)));
     Figures { connections, slots, open: open(&context.metrics), version: env!("CARGO_PKG_VERSION").to_owned() }
@@ -90,27 +90,27 @@ impl Cluster {
             open: None,
             load: Some(load::report(&load(&self.context))),
         };
-        let members = vec![heard(member, Some(figures(&self.context)))];
-        ClusterReport { members, copies: COPIES, ..ClusterReport::default() }.judge()
+        let members = vec![with_stats(member, Some(node_stats(&self.context)))];
+        ClusterReport { members, copies: COPIES, ..ClusterReport::default() }.summarize()
     }
 
     fn own_state(&self) -> MemberState {
-        if self.context.health.is(Fact::Draining) { MemberState::Draining } else { MemberState::Alive }
+        if self.context.health.is(Condition::Draining) { MemberState::Draining } else { MemberState::Alive }
     }
 
     async fn report(&self, mesh: &Mesh) -> ClusterReport {
         let view = mesh.view();
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for member in view.members.iter().chain(&view.outside) {
             // Send all requests before awaiting a reply, so that the total time is that of the slowest node.
-            let ask = |request: Request<'_>| mesh.request(member.node, request.encode(), FIGURES_TIMEOUT);
+            let send = |request: Request<'_>| mesh.request(member.node, request.encode(), STATUS_TIMEOUT);
             let is_other = member.node != self.context.node;
-            asked.push((member, is_other.then(|| (ask(Request::Figures), ask(Request::Load)))));
+            requests.push((member, is_other.then(|| (send(Request::Figures), send(Request::Load)))));
         }
         let mut report = ClusterReport { view: view.version, copies: COPIES, ..ClusterReport::default() };
-        for (member, answer) in asked {
-            let (figures, load) = match answer {
-                None => (Some(figures(&self.context)), Some(load(&self.context))),
+        for (member, replies) in requests {
+            let (figures, load) = match replies {
+                None => (Some(node_stats(&self.context)), Some(load(&self.context))),
                 Some((figures, load)) => {
                     let (figures, load) = tokio::join!(figures, load);
                     let figures = figures.ok().and_then(|body| Figures::decode(&body).ok());
@@ -134,17 +134,17 @@ impl Cluster {
                 open: None,
                 load: load.as_ref().map(load::report),
             };
-            report.members.push(heard(member, figures));
+            report.members.push(with_stats(member, figures));
         }
         report.members.sort_by_key(|member| member.ordinal);
         report.links = links(mesh, &view);
-        report.judge()
+        report.summarize()
     }
 }
 
 /// Adds the statistics that a member reported, if it replied.
-fn heard(member: MemberReport, figures: Option<Figures>) -> MemberReport {
-    let Some(Figures { connections, open, version, .. }) = figures else { return member };
+fn with_stats(member: MemberReport, node_stats: Option<Figures>) -> MemberReport {
+    let Some(Figures { connections, open, version, .. }) = node_stats else { return member };
     let OpenSlots { owned, in_sync: replica, syncing, witness, single_copy } = open;
     let open = Some(OpenReport { owned, replica, syncing, witness, single_copy });
     MemberReport { connections: Some(connections), version: Some(version), open, ..member }
@@ -214,7 +214,7 @@ pub(crate) struct Sampler {
     udp_drops: u64,
     /// The version of the last membership view.
     view: u64,
-    threads: threads::Seen,
+    threads: threads::BusySampler,
 }
 
 impl Sampler {
@@ -226,8 +226,8 @@ impl Sampler {
         metrics.mailbox_bytes.of(metrics::Queue::Shard).set(bytes(mailboxes as u64));
         let limit = context.settings().config.limits.connections;
         metrics.connections_limit.set(bytes(limit as u64));
-        metrics.slots_owned.set(bytes(figures(context).slots));
-        self.threads.look(&context.threads, &metrics.runtime_busy_ratio, clock::now());
+        metrics.slots_owned.set(bytes(node_stats(context).slots));
+        self.threads.sample(&context.threads, &metrics.runtime_busy_ratio, clock::now());
         self.sample_store(metrics, context);
         if let Some(mesh) = &context.mesh {
             self.sample_mesh(metrics, mesh);
@@ -299,8 +299,8 @@ impl Sampler {
             let before = self.seen.insert(link.node, link.lanes).unwrap_or_default();
             for ((now, before), lane) in link.lanes.iter().zip(&before).zip(Lane::ALL) {
                 // A value that decreased belongs to a new link, which started at zero.
-                let rise = |figure: fn(&mesh::LaneInfo) -> u64| {
-                    figure(now).checked_sub(figure(before)).unwrap_or_else(|| figure(now))
+                let rise = |counter: fn(&mesh::LaneInfo) -> u64| {
+                    counter(now).checked_sub(counter(before)).unwrap_or_else(|| counter(now))
                 };
                 let (frames, bytes) = (rise(|lane| lane.sent_frames), rise(|lane| lane.sent_bytes));
                 metrics.mesh_lane_frames.of(*lane).inc_by(frames);

@@ -16,6 +16,7 @@ mod backend;
 mod bridge;
 mod check;
 mod defaults;
+mod deprecated;
 mod encoding;
 mod environment;
 mod key;
@@ -42,27 +43,28 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use key::Notes;
+use key::Diagnostics;
 
+pub use self::deprecated::*;
 pub use crate::util::url::Url;
 pub(crate) use admin::ADMIN_UI_NAMESPACE;
 pub use admin::{Admin, ApiKey, Role, read_api_key};
 pub use auth::{Algorithm, Auth, Jwt, KeySet};
-pub use backend::{Backend, Webhooks, Words};
+pub use backend::{Backend, EnumSet, Webhooks};
 pub use bridge::{Bridge, BridgeMode, Channel, Commands, Redis, RedisUrl};
 pub(crate) use key::nearest;
 pub use key::{KEYS, Key};
 pub use limits::Limits;
 pub(crate) use namespace::RECOVERY_WINDOW;
-pub use namespace::{Class, HistoryRule, Namespace, Recovery, Relay, RoomRule, Who};
+pub use namespace::{Access, Class, HistoryRule, Namespace, Recovery, Relay, RoomRule};
 pub use origins::Origins;
 pub(crate) use origins::canonical_origin;
 pub use problem::{Code, Origin, Problem};
-pub(crate) use reload::{changes, renew};
+pub(crate) use reload::{changes, merge_reloadable};
 pub use render::{environment, environment_json, example, show, show_json};
 pub use secret::{KEY_BYTES_MIN, read_key_file, read_password_file};
-pub(crate) use secret::{judge_key, previous_of};
-pub use source::{Facts, File, Flag, Sources};
+pub(crate) use secret::{check_key, previous_of};
+pub use source::{File, Flag, HostInfo, Sources};
 pub(crate) use value::check_path;
 pub use value::{LogFormat, Minority, Networks, Raw, Size, StoreKind, Transports};
 
@@ -254,12 +256,12 @@ impl From<Config> for Loaded {
 /// Every problem found, in this order: file, environment, flags, cross-key rules. The caller prints one line per
 /// problem and exits with code 78. Warnings alone are not an error.
 pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
-    let mut notes = Notes::default();
+    let mut notes = Diagnostics::default();
     let mut config = defaults::defaults(&sources.facts);
     let file_is_readable = source::apply(sources, &mut config, &mut notes);
-    let Notes { origins, mut problems } = notes;
+    let Diagnostics { origins, mut problems } = notes;
     spelling::normalize(&mut config);
-    defaults::settle(&mut config, &origins, sources.file.is_some());
+    defaults::apply_dependent_defaults(&mut config, &origins, sources.file.is_some());
     // If the file is not valid TOML, all its values are missing, and cross-key rules would report false problems.
     if file_is_readable {
         check::check(&config, &origins, &mut problems);

@@ -45,11 +45,11 @@ pub fn token(text: &str) {
     let Ok(keys) = Keys::of_set(SET, jwt.algorithm) else { panic!("the set has a key") };
     assert!(auth::judge(text, &keys, &jwt, NOW * 1_000).is_err(), "the token is unsigned");
     let _ = auth::unproven(text);
-    let Ok(said) = serde_json::from_str::<Value>(text) else { return };
-    let Some(token) = auth::seal(&said, &keys) else { panic!("a secret signs") };
+    let Ok(payload) = serde_json::from_str::<Value>(text) else { return };
+    let Some(token) = auth::seal(&payload, &keys) else { panic!("a secret signs") };
     if let Ok(claims) = auth::judge(&token, &keys, &jwt, NOW * 1_000) {
-        assert!(said["sub"] == *claims.sub || (said["sub"].is_number() && claims.sub.parse::<f64>().is_ok()));
-        assert!(said["exp"].as_f64().is_some_and(|end| end > 1.7e9) && said["aud"].is_null());
+        assert!(payload["sub"] == *claims.sub || (payload["sub"].is_number() && claims.sub.parse::<f64>().is_ok()));
+        assert!(payload["exp"].as_f64().is_some_and(|end| end > 1.7e9) && payload["aud"].is_null());
     }
 }
 
@@ -270,7 +270,7 @@ fn slot_state(bytes: Bytes) {
 }
 
 /// Rewrites the fields of a message line to match its frame.
-fn in_agreement(line: &str) -> Option<String> {
+fn with_matching_fields(line: &str) -> Option<String> {
     let mut fields: Value = serde_json::from_str(line).ok()?;
     let mut body = Bytes::from(STANDARD.decode(fields.get("frame")?.as_str()?).ok()?);
     if let Ok(mut frame) = Frame::decode(body.clone()) {

@@ -33,7 +33,7 @@ pub(crate) mod recovery;
 mod tests;
 
 use crate::config::{
-    Class, Config, History, HistoryRule, Namespace, RECOVERY_WINDOW, Recovery, Relay, RoomRule, Who,
+    Access, Class, Config, History, HistoryRule, Namespace, RECOVERY_WINDOW, Recovery, Relay, RoomRule,
     namespace_table::Namespaces,
     pattern::{Fit, Pattern, Rank},
 };
@@ -110,7 +110,7 @@ pub(crate) const USER_ROOM: &str = "user:";
 #[derive(Debug)]
 pub struct Policy {
     /// Development mode: namespaces that are not configured exist and allow everything.
-    open: bool,
+    development: bool,
     history: History,
     namespaces: Namespaces<Rules>,
     occupancy: Occupancy,
@@ -118,7 +118,7 @@ pub struct Policy {
 
 #[derive(Debug)]
 struct Rules {
-    written: Namespace,
+    config: Namespace,
     /// The room rules, most specific first.
     rooms: Vec<Compiled>,
 }
@@ -133,7 +133,7 @@ impl Policy {
     /// Compiles the policy of a validated configuration.
     pub fn new(config: &Config) -> Policy {
         Policy {
-            open: config.development,
+            development: config.development,
             history: config.store.history.clone(),
             namespaces: Namespaces::new(config, Rules::new),
             occupancy: Occupancy::default(),
@@ -141,13 +141,13 @@ impl Policy {
     }
 
     /// Takes over the namespace occupancy counts from the policy that this one replaces on reload.
-    pub(crate) fn succeed(&mut self, previous: &Policy) {
+    pub(crate) fn inherit_occupancy(&mut self, previous: &Policy) {
         self.occupancy = previous.occupancy.clone();
     }
 
     /// Whether a namespace exists: by its name, or because it matches a pattern.
     pub fn has(&self, namespace: &str) -> bool {
-        self.open || self.namespaces.get(namespace).is_some()
+        self.development || self.namespaces.get(namespace).is_some()
     }
 
     /// Counts a new socket of a namespace. Returns false if its pattern already has `max_names` other namespaces in use on
@@ -155,7 +155,7 @@ impl Policy {
     #[must_use]
     pub(crate) fn enter_namespace(&self, namespace: &str) -> bool {
         let rules = self.namespaces.by_pattern(namespace).and_then(|_| self.namespaces.get(namespace));
-        rules.is_none_or(|rules| self.occupancy.enter(namespace, &rules.written))
+        rules.is_none_or(|rules| self.occupancy.enter(namespace, &rules.config))
     }
 
     /// Undoes [`Policy::enter_namespace`].
@@ -172,17 +172,17 @@ impl Policy {
 
     /// Whether presence is enabled in the namespace.
     pub fn presence(&self, namespace: &str) -> bool {
-        self.namespaces.get(namespace).map_or(self.open, |rules| rules.written.presence)
+        self.namespaces.get(namespace).map_or(self.development, |rules| rules.config.presence)
     }
 
     /// The namespace's delivery class, which decides whether messages are ordered and stored.
     pub fn class(&self, namespace: &str) -> Class {
-        self.namespaces.get(namespace).map_or(Class::Ordered, |rules| rules.written.class)
+        self.namespaces.get(namespace).map_or(Class::Ordered, |rules| rules.config.class)
     }
 
     /// How the namespace relays events that have no handler.
     pub fn relay(&self, namespace: &str) -> Relay {
-        self.namespaces.get(namespace).map_or(Relay::Off, |rules| rules.written.relay)
+        self.namespaces.get(namespace).map_or(Relay::Off, |rules| rules.config.relay)
     }
 
     /// Decides whether `who` may perform the action. `room` is ignored for a broadcast.
@@ -201,7 +201,7 @@ impl Policy {
         }
         let rules = self.namespaces.get(namespace);
         if action != Action::Broadcast
-            && let Some(verdict) = rules.and_then(|rules| rules.of_room(room, foreign, action, who))
+            && let Some(verdict) = rules.and_then(|rules| rules.room_verdict(room, foreign, action, who))
         {
             return verdict;
         }
@@ -209,24 +209,24 @@ impl Policy {
             return Verdict { result: Err(Denied::Forbidden), rule: Rule::Owner };
         }
         match rules {
-            Some(rules) => Verdict { result: who.may(rules.of_namespace(action)), rule: Rule::Namespace },
-            None if self.open => Verdict { result: Ok(()), rule: Rule::Default },
+            Some(rules) => Verdict { result: who.may(rules.namespace_access(action)), rule: Rule::Namespace },
+            None if self.development => Verdict { result: Ok(()), rule: Rule::Default },
             None => Verdict { result: Err(Denied::Forbidden), rule: Rule::Default },
         }
     }
 
     /// Which clients of the namespace get connection state recovery.
     pub fn recovery(&self, namespace: &str) -> Recovery {
-        let unwritten = if self.open { Recovery::Asked } else { Recovery::Off };
-        self.namespaces.get(namespace).map_or(unwritten, |rules| match rules.written.class {
-            Class::Ordered => rules.written.recovery,
+        let unconfigured = if self.development { Recovery::Asked } else { Recovery::Off };
+        self.namespaces.get(namespace).map_or(unconfigured, |rules| match rules.config.class {
+            Class::Ordered => rules.config.recovery,
             Class::Ephemeral => Recovery::Off,
         })
     }
 
     /// How long after a disconnect a client can recover its session.
     pub fn recovery_window(&self, namespace: &str) -> Duration {
-        self.namespaces.get(namespace).map_or(RECOVERY_WINDOW, |rules| rules.written.recovery_window)
+        self.namespaces.get(namespace).map_or(RECOVERY_WINDOW, |rules| rules.config.recovery_window)
     }
 
     /// The limits on the history that clients can read in a room.
@@ -235,25 +235,24 @@ impl Policy {
             return History { size: recovery::RECORDS_KEPT, ttl: recovery::RECORD_TTL };
         }
         let Some(rules) = self.namespaces.get(namespace) else { return self.history.clone() };
-        let matching = rules.rooms.iter().filter(|compiled| compiled.pattern.speaks_of(room));
+        let matching = rules.rooms.iter().filter(|compiled| compiled.pattern.matches_shape(room));
         // Each key is taken from the most specific rule that sets it.
-        let said = matching.fold(HistoryRule::default(), |said, Compiled { rule, .. }| HistoryRule {
-            size: said.size.or(rule.history.size),
-            ttl: said.ttl.or(rule.history.ttl),
+        let merged = matching.fold(HistoryRule::default(), |merged, Compiled { rule, .. }| HistoryRule {
+            size: merged.size.or(rule.history.size),
+            ttl: merged.ttl.or(rule.history.ttl),
         });
-        said.within(&rules.written.history.within(&self.history))
+        merged.within(&rules.config.history.within(&self.history))
     }
 
     /// The longest retention time of any room.
     pub(crate) fn longest_ttl(&self) -> Duration {
         let namespaces = self.namespaces.values();
-        let rules = namespaces.flat_map(|rules| {
-            rules.rooms.iter().map(|compiled| &compiled.rule.history).chain([&rules.written.history])
-        });
+        let rules = namespaces
+            .flat_map(|rules| rules.rooms.iter().map(|compiled| &compiled.rule.history).chain([&rules.config.history]));
         let written = rules.filter_map(|rule| rule.ttl);
-        let recovering = self.namespaces.values().filter(|rules| rules.written.recovery != Recovery::Off);
-        let windows = recovering.flat_map(|rules| [rules.written.recovery_window, recovery::RECORD_TTL]);
-        let open = self.open.then_some(recovery::RECORD_TTL);
+        let recovering = self.namespaces.values().filter(|rules| rules.config.recovery != Recovery::Off);
+        let windows = recovering.flat_map(|rules| [rules.config.recovery_window, recovery::RECORD_TTL]);
+        let open = self.development.then_some(recovery::RECORD_TTL);
         written.chain(windows).chain(open).fold(self.history.ttl, Duration::max)
     }
 }
@@ -280,21 +279,21 @@ impl Rules {
         let compile = |rule: &RoomRule| Compiled { pattern: Pattern::new(&rule.pattern), rule: rule.clone() };
         let mut rooms: Vec<Compiled> = written.rooms.iter().map(compile).collect();
         rooms.sort_by_key(|compiled| std::cmp::Reverse(compiled.pattern.rank()));
-        Rules { written: written.clone(), rooms }
+        Rules { config: written.clone(), rooms }
     }
 
-    fn of_namespace(&self, action: Action) -> Who {
+    fn namespace_access(&self, action: Action) -> Access {
         match action {
-            Action::Join => self.written.allow_join,
-            Action::Publish => self.written.allow_publish,
-            Action::History => self.written.allow_history,
-            Action::Presence => self.written.allow_presence,
-            Action::Broadcast => self.written.allow_broadcast,
+            Action::Join => self.config.allow_join,
+            Action::Publish => self.config.allow_publish,
+            Action::History => self.config.allow_history,
+            Action::Presence => self.config.allow_presence,
+            Action::Broadcast => self.config.allow_broadcast,
         }
     }
 
     /// The verdict of the most specific rule for this room and action; `None` if no rule applies.
-    fn of_room(&self, room: &str, foreign: bool, action: Action, who: Subject<'_>) -> Option<Verdict<'_>> {
+    fn room_verdict(&self, room: &str, foreign: bool, action: Action, who: Subject<'_>) -> Option<Verdict<'_>> {
         // Set when a rule matches the room for a different user. Another rule of the same rank may still match this
         // user.
         let mut names_another: Option<(Rank, Verdict<'_>)> = None;
@@ -309,7 +308,7 @@ impl Rules {
                 Fit::No => {}
                 Fit::Yes => return Some(Verdict { result: who.may(allow), rule: Rule::Room(&rule.pattern) }),
                 Fit::NamesAnother => {
-                    let anonymous = who.user.is_none() && allow != Who::Nobody;
+                    let anonymous = who.user.is_none() && allow != Access::Nobody;
                     let denied = if anonymous { Denied::Unauthorized } else { Denied::Forbidden };
                     let verdict = Verdict { result: Err(denied), rule: Rule::Room(&rule.pattern) };
                     names_another.get_or_insert((pattern.rank(), verdict));
@@ -321,7 +320,7 @@ impl Rules {
 }
 
 impl RoomRule {
-    fn allows(&self, action: Action) -> Option<Who> {
+    fn allows(&self, action: Action) -> Option<Access> {
         match action {
             Action::Join => self.allow_join,
             Action::Publish => self.allow_publish,
@@ -333,14 +332,14 @@ impl RoomRule {
 }
 
 impl Subject<'_> {
-    fn may(&self, allow: Who) -> Result<(), Denied> {
+    fn may(&self, allow: Access) -> Result<(), Denied> {
         match allow {
-            Who::Nobody => Err(Denied::Forbidden),
-            Who::Anonymous => Ok(()),
-            Who::Authenticated if self.user.is_some() => Ok(()),
-            Who::Authenticated => Err(Denied::Unauthorized),
-            Who::Member if self.member => Ok(()),
-            Who::Member => Err(Denied::NotMember),
+            Access::Nobody => Err(Denied::Forbidden),
+            Access::Anonymous => Ok(()),
+            Access::Authenticated if self.user.is_some() => Ok(()),
+            Access::Authenticated => Err(Denied::Unauthorized),
+            Access::Member if self.member => Ok(()),
+            Access::Member => Err(Denied::NotMember),
         }
     }
 }

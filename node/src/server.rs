@@ -24,7 +24,7 @@ mod websocket;
 use std::{convert::Infallible, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use home::Home;
+use home::SessionLocation;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -34,7 +34,7 @@ use protocol::{
     engine::{Revision, session::Refusal},
     sid::Sid,
 };
-use remote_addr::{Guest, Visit};
+use remote_addr::{ClientInfo, RemoteAddr};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -52,7 +52,7 @@ use crate::{
         poll_reply::PollReply,
         tcp::Tcp,
     },
-    state::admission::{Newcomer, NoPlace},
+    state::admission::{AdmissionError, NewSession},
     util::{clock, http_syntax, query::Query},
 };
 
@@ -78,19 +78,19 @@ async fn serve(
     shard: Rc<Shard>,
     port: &ClientPort,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    guest: Guest,
+    remote: RemoteAddr,
     waited: Duration,
 ) {
     let settings = shard.context().settings().clone();
     let limits = &settings.config.limits;
     // hyper's header timeout also covers the idle time before a request. A proxy must be the one that closes an idle connection.
-    let is_proxy = settings.config.server.trusted_proxies.contains(guest.address);
+    let is_proxy = settings.config.server.trusted_proxies.contains(remote.address);
     let idle_timeout = if is_proxy { limits.keep_alive } else { limits.header_timeout };
     let served = std::cell::Cell::new(false);
     let service = service_fn(|request| {
         served.set(true);
         let shard = shard.clone();
-        async move { Ok::<_, Infallible>(answer(&shard, port, guest, request).await) }
+        async move { Ok::<_, Infallible>(handle_request(&shard, port, remote, request).await) }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
@@ -107,7 +107,12 @@ async fn serve(
 }
 
 /// Handles one request on the client port.
-async fn answer(shard: &Rc<Shard>, port: &ClientPort, guest: Guest, request: Request<Incoming>) -> Response<Body> {
+async fn handle_request(
+    shard: &Rc<Shard>,
+    port: &ClientPort,
+    remote: RemoteAddr,
+    request: Request<Incoming>,
+) -> Response<Body> {
     if let Err(message) = http_syntax::check(&request) {
         return malformed(shard, message);
     }
@@ -117,13 +122,13 @@ async fn answer(shard: &Rc<Shard>, port: &ClientPort, guest: Guest, request: Req
     let mut response = if let Some(response) = site::respond(context, &port.assets, &request) {
         response
     } else if site::is_same_path(request.uri().path(), &settings.config.socketio.path) {
-        engine(shard, guest, request).await
+        handle_engine_io(shard, remote, request).await
     } else {
         plain(StatusCode::NOT_FOUND, "nothing is served at this path\n")
     };
     cors::allow(&settings.config.server.allowed_origins, origin.as_ref(), response.headers_mut());
     // Close the connection during shutdown, so that the client's next request can reach another node.
-    if !context.departure.is_accepting() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+    if !context.shutdown.is_accepting() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -139,34 +144,37 @@ fn malformed(shard: &Shard, message: &'static str) -> Response<Body> {
 }
 
 /// Handles a request to the Engine.IO path.
-async fn engine(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> Response<Body> {
+async fn handle_engine_io(shard: &Rc<Shard>, remote: RemoteAddr, request: Request<Incoming>) -> Response<Body> {
     if request.method() == Method::OPTIONS {
         return cors::preflight(request.headers());
     }
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let wants_websocket = is_upgrade(request.headers());
-    let visit = Visit::of(guest, request.headers(), &shard.context().settings().config.server.trusted_proxies);
-    let routed = route(shard, &visit, &request, &query).await;
-    if let Ok(Route::Poll { home: Home::Elsewhere, .. } | Route::WebSocket(Some((Home::Elsewhere, _)))) = routed {
-        shard.context().permits.addresses().note_forwarded(visit.address, clock::now());
+    let client = ClientInfo::of(remote, request.headers(), &shard.context().settings().config.server.trusted_proxies);
+    let routed = route(shard, &client, &request, &query).await;
+    if let Ok(
+        Route::Poll { home: SessionLocation::Remote, .. } | Route::WebSocket(Some((SessionLocation::Remote, _))),
+    ) = routed
+    {
+        shard.context().permits.addresses().note_forwarded(client.address, clock::now());
     }
     match routed {
         Ok(Route::Poll { home, sid, callback }) => {
             let reply = home::serve(shard, home, sid, request).await;
             finish(shard, reply.for_callback(callback.as_deref()))
         }
-        Ok(Route::OpenPolling { callback }) => open_polling(shard, &visit, &request, callback.as_deref()).await,
-        Ok(Route::WebSocket(session)) => upgrade(shard, &visit, request, session).await,
+        Ok(Route::OpenPolling { callback }) => open_polling(shard, &client, &request, callback.as_deref()).await,
+        Ok(Route::WebSocket(session)) => upgrade(shard, &client, request, session).await,
         Err(refusal) if wants_websocket => {
-            count(shard, refusal.code);
-            bare(refusal)
+            count_handshake_error(shard, refusal.code);
+            text_refusal(refusal)
         }
         Err(refusal) => finish(shard, refusal.into()),
     }
 }
 
 /// Builds a refusal for a WebSocket client, which expects the message as plain text instead of JSON.
-fn bare(refusal: Refusal) -> Response<Body> {
+fn text_refusal(refusal: Refusal) -> Response<Body> {
     let status = StatusCode::from_u16(refusal.status).unwrap_or(StatusCode::BAD_REQUEST);
     let mut response = plain(status, refusal.message);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html"));
@@ -176,7 +184,7 @@ fn bare(refusal: Refusal) -> Response<Body> {
 /// The destination of an Engine.IO request.
 enum Route {
     Poll {
-        home: Home,
+        home: SessionLocation,
         sid: Sid,
         /// The JSONP callback index, if the client uses JSONP polling.
         callback: Option<String>,
@@ -185,12 +193,12 @@ enum Route {
         callback: Option<String>,
     },
     /// A WebSocket that upgrades an existing session, or with `None` opens a new session.
-    WebSocket(Option<(Home, Sid)>),
+    WebSocket(Option<(SessionLocation, Sid)>),
 }
 
 async fn route(
     shard: &Rc<Shard>,
-    visit: &Visit,
+    client: &ClientInfo,
     request: &Request<Incoming>,
     query: &Query<'_>,
 ) -> Result<Route, Refusal> {
@@ -206,14 +214,14 @@ async fn route(
     if origin.is_some_and(|origin| origin.to_str().is_err()) {
         return Err(Refusal::BAD_REQUEST);
     }
-    if !cors::may_connect(allowed_origins, origin, visit) {
+    if !cors::may_connect(allowed_origins, origin, client) {
         context.metrics.rejected.of(RejectReason::Origin).inc();
         return Err(Refusal::FORBIDDEN);
     }
     // JSONP applies only to GET requests of Engine.IO 3 clients.
     let callback = |revision| match query.callback {
         Some(callback) if revision == Revision::V3 && request.method() == Method::GET => {
-            if cors::may_script(allowed_origins, request.headers(), visit) {
+            if cors::may_use_jsonp(allowed_origins, request.headers(), client) {
                 return Ok(Some(callback.to_owned()));
             }
             context.metrics.rejected.of(RejectReason::Origin).inc();
@@ -250,49 +258,49 @@ async fn route(
 
 /// Parses a session id and locates the session. Only the node named in the id knows whether the session exists, but the
 /// id is authenticated before anything is forwarded to that node.
-async fn find(shard: &Rc<Shard>, sid: &str) -> Option<(Home, Sid)> {
+async fn find(shard: &Rc<Shard>, sid: &str) -> Option<(SessionLocation, Sid)> {
     let context = shard.context();
     let sid = context.sid_keys.find(|key| Sid::parse(sid, key).ok())?;
     if sid.node() != context.node.0 {
-        return Some((Home::Elsewhere, sid));
+        return Some((SessionLocation::Remote, sid));
     }
     let at = context.shard_of(&sid)?;
     let (reply, found) = oneshot::channel();
-    shard.tell(at, Message::Http(HttpMessage::Find { sid, reply }));
-    found.await.ok()?.then_some((Home::Shard(at), sid))
+    shard.send_to_shard(at, Message::Http(HttpMessage::Find { sid, reply }));
+    found.await.ok()?.then_some((SessionLocation::Shard(at), sid))
 }
 
 async fn open_polling(
     shard: &Rc<Shard>,
-    visit: &Visit,
+    client: &ClientInfo,
     request: &Request<Incoming>,
     callback: Option<&str>,
 ) -> Response<Body> {
-    let newcomer = match shard.context().admit(visit.address, request, clock::now()) {
-        Ok(newcomer) => newcomer,
-        Err(why) => return sent_away(shard, why),
+    let new_session = match shard.context().admit(client.address, request, clock::now()) {
+        Ok(new_session) => new_session,
+        Err(why) => return refusal_response(shard, why),
     };
     let (reply, opened) = oneshot::channel();
-    shard.with(|gateway| gateway.open_polling(newcomer, reply, clock::now()));
+    shard.with(|gateway| gateway.open_polling(new_session, reply, clock::now()));
     let reply = opened.await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into());
     finish(shard, reply.for_callback(callback))
 }
 
-fn sent_away(shard: &Rc<Shard>, why: NoPlace) -> Response<Body> {
+fn refusal_response(shard: &Rc<Shard>, why: AdmissionError) -> Response<Body> {
     shard.context().metrics.rejected.of(why.reason()).inc();
-    let (status, text) = why.answer();
+    let (status, text) = why.response();
     let mut response = plain(StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE), text);
-    let again = if why == NoPlace::Stopping { RETRY_ELSEWHERE } else { RETRY_AFTER };
-    response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static(again));
+    let retry_after = if why == AdmissionError::Stopping { RETRY_ELSEWHERE } else { RETRY_AFTER };
+    response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static(retry_after));
     response
 }
 
 /// Responds with 101, then hands the socket to the session's shard or relays its bytes to the session's node.
 async fn upgrade(
     shard: &Rc<Shard>,
-    visit: &Visit,
+    client: &ClientInfo,
     mut request: Request<Incoming>,
-    session: Option<(Home, Sid)>,
+    session: Option<(SessionLocation, Sid)>,
 ) -> Response<Body> {
     let response = match websocket::accept(&request) {
         Ok(response) => response,
@@ -303,15 +311,15 @@ async fn upgrade(
             return response;
         }
     };
-    let way = match session {
-        Some((Home::Shard(at), sid)) => Way::Here(Whose::Session(at, sid)),
-        Some((Home::Elsewhere, sid)) => match edge::upgrade(shard, sid).await {
-            Ok(pipe) => Way::Carried(pipe, sid),
-            Err(reply) => return finish(shard, reply.bare()),
+    let target = match session {
+        Some((SessionLocation::Shard(at), sid)) => UpgradeTarget::Local(LocalSession::Existing(at, sid)),
+        Some((SessionLocation::Remote, sid)) => match edge::upgrade(shard, sid).await {
+            Ok(pipe) => UpgradeTarget::Forwarded(pipe, sid),
+            Err(reply) => return finish(shard, reply.into_plain_text()),
         },
-        None => match shard.context().admit(visit.address, &request, clock::now()) {
-            Ok(newcomer) => Way::Here(Whose::Newcomer(newcomer)),
-            Err(why) => return sent_away(shard, why),
+        None => match shard.context().admit(client.address, &request, clock::now()) {
+            Ok(new_session) => UpgradeTarget::Local(LocalSession::New(new_session)),
+            Err(why) => return refusal_response(shard, why),
         },
     };
     let upgraded = hyper::upgrade::on(&mut request);
@@ -319,47 +327,47 @@ async fn upgrade(
     shard.spawn(async move {
         // The upgrade fails if the client disconnected before the response was sent.
         let Ok(upgraded) = upgraded.await else { return };
-        match way {
-            Way::Here(whose) => hand_over(&to, upgraded, whose),
-            Way::Carried(pipe, sid) => edge::carry(to, sid, pipe, TokioIo::new(upgraded)).await,
+        match target {
+            UpgradeTarget::Local(whose) => hand_over(&to, upgraded, whose),
+            UpgradeTarget::Forwarded(pipe, sid) => edge::relay_websocket(to, sid, pipe, TokioIo::new(upgraded)).await,
         }
     });
     response
 }
 
 /// The destination of an upgraded WebSocket.
-enum Way {
+enum UpgradeTarget {
     /// A shard of this node.
-    Here(Whose),
+    Local(LocalSession),
     /// Another node, reached through this pipe.
-    Carried(Box<Pipe>, Sid),
+    Forwarded(Box<Pipe>, Sid),
 }
 
 /// The session that a local WebSocket belongs to.
-enum Whose {
+enum LocalSession {
     /// An existing session and its shard.
-    Session(u8, Sid),
-    Newcomer(Newcomer),
+    Existing(u8, Sid),
+    New(NewSession),
 }
 
-fn hand_over(shard: &Rc<Shard>, upgraded: hyper::upgrade::Upgraded, whose: Whose) {
-    let Some((tcp, rest)) = take_apart(upgraded) else { return };
-    match whose {
-        Whose::Session(at, sid) if at == shard.number() => {
+fn hand_over(shard: &Rc<Shard>, upgraded: hyper::upgrade::Upgraded, session: LocalSession) {
+    let Some((tcp, rest)) = into_tcp(upgraded) else { return };
+    match session {
+        LocalSession::Existing(at, sid) if at == shard.number() => {
             shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, rest, clock::now()));
         }
-        Whose::Session(at, sid) => match tcp.detach() {
-            Ok(tcp) => shard.tell(at, Message::Http(HttpMessage::WebSocket { sid, tcp, rest })),
+        LocalSession::Existing(at, sid) => match tcp.detach() {
+            Ok(tcp) => shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, rest })),
             Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
         },
-        Whose::Newcomer(newcomer) => {
-            shard.with(|gateway| gateway.open_websocket(newcomer, tcp, rest, clock::now()));
+        LocalSession::New(new_session) => {
+            shard.with(|gateway| gateway.open_websocket(new_session, tcp, rest, clock::now()));
         }
     }
 }
 
 /// Extracts the underlying socket and any bytes that hyper read past the end of the request.
-fn take_apart(upgraded: hyper::upgrade::Upgraded) -> Option<(Tcp, Bytes)> {
+fn into_tcp(upgraded: hyper::upgrade::Upgraded) -> Option<(Tcp, Bytes)> {
     let upgraded = match upgraded.downcast::<TokioIo<TcpStream>>() {
         Ok(parts) => return Some((Tcp::plain(parts.io.into_inner()), parts.read_buf)),
         Err(upgraded) => upgraded,
@@ -370,11 +378,11 @@ fn take_apart(upgraded: hyper::upgrade::Upgraded) -> Option<(Tcp, Bytes)> {
 }
 
 fn finish(shard: &Rc<Shard>, reply: PollReply) -> Response<Body> {
-    count(shard, reply.code);
+    count_handshake_error(shard, reply.code);
     reply.into_response()
 }
 
-fn count(shard: &Rc<Shard>, code: Option<u8>) {
+fn count_handshake_error(shard: &Rc<Shard>, code: Option<u8>) {
     let error = match code {
         Some(0) => HandshakeError::TransportUnknown,
         Some(1) => HandshakeError::SessionUnknown,

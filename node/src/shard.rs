@@ -68,7 +68,7 @@ pub(crate) struct Shard {
     wake: Notify,
     scratch: RefCell<Vec<u8>>,
     /// Bytes received from clients since the last turn.
-    heard: Cell<usize>,
+    received: Cell<usize>,
     tasks: TaskTracker,
     /// Cancelled when the shard's tasks must end.
     end: CancellationToken,
@@ -83,7 +83,7 @@ impl Shard {
             context,
             wake: Notify::new(),
             scratch: RefCell::new(vec![0; SCRATCH_BYTES]),
-            heard: Cell::new(0),
+            received: Cell::new(0),
             tasks: TaskTracker::new(),
             end,
         })
@@ -102,7 +102,7 @@ impl Shard {
     /// Runs one input on the gateway and wakes the turn loop. Not reentrant.
     pub(crate) fn with<T>(&self, input: impl FnOnce(&mut Gateway) -> T) -> T {
         let mut gateway = self.gateway.borrow_mut();
-        gateway.begin_input(self.heard.get());
+        gateway.begin_input(self.received.get());
         let result = input(&mut gateway);
         self.wake.notify_one();
         result
@@ -121,7 +121,7 @@ impl Shard {
 
     /// Passes a client message of `bytes` bytes to the gateway. A `late` message is refused and does not count toward
     /// the turn's input. Not reentrant.
-    pub(crate) fn hear(&self, bytes: usize, late: bool, message: impl FnOnce(&mut Gateway)) {
+    pub(crate) fn receive(&self, bytes: usize, late: bool, message: impl FnOnce(&mut Gateway)) {
         self.with(|gateway| {
             gateway.pending_mut().set_late(late);
             message(gateway);
@@ -129,18 +129,18 @@ impl Shard {
         });
         // Counted afterwards, so that a message larger than the store's queue is not refused for its own size.
         if !late {
-            self.heard.set(self.heard.get() + bytes + RECORD_BYTES);
+            self.received.set(self.received.get() + bytes + RECORD_BYTES);
         }
     }
 
     /// Whether readers must wait for a turn before passing on more client input.
-    pub(crate) fn has_heard_enough(&self) -> bool {
-        self.heard.get() >= TURN_BYTES
+    pub(crate) fn needs_turn(&self) -> bool {
+        self.received.get() >= TURN_BYTES
     }
 
     /// Ends a turn and returns the tasks that the caller must start.
     pub(crate) fn turn(&self, now: Instant) -> Vec<Task> {
-        self.heard.set(0);
+        self.received.set(0);
         self.gateway.borrow_mut().turn(now)
     }
 
@@ -163,7 +163,7 @@ impl Shard {
     ///
     /// Messages to this shard also go through its mailbox. A client's requests may arrive on several shards, and must
     /// be handled in the order in which they were sent.
-    pub(crate) fn tell(&self, shard: u8, message: Message) {
+    pub(crate) fn send_to_shard(&self, shard: u8, message: Message) {
         if let Some(mailbox) = self.context.shards.get(usize::from(shard)) {
             mailbox.send(message);
         }
@@ -183,7 +183,7 @@ impl Shard {
     /// Spawns an untracked task that only waits for a client, and is dropped when the thread ends. There are thousands
     /// of these, so they carry no tracking overhead.
     #[expect(clippy::disallowed_methods, reason = "shutdown need not wait for these tasks")]
-    pub(crate) fn attend(&self, task: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn_untracked(&self, task: impl Future<Output = ()> + 'static) {
         tokio::task::spawn_local(task);
     }
 

@@ -42,7 +42,7 @@ use std::{
 };
 
 use canary::Canary;
-use leftovers::{Leftovers, PER_IP};
+use leftovers::{LeakCheck, PER_IP};
 use node::Node;
 use row::Row;
 use support::{node, rejected, row, wire};
@@ -56,7 +56,7 @@ const FAILURES_MAX: usize = 20;
 const PASSES: usize = 2;
 /// Common settings. The heartbeat is short, so that sessions left behind by a case expire soon, but long enough for a
 /// case to finish on a loaded machine.
-const BEATS: [(&str, &str); 4] =
+const SETTINGS: [(&str, &str); 4] =
     [("STARLING_SOCKETIO__PING_INTERVAL", "4s"), ("STARLING_SOCKETIO__PING_TIMEOUT", "6s"), PER_IP, PACKETS];
 /// Low enough that a body with too many packets is still within `limits.connect_bytes`.
 const PACKETS: (&str, &str) = ("STARLING_LIMITS__PACKETS_PER_POLL", "4096");
@@ -64,7 +64,7 @@ const PACKETS: (&str, &str) = ("STARLING_LIMITS__PACKETS_PER_POLL", "4096");
 const ORIGINS: (&str, &str) = ("STARLING_SERVER__ALLOWED_ORIGINS", "https://chat.example.com");
 
 #[test]
-fn bad_input_gets_its_documented_answer_and_a_canary_room_loses_nothing() {
+fn bad_input_gets_its_documented_response_and_a_canary_room_loses_nothing() {
     let rows: Vec<Row> = [
         http::rows(),
         engine::rows(),
@@ -77,49 +77,49 @@ fn bad_input_gets_its_documented_answer_and_a_canary_room_loses_nothing() {
     .concat();
     assert!(rows.len() >= ROWS_MIN, "{} rows", rows.len());
     let quick = [http::quick(), websocket::frames(), packets::rows(), msgpack::rows()].concat();
-    let node = Node::start_with(&[&BEATS[..], &[ORIGINS]].concat());
-    withstand(&node, &rows, &quick);
+    let node = Node::start_with(&[&SETTINGS[..], &[ORIGINS]].concat());
+    run_with_canary(&node, &rows, &quick);
     node.stop().unwrap();
 }
 
 #[test]
-fn what_is_not_allowed_is_refused_by_its_documented_code_and_a_canary_room_loses_nothing() {
-    let node = Node::start_with_file(permissions::RULES, &BEATS);
-    withstand(&node, &permissions::rows(), &permissions::quick());
+fn forbidden_requests_get_their_documented_code_and_a_canary_room_loses_nothing() {
+    let node = Node::start_with_file(permissions::RULES, &SETTINGS);
+    run_with_canary(&node, &permissions::rows(), &permissions::quick());
     let counted = ["forbidden", "unauthorized", "not_member", "bad_request"].map(|reason| rejected(&node, reason));
     assert!(counted.iter().all(|count| *count > 0.0), "refusals are counted by their codes: {counted:?}");
     node.stop().unwrap();
 }
 
 #[test]
-fn bad_input_of_old_clients_gets_its_documented_answer_too() {
+fn bad_input_from_legacy_clients_gets_its_documented_response() {
     let node = Node::start_with(&[ORIGINS, PACKETS, ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
-    let failures = try_all(&node, &old::rows());
+    let failures = run_all(&node, &old::rows());
     assert!(failures.is_empty(), "{} rows failed:\n{}", failures.len(), failures.join("\n"));
     node.stop().unwrap();
 }
 
 /// Runs all cases repeatedly alongside a canary room, and checks for leaks. `quick` are the cases that finish
 /// immediately.
-fn withstand(node: &Node, rows: &[Row], quick: &[Row]) {
+fn run_with_canary(node: &Node, rows: &[Row], quick: &[Row]) {
     let names: BTreeSet<&str> = rows.iter().map(|row| row.name.as_str()).collect();
     assert_eq!(names.len(), rows.len(), "two cases have the same name");
     println!("{} rows", rows.len());
-    let mut left = Leftovers::look(node);
+    let mut left = LeakCheck::new(node);
     for _ in 0..PASSES {
         let canary = Canary::start(node.clients);
-        let mut failures = try_all(node, rows);
+        let mut failures = run_all(node, rows);
         failures.extend(canary.stop().err().map(|failure| format!("canary: {failure}")));
         assert!(failures.is_empty(), "{} of {} rows failed:\n{}", failures.len(), rows.len(), failures.join("\n"));
-        left.look_after_a_pass();
+        left.check_after_pass();
     }
     left.compare_passes();
     left.repeat(quick);
-    left.every_place_is_free().unwrap();
+    left.check_permits().unwrap();
 }
 
 /// Runs every case and returns the failures.
-fn try_all(node: &Node, rows: &[Row]) -> Vec<String> {
+fn run_all(node: &Node, rows: &[Row]) -> Vec<String> {
     let left = Mutex::new(rows.iter());
     let failures = Mutex::new(Vec::new());
     thread::scope(|scope| {
@@ -130,7 +130,7 @@ fn try_all(node: &Node, rows: &[Row]) -> Vec<String> {
                     let Some(row) = next.filter(|_| failures.lock().unwrap().len() < FAILURES_MAX) else { return };
                     // A panic fails only its own case, so that the remaining cases still run.
                     let ran = catch_unwind(AssertUnwindSafe(|| (row.run)(node).and_then(|()| node.check())));
-                    if let Err(failure) = ran.unwrap_or_else(|panic| Err(words(panic.as_ref()))) {
+                    if let Err(failure) = ran.unwrap_or_else(|panic| Err(panic_message(panic.as_ref()))) {
                         failures.lock().unwrap().push(format!("{}: {failure}", row.name));
                     }
                 }
@@ -141,13 +141,13 @@ fn try_all(node: &Node, rows: &[Row]) -> Vec<String> {
 }
 
 /// The message of a panic payload.
-fn words(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
     formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
 }
 
 #[test]
-fn each_mistake_of_a_configuration_is_one_clear_line_and_the_code_is_78() {
-    let failures: Vec<String> = configs::mistakes().iter().filter_map(|mistake| mistake.try_out().err()).collect();
+fn each_configuration_error_prints_one_line_and_exits_with_78() {
+    let failures: Vec<String> = configs::bad_configs().iter().filter_map(|config| config.check().err()).collect();
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }

@@ -30,7 +30,7 @@ fn parts(output: &Output) -> (i32, String, String) {
 }
 
 #[test]
-fn the_version_and_the_help_are_answers() {
+fn version_and_help_print_to_standard_output() {
     let (code, out, err) = run(&["version"]);
     assert_eq!((code, out.as_str(), err.as_str()), (0, "starling 0.1.0\n", ""));
     let (code, out, _) = run(&["--help"]);
@@ -61,7 +61,7 @@ fn a_wrong_call_is_a_usage_error() {
 }
 
 #[test]
-fn each_mistake_of_a_configuration_is_one_line_on_standard_error_and_the_code_is_78() {
+fn each_configuration_error_is_one_line_on_standard_error_and_exits_with_78() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("s.toml"), "[socketio]\nping_intervall = \"25s\"\nping_timeout = 3\n").unwrap();
     for command in [&["config", "check"][..], &["config", "show"], &["serve"], &[]] {
@@ -89,7 +89,7 @@ fn a_missing_or_unreadable_file_is_a_bad_configuration() {
 }
 
 #[test]
-fn show_says_where_each_value_came_from() {
+fn show_prints_the_origin_of_each_value() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("s.toml"), "[limits]\nconnections = 5\nnamespaces = 3\n[[namespace]]\nname = \"/\"\n")
         .unwrap();
@@ -131,7 +131,7 @@ fn env_prints_variables_that_the_program_itself_accepts() {
 }
 
 #[test]
-fn what_is_told_to_people_is_told_to_programs_too() {
+fn config_and_version_commands_have_json_output() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("s.toml"), "[socketio]\nping_intervall = \"25s\"\n[[namespace]]\nname = \"/\"\n")
         .unwrap();
@@ -159,7 +159,7 @@ fn what_is_told_to_people_is_told_to_programs_too() {
 }
 
 #[test]
-fn a_secret_that_everybody_can_read_is_said_and_shown_by_its_path_only() {
+fn a_world_readable_secret_causes_a_warning_and_is_never_printed() {
     let dir = tempfile::tempdir().unwrap();
     let secret = "0123456789abcdef0123456789abcdef";
     fs::write(dir.path().join("key"), secret).unwrap();
@@ -176,7 +176,7 @@ fn a_secret_that_everybody_can_read_is_said_and_shown_by_its_path_only() {
 }
 
 #[test]
-fn whichever_way_a_public_address_is_given_it_demands_that_somebody_said_who_may_do_what() {
+fn a_public_address_from_any_source_requires_explicit_access_rules() {
     for address in ["0.0.0.0:0", "[::]:0", "[::ffff:127.0.0.1]:0", "192.0.2.1:0"] {
         let dir = tempfile::tempdir().unwrap();
         let file = |rest: &str| fs::write(dir.path().join("s.toml"), rest).unwrap();
@@ -199,7 +199,7 @@ fn whichever_way_a_public_address_is_given_it_demands_that_somebody_said_who_may
 }
 
 #[test]
-fn dev_stays_on_loopback_whatever_the_environment_says() {
+fn dev_stays_on_loopback_regardless_of_the_environment() {
     let dir = tempfile::tempdir().unwrap();
     let environment = [("STARLING_SERVER__LISTEN", "0.0.0.0:0"), ("STARLING_STORE__KIND", "nonsense")];
     let (code, _, err) = parts(&starling(dir.path(), &["dev", "--nodes", "1", "--port", "39500"], &environment));
@@ -219,7 +219,7 @@ fn every_shell_gets_its_completions() {
 }
 
 #[test]
-fn the_doctor_answers_by_its_exit_code_and_leaves_nothing_behind() {
+fn doctor_reports_by_exit_code_and_creates_no_files() {
     let dir = tempfile::tempdir().unwrap();
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = other.local_addr().unwrap().to_string();
@@ -237,7 +237,7 @@ fn the_doctor_answers_by_its_exit_code_and_leaves_nothing_behind() {
 fn history_of_a_directory_without_a_store_is_an_error_and_makes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("in.jsonl"), "{}\n").unwrap();
-    for (arguments, says) in [
+    for (arguments, expected) in [
         (&["history", "export"][..], "error: there is no store in ./starling-data\n"),
         (&["history", "export", "out.jsonl", "--data-dir", "gone"], "error: there is no store in gone\n"),
         (
@@ -246,29 +246,33 @@ fn history_of_a_directory_without_a_store_is_an_error_and_makes_nothing() {
         ),
         (&["history", "import", "in.jsonl"], "error: in.jsonl, line 1 is none of header, slot, message and end\n"),
     ] {
-        assert_eq!(parts(&starling(dir.path(), arguments, &[])), (1, String::new(), says.to_owned()), "{arguments:?}");
+        assert_eq!(
+            parts(&starling(dir.path(), arguments, &[])),
+            (1, String::new(), expected.to_owned()),
+            "{arguments:?}"
+        );
         let names: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(names, ["in.jsonl"]);
     }
 }
 
 /// Starts a mock admin port that sends one response per connection. The thread returns the request lines it received.
-fn admin(answers: &'static [&'static str]) -> (String, thread::JoinHandle<Vec<String>>) {
+fn admin(responses: &'static [&'static str]) -> (String, thread::JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let asked = thread::spawn(move || {
-        answers
+    let requests = thread::spawn(move || {
+        responses
             .iter()
-            .map(|answer| {
+            .map(|response| {
                 let (mut stream, _) = listener.accept().unwrap();
                 let mut request = [0; 1024];
                 let length = stream.read(&mut request).unwrap();
-                stream.write_all(answer.as_bytes()).unwrap();
+                stream.write_all(response.as_bytes()).unwrap();
                 String::from_utf8_lossy(&request[..length]).lines().next().unwrap_or_default().to_owned()
             })
             .collect()
     });
-    (url, asked)
+    (url, requests)
 }
 
 const READY: &str = "HTTP/1.0 200 OK\r\n\r\n{}";
@@ -279,7 +283,7 @@ const CLUSTER: &str = "HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n
                        \"view\":1,\"single_copy_slots\":4096,\"safe_to_lose_one\":false,\"partial\":false,\"silent\":[]}";
 
 #[test]
-fn status_exits_by_what_the_node_answers() {
+fn the_exit_code_of_status_depends_on_the_responses() {
     let cases: [(&'static [&'static str], i32); 5] = [
         (&[READY, CLUSTER], 0),
         (&[NOT_READY, CLUSTER], 4),
@@ -287,24 +291,24 @@ fn status_exits_by_what_the_node_answers() {
         (&[READY, "HTTP/1.0 200 OK\r\n\r\nhello"], 1),
         (&["SSH-2.0-OpenSSH\r\n"], 3),
     ];
-    for (answers, expected) in cases {
-        let (url, asked) = admin(answers);
+    for (responses, expected) in cases {
+        let (url, requests) = admin(responses);
         let (code, out, err) = run(&["status", "--admin", &url]);
-        assert_eq!(code, expected, "{answers:?}: {out}{err}");
-        assert_eq!(asked.join().unwrap().len(), answers.len());
+        assert_eq!(code, expected, "{responses:?}: {out}{err}");
+        assert_eq!(requests.join().unwrap().len(), responses.len());
     }
     assert_eq!(run(&["status", "--admin", "http://127.0.0.1:1"]).0, 3);
 }
 
 #[test]
 fn status_as_json_carries_the_verdict_and_the_cluster() {
-    let (url, asked) = admin(&[NOT_READY, CLUSTER]);
+    let (url, requests) = admin(&[NOT_READY, CLUSTER]);
     let (code, out, _) = run(&["status", "--json", "--admin", &url]);
-    let answer: serde_json::Value = serde_json::from_str(&out).unwrap();
-    assert_eq!((code, &answer["healthy"]), (4, &serde_json::json!(false)));
-    assert_eq!(answer["complaints"][0], "the asked node is not ready");
-    assert_eq!(answer["cluster"]["members"][0]["slots"], 4096);
-    assert_eq!(asked.join().unwrap(), ["GET /readyz HTTP/1.1", "GET /api/cluster HTTP/1.1"]);
+    let response: serde_json::Value = serde_json::from_str(&out).unwrap();
+    assert_eq!((code, &response["healthy"]), (4, &serde_json::json!(false)));
+    assert_eq!(response["complaints"][0], "the asked node is not ready");
+    assert_eq!(response["cluster"]["members"][0]["slots"], 4096);
+    assert_eq!(requests.join().unwrap(), ["GET /readyz HTTP/1.1", "GET /api/cluster HTTP/1.1"]);
 }
 
 #[test]

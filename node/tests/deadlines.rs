@@ -23,7 +23,7 @@ use support::{
 const CLOSED: u32 = 20;
 
 #[test]
-fn a_websocket_that_was_closed_is_let_go_although_its_peer_is_not_done() {
+fn a_closed_websocket_is_released_even_if_the_client_keeps_sending() {
     let node = Node::start_with(&[]);
     let before = descriptors(&node);
     let mut sockets = Vec::new();
@@ -57,15 +57,15 @@ fn a_websocket_that_was_closed_is_let_go_although_its_peer_is_not_done() {
 }
 
 #[test]
-fn a_body_that_does_not_come_is_given_up_and_its_session_goes_on() {
+fn an_incomplete_body_times_out_and_its_session_stays_open() {
     let node = Node::start_with(&[("STARLING_SOCKETIO__CONNECT_TIMEOUT", "60s")]);
     let query = polling(node.clients);
     let mut slow = Connection::open(node.clients);
-    let whole = post(&query, &[b'4'; 1_000]);
-    slow.send(&whole[..whole.len() - 1]);
-    let answer = slow.answer().expect("a response before the connection ends");
-    assert_eq!(answer.status, 408);
-    assert!(slow.answer().is_none(), "the connection stayed open after an incomplete body");
+    let request = post(&query, &[b'4'; 1_000]);
+    slow.send(&request[..request.len() - 1]);
+    let response = slow.response().expect("a response before the connection ends");
+    assert_eq!(response.status, 408);
+    assert!(slow.response().is_none(), "the connection stayed open after an incomplete body");
     assert_eq!(exchange(node.clients, &post(&query, b"40")).unwrap().body, "ok");
     assert!(exchange(node.clients, &get(&query)).unwrap().body.starts_with("40{"));
     node.stop().unwrap();

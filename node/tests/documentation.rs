@@ -17,7 +17,7 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 /// The Rust snippets in a Markdown page.
-fn pieces(page: &str) -> Vec<Vec<&str>> {
+fn snippets(page: &str) -> Vec<Vec<&str>> {
     let blocks = page.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next()).map(lines);
     let cells = page.lines().filter_map(|line| line.rsplit_once("| `")?.1.strip_suffix("` |"));
     let code = cells.filter(|cell| cell.contains("=>"));
@@ -25,14 +25,15 @@ fn pieces(page: &str) -> Vec<Vec<&str>> {
 }
 
 #[test]
-fn what_the_pages_show_of_rust_stands_in_the_examples() {
+fn rust_snippets_in_the_documentation_appear_in_the_examples() {
     let examples = ["node/examples/chat.rs", "node/examples/verbs.rs"].map(read);
     let mut shown = 0;
     for page in ["docs/reference/handler.md", "docs/how-to/embed.md"] {
         let text = read(page);
-        for piece in pieces(&text) {
-            let stands = |example: &String| lines(example).windows(piece.len()).any(|window| window == piece);
-            assert!(examples.iter().any(stands), "{page} has a snippet that is in no example: {piece:#?}");
+        for snippet in snippets(&text) {
+            let contains_snippet =
+                |example: &String| lines(example).windows(snippet.len()).any(|window| window == snippet);
+            assert!(examples.iter().any(contains_snippet), "{page} has a snippet that is in no example: {snippet:#?}");
             shown += 1;
         }
     }

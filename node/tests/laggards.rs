@@ -22,9 +22,9 @@ const ORDERED_EVERY: usize = 50;
 const JOIN: &str = r#"420["room:join",{"room":"r"}]"#;
 
 /// Publishes all messages from a member that reads. The last message goes to the whole namespace.
-fn talk(node: &Node) {
+fn publish_all(node: &Node) {
     let mut publisher = WebSocket::connected(node.clients);
-    publisher.ask("room:join", r#"{"room":"r"}"#);
+    publisher.call("room:join", r#"{"room":"r"}"#);
     let filler = "x".repeat(BYTES);
     for n in 0..MESSAGES {
         let volatile = !n.is_multiple_of(ORDERED_EVERY);
@@ -33,7 +33,7 @@ fn talk(node: &Node) {
         publisher.text(&format!(r#"42["room:publish",{publish}]"#));
         assert_eq!(number(&publisher.packet().into_text()), Some(n));
     }
-    publisher.ask("room:publish", &format!(r#"{{"event":"m","args":[{MESSAGES},"{filler}"]}}"#));
+    publisher.call("room:publish", &format!(r#"{{"event":"m","args":[{MESSAGES},"{filler}"]}}"#));
 }
 
 fn number(packet: &str) -> Option<usize> {
@@ -42,8 +42,8 @@ fn number(packet: &str) -> Option<usize> {
 
 /// Publishes the messages, then reads the slow member's packets with `next` and checks that only volatile ones are
 /// missing.
-fn misses_only_what_is_volatile(node: &Node, mut next: impl FnMut() -> String) {
-    talk(node);
+fn assert_misses_only_volatile(node: &Node, mut next: impl FnMut() -> String) {
+    publish_all(node);
     let mut got = Vec::new();
     while got.last() != Some(&MESSAGES) {
         got.extend(next().split('\u{1e}').filter_map(number));
@@ -57,26 +57,26 @@ fn misses_only_what_is_volatile(node: &Node, mut next: impl FnMut() -> String) {
 }
 
 #[test]
-fn a_websocket_with_a_full_queue_misses_what_is_volatile_with_or_without_recovery() {
+fn a_websocket_with_a_full_queue_misses_volatile_messages_with_or_without_recovery() {
     for connect in ["40", r#"40{"recovery":true}"#] {
         let node = Node::start_with(&[]);
         let (mut laggard, _) = WebSocket::session(node.clients);
-        for said in [connect, JOIN] {
-            laggard.text(said);
+        for packet in [connect, JOIN] {
+            laggard.text(packet);
             laggard.packet().into_text();
         }
-        misses_only_what_is_volatile(&node, || laggard.packet().into_text());
+        assert_misses_only_volatile(&node, || laggard.packet().into_text());
     }
 }
 
 #[test]
-fn a_client_that_does_not_poll_misses_what_is_volatile() {
+fn a_client_that_does_not_poll_misses_volatile_messages() {
     let node = Node::start_with(&[]);
     let query = polling(node.clients);
     let poll = || exchange(node.clients, &get(&query)).unwrap().body;
-    for said in ["40", JOIN] {
-        exchange(node.clients, &post(&query, said.as_bytes())).unwrap();
+    for packet in ["40", JOIN] {
+        exchange(node.clients, &post(&query, packet.as_bytes())).unwrap();
         poll();
     }
-    misses_only_what_is_volatile(&node, poll);
+    assert_misses_only_volatile(&node, poll);
 }

@@ -31,7 +31,7 @@ const BYTES: usize = 16 * 1024;
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 0, bytes: 1 << 20, name_bytes: 256, json_depth: 16 };
 
 /// Enables Socket.IO 1 and 2 clients, so that their parser is tested too.
-const OLD: (&str, &str) = ("STARLING_SOCKETIO__ALLOW_EIO3", "true");
+const ALLOW_EIO3: (&str, &str) = ("STARLING_SOCKETIO__ALLOW_EIO3", "true");
 
 /// A client in `/` that uses one of the parsers.
 struct Client {
@@ -44,47 +44,47 @@ impl Client {
     fn connect(node: &Node, parser: Parser) -> Client {
         let old = parser == Parser::Old;
         let query = if old { "EIO=3&transport=websocket" } else { FRESH_WEBSOCKET };
-        let mut socket = WebSocket::open(node.clients, query).unwrap_or_else(|answer| panic!("{answer:?}"));
+        let mut socket = WebSocket::open(node.clients, query).unwrap_or_else(|response| panic!("{response:?}"));
         assert!(matches!(socket.next(), Frame::Text(open) if open.starts_with("0{")));
         let mut client = Client { socket, parser, decoder: Decoder::for_parser(parser, LIMITS) };
         if !old {
             client.send(&Packet::Connect { nsp: "/".into(), auth: None });
         }
-        let welcome = client.receive();
-        assert!(matches!(&welcome, Some(Packet::Connect { auth, .. }) if auth.is_none() == old), "{welcome:?}");
+        let connected = client.receive();
+        assert!(matches!(&connected, Some(Packet::Connect { auth, .. }) if auth.is_none() == old), "{connected:?}");
         client
     }
 
     fn join(node: &Node, parser: Parser) -> Client {
         let mut client = Client::connect(node, parser);
-        client.ask(r#"["room:join",{"room":"r"}]"#.to_owned());
+        client.call(r#"["room:join",{"room":"r"}]"#.to_owned());
         client
     }
 
     fn publish(&mut self, n: usize) {
         let filler = "x".repeat(BYTES);
-        self.ask(format!(r#"["room:publish",{{"room":"r","event":"e","args":[{n},"{filler}"]}}]"#));
+        self.call(format!(r#"["room:publish",{{"room":"r","event":"e","args":[{n},"{filler}"]}}]"#));
     }
 
     /// Emits the event `how`, which makes the `verbs` example echo `n` and the filler.
-    fn have_said(&mut self, how: &str, n: usize, filler: &str) {
+    fn request_echo(&mut self, how: &str, n: usize, filler: &str) {
         let args = Args::text(format!(r#"["{how}",{n},"{filler}"]"#));
         self.send(&Packet::Event { nsp: "/".into(), id: None, args });
     }
 
     /// Reads the next echo and returns its number.
-    fn expect_said(&mut self) -> usize {
+    fn expect_echo(&mut self) -> usize {
         loop {
             let Some(Packet::Event { args, .. }) = self.receive() else { panic!("expected an echo event") };
             // Skip other events, such as the example's `hello`.
-            if let Some(said) = args.json.strip_prefix(r#"["back","#) {
-                return said[..said.find(',').unwrap()].parse().unwrap();
+            if let Some(sent) = args.json.strip_prefix(r#"["back","#) {
+                return sent[..sent.find(',').unwrap()].parse().unwrap();
             }
         }
     }
 
     /// Emits an event and expects an ack with `ok`.
-    fn ask(&mut self, args: String) {
+    fn call(&mut self, args: String) {
         self.send(&Packet::Event { nsp: "/".into(), id: Some(0), args: Args::text(args) });
         let Some(Packet::Ack { args, .. }) = self.receive() else { panic!("no ack") };
         assert!(args.json.contains("\"ok\":true"), "{}", args.json);
@@ -122,8 +122,8 @@ fn members(node: &Node) -> Vec<Client> {
 }
 
 #[test]
-fn a_laggard_misses_nothing_and_delays_nobody() {
-    let node = Node::start_with(&[OLD, ("STARLING_LIMITS__QUEUE_BYTES", "64MiB")]);
+fn a_laggard_misses_nothing_and_delays_no_other_member() {
+    let node = Node::start_with(&[ALLOW_EIO3, ("STARLING_LIMITS__QUEUE_BYTES", "64MiB")]);
     let mut publisher = Client::connect(&node, Parser::Json);
     let (mut readers, mut laggards) = (members(&node), members(&node));
     for n in 0..MESSAGES {
@@ -145,8 +145,8 @@ fn a_laggard_misses_nothing_and_delays_nobody() {
 }
 
 #[test]
-fn who_never_reads_is_cut_off_and_counted() {
-    let node = Node::start_with(&[OLD, ("STARLING_LIMITS__QUEUE_BYTES", "256KiB")]);
+fn a_member_that_never_reads_is_disconnected_and_counted() {
+    let node = Node::start_with(&[ALLOW_EIO3, ("STARLING_LIMITS__QUEUE_BYTES", "256KiB")]);
     let mut publisher = Client::connect(&node, Parser::MsgPack);
     let (mut readers, laggards) = (members(&node), members(&node));
     for n in 0..MESSAGES {
@@ -166,19 +166,19 @@ fn who_never_reads_is_cut_off_and_counted() {
 }
 
 /// The bytes in the kernel's send queues of the node's client sockets.
-fn in_the_kernel(node: &Node) -> u32 {
+fn kernel_send_bytes(node: &Node) -> u32 {
     let sockets = procfs::net::tcp().unwrap();
     sockets.iter().filter(|socket| socket.local_address == node.clients).map(|socket| socket.tx_queue).sum()
 }
 
 #[test]
-fn a_burst_waits_in_the_room_and_not_in_the_kernel_and_only_who_does_not_catch_up_is_cut_off_and_told() {
+fn a_burst_is_buffered_in_the_room_and_only_a_stalled_member_is_disconnected() {
     const BURST: usize = 128;
     let node = Node::start_with(&[("STARLING_LIMITS__QUEUE_BYTES", "256KiB")]);
     let mut publisher = Client::connect(&node, Parser::Json);
     let [mut late, mut stalled] = [(); 2].map(|()| Client::join(&node, Parser::Json));
     (0..BURST).for_each(|n| publisher.publish(n));
-    let held = in_the_kernel(&node);
+    let held = kernel_send_bytes(&node);
     assert!((1..2 * 128 * 1024).contains(&held), "the kernel holds {held} bytes for two members");
     (0..BURST).for_each(|n| late.expect_event(n));
     std::thread::sleep(std::time::Duration::from_secs(4));
@@ -191,38 +191,38 @@ fn a_burst_waits_in_the_room_and_not_in_the_kernel_and_only_who_does_not_catch_u
 }
 
 /// The number of volatile messages dropped so far.
-fn left_out(node: &Node) -> f64 {
+fn volatile_drops(node: &Node) -> f64 {
     metric(node, r#"starling_dropped_total{reason="volatile"}"#)
 }
 
 #[test]
-fn a_laggard_loses_what_is_volatile_and_nothing_else_and_whoever_keeps_up_loses_nothing() {
+fn a_laggard_loses_only_volatile_events_and_a_fast_reader_loses_none() {
     const VOLATILE: usize = 20;
-    let node = Node::start_example("verbs", &[OLD, ("STARLING_LIMITS__QUEUE_BYTES", "64MiB")]);
+    let node = Node::start_example("verbs", &[ALLOW_EIO3, ("STARLING_LIMITS__QUEUE_BYTES", "64MiB")]);
     for parser in Parser::ALL {
-        let before = left_out(&node);
+        let before = volatile_drops(&node);
         let (mut laggard, mut reader) = (Client::connect(&node, parser), Client::connect(&node, parser));
         let filler = "x".repeat(BYTES);
-        let mut said = 0;
+        let mut sent = 0;
         while metric(&node, "starling_lagging_members") == 0.0 {
-            (said..said + 20).for_each(|n| laggard.have_said("back", n, &filler));
-            said += 20;
-            assert!(said < 20 * MESSAGES, "the client never started lagging");
+            (sent..sent + 20).for_each(|n| laggard.request_echo("back", n, &filler));
+            sent += 20;
+            assert!(sent < 20 * MESSAGES, "the client never started lagging");
         }
-        (said..said + VOLATILE).for_each(|n| laggard.have_said("back if idle", n, ""));
-        laggard.have_said("back", said + VOLATILE, "");
-        until("all volatile events to be dropped", || left_out(&node) - before >= VOLATILE as f64);
+        (sent..sent + VOLATILE).for_each(|n| laggard.request_echo("back if idle", n, ""));
+        laggard.request_echo("back", sent + VOLATILE, "");
+        until("all volatile events to be dropped", || volatile_drops(&node) - before >= VOLATILE as f64);
         // Another client's lag must not cause drops for this reader.
         for n in 0..VOLATILE {
-            reader.have_said("back if idle", n, &filler);
-            assert_eq!(reader.expect_said(), n);
+            reader.request_echo("back if idle", n, &filler);
+            assert_eq!(reader.expect_echo(), n);
         }
-        (0..said).for_each(|n| assert_eq!(laggard.expect_said(), n));
-        assert_eq!(laggard.expect_said(), said + VOLATILE, "a volatile event arrived, or a normal one was lost");
+        (0..sent).for_each(|n| assert_eq!(laggard.expect_echo(), n));
+        assert_eq!(laggard.expect_echo(), sent + VOLATILE, "a volatile event arrived, or a normal one was lost");
         // After catching up, the client receives volatile events again.
-        laggard.have_said("back if idle", 1, "");
-        assert_eq!(laggard.expect_said(), 1);
-        assert_eq!(left_out(&node) - before, VOLATILE as f64, "{parser:?}");
+        laggard.request_echo("back if idle", 1, "");
+        assert_eq!(laggard.expect_echo(), 1);
+        assert_eq!(volatile_drops(&node) - before, VOLATILE as f64, "{parser:?}");
     }
     node.stop().unwrap();
 }
@@ -238,7 +238,7 @@ fn between_two_polls_one_volatile_event_waits_and_no_more() {
     assert!(hello.starts_with("40{") && hello.contains("hello"), "{hello}");
     send("42[\"back if idle\",1]\u{1e}42[\"back if idle\",2]\u{1e}42[\"back\",3]");
     assert_eq!(polled(), "42[\"back\",1]\u{1e}42[\"back\",3]");
-    assert_eq!(left_out(&node), 1.0);
+    assert_eq!(volatile_drops(&node), 1.0);
     send("42[\"back if idle\",4]");
     assert_eq!(polled(), "42[\"back\",4]");
     node.stop().unwrap();

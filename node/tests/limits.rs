@@ -21,7 +21,7 @@ use support::{
     metric,
     node::Node,
     rejected, until,
-    wire::{Answer, Connection, FRESH_WEBSOCKET, Frame, WebSocket, exchange, frame, get, polling, post, upgrade},
+    wire::{Connection, FRESH_WEBSOCKET, Frame, Response, WebSocket, exchange, frame, get, polling, post, upgrade},
 };
 
 /// A WebSocket upgrade request with extra headers.
@@ -32,15 +32,15 @@ fn upgrade_with(headers: &[(&str, &str)]) -> Vec<u8> {
 }
 
 /// Sends a request on a new connection, and returns the response and the connection.
-fn ask(node: &Node, request: &[u8]) -> (Answer, Connection) {
+fn send_request(node: &Node, request: &[u8]) -> (Response, Connection) {
     let mut connection = Connection::open(node.clients);
     connection.send(request);
-    (connection.answer().expect("an answer"), connection)
+    (connection.response().expect("an answer"), connection)
 }
 
 /// Asserts the number of refusals for `reason`. It waits, because metrics are updated at the end of a turn, which may
 /// be after the response.
-fn counts(node: &Node, reason: &str, times: f64) {
+fn assert_rejected(node: &Node, reason: &str, times: f64) {
     until(&format!("{times} of {reason}"), || rejected(node, reason) >= times);
     assert_eq!(rejected(node, reason), times, "{reason}");
 }
@@ -57,33 +57,34 @@ fn time_for_acks(socket: &mut WebSocket, count: usize, event: &str) -> Duration 
     start.elapsed()
 }
 
-fn is_closed(socket: &mut WebSocket, code: u16, words: &str) {
+fn assert_closed(socket: &mut WebSocket, code: u16, close_reason: &str) {
     match socket.packet() {
-        Frame::Close(Some(seen)) if seen == code => assert_eq!(socket.last_words, words),
+        Frame::Close(Some(seen)) if seen == code => assert_eq!(socket.close_reason, close_reason),
         other => panic!("{other:?} instead of {code}"),
     }
 }
 
 #[test]
-fn an_address_may_have_so_many_connections_and_gets_one_back_for_one_that_ends() {
+fn the_per_ip_limit_counts_open_connections() {
     let node = Node::start_with(&[("STARLING_LIMITS__PER_IP", "3")]);
     let mut sockets: Vec<WebSocket> = (0..3).map(|_| WebSocket::connected(node.clients)).collect();
-    let (answer, _) = ask(&node, &upgrade(FRESH_WEBSOCKET, &[]));
-    assert_eq!((answer.status, answer.header("retry-after")), (429, Some("5")));
-    assert!(answer.body.contains("your address"), "{}", answer.body);
-    counts(&node, "per_ip", 1.0);
+    let (response, _) = send_request(&node, &upgrade(FRESH_WEBSOCKET, &[]));
+    assert_eq!((response.status, response.header("retry-after")), (429, Some("5")));
+    assert!(response.body.contains("your address"), "{}", response.body);
+    assert_rejected(&node, "per_ip", 1.0);
     sockets.pop();
-    until("a place", || ask(&node, &upgrade(FRESH_WEBSOCKET, &[])).0.status == 101);
+    until("a place", || send_request(&node, &upgrade(FRESH_WEBSOCKET, &[])).0.status == 101);
     node.stop().unwrap();
 }
 
 #[test]
-fn sockets_that_ask_for_nothing_count_for_their_address_too() {
+fn idle_sockets_count_against_the_per_ip_limit() {
     let node = Node::start_with(&[("STARLING_LIMITS__PER_IP", "3")]);
     // Which connection exceeds the limit depends on the scheduling of the node's threads.
     let idle: Vec<Connection> = (0..4).map(|_| Connection::open(node.clients)).collect();
-    let told: Vec<u16> = idle.into_iter().filter_map(|mut idle| idle.answer()).map(|answer| answer.status).collect();
-    assert_eq!(told, [429], "one of four gets a 429 without sending a request");
+    let statuses: Vec<u16> =
+        idle.into_iter().filter_map(|mut idle| idle.response()).map(|response| response.status).collect();
+    assert_eq!(statuses, [429], "one of four gets a 429 without sending a request");
     until("a place", || exchange(node.clients, &get("EIO=4&transport=polling")).is_some_and(|a| a.status == 200));
     node.stop().unwrap();
 }
@@ -91,24 +92,24 @@ fn sockets_that_ask_for_nothing_count_for_their_address_too() {
 #[test]
 fn an_address_that_connects_too_fast_waits() {
     let node = Node::start_with(&[("STARLING_LIMITS__PER_IP_RATE", "2")]);
-    let statuses: Vec<u16> = (0..20).map(|_| ask(&node, &get("EIO=4&transport=polling")).0.status).collect();
-    let let_in = statuses.iter().filter(|status| **status == 200).count();
-    assert!((10..15).contains(&let_in), "{statuses:?}");
+    let statuses: Vec<u16> = (0..20).map(|_| send_request(&node, &get("EIO=4&transport=polling")).0.status).collect();
+    let accepted = statuses.iter().filter(|status| **status == 200).count();
+    assert!((10..15).contains(&accepted), "{statuses:?}");
     assert!(statuses.iter().all(|status| [200, 429].contains(status)), "{statuses:?}");
     assert!(rejected(&node, "per_ip_rate") >= 5.0);
     sleep(Duration::from_secs(1));
-    assert_eq!(ask(&node, &get("EIO=4&transport=polling")).0.status, 200);
+    assert_eq!(send_request(&node, &get("EIO=4&transport=polling")).0.status, 200);
     node.stop().unwrap();
 }
 
 #[test]
-fn an_address_whose_clients_are_not_who_they_say_too_often_is_barred_and_nothing_else_counts() {
+fn only_repeated_authentication_failures_block_an_address() {
     let node = Node::start_example("verbs", &[("STARLING_LIMITS__FAILED_AUTH_PER_MINUTE", "3")]);
     let connect = |socket: &mut WebSocket, packet: &str| {
         socket.text(packet);
         loop {
             match socket.packet() {
-                Frame::Text(answer) if answer.starts_with("40") || answer.starts_with("44") => return answer,
+                Frame::Text(response) if response.starts_with("40") || response.starts_with("44") => return response,
                 Frame::Text(_) => {}
                 other => panic!("{other:?} instead of an answer"),
             }
@@ -121,48 +122,48 @@ fn an_address_whose_clients_are_not_who_they_say_too_often_is_barred_and_nothing
         assert!(connect(&mut socket, "40/nowhere,").contains("Invalid namespace"));
     }
     let mut member = WebSocket::connected(node.clients);
-    let (mut stranger, _) = WebSocket::session(node.clients);
+    let (mut anonymous, _) = WebSocket::session(node.clients);
     for n in 1..=4 {
         assert_eq!(rejected(&node, "failed_auth"), 0.0, "barred before refusal {n}");
-        let refusal = connect(&mut stranger, "40/members,");
+        let refusal = connect(&mut anonymous, "40/members,");
         assert!(refusal.contains(r#""code":"unauthorized""#), "refusal {n}: {refusal}");
     }
     // Three failures are allowed and the fourth exceeded the limit, so valid credentials are now refused too.
-    for socket in [&mut stranger, &mut member] {
+    for socket in [&mut anonymous, &mut member] {
         let refusal = connect(socket, known);
         assert!(refusal.contains(r#""code":"rate_limited""#), "{refusal}");
     }
-    counts(&node, "failed_auth", 2.0);
+    assert_rejected(&node, "failed_auth", 2.0);
     for request in [get("EIO=4&transport=polling"), upgrade(FRESH_WEBSOCKET, &[])] {
-        let answer = ask(&node, &request).0;
-        assert_eq!((answer.status, answer.header("retry-after")), (429, Some("5")), "{}", answer.body);
+        let response = send_request(&node, &request).0;
+        assert_eq!((response.status, response.header("retry-after")), (429, Some("5")), "{}", response.body);
     }
-    counts(&node, "failed_auth", 4.0);
-    assert!(member.ask("rooms", "null").contains("announcements"), "a connected client is unaffected");
+    assert_rejected(&node, "failed_auth", 4.0);
+    assert!(member.call("rooms", "null").contains("announcements"), "a connected client is unaffected");
     node.stop().unwrap();
 }
 
 #[test]
-fn behind_a_trusted_proxy_clients_are_told_apart_and_nobody_else_is_believed() {
+fn x_forwarded_for_is_used_only_from_a_trusted_proxy() {
     let settings = |trusted| [("STARLING_LIMITS__PER_IP", "2"), ("STARLING_SERVER__TRUSTED_PROXIES", trusted)];
     let node = Node::start_with(&settings("127.0.0.0/8"));
-    let from = |client: &str| ask(&node, &upgrade_with(&[("X-Forwarded-For", client)]));
+    let from = |client: &str| send_request(&node, &upgrade_with(&[("X-Forwarded-For", client)]));
     let open: Vec<_> = ["192.0.2.1", "6.6.6.6, 192.0.2.1", "192.0.2.2", "2001:db8::1"].map(from).into();
-    assert!(open.iter().all(|(answer, _)| answer.status == 101));
+    assert!(open.iter().all(|(response, _)| response.status == 101));
     assert_eq!(from("192.0.2.1").0.status, 429);
     assert_eq!(from("192.0.2.2").0.status, 101);
     node.stop().unwrap();
 
     let node = Node::start_with(&settings("10.0.0.0/8"));
-    let from = |client: &str| ask(&node, &upgrade_with(&[("X-Forwarded-For", client)]));
+    let from = |client: &str| send_request(&node, &upgrade_with(&[("X-Forwarded-For", client)]));
     let open: Vec<_> = ["192.0.2.1", "192.0.2.2"].map(from).into();
-    assert!(open.iter().all(|(answer, _)| answer.status == 101));
+    assert!(open.iter().all(|(response, _)| response.status == 101));
     assert_eq!(from("192.0.2.3").0.status, 429, "a header from an untrusted address was used");
     node.stop().unwrap();
 }
 
 #[test]
-fn a_balancer_that_only_passes_bytes_on_names_its_clients_and_nobody_else_may() {
+fn the_proxy_protocol_is_accepted_only_from_a_trusted_proxy() {
     let start = |trusted| {
         Node::start_with(&[
             ("STARLING_LIMITS__PER_IP", "2"),
@@ -171,59 +172,59 @@ fn a_balancer_that_only_passes_bytes_on_names_its_clients_and_nobody_else_may() 
         ])
     };
     let upgrade = upgrade(FRESH_WEBSOCKET, &[]);
-    let introduced =
+    let with_proxy_header =
         |client: &str| [format!("PROXY TCP4 {client} 10.0.0.9 4711 3000\r\n").as_bytes(), &upgrade].concat();
     let node = start("127.0.0.0/8");
-    let from = |client: &str| ask(&node, &introduced(client));
+    let from = |client: &str| send_request(&node, &with_proxy_header(client));
     let open: Vec<_> = ["192.0.2.1", "192.0.2.1", "192.0.2.2"].map(from).into();
-    assert!(open.iter().all(|(answer, _)| answer.status == 101));
+    assert!(open.iter().all(|(response, _)| response.status == 101));
     assert_eq!([from("192.0.2.1").0.status, from("192.0.2.3").0.status], [429, 101]);
-    let (unnamed, _) = ask(&node, &upgrade);
+    let (unnamed, _) = send_request(&node, &upgrade);
     assert_eq!(unnamed.status, 400);
     assert!(unnamed.body.contains("must begin with a PROXY protocol header"), "{}", unnamed.body);
-    counts(&node, "proxy_protocol", 1.0);
+    assert_rejected(&node, "proxy_protocol", 1.0);
     node.stop().unwrap();
 
     let node = start("10.0.0.0/8");
-    let (refused, _) = ask(&node, &introduced("192.0.2.1"));
+    let (refused, _) = send_request(&node, &with_proxy_header("192.0.2.1"));
     assert_eq!(refused.status, 400);
     assert!(refused.body.contains("server.trusted_proxies"), "{}", refused.body);
-    counts(&node, "proxy_protocol", 1.0);
-    assert_eq!(ask(&node, &upgrade).0.status, 101, "a direct client needs no PROXY header");
+    assert_rejected(&node, "proxy_protocol", 1.0);
+    assert_eq!(send_request(&node, &upgrade).0.status, 101, "a direct client needs no PROXY header");
     node.stop().unwrap();
 }
 
 #[test]
-fn a_page_of_another_scheme_is_no_page_of_this_site_where_the_proxy_says_which() {
+fn the_same_origin_check_uses_the_forwarded_scheme_and_host() {
     let node = Node::start_with(&[
         ("STARLING_SERVER__TRUSTED_PROXIES", "127.0.0.1"),
         ("STARLING_SERVER__ALLOWED_ORIGINS", "https://other.example"),
     ]);
     let proxy = [("X-Forwarded-Proto", "https"), ("X-Forwarded-Host", "chat.example")];
-    let from = |origin| ask(&node, &upgrade_with(&[&proxy[..], &[("Origin", origin)]].concat())).0.status;
+    let from = |origin| send_request(&node, &upgrade_with(&[&proxy[..], &[("Origin", origin)]].concat())).0.status;
     assert_eq!([from("https://chat.example"), from("https://other.example")], [101, 101]);
     assert_eq!([from("http://chat.example"), from("https://t"), from("https://chat.example:444")], [403, 403, 403]);
     node.stop().unwrap();
 }
 
 #[test]
-fn every_poll_and_post_of_a_foreign_page_is_refused_and_says_nothing_to_it() {
+fn polls_and_posts_from_a_foreign_origin_are_refused_without_cors_headers() {
     let node = Node::start_with(&[("STARLING_SERVER__ALLOWED_ORIGINS", "https://other.example")]);
     let query = polling(node.clients);
     let with = |request: Vec<u8>, origin: &str| {
         let text = String::from_utf8(request).unwrap();
-        ask(&node, text.replacen("\r\n", &format!("\r\nOrigin: {origin}\r\n"), 1).as_bytes()).0
+        send_request(&node, text.replacen("\r\n", &format!("\r\nOrigin: {origin}\r\n"), 1).as_bytes()).0
     };
     for request in [post(&query, b"40"), get(&query)] {
-        let answer = with(request, "https://evil.example");
-        assert_eq!(answer.status, 403);
-        assert!(answer.header("access-control-allow-origin").is_none() && answer.header("vary").is_some());
+        let response = with(request, "https://evil.example");
+        assert_eq!(response.status, 403);
+        assert!(response.header("access-control-allow-origin").is_none() && response.header("vary").is_some());
     }
-    counts(&node, "origin", 2.0);
-    let answer = with(post(&query, b"40"), "https://other.example");
-    assert_eq!((answer.status, answer.header("access-control-allow-origin")), (200, Some("https://other.example")));
-    let answer = with(get(&query), "https://other.example");
-    assert!(answer.body.starts_with("40{") && answer.header("access-control-allow-credentials") == Some("true"));
+    assert_rejected(&node, "origin", 2.0);
+    let response = with(post(&query, b"40"), "https://other.example");
+    assert_eq!((response.status, response.header("access-control-allow-origin")), (200, Some("https://other.example")));
+    let response = with(get(&query), "https://other.example");
+    assert!(response.body.starts_with("40{") && response.header("access-control-allow-credentials") == Some("true"));
     node.stop().unwrap();
 }
 
@@ -238,7 +239,7 @@ fn messages_beyond_the_rate_are_delayed_and_a_flood_closes_the_connection() {
     for _ in 0..400 {
         socket.text(r#"42["nobody handles this"]"#);
     }
-    is_closed(&mut socket, 1008, "rate_limited");
+    assert_closed(&mut socket, 1008, "rate_limited");
     until("the count", || metric(&node, r#"starling_connections_closed_total{reason="rate_limited"}"#) == 1.0);
     node.stop().unwrap();
 }
@@ -274,7 +275,7 @@ fn bytes_and_joins_have_rates_of_their_own() {
 }
 
 #[test]
-fn a_connection_says_little_before_it_joins_a_namespace() {
+fn input_is_limited_before_a_connection_joins_a_namespace() {
     let node = Node::start_with(&[("STARLING_LIMITS__CONNECT_BYTES", "2KiB")]);
     let (mut socket, _) = WebSocket::session(node.clients);
     socket.text(&format!(r#"40{{"token":"{}"}}"#, "x".repeat(3_000)));
@@ -282,7 +283,7 @@ fn a_connection_says_little_before_it_joins_a_namespace() {
 
     let query = polling(node.clients);
     assert_eq!(exchange(node.clients, &post(&query, &[b'4'; 3_000])).unwrap().status, 413);
-    counts(&node, "connect_bytes", 2.0);
+    assert_rejected(&node, "connect_bytes", 2.0);
     assert_eq!(exchange(node.clients, &post(&query, b"40")).unwrap().body, "ok");
     let large = format!(r#"42["x","{}"]"#, "x".repeat(3_000));
     assert_eq!(exchange(node.clients, &post(&query, large.as_bytes())).unwrap().body, "ok");
@@ -290,7 +291,7 @@ fn a_connection_says_little_before_it_joins_a_namespace() {
 }
 
 #[test]
-fn what_is_beyond_a_limit_of_size_is_counted_under_its_word() {
+fn each_size_limit_is_counted_under_its_own_reason() {
     let node = Node::start_with(&[
         ("STARLING_SOCKETIO__MAX_PAYLOAD", "2KiB"),
         ("STARLING_LIMITS__CONNECT_BYTES", "1KiB"),
@@ -300,41 +301,41 @@ fn what_is_beyond_a_limit_of_size_is_counted_under_its_word() {
     ]);
     let large = format!(r#"42["x","{}"]"#, "x".repeat(3_000));
     let deep = format!(r#"42["x",{}{}]"#, "[".repeat(8), "]".repeat(8));
-    for (text, code, words, reason) in [
+    for (text, code, close_reason, reason) in [
         (&*large, 1009, "", "payload"),
         (r#"452-["x"]"#, 1002, "parse_error", "attachments"),
         (&deep, 1002, "parse_error", "json_depth"),
     ] {
         let mut socket = WebSocket::connected(node.clients);
         socket.text(text);
-        is_closed(&mut socket, code, words);
-        counts(&node, reason, 1.0);
+        assert_closed(&mut socket, code, close_reason);
+        assert_rejected(&node, reason, 1.0);
     }
 
     let query = polling(node.clients);
     assert_eq!(exchange(node.clients, &post(&query, b"40")).unwrap().body, "ok");
     assert_eq!(exchange(node.clients, &post(&query, large.as_bytes())).unwrap().status, 413);
-    counts(&node, "payload", 2.0);
+    assert_rejected(&node, "payload", 2.0);
     let many = ["42[\"x\"]"; 17].join("\u{1e}");
     assert_eq!(exchange(node.clients, &post(&query, many.as_bytes())).unwrap().status, 400);
-    counts(&node, "packets", 1.0);
+    assert_rejected(&node, "packets", 1.0);
     node.stop().unwrap();
 }
 
 #[test]
-fn a_full_node_says_so_and_has_a_place_again_when_somebody_does_not_come_in() {
+fn a_full_node_refuses_connections_until_a_connect_timeout_frees_one() {
     let node = Node::start_with(&[("STARLING_LIMITS__CONNECTIONS", "2"), ("STARLING_SOCKETIO__CONNECT_TIMEOUT", "2s")]);
     let (_member, _silent) = (WebSocket::connected(node.clients), WebSocket::session(node.clients));
-    let (answer, _) = ask(&node, &upgrade(FRESH_WEBSOCKET, &[]));
-    assert_eq!((answer.status, answer.header("retry-after")), (503, Some("5")));
-    counts(&node, "connections", 1.0);
-    counts(&node, "connect_timeout", 1.0);
-    until("a place", || ask(&node, &upgrade(FRESH_WEBSOCKET, &[])).0.status == 101);
+    let (response, _) = send_request(&node, &upgrade(FRESH_WEBSOCKET, &[]));
+    assert_eq!((response.status, response.header("retry-after")), (503, Some("5")));
+    assert_rejected(&node, "connections", 1.0);
+    assert_rejected(&node, "connect_timeout", 1.0);
+    until("a place", || send_request(&node, &upgrade(FRESH_WEBSOCKET, &[])).0.status == 101);
     node.stop().unwrap();
 }
 
 #[test]
-fn attachments_that_do_not_come_are_not_waited_for() {
+fn missing_attachments_time_out() {
     let node = Node::start_with(&[("STARLING_LIMITS__ASSEMBLY_TIMEOUT", "1s")]);
     let mut socket = WebSocket::connected(node.clients);
     socket.text(r#"451-["x",{"_placeholder":true,"num":0}]"#);
@@ -344,13 +345,13 @@ fn attachments_that_do_not_come_are_not_waited_for() {
     socket.raw(&frame(0x82, b"gets on"));
     sleep(Duration::from_millis(600));
     assert_eq!(rejected(&node, "assembly"), 0.0);
-    is_closed(&mut socket, 1002, "parse_error");
-    counts(&node, "assembly", 1.0);
+    assert_closed(&mut socket, 1002, "parse_error");
+    assert_rejected(&node, "assembly", 1.0);
     node.stop().unwrap();
 }
 
 #[test]
-fn a_message_comes_in_few_pieces_and_in_time() {
+fn fragmented_messages_are_limited_in_count_and_time() {
     let node = Node::start_with(&[("STARLING_LIMITS__ASSEMBLY_TIMEOUT", "1s"), ("STARLING_LIMITS__FRAGMENTS", "8")]);
     let text = r#"420["room:leave",{"room":"r"}]"#;
     // A fragmented, slow message followed by an idle period is within the limits.
@@ -360,24 +361,24 @@ fn a_message_comes_in_few_pieces_and_in_time() {
     socket.raw(&frame(0x80, &text.as_bytes()[5..]));
     assert!(matches!(socket.packet(), Frame::Text(ack) if ack.contains("\"ok\":true")));
     sleep(Duration::from_millis(1_500));
-    assert!(socket.ask("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
+    assert!(socket.call("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
     let mut slow = WebSocket::connected(node.clients);
     slow.raw(&frame(0x81, text.as_bytes())[..10]);
     for n in 0..9 {
         socket.raw(&frame(if n == 0 { 0x01 } else { 0x00 }, b"4"));
     }
-    is_closed(&mut socket, 1008, "");
-    counts(&node, "fragments", 1.0);
+    assert_closed(&mut socket, 1008, "");
+    assert_rejected(&node, "fragments", 1.0);
     let mut quick = WebSocket::connected(node.clients);
     quick.raw(&[frame(0x01, b"4"), frame(0x00, b"").repeat(7), frame(0x80, &text.as_bytes()[1..])].concat());
-    is_closed(&mut quick, 1008, "");
-    counts(&node, "fragments", 2.0);
-    is_closed(&mut slow, 1008, "");
-    counts(&node, "assembly", 1.0);
+    assert_closed(&mut quick, 1008, "");
+    assert_rejected(&node, "fragments", 2.0);
+    assert_closed(&mut slow, 1008, "");
+    assert_rejected(&node, "assembly", 1.0);
 
     let (mut early, _) = WebSocket::session(node.clients);
     early.raw(&frame(0x81, &[b'4'; 60_000])[..20]);
-    is_closed(&mut early, 1009, "");
+    assert_closed(&mut early, 1009, "");
     node.stop().unwrap();
 }
 
@@ -390,35 +391,35 @@ fn headers_and_bodies_have_deadlines_and_bounds() {
     ]);
     let mut slow = Connection::open(node.clients);
     slow.send(b"GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\n");
-    assert!(slow.answer().is_none());
+    assert!(slow.response().is_none());
     let many: Vec<(String, &str)> = (0..20).map(|n| (format!("X-{n}"), "y")).collect();
     let many: Vec<(&str, &str)> = many.iter().map(|(name, value)| (name.as_str(), *value)).collect();
-    assert_eq!(ask(&node, &upgrade_with(&many)).0.status, 431);
-    counts(&node, "headers", 2.0);
+    assert_eq!(send_request(&node, &upgrade_with(&many)).0.status, 431);
+    assert_rejected(&node, "headers", 2.0);
 
     let query = polling(node.clients);
     let whole = post(&query, b"40");
-    assert_eq!(ask(&node, &whole[..whole.len() - 1]).0.status, 408);
-    counts(&node, "body", 1.0);
+    assert_eq!(send_request(&node, &whole[..whole.len() - 1]).0.status, 408);
+    assert_rejected(&node, "body", 1.0);
     assert_eq!(exchange(node.clients, &whole).unwrap().body, "ok");
     node.stop().unwrap();
 }
 
 #[test]
-fn who_takes_nothing_for_long_enough_is_cut_off_however_little_waits() {
+fn a_client_that_reads_nothing_is_disconnected_after_the_lag_timeout() {
     let node = Node::start_with(&[
         ("STARLING_LIMITS__LAG_TIMEOUT", "2s"),
         ("STARLING_SOCKETIO__PING_TIMEOUT", "2s"),
         ("STARLING_LIMITS__QUEUE_BYTES", "1GiB"),
     ]);
     let mut laggard = WebSocket::connected(node.clients);
-    laggard.ask("room:join", r#"{"room":"r"}"#);
+    laggard.call("room:join", r#"{"room":"r"}"#);
     let mut publisher = WebSocket::connected(node.clients);
     let argument = format!(r#"{{"room":"r","event":"e","args":["{}"]}}"#, "x".repeat(100_000));
     let mut sent = 0;
     // The first messages may lag for a moment and then fit into the laggard's kernel.
     while sent < 5 || metric(&node, "starling_lagging_members") == 0.0 {
-        publisher.ask("room:publish", &argument);
+        publisher.call("room:publish", &argument);
         sent += 1;
         assert!(sent < 300, "the client never started lagging");
     }
@@ -426,6 +427,6 @@ fn who_takes_nothing_for_long_enough_is_cut_off_however_little_waits() {
     // The counter is updated immediately, but these gauges only at the end of the turn.
     let gauges = || ["starling_sockets", "starling_lagging_members"].map(|name| metric(&node, name));
     until("only the publisher is left", || gauges() == [1.0, 0.0]);
-    publisher.ask("room:publish", &argument);
+    publisher.call("room:publish", &argument);
     node.stop().unwrap();
 }

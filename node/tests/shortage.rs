@@ -23,14 +23,14 @@ use support::{
 const FLOOD_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
 #[test]
-fn a_node_short_of_descriptors_refuses_newcomers_serves_the_rest_and_its_operator_and_recovers() {
+fn a_node_short_of_descriptors_refuses_new_clients_serves_the_admin_port_and_recovers() {
     let node = Node::start_short_of_descriptors(80, &[("STARLING_SERVER__SHARDS", "2")]);
     let mut members = Vec::new();
     let refusal = loop {
         let mut connection = Connection::open(node.clients);
         connection.send(&upgrade(FRESH_WEBSOCKET, &[]));
-        match connection.answer() {
-            Some(answer) if answer.status == 101 => members.push(connection),
+        match connection.response() {
+            Some(response) if response.status == 101 => members.push(connection),
             other => break other,
         }
         assert!(members.len() < 80, "more clients than descriptors");
@@ -41,20 +41,20 @@ fn a_node_short_of_descriptors_refuses_newcomers_serves_the_rest_and_its_operato
     assert!(members.len() >= 20, "{} clients fit", members.len());
 
     // The admin port must respond even while many more connections are opened and held.
-    let crowd: Vec<Connection> = (0..200).map(|_| Connection::open(node.clients)).collect();
+    let extra: Vec<Connection> = (0..200).map(|_| Connection::open(node.clients)).collect();
     node.check().unwrap();
     until("the count", || rejected(&node, "descriptors") >= 100.0);
-    drop(crowd);
+    drop(extra);
     drop(members);
     until("a recovery", || WebSocket::open(node.clients, FRESH_WEBSOCKET).is_ok());
     let mut socket = WebSocket::connected(node.clients);
-    assert!(socket.ask("room:join", r#"{"room":"r"}"#).contains("\"ok\":true"));
+    assert!(socket.call("room:join", r#"{"room":"r"}"#).contains("\"ok\":true"));
     node.check().unwrap();
     node.stop().unwrap();
 }
 
 #[test]
-fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
+fn a_node_short_of_memory_sheds_load_in_order_and_stays_alive() {
     let node = Node::start_with(&[
         ("STARLING_LIMITS__MEMORY_BYTES", "80MiB"),
         ("STARLING_LIMITS__QUEUE_BYTES", "1GiB"),
@@ -66,7 +66,7 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
     assert_eq!(exchange(node.clients, &post(&query, b"40")).unwrap().body, "ok");
     assert_eq!(exchange(node.clients, &get(&query)).unwrap().status, 200);
     let mut laggard = WebSocket::connected(node.clients);
-    assert!(laggard.ask("room:join", r#"{"room":"r"}"#).contains("\"ok\":true"));
+    assert!(laggard.call("room:join", r#"{"room":"r"}"#).contains("\"ok\":true"));
     let mut publisher = WebSocket::connected(node.clients);
 
     let flood = |room: &str, volatile: bool| {
@@ -78,11 +78,11 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
         // Use many rooms. The laggard's backlog is freed when it is disconnected and history is limited to a quarter of
         // the memory, but the newest message of each room is retained.
         let room = if n % 4 == 0 { "r".to_owned() } else { format!("r{n}") };
-        let answer = publisher.ask("room:publish", &flood(&room, false));
-        if answer.contains("\"overloaded\"") {
-            refusals.push(answer);
+        let response = publisher.call("room:publish", &flood(&room, false));
+        if response.contains("\"overloaded\"") {
+            refusals.push(response);
         } else {
-            assert!(answer.contains("\"ok\":true"), "{answer}");
+            assert!(response.contains("\"ok\":true"), "{response}");
         }
         if n % 16 > 0 && refusals.is_empty() {
             continue;
@@ -107,25 +107,25 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
     let newcomer = WebSocket::open(node.clients, FRESH_WEBSOCKET).err().flatten().expect("a refusal");
     assert_eq!((newcomer.status, newcomer.header("retry-after")), (503, Some("5")));
     assert!(newcomer.body.contains("memory"), "{}", newcomer.body);
-    assert!(publisher.ask("room:publish", &flood("r", true)).contains("\"overloaded\""));
+    assert!(publisher.call("room:publish", &flood("r", true)).contains("\"overloaded\""));
     until("the end of the polling session", || {
         metric(&node, r#"starling_connections_closed_total{reason="overloaded"}"#) == 1.0
     });
     until("the laggard to be disconnected", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
     assert!(rejected(&node, "memory") >= 3.0);
     // Requests that need no memory still succeed.
-    assert!(publisher.ask("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
+    assert!(publisher.call("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
     node.check().unwrap();
     node.stop().unwrap();
 }
 
 #[test]
-fn a_level_that_was_high_is_left_when_the_load_is_gone() {
+fn memory_pressure_returns_to_normal_after_the_load_ends() {
     /// The history TTL in this test.
     const TTL: &str = "15s";
     /// The time allowed after the load ends: the TTL, plus half a minute for the slots to sweep expired messages.
     const BACK_TO_NORMAL: std::time::Duration = std::time::Duration::from_secs(15 + 30);
-    const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
+    const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
     const PUBLISHES: usize = 50;
     // This configuration has no connection state recovery, which would retain messages for at least the recovery
     // window.
@@ -158,9 +158,9 @@ fn a_level_that_was_high_is_left_when_the_load_is_gone() {
     let refused = WebSocket::open(node.clients, FRESH_WEBSOCKET).err().flatten().expect("a refusal");
     assert_eq!(refused.status, 503);
     let full = resident();
-    let looks = BACK_TO_NORMAL.as_millis() / LOOK_EVERY.as_millis();
-    let normal = (0..looks).any(|_| {
-        std::thread::sleep(LOOK_EVERY);
+    let attempts = BACK_TO_NORMAL.as_millis() / POLL_INTERVAL.as_millis();
+    let normal = (0..attempts).any(|_| {
+        std::thread::sleep(POLL_INTERVAL);
         level() == 0.0
     });
     assert!(normal, "level {} with {} bytes resident, {full} at the highest", level(), resident());
@@ -170,8 +170,8 @@ fn a_level_that_was_high_is_left_when_the_load_is_gone() {
 }
 
 #[test]
-fn what_a_burst_needed_goes_back_to_the_system() {
-    const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
+fn memory_used_by_a_burst_is_returned_to_the_system() {
+    const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
     let node = Node::start_with(&[("STARLING_STORE__KIND", "memory")]);
     let resident = || metric(&node, "process_resident_memory_bytes");
     let before = resident();
@@ -188,7 +188,7 @@ fn what_a_burst_needed_goes_back_to_the_system() {
     assert!(needed > 20e6, "the burst took only {needed} bytes");
     drop(burst);
     let returned = (0..40).any(|_| {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
         resident() - before < needed / 2.0
     });
     println!("{} of {needed} bytes are resident still", resident() - before);

@@ -91,10 +91,10 @@ fn dial(
     trusted: &CertificateDer<'static>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Option<StreamOwned<ClientConnection, TcpStream>> {
-    shake_hands(socket(node.clients).unwrap(), trusted, versions)
+    handshake(socket(node.clients).unwrap(), trusted, versions)
 }
 
-fn shake_hands(
+fn handshake(
     mut tcp: TcpStream,
     trusted: &CertificateDer<'static>,
     versions: &[&'static SupportedProtocolVersion],
@@ -125,7 +125,7 @@ fn polling_and_websockets_go_through_tls_of_both_versions() {
         assert_eq!(stream.conn.protocol_version(), Some(version.version));
         let mut connection = Connection::over(stream);
         connection.send(&get(POLLING));
-        assert_eq!(connection.answer().unwrap().status, 200);
+        assert_eq!(connection.response().unwrap().status, 200);
         let stream = dial(&node, &cert, &[version]).expect("a handshake");
         let mut socket = WebSocket::connected_over(Connection::over(stream));
         socket.text(r#"420["room:join",{"room":"r"}]"#);
@@ -136,13 +136,13 @@ fn polling_and_websockets_go_through_tls_of_both_versions() {
 }
 
 #[test]
-fn a_balancer_names_its_client_before_the_handshake() {
+fn the_proxy_protocol_header_precedes_the_tls_handshake() {
     let (secret, cert) = Secret::new();
     let trust = ("STARLING_SERVER__TRUSTED_PROXIES", "127.0.0.1");
     let node = secret.start_with(&[("STARLING_SERVER__PROXY_PROTOCOL", "true"), trust]);
     let mut tcp = socket(node.clients).unwrap();
     tcp.write_all(b"PROXY TCP4 192.0.2.1 10.0.0.9 4711 3000\r\n").unwrap();
-    let stream = shake_hands(tcp, &cert, rustls::ALL_VERSIONS).expect("a handshake");
+    let stream = handshake(tcp, &cert, rustls::ALL_VERSIONS).expect("a handshake");
     WebSocket::connected_over(Connection::over(stream));
     assert!(dial(&node, &cert, rustls::ALL_VERSIONS).is_none(), "a connection without a PROXY header must fail");
     until("its count", || rejected(&node, "proxy_protocol") == 1.0);
@@ -150,12 +150,12 @@ fn a_balancer_names_its_client_before_the_handshake() {
 }
 
 #[test]
-fn who_speaks_no_tls_is_told_what_to_do_and_who_is_slow_is_not_waited_for() {
+fn plain_http_gets_an_explanation_and_a_slow_handshake_times_out() {
     let (secret, cert) = Secret::new();
     let node = secret.start();
-    let answer = exchange(node.clients, &get(POLLING)).expect("an answer in plain text");
-    assert_eq!(answer.status, 400);
-    assert!(answer.body.contains("https://"), "{}", answer.body);
+    let response = exchange(node.clients, &get(POLLING)).expect("an answer in plain text");
+    assert_eq!(response.status, 400);
+    assert!(response.body.contains("https://"), "{}", response.body);
     until("its count", || rejected(&node, "tls") == 1.0);
 
     let mut slow = socket(node.clients).unwrap();
@@ -168,7 +168,7 @@ fn who_speaks_no_tls_is_told_what_to_do_and_who_is_slow_is_not_waited_for() {
 }
 
 #[test]
-fn a_certificate_changes_under_fifty_clients_and_one_that_cannot_serve_changes_nothing() {
+fn a_certificate_reload_keeps_connections_and_an_unusable_one_is_ignored() {
     let (mut secret, old) = Secret::new();
     let node = secret.start();
     let mut clients: Vec<WebSocket> = (0..CLIENTS).map(|_| WebSocket::connected_over(open(&node, &old))).collect();
@@ -231,7 +231,7 @@ fn a_laggard_behind_tls_misses_nothing() {
 }
 
 #[test]
-fn files_that_cannot_serve_end_the_start_with_78_and_a_sentence() {
+fn unusable_certificate_files_fail_the_start_with_78_and_one_line() {
     let dir = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();

@@ -19,22 +19,22 @@ use std::{
 use serde_json::Value;
 use support::{
     node::Node,
-    wire::{Answer, Connection, FRESH_WEBSOCKET, Frame, WebSocket, exchange, get, polling, post},
+    wire::{Connection, FRESH_WEBSOCKET, Frame, Response, WebSocket, exchange, get, polling, post},
 };
 
 /// A long connect timeout, so that it does not interfere with the tests.
-const CALM: [(&str, &str); 1] = [("STARLING_SOCKETIO__CONNECT_TIMEOUT", "60s")];
+const RELAXED: [(&str, &str); 1] = [("STARLING_SOCKETIO__CONNECT_TIMEOUT", "60s")];
 /// The heartbeat settings of the official test suites.
-const BRISK: [(&str, &str); 3] =
-    [CALM[0], ("STARLING_SOCKETIO__PING_INTERVAL", "300ms"), ("STARLING_SOCKETIO__PING_TIMEOUT", "200ms")];
+const FAST_HEARTBEAT: [(&str, &str); 3] =
+    [RELAXED[0], ("STARLING_SOCKETIO__PING_INTERVAL", "300ms"), ("STARLING_SOCKETIO__PING_TIMEOUT", "200ms")];
 /// What a loaded machine may add to a deadline.
 const SLACK: Duration = Duration::from_millis(1_500);
 
-fn poll(to: SocketAddr, query: &str) -> Answer {
+fn poll(to: SocketAddr, query: &str) -> Response {
     exchange(to, &get(query)).expect("an answer to a poll")
 }
 
-fn send(to: SocketAddr, query: &str, body: &str) -> Answer {
+fn send(to: SocketAddr, query: &str, body: &str) -> Response {
     exchange(to, &post(query, body.as_bytes())).expect("an answer to a POST")
 }
 
@@ -50,8 +50,8 @@ fn open_poll(to: SocketAddr, query: &str) -> Connection {
     connection
 }
 
-fn is_unknown(answer: &Answer) -> bool {
-    answer.status == 400 && answer.body == r#"{"code":1,"message":"Session ID unknown"}"#
+fn is_unknown(response: &Response) -> bool {
+    response.status == 400 && response.body == r#"{"code":1,"message":"Session ID unknown"}"#
 }
 
 /// Runs `work` and measures its duration.
@@ -67,7 +67,7 @@ fn object(packet: &str) -> Value {
 }
 
 /// An event that is acknowledged immediately, with ack id `n`.
-fn question(n: usize) -> String {
+fn acked_event(n: usize) -> String {
     format!(r#"42{n}["room:leave",{{"room":"never joined"}}]"#)
 }
 
@@ -79,8 +79,8 @@ fn number_of(ack: &str) -> usize {
 // Requests and the open packet.
 
 #[test]
-fn the_open_packet_has_five_keys_and_answers_have_the_headers_of_the_reference() {
-    let node = Node::start_with(&CALM);
+fn the_open_packet_has_five_keys_and_responses_have_the_reference_headers() {
+    let node = Node::start_with(&RELAXED);
     let open = poll(node.clients, "EIO=4&transport=polling&t=abc&b64=1&mine=2");
     let keys: BTreeSet<String> = object(&open.body).as_object().unwrap().keys().cloned().collect();
     assert_eq!(keys, ["maxPayload", "pingInterval", "pingTimeout", "sid", "upgrades"].map(str::to_owned).into());
@@ -88,8 +88,8 @@ fn the_open_packet_has_five_keys_and_answers_have_the_headers_of_the_reference()
     assert_eq!(open.header("content-type"), Some("text/plain; charset=UTF-8"));
     assert_eq!(open.header("cache-control"), Some("no-store"));
     let query = format!("EIO=4&transport=polling&sid={}", object(&open.body)["sid"].as_str().unwrap());
-    let answer = send(node.clients, &query, "40");
-    assert_eq!((answer.body.as_str(), answer.header("content-type")), ("ok", Some("text/html")));
+    let response = send(node.clients, &query, "40");
+    assert_eq!((response.body.as_str(), response.header("content-type")), ("ok", Some("text/html")));
     let mut socket = WebSocket::open(node.clients, FRESH_WEBSOCKET).unwrap();
     assert_eq!(object(&socket.next().into_text())["upgrades"], serde_json::json!([]));
     node.stop().unwrap();
@@ -98,8 +98,8 @@ fn the_open_packet_has_five_keys_and_answers_have_the_headers_of_the_reference()
 // The heartbeat.
 
 #[test]
-fn pings_come_300_ms_after_each_pong_and_silence_of_200_ms_is_the_end() {
-    let node = Node::start_with(&BRISK);
+fn pings_come_300_ms_after_each_pong_and_time_out_after_200_ms() {
+    let node = Node::start_with(&FAST_HEARTBEAT);
     let (mut socket, _) = WebSocket::session(node.clients);
     socket.text("40");
     assert!(socket.next().into_text().starts_with("40{"));
@@ -119,8 +119,8 @@ fn pings_come_300_ms_after_each_pong_and_silence_of_200_ms_is_the_end() {
 }
 
 #[test]
-fn a_poll_brings_the_ping_and_who_neither_polls_nor_answers_is_gone() {
-    let node = Node::start_with(&BRISK);
+fn a_poll_returns_the_ping_and_an_unresponsive_session_is_closed() {
+    let node = Node::start_with(&FAST_HEARTBEAT);
     let query = polling(node.clients);
     for _ in 0..3 {
         assert_eq!(poll(node.clients, &query).body, "2");
@@ -139,7 +139,7 @@ fn a_poll_brings_the_ping_and_who_neither_polls_nor_answers_is_gone() {
 
 #[test]
 fn probe_and_upgrade_back_to_back_release_the_open_poll() {
-    let node = Node::start_with(&CALM);
+    let node = Node::start_with(&RELAXED);
     let query = polling(node.clients);
     let mut open = open_poll(node.clients, &query);
     let mut socket = WebSocket::open(node.clients, &query.replace("polling", "websocket")).unwrap();
@@ -147,28 +147,28 @@ fn probe_and_upgrade_back_to_back_release_the_open_poll() {
     socket.text("5");
     socket.text("40");
     assert_eq!(socket.next().into_text(), "3probe");
-    assert_eq!(open.answer().map(|answer| (answer.status, answer.body)), Some((200, "6".to_owned())));
+    assert_eq!(open.response().map(|response| (response.status, response.body)), Some((200, "6".to_owned())));
     assert!(socket.next().into_text().starts_with("40{"));
     for late in [poll(node.clients, &query), send(node.clients, &query, "3")] {
         assert_eq!((late.status, late.body.as_str()), (400, r#"{"code":3,"message":"Bad request"}"#));
     }
     let mut second = WebSocket::open(node.clients, &query.replace("polling", "websocket")).unwrap();
     assert!(matches!(second.next(), Frame::Close(_) | Frame::End));
-    socket.text(&question(7));
+    socket.text(&acked_event(7));
     assert_eq!(number_of(&socket.next().into_text()), 7, "the session lives on");
     node.stop().unwrap();
 }
 
 #[test]
 fn a_poll_that_comes_while_probing_is_released_soon() {
-    let node = Node::start_with(&CALM);
+    let node = Node::start_with(&RELAXED);
     let query = polling(node.clients);
     let mut socket = WebSocket::open(node.clients, &query.replace("polling", "websocket")).unwrap();
     socket.text("2probe");
     assert_eq!(socket.next().into_text(), "3probe");
     for _ in 0..3 {
-        let (answer, waited) = timed(|| poll(node.clients, &query));
-        assert_eq!(answer.body, "6");
+        let (response, waited) = timed(|| poll(node.clients, &query));
+        assert_eq!(response.body, "6");
         assert!(waited < Duration::from_millis(100) + SLACK, "{waited:?}");
     }
     node.stop().unwrap();
@@ -180,7 +180,7 @@ fn a_poll_that_comes_while_probing_is_released_soon() {
 fn the_switch_loses_and_reorders_nothing_in_either_direction() {
     const BEFORE: usize = 40;
     const AFTER: usize = 40;
-    let node = Node::start_with(&CALM);
+    let node = Node::start_with(&RELAXED);
     for turn in 0..4 {
         let query = polling(node.clients);
         assert_eq!(send(node.clients, &query, "40").body, "ok");
@@ -188,7 +188,7 @@ fn the_switch_loses_and_reorders_nothing_in_either_direction() {
         let mut socket = WebSocket::open(node.clients, &query.replace("polling", "websocket")).unwrap();
         let mut seen = Vec::new();
         for n in 0..BEFORE {
-            assert_eq!(send(node.clients, &query, &question(n)).body, "ok");
+            assert_eq!(send(node.clients, &query, &acked_event(n)).body, "ok");
             if n == turn * 10 {
                 socket.text("2probe");
             }
@@ -198,7 +198,7 @@ fn the_switch_loses_and_reorders_nothing_in_either_direction() {
             }
         }
         socket.text("5");
-        (BEFORE..BEFORE + AFTER).for_each(|n| socket.text(&question(n)));
+        (BEFORE..BEFORE + AFTER).for_each(|n| socket.text(&acked_event(n)));
         assert_eq!(socket.next().into_text(), "3probe");
         while seen.len() < BEFORE + AFTER {
             seen.push(number_of(&socket.next().into_text()));
@@ -212,26 +212,26 @@ fn the_switch_loses_and_reorders_nothing_in_either_direction() {
 
 #[test]
 fn a_close_packet_releases_the_open_poll_with_a_noop() {
-    let node = Node::start_with(&CALM);
+    let node = Node::start_with(&RELAXED);
     let query = polling(node.clients);
     let mut open = open_poll(node.clients, &query);
     assert_eq!(send(node.clients, &query, "1").body, "ok");
-    assert_eq!(open.answer().map(|answer| (answer.status, answer.body)), Some((200, "6".to_owned())));
+    assert_eq!(open.response().map(|response| (response.status, response.body)), Some((200, "6".to_owned())));
     assert!(is_unknown(&poll(node.clients, &query)) && is_unknown(&send(node.clients, &query, "3")));
     node.stop().unwrap();
 }
 
 #[test]
 fn a_second_poll_is_refused_and_ends_the_session_and_the_first_with_a_close() {
-    let node = Node::start_with(&CALM);
+    let node = Node::start_with(&RELAXED);
     for _ in 0..30 {
         let query = polling(node.clients);
         // Two connections are not ordered, so either poll may arrive second and be refused.
         let mut polls = [Connection::open(node.clients), Connection::open(node.clients)];
         polls.iter_mut().for_each(|poll| poll.send(&get(&query)));
-        let mut answers = polls.map(|mut poll| poll.answer().map(|answer| (answer.status, answer.body)));
-        answers.sort();
-        assert_eq!(answers, [(200, "1"), (400, "")].map(|(status, body)| Some((status, body.to_owned()))));
+        let mut responses = polls.map(|mut poll| poll.response().map(|response| (response.status, response.body)));
+        responses.sort();
+        assert_eq!(responses, [(200, "1"), (400, "")].map(|(status, body)| Some((status, body.to_owned()))));
         assert!(is_unknown(&poll(node.clients, &query)));
     }
     node.stop().unwrap();
@@ -239,11 +239,11 @@ fn a_second_poll_is_refused_and_ends_the_session_and_the_first_with_a_close() {
 
 #[test]
 fn a_server_that_closes_gives_the_open_poll_what_is_queued_and_then_the_close() {
-    let node = Node::start_with(&CALM);
+    let node = Node::start_with(&RELAXED);
     let query = polling(node.clients);
     let mut open = open_poll(node.clients, &query);
     send(node.clients, &query, "40\x1e49");
-    let last = open.answer().expect("an answer").body;
+    let last = open.response().expect("an answer").body;
     assert!(last.starts_with("40{") && !last.contains('\x1e'), "{last}");
     assert_eq!(poll(node.clients, &query).body, "1");
     assert!(is_unknown(&poll(node.clients, &query)));
@@ -258,8 +258,8 @@ fn a_server_that_closes_gives_the_open_poll_what_is_queued_and_then_the_close() 
 }
 
 #[test]
-fn a_server_that_closes_a_websocket_says_so_by_a_frame_and_not_by_a_packet() {
-    let node = Node::start_with(&CALM);
+fn the_server_closes_a_websocket_with_a_close_frame_and_no_packet() {
+    let node = Node::start_with(&RELAXED);
     let mut socket = WebSocket::connected(node.clients);
     socket.text("49");
     assert!(matches!(socket.next(), Frame::Close(Some(1002))));
@@ -270,16 +270,16 @@ fn a_server_that_closes_a_websocket_says_so_by_a_frame_and_not_by_a_packet() {
 
 #[test]
 fn every_namespace_has_its_own_public_id_and_none_is_the_session_id() {
-    let node = Node::start_with(&CALM);
+    let node = Node::start_with(&RELAXED);
     let (mut socket, sid) = WebSocket::session(node.clients);
     let mut ids = BTreeSet::from([sid]);
     for (connect, start) in [("40", "40{"), ("40/a", "40/a,{"), ("40/b?token=x,", "40/b,{"), ("40/c,{}", "40/c,{")] {
         socket.text(connect);
-        let answer = socket.next().into_text();
-        assert!(answer.starts_with(start), "{connect}: {answer}");
-        let answer = object(&answer);
-        assert_eq!(answer.as_object().unwrap().len(), 1, "a sid and nothing else");
-        assert!(ids.insert(answer["sid"].as_str().unwrap().to_owned()), "an id twice");
+        let response = socket.next().into_text();
+        assert!(response.starts_with(start), "{connect}: {response}");
+        let response = object(&response);
+        assert_eq!(response.as_object().unwrap().len(), 1, "a sid and nothing else");
+        assert!(ids.insert(response["sid"].as_str().unwrap().to_owned()), "an id twice");
     }
     // Leaving a namespace gets no reply and does not affect the others. Joining again gives a new id.
     for (leave, again) in [("41/a", "40/a"), ("41/b,", "40/b,")] {
@@ -287,14 +287,14 @@ fn every_namespace_has_its_own_public_id_and_none_is_the_session_id() {
         socket.text(again);
         assert!(ids.insert(object(&socket.next().into_text())["sid"].as_str().unwrap().to_owned()), "{leave}");
     }
-    socket.text(&question(3));
+    socket.text(&acked_event(3));
     assert_eq!(number_of(&socket.next().into_text()), 3);
     node.stop().unwrap();
 }
 
 #[test]
-fn whoever_breaks_the_rules_in_one_namespace_loses_the_whole_connection() {
-    let node = Node::start_with(&CALM);
+fn a_protocol_violation_in_one_namespace_closes_the_whole_connection() {
+    let node = Node::start_with(&RELAXED);
     for bad in [r#"42/other,["x"]"#, "40/a", r#"44/a,{"message":"x"}"#, "41/other", "43/other,1[]", "450-[\"x\"]", "4"]
     {
         let mut socket = WebSocket::connected(node.clients);
@@ -310,10 +310,10 @@ fn whoever_breaks_the_rules_in_one_namespace_loses_the_whole_connection() {
 // Socket.IO 1 and 2 clients, which derive their socket id from their session id.
 
 #[test]
-fn an_old_client_is_reached_by_what_it_calls_its_socket_and_others_see_another_id() {
-    let node = Node::start_example("verbs", &[CALM[0], ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
+fn a_legacy_client_is_reachable_by_its_own_id_and_has_a_different_public_id() {
+    let node = Node::start_example("verbs", &[RELAXED[0], ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
     let mut old = WebSocket::open(node.clients, "EIO=3&transport=websocket&user=ada")
-        .unwrap_or_else(|answer| panic!("{answer:?}"));
+        .unwrap_or_else(|response| panic!("{response:?}"));
     let sid = object(&old.next().into_text())["sid"].as_str().unwrap().to_owned();
     old.text("40/members");
     let mut other = WebSocket::connected(node.clients);
@@ -333,14 +333,14 @@ fn an_old_client_is_reached_by_what_it_calls_its_socket_and_others_see_another_i
 }
 
 #[test]
-fn an_old_client_gets_no_token_where_all_others_can_come_back() {
+fn a_legacy_client_gets_no_recovery_token_even_if_recovery_is_always_on() {
     let file = "[[namespace]]\nname = \"/\"\nrecovery = \"always\"\nallow_join = \"anonymous\"\nallow_publish = \"anonymous\"\n";
-    let node = Node::start_with_file(file, &[CALM[0], ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
+    let node = Node::start_with_file(file, &[RELAXED[0], ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
     let mut old =
-        WebSocket::open(node.clients, "EIO=3&transport=websocket").unwrap_or_else(|answer| panic!("{answer:?}"));
+        WebSocket::open(node.clients, "EIO=3&transport=websocket").unwrap_or_else(|response| panic!("{response:?}"));
     assert!(old.next().into_text().starts_with("0{"));
     assert_eq!(old.next().into_text(), "40");
-    assert!(old.ask("room:join", r#"{"room":"r"}"#).contains("\"ok\":true"));
+    assert!(old.call("room:join", r#"{"room":"r"}"#).contains("\"ok\":true"));
     old.text(r#"42["room:publish",{"room":"r","event":"e","args":[1],"echo":true}]"#);
     assert_eq!(old.next().into_text(), r#"42["e",1]"#);
     node.stop().unwrap();

@@ -13,7 +13,7 @@ use super::{
     Resume,
     context::Context,
     election::Terms,
-    log::Book,
+    log::SlotLog,
     pubsub::{OpenSlots, Slot},
 };
 use crate::{
@@ -66,7 +66,7 @@ pub(crate) struct ColdStart {
 #[derive(Debug)]
 pub(crate) enum Opening {
     /// It continues the saved epoch in this term, with the saved log.
-    Resume(Term, Box<Book>),
+    Resume(Term, Box<SlotLog>),
     /// It starts a new epoch.
     NewLineage,
 }
@@ -97,7 +97,7 @@ impl ColdStart {
     pub(super) fn save(&self, terms: &Terms, slots: &OpenSlots, now_ms: u64, cx: &Context) -> BTreeMap<u16, Bytes> {
         let current = terms
             .iter()
-            .map(|(number, seat)| (*number, save_term_state(seat, slots.log(*number), now_ms, cx.me()).encode()));
+            .map(|(number, state)| (*number, save_term_state(state, slots.log(*number), now_ms, cx.me()).encode()));
         // State of an earlier process remains valid until this one enters a later term.
         current.chain(self.saved.iter().map(|(number, saved)| (*number, saved.encode()))).collect()
     }
@@ -108,23 +108,23 @@ impl ColdStart {
         for (number, slot) in slots.iter() {
             match slot {
                 Slot::Owner(owner) => resume.insert(*number, owner.to_resume()),
-                Slot::Follower(_) => resume.remove(number),
+                Slot::Subscriber(_) => resume.remove(number),
             };
         }
         resume
     }
 
     /// Opens a slot on a standalone node.
-    pub(super) fn open_alone(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) -> Book {
-        let book = match self.resume.remove(&number) {
-            Some(resume) => Book::resume(resume, cx.config.started_ms),
+    pub(super) fn open_alone(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) -> SlotLog {
+        let slot_log = match self.resume.remove(&number) {
+            Some(resume) => SlotLog::resume(resume, cx.config.started_ms),
             None => {
                 let id = TermId { number: 1, lineage: terms.new_lineage_id() };
                 cx.disk.empty_log(number, id)
             }
         };
-        cx.disk.mark(number, book.term.lineage, None, &mut cx.outputs);
-        book
+        cx.disk.mark(number, slot_log.term.lineage, None, &mut cx.outputs);
+        slot_log
     }
 
     /// Discards the slot's saved state if the term that this node enters supersedes it.
@@ -173,8 +173,8 @@ impl ColdStart {
     }
 
     /// Advertises to a peer what this node holds of the selected dormant slots.
-    pub(super) fn advertise(&self, node: NodeId, meant: impl Fn(u16) -> bool, cx: &mut Context) {
-        for slot in self.dormant.slots().filter(|slot| meant(*slot)) {
+    pub(super) fn advertise(&self, node: NodeId, selects: impl Fn(u16) -> bool, cx: &mut Context) {
+        for slot in self.dormant.slots().filter(|slot| selects(*slot)) {
             self.send_holding(&[node], slot, cx);
         }
     }
@@ -225,7 +225,10 @@ impl ColdStart {
         let terms = self.dormant.last_term(number).into_iter().chain(terms.term(number));
         let Triple { owner, replica, .. } = terms.max_by_key(|term| term.id.number)?.triple;
         let mut holders = std::iter::once(owner).chain(replica);
-        Some(holders.all(|life| life.node == cx.config.node || cx.liveness.has_sent_terms(life.node)))
+        Some(
+            holders
+                .all(|incarnation| incarnation.node == cx.config.node || cx.liveness.has_sent_terms(incarnation.node)),
+        )
     }
 
     /// Decides how to open an ownerless slot; `None` while other nodes may still bring better evidence.
@@ -241,13 +244,13 @@ impl ColdStart {
             return None;
         }
         if let Some(proof) = self.dormant.proof(number).filter(|proof| proof.node == cx.config.node)
-            && let Some(book) = self.take_saved_log(number, now, now_ms, cx)
+            && let Some(slot_log) = self.take_saved_log(number, now, now_ms, cx)
         {
-            let known = terms.get(number).map_or(0, |seat| seat.term.id.number);
+            let known = terms.get(number).map_or(0, |state| state.term.id.number);
             let id = TermId { number: proof.highest.max(known) + 1, ..proof.term.id };
             let term = Term { id, parent: proof.term.id, triple: self.initial_replica_set(number, now, cx) };
             self.dormant.remove(number);
-            return Some(Opening::Resume(term, Box::new(book)));
+            return Some(Opening::Resume(term, Box::new(slot_log)));
         }
         // During a cold start even a slot that no node has advertised may have history on one that is still starting.
         // Nodes with empty disks start first, and know only from their seeds that others are missing.
@@ -259,24 +262,24 @@ impl ColdStart {
     }
 
     /// This node starts a new epoch, so the slot is no longer dormant. Returns its saved log, if that is usable.
-    pub(super) fn claim(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
+    pub(super) fn claim(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<SlotLog> {
         self.dormant.remove(number);
         self.take_saved_log(number, now, now_ms, cx)
     }
 
     /// Removes the saved state of a slot and returns its log.
-    fn take_saved_log(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
+    fn take_saved_log(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<SlotLog> {
         let saved = self.saved.remove(&number)?;
         let intact = cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
-        saved.book(&cx.config.limits, now, now_ms).filter(|_| intact)
+        saved.slot_log(&cx.config.limits, now, now_ms).filter(|_| intact)
     }
 
     /// The replica set for a slot that this node opens. The replica is a node with a working store, preferably the one
     /// that already holds the most of the slot.
     pub(super) fn initial_replica_set(&self, number: u16, now: Instant, cx: &Context) -> Triple {
         let mut others = cx.liveness.candidates(number, now);
-        others.sort_by_key(|life| {
-            (cx.stores.peer_has_failed(life.node), Reverse(self.dormant.last_on(number, life.node)))
+        others.sort_by_key(|incarnation| {
+            (cx.stores.peer_has_failed(incarnation.node), Reverse(self.dormant.last_on(number, incarnation.node)))
         });
         Triple { owner: cx.me(), replica: others.first().copied(), witness: others.get(1).copied() }
     }

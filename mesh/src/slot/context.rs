@@ -27,12 +27,12 @@ mod stores;
 mod timers;
 
 pub(crate) use disk::Disk;
-pub(crate) use liveness::HEARD;
 use liveness::Liveness;
+pub(crate) use liveness::REACHABLE_WITHIN;
 pub(crate) use outputs::{Due, Outputs};
 use pace::Pace;
 pub(crate) use pace::lane_of;
-pub(crate) use scans::Scanner;
+pub(crate) use scans::ScanPurpose;
 use scans::Scans;
 use stats::Stats;
 use stores::Stores;

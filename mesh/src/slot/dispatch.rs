@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::{
     Scanned, Slots, Stamp,
-    context::{Scanner, lane_of},
-    log::{MERGED, Range, Reply, RoomFacts},
+    context::{ScanPurpose, lane_of},
+    log::{HistoryReply, MERGED, Range, RoomState},
     pubsub::{handle_digest, renew_lease},
-    read::Early,
+    read::DeferredRequest,
     replication::{serve_page, serve_scanned},
 };
 use crate::{
@@ -43,7 +43,7 @@ impl Slots {
     /// Handles a new link to an incarnation of `node`, and sends everything that was waiting for it.
     pub fn handle_link_up(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
         self.cx.liveness.link_up(node, generation, now);
-        self.tell_terms(node);
+        self.send_all_terms(node);
         for number in self.slots.logs().map(|(number, _)| number).collect::<Vec<_>>() {
             if let Some(mut owner) = self.owner(number) {
                 owner.resume_replication(node);
@@ -56,7 +56,7 @@ impl Slots {
     }
 
     /// Sends a newly linked peer all terms, followed by an end marker in each lane.
-    fn tell_terms(&mut self, node: NodeId) {
+    fn send_all_terms(&mut self, node: NodeId) {
         for lane in 0..LANES {
             self.cx.send_store_state(node, u16::from(lane));
         }
@@ -85,7 +85,7 @@ impl Slots {
     pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
         self.slots.handle_overflow(node, lane, now, &mut self.cx);
         self.terms.handle_overflow(node, lane);
-        self.presence.distrust(node, |number| lane_of(number) == lane, now);
+        self.presence.mark_stale(node, |number| lane_of(number) == lane, now);
         self.cx.pace.note_overflow(node, lane);
         self.cx.timers.sweep_soon(now);
     }
@@ -124,14 +124,14 @@ impl Slots {
                 Ok(())
             }
             LaneMessage::Frame(frame) => {
-                if let Some(follower) = self.slots.subscriber_mut(frame.slot) {
-                    follower.handle_committed_frame(from, &Arc::new(frame), now, &mut self.cx);
+                if let Some(subscriber) = self.slots.subscriber_mut(frame.slot) {
+                    subscriber.handle_committed_frame(from, &Arc::new(frame), now, &mut self.cx);
                 }
                 Ok(())
             }
             LaneMessage::Keep(term, frame) => {
-                if let Some(seat) = self.terms.get_mut(frame.slot) {
-                    seat.handle_replicate(from, term, frame, bytes.clone(), &mut self.cx);
+                if let Some(state) = self.terms.get_mut(frame.slot) {
+                    state.handle_replicate(from, term, frame, bytes.clone(), &mut self.cx);
                 }
                 Ok(())
             }
@@ -148,11 +148,11 @@ impl Slots {
     ) -> Result<(), DecodeError> {
         let key = |room: &[u8]| RoomKey::from_bytes(Bytes::copy_from_slice(room)).ok_or(DecodeError::MalformedName);
         match control {
-            Control::InterestAdd { room } => self.handle_interest(from, &key(room)?),
+            Control::InterestAdd { room } => self.handle_subscribe(from, &key(room)?),
             Control::InterestDrop { room } => self.slots.unsubscribe(from, &key(room)?, &mut self.cx),
             Control::InterestAck { room, lineage, head, last } => {
-                let facts = RoomFacts { lineage, head, last };
-                self.handle_interest_ack(from, &key(room)?, facts, now, now_ms);
+                let room_state = RoomState { lineage, head, last };
+                self.handle_subscribe_ack(from, &key(room)?, room_state, now, now_ms);
             }
             Control::Published { slot, shard: MERGED, oseq, .. } => {
                 self.handle_merged(slot, from, oseq, now, now_ms);
@@ -167,7 +167,7 @@ impl Slots {
             }
             Control::NotOwner { slot } => {
                 self.slots.schedule_resend(from, slot, now, &mut self.cx);
-                self.presence.distrust(from, |number| number == slot, now);
+                self.presence.mark_stale(from, |number| number == slot, now);
             }
             Control::Resend { slot } => self.slots.schedule_resend(from, slot, now, &mut self.cx),
             Control::Resync { shard, of, lane } => self.handle_resync(from, (shard, of), lane, now, now_ms),
@@ -177,8 +177,8 @@ impl Slots {
             Control::InterestLost(slot) => {
                 self.slots.resubscribe(from, |number| number == slot, &self.terms, now, &mut self.cx);
             }
-            Control::Presence { room, said } => self.handle_said(from, &key(room)?, said, now, now_ms)?,
-            Control::Slot { slot, say } => self.handle_say(from, slot, say, now, now_ms),
+            Control::Presence { room, said } => self.handle_presence_message(from, &key(room)?, said, now, now_ms)?,
+            Control::Slot { slot, say } => self.handle_term_message(from, slot, say, now, now_ms),
             Control::Told { shard, of, lane } => self.cx.liveness.handle_terms_sent(from, (shard, of), lane, now),
             Control::LeaseAsk { room } => {
                 let room = key(room)?;
@@ -186,9 +186,10 @@ impl Slots {
             }
             Control::Lease { room, upto, nodes } => {
                 let room = key(room)?;
-                if let Some(follower) = self.slots.subscriber_mut(room.slot()).filter(|slot| slot.owner() == Some(from))
+                if let Some(subscriber) =
+                    self.slots.subscriber_mut(room.slot()).filter(|slot| slot.owner() == Some(from))
                 {
-                    follower.leases_mut().update(&room, upto, nodes, now);
+                    subscriber.leases_mut().update(&room, upto, nodes, now);
                 }
             }
             Control::Beat => {}
@@ -197,20 +198,20 @@ impl Slots {
     }
 
     /// Handles a peer's election, replication or merge message for a slot.
-    pub(super) fn handle_say(&mut self, from: NodeId, number: u16, say: Say, now: Instant, now_ms: u64) {
+    pub(super) fn handle_term_message(&mut self, from: NodeId, number: u16, message: Say, now: Instant, now_ms: u64) {
         let Some(from) = self.cx.liveness.linked_incarnation(from) else { return };
-        match say {
+        match message {
             Say::Ask { term, next } => {
-                self.hear(number, from, term, now, now_ms);
-                self.handle_ask(number, from, next, now, now_ms);
+                self.observe_term(number, from, term, now, now_ms);
+                self.handle_vote_request(number, from, next, now, now_ms);
             }
-            Say::Exists(term) => self.hear(number, from, term, now, now_ms),
+            Say::Exists(term) => self.observe_term(number, from, term, now, now_ms),
             Say::Began { term, from: after, stamped, base } => {
-                self.hear(number, from, term, now, now_ms);
+                self.observe_term(number, from, term, now, now_ms);
                 if self
                     .terms
                     .get_mut(number)
-                    .is_some_and(|seat| seat.handle_term_start(number, from, &term, &mut self.cx))
+                    .is_some_and(|state| state.handle_term_start(number, from, &term, &mut self.cx))
                 {
                     self.backfill.begin_backfill(
                         number,
@@ -222,10 +223,10 @@ impl Slots {
                     );
                     self.terms.end_handover(number, now, &mut self.cx);
                 }
-                self.handle_shown(number, from, term.id, after, now, now_ms);
+                self.handle_commit(number, from, term.id, after, now, now_ms);
             }
-            Say::Ack { term, n, whole } => self.handle_ack(number, from, term, (n, whole), now, now_ms),
-            Say::Shown { term, n } => self.handle_shown(number, from, term, n, now, now_ms),
+            Say::Ack { term, n, whole: complete } => self.handle_ack(number, from, term, (n, complete), now, now_ms),
+            Say::Shown { term, n } => self.handle_commit(number, from, term, n, now, now_ms),
             Say::Yield { term } => {
                 let transition = self.terms.handle_yield(number, from, &term, &self.slots, now, &mut self.cx);
                 self.apply(number, transition, now, now_ms);
@@ -239,9 +240,9 @@ impl Slots {
     }
 
     /// The owner has committed the frames up to `n`.
-    fn handle_shown(&mut self, number: u16, from: Life, id: TermId, n: u64, now: Instant, now_ms: u64) {
-        if let Some(seat) = self.terms.get_mut(number).filter(|seat| seat.trusts(from, id)) {
-            seat.commit_copy(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
+    fn handle_commit(&mut self, number: u16, from: Life, id: TermId, n: u64, now: Instant, now_ms: u64) {
+        if let Some(state) = self.terms.get_mut(number).filter(|state| state.trusts(from, id)) {
+            state.commit_copy(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
         }
     }
 
@@ -258,9 +259,9 @@ impl Slots {
     /// Resubscribes to the rooms of one shard and lane of an owner that dropped frames for this node.
     fn handle_resync(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant, now_ms: u64) {
         let of = u16::from(of.max(1));
-        let meant = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
-        self.slots.resubscribe(from, meant, &self.terms, now, &mut self.cx);
-        self.presence.resync(from, meant, now);
+        let selects = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
+        self.slots.resubscribe(from, selects, &self.terms, now, &mut self.cx);
+        self.presence.resync(from, selects, now);
         self.perform_presence(now, now_ms);
     }
 
@@ -270,9 +271,9 @@ impl Slots {
         let parsed = match Request::decode(body) {
             Ok(Request::History { room, after, upto, of, count, newest, size, oldest_ms }) => {
                 RoomKey::from_bytes(Bytes::copy_from_slice(room)).map(|room| {
-                    let size = size.min(self.cx.config.limits.kept(&room).size);
+                    let size = size.min(self.cx.config.limits.retention_of(&room).size);
                     let count = count.min(size);
-                    (room, Range { after, upto, of, count, newest, size, oldest_ms })
+                    (room, Range { after, upto, lineage: of, count, newest, size, oldest_ms })
                 })
             }
             Ok(Request::Presence { room }) => return self.handle_presence_request(request, room),
@@ -286,9 +287,11 @@ impl Slots {
             Ok(Request::Figures | Request::Load | Request::Balance(_) | Request::Sockets { .. }) => None,
             Ok(Request::Facts { .. }) | Err(_) => None,
         };
-        let Some((room, range)) = parsed else { return self.cx.outputs.respond(request, Reply::Unavailable.encode()) };
-        if !self.defers(room.slot(), || Early::Read(request, room.clone(), range)) {
-            self.read_for(request, room, range);
+        let Some((room, range)) = parsed else {
+            return self.cx.outputs.respond(request, HistoryReply::Unavailable.encode());
+        };
+        if !self.try_defer(room.slot(), || DeferredRequest::Read(request, room.clone(), range)) {
+            self.read_for_peer(request, room, range);
         }
     }
 
@@ -309,9 +312,9 @@ impl Slots {
     /// The store's reply to `Output::Scan`; `None` = it could not read.
     pub fn handle_scanned(&mut self, scan: u64, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         match self.cx.scans.finish(scan) {
-            Some(Scanner::Peer(request, slot)) => serve_scanned(request, slot, scanned, &mut self.cx),
-            Some(Scanner::Merge(number)) => self.handle_merge_scanned(number, scanned, now, now_ms),
-            Some(Scanner::Recall(number)) => self.handle_recalled(number, scanned, now, now_ms),
+            Some(ScanPurpose::Peer(request, slot)) => serve_scanned(request, slot, scanned, &mut self.cx),
+            Some(ScanPurpose::Merge(number)) => self.handle_merge_scanned(number, scanned, now, now_ms),
+            Some(ScanPurpose::Recovery(number)) => self.handle_recovery_page(number, scanned, now, now_ms),
             None => {}
         }
     }

@@ -20,9 +20,9 @@ use super::{
     Ask, Slots,
     cold_start::Opening,
     context::Context,
-    log::{Book, Waiter},
-    pubsub::{Follower, Leftovers, Slot},
-    read::Early,
+    log::{SlotLog, Waiter},
+    pubsub::{Leftovers, Slot, Subscriber},
+    read::DeferredRequest,
 };
 use crate::wire::{
     message::{FLAG_MAYBE_DUPLICATE, Frame},
@@ -36,109 +36,111 @@ mod terms;
 
 pub(crate) use failover::{check_owner, check_replica};
 pub(crate) use moves::Moves;
-pub(crate) use term_state::{Copy, Durability, Hole, Lead, Role, Seat, Source};
+pub(crate) use term_state::{BackfillStep, Durability, OwnerState, ReplicaState, Role, Source, TermState};
 use terms::Previous;
 pub(crate) use terms::{Terms, Transition};
 
 /// The backfill step and fence of a copy that has no holes.
-const NOTHING: (Hole, u64) = (Hole::Closed, u64::MAX);
+const NO_HOLES: (BackfillStep, u64) = (BackfillStep::Done, u64::MAX);
 /// How long a new owner keeps a slot that the ring assigns to another node.
-const STAY: Duration = Duration::from_millis(500);
+const MIN_OWNERSHIP: Duration = Duration::from_millis(500);
 
 impl Slots {
     /// Carries out a transition that a component has decided on.
     pub(super) fn apply(&mut self, number: u16, transition: Transition, now: Instant, now_ms: u64) {
         match transition {
             Transition::Stay => {}
-            Transition::Enter(term) => self.enter(number, term, now, now_ms),
+            Transition::Enter(term) => self.enter_term(number, term, now, now_ms),
             Transition::NewLineage => self.begin_lineage(number, now, now_ms),
-            Transition::Reconfigure => self.change_seats(number, now, now_ms),
+            Transition::Reconfigure => self.change_replica_set(number, now, now_ms),
             Transition::ContinueMerge => self.merge(number, now, now_ms),
             Transition::AbortMerge => self.stop_merging(number, now, now_ms),
         }
     }
 
     /// Handles a term that a peer reports, and enters it if it supersedes the current one.
-    pub(super) fn hear(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
+    pub(super) fn observe_term(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
         let transition = self.terms.observe_term(number, from, term, &mut self.slots, now, &mut self.cx);
         self.apply(number, transition, now, now_ms);
     }
 
     /// Handles a vote request, like Raft's `RequestVote`. Grants it if the proposal is valid and this node has not
     /// voted for another.
-    pub(super) fn handle_ask(&mut self, number: u16, from: Life, next: Term, now: Instant, now_ms: u64) {
+    pub(super) fn handle_vote_request(&mut self, number: u16, from: Life, next: Term, now: Instant, now_ms: u64) {
         let me = self.cx.me();
         if self.terms.vote(number, from, &next, &mut self.cx) {
             // This is the second vote, so the term now exists.
-            self.enter(number, next, now, now_ms);
+            self.enter_term(number, next, now, now_ms);
             // The proposer may have died, so notify every member of the new replica set.
-            let others = next.triple.members().filter(|life| *life != from && *life != me);
-            for life in std::iter::once(from).chain(others) {
-                self.cx.send_term_message(number, life, Say::Exists(next));
+            let others = next.triple.members().filter(|incarnation| *incarnation != from && *incarnation != me);
+            for incarnation in std::iter::once(from).chain(others) {
+                self.cx.send_term_message(number, incarnation, Say::Exists(next));
             }
         }
     }
 
     /// Enters a term that already exists, and takes the role that it assigns to this node.
-    pub(super) fn enter(&mut self, number: u16, next: Term, now: Instant, now_ms: u64) {
+    pub(super) fn enter_term(&mut self, number: u16, next: Term, now: Instant, now_ms: u64) {
         let me = self.cx.me();
         let Previous { role, is_parent, ended, keeps_copy } = self.terms.leave(number, &next, me);
         let missed = role.is_some() && !is_parent;
         self.backfill.end_term(number, next.triple.replica == Some(me));
         self.cold_start.outdate_saved(number, next.id);
 
-        let (book, whole, missing) = match role {
-            Some(Role::Leads(lead)) if next.triple.owner == me => {
-                self.terms.assume(number, next, Role::Leads(lead.renewed()));
-                self.begin(number, now_ms);
+        let (slot_log, complete, missing) = match role {
+            Some(Role::Owner(owner_state)) if next.triple.owner == me => {
+                self.terms.assume(number, next, Role::Owner(owner_state.renewed()));
+                self.begin_term(number, now_ms);
                 return self.publish_held(number, now, now_ms);
             }
-            Some(Role::Leads(lead)) => {
-                self.terms.assume(number, next, Role::Watches(None));
-                let brought = lead.merge.is_some();
-                let book = self.step_down(number, lead, now, now_ms);
-                self.cx.disk.note_head(number, book.as_ref().map_or(0, |book| book.n));
+            Some(Role::Owner(owner_state)) => {
+                self.terms.assume(number, next, Role::Observer(None));
+                let merged = owner_state.merge.is_some();
+                let slot_log = self.step_down(number, owner_state, now, now_ms);
+                self.cx.disk.note_head(number, slot_log.as_ref().map_or(0, |slot_log| slot_log.last_offset));
                 // Discard the log if it has uncommitted frames, whose offsets the new owner may have reassigned, or if
                 // a merge has removed its frames from the disk.
-                let book = book.filter(|book| !brought && book.tail.is_empty());
-                let whole = book.is_some() && is_parent;
-                (book, whole, NOTHING)
+                let slot_log = slot_log.filter(|slot_log| !merged && slot_log.tail.is_empty());
+                let complete = slot_log.is_some() && is_parent;
+                (slot_log, complete, NO_HOLES)
             }
-            Some(Role::Copies(copy)) => (copy.book, copy.whole && is_parent, (copy.hole, copy.fence)),
+            Some(Role::Replica(copy)) => (copy.slot_log, copy.complete && is_parent, (copy.step, copy.fence)),
             // If the replica proposed this witness as owner, nothing was committed since it was the replica itself, so
             // its copy is complete.
-            Some(Role::Watches(kept)) => (kept, is_parent && next.triple.owner == me, NOTHING),
-            None => (None, false, NOTHING),
+            Some(Role::Observer(kept)) => (kept, is_parent && next.triple.owner == me, NO_HOLES),
+            None => (None, false, NO_HOLES),
         };
-        if let Some(book) = &book {
-            self.cx.disk.note_head(number, book.n);
+        if let Some(slot_log) = &slot_log {
+            self.cx.disk.note_head(number, slot_log.last_offset);
         }
         if let Some(ended) = ended {
             announce_epoch_change(number, &ended, next, &mut self.cx);
         }
         if next.triple.owner == me {
-            return match book {
-                Some(book) if whole => self.become_owner(number, next, book, Some(now + STAY), now, now_ms),
-                book => {
+            return match slot_log {
+                Some(slot_log) if complete => {
+                    self.become_owner(number, next, slot_log, Some(now + MIN_OWNERSHIP), now, now_ms)
+                }
+                slot_log => {
                     // An incomplete copy is never proposed as owner. If it happens anyway, continuity is unproven, so
                     // start a new epoch.
-                    self.terms.assume(number, next, Role::Copies(Copy::new(book, whole, missing)));
+                    self.terms.assume(number, next, Role::Replica(ReplicaState::new(slot_log, complete, missing)));
                     self.begin_lineage(number, now, now_ms);
                 }
             };
         }
         let role = if next.triple.replica == Some(me) {
-            Role::Copies(Copy::new(book, whole, missing))
+            Role::Replica(ReplicaState::new(slot_log, complete, missing))
         } else {
-            Role::Watches(book.filter(|_| whole && keeps_copy))
+            Role::Observer(slot_log.filter(|_| complete && keeps_copy))
         };
         self.terms.assume(number, next, role);
         if (ended.is_some() || missed)
-            && let Some(follower) = self.slots.subscriber_mut(number)
+            && let Some(subscriber) = self.slots.subscriber_mut(number)
         {
             // Force a resubscribe even if the owner is the same node, because another node may have owned the slot in
             // between.
-            follower.set_owner(None);
+            subscriber.set_owner(None);
         }
         self.reassign(number, now);
         self.terms.note_owner_changed();
@@ -149,117 +151,127 @@ impl Slots {
         &mut self,
         number: u16,
         term: Term,
-        mut book: Book,
+        mut slot_log: SlotLog,
         stays_until: Option<Instant>,
         now: Instant,
         now_ms: u64,
     ) {
         // Publishes that are retried during the takeover get their offsets in this term.
-        book.begin(term.id);
-        self.terms.assume(number, term, Role::Leads(Lead { base: book.n, stays_until, ..Lead::default() }));
-        self.take_over(number, book, None, now, now_ms);
-        self.begin(number, now_ms);
+        slot_log.begin(term.id);
+        self.terms.assume(
+            number,
+            term,
+            Role::Owner(OwnerState { base: slot_log.last_offset, stays_until, ..OwnerState::default() }),
+        );
+        self.take_over(number, slot_log, None, now, now_ms);
+        self.begin_term(number, now_ms);
     }
 
     /// Makes this node the slot's owner with the given log. Local members receive the frames that they missed, or a gap
     /// notice. `begins` is the first term of a new epoch, if one starts.
-    pub(super) fn take_over(&mut self, number: u16, mut book: Book, begins: Option<TermId>, now: Instant, now_ms: u64) {
-        let follower = match self.slots.remove(number) {
-            Some(Slot::Follower(follower)) => Some(follower),
+    pub(super) fn take_over(
+        &mut self,
+        number: u16,
+        mut slot_log: SlotLog,
+        begins: Option<TermId>,
+        now: Instant,
+        now_ms: u64,
+    ) {
+        let subscriber = match self.slots.remove(number) {
+            Some(Slot::Subscriber(subscriber)) => Some(subscriber),
             Some(Slot::Owner(_)) | None => None,
         };
-        let led = follower.as_ref().and_then(Follower::owner).is_some_and(|owner| owner != self.cx.config.node);
+        let led = subscriber.as_ref().and_then(Subscriber::owner).is_some_and(|owner| owner != self.cx.config.node);
         if led || begins.is_none() {
-            self.presence.take(number, now);
+            self.presence.note_takeover(number, now);
         }
         let readings = self.reads.take_slot(number);
-        book.inherit(now);
+        slot_log.inherit(now);
         let Leftovers { missed, lost, pending, joins } =
-            follower.map(|follower| follower.into_owner(&mut book, begins.is_some())).unwrap_or_default();
+            subscriber.map(|subscriber| subscriber.into_owner(&mut slot_log, begins.is_some())).unwrap_or_default();
         if let Some(id) = begins {
-            book.restamp(id, now);
+            slot_log.move_tail_to_epoch(id, now);
         }
 
-        self.occupancy.compare(number, &book);
+        self.occupancy.compare(number, &slot_log);
         for (shards, frame) in missed {
             self.cx.outputs.deliver(shards, &frame);
         }
         for room in lost {
-            self.cx.outputs.notify_gap(&book, &room);
+            self.cx.outputs.notify_gap(&slot_log, &room);
         }
-        self.slots.insert(number, Slot::Owner(book));
-        for (frame, ask) in pending.into_publishes() {
-            self.publish_frame(frame, ask, false, now, now_ms);
+        self.slots.insert(number, Slot::Owner(slot_log));
+        for (frame, propose) in pending.into_publishes() {
+            self.publish_frame(frame, propose, false, now, now_ms);
         }
         for (room, join) in joins {
             self.join(&room, join, now, now_ms);
         }
-        for (room, asker) in readings {
-            self.read_again(&room, asker, now, now_ms);
+        for (room, requester) in readings {
+            self.read_again(&room, requester, now, now_ms);
         }
     }
 
     /// Starts a term as the owner: announces it to all peers and sends the tail to the replica.
-    pub(super) fn begin(&mut self, number: u16, now_ms: u64) {
+    pub(super) fn begin_term(&mut self, number: u16, now_ms: u64) {
         let Some(mut owner) = self.owner(number) else { return };
         owner.begin_term();
-        self.release_tail(number, now_ms);
+        self.commit_tail(number, now_ms);
         self.terms.note_owner_changed();
     }
 
     /// Turns an owned slot into a subscribed one: subscribes to the rooms with local members, and forwards the
     /// uncommitted local publishes to the new owner. The term state must already have its new role. Returns the slot's
     /// log.
-    fn step_down(&mut self, number: u16, lead: Lead, now: Instant, now_ms: u64) -> Option<Book> {
-        let Some(Slot::Owner(mut book)) = self.slots.remove(number) else { return None };
-        let follower = Follower::from_owner(number, &mut book);
-        self.slots.insert(number, Slot::Follower(follower));
+    fn step_down(&mut self, number: u16, owner_state: OwnerState, now: Instant, now_ms: u64) -> Option<SlotLog> {
+        let Some(Slot::Owner(mut slot_log)) = self.slots.remove(number) else { return None };
+        let subscriber = Subscriber::from_owner(number, &mut slot_log);
+        self.slots.insert(number, Slot::Subscriber(subscriber));
         let here = |waiter: &Waiter| match waiter {
-            Waiter::Here(ask, _) => Some(*ask),
-            Waiter::There { .. } => None,
+            Waiter::Local(propose, _) => Some(*propose),
+            Waiter::Remote { .. } => None,
         };
-        let uncommitted = book
-            .tail
-            .iter()
-            .flat_map(|tailed| tailed.waiting.iter().filter_map(here).map(|ask| (unstamped(&tailed.frame), ask)));
-        let Lead { held, early, .. } = lead;
+        let uncommitted = slot_log.tail.iter().flat_map(|entry| {
+            entry.waiting.iter().filter_map(here).map(|propose| (without_position(&entry.frame), propose))
+        });
+        let OwnerState { held, deferred, .. } = owner_state;
         let held = held.into_publishes();
         let again: Vec<(Frame, Ask)> = uncommitted.chain(held).collect();
         self.reassign(number, now);
-        for request in early {
+        for request in deferred {
             match request {
-                Early::Asked(room, asker) => self.read_again(&room, asker, now, now_ms),
-                Early::Interest(..) | Early::Read(..) => request.refuse(&mut self.cx.outputs),
+                DeferredRequest::Local(room, requester) => self.read_again(&room, requester, now, now_ms),
+                DeferredRequest::Subscribe(..) | DeferredRequest::Read(..) => request.refuse(&mut self.cx.outputs),
             }
         }
-        for (frame, ask) in again {
-            self.publish_frame(frame, ask, false, now, now_ms);
+        for (frame, propose) in again {
+            self.publish_frame(frame, propose, false, now, now_ms);
         }
-        Some(book)
+        Some(slot_log)
     }
 
     /// Points a slot that another node owns at its current owner, and resends the pending requests there.
     pub(super) fn reassign(&mut self, number: u16, now: Instant) {
         let owner = self.owner_of(number);
-        let Some(follower) = self.slots.subscriber_mut(number) else { return };
-        if !follower.set_owner(owner) {
+        let Some(subscriber) = self.slots.subscriber_mut(number) else { return };
+        if !subscriber.set_owner(owner) {
             return;
         }
 
         if let Some(owner) = owner {
             self.terms.check_owner_term(number, owner, &mut self.cx);
-            follower.resync_with_owner(owner, self.terms.lineage_of(number), now, &mut self.cx);
+            subscriber.resync_with_owner(owner, self.terms.lineage_of(number), now, &mut self.cx);
         }
         let readings = self.reads.take_slot(number);
         let now_ms = self.cx.timers.now_ms();
-        for (room, asker) in readings {
-            self.read_again(&room, asker, now, now_ms);
+        for (room, requester) in readings {
+            self.read_again(&room, requester, now, now_ms);
         }
     }
 
     /// Handles a slot that a client needs and this node does not own: opens it if this node should own it, and
     /// otherwise subscribes at its owner.
-    pub(super) fn open_or_follow(&mut self, number: u16) {
+    pub(super) fn open_or_subscribe(&mut self, number: u16) {
         let Some(now) = self.cx.timers.now() else { return };
         if self.terms.is_ownerless(number, &self.cx) && self.owner_of(number) == Some(self.cx.config.node) {
             self.open_ownerless(number, now, self.cx.timers.now_ms());
@@ -270,9 +282,9 @@ impl Slots {
     /// Becomes the owner of an ownerless slot, unless other nodes may still advertise a better log.
     pub(super) fn open_ownerless(&mut self, number: u16, now: Instant, now_ms: u64) {
         match self.cold_start.opening(number, &self.terms, now, now_ms, &self.cx) {
-            Some(Opening::Resume(term, book)) => {
+            Some(Opening::Resume(term, slot_log)) => {
                 self.backfill.cancel_offer(number);
-                self.become_owner(number, term, *book, None, now, now_ms);
+                self.become_owner(number, term, *slot_log, None, now, now_ms);
             }
             Some(Opening::NewLineage) => self.begin_lineage(number, now, now_ms),
             None => {}
@@ -280,19 +292,19 @@ impl Slots {
     }
 
     /// Proposes the wanted replica set. A change of owner is proposed only when all frames are committed.
-    fn change_seats(&mut self, number: u16, now: Instant, now_ms: u64) {
+    fn change_replica_set(&mut self, number: u16, now: Instant, now_ms: u64) {
         let wanted = self.moves.next_replica_set(number, &self.terms, now, &self.cx);
-        let hands_over = wanted.is_some_and(|triple| triple.owner != self.cx.me());
-        let (Some(book), Some(lead)) = (self.slots.log(number), self.terms.as_owner_mut(number)) else {
+        let hands_over = wanted.is_some_and(|replica_set| replica_set.owner != self.cx.me());
+        let (Some(slot_log), Some(owner_state)) = (self.slots.log(number), self.terms.as_owner_mut(number)) else {
             return;
         };
-        if hands_over && !(book.tail.is_empty() && lead.acked == Some(book.n)) {
-            lead.busy_looks = lead.busy_looks.saturating_add(1);
+        if hands_over && !(slot_log.tail.is_empty() && owner_state.acked == Some(slot_log.last_offset)) {
+            owner_state.busy_ticks = owner_state.busy_ticks.saturating_add(1);
             return;
         }
-        let was_busy = std::mem::take(&mut lead.busy_looks) > 0;
-        if let Some(triple) = wanted {
-            let transition = self.terms.propose(number, triple, now, &mut self.cx);
+        let was_busy = std::mem::take(&mut owner_state.busy_ticks) > 0;
+        if let Some(replica_set) = wanted {
+            let transition = self.terms.propose(number, replica_set, now, &mut self.cx);
             self.apply(number, transition, now, now_ms);
         }
         if was_busy {
@@ -306,9 +318,11 @@ impl Slots {
         self.moves.finish(number);
         let mut next = Some(number);
         while let Some(number) = next.filter(|_| !self.cx.liveness.is_stopping(now)) {
-            let is_free = |seat: &Seat| seat.voted.is_none() && seat.lead().is_some_and(|lead| lead.merge.is_none());
+            let is_free = |state: &TermState| {
+                state.voted.is_none() && state.as_owner().is_some_and(|owner_state| owner_state.merge.is_none())
+            };
             if self.terms.get(number).is_some_and(is_free) {
-                self.change_seats(number, now, now_ms);
+                self.change_replica_set(number, now, now_ms);
             }
             next = self.moves.next_waiting();
         }
@@ -316,7 +330,7 @@ impl Slots {
 }
 
 /// Strips a frame's position so that it can be published again, marked as a resend.
-fn unstamped(frame: &Frame) -> Frame {
+fn without_position(frame: &Frame) -> Frame {
     Frame { lineage: 0, term: 0, n: 0, prev: 0, flags: frame.flags | FLAG_MAYBE_DUPLICATE, ..frame.clone() }
 }
 

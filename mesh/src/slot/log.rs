@@ -14,14 +14,14 @@ mod term_starts;
 
 pub(crate) use dedupe::{ID_WINDOW, RECENT_MAX};
 pub use history::{Found, History, Scanned, Want};
-pub(crate) use history::{Range, Reply, RoomFacts, UNREACHABLE, assemble};
+pub(crate) use history::{HistoryReply, Range, RoomState, UNREACHABLE, assemble};
 pub use limits::{Keep, Limits, Retention};
-pub(crate) use merged::{MERGED, brought};
+pub(crate) use merged::{MERGED, to_merged_frame};
 pub use resume::Resume;
 pub(crate) use room_log::{RoomLog, from_memory};
 pub(crate) use shards::Shards;
-pub(crate) use slot_log::{Book, BookRoom, Nodes, Rules, Verdict, Waiter};
-pub(crate) use term_starts::Starts;
+pub(crate) use slot_log::{Nodes, PublishContext, PublishOutcome, SlotLog, SlotRoom, Waiter};
+pub(crate) use term_starts::TermStarts;
 
 /// Identifies a request from a shard of this node, so that the reply can be routed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,9 +19,9 @@ use std::{sync::Arc, time::Instant};
 
 use super::{
     Scanned, Slots,
-    context::{Due, Scanner},
-    election::{Lead, Role},
-    log::{MERGED, Rules, Verdict, Waiter, brought},
+    context::{Due, ScanPurpose},
+    election::{OwnerState, Role},
+    log::{MERGED, PublishContext, PublishOutcome, Waiter, to_merged_frame},
     pubsub::Slot,
 };
 use crate::{NodeId, wire::message::Frame};
@@ -36,23 +36,38 @@ impl Slots {
         self.backfill.cancel_offer(number);
         let saved = self.cold_start.dormant().last_term(number).map(|term| term.id.number);
         let wanted = self.cold_start.initial_replica_set(number, now, &self.cx);
-        let (term, unasked, role) = self.terms.leave_for_new_lineage(number, saved, wanted, &self.cx);
+        let (term, missing_quorum, role) = self.terms.leave_for_new_lineage(number, saved, wanted, &self.cx);
         let id = term.id;
-        let (lead, book) = match role {
-            Some(Role::Leads(Lead { held, early, finds, recalls, apart, .. })) => {
-                (Lead { held, early, finds, recalls, apart, ..Lead::default() }, None)
+        let (owner_state, slot_log) = match role {
+            Some(Role::Owner(OwnerState {
+                held,
+                deferred: early,
+                salvaged,
+                scanning_disk: recalls,
+                in_other_epoch: apart,
+                ..
+            })) => (
+                OwnerState {
+                    held,
+                    deferred: early,
+                    salvaged,
+                    scanning_disk: recalls,
+                    in_other_epoch: apart,
+                    ..OwnerState::default()
+                },
+                None,
+            ),
+            Some(Role::Replica(copy)) => {
+                let (whole, salvaged) = self.backfill.salvage_replica(number, copy, &mut self.cx);
+                (OwnerState { salvaged, ..OwnerState::default() }, whole)
             }
-            Some(Role::Copies(copy)) => {
-                let (whole, finds) = self.backfill.salvage_replica(number, copy, &mut self.cx);
-                (Lead { finds, ..Lead::default() }, whole)
-            }
-            Some(Role::Watches(kept)) => (Lead::default(), kept),
-            None => (Lead::default(), None),
+            Some(Role::Observer(kept)) => (OwnerState::default(), kept),
+            None => (OwnerState::default(), None),
         };
-        let book = book.or(self.cold_start.claim(number, now, now_ms, &self.cx));
+        let slot_log = slot_log.or(self.cold_start.claim(number, now, now_ms, &self.cx));
         self.backfill.cancel_request(number);
-        let mut reads = lead.recalls;
-        self.terms.assume(number, term, Role::Leads(Lead { recalls: true, unasked, ..lead }));
+        let mut reads = owner_state.scanning_disk;
+        self.terms.assume(number, term, Role::Owner(OwnerState { scanning_disk: true, missing_quorum, ..owner_state }));
 
         match self.slots.get_mut(number) {
             Some(Slot::Owner(owned)) => {
@@ -61,72 +76,72 @@ impl Slots {
                 // resubscribes.
                 owned.drop_nodes(|node| !self.cx.liveness.is_responsive(node, now));
                 self.cx.outputs.schedule(Due::Leases, number);
-                owned.restamp(id, now);
+                owned.move_tail_to_epoch(id, now);
                 let mut rooms: Vec<_> = owned.rooms.keys().cloned().collect();
                 rooms.sort_unstable();
                 rooms.iter().for_each(|room| self.cx.outputs.notify_gap(owned, room));
             }
-            Some(Slot::Follower(_)) | None => {
-                if book.is_none() {
-                    self.find_shown(number);
+            Some(Slot::Subscriber(_)) | None => {
+                if slot_log.is_none() {
+                    self.salvage_delivered(number);
                 }
                 reads = self.cx.disk.holds(number);
-                let book = book.unwrap_or_else(|| self.cx.disk.empty_log(number, id));
-                self.take_over(number, book, Some(id), now, now_ms);
+                let slot_log = slot_log.unwrap_or_else(|| self.cx.disk.empty_log(number, id));
+                self.take_over(number, slot_log, Some(id), now, now_ms);
                 if reads {
-                    self.cx.scans.start(number, 0, Scanner::Recall(number), &mut self.cx.outputs);
+                    self.cx.scans.start(number, 0, ScanPurpose::Recovery(number), &mut self.cx.outputs);
                 }
             }
         }
         self.cx.disk.mark(number, id.lineage, None, &mut self.cx.outputs);
-        self.begin(number, now_ms);
+        self.begin_term(number, now_ms);
         if !reads {
-            self.end_recall(number, now, now_ms);
+            self.finish_recovery_scan(number, now, now_ms);
         }
     }
 
     /// Collects the frames that local members received from the previous owner, to merge them into the new epoch.
-    fn find_shown(&mut self, number: u16) {
-        let Some(follower) = self.slots.subscriber(number) else { return };
-        let rooms = follower.rooms().values();
-        let mut shown: Vec<Arc<Frame>> = rooms.flat_map(|room| room.log.range(0, u64::MAX).cloned()).collect();
-        shown.sort_unstable_by_key(|frame| frame.n);
-        if let Some(lead) = self.terms.as_owner_mut(number)
-            && lead.finds.is_empty()
+    fn salvage_delivered(&mut self, number: u16) {
+        let Some(subscriber) = self.slots.subscriber(number) else { return };
+        let rooms = subscriber.rooms().values();
+        let mut delivered: Vec<Arc<Frame>> = rooms.flat_map(|room| room.log.range(0, u64::MAX).cloned()).collect();
+        delivered.sort_unstable_by_key(|frame| frame.n);
+        if let Some(owner_state) = self.terms.as_owner_mut(number)
+            && owner_state.salvaged.is_empty()
         {
-            lead.finds = shown;
+            owner_state.salvaged = delivered;
         }
     }
 
     /// Adds one page of the disk scan to the deduplication state.
-    pub(super) fn handle_recalled(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
+    pub(super) fn handle_recovery_page(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         if self.terms.as_owner(number).is_none() {
             return;
         }
-        let Some(book) = self.slots.log_mut(number) else { return };
+        let Some(slot_log) = self.slots.log_mut(number) else { return };
         let Scanned { frames, next } = scanned.unwrap_or_default();
         for frame in frames {
-            book.recall(&frame, now, now_ms);
+            slot_log.record_stored_publish(&frame, now, now_ms);
         }
         if next == 0 {
-            self.end_recall(number, now, now_ms);
+            self.finish_recovery_scan(number, now, now_ms);
         } else {
-            self.cx.scans.start(number, next, Scanner::Recall(number), &mut self.cx.outputs);
+            self.cx.scans.start(number, next, ScanPurpose::Recovery(number), &mut self.cx.outputs);
         }
     }
 
     /// After the disk scan: merges the frames that only memory has, then opens the slot for publishes.
-    fn end_recall(&mut self, number: u16, now: Instant, now_ms: u64) {
+    fn finish_recovery_scan(&mut self, number: u16, now: Instant, now_ms: u64) {
         let (me, base) = (self.cx.me(), self.cx.scans.merge_base(number));
-        let Some(lead) = self.terms.as_owner_mut(number) else { return };
-        lead.recalls = false;
-        let finds = std::mem::take(&mut lead.finds);
+        let Some(owner_state) = self.terms.as_owner_mut(number) else { return };
+        owner_state.scanning_disk = false;
+        let salvaged = std::mem::take(&mut owner_state.salvaged);
         let (limits, alone) = (self.cx.config.limits.clone(), self.terms.is_alone(number));
-        let rules = Rules { limits: &limits, storage: Ok(()), alone, remember: true, now, now_ms };
-        for (oseq, frame) in (base + 1..).zip(finds) {
-            let Some(book) = self.slots.log_mut(number) else { return };
-            let verdict = book.publish(brought(&frame, me, oseq, true), false, &rules);
-            if let Verdict::Refuse(why) = verdict {
+        let rules = PublishContext { limits: &limits, storage: Ok(()), alone, remember: true, now, now_ms };
+        for (oseq, frame) in (base + 1..).zip(salvaged) {
+            let Some(slot_log) = self.slots.log_mut(number) else { return };
+            let outcome = slot_log.publish(to_merged_frame(&frame, me, oseq, true), false, &rules);
+            if let PublishOutcome::Refuse(why) = outcome {
                 tracing::warn!(
                     slot = number,
                     ?why,
@@ -134,34 +149,34 @@ impl Slots {
                 );
                 break;
             }
-            self.perform(number, verdict, Waiter::There { node: me.node, shard: MERGED, oseq }, now_ms);
+            self.apply_outcome(number, outcome, Waiter::Remote { node: me.node, shard: MERGED, oseq }, now_ms);
         }
         self.publish_held(number, now, now_ms);
-        self.release_tail(number, now_ms);
+        self.commit_tail(number, now_ms);
     }
 
     /// Advances a merge: sends the next frames, reads more from the store, or finishes.
     pub(super) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let Some(lead) = self.terms.as_owner_mut(number) else {
+        let Some(owner_state) = self.terms.as_owner_mut(number) else {
             return self.backfill.continue_merge(number, &mut self.terms, &mut self.cx);
         };
-        if let Some(merge) = &mut lead.merge
+        if let Some(merge) = &mut owner_state.merge
             && merge.advance(number, &mut self.cx)
         {
             let into = merge.target();
             // The winning epoch now has all these frames, under new offsets.
             self.cx.disk.forget(number, &mut self.cx.outputs);
-            self.enter(number, into, now, now_ms);
+            self.enter_term(number, into, now, now_ms);
         }
     }
 
     /// Abandons the owner's merge, and opens the slot for publishes again.
     pub(super) fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
-        if let Some(lead) = self.terms.as_owner_mut(number) {
-            lead.merge = None;
+        if let Some(owner_state) = self.terms.as_owner_mut(number) {
+            owner_state.merge = None;
         }
         self.publish_held(number, now, now_ms);
-        self.release_tail(number, now_ms);
+        self.commit_tail(number, now_ms);
     }
 
     /// Queues the frames of one scanned page that the merge target lacks.

@@ -1,12 +1,12 @@
 //! Presence: the list of a room's members, held by the slot's owner and replicated to the nodes that have members in
 //! the room.
 //!
-//! Each node has a [`Roll`] for each of its rooms with presence. A node is the only writer of its own
+//! Each node has a [`MemberList`] for each of its rooms with presence. A node is the only writer of its own
 //! members and reports them to the owner. The owner gives every change a sequence number, and the other nodes apply the
 //! owner's changes. So all members see the changes in the same order, and a socket is listed before its join continues.
 //!
 //! Invariants:
-//! - A list changes together with the notification of local members (`Effect::Tell`), so a snapshot and the later
+//! - A list changes together with the notification of local members (`Effect::Notify`), so a snapshot and the later
 //!   events are always consistent.
 //! - After any loss between two nodes, the subscriber resends all its members (`Said::Mine`), and the differences are
 //!   reported as changes.
@@ -42,18 +42,18 @@ mod requests;
 mod roll;
 mod subscriber;
 
-use parts::Parted;
+use parts::DecodedPart;
 #[cfg(fuzzing)]
 pub(crate) use parts::assert_one_form;
 pub use requests::Roster;
-use roll::{Crowded, Roll, Stream};
+use roll::{ListFull, MemberList, Stream};
 
 /// How long owners wait after a view change for the other nodes to resend their members.
 const SETTLE: Duration = Duration::from_secs(1);
 /// The interval between retries for rooms with waiting joins or subscriptions.
 const RETRY: Duration = Duration::from_millis(250);
 /// How long a node waits for the owner's reply before it resends its members, even if no loss is known.
-const PATIENT: Duration = Duration::from_secs(1);
+const RESEND_AFTER: Duration = Duration::from_secs(1);
 
 /// A member of a room's presence list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ enum Effect {
     /// Send the bytes to a node, in the room's lane.
     Send { to: NodeId, room: RoomKey, bytes: Bytes },
     /// Notify the members on these shards of a change.
-    Tell { room: RoomKey, shards: Shards, change: Change },
+    Notify { room: RoomKey, shards: Shards, change: Change },
     /// Continue a join whose member is now listed.
     Proceed { room: RoomKey, join: PendingJoin },
     /// Refuse a join.
@@ -91,84 +91,84 @@ enum Effect {
 pub(crate) struct Presence {
     me: NodeId,
     /// The grace period for which the members of an unreachable node stay listed.
-    ghost: Duration,
+    grace_period: Duration,
     /// Unreachable nodes, each with the end of its members' grace period.
-    ghosts: BTreeMap<NodeId, Instant>,
+    grace_deadlines: BTreeMap<NodeId, Instant>,
     /// The nodes in the current view.
-    here: BTreeSet<NodeId>,
+    view_nodes: BTreeSet<NodeId>,
     /// The generation of each node at its last link.
     generations: BTreeMap<NodeId, u64>,
-    rolls: HashMap<RoomKey, Roll>,
+    lists: HashMap<RoomKey, MemberList>,
     /// Slots recently taken over from another owner, each with the time until which other nodes may know members that
     /// this node does not.
-    taken: BTreeMap<u16, Instant>,
+    taken_over: BTreeMap<u16, Instant>,
     /// Until this time, this node withholds the lists that it owns, while other nodes resend their members.
     settle_at: Option<Instant>,
     /// Rooms in which a join or the subscription is waiting for the owner.
     waiting: BTreeSet<RoomKey>,
     wake_at: Option<Instant>,
     /// Presence queries sent to owners, by request id.
-    asked: HashMap<u64, (RoomKey, Ask)>,
+    queries: HashMap<u64, (RoomKey, Ask)>,
     effects: VecDeque<Effect>,
 }
 
 impl Presence {
-    pub(super) fn new(me: NodeId, ghost: Duration) -> Presence {
+    pub(super) fn new(me: NodeId, grace_period: Duration) -> Presence {
         Presence {
             me,
-            ghost,
-            ghosts: BTreeMap::new(),
-            here: BTreeSet::new(),
+            grace_period,
+            grace_deadlines: BTreeMap::new(),
+            view_nodes: BTreeSet::new(),
             generations: BTreeMap::new(),
-            rolls: HashMap::new(),
-            taken: BTreeMap::new(),
+            lists: HashMap::new(),
+            taken_over: BTreeMap::new(),
             settle_at: None,
             waiting: BTreeSet::new(),
             wake_at: None,
-            asked: HashMap::new(),
+            queries: HashMap::new(),
             effects: VecDeque::new(),
         }
     }
 
     /// Returns the room's list, and creates it if needed. A new list in a slot that was just taken over is withheld
     /// until the other nodes have resent their members.
-    fn roll(&mut self, room: &RoomKey, owner: Option<NodeId>, now: Instant) -> &mut Roll {
-        let taken = owner == Some(self.me) && self.taken.get(&room.slot()).is_some_and(|until| now < *until);
-        if taken && !self.rolls.contains_key(room) {
+    fn list_mut(&mut self, room: &RoomKey, owner: Option<NodeId>, now: Instant) -> &mut MemberList {
+        let taken = owner == Some(self.me) && self.taken_over.get(&room.slot()).is_some_and(|until| now < *until);
+        if taken && !self.lists.contains_key(room) {
             self.settle_at.get_or_insert(now + SETTLE);
         }
-        self.rolls.entry(room.clone()).or_insert_with(|| Roll::new(owner))
+        self.lists.entry(room.clone()).or_insert_with(|| MemberList::new(owner))
     }
 
     /// Records that this node took the slot over from another owner.
-    pub(super) fn take(&mut self, slot: u16, now: Instant) {
-        self.taken.insert(slot, now + self.ghost);
+    pub(super) fn note_takeover(&mut self, slot: u16, now: Instant) {
+        self.taken_over.insert(slot, now + self.grace_period);
     }
 
     /// Adds a local member. Its join continues once the owner has listed it.
     fn enter(&mut self, room: &RoomKey, owner: Option<NodeId>, member: Member, join: PendingJoin, now: Instant) {
         let me = self.me;
-        let roll = self.roll(room, owner, now);
-        let is_new = roll.add_own(member.clone(), join.ask.shard);
-        if roll.owner == Some(me) {
-            if self.list(room, me, member.clone()) == Err(Crowded) {
+        let list = self.list_mut(room, owner, now);
+        let is_new = list.add_own(member.clone(), join.ask.shard);
+        if list.owner == Some(me) {
+            if self.add_member(room, me, member.clone()) == Err(ListFull) {
                 self.effects.push_back(Effect::Refuse { ask: join.ask, why: Refusal::LimitReached });
                 return;
             }
         } else if is_new {
-            match (roll.owner, roll.stream) {
+            match (list.owner, list.stream) {
                 // The members already sent to the owner do not include this one, so send it separately.
-                (Some(owner), Stream::Following | Stream::Asking { asked_at: Some(_) }) => {
+                (Some(owner), Stream::Live | Stream::Subscribing { requested_at: Some(_) }) => {
                     let (id, body) = (member.id.as_bytes(), member.body.as_bytes());
                     let bytes = Said::Enter { id, body }.encode(room);
                     self.effects.push_back(Effect::Send { to: owner, room: room.clone(), bytes });
                 }
-                (Some(_), Stream::Asking { asked_at: None }) => self.say_all(room, now),
+                (Some(_), Stream::Subscribing { requested_at: None }) => self.send_members(room, now),
                 (None, _) => {}
             }
         }
-        if let Some(roll) = self.rolls.get_mut(room) {
-            roll.waiting.push((member.id, join));
+        if let Some(list) = self.lists.get_mut(room) {
+            list.waiting.push((member.id, join));
         }
         self.wait(room, now);
         self.advance(room);
@@ -178,14 +178,14 @@ impl Presence {
     /// shard or node stays listed.
     fn depart(&mut self, room: &RoomKey, id: &ByteString, shard: u8) {
         let me = self.me;
-        let Some(roll) = self.rolls.get_mut(room).filter(|roll| !roll.has_moved(id, shard)) else { return };
-        roll.remove_own(id);
-        for join in roll.take_waiting(id) {
+        let Some(list) = self.lists.get_mut(room).filter(|list| !list.has_moved(id, shard)) else { return };
+        list.remove_own(id);
+        for join in list.take_waiting(id) {
             let join = PendingJoin { present: false, ..join };
             self.effects.push_back(Effect::Proceed { room: room.clone(), join });
         }
-        match roll.owner {
-            Some(owner) if owner == me && roll.is_listed_by(me, id) => self.unlist(room, id),
+        match list.owner {
+            Some(owner) if owner == me && list.is_listed_by(me, id) => self.remove_member(room, id),
             Some(owner) if owner == me => {}
             Some(owner) => {
                 let bytes = Said::Depart { id: id.as_bytes() }.encode(room);
@@ -198,15 +198,15 @@ impl Presence {
 
     /// Handles a peer's presence message for a room that `owner` owns. Returns `false` if this node cannot accept it,
     /// so the peer must resend all its members to the current owner. On an error, nothing changes.
-    fn handle_said(
+    fn handle_presence_message(
         &mut self,
         from: NodeId,
         room: &RoomKey,
         owner: Option<NodeId>,
-        said: Said<'_>,
+        message: Said<'_>,
         now: Instant,
     ) -> Result<bool, DecodeError> {
-        match said {
+        match message {
             Said::Enter { id, body } => Ok(self.handle_enter(from, room, member(id, body)?)),
             Said::Depart { id } => Ok(self.handle_depart(from, room, &name(id)?)),
             Said::Change { seq, node, id, body } => {
@@ -215,21 +215,21 @@ impl Presence {
                 Ok(true)
             }
             Said::Crowded { id } => {
-                self.handle_crowded(from, room, &name(id)?);
+                self.handle_list_full(from, room, &name(id)?);
                 Ok(true)
             }
             Said::Mine { part } => {
                 if owner == Some(self.me) {
-                    self.roll(room, owner, now);
+                    self.list_mut(room, owner, now);
                 }
-                Ok(self.handle_mine(from, room, Parted::decode(part)?, now))
+                Ok(self.handle_node_members(from, room, DecodedPart::decode(part)?, now))
             }
             Said::Elsewhere => {
                 self.handle_elsewhere(from, room, now);
                 Ok(true)
             }
             Said::List { seq, part } => {
-                self.handle_list(from, room, seq, Parted::decode(part)?, now);
+                self.handle_list(from, room, seq, DecodedPart::decode(part)?, now);
                 Ok(true)
             }
         }
@@ -238,21 +238,21 @@ impl Presence {
     /// Points each list at its slot's current owner, and resends the local members where the owner has changed.
     fn handle_owners(&mut self, owner_of: impl Fn(u16) -> Option<NodeId>, alone: bool, now: Instant) {
         self.settle_at = if alone { Some(now) } else { Some(now + SETTLE) };
-        let rooms: Vec<RoomKey> = self.rolls.keys().cloned().collect();
+        let rooms: Vec<RoomKey> = self.lists.keys().cloned().collect();
         for room in rooms {
             let owner = owner_of(room.slot());
-            let Some(roll) = self.rolls.get_mut(&room).filter(|roll| roll.owner != owner) else { continue };
-            let before = std::mem::replace(&mut roll.owner, owner);
-            roll.begin_again();
+            let Some(list) = self.lists.get_mut(&room).filter(|list| list.owner != owner) else { continue };
+            let before = std::mem::replace(&mut list.owner, owner);
+            list.reset_replication();
             if let Some(to) = before.filter(|before| *before != self.me) {
                 // The previous owner may not know yet that it lost the slot, or may soon own it again.
                 let bytes = Said::Elsewhere.encode(&room);
                 self.effects.push_back(Effect::Send { to, room: room.clone(), bytes });
             }
             if owner == Some(self.me) {
-                self.vouch_for_own(&room);
+                self.list_own_members(&room);
             } else {
-                self.say_all(&room, now);
+                self.send_members(&room, now);
             }
             self.forget_if_unused(&room);
         }
@@ -262,32 +262,33 @@ impl Presence {
     /// owns wait for a resync.
     pub(super) fn handle_link_down(&mut self, node: NodeId, now: Instant) {
         let me = self.me;
-        let owned = self.rolls.iter_mut().filter(|(_, roll)| roll.owner == Some(me));
+        let owned = self.lists.iter_mut().filter(|(_, list)| list.owner == Some(me));
         let rooms: Vec<RoomKey> = owned.map(|(room, _)| room.clone()).collect();
         for room in rooms {
-            let Some(roll) = self.rolls.get_mut(&room) else { continue };
-            roll.nodes.remove(&node);
-            roll.owed.remove(&node);
-            roll.incoming.forget(node);
+            let Some(list) = self.lists.get_mut(&room) else { continue };
+            list.nodes.remove(&node);
+            list.awaiting_list.remove(&node);
+            list.incoming.forget(node);
             self.forget_if_unused(&room);
         }
-        self.haunt(node, now);
-        self.distrust(node, |_| true, now);
+        self.start_grace(node, now);
+        self.mark_stale(node, |_| true, now);
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         // No grace period ends while the lists are withheld.
-        let leave_at = self.ghosts.values().min().map(|at| self.settle_at.map_or(*at, |settle_at| settle_at.max(*at)));
+        let leave_at =
+            self.grace_deadlines.values().min().map(|at| self.settle_at.map_or(*at, |settle_at| settle_at.max(*at)));
         [self.wake_at, self.settle_at, leave_at].into_iter().flatten().min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
-        self.taken.retain(|_, until| now < *until);
+        self.taken_over.retain(|_, until| now < *until);
         let settles = self.settle_at.is_some_and(|at| at <= now);
         self.settle_at = self.settle_at.filter(|_| !settles);
         // Remove expired members before joins continue. A join reads the list when it continues, and that list must not
         // be ahead of the notifications.
-        self.lay_ghosts(now);
+        self.expire_grace(now);
         if settles {
             self.settle(now);
         }
@@ -296,12 +297,12 @@ impl Presence {
         }
         self.wake_at = None;
         for room in std::mem::take(&mut self.waiting) {
-            let Some(roll) = self.rolls.get_mut(&room) else { continue };
+            let Some(list) = self.lists.get_mut(&room) else { continue };
             let overdue =
-                roll.take_overdue(now).into_iter().map(|join| Effect::Refuse { ask: join.ask, why: UNREACHABLE });
+                list.take_overdue(now).into_iter().map(|join| Effect::Refuse { ask: join.ask, why: UNREACHABLE });
             self.effects.extend(overdue);
-            if roll.is_due(now, PATIENT) {
-                self.say_all(&room, now);
+            if list.is_due(now, RESEND_AFTER) {
+                self.send_members(&room, now);
             }
             self.wait(&room, now);
         }
@@ -310,10 +311,10 @@ impl Presence {
     /// Continues the joins whose member is listed, if the list is complete.
     fn advance(&mut self, room: &RoomKey) {
         let settled = self.settle_at.is_none();
-        let Some(roll) = self.rolls.get_mut(room) else { return };
-        let whole = if roll.owner == Some(self.me) { settled } else { roll.stream == Stream::Following };
-        if whole {
-            let ready = roll.take_ready().into_iter();
+        let Some(list) = self.lists.get_mut(room) else { return };
+        let complete = if list.owner == Some(self.me) { settled } else { list.stream == Stream::Live };
+        if complete {
+            let ready = list.take_ready().into_iter();
             self.effects.extend(ready.map(|join| Effect::Proceed { room: room.clone(), join }));
         }
     }
@@ -321,7 +322,7 @@ impl Presence {
     /// Schedules a retry if a join or the subscription of the room is waiting.
     fn wait(&mut self, room: &RoomKey, now: Instant) {
         let me = self.me;
-        if self.rolls.get(room).is_some_and(|roll| roll.is_waiting(me)) {
+        if self.lists.get(room).is_some_and(|list| list.is_waiting(me)) {
             self.waiting.insert(room.clone());
             self.wake_at.get_or_insert(now + RETRY);
         }
@@ -329,8 +330,8 @@ impl Presence {
 
     fn forget_if_unused(&mut self, room: &RoomKey) {
         let me = self.me;
-        if self.rolls.get(room).is_some_and(|roll| roll.is_unused(me)) {
-            self.rolls.remove(room);
+        if self.lists.get(room).is_some_and(|list| list.is_unused(me)) {
+            self.lists.remove(room);
             self.waiting.remove(room);
         }
     }

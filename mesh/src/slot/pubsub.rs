@@ -23,9 +23,9 @@ pub(crate) use digest::handle_digest;
 pub use occupancy::News;
 pub(crate) use occupancy::Occupancy;
 pub(crate) use open_slots::{OpenSlots, Slot};
-pub(crate) use publish::count_from;
+pub(crate) use publish::first_oseq;
 #[cfg(test)]
-pub(crate) use subscriber::Followed;
-pub(crate) use subscriber::{Follower, Leftovers, Stream, Subscribed};
-pub(crate) use unacked::Queue;
+pub(crate) use subscriber::Subscription;
+pub(crate) use subscriber::{Leftovers, Stream, Subscribed, Subscriber};
+pub(crate) use unacked::PublishQueue;
 pub(crate) use volatile::{renew_lease, send_lease_updates};

@@ -22,7 +22,7 @@ use super::{
     Answer, Ask, Found, Output, Slots, Want,
     context::Context,
     election::Terms,
-    log::{Book, Range, Reply, RoomFacts, assemble, from_memory},
+    log::{HistoryReply, Range, RoomState, SlotLog, assemble, from_memory},
     presence::Presence,
     pubsub::{OpenSlots, Slot, Stream, Subscribed},
 };
@@ -35,9 +35,9 @@ use crate::{
 mod deferred;
 mod pending;
 
-pub(crate) use deferred::Early;
-use pending::{Asker, PendingPage, Reading};
+pub(crate) use deferred::DeferredRequest;
 pub(crate) use pending::{PendingJoin, Reads};
+use pending::{PendingPage, PendingRead, Requester};
 
 /// A join fails if the room outruns its history read this many times.
 const ATTEMPTS_MAX: u8 = 8;
@@ -45,18 +45,19 @@ const ATTEMPTS_MAX: u8 = 8;
 impl Slots {
     /// Joins a socket on `ask.shard` to `room`. The reply is `Answer::Joined`.
     pub fn handle_join(&mut self, room: &RoomKey, want: Want, ask: Ask, now: Instant, now_ms: u64) {
-        let deadline = now + self.cx.config.limits.patience_of(want);
+        let deadline = now + self.cx.config.limits.join_timeout(want);
         self.join(room, PendingJoin::new(ask, want, deadline, false), now, now_ms);
     }
 
     pub(super) fn join(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, now_ms: u64) {
         let number = room.slot();
         self.open(number);
-        if self.slots.subscriber_mut(number).is_some_and(|follower| !follower.admit(room, join, now, &mut self.cx)) {
+        if self.slots.subscriber_mut(number).is_some_and(|subscriber| !subscriber.admit(room, join, now, &mut self.cx))
+        {
             return;
         }
-        if !self.defers(number, || Early::Asked(room.clone(), Asker::Join(join))) {
-            self.reader().read_history(room, Asker::Join(join), join.want, now_ms);
+        if !self.try_defer(number, || DeferredRequest::Local(room.clone(), Requester::Join(join))) {
+            self.reader().read_history(room, Requester::Join(join), join.want, now_ms);
         }
     }
 
@@ -66,9 +67,9 @@ impl Slots {
     }
 
     /// On the owner: subscribes a peer to `room`, and replies with the position at which its stream starts.
-    pub(super) fn handle_interest(&mut self, from: NodeId, room: &RoomKey) {
+    pub(super) fn handle_subscribe(&mut self, from: NodeId, room: &RoomKey) {
         let number = room.slot();
-        if self.defers(number, || Early::Interest(from, room.clone())) {
+        if self.try_defer(number, || DeferredRequest::Subscribe(from, room.clone())) {
             return;
         }
         self.open(number);
@@ -78,16 +79,16 @@ impl Slots {
     }
 
     /// The owner has acknowledged a subscription: serves the joins that waited, or fetches what is missing first.
-    pub(super) fn handle_interest_ack(
+    pub(super) fn handle_subscribe_ack(
         &mut self,
         from: NodeId,
         room: &RoomKey,
-        facts: RoomFacts,
+        room_state: RoomState,
         now: Instant,
         now_ms: u64,
     ) {
-        let Some(follower) = self.slots.subscriber_mut(room.slot()) else { return };
-        match follower.handle_subscribe_ack(from, room, facts, &mut self.cx) {
+        let Some(subscriber) = self.slots.subscriber_mut(room.slot()) else { return };
+        match subscriber.handle_subscribe_ack(from, room, room_state, &mut self.cx) {
             Some(Subscribed::Open(joins)) => joins.into_iter().for_each(|join| self.join(room, join, now, now_ms)),
             Some(Subscribed::Missing(read, range)) => self.reader().fetch_missing(read, room, range),
             None => {}
@@ -102,18 +103,18 @@ impl Slots {
 
     fn read_page(&mut self, room: &RoomKey, page: PendingPage, now_ms: u64) {
         self.open(room.slot());
-        if !self.defers(room.slot(), || Early::Asked(room.clone(), Asker::Page(page))) {
-            self.reader().read_history(room, Asker::Page(page), page.want, now_ms);
+        if !self.try_defer(room.slot(), || DeferredRequest::Local(room.clone(), Requester::Page(page))) {
+            self.reader().read_history(room, Requester::Page(page), page.want, now_ms);
         }
     }
 
     /// On the owner: reads history for another node.
-    pub(super) fn read_for(&mut self, request: u64, room: RoomKey, range: Range) {
+    pub(super) fn read_for_peer(&mut self, request: u64, room: RoomKey, range: Range) {
         self.open(room.slot());
-        let Some(facts) = self.slots.log(room.slot()).map(|book| book.facts(&room)) else {
-            return Asker::Peer(request).refuse(&mut self.cx.outputs);
+        let Some(room_state) = self.slots.log(room.slot()).map(|book| book.room_state(&room)) else {
+            return Requester::Peer(request).refuse(&mut self.cx.outputs);
         };
-        self.reader().dispatch(Reading::new(room, Asker::Peer(request), range, Some(facts)));
+        self.reader().dispatch(PendingRead::new(room, Requester::Peer(request), range, Some(room_state)));
     }
 
     /// Handles the store's reply to `Output::Read`; `None` if the read failed.
@@ -122,33 +123,35 @@ impl Slots {
     }
 
     /// Restarts a read after a failure or a change of owner.
-    pub(super) fn read_again(&mut self, room: &RoomKey, asker: Asker, now: Instant, now_ms: u64) {
-        match asker {
-            Asker::Join(join) => self.join(room, join, now, now_ms),
-            Asker::Page(page) => self.read_page(room, page, now_ms),
-            Asker::Peer(request) => self.cx.outputs.respond(request, Reply::Unavailable.encode()),
+    pub(super) fn read_again(&mut self, room: &RoomKey, requester: Requester, now: Instant, now_ms: u64) {
+        match requester {
+            Requester::Join(join) => self.join(room, join, now, now_ms),
+            Requester::Page(page) => self.read_page(room, page, now_ms),
+            Requester::Peer(request) => self.cx.outputs.respond(request, HistoryReply::Unavailable.encode()),
             // The new owner's reply to the subscription shows which frames are still missing.
-            Asker::Stream => {}
+            Requester::Stream => {}
         }
     }
 
     /// Holds back a request while a new owner has uncommitted inherited frames, and returns whether it did.
-    pub(super) fn defers(&mut self, number: u16, request: impl FnOnce() -> Early) -> bool {
+    pub(super) fn try_defer(&mut self, number: u16, request: impl FnOnce() -> DeferredRequest) -> bool {
         self.owner(number).is_some_and(|mut owner| owner.defer(request))
     }
 
     /// Serves the requests that a new owner held back.
-    pub(super) fn answer_early(&mut self, early: Vec<Early>) {
+    pub(super) fn serve_deferred(&mut self, deferred: Vec<DeferredRequest>) {
         let Some(now) = self.cx.timers.now() else { return };
-        for early in early {
-            match early {
-                Early::Interest(node, room) => {
+        for deferred in deferred {
+            match deferred {
+                DeferredRequest::Subscribe(node, room) => {
                     if self.cx.liveness.is_linked(node) {
-                        self.handle_interest(node, &room);
+                        self.handle_subscribe(node, &room);
                     }
                 }
-                Early::Asked(room, asker) => self.read_again(&room, asker, now, self.cx.timers.now_ms()),
-                Early::Read(request, room, range) => self.read_for(request, room, range),
+                DeferredRequest::Local(room, requester) => {
+                    self.read_again(&room, requester, now, self.cx.timers.now_ms())
+                }
+                DeferredRequest::Read(request, room, range) => self.read_for_peer(request, room, range),
             }
         }
     }
@@ -170,204 +173,215 @@ pub(super) struct Reader<'a> {
 
 impl Reader<'_> {
     /// Replies from memory if it holds the whole range, and otherwise starts a read.
-    fn read_history(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
-        let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
-        let mut facts = None;
+    fn read_history(&mut self, room: &RoomKey, requester: Requester, want: Want, now_ms: u64) {
+        let range = want.range(self.cx.config.limits.readable_by(want, room), now_ms);
+        let mut room_state = None;
         let needs_owner =
-            matches!(asker, Asker::Page(..)) && self.slots.reachable_owner(room.slot(), self.cx).is_some();
+            matches!(requester, Requester::Page(..)) && self.slots.reachable_owner(room.slot(), self.cx).is_some();
         if let Some((known, log)) = self.slots.room_view(room) {
             // Read your writes: a publisher that was just acked on another node must find its message, and only the
             // owner is sure to have it.
             if !needs_owner && let Some(found) = from_memory(log, range.within(known)) {
-                return self.finish(room, asker, known, found, now_ms);
+                return self.finish(room, requester, known, found, now_ms);
             }
-            facts = Some(known);
+            room_state = Some(known);
         }
-        if matches!((self.slots.get(room.slot()), asker), (Some(Slot::Follower(_)), Asker::Page(..))) {
+        if matches!((self.slots.get(room.slot()), requester), (Some(Slot::Subscriber(_)), Requester::Page(..))) {
             // The owner may be ahead of this node, so use the room state from its reply.
-            facts = None;
+            room_state = None;
         }
-        self.dispatch(Reading::new(room.clone(), asker, range, facts));
+        self.dispatch(PendingRead::new(room.clone(), requester, range, room_state));
     }
 
     /// Requests the frames that a subscription has missed from the owner.
     fn fetch_missing(&mut self, read: u64, room: &RoomKey, range: Range) {
-        self.dispatch_as(read, Reading::new(room.clone(), Asker::Stream, range, None));
+        self.dispatch_as(read, PendingRead::new(room.clone(), Requester::Stream, range, None));
     }
 
     /// Starts a read under a new id.
-    fn dispatch(&mut self, reading: Reading) {
+    fn dispatch(&mut self, pending: PendingRead) {
         let read = self.cx.outputs.next_id();
-        self.dispatch_as(read, reading);
+        self.dispatch_as(read, pending);
     }
 
     /// Sends a read to the store if this node owns the slot, and otherwise to the owner.
-    fn dispatch_as(&mut self, read: u64, reading: Reading) {
-        let room = reading.room.clone();
-        let Range { after, upto, of, count, newest, size, oldest_ms } = reading.range;
+    fn dispatch_as(&mut self, read: u64, pending: PendingRead) {
+        let room = pending.room.clone();
+        let Range { after, upto, lineage: of, count, newest, size, oldest_ms } = pending.range;
         let output = match self.slots.get(room.slot()) {
             Some(Slot::Owner(owner)) => {
                 let after = after.max(floor(owner, &room, size));
                 Output::Read { read, room, after, upto, count, newest, size }
             }
-            Some(Slot::Follower(follower)) => {
-                let Some(from) = follower.reachable(self.cx) else { return self.handle_read_failure(&reading) };
+            Some(Slot::Subscriber(subscriber)) => {
+                let Some(from) = subscriber.reachable(self.cx) else { return self.handle_read_failure(&pending) };
                 let request =
                     Request::History { room: room.as_bytes(), after, upto, of, count, newest, size, oldest_ms };
                 Output::Fetch { read, from, request: request.encode() }
             }
-            None => return self.handle_read_failure(&reading),
+            None => return self.handle_read_failure(&pending),
         };
         self.cx.outputs.push_back(output);
-        self.reads.start(read, reading);
+        self.reads.start(read, pending);
     }
 
     /// Handles the store's reply. Frames beyond the room's retention are left out.
     fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
-        let Some(mut reading) = self.reads.finish(read) else { return };
-        let (Some(mut found), Some(facts)) = (found, reading.facts) else { return self.handle_read_failure(&reading) };
-        if !self.cx.disk.is_complete(reading.room.slot())
-            && self.terms.has_replica_in_sync(reading.room.slot(), self.cx)
+        let Some(mut pending) = self.reads.finish(read) else { return };
+        let (Some(mut found), Some(room_state)) = (found, pending.room_state) else {
+            return self.handle_read_failure(&pending);
+        };
+        if !self.cx.disk.is_complete(pending.room.slot())
+            && self.terms.has_replica_in_sync(pending.room.slot(), self.cx)
         {
             // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
-            return self.handle_read_failure(&reading);
+            return self.handle_read_failure(&pending);
         }
         let last = found.frames.last().map(|frame| frame.n);
-        let kept_ms = self.cx.config.limits.kept(&reading.room).oldest_ms(now_ms);
-        reading.range.oldest_ms = reading.range.oldest_ms.max(kept_ms);
-        found.expire(&reading.range);
+        let kept_ms = self.cx.config.limits.retention_of(&pending.room).oldest_ms(now_ms);
+        pending.range.oldest_ms = pending.range.oldest_ms.max(kept_ms);
+        found.expire(&pending.range);
         if let (true, true, Some(last)) = (found.more, found.frames.is_empty(), last) {
             // All these frames have expired, so read on. Each step reads past `last`, so this terminates.
-            reading.range.after = last;
-            return self.dispatch(reading);
+            pending.range.after = last;
+            return self.dispatch(pending);
         }
-        self.handle_found(reading, facts, found, now_ms);
+        self.handle_found(pending, room_state, found, now_ms);
     }
 
     /// Handles the owner's reply to a read.
     pub(super) fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
-        let Some(reading) = self.reads.finish(read) else { return };
-        let Some(Ok(Reply::Found(facts, found))) = body.map(Reply::decode) else {
-            return self.handle_read_failure(&reading);
+        let Some(pending) = self.reads.finish(read) else { return };
+        let Some(Ok(HistoryReply::Found(room_state, found))) = body.map(HistoryReply::decode) else {
+            return self.handle_read_failure(&pending);
         };
-        match reading.asker {
-            Asker::Stream => {
-                if let Some(follower) = self.slots.subscriber_mut(reading.room.slot()) {
-                    follower.handle_missing_frames(&reading.room, read, facts, found, self.cx);
+        match pending.requester {
+            Requester::Stream => {
+                if let Some(subscriber) = self.slots.subscriber_mut(pending.room.slot()) {
+                    subscriber.handle_missing_frames(&pending.room, read, room_state, found, self.cx);
                 }
             }
-            Asker::Join(_) | Asker::Page(..) | Asker::Peer(_) => self.handle_found(reading, facts, found, now_ms),
+            Requester::Join(_) | Requester::Page(..) | Requester::Peer(_) => {
+                self.handle_found(pending, room_state, found, now_ms)
+            }
         }
     }
 
-    fn handle_found(&mut self, reading: Reading, facts: RoomFacts, found: Found, now_ms: u64) {
-        match reading.asker {
-            Asker::Join(join) => self.handle_join_found(reading, join, facts, found, now_ms),
-            Asker::Page(..) => self.finish(&reading.room, reading.asker, facts, found, now_ms),
-            Asker::Peer(request) => self.cx.outputs.respond(request, Reply::Found(facts, found).encode()),
+    fn handle_found(&mut self, pending: PendingRead, room_state: RoomState, found: Found, now_ms: u64) {
+        match pending.requester {
+            Requester::Join(join) => self.handle_join_found(pending, join, room_state, found, now_ms),
+            Requester::Page(..) => self.finish(&pending.room, pending.requester, room_state, found, now_ms),
+            Requester::Peer(request) => {
+                self.cx.outputs.respond(request, HistoryReply::Found(room_state, found).encode())
+            }
             // A subscription's gap is always filled by the owner, never from the local store.
-            Asker::Stream => self.handle_read_failure(&reading),
+            Requester::Stream => self.handle_read_failure(&pending),
         }
     }
 
     /// Completes a join: adds the frames that were committed during its read, and replies.
     fn handle_join_found(
         &mut self,
-        mut reading: Reading,
+        mut pending: PendingRead,
         join: PendingJoin,
-        read: RoomFacts,
+        read: RoomState,
         found: Found,
         now_ms: u64,
     ) {
-        let Some(asked) = reading.facts.filter(|asked| asked.lineage == read.lineage) else {
+        let Some(asked) = pending.room_state.filter(|asked| asked.lineage == read.lineage) else {
             // The owner started a new epoch that this node's subscription has not seen yet.
-            return self.handle_read_failure(&reading);
+            return self.handle_read_failure(&pending);
         };
-        reading.found.more |= found.more;
-        reading.found.frames.extend(found.frames);
-        if let Some(followed) = self.slots.subscription(&reading.room).filter(|followed| !followed.is_whole()) {
+        pending.found.more |= found.more;
+        pending.found.frames.extend(found.frames);
+        if let Some(subscription) =
+            self.slots.subscription(&pending.room).filter(|subscription| !subscription.is_contiguous())
+        {
             // The subscription broke during the read. The join restarts when the owner has replied.
-            return followed.joins.push(join);
+            return subscription.joins.push(join);
         }
-        let Some((facts, log)) = self.slots.room_view(&reading.room) else { return self.handle_read_failure(&reading) };
-        if asked.lineage != facts.lineage {
+        let Some((room_state, log)) = self.slots.room_view(&pending.room) else {
+            return self.handle_read_failure(&pending);
+        };
+        if asked.lineage != room_state.lineage {
             // The epoch changed during the read, so read again.
-            return self.read_history(&reading.room, reading.asker, join.want, now_ms);
+            return self.read_history(&pending.room, pending.requester, join.want, now_ms);
         }
-        if facts.last > reading.range.upto {
-            if !log.covers(reading.range.upto) {
-                return self.read_on(reading, facts);
+        if room_state.last > pending.range.upto {
+            if !log.covers(pending.range.upto) {
+                return self.read_on(pending, room_state);
             }
-            let newer: Vec<Arc<Frame>> = log.range(reading.range.upto, u64::MAX).cloned().collect();
-            reading.found.frames.extend(newer);
+            let newer: Vec<Arc<Frame>> = log.range(pending.range.upto, u64::MAX).cloned().collect();
+            pending.found.frames.extend(newer);
         }
-        self.finish(&reading.room, reading.asker, facts, reading.found, now_ms);
+        self.finish(&pending.room, pending.requester, room_state, pending.found, now_ms);
     }
 
     /// Reads the frames that were committed during the last read and are already evicted from memory.
-    fn read_on(&mut self, mut reading: Reading, facts: RoomFacts) {
-        reading.attempts += 1;
-        if reading.attempts > ATTEMPTS_MAX {
-            return self.handle_read_failure(&reading);
+    fn read_on(&mut self, mut pending: PendingRead, room_state: RoomState) {
+        pending.attempts += 1;
+        if pending.attempts > ATTEMPTS_MAX {
+            return self.handle_read_failure(&pending);
         }
-        let (after, count) = (reading.range.upto, reading.range.size);
-        reading.range = Range { after, upto: facts.last, of: facts.lineage, count, newest: true, ..reading.range };
-        self.dispatch(reading);
+        let (after, count) = (pending.range.upto, pending.range.size);
+        pending.range =
+            Range { after, upto: room_state.last, lineage: room_state.lineage, count, newest: true, ..pending.range };
+        self.dispatch(pending);
     }
 
     /// Trims the frames to the requested range and replies. A join becomes a member here.
-    fn finish(&mut self, room: &RoomKey, asker: Asker, facts: RoomFacts, mut found: Found, now_ms: u64) {
-        let Some(want) = asker.want() else { return };
-        let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
+    fn finish(&mut self, room: &RoomKey, requester: Requester, room_state: RoomState, mut found: Found, now_ms: u64) {
+        let Some(want) = requester.want() else { return };
+        let range = want.range(self.cx.config.limits.readable_by(want, room), now_ms);
         found.expire(&range);
         let excess = found.frames.len().saturating_sub(range.count as usize);
         if range.newest && excess > 0 {
             found.frames.drain(..excess);
             found.more = true;
         }
-        let mut history = assemble(want, range, facts, found);
-        match asker {
-            Asker::Join(PendingJoin { ask, present, .. }) => {
+        let mut history = assemble(want, range, room_state, found);
+        match requester {
+            Requester::Join(PendingJoin { ask, present, .. }) => {
                 self.cx.outputs.flush_gap(room);
                 history.members = present.then(|| self.presence.roster(room).members);
                 self.slots.add_member_shard(room, ask.shard, self.cx);
                 self.cx.outputs.send_reply(ask, Answer::Joined(Ok(history)));
             }
-            Asker::Page(page) => self.cx.outputs.send_reply(page.ask, Answer::History(Ok(history))),
-            Asker::Peer(_) | Asker::Stream => {}
+            Requester::Page(page) => self.cx.outputs.send_reply(page.ask, Answer::History(Ok(history))),
+            Requester::Peer(_) | Requester::Stream => {}
         }
     }
 
     /// Handles a failed read: schedules a retry, or replies with an error.
-    fn handle_read_failure(&mut self, reading: &Reading) {
-        if matches!(reading.asker, Asker::Stream) {
-            return self.retry_catch_up(&reading.room);
+    fn handle_read_failure(&mut self, pending: &PendingRead) {
+        if matches!(pending.requester, Requester::Stream) {
+            return self.retry_catch_up(&pending.room);
         }
-        let until = reading.asker.deadline();
-        let led_elsewhere = matches!(self.slots.get(reading.room.slot()), Some(Slot::Follower(_)));
+        let until = pending.requester.deadline();
+        let led_elsewhere = matches!(self.slots.get(pending.room.slot()), Some(Slot::Subscriber(_)));
         if led_elsewhere && until.zip(self.cx.timers.now()).is_some_and(|(until, now)| now < until) {
-            self.reads.retry_later(reading);
+            self.reads.retry_later(pending);
         } else {
-            reading.asker.refuse(&mut self.cx.outputs);
+            pending.requester.refuse(&mut self.cx.outputs);
         }
     }
 
     /// Resubscribes after a failed read of missing frames. If a later read has filled the gap or is still running, the
     /// subscription is left alone.
     fn retry_catch_up(&mut self, room: &RoomKey) {
-        let waits_for = match self.slots.subscription(room).map(|followed| &followed.stream) {
-            Some(Stream::Filling { read, .. }) => Some(*read),
-            Some(Stream::Asking { .. } | Stream::Following) | None => None,
+        let waits_for = match self.slots.subscription(room).map(|subscription| &subscription.stream) {
+            Some(Stream::CatchingUp { read, .. }) => Some(*read),
+            Some(Stream::Subscribing { .. } | Stream::Live) | None => None,
         };
         if waits_for.is_some_and(|read| !self.reads.is_running(read))
-            && let Some(follower) = self.slots.subscriber_mut(room.slot())
+            && let Some(subscriber) = self.slots.subscriber_mut(room.slot())
         {
-            follower.mark_for_resubscribe(room);
+            subscriber.mark_for_resubscribe(room);
         }
     }
 }
 
 /// The offset before the room's newest `size` frames, or 0 if the owner's memory holds fewer.
-fn floor(owner: &Book, room: &RoomKey, size: u32) -> u64 {
+fn floor(owner: &SlotLog, room: &RoomKey, size: u32) -> u64 {
     owner.rooms.get(room).map_or(0, |room| room.log.floor(size))
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::{
     News, Slots,
-    election::{Role, Seat},
-    log::Book,
+    election::{Role, TermState},
+    log::SlotLog,
 };
 use crate::wire::{
     request::{Part, Seats},
@@ -71,15 +71,15 @@ impl Slots {
             census.owned += 1;
             census.single_copy += u32::from(!self.terms.has_two_copies(number, &self.cx));
         }
-        for (_, seat) in self.terms.iter() {
-            match &seat.role {
-                Role::Copies(copy) => {
+        for (_, state) in self.terms.iter() {
+            match &state.role {
+                Role::Replica(copy) => {
                     census.replica_in_sync += u32::from(copy.is_in_sync());
                     census.replica_syncing += u32::from(!copy.is_in_sync());
-                    census.single_copy += u32::from(self.cx.liveness.is_gone(seat.term.triple.owner));
+                    census.single_copy += u32::from(self.cx.liveness.is_gone(state.term.triple.owner));
                 }
-                Role::Watches(_) => census.witness += u32::from(seat.term.triple.witness == Some(self.cx.me())),
-                Role::Leads(_) => {}
+                Role::Observer(_) => census.witness += u32::from(state.term.triple.witness == Some(self.cx.me())),
+                Role::Owner(_) => {}
             }
         }
         census
@@ -90,17 +90,17 @@ impl Slots {
         let unreplicated = self.count_unreplicated();
         let mut handover =
             Handover { held: unreplicated, at_risk: unreplicated, progress: self.cx.stats.progress.steps() };
-        for (number, seat) in self.terms.iter() {
-            let Triple { owner, replica, .. } = seat.term.triple;
+        for (number, state) in self.terms.iter() {
+            let Triple { owner, replica, .. } = state.term.triple;
             // A copy on another draining node may disappear together with this one.
-            let is_leaving = |life: Life| self.cx.liveness.leaving(life.node).is_some();
-            let is_only_copy = match seat.role {
-                Role::Leads(_) => !self.terms.has_replica_in_sync(*number, &self.cx) || replica.is_some_and(is_leaving),
+            let is_leaving = |incarnation: Life| self.cx.liveness.leaving(incarnation.node).is_some();
+            let is_only_copy = match state.role {
+                Role::Owner(_) => !self.terms.has_replica_in_sync(*number, &self.cx) || replica.is_some_and(is_leaving),
                 // A former replica keeps its copy until the new one is in sync.
-                Role::Copies(_) | Role::Watches(Some(_)) => {
+                Role::Replica(_) | Role::Observer(Some(_)) => {
                     self.cx.liveness.is_gone(owner) || is_leaving(owner) || self.backfill.is_rewriting(*number)
                 }
-                Role::Watches(None) => continue,
+                Role::Observer(None) => continue,
             };
             handover.held += 1;
             handover.at_risk += u32::from(is_only_copy && self.cx.disk.holds(*number));
@@ -111,12 +111,12 @@ impl Slots {
     /// Counts the slots in which this node has no role, and whose frames on its disk are not known to be in an owner's
     /// log.
     fn count_unreplicated(&self) -> u32 {
-        let is_unreplicated = |(number, seat): &(&u16, &Seat)| {
+        let is_unreplicated = |(number, state): &(&u16, &TermState)| {
             let in_log = || {
-                self.cx.disk.prefix(**number, seat.term.id.lineage).is_some()
+                self.cx.disk.prefix(**number, state.term.id.lineage).is_some()
                     && !self.terms.is_ownerless(**number, &self.cx)
             };
-            matches!(seat.role, Role::Watches(None)) && self.cx.disk.holds(**number) && !in_log()
+            matches!(state.role, Role::Observer(None)) && self.cx.disk.holds(**number) && !in_log()
         };
         let is_unopened = |number: &u16| !self.terms.contains(*number) && !self.slots.is_owned(*number);
         let dormant =
@@ -126,31 +126,31 @@ impl Slots {
 
     /// The slot's term as this node knows it, and this node's role in it.
     pub fn seats(&self, number: u16) -> Seats {
-        let led = self.slots.log(number).map(|book| book.term);
-        let Some(seat) = self.terms.get(number) else {
+        let led = self.slots.log(number).map(|slot_log| slot_log.term);
+        let Some(state) = self.terms.get(number) else {
             // A standalone node has no term state, because it needs no votes.
             let term = led.map(|id| sole_term(id, self.cx.me()));
             return Seats { term, part: term.map_or(Part::None, |_| Part::Owner { copied: false }) };
         };
         let me = self.cx.me();
-        let part = match &seat.role {
-            Role::Leads(_) => Part::Owner { copied: self.terms.has_two_copies(number, &self.cx) },
-            Role::Copies(copy) => Part::Replica { whole: copy.is_in_sync() },
-            Role::Watches(_) if seat.term.triple.witness == Some(me) => Part::Witness,
-            Role::Watches(_) => Part::None,
+        let part = match &state.role {
+            Role::Owner(_) => Part::Owner { copied: self.terms.has_two_copies(number, &self.cx) },
+            Role::Replica(copy) => Part::Replica { whole: copy.is_in_sync() },
+            Role::Observer(_) if state.term.triple.witness == Some(me) => Part::Witness,
+            Role::Observer(_) => Part::None,
         };
-        Seats { term: Some(seat.term), part }
+        Seats { term: Some(state.term), part }
     }
 
     /// The number of namespaces that have a socket on any node and whose slot this node owns. The count lags by up to
     /// sixteen seconds.
     pub fn namespaces(&self) -> usize {
-        self.slots.logs().map(|(_, book)| book.namespaces).sum()
+        self.slots.logs().map(|(_, slot_log)| slot_log.namespaces).sum()
     }
 
     /// The number of rooms that this shard subscribes to on other nodes.
     pub fn followed_rooms(&self) -> usize {
-        self.slots.subscribers().map(|(_, follower)| follower.rooms().len()).sum()
+        self.slots.subscribers().map(|(_, subscriber)| subscriber.rooms().len()).sum()
     }
 
     /// The number of slots that are waiting for lane capacity.
@@ -161,10 +161,10 @@ impl Slots {
     /// The publish time of the oldest message that is waiting for the replica's ack, in Unix milliseconds. As slow as a
     /// census.
     pub fn waits_since(&self) -> Option<u64> {
-        let oldest = |(number, book): (u16, &Book)| {
-            let acked = self.terms.as_owner(number).and_then(|lead| lead.acked).unwrap_or(0);
+        let oldest = |(number, slot_log): (u16, &SlotLog)| {
+            let acked = self.terms.as_owner(number).and_then(|owner_state| owner_state.acked).unwrap_or(0);
             // Skip resent and merged frames, which may carry their original publish time.
-            let mut frames = book.tail.iter().map(|tailed| &tailed.frame);
+            let mut frames = slot_log.tail.iter().map(|entry| &entry.frame);
             frames.find(|frame| frame.n > acked && !frame.is_maybe_duplicate()).map(|frame| frame.time_ms)
         };
         self.slots.logs().filter_map(oldest).min()

@@ -42,7 +42,7 @@ enum Seen {
 #[derive(Debug, Default)]
 struct Member {
     /// The position in the join's reply, and the payloads of its history.
-    fence: Option<(Stamp, Vec<Bytes>)>,
+    joined_at: Option<(Stamp, Vec<Bytes>)>,
     seen: Vec<Seen>,
 }
 
@@ -52,7 +52,7 @@ struct Node {
     members: BTreeMap<RoomKey, Member>,
     answers: BTreeMap<u64, Answer>,
     joining: BTreeMap<u64, RoomKey>,
-    onlookers: presence::Onlookers,
+    observers: presence::Observers,
     received_frames: usize,
     /// The most frames that the store returns per page, to simulate large frames.
     page_max: usize,
@@ -170,7 +170,7 @@ impl World {
     }
 
     /// Partitions the first of three nodes from the others, and updates the views on both sides.
-    fn cut_first_off(&mut self) {
+    fn isolate_first(&mut self) {
         self.cut(0, 1);
         self.cut(0, 2);
         for node in 0..3 {
@@ -312,9 +312,9 @@ impl World {
                 }
                 Output::Fetch { read, .. } => at.slots.handle_fetched(read, None, self.now_ms),
                 Output::Respond { request, body } => {
-                    let (asker, read) = self.requests.remove(&request).unwrap();
+                    let (requester, read) = self.requests.remove(&request).unwrap();
                     let now_ms = self.now_ms;
-                    self.nodes[usize::from(asker)].slots.handle_fetched(read, Some(body), now_ms);
+                    self.nodes[usize::from(requester)].slots.handle_fetched(read, Some(body), now_ms);
                 }
                 output @ (Output::Deliver { .. }
                 | Output::Gap { .. }
@@ -385,7 +385,7 @@ impl Node {
             members: BTreeMap::new(),
             answers: BTreeMap::new(),
             joining: BTreeMap::new(),
-            onlookers: presence::Onlookers::default(),
+            observers: presence::Observers::default(),
             received_frames: 0,
             page_max: usize::MAX,
             refuses: 0,
@@ -409,13 +409,13 @@ impl Node {
                 }
             }
             Output::Gap { shard: _, room, stamp } => self.members.entry(room).or_default().seen.push(Seen::Gap(stamp)),
-            Output::Presence { shard: _, room, change } => self.onlookers.see(&room, &change),
+            Output::Presence { shard: _, room, change } => self.observers.see(&room, &change),
             Output::Answer { ask, answer } => {
-                self.onlookers.answer(ask.token, &answer);
+                self.observers.answer(ask.token, &answer);
                 if let (Answer::Joined(Ok(history)), Some(room)) = (&answer, self.joining.remove(&ask.token)) {
                     let payloads = history.frames.iter().map(|frame| frame.payload.clone()).collect();
                     let stamp = Stamp { lineage: history.lineage, n: history.head };
-                    self.members.insert(room, Member { fence: Some((stamp, payloads)), seen: Vec::new() });
+                    self.members.insert(room, Member { joined_at: Some((stamp, payloads)), seen: Vec::new() });
                 }
                 self.answers.insert(ask.token, answer);
             }
@@ -454,7 +454,7 @@ impl Node {
 
 impl Member {
     fn check(&self, room: &RoomKey) {
-        let Some((mut last, _)) = self.fence else { return };
+        let Some((mut last, _)) = self.joined_at else { return };
         for seen in &self.seen {
             match seen {
                 Seen::Gap(stamp) => last = *stamp,

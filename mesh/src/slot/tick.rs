@@ -37,7 +37,7 @@ impl Slots {
         self.perform_presence(now, now_ms);
         if let Some(sweep) = self.cx.timers.begin_sweep(self.cx.config.shards, now) {
             self.slots.sweep(sweep, now, now_ms, &mut self.cx);
-            self.tell_resync();
+            self.send_resyncs();
         }
     }
 
@@ -50,12 +50,12 @@ impl Slots {
         self.moves.recount(&self.terms);
         let numbers: Vec<u16> = self.terms.iter().map(|(number, _)| *number).collect();
         for number in numbers {
-            self.tend(number, now, now_ms);
+            self.tick_slot(number, now, now_ms);
         }
-        self.tend_dormant(now, now_ms);
+        self.tick_dormant(now, now_ms);
         let subscribed: Vec<u16> = self.slots.subscribers().map(|(number, _)| number).collect();
         for number in subscribed {
-            self.open_or_follow(number);
+            self.open_or_subscribe(number);
         }
         self.backfill.request_backfill_pages(&self.terms, &mut self.cx);
         self.reads.expire(&mut self.terms, now, &mut self.cx.outputs);
@@ -70,20 +70,20 @@ impl Slots {
     }
 
     /// Runs the check that belongs to this node's role in the slot, and acts on its result.
-    fn tend(&mut self, number: u16, now: Instant, now_ms: u64) {
+    fn tick_slot(&mut self, number: u16, now: Instant, now_ms: u64) {
         if let Some(mut owner) = self.owner(number) {
             owner.expire_publishes(now);
         }
         let Slots { terms, slots, backfill, cold_start, cx, .. } = self;
-        let Some(seat) = terms.get(number).filter(|_| !cx.liveness.is_stopping(now)) else { return };
-        let transition = match seat.role {
-            Role::Leads(_) => check_owner(number, terms, slots, now, cx),
-            Role::Copies(_) => check_replica(number, terms, backfill, now, cx),
+        let Some(state) = terms.get(number).filter(|_| !cx.liveness.is_stopping(now)) else { return };
+        let transition = match state.role {
+            Role::Owner(_) => check_owner(number, terms, slots, now, cx),
+            Role::Replica(_) => check_replica(number, terms, backfill, now, cx),
             // No other node has these frames.
-            Role::Watches(Some(_)) if terms.is_ownerless(number, cx) => Transition::NewLineage,
-            Role::Watches(Some(_)) => Transition::Stay,
-            Role::Watches(None) => {
-                let owner = seat.term.triple.owner;
+            Role::Observer(Some(_)) if terms.is_ownerless(number, cx) => Transition::NewLineage,
+            Role::Observer(Some(_)) => Transition::Stay,
+            Role::Observer(None) => {
+                let owner = state.term.triple.owner;
                 let gone = cx.liveness.is_gone(owner);
                 if let Some(other) = terms.rival(number).filter(|_| gone) {
                     // The owner died before it could merge its frames, so enter the competing epoch now.
@@ -101,7 +101,7 @@ impl Slots {
     }
 
     /// Advertises the dormant slots, and opens those for which this node is the chosen opener.
-    fn tend_dormant(&mut self, now: Instant, now_ms: u64) {
+    fn tick_dormant(&mut self, now: Instant, now_ms: u64) {
         let peers = self.cx.current_peers();
         for number in self.cold_start.begin_tick() {
             if self.cold_start.tick_slot(number, &peers, &self.terms, &mut self.cx) {
@@ -113,21 +113,21 @@ impl Slots {
     /// Retries what waits for the owner of a slot, and serves the joins whose subscription is live again.
     fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
         let lineage = self.terms.lineage_of(number);
-        if let Some(follower) = self.slots.subscriber_mut(number) {
-            let Some(joins) = follower.retry(lineage, now, &mut self.cx) else { return };
+        if let Some(subscriber) = self.slots.subscriber_mut(number) {
+            let Some(joins) = subscriber.retry(lineage, now, &mut self.cx) else { return };
             for (room, join) in joins {
                 self.join(&room, join, now, now_ms);
             }
         }
         self.cx.timers.remove_retry(number);
-        if let Some(follower) = self.slots.subscriber_mut(number) {
-            follower.end_retry(now, &mut self.cx);
+        if let Some(subscriber) = self.slots.subscriber_mut(number) {
+            subscriber.end_retry(now, &mut self.cx);
         }
     }
 
     /// Sends a resync request in each lane that dropped frames. If that send fails too, it is repeated at the next
     /// sweep.
-    fn tell_resync(&mut self) {
+    fn send_resyncs(&mut self) {
         let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
         for (node, lane) in self.cx.pace.take_overflows() {
             self.cx.send(node, u16::from(lane), Control::Resync { shard, of, lane }.encode());
@@ -147,7 +147,9 @@ impl Slots {
             let outputs = self.cx.outputs.len();
             match self.slots.get_mut(number) {
                 Some(Slot::Owner(_)) => self.flush(number, now_ms),
-                Some(Slot::Follower(follower)) => follower.resume(self.terms.lineage_of(number), now, &mut self.cx),
+                Some(Slot::Subscriber(subscriber)) => {
+                    subscriber.resume(self.terms.lineage_of(number), now, &mut self.cx)
+                }
                 None => {}
             }
             if self.cx.outputs.len() == outputs {

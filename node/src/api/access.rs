@@ -19,36 +19,36 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-use super::{Shared, refusal::Refusal};
+use super::{Shared, refusal::ApiError};
 use crate::{
     config::{ApiKey, Role, read_api_key},
     metrics::Metrics,
     util::file_watch,
 };
 
-type Code = [u8; 32];
+type KeyDigest = [u8; 32];
 
 /// The stored form of one API key.
 #[derive(PartialEq)]
-struct Known {
+struct StoredKey {
     role: Role,
     /// The digest that identifies the key.
-    code: Code,
+    digest: KeyDigest,
     /// The derived key that signs Admin UI session tokens.
-    signer: Code,
+    signer: KeyDigest,
 }
 
 /// The API keys of the admin port.
 pub struct Keys {
     files: ArcSwap<Vec<ApiKey>>,
     /// Computes key digests, with a random secret that is private to this process.
-    coder: Hmac<Sha256>,
-    known: ArcSwap<Vec<Known>>,
+    hasher: Hmac<Sha256>,
+    known: ArcSwap<Vec<StoredKey>>,
 }
 
 /// The caller's role. `None` if the request has no valid API key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Holder(pub(super) Option<Role>);
+pub(super) struct CallerRole(pub(super) Option<Role>);
 
 impl Keys {
     /// Reads the keys from their files. The list may be empty.
@@ -58,8 +58,8 @@ impl Keys {
     pub fn read(files: &[ApiKey]) -> Result<Keys, String> {
         let mut secret = [0; 64];
         getrandom::fill(&mut secret).map_err(|error| format!("cannot read random bytes from the system: {error}"))?;
-        let coder = Hmac::new(&secret.into());
-        let keys = Keys { files: ArcSwap::default(), coder, known: ArcSwap::default() };
+        let hasher = Hmac::new(&secret.into());
+        let keys = Keys { files: ArcSwap::default(), hasher, known: ArcSwap::default() };
         keys.set_files(files)?;
         Ok(keys)
     }
@@ -69,7 +69,7 @@ impl Keys {
     /// # Errors
     /// As for [`Keys::read`]. The previous keys stay in use.
     pub(crate) fn set_files(&self, files: &[ApiKey]) -> Result<(), String> {
-        let known = self.known_by(files)?;
+        let known = self.load_files(files)?;
         // The order of the stores ensures that a request between them is refused rather than admitted.
         if files.is_empty() {
             self.known.store(known.into());
@@ -82,8 +82,8 @@ impl Keys {
     }
 
     /// Rereads the key files. Returns whether the keys changed.
-    fn look(&self) -> Result<bool, String> {
-        let known = self.known_by(&self.files.load())?;
+    fn reload(&self) -> Result<bool, String> {
+        let known = self.load_files(&self.files.load())?;
         let new = **self.known.load() != known;
         if new {
             self.known.store(known.into());
@@ -91,80 +91,80 @@ impl Keys {
         Ok(new)
     }
 
-    fn known_by(&self, files: &[ApiKey]) -> Result<Vec<Known>, String> {
+    fn load_files(&self, files: &[ApiKey]) -> Result<Vec<StoredKey>, String> {
         let known = |file: &ApiKey| {
             let key = read_api_key(&file.key_file)?;
-            let signer = signature(&key, PASS).ok_or("cannot sign")?;
-            Ok(Known { role: file.role, code: self.code(&key), signer })
+            let signer = signature(&key, TOKEN_CONTEXT).ok_or("cannot sign")?;
+            Ok(StoredKey { role: file.role, digest: self.digest(&key), signer })
         };
         files.iter().map(known).collect()
     }
 
     /// Reloads the keys whenever their files change. Never returns.
     pub(crate) async fn watch(&self, metrics: &Metrics) {
-        file_watch::watch("the keys of the API", &metrics.api_key_reloads, async || self.look()).await;
+        file_watch::watch("the keys of the API", &metrics.api_key_reloads, async || self.reload()).await;
     }
 
-    fn code(&self, key: &[u8]) -> Code {
-        self.coder.clone().chain_update(key).finalize().into_bytes().into()
+    fn digest(&self, key: &[u8]) -> KeyDigest {
+        self.hasher.clone().chain_update(key).finalize().into_bytes().into()
     }
 
     /// The highest role of `key`, or `None` if the key is unknown.
     fn role_of(&self, key: &[u8]) -> Option<Role> {
-        let given = self.coder.clone().chain_update(key);
+        let given = self.hasher.clone().chain_update(key);
         let known = self.known.load();
-        let fits = known.iter().filter(|known| given.clone().verify_slice(&known.code).is_ok());
+        let fits = known.iter().filter(|known| given.clone().verify_slice(&known.digest).is_ok());
         fits.map(|known| known.role).max_by_key(|role| *role as u8)
     }
 
     /// Issues a session token, so that a web page need not store the key itself. It is valid until `until_s` (Unix
     /// seconds) on every node that has the key. `None` if the key is unknown.
-    pub(crate) fn pass(&self, key: &[u8], until_s: u64) -> Option<String> {
+    pub(crate) fn issue_token(&self, key: &[u8], until_s: u64) -> Option<String> {
         self.role_of(key)?;
-        let signed = signature(&signature(key, PASS)?, until_s.to_string().as_bytes())?;
+        let signed = signature(&signature(key, TOKEN_CONTEXT)?, until_s.to_string().as_bytes())?;
         Some(format!("{until_s}.{}", URL_SAFE_NO_PAD.encode(signed)))
     }
 
     /// The role of the key behind a session token, if the token is valid at `now_s` (Unix seconds).
-    pub(crate) fn role_of_pass(&self, pass: &str, now_s: u64) -> Option<Role> {
-        let (until, signed) = pass.split_once('.')?;
+    pub(crate) fn role_of_token(&self, issue_token: &str, now_s: u64) -> Option<Role> {
+        let (until, signed) = issue_token.split_once('.')?;
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
         if until.parse::<u64>().ok()? <= now_s {
             return None;
         }
-        let is_its = |known: &&Known| {
+        let is_signer = |known: &&StoredKey| {
             hmac(&known.signer).is_some_and(|signer| signer.chain_update(until).verify_slice(&signed).is_ok())
         };
-        self.known.load().iter().filter(is_its).map(|known| known.role).max_by_key(|role| *role as u8)
+        self.known.load().iter().filter(is_signer).map(|known| known.role).max_by_key(|role| *role as u8)
     }
 
-    fn are_needed(&self) -> bool {
+    fn are_required(&self) -> bool {
         !self.files.load().is_empty()
     }
 }
 
 /// The context string from which an API key derives its token signing key.
-const PASS: &[u8] = b"starling: passes of the Admin UI";
+const TOKEN_CONTEXT: &[u8] = b"starling: passes of the Admin UI";
 
 /// Never returns `None`, because HMAC accepts keys of any length.
 fn hmac(key: &[u8]) -> Option<Hmac<Sha256>> {
     Hmac::new_from_slice(key).ok()
 }
 
-fn signature(key: &[u8], text: &[u8]) -> Option<Code> {
+fn signature(key: &[u8], text: &[u8]) -> Option<KeyDigest> {
     Some(hmac(key)?.chain_update(text).finalize().into_bytes().into())
 }
 
 /// Middleware that authenticates a request, attaches the caller's role to it and adds security headers to the response.
 pub(super) async fn guard(Extract(state): Extract<Shared>, mut request: Request, next: Next) -> Response {
-    let holder = if state.keys.are_needed() {
-        Holder(bearer(request.headers()).and_then(|key| state.keys.role_of(key)))
-    } else if let Err(refusal) = is_neighbour(&state, &request) {
+    let caller_role = if state.keys.are_required() {
+        CallerRole(bearer(request.headers()).and_then(|key| state.keys.role_of(key)))
+    } else if let Err(refusal) = check_loopback(&state, &request) {
         return refusal.into_response();
     } else {
-        Holder(Some(Role::Admin))
+        CallerRole(Some(Role::Admin))
     };
-    request.extensions_mut().insert(holder);
+    request.extensions_mut().insert(caller_role);
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     headers.insert(
@@ -176,17 +176,17 @@ pub(super) async fn guard(Extract(state): Extract<Shared>, mut request: Request,
     response
 }
 
-impl Holder {
+impl CallerRole {
     /// Returns the caller's role, or a refusal if that role does not include `role`.
-    pub(super) fn needs(self, role: Role) -> Result<Role, Refusal> {
+    pub(super) fn require(self, role: Role) -> Result<Role, ApiError> {
         match self.0 {
             Some(has) if has.includes(role) => Ok(has),
             Some(has) => {
                 let (role, has) = (role.as_str(), has.as_str());
                 let message = format!("this call needs a key with the role {role}, and yours has the role {has}");
-                Err(Refusal::forbidden(message))
+                Err(ApiError::forbidden(message))
             }
-            None => Err(Refusal::unauthorized("send one of the keys of admin.keys: Authorization: Bearer KEY")),
+            None => Err(ApiError::unauthorized("send one of the keys of admin.keys: Authorization: Bearer KEY")),
         }
     }
 }
@@ -197,24 +197,24 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
 }
 
 /// Authorizes a request when no key is configured: it must reach a loopback listener under a loopback host name.
-fn is_neighbour(state: &Shared, request: &Request) -> Result<(), Refusal> {
+fn check_loopback(state: &Shared, request: &Request) -> Result<(), ApiError> {
     if !state.loopback {
-        return Err(Refusal::forbidden(
+        return Err(ApiError::forbidden(
             "without a key in admin.keys, only probes and metrics are served beyond loopback",
         ));
     }
     // Prevents DNS rebinding: another site can resolve its name to 127.0.0.1, but its requests still carry that name.
     if !request.headers().get(header::HOST).is_none_or(names_loopback) {
-        return Err(Refusal::forbidden("the Host header must name the loopback address, unless admin.keys has a key"));
+        return Err(ApiError::forbidden("the Host header must name the loopback address, unless admin.keys has a key"));
     }
-    if !request.method().is_safe() && is_foreign(request.headers()) {
-        return Err(Refusal::forbidden("pages of other sites may not change anything here"));
+    if !request.method().is_safe() && is_cross_origin(request.headers()) {
+        return Err(ApiError::forbidden("pages of other sites may not change anything here"));
     }
     Ok(())
 }
 
 /// Whether the request comes from a cross-origin page. Clients other than browsers send no `Origin`.
-fn is_foreign(headers: &HeaderMap) -> bool {
+fn is_cross_origin(headers: &HeaderMap) -> bool {
     let authority = |origin: &HeaderValue| Some(origin.to_str().ok()?.split_once("://")?.1.to_owned());
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     headers.get(header::ORIGIN).is_some_and(|origin| authority(origin).as_deref() != host)
@@ -240,7 +240,7 @@ impl std::fmt::Debug for Keys {
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) state: Shared,
-    pub(super) holder: Holder,
+    pub(super) role: CallerRole,
 }
 
 #[cfg(test)]
@@ -253,7 +253,7 @@ mod tests {
     const ADMIN: &str = "a key for those who rule, 32 bytes";
 
     #[test]
-    fn a_key_has_its_role_until_its_file_holds_another() {
+    fn a_key_is_valid_until_its_file_changes() {
         let dir = tempfile::tempdir().unwrap();
         let [read, admin] = [(Role::Read, READ), (Role::Admin, ADMIN)].map(|(role, key)| {
             let key_file = dir.path().join(role.as_str());
@@ -264,33 +264,33 @@ mod tests {
         let role = |key: &str| keys.role_of(key.replace(' ', "_").as_bytes());
         assert_eq!((role(READ), role(ADMIN)), (Some(Role::Read), Some(Role::Admin)));
         assert_eq!((role(""), role("a key"), role(&READ[1..])), (None, None, None));
-        assert_eq!(keys.look(), Ok(false));
+        assert_eq!(keys.reload(), Ok(false));
         fs::write(&read.key_file, "another-key-for-those-who-look--").unwrap();
-        assert_eq!(keys.look(), Ok(true));
+        assert_eq!(keys.reload(), Ok(true));
         assert_eq!((role(READ), role("another-key-for-those-who-look--")), (None, Some(Role::Read)));
         fs::write(&read.key_file, "short").unwrap();
-        assert!(keys.look().is_err());
+        assert!(keys.reload().is_err());
         assert_eq!(role("another-key-for-those-who-look--"), Some(Role::Read), "the old key stays valid");
     }
 
     #[test]
-    fn a_pass_is_good_on_every_node_with_its_key_until_its_end() {
+    fn a_token_is_valid_on_every_node_with_its_key_until_it_expires() {
         let dir = tempfile::tempdir().unwrap();
         let key_file = dir.path().join("key");
         let key = ADMIN.replace(' ', "_");
         fs::write(&key_file, &key).unwrap();
         let file = ApiKey { role: Role::Admin, key_file };
         let [here, elsewhere] = [(); 2].map(|()| Keys::read(std::slice::from_ref(&file)).unwrap());
-        let pass = here.pass(key.as_bytes(), 1_000).unwrap();
-        assert!(!pass.contains(&key) && here.pass(&key.as_bytes()[1..], 1_000).is_none());
-        assert_eq!(elsewhere.role_of_pass(&pass, 999), Some(Role::Admin));
-        assert_eq!(elsewhere.role_of_pass(&pass, 1_000), None);
-        for forged in [pass.replacen("1000", "2000", 1), "1000.".to_owned(), "1000".to_owned(), key] {
-            assert_eq!(elsewhere.role_of_pass(&forged, 999), None, "{forged}");
+        let issue_token = here.issue_token(key.as_bytes(), 1_000).unwrap();
+        assert!(!issue_token.contains(&key) && here.issue_token(&key.as_bytes()[1..], 1_000).is_none());
+        assert_eq!(elsewhere.role_of_token(&issue_token, 999), Some(Role::Admin));
+        assert_eq!(elsewhere.role_of_token(&issue_token, 1_000), None);
+        for forged in [issue_token.replacen("1000", "2000", 1), "1000.".to_owned(), "1000".to_owned(), key] {
+            assert_eq!(elsewhere.role_of_token(&forged, 999), None, "{forged}");
         }
         fs::write(&file.key_file, "another-key-for-those-who-rule--").unwrap();
         assert_eq!(
-            (here.look(), here.role_of_pass(&pass, 999)),
+            (here.reload(), here.role_of_token(&issue_token, 999)),
             (Ok(true), None),
             "a token is invalid once its key is replaced"
         );

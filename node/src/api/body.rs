@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 use crate::{
     shard::handler::{Code, Refused},
     util::log_limit::warn_limited,
@@ -31,13 +31,13 @@ const BYTES_PER_SECOND_MIN: usize = 64 * 1024;
 
 /// The body reader of one admin port.
 #[derive(Clone)]
-pub(super) struct Bodies {
+pub(super) struct BodyReader {
     large: Arc<Semaphore>,
 }
 
-impl Bodies {
-    pub(super) fn new() -> Bodies {
-        Bodies { large: Arc::new(Semaphore::new(LARGE_BODIES)) }
+impl BodyReader {
+    pub(super) fn new() -> BodyReader {
+        BodyReader { large: Arc::new(Semaphore::new(LARGE_BODIES)) }
     }
 
     /// Reads a whole body. The caller keeps the permit, if there is one, for as long as it uses the bytes.
@@ -45,7 +45,7 @@ impl Bodies {
         &self,
         mut body: Body,
         max_payload: usize,
-    ) -> Result<(Bytes, Option<OwnedSemaphorePermit>), Refusal> {
+    ) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
         // Binary arguments are a third longer in base64.
         let limit = max_payload.saturating_mul(2).max(SMALL_BYTES);
         let (mut bytes, mut permit, mut start) = (Vec::new(), None, Instant::now());
@@ -56,7 +56,7 @@ impl Bodies {
                 let message =
                     format!("the body has more than {limit} bytes (twice socketio.max_payload, at least 8 MiB)");
                 warn_limited!("refusing an API request: {message}");
-                return Err(Refusal::too_large(message));
+                return Err(ApiError::too_large(message));
             }
             if expected > SMALL_BYTES && permit.is_none() {
                 permit = Some(self.permit().await?);
@@ -67,17 +67,17 @@ impl Bodies {
             let next = timeout_at(deadline, body.frame()).await;
             let Ok(next) = next else {
                 warn_limited!(received = bytes.len(), "refusing an API request: its body stalled or is too slow");
-                return Err(Refusal::bad_request("the body did not come in time"));
+                return Err(ApiError::bad_request("the body did not come in time"));
             };
             let Some(frame) = next else {
                 return Ok((bytes.into(), permit));
             };
-            let frame = frame.map_err(|error| Refusal::bad_request(format!("the body cannot be read: {error}")))?;
+            let frame = frame.map_err(|error| ApiError::bad_request(format!("the body cannot be read: {error}")))?;
             bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         }
     }
 
-    async fn permit(&self) -> Result<OwnedSemaphorePermit, Refusal> {
+    async fn permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         let permit = timeout(PERMIT_TIMEOUT, self.large.clone().acquire_owned()).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| {
             let message = format!("{LARGE_BODIES} requests with bodies above 8 MiB are in progress");
@@ -95,7 +95,7 @@ mod tests {
 
     #[tokio::test]
     async fn large_bodies_take_turns_and_small_ones_do_not_wait() {
-        let bodies = Bodies::new();
+        let bodies = BodyReader::new();
         let read = |bytes: usize| bodies.read(Body::from(vec![0; bytes]), SMALL_BYTES);
         let mut held = Vec::new();
         for _ in 0..LARGE_BODIES {

@@ -173,14 +173,14 @@ impl MemberReport {
     }
 
     /// Whether the member is alive or left on purpose, and so needs no attention.
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         self.state == MemberState::Alive || self.left
     }
 }
 
 impl ClusterReport {
     /// Computes the summary fields, such as `safe_to_lose_one`, from the rest of the report.
-    pub(crate) fn judge(mut self) -> ClusterReport {
+    pub(crate) fn summarize(mut self) -> ClusterReport {
         self.partial = !self.silent.is_empty();
         self.single_copy_slots = self.open().map(|open| open.single_copy).sum();
         self.unsafe_because = self.risk();
@@ -190,7 +190,7 @@ impl ClusterReport {
 
     /// Whether the cluster is large enough to survive the loss of a node, counting members that left on purpose.
     pub(crate) fn could_lose_one(&self) -> bool {
-        self.copies >= 2 && self.members.iter().filter(|member| member.is_well()).count() >= 3
+        self.copies >= 2 && self.members.iter().filter(|member| member.is_healthy()).count() >= 3
     }
 
     fn open(&self) -> impl Iterator<Item = OpenReport> {
@@ -314,12 +314,12 @@ mod tests {
 
     #[test]
     fn three_nodes_that_hold_two_copies_of_everything_can_lose_one() {
-        let report = three().judge();
+        let report = three().summarize();
         assert_eq!((report.safe_to_lose_one, report.unsafe_because, report.partial), (true, None, false));
     }
 
     #[test]
-    fn whatever_is_missing_or_unknown_makes_a_cluster_unsafe_and_is_said() {
+    fn missing_or_unknown_state_makes_a_cluster_unsafe_with_a_reason() {
         type Change = fn(&mut ClusterReport);
         let cases: [(Change, &str); 7] = [
             (|report| report.members.truncate(2), "it takes three nodes, and 2 answer"),
@@ -345,7 +345,7 @@ mod tests {
         for (change, why) in cases {
             let mut report = three();
             change(&mut report);
-            let report = report.judge();
+            let report = report.summarize();
             assert_eq!((report.safe_to_lose_one, report.unsafe_because.as_deref()), (false, Some(why)));
         }
     }
@@ -359,6 +359,6 @@ mod tests {
             ..report.members[0].clone()
         });
         report.links.push(LinkReport { node: "gw-3".to_owned(), rtt_us: 0, state: LinkState::Connecting });
-        assert!(report.judge().safe_to_lose_one);
+        assert!(report.summarize().safe_to_lose_one);
     }
 }

@@ -7,14 +7,14 @@ use serde_json::{Map, Value, json};
 
 use super::{
     refusal::RefusalBody,
-    routes::{CALLS, Call, Shapes},
+    routes::{CALLS, Call, CallSchemas},
     schemas::Schemas,
 };
 
 /// Builds the OpenAPI document.
 pub(super) fn document() -> Value {
     let mut schemas = Schemas::new();
-    let refusal = schemas.written::<RefusalBody>();
+    let refusal = schemas.response::<RefusalBody>();
     let mut paths: Map<String, Value> = Map::new();
     for call in CALLS {
         let path = paths.entry(call.path).or_insert_with(|| json!({}));
@@ -38,7 +38,7 @@ pub(super) fn document() -> Value {
 }
 
 fn operation(call: &Call, schemas: &mut Schemas, refusal: &Schema) -> Value {
-    let Shapes { read, written, kind } = (call.shapes)(schemas);
+    let CallSchemas { request: read, response: written, content_type: kind } = (call.shapes)(schemas);
     let mut operation = json!({
         "operationId": call.name,
         "summary": call.summary,

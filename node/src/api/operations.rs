@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    ClusterReport, DrainOrder, DrainReport, RebalanceOrder, RebalanceReport, access::Caller, refusal::Refusal,
+    ClusterReport, DrainOrder, DrainReport, RebalanceReport, RebalanceRequest, access::Caller, refusal::ApiError,
 };
 
 /// No parameters.
@@ -13,29 +13,29 @@ use super::{
 pub(super) struct Nothing {}
 
 /// `GET /api/cluster`
-pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterReport, Refusal> {
+pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterReport, ApiError> {
     Ok(caller.state.cluster.cluster().await)
 }
 
 /// `GET /api/drain`
-pub(super) async fn draining(caller: Caller, _: Nothing) -> Result<DrainReport, Refusal> {
+pub(super) async fn draining(caller: Caller, _: Nothing) -> Result<DrainReport, ApiError> {
     Ok(caller.state.stop.draining())
 }
 
 /// `POST /api/drain`
-pub(super) async fn drain(caller: Caller, order: DrainOrder) -> Result<DrainReport, Refusal> {
-    Ok(caller.state.stop.drain(order.now))
+pub(super) async fn drain(caller: Caller, request: DrainOrder) -> Result<DrainReport, ApiError> {
+    Ok(caller.state.stop.drain(request.now))
 }
 
 /// `GET /api/rebalance`
-pub(super) async fn rebalancing(caller: Caller, _: Nothing) -> Result<RebalanceReport, Refusal> {
+pub(super) async fn rebalancing(caller: Caller, _: Nothing) -> Result<RebalanceReport, ApiError> {
     Ok(caller.state.rebalance.rebalancing().await)
 }
 
 /// `POST /api/rebalance`
-pub(super) async fn rebalance(caller: Caller, order: RebalanceOrder) -> Result<RebalanceReport, Refusal> {
-    if order.limit == Some(0) {
-        return Err(Refusal::bad_request("a limit of 0 moves nothing; omit it, or use dry_run"));
+pub(super) async fn rebalance(caller: Caller, request: RebalanceRequest) -> Result<RebalanceReport, ApiError> {
+    if request.limit == Some(0) {
+        return Err(ApiError::bad_request("a limit of 0 moves nothing; omit it, or use dry_run"));
     }
-    caller.state.rebalance.rebalance(order).await.map_err(Refusal::conflict)
+    caller.state.rebalance.rebalance(request).await.map_err(ApiError::conflict)
 }

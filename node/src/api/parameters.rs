@@ -6,10 +6,10 @@ use bytestring::ByteString;
 use serde::{Deserialize, Deserializer, de::Error};
 use serde_json::value::RawValue;
 
-use super::{access::Caller, refusal::Refusal};
+use super::{access::Caller, refusal::ApiError};
 use crate::{
     policy::USER_ROOM,
-    shard::handler::{Args, Speech},
+    shard::handler::{Args, Emitter},
     util::envelope::{self, Name},
 };
 
@@ -69,7 +69,7 @@ impl Names {
 
 /// Selects the sockets that a call applies to. At most one field may be set.
 #[derive(Default)]
-pub(super) struct Whom {
+pub(super) struct Selector {
     pub(super) socket: Option<String>,
     pub(super) user: Option<Name>,
     pub(super) room: Option<Name>,
@@ -77,47 +77,50 @@ pub(super) struct Whom {
 
 impl Caller {
     /// Returns an emitter for a namespace, or an error if the namespace is invalid or unknown.
-    pub(super) fn of(&self, namespace: &str) -> Result<Speech, Refusal> {
+    pub(super) fn emitter(&self, namespace: &str) -> Result<Emitter, ApiError> {
         if !namespace.starts_with('/') {
-            return Err(Refusal::bad_request("namespace: must begin with a slash"));
+            return Err(ApiError::bad_request("namespace: must begin with a slash"));
         }
         if !self.state.node.accepts(namespace) {
-            return Err(Refusal::not_found(format!("there is no namespace {namespace}")));
+            return Err(ApiError::not_found(format!("there is no namespace {namespace}")));
         }
         Ok(self.state.node.of(namespace).over_api())
     }
 
     /// Refuses to emit in the Admin UI's namespace, whose clients trust its events to come from the node.
-    pub(super) fn may_speak(&self, namespace: &str) -> Result<(), Refusal> {
+    pub(super) fn check_may_emit(&self, namespace: &str) -> Result<(), ApiError> {
         if self.state.node.is_admin_ui(namespace) {
             let message =
                 format!("{namespace} is reserved for the Admin UI (admin.ui): only the node itself may emit there");
-            return Err(Refusal::forbidden(message));
+            return Err(ApiError::forbidden(message));
         }
         Ok(())
     }
 
     /// Returns an emitter for the selected sockets, or `None` if the selector is empty.
-    pub(super) fn named(&self, namespace: &str, whom: Whom) -> Result<Option<Speech>, Refusal> {
-        let room = match whom {
-            Whom { socket: Some(socket), user: None, room: None } if self.state.node.is_socket_id(&socket) => socket,
-            Whom { socket: Some(socket), user: None, room: None } => {
-                return Err(Refusal::bad_request(format!(
+    pub(super) fn optional_target(&self, namespace: &str, selector: Selector) -> Result<Option<Emitter>, ApiError> {
+        let room = match selector {
+            Selector { socket: Some(socket), user: None, room: None } if self.state.node.is_socket_id(&socket) => {
+                socket
+            }
+            Selector { socket: Some(socket), user: None, room: None } => {
+                return Err(ApiError::bad_request(format!(
                     "socket: {socket:?} is not a socket id issued by this cluster"
                 )));
             }
-            Whom { socket: None, user: Some(user), room: None } if !user.is_empty() => [USER_ROOM, &user].concat(),
-            Whom { socket: None, user: None, room: Some(room) } => room.into(),
-            Whom { socket: None, user: None, room: None } => return Ok(None),
-            Whom { .. } => {
-                return Err(Refusal::bad_request("give exactly one of socket, user and room; it must not be empty"));
+            Selector { socket: None, user: Some(user), room: None } if !user.is_empty() => [USER_ROOM, &user].concat(),
+            Selector { socket: None, user: None, room: Some(room) } => room.into(),
+            Selector { socket: None, user: None, room: None } => return Ok(None),
+            Selector { .. } => {
+                return Err(ApiError::bad_request("give exactly one of socket, user and room; it must not be empty"));
             }
         };
-        Ok(Some(self.of(namespace)?.to(&room)))
+        Ok(Some(self.emitter(namespace)?.to(&room)))
     }
 
     /// Like `optional_target`, but an empty selector is an error.
-    pub(super) fn to(&self, namespace: &str, whom: Whom) -> Result<Speech, Refusal> {
-        self.named(namespace, whom)?.ok_or_else(|| Refusal::bad_request("name a socket, a user or a room"))
+    pub(super) fn target(&self, namespace: &str, selector: Selector) -> Result<Emitter, ApiError> {
+        self.optional_target(namespace, selector)?
+            .ok_or_else(|| ApiError::bad_request("name a socket, a user or a room"))
     }
 }

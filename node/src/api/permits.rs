@@ -15,92 +15,94 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 /// The open connections of the admin port, up to a fixed number.
-pub(super) struct Places {
+pub(super) struct ConnectionTable {
     size: usize,
     /// A logical clock that advances when a connection opens or a response ends. It orders connections by idle time.
-    moment: AtomicU64,
-    guests: Mutex<BTreeMap<u64, Arc<Guest>>>,
+    clock: AtomicU64,
+    connections: Mutex<BTreeMap<u64, Arc<Activity>>>,
 }
 
-struct Guest {
+struct Activity {
     /// The number of requests in progress.
     open: AtomicUsize,
-    silent_since: AtomicU64,
-    leave: CancellationToken,
+    idle_since: AtomicU64,
+    evict: CancellationToken,
 }
 
 /// A connection's entry in the table, held until the connection closes.
-pub(super) struct Place {
+pub(super) struct ConnectionPermit {
     number: u64,
-    guest: Arc<Guest>,
-    places: Arc<Places>,
+    activity: Arc<Activity>,
+    table: Arc<ConnectionTable>,
 }
 
 /// Marks a connection as busy until the last byte of a response is sent.
-pub(super) struct Talk {
-    guest: Arc<Guest>,
-    places: Arc<Places>,
+pub(super) struct RequestGuard {
+    activity: Arc<Activity>,
+    table: Arc<ConnectionTable>,
 }
 
-impl Places {
-    pub(super) fn new(size: usize) -> Arc<Places> {
-        Arc::new(Places { size, moment: AtomicU64::new(0), guests: Mutex::default() })
+impl ConnectionTable {
+    pub(super) fn new(size: usize) -> Arc<ConnectionTable> {
+        Arc::new(ConnectionTable { size, clock: AtomicU64::new(0), connections: Mutex::default() })
     }
 
     /// Acquires a permit, evicting the longest idle connection if necessary. `None` if all connections are busy.
-    pub(super) fn take(self: &Arc<Self>) -> Option<Place> {
-        let mut guests = self.guests();
-        if guests.len() >= self.size {
-            let silent = guests.iter().filter(|(_, guest)| guest.open.load(Ordering::Acquire) == 0);
-            let (oldest, guest) = silent.min_by_key(|(_, guest)| guest.silent_since.load(Ordering::Relaxed))?;
-            guest.leave.cancel();
+    pub(super) fn acquire(self: &Arc<Self>) -> Option<ConnectionPermit> {
+        let mut connections = self.connections();
+        if connections.len() >= self.size {
+            let idle = connections.iter().filter(|(_, activity)| activity.open.load(Ordering::Acquire) == 0);
+            let (oldest, activity) = idle.min_by_key(|(_, activity)| activity.idle_since.load(Ordering::Relaxed))?;
+            activity.evict.cancel();
             let oldest = *oldest;
-            guests.remove(&oldest);
+            connections.remove(&oldest);
         }
-        let number = self.next_moment();
-        let guest = Guest { open: AtomicUsize::new(0), silent_since: number.into(), leave: CancellationToken::new() };
-        let guest = Arc::new(guest);
-        guests.insert(number, guest.clone());
-        Some(Place { number, guest, places: self.clone() })
+        let number = self.tick();
+        let activity =
+            Activity { open: AtomicUsize::new(0), idle_since: number.into(), evict: CancellationToken::new() };
+        let activity = Arc::new(activity);
+        connections.insert(number, activity.clone());
+        Some(ConnectionPermit { number, activity, table: self.clone() })
     }
 
-    fn next_moment(&self) -> u64 {
-        self.moment.fetch_add(1, Ordering::Relaxed)
+    fn tick(&self) -> u64 {
+        self.clock.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn guests(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Guest>>> {
-        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Activity>>> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Place {
+impl ConnectionPermit {
     /// Completes when this connection is evicted. Cancel safe.
-    pub(super) async fn needed(&self) {
-        self.guest.leave.cancelled().await;
+    pub(super) async fn evicted(&self) {
+        self.activity.evict.cancelled().await;
     }
 
     /// Whether the connection has received a request.
-    pub(super) fn has_spoken(&self) -> bool {
-        self.guest.open.load(Ordering::Relaxed) > 0 || self.guest.silent_since.load(Ordering::Relaxed) != self.number
+    pub(super) fn has_had_request(&self) -> bool {
+        self.activity.open.load(Ordering::Relaxed) > 0
+            || self.activity.idle_since.load(Ordering::Relaxed) != self.number
     }
 
     /// Marks the start of a request.
-    pub(super) fn talk(&self) -> Talk {
-        self.guest.open.fetch_add(1, Ordering::AcqRel);
-        Talk { guest: self.guest.clone(), places: self.places.clone() }
+    pub(super) fn begin_request(&self) -> RequestGuard {
+        self.activity.open.fetch_add(1, Ordering::AcqRel);
+        RequestGuard { activity: self.activity.clone(), table: self.table.clone() }
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.places.guests().remove(&self.number);
+        self.table.connections().remove(&self.number);
     }
 }
 
-impl Drop for Talk {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
-        self.guest.silent_since.store(self.places.next_moment(), Ordering::Relaxed);
-        self.guest.open.fetch_sub(1, Ordering::AcqRel);
+        self.activity.idle_since.store(self.table.tick(), Ordering::Relaxed);
+        self.activity.open.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -109,20 +111,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_silent_longest_makes_room_and_nobody_who_is_being_answered() {
-        let places = Places::new(3);
-        let [first, second, third] = [(); 3].map(|()| places.take().unwrap());
-        let talk = first.talk();
-        drop(second.talk());
+    fn the_longest_idle_connection_is_evicted_but_never_a_busy_one() {
+        let table = ConnectionTable::new(3);
+        let [first, second, third] = [(); 3].map(|()| table.acquire().unwrap());
+        let begin_request = first.begin_request();
+        drop(second.begin_request());
         // The first connection is busy, and the second was active after the third connected.
-        let fourth = places.take().unwrap();
-        let gone = |place: &Place| place.guest.leave.is_cancelled();
+        let fourth = table.acquire().unwrap();
+        let gone = |place: &ConnectionPermit| place.activity.evict.is_cancelled();
         assert_eq!([&first, &second, &third].map(gone), [false, false, true]);
-        let talks = [second.talk(), fourth.talk()];
-        assert!(places.take().is_none(), "all connections are busy");
-        drop((talk, talks));
+        let requests = [second.begin_request(), fourth.begin_request()];
+        assert!(table.acquire().is_none(), "all connections are busy");
+        drop((begin_request, requests));
         drop(fourth);
-        assert!(places.take().is_some());
+        assert!(table.acquire().is_some());
         assert!(!gone(&first), "a permit was free");
     }
 }

@@ -8,9 +8,9 @@ use serde_json::value::RawValue;
 
 use super::{
     access::Caller,
-    parameters::{Names, Whom, arguments, no_arguments, nullable, root},
-    refusal::{Refusal, RefusalBody},
-    sockets::{PATIENCE, Partial},
+    parameters::{Names, Selector, arguments, no_arguments, nullable, root},
+    refusal::{ApiError, RefusalBody},
+    sockets::{NODE_TIMEOUT, Partial},
 };
 use crate::{
     shard::handler::{Args, Published},
@@ -91,38 +91,38 @@ impl From<Published> for Place {
 }
 
 /// `POST /api/publish`
-pub(super) async fn publish(caller: Caller, publish: Publish) -> Result<PublishAnswer, Refusal> {
+pub(super) async fn publish(caller: Caller, publish: Publish) -> Result<PublishAnswer, ApiError> {
     let Publish { namespace, room, rooms, except, event, args, id, volatile } = publish;
-    caller.may_speak(&namespace)?;
-    let mut speech = caller.of(&namespace)?.numeric_event(event.is_numeric());
+    caller.check_may_emit(&namespace)?;
+    let mut emitter = caller.emitter(&namespace)?.numeric_event(event.is_numeric());
     let has_recipients = room.is_some() || rooms.is_some();
     let (room, rooms) = (room.flatten(), rooms.flatten());
     let to = match (&room, &rooms) {
         (None, None) if has_recipients => {
-            return Err(Refusal::bad_request(
+            return Err(ApiError::bad_request(
                 "room or rooms is null; leave both out to publish to the whole namespace",
             ));
         }
-        (Some(_), Some(_)) => return Err(Refusal::bad_request("give either room or rooms, not both")),
+        (Some(_), Some(_)) => return Err(ApiError::bad_request("give either room or rooms, not both")),
         (None, Some(rooms)) if rooms.is_empty() => {
-            return Err(Refusal::bad_request("rooms: must not be empty; omit it to publish to the whole namespace"));
+            return Err(ApiError::bad_request("rooms: must not be empty; omit it to publish to the whole namespace"));
         }
         (room, rooms) => room.iter().chain(rooms.iter().flatten()),
     };
-    speech = to.fold(speech, |speech, room| speech.to(room));
-    speech = except.iter().flat_map(Names::as_slice).fold(speech, |speech, room| speech.except(room));
+    emitter = to.fold(emitter, |emitter, room| emitter.to(room));
+    emitter = except.iter().flat_map(Names::as_slice).fold(emitter, |emitter, room| emitter.except(room));
     if volatile {
-        speech = speech.volatile();
+        emitter = emitter.volatile();
     }
     if let Some(id) = &id {
-        speech = speech.id(id);
+        emitter = emitter.id(id);
     }
-    let Some(rooms) = rooms else { return Ok(PublishAnswer::Room(speech.publish(&event, &args).await?.into())) };
-    let outcomes = speech.publish_each(&event, &args).await?;
+    let Some(rooms) = rooms else { return Ok(PublishAnswer::Room(emitter.publish(&event, &args).await?.into())) };
+    let outcomes = emitter.publish_each(&event, &args).await?;
     let result = |(room, outcome): (Name, Result<Published, _>)| {
         let outcome = match outcome {
             Ok(published) => Outcome::Published(published.into()),
-            Err(why) => Outcome::Refused(Refusal::from(why).body()),
+            Err(why) => Outcome::Refused(ApiError::from(why).body()),
         };
         RoomResult { room: room.into(), outcome }
     };
@@ -164,27 +164,27 @@ pub(super) struct EmitAnswer {
 }
 
 /// `POST /api/emit`
-pub(super) async fn emit(caller: Caller, emit: Emit) -> Result<EmitAnswer, Refusal> {
+pub(super) async fn emit(caller: Caller, emit: Emit) -> Result<EmitAnswer, ApiError> {
     let Emit { namespace, socket, user, event, args, ack, timeout_ms } = emit;
-    caller.may_speak(&namespace)?;
-    let speech = caller.to(&namespace, Whom { socket, user, room: None })?.numeric_event(event.is_numeric());
+    caller.check_may_emit(&namespace)?;
+    let emitter = caller.target(&namespace, Selector { socket, user, room: None })?.numeric_event(event.is_numeric());
     if !ack {
         if timeout_ms.is_some() {
-            return Err(Refusal::bad_request("timeout_ms: requires ack"));
+            return Err(ApiError::bad_request("timeout_ms: requires ack"));
         }
-        speech.clone().publish(&event, &args).await?;
+        emitter.clone().publish(&event, &args).await?;
         // Count the sockets with a leave of no rooms, which is ordered after the event. So once the caller has the
         // response, it can disconnect them through any node without overtaking the event. The event was sent, so a
         // failed count is not an error.
-        let there = speech.sockets_leave(&[], PATIENCE).await.ok();
-        let (delivered, unheard) = there.map(|there| (there.sockets, there.unheard)).unzip();
-        return Ok(EmitAnswer { delivered, acks: None, partial: unheard.unwrap_or_default().into() });
+        let counted = emitter.sockets_leave(&[], NODE_TIMEOUT).await.ok();
+        let (delivered, unreachable) = counted.map(|counted| (counted.sockets, counted.unheard)).unzip();
+        return Ok(EmitAnswer { delivered, acks: None, partial: unreachable.unwrap_or_default().into() });
     }
     let timeout_ms = timeout_ms.unwrap_or(ACK_TIMEOUT_MS);
     if !(1..=ACK_TIMEOUT_MS_MAX).contains(&timeout_ms) {
-        return Err(Refusal::bad_request(format!("timeout_ms: must be from 1 to {ACK_TIMEOUT_MS_MAX}")));
+        return Err(ApiError::bad_request(format!("timeout_ms: must be from 1 to {ACK_TIMEOUT_MS_MAX}")));
     }
-    let answers = speech.ask(&event, &args, Duration::from_millis(timeout_ms)).await?;
+    let answers = emitter.ask(&event, &args, Duration::from_millis(timeout_ms)).await?;
     let acks = answers.answers.iter().filter_map(first).collect();
     Ok(EmitAnswer { delivered: Some(answers.asked as u64), acks: Some(acks), partial: answers.unheard.into() })
 }

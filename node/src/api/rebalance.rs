@@ -11,7 +11,7 @@ use super::BoxFuture;
 /// Moves client connections between nodes.
 pub trait Rebalance: Send + Sync {
     /// Starts, previews or stops a rebalance. Must complete in bounded time, even if other nodes do not reply.
-    fn rebalance(&self, order: RebalanceOrder) -> BoxFuture<'_, Result<RebalanceReport, String>>;
+    fn rebalance(&self, order: RebalanceRequest) -> BoxFuture<'_, Result<RebalanceReport, String>>;
 
     /// Reports the progress of the rebalance.
     fn rebalancing(&self) -> BoxFuture<'_, RebalanceReport>;
@@ -20,7 +20,8 @@ pub trait Rebalance: Send + Sync {
 /// The body of `POST /api/rebalance`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct RebalanceOrder {
+#[schemars(rename = "RebalanceOrder")] // Generated API clients use the schema's name.
+pub struct RebalanceRequest {
     /// The most connections to move, over all nodes. By default, each node's excess over the mean.
     pub limit: Option<u64>,
     /// The milliseconds over which to spread the moves. By default, the drain window of the node that receives the

@@ -11,7 +11,7 @@ use crate::shard::handler::{Code, Refused};
 
 /// An error response of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ApiError {
     status: StatusCode,
     code: String,
     message: String,
@@ -32,53 +32,53 @@ pub(super) struct RefusalBody {
     retry_ms: Option<u32>,
 }
 
-impl Refusal {
-    fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Refusal {
-        Refusal { status, code: code.to_owned(), message: message.into(), retry_ms: None }
+impl ApiError {
+    fn new(status: StatusCode, code: &str, message: impl Into<String>) -> ApiError {
+        ApiError { status, code: code.to_owned(), message: message.into(), retry_ms: None }
     }
 
-    pub(super) fn bad_request(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::BAD_REQUEST, "bad_request", message)
+    pub(super) fn bad_request(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }
 
-    pub(super) fn unauthorized(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", message)
+    pub(super) fn unauthorized(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message)
     }
 
-    pub(super) fn forbidden(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::FORBIDDEN, "forbidden", message)
+    pub(super) fn forbidden(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::FORBIDDEN, "forbidden", message)
     }
 
-    pub(super) fn not_found(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::NOT_FOUND, "not_found", message)
+    pub(super) fn not_found(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
-    pub(super) fn method_not_allowed(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message)
+    pub(super) fn method_not_allowed(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message)
     }
 
-    pub(super) fn conflict(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::CONFLICT, "conflict", message)
+    pub(super) fn conflict(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::CONFLICT, "conflict", message)
     }
 
-    pub(super) fn too_large(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message)
+    pub(super) fn too_large(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message)
     }
 
-    pub(super) fn timeout(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
+    pub(super) fn timeout(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
     }
 
     pub(super) fn body(self) -> RefusalBody {
-        let Refusal { code, message, retry_ms, .. } = self;
+        let ApiError { code, message, retry_ms, .. } = self;
         RefusalBody { code, message, retry_ms }
     }
 }
 
-impl From<Refused> for Refusal {
-    fn from(why: Refused) -> Refusal {
-        let refusal = Refusal::new(status(&why.code), why.code.as_str(), why.message);
-        Refusal { retry_ms: why.retry_ms, ..refusal }
+impl From<Refused> for ApiError {
+    fn from(why: Refused) -> ApiError {
+        let refusal = ApiError::new(status(&why.code), why.code.as_str(), why.message);
+        ApiError { retry_ms: why.retry_ms, ..refusal }
     }
 }
 
@@ -98,7 +98,7 @@ fn status(code: &Code) -> StatusCode {
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (status, retry_ms) = (self.status, self.retry_ms);
         let mut response = (status, Json(self.body())).into_response();

@@ -17,45 +17,45 @@ const JSON: &str = "application/json";
 const JSON_LINES: &str = "application/x-ndjson";
 
 /// A serialized response body.
-pub(super) enum Written {
+pub(super) enum ResponseBody {
     Json(Bytes),
     Lines(Body),
 }
 
 /// A value that an endpoint can return.
-pub(super) trait Answer {
+pub(super) trait ApiResponse {
     /// The response's `Content-Type`.
-    const KIND: &'static str;
+    const CONTENT_TYPE: &'static str;
 
     /// The JSON schema of the value, or of each line.
-    fn shape(schemas: &mut Schemas) -> Schema;
+    fn schema(schemas: &mut Schemas) -> Schema;
 
-    fn write(self) -> Written;
+    fn write(self) -> ResponseBody;
 }
 
-impl<T: Serialize + JsonSchema> Answer for T {
-    const KIND: &'static str = JSON;
+impl<T: Serialize + JsonSchema> ApiResponse for T {
+    const CONTENT_TYPE: &'static str = JSON;
 
-    fn shape(schemas: &mut Schemas) -> Schema {
-        schemas.written::<T>()
+    fn schema(schemas: &mut Schemas) -> Schema {
+        schemas.response::<T>()
     }
 
-    fn write(self) -> Written {
-        Written::Json(text(&self).into())
+    fn write(self) -> ResponseBody {
+        ResponseBody::Json(text(&self).into())
     }
 }
 
 /// A response that streams one line of JSON per item until the caller disconnects.
 pub(super) struct Lines<S>(pub(super) S);
 
-impl<T: Serialize + JsonSchema, S: Stream<Item = T> + Send + 'static> Answer for Lines<S> {
-    const KIND: &'static str = JSON_LINES;
+impl<T: Serialize + JsonSchema, S: Stream<Item = T> + Send + 'static> ApiResponse for Lines<S> {
+    const CONTENT_TYPE: &'static str = JSON_LINES;
 
-    fn shape(schemas: &mut Schemas) -> Schema {
-        schemas.written::<T>()
+    fn schema(schemas: &mut Schemas) -> Schema {
+        schemas.response::<T>()
     }
 
-    fn write(self) -> Written {
+    fn write(self) -> ResponseBody {
         let line = |value: T| {
             let mut line = text(&value);
             // Arguments are raw JSON, which may have line breaks between its tokens.
@@ -63,7 +63,7 @@ impl<T: Serialize + JsonSchema, S: Stream<Item = T> + Send + 'static> Answer for
             line.push(b'\n');
             Ok::<_, std::convert::Infallible>(line)
         };
-        Written::Lines(Body::from_stream(self.0.map(line)))
+        ResponseBody::Lines(Body::from_stream(self.0.map(line)))
     }
 }
 
@@ -72,11 +72,11 @@ fn text(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
 
-impl IntoResponse for Written {
+impl IntoResponse for ResponseBody {
     fn into_response(self) -> Response {
         match self {
-            Written::Json(json) => ([(header::CONTENT_TYPE, JSON)], json).into_response(),
-            Written::Lines(lines) => ([(header::CONTENT_TYPE, JSON_LINES)], lines).into_response(),
+            ResponseBody::Json(json) => ([(header::CONTENT_TYPE, JSON)], json).into_response(),
+            ResponseBody::Lines(lines) => ([(header::CONTENT_TYPE, JSON_LINES)], lines).into_response(),
         }
     }
 }

@@ -11,23 +11,24 @@ use super::{
     BoxFuture,
     access::Caller,
     parameters::{name, optional_name},
-    refusal::Refusal,
+    refusal::ApiError,
 };
 use crate::{policy::Action, state::auth::MILLISECONDS, util::envelope::Name};
 
 /// Explains access decisions and revokes tokens.
 pub trait Rights: Send + Sync {
     /// Reports whether a client may perform an action, and which rule decided.
-    fn explain(&self, question: &RightsQuestion) -> RightsReport;
+    fn explain(&self, question: &RightsRequest) -> RightsReport;
 
     /// Revokes tokens on all nodes. Must complete in bounded time, even if other nodes do not reply.
-    fn revoke(&self, order: RevokeOrder) -> BoxFuture<'_, Result<RevokeReport, String>>;
+    fn revoke(&self, order: RevokeRequest) -> BoxFuture<'_, Result<RevokeReport, String>>;
 }
 
 /// The body of `POST /api/explain`: a client and the action to check.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct RightsQuestion {
+#[schemars(rename = "RightsQuestion")] // Generated API clients use the schema's name.
+pub struct RightsRequest {
     /// The namespace. Defaults to `/`.
     pub namespace: Option<String>,
     /// The room.
@@ -63,7 +64,8 @@ pub struct RightsReport {
 /// The body of `POST /api/revoke`. Set exactly one of `user`, `token` and `everybody`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct RevokeOrder {
+#[schemars(rename = "RevokeOrder")] // Generated API clients use the schema's name.
+pub struct RevokeRequest {
     /// Revoke the tokens of this user (`sub`).
     #[serde(default, deserialize_with = "optional_name")]
     #[schemars(with = "Option<Name>")]
@@ -92,19 +94,19 @@ pub struct RevokeReport {
 }
 
 /// `POST /api/explain`
-pub(super) async fn explain(caller: Caller, question: RightsQuestion) -> Result<RightsReport, Refusal> {
-    Ok(caller.state.rights.explain(&question))
+pub(super) async fn explain(caller: Caller, request: RightsRequest) -> Result<RightsReport, ApiError> {
+    Ok(caller.state.rights.explain(&request))
 }
 
 /// `POST /api/revoke`
-pub(super) async fn revoke(caller: Caller, order: RevokeOrder) -> Result<RevokeReport, Refusal> {
-    let said = [order.user.is_some(), order.token.is_some(), order.everybody];
-    if said.into_iter().filter(|said| *said).count() != 1 {
-        return Err(Refusal::bad_request("give exactly one of user, token and everybody"));
+pub(super) async fn revoke(caller: Caller, request: RevokeRequest) -> Result<RevokeReport, ApiError> {
+    let given = [request.user.is_some(), request.token.is_some(), request.everybody];
+    if given.into_iter().filter(|given| *given).count() != 1 {
+        return Err(ApiError::bad_request("give exactly one of user, token and everybody"));
     }
     // A value in milliseconds would also revoke all future tokens, and a revocation cannot be undone.
-    if order.issued_before.is_some_and(|time| time >= MILLISECONDS.start) {
-        return Err(Refusal::bad_request("issued_before: must be in Unix seconds, not milliseconds"));
+    if request.issued_before.is_some_and(|time| time >= MILLISECONDS.start) {
+        return Err(ApiError::bad_request("issued_before: must be in Unix seconds, not milliseconds"));
     }
-    caller.state.rights.revoke(order).await.map_err(Refusal::conflict)
+    caller.state.rights.revoke(request).await.map_err(ApiError::conflict)
 }

@@ -10,8 +10,8 @@ use super::{
     PlacementReport,
     access::Caller,
     parameters::{name, root},
-    refusal::Refusal,
-    sockets::{PATIENCE, Partial, page},
+    refusal::ApiError,
+    sockets::{NODE_TIMEOUT, Partial, page},
 };
 use crate::{
     shard::handler::{History, Item, Page, Present},
@@ -48,9 +48,9 @@ struct RoomMembers {
 }
 
 /// `GET /api/rooms`
-pub(super) async fn rooms(caller: Caller, wanted: Rooms) -> Result<RoomsAnswer, Refusal> {
-    let Rooms { namespace, limit, cursor } = wanted;
-    let listed = caller.of(&namespace)?.fetch_rooms(page(limit, cursor.as_deref())?, PATIENCE).await?;
+pub(super) async fn rooms(caller: Caller, params: Rooms) -> Result<RoomsAnswer, ApiError> {
+    let Rooms { namespace, limit, cursor } = params;
+    let listed = caller.emitter(&namespace)?.fetch_rooms(page(limit, cursor.as_deref())?, NODE_TIMEOUT).await?;
     let rooms = listed.rooms.into_iter().map(|(room, sockets)| RoomMembers { room, sockets }).collect();
     Ok(RoomsAnswer { rooms, next: listed.next, partial: listed.unheard.into() })
 }
@@ -77,15 +77,17 @@ pub(super) struct RoomAnswer {
 }
 
 /// `GET /api/rooms/{room}`
-pub(super) async fn room(caller: Caller, wanted: Room) -> Result<RoomAnswer, Refusal> {
-    let Room { room, namespace } = wanted;
-    let speech = caller.of(&namespace)?.to(&room);
-    let members = timeout(PATIENCE, speech.clone().count_sockets(PATIENCE));
+pub(super) async fn room(caller: Caller, params: Room) -> Result<RoomAnswer, ApiError> {
+    let Room { room, namespace } = params;
+    let emitter = caller.emitter(&namespace)?.to(&room);
+    let members = timeout(NODE_TIMEOUT, emitter.clone().count_sockets(NODE_TIMEOUT));
     let place = async {
         let placement = caller.state.cluster.placement(&namespace, &room).await;
         // Without an owner, skip the read: it would activate an unused slot.
         let head = match &placement.owner {
-            Some(_) => timeout(PATIENCE, speech.history(Page { limit: 0, since: None, reverse: false })).await.ok(),
+            Some(_) => {
+                timeout(NODE_TIMEOUT, emitter.history(Page { limit: 0, since: None, reverse: false })).await.ok()
+            }
             None => None,
         };
         (placement, head.and_then(Result::ok))
@@ -160,16 +162,16 @@ impl PastItem {
     pub(super) fn new(item: Item) -> Option<PastItem> {
         let Item { offset, epoch, event, args, time_ms, from } = item;
         let args = RawValue::from_string(envelope::to_text(&args).into()).ok()?;
-        let kept = offset > 0;
-        Some(PastItem { offset: kept.then_some(offset), epoch: kept.then_some(epoch), event, args, time_ms, from })
+        let stored = offset > 0;
+        Some(PastItem { offset: stored.then_some(offset), epoch: stored.then_some(epoch), event, args, time_ms, from })
     }
 }
 
 /// `GET /api/rooms/{room}/history`
-pub(super) async fn history(caller: Caller, wanted: Past) -> Result<PastAnswer, Refusal> {
-    let Past { room, namespace, limit, since, epoch, reverse } = wanted;
-    let page = Page::asked(limit, (since, epoch.as_deref()), reverse)?;
-    let History { epoch, offset, items, complete, gap } = caller.of(&namespace)?.to(&room).history(page).await?;
+pub(super) async fn history(caller: Caller, params: Past) -> Result<PastAnswer, ApiError> {
+    let Past { room, namespace, limit, since, epoch, reverse } = params;
+    let page = Page::from_request(limit, (since, epoch.as_deref()), reverse)?;
+    let History { epoch, offset, items, complete, gap } = caller.emitter(&namespace)?.to(&room).history(page).await?;
     let items = items.into_iter().filter_map(PastItem::new).collect();
     Ok(PastAnswer { epoch, offset, items, complete, gap })
 }
@@ -183,15 +185,15 @@ pub(super) struct ForgetAnswer {
 }
 
 /// `DELETE /api/rooms/{room}/history`
-pub(super) async fn forget(caller: Caller, wanted: Room) -> Result<ForgetAnswer, Refusal> {
-    let Room { room, namespace } = wanted;
-    let speech = caller.of(&namespace)?.to(&room);
+pub(super) async fn forget(caller: Caller, params: Room) -> Result<ForgetAnswer, ApiError> {
+    let Room { room, namespace } = params;
+    let emitter = caller.emitter(&namespace)?.to(&room);
     // Take the cutoff from the room's own messages, so that later messages survive regardless of clock skew.
-    let newest = speech.clone().history(Page { limit: 1_000, since: None, reverse: true }).await?;
+    let newest = emitter.clone().history(Page { limit: 1_000, since: None, reverse: true }).await?;
     let until_ms = newest.items.iter().map(|item| item.time_ms + 1).max().unwrap_or(0);
-    let unheard = caller.state.node.forget(&RoomKey::new(&namespace, &room), until_ms).await?;
-    let History { epoch, .. } = speech.history(Page { limit: 0, since: None, reverse: false }).await?;
-    Ok(ForgetAnswer { epoch, partial: unheard.into() })
+    let unreachable = caller.state.node.delete_history(&RoomKey::new(&namespace, &room), until_ms).await?;
+    let History { epoch, .. } = emitter.history(Page { limit: 0, since: None, reverse: false }).await?;
+    Ok(ForgetAnswer { epoch, partial: unreachable.into() })
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -204,9 +206,9 @@ pub(super) struct PresenceAnswer {
 }
 
 /// `GET /api/rooms/{room}/presence`
-pub(super) async fn presence(caller: Caller, wanted: Room) -> Result<PresenceAnswer, Refusal> {
-    let Room { room, namespace } = wanted;
-    let Present { members, partial } = caller.of(&namespace)?.to(&room).presence().await?;
+pub(super) async fn presence(caller: Caller, params: Room) -> Result<PresenceAnswer, ApiError> {
+    let Room { room, namespace } = params;
+    let Present { members, partial } = caller.emitter(&namespace)?.to(&room).presence().await?;
     let members = members.into_iter().filter_map(|member| RawValue::from_string(member).ok()).collect();
     Ok(PresenceAnswer { members, partial })
 }

@@ -22,10 +22,10 @@ use tokio::time::timeout;
 use super::{
     BoxFuture,
     access::Caller,
-    body::Bodies,
+    body::BodyReader,
     operations, publish,
-    refusal::Refusal,
-    response::{Answer, Written},
+    refusal::ApiError,
+    response::{ApiResponse, ResponseBody},
     rights, rooms,
     schemas::Schemas,
     sockets, tap,
@@ -50,20 +50,20 @@ pub(super) struct Call {
     pub(super) role: Role,
     /// A one-sentence summary for the OpenAPI document.
     pub(super) summary: &'static str,
-    pub(super) shapes: fn(&mut Schemas) -> Shapes,
-    run: fn(Caller, Given) -> BoxFuture<'static, Result<Written, Refusal>>,
+    pub(super) shapes: fn(&mut Schemas) -> CallSchemas,
+    run: fn(Caller, RawParams) -> BoxFuture<'static, Result<ResponseBody, ApiError>>,
 }
 
 /// The JSON schemas of a call's parameters and response.
-pub(super) struct Shapes {
-    pub(super) read: Schema,
-    pub(super) written: Schema,
+pub(super) struct CallSchemas {
+    pub(super) request: Schema,
+    pub(super) response: Schema,
     /// The response's `Content-Type`.
-    pub(super) kind: &'static str,
+    pub(super) content_type: &'static str,
 }
 
 /// A call's unparsed parameters.
-pub(super) enum Given {
+pub(super) enum RawParams {
     Json(Bytes),
     /// The path and query parameters, as one URL-encoded form.
     Form(String),
@@ -107,22 +107,22 @@ calls! {
     POST "/api/revoke" "revoke" Admin rights::revoke: "Revokes tokens on all nodes before they expire.";
 }
 
-fn shapes<P: JsonSchema, A: Answer, R>(schemas: &mut Schemas, _: impl Fn(Caller, P) -> R) -> Shapes
+fn shapes<P: JsonSchema, A: ApiResponse, R>(schemas: &mut Schemas, _: impl Fn(Caller, P) -> R) -> CallSchemas
 where
-    R: Future<Output = Result<A, Refusal>>,
+    R: Future<Output = Result<A, ApiError>>,
 {
-    Shapes { read: schemas.read::<P>(), written: A::shape(schemas), kind: A::KIND }
+    CallSchemas { request: schemas.request::<P>(), response: A::schema(schemas), content_type: A::CONTENT_TYPE }
 }
 
-async fn run<P: DeserializeOwned, A: Answer, R>(
+async fn run<P: DeserializeOwned, A: ApiResponse, R>(
     caller: Caller,
-    given: Given,
+    params: RawParams,
     run: impl Fn(Caller, P) -> R,
-) -> Result<Written, Refusal>
+) -> Result<ResponseBody, ApiError>
 where
-    R: Future<Output = Result<A, Refusal>>,
+    R: Future<Output = Result<A, ApiError>>,
 {
-    Ok(run(caller, given.read()?).await?.write())
+    Ok(run(caller, params.parse()?).await?.write())
 }
 
 impl Call {
@@ -132,27 +132,27 @@ impl Call {
     }
 
     /// Handles an HTTP request to this endpoint and counts its result.
-    pub(super) async fn answer(
+    pub(super) async fn handle(
         &self,
         caller: Caller,
-        bodies: Bodies,
+        bodies: BodyReader,
         path: RawPathParams,
         request: Request,
     ) -> Response {
         let metrics = caller.state.metrics.clone();
         let answered = async {
-            caller.holder.needs(self.role)?;
+            caller.role.require(self.role)?;
             let (head, body) = request.into_parts();
             let query = head.uri.query().unwrap_or_default();
             if !self.has_body() {
-                return self.make(caller, form(&path, query)).await;
+                return self.invoke(caller, form(&path, query)).await;
             }
             let (body, _permit) = bodies.read(body, caller.state.node.max_payload()).await?;
             // Ignoring `?room=` would publish to the whole namespace.
             if !query.is_empty() {
-                return Err(Refusal::bad_request("a POST takes no query: put the parameters into the JSON body"));
+                return Err(ApiError::bad_request("a POST takes no query: put the parameters into the JSON body"));
             }
-            self.make(caller, Given::Json(body)).await
+            self.invoke(caller, RawParams::Json(body)).await
         };
         let response = answered.await.into_response();
         let result = match response.status() {
@@ -165,13 +165,13 @@ impl Call {
     }
 
     /// Checks the caller's role and runs the call with a timeout.
-    pub(super) async fn make(&self, caller: Caller, given: Given) -> Result<Written, Refusal> {
-        let role = caller.holder.needs(self.role)?;
+    pub(super) async fn invoke(&self, caller: Caller, params: RawParams) -> Result<ResponseBody, ApiError> {
+        let role = caller.role.require(self.role)?;
         if self.role == Role::Admin {
             tracing::info!(call = self.name, key = role.as_str(), "the HTTP API was asked");
         }
-        let late = |_| Refusal::timeout("timed out; the operation may have taken effect");
-        timeout(CALL_TIMEOUT, (self.run)(caller, given)).await.map_err(late)?
+        let timed_out = |_| ApiError::timeout("timed out; the operation may have taken effect");
+        timeout(CALL_TIMEOUT, (self.run)(caller, params)).await.map_err(timed_out)?
     }
 
     /// Whether the parameters are in the body rather than in the path and query.
@@ -181,31 +181,33 @@ impl Call {
 }
 
 /// Combines the path and query parameters into one URL-encoded form.
-fn form(path: &RawPathParams, query: &str) -> Given {
+fn form(path: &RawPathParams, query: &str) -> RawParams {
     let path: Vec<(&str, &str)> = path.iter().collect();
     let path = serde_urlencoded::to_string(path).unwrap_or_default();
-    Given::Form([&*path, query].join("&"))
+    RawParams::Form([&*path, query].join("&"))
 }
 
-impl Given {
+impl RawParams {
     /// Parses the parameters. An empty body counts as an empty object.
-    pub(super) fn read<P: DeserializeOwned>(&self) -> Result<P, Refusal> {
+    pub(super) fn parse<P: DeserializeOwned>(&self) -> Result<P, ApiError> {
         match self {
-            Given::Json(json) if json.is_empty() => serde_json::from_slice(b"{}").map_err(wrong),
-            Given::Json(json) => serde_json::from_slice(json.strip_prefix(BOM).unwrap_or(json)).map_err(wrong),
-            Given::Form(form) => serde_urlencoded::from_str(form).map_err(wrong),
+            RawParams::Json(json) if json.is_empty() => serde_json::from_slice(b"{}").map_err(invalid_params),
+            RawParams::Json(json) => {
+                serde_json::from_slice(json.strip_prefix(BOM).unwrap_or(json)).map_err(invalid_params)
+            }
+            RawParams::Form(form) => serde_urlencoded::from_str(form).map_err(invalid_params),
         }
     }
 }
 
 /// Converts a parse error into a 400 response.
-fn wrong(error: impl Display) -> Refusal {
+fn invalid_params(error: impl Display) -> ApiError {
     let text = error.to_string();
-    Refusal::bad_request(meant(&text).unwrap_or(text))
+    ApiError::bad_request(suggest_field(&text).unwrap_or(text))
 }
 
 /// Adds a spelling suggestion to serde's error of the form: unknown field `rom`, expected one of `room`, `rooms`.
-fn meant(error: &str) -> Option<String> {
+fn suggest_field(error: &str) -> Option<String> {
     let names = error.strip_prefix("unknown field ")?;
     let mut names = names.split('`').skip(1).step_by(2);
     let unknown = names.next()?;

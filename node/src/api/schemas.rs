@@ -9,8 +9,8 @@ use serde_json::{Map, Value};
 /// Generates JSON schemas. Requests and responses use separate generators, because a field can be required in one and
 /// optional in the other.
 pub(super) struct Schemas {
-    read: SchemaGenerator,
-    written: SchemaGenerator,
+    request: SchemaGenerator,
+    response: SchemaGenerator,
 }
 
 impl Schemas {
@@ -22,21 +22,21 @@ impl Schemas {
             settings.contract = contract;
             settings.into_generator()
         };
-        Schemas { read: generator(Contract::Deserialize), written: generator(Contract::Serialize) }
+        Schemas { request: generator(Contract::Deserialize), response: generator(Contract::Serialize) }
     }
 
-    pub(super) fn read<T: JsonSchema>(&mut self) -> Schema {
-        T::json_schema(&mut self.read)
+    pub(super) fn request<T: JsonSchema>(&mut self) -> Schema {
+        T::json_schema(&mut self.request)
     }
 
-    pub(super) fn written<T: JsonSchema>(&mut self) -> Schema {
-        self.written.subschema_for::<T>()
+    pub(super) fn response<T: JsonSchema>(&mut self) -> Schema {
+        self.response.subschema_for::<T>()
     }
 
     /// The definitions that the generated schemas refer to.
     pub(super) fn into_definitions(mut self) -> Map<String, Value> {
-        let mut definitions = self.read.take_definitions(true);
-        definitions.append(&mut self.written.take_definitions(true));
+        let mut definitions = self.request.take_definitions(true);
+        definitions.append(&mut self.response.take_definitions(true));
         definitions
     }
 }

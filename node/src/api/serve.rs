@@ -19,8 +19,8 @@ use tower_service::Service;
 
 use super::{
     State,
-    permits::{Place, Places},
-    refusal::Refusal,
+    permits::{ConnectionPermit, ConnectionTable},
+    refusal::ApiError,
     router,
 };
 use crate::util::{http_syntax, proxy_protocol};
@@ -28,9 +28,9 @@ use crate::util::{http_syntax, proxy_protocol};
 /// The most concurrent connections. A further one evicts the connection that has been idle longest.
 const CONNECTIONS_MAX: usize = 1_024;
 /// The timeout for idle time between requests and for reading their headers. Backends keep their connections open.
-const SILENCE_MAX: Duration = Duration::from_secs(75);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long a new connection has to send its first request.
-const FIRST_SILENCE_MAX: Duration = Duration::from_secs(10);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause when no connection can be accepted, because file descriptors are exhausted or all connections are busy.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -41,7 +41,7 @@ pub type Balancers = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 /// as they do for readiness checks.
 pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balancers>) {
     let router = router(state);
-    let (places, connections) = (Places::new(CONNECTIONS_MAX), TaskTracker::new());
+    let (table, connections) = (ConnectionTable::new(CONNECTIONS_MAX), TaskTracker::new());
     loop {
         let (mut stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -51,9 +51,9 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
                 continue;
             }
         };
-        let place = loop {
-            match places.take() {
-                Some(place) => break Arc::new(place),
+        let permit = loop {
+            match table.acquire() {
+                Some(permit) => break Arc::new(permit),
                 None => sleep(PAUSE).await,
             }
         };
@@ -62,51 +62,51 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
             let served = async {
                 if let Some(balancers) = balancers {
                     let trusted = balancers(peer.ip().to_canonical());
-                    if let Err(error) = proxy_protocol::pass(&mut stream, peer.ip(), trusted, FIRST_SILENCE_MAX).await {
+                    if let Err(error) = proxy_protocol::skip_optional_header(&mut stream, peer.ip(), trusted, FIRST_REQUEST_TIMEOUT).await {
                         return tracing::debug!(%error, "a connection to the admin port was refused");
                     }
                 }
-                answer(stream, router, &place).await;
+                serve_connection(stream, router, &permit).await;
             };
             tokio::select! {
                 () = served => {}
-                () = place.needed() => tracing::debug!("an idle connection to the admin port was evicted"),
-                () = says_nothing(&place) => tracing::debug!("a connection to the admin port sent no request in time"),
+                () = permit.evicted() => tracing::debug!("an idle connection to the admin port was evicted"),
+                () = first_request_timeout(&permit) => tracing::debug!("a connection to the admin port sent no request in time"),
             }
         });
     }
 }
 
 /// Serves the requests of one connection.
-async fn answer(stream: TcpStream, router: Router, place: &Arc<Place>) {
+async fn serve_connection(stream: TcpStream, router: Router, permit: &Arc<ConnectionPermit>) {
     // Disable Nagle's algorithm, so that each line of a tap is sent immediately.
     let _ = stream.set_nodelay(true);
     let service = service_fn(|request: hyper::Request<hyper::body::Incoming>| {
-        let (mut router, talk) = (router.clone(), place.talk());
+        let (mut router, guard) = (router.clone(), permit.begin_request());
         async move {
             let response = match http_syntax::check(&request) {
                 Ok(()) => Service::call(&mut router, request.map(Body::new)).await?,
-                Err(message) => ([(header::CONNECTION, "close")], Refusal::bad_request(message)).into_response(),
+                Err(message) => ([(header::CONNECTION, "close")], ApiError::bad_request(message)).into_response(),
             };
             // The body owns the guard, so the request counts as in progress until its last byte is sent.
-            let kept = move |frame| {
-                let _ = &talk;
+            let hold_guard = move |frame| {
+                let _ = &guard;
                 frame
             };
-            Ok::<_, Infallible>(response.map(|body| Body::new(body.map_frame(kept))))
+            Ok::<_, Infallible>(response.map(|body| Body::new(body.map_frame(hold_guard))))
         }
     });
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(SILENCE_MAX);
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
         tracing::debug!(%error, "a connection to the admin port ended");
     }
 }
 
 /// Completes if the first request does not arrive in time. Cancel safe.
-async fn says_nothing(place: &Place) {
-    sleep(FIRST_SILENCE_MAX).await;
-    if place.has_spoken() {
+async fn first_request_timeout(permit: &ConnectionPermit) {
+    sleep(FIRST_REQUEST_TIMEOUT).await;
+    if permit.has_had_request() {
         std::future::pending::<()>().await;
     }
 }
@@ -122,22 +122,22 @@ mod tests {
     use crate::api::tests;
 
     #[tokio::test]
-    async fn a_probe_is_answered_among_more_silent_connections_than_there_are_places() {
+    async fn a_probe_succeeds_when_idle_connections_exceed_the_limit() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let visits = async {
             let mut probe = TcpStream::connect(address).await.unwrap();
-            let mut silent = Vec::new();
-            while silent.len() < 1_100 {
-                silent.push(TcpStream::connect(address).await.unwrap());
-                if silent.len() % 100 == 0 {
+            let mut idle = Vec::new();
+            while idle.len() < 1_100 {
+                idle.push(TcpStream::connect(address).await.unwrap());
+                if idle.len() % 100 == 0 {
                     // The probe's connection stays active, so it is never the longest idle.
-                    assert!(ask(&mut probe).await.starts_with("HTTP/1.1 "));
+                    assert!(get_livez(&mut probe).await.starts_with("HTTP/1.1 "));
                 }
             }
             let mut other = TcpStream::connect(address).await.unwrap();
-            assert!(ask(&mut other).await.starts_with("HTTP/1.1 "));
-            let first = timeout(Duration::from_secs(1), silent[0].read(&mut [0; 1])).await;
+            assert!(get_livez(&mut other).await.starts_with("HTTP/1.1 "));
+            let first = timeout(Duration::from_secs(1), idle[0].read(&mut [0; 1])).await;
             assert_eq!(first.unwrap().unwrap_or(0), 0, "the longest idle connection was evicted");
         };
         tokio::select! {
@@ -146,10 +146,10 @@ mod tests {
         }
     }
 
-    async fn ask(stream: &mut TcpStream) -> String {
+    async fn get_livez(stream: &mut TcpStream) -> String {
         stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
-        let mut answer = vec![0; 4_096];
-        let read = timeout(Duration::from_secs(1), stream.read(&mut answer)).await;
-        String::from_utf8_lossy(&answer[..read.expect("a response within a second").unwrap()]).into_owned()
+        let mut serve_connection = vec![0; 4_096];
+        let read = timeout(Duration::from_secs(1), stream.read(&mut serve_connection)).await;
+        String::from_utf8_lossy(&serve_connection[..read.expect("a response within a second").unwrap()]).into_owned()
     }
 }

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     access::Caller,
-    parameters::{Whom, root},
-    refusal::Refusal,
+    parameters::{Selector, root},
+    refusal::ApiError,
 };
 use crate::{
-    shard::handler::{Listing, Reached, SocketInfo},
+    shard::handler::{BulkResult, Listing, SocketInfo},
     util::envelope::Name,
 };
 
 /// How long to wait for the replies of other nodes.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reports whether all nodes replied.
 #[derive(Default, Serialize, JsonSchema)]
@@ -67,29 +67,29 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl From<Reached> for ReachedAnswer {
-    fn from(Reached { sockets, refused, unheard }: Reached) -> ReachedAnswer {
+impl From<BulkResult> for ReachedAnswer {
+    fn from(BulkResult { sockets, refused, unheard }: BulkResult) -> ReachedAnswer {
         ReachedAnswer { sockets, refused, partial: unheard.into() }
     }
 }
 
 /// `POST /api/join`
-pub(super) async fn join(caller: Caller, order: Move) -> Result<ReachedAnswer, Refusal> {
-    let Move { namespace, socket, user, room, rooms } = order;
-    let speech = caller.to(&namespace, Whom { socket, user, room })?;
-    Ok(speech.sockets_join(&names(&rooms)?, PATIENCE).await?.into())
+pub(super) async fn join(caller: Caller, request: Move) -> Result<ReachedAnswer, ApiError> {
+    let Move { namespace, socket, user, room, rooms } = request;
+    let emitter = caller.target(&namespace, Selector { socket, user, room })?;
+    Ok(emitter.sockets_join(&names(&rooms)?, NODE_TIMEOUT).await?.into())
 }
 
 /// `POST /api/leave`
-pub(super) async fn leave(caller: Caller, order: Move) -> Result<ReachedAnswer, Refusal> {
-    let Move { namespace, socket, user, room, rooms } = order;
-    let speech = caller.to(&namespace, Whom { socket, user, room })?;
-    Ok(speech.sockets_leave(&names(&rooms)?, PATIENCE).await?.into())
+pub(super) async fn leave(caller: Caller, request: Move) -> Result<ReachedAnswer, ApiError> {
+    let Move { namespace, socket, user, room, rooms } = request;
+    let emitter = caller.target(&namespace, Selector { socket, user, room })?;
+    Ok(emitter.sockets_leave(&names(&rooms)?, NODE_TIMEOUT).await?.into())
 }
 
-fn names(rooms: &[Name]) -> Result<Vec<&str>, Refusal> {
+fn names(rooms: &[Name]) -> Result<Vec<&str>, ApiError> {
     if rooms.is_empty() {
-        Err(Refusal::bad_request("rooms: must not be empty"))
+        Err(ApiError::bad_request("rooms: must not be empty"))
     } else {
         Ok(rooms.iter().map(|room| &**room).collect())
     }
@@ -113,10 +113,10 @@ pub(super) struct Disconnect {
 }
 
 /// `POST /api/disconnect`
-pub(super) async fn disconnect(caller: Caller, order: Disconnect) -> Result<ReachedAnswer, Refusal> {
-    let Disconnect { namespace, socket, user, room, close } = order;
-    let speech = caller.to(&namespace, Whom { socket, user, room })?;
-    Ok(speech.disconnect_sockets(close, PATIENCE).await?.into())
+pub(super) async fn disconnect(caller: Caller, request: Disconnect) -> Result<ReachedAnswer, ApiError> {
+    let Disconnect { namespace, socket, user, room, close } = request;
+    let emitter = caller.target(&namespace, Selector { socket, user, room })?;
+    Ok(emitter.disconnect_sockets(close, NODE_TIMEOUT).await?.into())
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -148,22 +148,22 @@ pub(super) struct SocketsAnswer {
 }
 
 /// `GET /api/sockets`
-pub(super) async fn sockets(caller: Caller, wanted: Sockets) -> Result<SocketsAnswer, Refusal> {
-    let Sockets { namespace, room, user, limit, cursor } = wanted;
-    let named = caller.named(&namespace, Whom { socket: None, user, room })?;
-    let speech = named.map_or_else(|| caller.of(&namespace), Ok)?;
-    let listed = speech.fetch_sockets(page(limit, cursor.as_deref())?, PATIENCE).await?;
+pub(super) async fn sockets(caller: Caller, params: Sockets) -> Result<SocketsAnswer, ApiError> {
+    let Sockets { namespace, room, user, limit, cursor } = params;
+    let named = caller.optional_target(&namespace, Selector { socket: None, user, room })?;
+    let emitter = named.map_or_else(|| caller.emitter(&namespace), Ok)?;
+    let listed = emitter.fetch_sockets(page(limit, cursor.as_deref())?, NODE_TIMEOUT).await?;
     let partial = listed.unheard.into();
     Ok(SocketsAnswer { sockets: listed.sockets, count: listed.count, next: listed.next, partial })
 }
 
 /// Validates the pagination parameters of a listing.
-pub(super) fn page(limit: Option<u32>, cursor: Option<&str>) -> Result<Listing<'_>, Refusal> {
+pub(super) fn page(limit: Option<u32>, cursor: Option<&str>) -> Result<Listing<'_>, ApiError> {
     const LIMIT: u32 = 100;
     const LIMIT_MAX: u32 = 1_000;
     let limit = limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(Refusal::bad_request(format!("limit: must be from 1 to {LIMIT_MAX}")));
+        return Err(ApiError::bad_request(format!("limit: must be from 1 to {LIMIT_MAX}")));
     }
     Ok(Listing { limit, after: cursor.unwrap_or_default() })
 }

@@ -10,11 +10,11 @@ use serde::Serialize;
 
 use super::{
     access::Caller,
-    refusal::Refusal,
+    refusal::ApiError,
     response::Lines,
     rooms::{PastItem, Room},
 };
-use crate::shard::handler::{Code, Heard, Refused};
+use crate::shard::handler::{Code, Refused, RoomEvent};
 
 /// The most concurrent taps on one node.
 pub const TAPS_MAX: usize = 64;
@@ -40,24 +40,24 @@ pub(super) struct Gap {
 /// `GET /api/rooms/{room}/tap`
 pub(super) async fn tap(
     caller: Caller,
-    wanted: Room,
-) -> Result<Lines<impl Stream<Item = Line> + Send + 'static>, Refusal> {
-    let Room { room, namespace } = wanted;
-    let place = caller.state.taps.clone().try_acquire_owned();
-    let place = place
+    params: Room,
+) -> Result<Lines<impl Stream<Item = Line> + Send + 'static>, ApiError> {
+    let Room { room, namespace } = params;
+    let permit = caller.state.taps.clone().try_acquire_owned();
+    let permit = permit
         .map_err(|_| Refused::new(Code::LimitReached, format!("the limit of {TAPS_MAX} concurrent taps is reached")))?;
-    let listener = caller.of(&namespace)?.to(&room).listen().await?;
+    let listener = caller.emitter(&namespace)?.to(&room).listen().await?;
     // Events that cannot be represented as JSON are skipped, as in `history`.
-    let lines = stream::unfold((listener, place), async |(mut listener, place)| {
+    let lines = stream::unfold((listener, permit), async |(mut listener, permit)| {
         loop {
-            let heard = listener.next().await?;
-            let line = match heard {
-                Heard::Event(item) => PastItem::new(item).map(Line::Event),
-                Heard::Missed(missed) => Some(Line::Missed { missed }),
-                Heard::Gap { epoch, offset } => Some(Line::Gap { gap: Gap { epoch, offset } }),
+            let event = listener.next().await?;
+            let line = match event {
+                RoomEvent::Event(item) => PastItem::new(item).map(Line::Event),
+                RoomEvent::Missed(missed) => Some(Line::Missed { missed }),
+                RoomEvent::Gap { epoch, offset } => Some(Line::Gap { gap: Gap { epoch, offset } }),
             };
             if let Some(line) = line {
-                return Some((line, (listener, place)));
+                return Some((line, (listener, permit)));
             }
         }
     });

@@ -12,9 +12,9 @@ use tower::ServiceExt;
 use super::*;
 use crate::shard::handler::{NoHandler, Node};
 
-struct Alone;
+struct SingleNode;
 
-impl ClusterInfo for Alone {
+impl ClusterInfo for SingleNode {
     fn cluster(&self) -> BoxFuture<'_, ClusterReport> {
         let member = MemberReport {
             node: "node-0".to_owned(),
@@ -31,7 +31,7 @@ impl ClusterInfo for Alone {
         };
         let link = LinkReport { node: "node-1".to_owned(), rtt_us: 180, state: LinkState::Up };
         let report = ClusterReport { members: vec![member], links: vec![link], view: 2, ..ClusterReport::default() };
-        Box::pin(std::future::ready(report.judge()))
+        Box::pin(std::future::ready(report.summarize()))
     }
 
     fn placement<'a>(&'a self, namespace: &'a str, room: &'a str) -> BoxFuture<'a, PlacementReport> {
@@ -42,11 +42,11 @@ impl ClusterInfo for Alone {
 }
 
 /// A `Rebalance` fake that refuses requests with a limit and returns a fixed report otherwise.
-struct Moves;
+struct FakeRebalance;
 
-impl Rebalance for Moves {
-    fn rebalance(&self, order: RebalanceOrder) -> BoxFuture<'_, Result<RebalanceReport, String>> {
-        let answer = if order.limit.is_some() { Err("there is no other node".to_owned()) } else { Ok(moved(5)) };
+impl Rebalance for FakeRebalance {
+    fn rebalance(&self, post: RebalanceRequest) -> BoxFuture<'_, Result<RebalanceReport, String>> {
+        let answer = if post.limit.is_some() { Err("there is no other node".to_owned()) } else { Ok(moved(5)) };
         Box::pin(std::future::ready(answer))
     }
 
@@ -60,27 +60,27 @@ fn moved(told: u64) -> RebalanceReport {
 }
 
 /// A `Rights` fake that allows every room except `closed` and reports `node-1` as unreachable.
-struct Knows;
+struct FakeRights;
 
-impl Rights for Knows {
-    fn explain(&self, question: &RightsQuestion) -> RightsReport {
+impl Rights for FakeRights {
+    fn explain(&self, question: &RightsRequest) -> RightsReport {
         let allowed = question.room != "closed";
         let code = (!allowed).then(|| "forbidden".to_owned());
         RightsReport { allowed, code, user: question.user.clone(), because: format!("{:?}", question.action) }
     }
 
-    fn revoke(&self, order: RevokeOrder) -> BoxFuture<'_, Result<RevokeReport, String>> {
+    fn revoke(&self, post: RevokeRequest) -> BoxFuture<'_, Result<RevokeReport, String>> {
         let report = RevokeReport { until: 9, partial: true, silent: vec!["node-1".to_owned()] };
-        let answer = order.user.map(|_| report).ok_or_else(|| "whose?".to_owned());
+        let answer = post.user.map(|_| report).ok_or_else(|| "whose?".to_owned());
         Box::pin(std::future::ready(answer))
     }
 }
 
 /// A `Stop` fake that records its drain requests.
 #[derive(Default)]
-struct Stops(std::sync::Mutex<Vec<bool>>);
+struct FakeStop(std::sync::Mutex<Vec<bool>>);
 
-impl Stop for Stops {
+impl Stop for FakeStop {
     fn drain(&self, now: bool) -> DrainReport {
         self.0.lock().unwrap().push(now);
         self.draining()
@@ -109,10 +109,10 @@ pub(super) fn state(loopback: bool) -> State {
         health: Arc::new(Health::new(&threads(), start())),
         metrics: Arc::new(Metrics::new(&threads())),
         node: Node::new(crate::app::parts_alone("", NoHandler).unwrap().0),
-        cluster: Arc::new(Alone),
-        rebalance: Arc::new(Moves),
-        stop: Arc::new(Stops::default()),
-        rights: Arc::new(Knows),
+        cluster: Arc::new(SingleNode),
+        rebalance: Arc::new(FakeRebalance),
+        stop: Arc::new(FakeStop::default()),
+        rights: Arc::new(FakeRights),
         keys: Arc::new(Keys::read(&[]).unwrap()),
         taps: Arc::new(Semaphore::new(TAPS_MAX)),
         loopback,
@@ -121,7 +121,7 @@ pub(super) fn state(loopback: bool) -> State {
     }
 }
 
-async fn ask(state: &State, request: http::request::Builder) -> (StatusCode, HeaderMap, String) {
+async fn send(state: &State, request: http::request::Builder) -> (StatusCode, HeaderMap, String) {
     let request = request.body(Body::empty()).unwrap();
     let (head, body) = router(state.clone()).oneshot(request).await.unwrap().into_parts();
     let bytes = body.collect().await.unwrap().to_bytes();
@@ -129,7 +129,7 @@ async fn ask(state: &State, request: http::request::Builder) -> (StatusCode, Hea
 }
 
 async fn get(state: &State, path: &str) -> (StatusCode, Value) {
-    let (status, _, body) = ask(state, Request::get(path)).await;
+    let (status, _, body) = send(state, Request::get(path)).await;
     (status, serde_json::from_str(&body).unwrap_or(Value::String(body)))
 }
 
@@ -138,7 +138,7 @@ async fn a_node_is_started_when_it_can_serve_and_ready_when_it_should() {
     let state = state(true);
     assert_eq!(get(&state, "/startupz").await.0, StatusCode::SERVICE_UNAVAILABLE);
     state.health.set_store(None);
-    state.health.set(Fact::Listening, true);
+    state.health.set(Condition::Listening, true);
     assert_eq!(get(&state, "/startupz").await.0, StatusCode::OK);
     let (status, body) = get(&state, "/readyz").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
@@ -147,7 +147,7 @@ async fn a_node_is_started_when_it_can_serve_and_ready_when_it_should() {
         {"name": "joined", "ok": false}, {"name": "not_draining", "ok": true},
     ]);
     assert_eq!(body, json!({"ok": false, "checks": checks}));
-    state.health.set(Fact::Joined, true);
+    state.health.set(Condition::Joined, true);
     assert_eq!(get(&state, "/readyz").await.0, StatusCode::OK);
     state.health.set_store(Some("the disk is full"));
     let (status, body) = get(&state, "/readyz").await;
@@ -155,13 +155,13 @@ async fn a_node_is_started_when_it_can_serve_and_ready_when_it_should() {
     assert_eq!(body["checks"][0], json!({"name": "store_open", "ok": false, "why": "the disk is full"}));
     state.health.set_store(None);
     assert_eq!(get(&state, "/readyz").await.0, StatusCode::OK);
-    state.health.set(Fact::Draining, true);
+    state.health.set(Condition::Draining, true);
     assert_eq!(get(&state, "/readyz").await.0, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(get(&state, "/startupz").await.0, StatusCode::OK, "a draining node still counts as started");
 }
 
 #[test]
-fn a_node_lives_while_all_its_threads_tick() {
+fn a_node_is_live_while_all_threads_send_heartbeats() {
     let health = Health::new(&threads(), start());
     let at = |seconds: u64| start() + Duration::from_secs(seconds);
     assert!(health.live(at(14)).ok, "each thread is credited with a heartbeat at startup");
@@ -182,22 +182,22 @@ async fn liveness_is_answered_by_a_node_that_can_do_nothing_else() {
 }
 
 #[tokio::test]
-async fn metrics_speak_the_format_that_was_asked_for() {
+async fn metrics_use_the_requested_format() {
     let state = state(true);
-    let (status, headers, body) = ask(&state, Request::get("/metrics")).await;
+    let (status, headers, body) = send(&state, Request::get("/metrics")).await;
     assert_eq!(
         (status, &headers[header::CONTENT_TYPE]),
         (StatusCode::OK, &HeaderValue::from_static(Format::Prometheus.content_type()))
     );
     assert!(body.contains("\nstarling_deliveries_total 0\n"));
     let accept = "application/openmetrics-text;version=1.0.0,text/plain;q=0.5";
-    let (_, headers, body) = ask(&state, Request::get("/metrics").header(header::ACCEPT, accept)).await;
+    let (_, headers, body) = send(&state, Request::get("/metrics").header(header::ACCEPT, accept)).await;
     assert_eq!(headers[header::CONTENT_TYPE], Format::OpenMetrics.content_type());
     assert!(body.ends_with("# EOF\n"));
 }
 
 #[tokio::test]
-async fn the_cluster_has_the_shape_of_the_contract() {
+async fn the_cluster_report_has_the_documented_fields() {
     let (status, body) = get(&state(true), "/api/cluster").await;
     let expected = json!({
         "members": [{"node": "node-0", "ordinal": 0, "generation": 9, "state": "alive", "left": false, "connections": 3,
@@ -225,7 +225,7 @@ async fn beyond_loopback_only_probes_and_metrics_answer() {
 #[tokio::test]
 async fn a_foreign_name_for_loopback_is_refused() {
     let state = state(true);
-    let status = async |host: &str| ask(&state, Request::get("/api/cluster").header(header::HOST, host)).await.0;
+    let status = async |host: &str| send(&state, Request::get("/api/cluster").header(header::HOST, host)).await.0;
     for ours in ["127.0.0.1:3001", "localhost", "LOCALHOST:3001", "[::1]:3001", "127.9.9.9"] {
         assert_eq!(status(ours).await, StatusCode::OK, "{ours}");
     }
@@ -243,7 +243,7 @@ async fn errors_are_json_with_code_and_message() {
     assert_eq!((status, body["code"].as_str()), (StatusCode::NOT_FOUND, Some("not_found")));
     assert!(body["message"].as_str().is_some_and(|message| message.contains("/api/nothing")));
     for path in ["/api/cluster", "/livez"] {
-        let (status, _, body) = ask(&state, Request::post(path)).await;
+        let (status, _, body) = send(&state, Request::post(path)).await;
         let body: Value = serde_json::from_str(&body).unwrap();
         assert_eq!((status, body["code"].as_str()), (StatusCode::METHOD_NOT_ALLOWED, Some("bad_request")), "{path}");
     }
@@ -252,16 +252,16 @@ async fn errors_are_json_with_code_and_message() {
 #[tokio::test]
 async fn the_status_page_and_what_it_loads_are_served_under_a_strict_policy() {
     let state = state(true);
-    let (status, headers, page) = ask(&state, Request::get("/")).await;
+    let (status, headers, page) = send(&state, Request::get("/")).await;
     assert_eq!(status, StatusCode::OK);
     assert!(headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap().starts_with("default-src 'self'"));
     for path in page.split('"').filter(|word| word.starts_with('/')) {
-        assert_ne!(ask(&state, Request::get(path)).await.0, StatusCode::NOT_FOUND, "{path}");
+        assert_ne!(send(&state, Request::get(path)).await.0, StatusCode::NOT_FOUND, "{path}");
     }
     assert!(!page.contains("http:") && !page.contains("https:") && !page.contains("style="));
 }
 
-async fn order(state: &State, path: &str, origin: Option<&str>, body: &str) -> (StatusCode, Value) {
+async fn post(state: &State, path: &str, origin: Option<&str>, body: &str) -> (StatusCode, Value) {
     let request = Request::post(path).header(header::HOST, "127.0.0.1:3001");
     let request = origin.into_iter().fold(request, |request, origin| request.header(header::ORIGIN, origin));
     let answer = router(state.clone()).oneshot(request.body(Body::from(body.to_owned())).unwrap()).await.unwrap();
@@ -271,14 +271,14 @@ async fn order(state: &State, path: &str, origin: Option<&str>, body: &str) -> (
 }
 
 #[tokio::test]
-async fn a_node_is_stopped_by_an_order_and_by_nothing_else() {
+async fn only_a_valid_post_starts_a_drain() {
     let state = state(true);
     assert_eq!(get(&state, "/api/drain").await.1["state"], "serving");
-    let foreign = order(&state, "/api/drain", Some("http://evil.example"), "").await;
+    let foreign = post(&state, "/api/drain", Some("http://evil.example"), "").await;
     assert_eq!((foreign.0, &foreign.1["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")));
-    assert_eq!(order(&state, "/api/drain", None, "{\"soon\":true}").await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(post(&state, "/api/drain", None, "{\"soon\":true}").await.0, StatusCode::BAD_REQUEST);
     assert_eq!(get(&state, "/api/drain").await.1["state"], "serving", "none of these requests started a drain");
-    let (status, report) = order(&state, "/api/drain", Some("http://127.0.0.1:3001"), "{\"now\":true}").await;
+    let (status, report) = post(&state, "/api/drain", Some("http://127.0.0.1:3001"), "{\"now\":true}").await;
     assert_eq!(status, StatusCode::OK);
     let expected = json!({"state": "closing", "total": 10, "remaining": 4, "rate": 2, "eta_ms": 2000, "slots": 7});
     assert_eq!(report, expected);
@@ -288,29 +288,29 @@ async fn a_node_is_stopped_by_an_order_and_by_nothing_else() {
 async fn rights_are_explained_and_tokens_revoked() {
     let state = state(true);
     let (status, report) =
-        order(&state, "/api/explain", None, r#"{"room":"closed","action":"join","user":"ann"}"#).await;
+        post(&state, "/api/explain", None, r#"{"room":"closed","action":"join","user":"ann"}"#).await;
     let expected = json!({"allowed": false, "code": "forbidden", "user": "ann", "because": "Join"});
     assert_eq!((status, report), (StatusCode::OK, expected));
     for bad in ["", "{}", r#"{"room":"a","action":"broadcast"}"#] {
-        assert_eq!(order(&state, "/api/explain", None, bad).await.0, StatusCode::BAD_REQUEST, "{bad}");
+        assert_eq!(post(&state, "/api/explain", None, bad).await.0, StatusCode::BAD_REQUEST, "{bad}");
     }
-    let (status, report) = order(&state, "/api/revoke", None, r#"{"user":"ann"}"#).await;
+    let (status, report) = post(&state, "/api/revoke", None, r#"{"user":"ann"}"#).await;
     assert_eq!((status, report), (StatusCode::OK, json!({"until": 9, "partial": true, "silent": ["node-1"]})));
-    assert_eq!(order(&state, "/api/revoke", None, r#"{"users":["ann"]}"#).await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(post(&state, "/api/revoke", None, r#"{"users":["ann"]}"#).await.0, StatusCode::BAD_REQUEST);
     for bad in ["", r#"{"user":"ann","everybody":true}"#] {
-        assert_eq!(order(&state, "/api/revoke", None, bad).await.0, StatusCode::BAD_REQUEST, "{bad}");
+        assert_eq!(post(&state, "/api/revoke", None, bad).await.0, StatusCode::BAD_REQUEST, "{bad}");
     }
-    assert_eq!(order(&state, "/api/revoke", None, r#"{"token":"t"}"#).await.0, StatusCode::CONFLICT);
-    assert_eq!(order(&state, "/api/revoke", Some("http://evil.example"), "{}").await.0, StatusCode::FORBIDDEN);
+    assert_eq!(post(&state, "/api/revoke", None, r#"{"token":"t"}"#).await.0, StatusCode::CONFLICT);
+    assert_eq!(post(&state, "/api/revoke", Some("http://evil.example"), "{}").await.0, StatusCode::FORBIDDEN);
 }
 
 #[tokio::test]
-async fn connections_are_moved_by_an_order_or_it_is_said_why_not() {
+async fn a_rebalance_starts_or_is_refused_with_a_reason() {
     let state = state(true);
     assert_eq!(get(&state, "/api/rebalance").await.1["nodes"][0]["told"], 6);
-    assert_eq!(order(&state, "/api/rebalance", None, "").await.1["nodes"][0]["told"], 5);
-    let refused = order(&state, "/api/rebalance", None, "{\"limit\":3}").await;
+    assert_eq!(post(&state, "/api/rebalance", None, "").await.1["nodes"][0]["told"], 5);
+    let refused = post(&state, "/api/rebalance", None, "{\"limit\":3}").await;
     let expected = json!({"code": "conflict", "message": "there is no other node"});
     assert_eq!(refused, (StatusCode::CONFLICT, expected));
-    assert_eq!(order(&state, "/api/rebalance", None, "{\"limit\":0}").await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(post(&state, "/api/rebalance", None, "{\"limit\":0}").await.0, StatusCode::BAD_REQUEST);
 }

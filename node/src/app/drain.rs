@@ -17,12 +17,12 @@ use std::{cell::Cell, convert::Infallible, time::Duration};
 use protocol::engine::session::CloseReason;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
 
-use super::handover::{self, Wait, has_heirs};
+use super::handover::{self, HandoverWait, has_successors};
 use crate::{
     api::DrainState,
     cluster::shedder::Shedder,
     shard::context::Context,
-    state::{health::Fact, shutdown::Urgency},
+    state::{health::Condition, shutdown::Urgency},
     util::{clock, pace::Pace},
 };
 
@@ -44,15 +44,15 @@ const LOG_PAUSE: Duration = Duration::from_secs(1);
 /// # Errors
 /// The node stopped waiting while it had the only copy of some history, or `drain.grace` ran out.
 pub(super) async fn leave(context: &Context) -> anyhow::Result<()> {
-    let (gone, wait) = (Cell::new(None), Wait::begin(context));
-    telling(context, &gone, async {
+    let (gone, wait) = (Cell::new(None), HandoverWait::begin(context));
+    with_progress_log(context, &gone, async {
         announce(context).await;
         close_connections(context).await;
         end_requests(context).await;
-        context.departure.note(|report| report.state = DrainState::HandingOver);
+        context.shutdown.update_report(|report| report.state = DrainState::HandingOver);
         if wait.until_handed_over(context).await? {
-            note_gone(&gone, Some(0));
-            settle(context, &gone).await;
+            record_slots_gone(&gone, Some(0));
+            wait_for_presence_queries(context, &gone).await;
         }
         Ok(())
     })
@@ -60,14 +60,14 @@ pub(super) async fn leave(context: &Context) -> anyhow::Result<()> {
 }
 
 /// Waits up to `STORE_MAX` for the store's write queue to empty.
-pub(super) async fn write_out(context: &Context) {
-    context.departure.note(|report| report.state = DrainState::Storing);
+pub(super) async fn flush_store(context: &Context) {
+    context.shutdown.update_report(|report| report.state = DrainState::Storing);
     let written = async {
         while context.store.stats().queue_bytes > 0 {
             sleep(STEP).await;
         }
     };
-    telling(context, &Cell::new(None), async {
+    with_progress_log(context, &Cell::new(None), async {
         if timeout(STORE_MAX, written).await.is_err() {
             tracing::error!(
                 bytes = context.store.stats().queue_bytes,
@@ -79,29 +79,29 @@ pub(super) async fn write_out(context: &Context) {
 }
 
 /// Runs `work` while logging the drain's progress every second.
-async fn telling<T>(context: &Context, gone: &Cell<Option<Instant>>, work: impl Future<Output = T>) -> T {
+async fn with_progress_log<T>(context: &Context, gone: &Cell<Option<Instant>>, work: impl Future<Output = T>) -> T {
     tokio::select! {
         biased;
         outcome = work => outcome,
-        never = say(context, gone) => match never {},
+        never = log_progress(context, gone) => match never {},
     }
 }
 
-async fn say(context: &Context, gone: &Cell<Option<Instant>>) -> Infallible {
+async fn log_progress(context: &Context, gone: &Cell<Option<Instant>>) -> Infallible {
     let mut second = interval_at(Instant::now() + LOG_PAUSE, LOG_PAUSE);
     second.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut told = context.departure.told();
+    let mut closed = context.shutdown.disconnected();
     loop {
         second.tick().await;
-        let before = std::mem::replace(&mut told, context.departure.told());
+        let before = std::mem::replace(&mut closed, context.shutdown.disconnected());
         let remaining = remaining(context);
         let slots = timeout(LOG_PAUSE / 2, handover::state(context)).await.ok().map(|handover| handover.held);
-        note_gone(gone, slots);
-        context.departure.note(|report| {
-            (report.remaining, report.rate, report.slots) = (remaining as u64, (told - before) as u64, slots);
+        record_slots_gone(gone, slots);
+        context.shutdown.update_report(|report| {
+            (report.remaining, report.rate, report.slots) = (remaining as u64, (closed - before) as u64, slots);
         });
-        let report = context.departure.report();
-        let requests = context.departure.carried().requests();
+        let report = context.shutdown.report();
+        let requests = context.shutdown.carried().requests();
         let bytes = context.store.stats().queue_bytes;
         tracing::info!(
             state = report.state.as_str(),
@@ -118,12 +118,12 @@ async fn say(context: &Context, gone: &Cell<Option<Instant>>) -> Infallible {
 
 /// Fails readiness, announces the drain, and keeps accepting new sessions until `drain.delay` has passed.
 async fn announce(context: &Context) {
-    context.health.set(Fact::Draining, true);
+    context.health.set(Condition::Draining, true);
     context.metrics.draining.set(1);
     let drain = context.settings().config.drain.clone();
     let total = remaining(context);
     tracing::info!(connections = total, window = ?drain.window, delay = ?drain.delay, "draining begins");
-    context.departure.note(|report| {
+    context.shutdown.update_report(|report| {
         (report.state, report.total, report.remaining) = (DrainState::Announced, total as u64, total as u64);
     });
     if let Some(mesh) = &context.mesh {
@@ -131,64 +131,65 @@ async fn announce(context: &Context) {
     }
     tokio::select! {
         () = sleep(drain.delay) => {}
-        () = context.departure.reaches(Urgency::AtOnce) => {}
+        () = context.shutdown.reaches(Urgency::AtOnce) => {}
     }
-    context.departure.stop_accepting();
+    context.shutdown.stop_accepting();
 }
 
 /// Closes all connections at a rate that spreads them over the drain window, and waits until they are gone.
 async fn close_connections(context: &Context) {
     let window = context.settings().config.drain.window;
     let total = remaining(context);
-    context.departure.note(|report| (report.state, report.total) = (DrainState::Closing, total as u64));
+    context.shutdown.update_report(|report| (report.state, report.total) = (DrainState::Closing, total as u64));
     let mut shedder = Shedder::new(context, CloseReason::Draining).await;
     let mut pace = Pace::new(total, window, clock::now());
     let (mut ends, mut hurried) = (Instant::now() + window, false);
     while remaining(context) > 0 {
         let left = ends.saturating_duration_since(Instant::now());
-        context.departure.note(|report| report.eta_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+        context.shutdown.update_report(|report| report.eta_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
         let now = Instant::now();
         if now >= ends + DRAIN_GRACE {
             tracing::warn!(remaining = remaining(context), "some connections did not close in time and are dropped");
             return;
         }
-        if !hurried && let Some(why) = hurry(context) {
+        if !hurried && let Some(why) = reason_to_hurry(context) {
             tracing::warn!(why, remaining = remaining(context), "connections are closed at once");
             (ends, hurried) = (now, true);
         }
         let due = if now >= ends + DRAIN_GRACE / 3 || hurried { usize::MAX } else { pace.due(clock::now()) };
-        let told = shedder.shed(context, due).await;
-        context.departure.note_told(told);
+        let closed = shedder.shed(context, due).await;
+        context.shutdown.add_disconnected(closed);
         if due < usize::MAX {
-            pace.give_back(due.saturating_sub(told));
+            pace.give_back(due.saturating_sub(closed));
         }
         tokio::select! {
             () = sleep(STEP) => {}
-            () = context.departure.reaches(Urgency::AtOnce), if !hurried => {}
+            () = context.shutdown.reaches(Urgency::AtOnce), if !hurried => {}
         }
     }
-    context.departure.note(|report| report.eta_ms = 0);
+    context.shutdown.update_report(|report| report.eta_ms = 0);
 }
 
 /// Returns the reason to close all connections immediately, if there is one.
-fn hurry(context: &Context) -> Option<&'static str> {
-    if context.departure.urgency() >= Urgency::AtOnce {
+fn reason_to_hurry(context: &Context) -> Option<&'static str> {
+    if context.shutdown.urgency() >= Urgency::AtOnce {
         return Some("an immediate shutdown was requested");
     }
-    (!has_heirs(context)).then_some("no other node is there to take them; clients can reconnect only after a restart")
+    (!has_successors(context))
+        .then_some("no other node is there to take them; clients can reconnect only after a restart")
 }
 
 /// Releases the forwarded polls that wait on this node, and waits for the other forwarded requests to finish.
 async fn end_requests(context: &Context) {
-    context.departure.last_call().cancel();
+    context.shutdown.last_call().cancel();
     let ended = async {
-        while context.departure.carried().requests() > 0 {
+        while context.shutdown.carried().requests() > 0 {
             sleep(STEP).await;
         }
     };
     if timeout(REQUESTS_MAX, ended).await.is_err() {
         tracing::warn!(
-            requests = context.departure.carried().requests(),
+            requests = context.shutdown.carried().requests(),
             "unfinished requests forwarded to other nodes are cut off"
         );
     }
@@ -196,13 +197,13 @@ async fn end_requests(context: &Context) {
 
 /// Counts the client connections, including forwarded WebSockets, and updates the gauge.
 fn remaining(context: &Context) -> usize {
-    let remaining = context.open_connections() + context.departure.carried().websockets();
+    let remaining = context.open_connections() + context.shutdown.carried().websockets();
     context.metrics.drain_remaining_connections.set(i64::try_from(remaining).unwrap_or(i64::MAX));
     remaining
 }
 
 /// Records the time since which this node has held no slots.
-fn note_gone(gone: &Cell<Option<Instant>>, held: Option<u32>) {
+fn record_slots_gone(gone: &Cell<Option<Instant>>, held: Option<u32>) {
     match held {
         Some(0) => gone.set(gone.get().or_else(|| Some(Instant::now()))),
         Some(_) => gone.set(None),
@@ -212,13 +213,13 @@ fn note_gone(gone: &Cell<Option<Instant>>, held: Option<u32>) {
 
 /// Stays up until the new owners have queried presence and learned that this node has no members. Otherwise, members
 /// that left would stay listed for the presence grace period.
-async fn settle(context: &Context, gone: &Cell<Option<Instant>>) {
-    if context.departure.told() > 0
+async fn wait_for_presence_queries(context: &Context, gone: &Cell<Option<Instant>>) {
+    if context.shutdown.disconnected() > 0
         && let Some(gone) = gone.get()
     {
         tokio::select! {
             () = sleep_until(gone + PRESENCE_SETTLE) => {}
-            () = context.departure.reaches(Urgency::Abandoned) => {}
+            () = context.shutdown.reaches(Urgency::Abandoned) => {}
         }
     }
 }

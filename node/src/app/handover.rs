@@ -34,7 +34,7 @@ enum Unfinished {
     Stalled,
     GraceOver,
     Abandoned,
-    HeirsFailed,
+    SuccessorsFailed,
 }
 
 impl Unfinished {
@@ -43,25 +43,25 @@ impl Unfinished {
             Unfinished::Stalled => "the handover made no progress for drain.handover",
             Unfinished::GraceOver => "drain.grace is running out",
             Unfinished::Abandoned => "an immediate stop was requested",
-            Unfinished::HeirsFailed => "the nodes that were to take the slots have failed",
+            Unfinished::SuccessorsFailed => "the nodes that were to take the slots have failed",
         }
     }
 }
 
 /// Waits for the slot handover of a drain.
-pub(super) struct Wait {
+pub(super) struct HandoverWait {
     /// The other members when the drain began.
-    heirs: Vec<NodeId>,
+    successors: Vec<NodeId>,
     /// The deadline derived from `drain.grace`, if that is set.
     deadline: Option<Instant>,
 }
 
-impl Wait {
+impl HandoverWait {
     /// Call this when the drain begins.
-    pub(super) fn begin(context: &Context) -> Wait {
+    pub(super) fn begin(context: &Context) -> HandoverWait {
         let grace = context.settings().config.drain.grace;
         let deadline = (!grace.is_zero()).then(|| Instant::now() + grace.saturating_sub(RESERVE));
-        Wait { heirs: heirs(context), deadline }
+        HandoverWait { successors: successors(context), deadline }
     }
 
     /// Waits for as long as the handover makes progress, and returns whether it finished.
@@ -73,18 +73,18 @@ impl Wait {
         let mut watch = HandoverWatch::new(context.settings().config.drain.handover, clock::now());
         loop {
             let mut handover = state(context).await;
-            let unfinished = if !has_heirs(context) {
-                if !self.heirs_have_failed(context) || handover.held == 0 {
+            let unfinished = if !has_successors(context) {
+                if !self.successors_have_failed(context) || handover.held == 0 {
                     // The whole cluster is stopping, and every disk keeps what it has.
                     return Ok(false);
                 }
                 // The replicas have failed, so every slot is at risk regardless of their last reports.
                 handover.at_risk = handover.held;
-                Unfinished::HeirsFailed
+                Unfinished::SuccessorsFailed
             } else if handover.held == 0 {
                 tracing::info!(waited = ?begun.elapsed(), "all slots are with other nodes");
                 return Ok(true);
-            } else if context.departure.urgency() >= Urgency::Abandoned {
+            } else if context.shutdown.urgency() >= Urgency::Abandoned {
                 Unfinished::Abandoned
             } else if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 Unfinished::GraceOver
@@ -99,12 +99,12 @@ impl Wait {
     }
 
     /// Whether one of the other members went down without draining.
-    fn heirs_have_failed(&self, context: &Context) -> bool {
+    fn successors_have_failed(&self, context: &Context) -> bool {
         let Some(view) = context.mesh.as_ref().map(mesh::Mesh::view) else { return false };
         let has_failed = |node: &NodeId| {
             view.outside.iter().any(|member| member.node == *node && member.state == MemberState::Down && !member.left)
         };
-        self.heirs.iter().any(has_failed)
+        self.successors.iter().any(has_failed)
     }
 }
 
@@ -123,11 +123,11 @@ fn give_up(unfinished: Unfinished, Handover { held, at_risk, .. }: Handover) -> 
 }
 
 /// Whether another node exists that could take over clients and slots.
-pub(super) fn has_heirs(context: &Context) -> bool {
-    !heirs(context).is_empty()
+pub(super) fn has_successors(context: &Context) -> bool {
+    !successors(context).is_empty()
 }
 
-fn heirs(context: &Context) -> Vec<NodeId> {
+fn successors(context: &Context) -> Vec<NodeId> {
     let Some(mesh) = &context.mesh else { return Vec::new() };
     mesh.view().members.iter().map(|member| member.node).filter(|node| *node != context.node).collect()
 }

@@ -25,23 +25,23 @@ use mesh::{
 use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
-    cluster::{changes, figures, load, rebalance::Rebalancer, revocation::Revocations},
+    cluster::{changes, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
     metrics,
     shard::{
-        commands::Order,
+        commands::Command,
         context::Context,
         counters::note_dropped,
         forwarded::Forwarded,
-        gateway::{Back, Report, Survey},
+        gateway::{AckReport, BroadcastAck, ReturnAddress},
         handler::Audience,
         message::{HandlerMessage, Message, PeerMessage},
     },
     state::{
         auth::Revoked,
-        health::Fact,
-        replicated_set::{self, Facts as _},
-        tombstones::Forgotten,
+        health::Condition,
+        replicated_set::{self, ReplicatedSet as _},
+        tombstones::Tombstones,
     },
     util::clock,
 };
@@ -61,7 +61,7 @@ impl Peers {
         Peers { context, rebalancer, webhooks, view: ArcSwapOption::empty() }
     }
 
-    fn everybody(&self, message: impl Fn() -> Message) {
+    fn to_all_shards(&self, message: impl Fn() -> Message) {
         for shard in &self.context.shards {
             shard.send(message());
         }
@@ -85,22 +85,22 @@ impl Peers {
     }
 
     /// Routes a broadcast that expects acks to all shards, or a report on one to the shard that started it.
-    fn survey(&self, from: mesh::NodeId, frame: Bytes) {
+    fn broadcast_ack(&self, from: mesh::NodeId, frame: Bytes) {
         match Said::decode(frame) {
             Ok(Said::Survey(survey)) => {
-                let survey = Arc::new(asked_by(from, survey));
-                self.everybody(|| Message::Handler(HandlerMessage::Survey(survey.clone())));
+                let survey = Arc::new(from_wire(from, survey));
+                self.to_all_shards(|| Message::Handler(HandlerMessage::BroadcastAck(survey.clone())));
             }
             Ok(Said::Report(survey::Report { shard, survey, what })) => {
                 let report = match what {
                     survey::What::Asked { clients, shards } => {
-                        Report::Asked { clients: usize::try_from(clients).unwrap_or(usize::MAX), shards }
+                        AckReport::Sent { clients: usize::try_from(clients).unwrap_or(usize::MAX), shards }
                     }
-                    survey::What::Answer { json, attachments } => Report::Answer(Args { json, attachments }),
-                    survey::What::Silence => Report::Silence,
+                    survey::What::Answer { json, attachments } => AckReport::Ack(Args { json, attachments }),
+                    survey::What::Silence => AckReport::NoAck,
                 };
                 if let Some(shard) = self.context.shards.get(usize::from(shard)) {
-                    shard.send(Message::Handler(HandlerMessage::Report { from, survey, report }));
+                    shard.send(Message::Handler(HandlerMessage::AckReport { from, broadcast: survey, report }));
                 }
             }
             Err(error) => self.drop(from, &error),
@@ -124,12 +124,12 @@ impl Peers {
             self.context.metrics.mesh_room_frames.of(purpose).inc();
         }
         if Said::is(&frame) {
-            return self.survey(from, frame);
+            return self.broadcast_ack(from, frame);
         }
         match Address::peek(&frame) {
             Ok(Address::Slot(slot)) => self.to_slot(slot, Message::Peer(PeerMessage::Frame { from, frame })),
             Ok(Address::Everybody) => {
-                self.everybody(|| Message::Peer(PeerMessage::Frame { from, frame: frame.clone() }));
+                self.to_all_shards(|| Message::Peer(PeerMessage::Frame { from, frame: frame.clone() }));
             }
             Err(error) => self.drop(from, &error),
         }
@@ -139,20 +139,20 @@ impl Peers {
     fn request(&self, from: mesh::NodeId, body: &Bytes, responder: Responder) {
         match Request::decode(body) {
             Ok(Request::Figures) => {
-                responder.answer(figures(&self.context).encode());
+                responder.answer(node_stats(&self.context).encode());
             }
             Ok(Request::Load) => responder.answer(load(&self.context).encode()),
             Ok(Request::Balance(balance)) => {
                 responder.answer(self.rebalancer.handle(balance).encode());
             }
-            Ok(Request::Facts { kind, said }) => {
+            Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
-                    Forgotten::KIND => replicated_set::handle(&*self.context.forgotten, said),
-                    Revoked::KIND => replicated_set::handle(&Revocations(&self.context), said),
+                    Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),
+                    Revoked::KIND => replicated_set::handle(&Revocations(&self.context), update),
                     // Without webhooks this node would not report the backed-up sockets, so it confirms without storing
                     // them.
                     socket_backup::KIND => {
-                        self.webhooks.as_ref().map_or(Some(Vec::new()), |hooks| hooks.inherit(from, said))
+                        self.webhooks.as_ref().map_or(Some(Vec::new()), |hooks| hooks.receive_backup(from, update))
                     }
                     _ => None,
                 };
@@ -172,11 +172,11 @@ impl Peers {
             Ok(Request::Copy { slot, .. } | Request::Seats { slot }) => {
                 tracing::debug!(slot, "refused a peer's request for an invalid slot");
             }
-            Ok(Request::Sockets { audience, deed }) => {
-                let order = Order::from_wire(from, &audience, &deed);
+            Ok(Request::Sockets { audience, deed: action }) => {
+                let command = Command::from_wire(from, &audience, &action);
                 // Any shard will do, since it only collects the results of all shards.
-                if let (Some(order), Some(shard)) = (order, self.context.shards.first()) {
-                    shard.send(Message::Peer(PeerMessage::Order { order, responder }));
+                if let (Some(command), Some(shard)) = (command, self.context.shards.first()) {
+                    shard.send(Message::Peer(PeerMessage::Command { command, responder }));
                 }
             }
             Err(error) => tracing::debug!(%error, "refused an undecodable request from a peer"),
@@ -186,28 +186,28 @@ impl Peers {
     /// Routes a client request that another node forwarded. If the session is not on this node, dropping the pipe
     /// refuses it.
     fn pipe(&self, from: mesh::NodeId, head: &[u8], pipe: Box<Pipe>) {
-        let errand = match Errand::decode(head) {
-            Ok(errand) => errand,
+        let forwarded_request = match Errand::decode(head) {
+            Ok(forwarded_request) => forwarded_request,
             Err(error) => return tracing::debug!(%from, %error, "refused an undecodable forwarded request from a peer"),
         };
-        let sid = self.context.sid_keys.find(|key| Sid::parse(errand.sid, key).ok());
+        let sid = self.context.sid_keys.find(|key| Sid::parse(forwarded_request.sid, key).ok());
         let shard = sid.and_then(|sid| Some((sid, self.context.shard_of(&sid)?)));
         if let Some((sid, shard)) = shard {
-            let forwarded = Forwarded { what: errand.what, sid, pipe };
+            let forwarded = Forwarded { what: forwarded_request.what, sid, pipe };
             self.context.shards[usize::from(shard)].send(Message::Peer(PeerMessage::Forwarded(forwarded)));
         }
     }
 }
 
 /// Converts a peer's broadcast ack for this node's shards.
-fn asked_by(from: mesh::NodeId, survey: survey::Survey) -> Survey {
+fn from_wire(from: mesh::NodeId, survey: survey::Survey) -> BroadcastAck {
     let survey::Survey { shard, survey, id, timeout_ms, namespace, rooms, except, payload } = survey;
-    Survey {
+    BroadcastAck {
         audience: Audience { namespace, rooms: rooms.into(), except },
         id,
         payload,
         due: clock::now() + Duration::from_millis(timeout_ms.into()),
-        back: Back { node: from, shard, survey },
+        reply_to: ReturnAddress { node: from, shard, broadcast_id: survey },
     }
 }
 
@@ -217,22 +217,22 @@ impl Handler for Peers {
             Event::View(view) => {
                 tracing::info!(view = view.version, members = view.members.len(), "the cluster changed");
                 if view.members.len() > 1 {
-                    self.context.health.set(Fact::Joined, true);
+                    self.context.health.set(Condition::Joined, true);
                 }
                 if let Some(before) = self.view.swap(Some(view.clone())) {
                     changes(&before, &view).for_each(|event| {
                         self.context.metrics.member_changes.of(event).inc();
                     });
                 }
-                self.everybody(|| Message::Peer(PeerMessage::View(view.clone())));
+                self.to_all_shards(|| Message::Peer(PeerMessage::View(view.clone())));
             }
             Event::LinkUp { node, generation } => {
                 tracing::info!(%node, generation, "link up");
-                self.everybody(|| Message::Peer(PeerMessage::LinkUp { node, generation }));
+                self.to_all_shards(|| Message::Peer(PeerMessage::LinkUp { node, generation }));
             }
             Event::LinkDown { node, generation, reason } => {
                 tracing::warn!(%node, generation, reason, "link down");
-                self.everybody(|| Message::Peer(PeerMessage::LinkDown(node)));
+                self.to_all_shards(|| Message::Peer(PeerMessage::LinkDown(node)));
             }
             Event::Frame { from, lane: _, frame } => self.frame(from, frame),
             Event::Request { from, body, responder } => self.request(from, &body, responder),
@@ -242,7 +242,9 @@ impl Handler for Peers {
 
     async fn ready(&self, lane: u8) {
         let shards = self.context.shards.len();
-        for (_, shard) in self.context.shards.iter().enumerate().filter(|(shard, _)| meets(lane, *shard, shards)) {
+        for (_, shard) in
+            self.context.shards.iter().enumerate().filter(|(shard, _)| lane_reaches_shard(lane, *shard, shards))
+        {
             shard.ready().await;
         }
     }
@@ -250,7 +252,7 @@ impl Handler for Peers {
 
 /// Whether a lane can carry frames for a shard. Slots map to lanes and to shards by modulo, so the two share a slot
 /// exactly if they are congruent modulo the greatest common divisor of the two counts.
-fn meets(lane: u8, shard: usize, shards: usize) -> bool {
+fn lane_reaches_shard(lane: u8, shard: usize, shards: usize) -> bool {
     let lanes = usize::from(LANES);
     let common = [4, 2, 1].into_iter().find(|by| lanes.is_multiple_of(*by) && shards.is_multiple_of(*by)).unwrap_or(1);
     usize::from(lane) % common == shard % common
@@ -269,11 +271,13 @@ mod tests {
                 for shard in 0..shards {
                     let mut slots = (0..SLOTS).filter(|slot| slot % u16::from(LANES) == u16::from(lane));
                     let has = slots.any(|slot| usize::from(slot) % shards == shard);
-                    assert_eq!(meets(lane, shard, shards), has, "lane {lane}, shard {shard} of {shards}");
+                    assert_eq!(lane_reaches_shard(lane, shard, shards), has, "lane {lane}, shard {shard} of {shards}");
                 }
                 // A frame addressed to one shard uses the lane of that shard's number.
                 assert!(
-                    (0..shards).filter(|shard| shard % 4 == usize::from(lane)).all(|shard| meets(lane, shard, shards))
+                    (0..shards)
+                        .filter(|shard| shard % 4 == usize::from(lane))
+                        .all(|shard| lane_reaches_shard(lane, shard, shards))
                 );
             }
         }

@@ -19,52 +19,52 @@ use tokio::{signal::unix::Signal, time::sleep};
 
 use crate::{
     api::Keys,
-    config::{Problem, Sources, changes, load, preflight, renew},
+    config::{Problem, Sources, changes, load, merge_reloadable, preflight},
     metrics::ReloadResult,
     state::{NodeState, settings::Settings},
-    util::{clock, file_watch::LOOK_EVERY},
+    util::{clock, file_watch::POLL_INTERVAL},
 };
 
 /// Sets the log filter, or returns the reason why it cannot.
 pub(crate) type SetFilter = std::rc::Rc<dyn Fn(&str) -> Result<(), String>>;
 
 /// Watches for reload triggers and applies the new configuration.
-pub(crate) struct Configuration {
+pub(crate) struct ConfigReloader {
     sources: Option<Sources>,
     set_filter: SetFilter,
     api_keys: Arc<Keys>,
     /// The retention time with which the store was opened.
-    kept: Duration,
+    store_retention: Duration,
 }
 
 /// The result of a successful reload.
 #[derive(Debug, PartialEq)]
-struct Renewed {
+struct Reloaded {
     changed: Vec<String>,
     needs_restart: Vec<String>,
 }
 
-impl Configuration {
+impl ConfigReloader {
     /// Creates the reloader of a node that has just started. Without a file there is nothing to reload.
     pub(crate) fn new(
         context: &NodeState,
         api_keys: Arc<Keys>,
         sources: Option<Sources>,
         set_filter: SetFilter,
-    ) -> Configuration {
+    ) -> ConfigReloader {
         let sources = sources.filter(|sources| sources.file.is_some());
-        Configuration { sources, set_filter, api_keys, kept: context.settings().policy.longest_ttl() }
+        ConfigReloader { sources, set_filter, api_keys, store_retention: context.settings().policy.longest_ttl() }
     }
 
     /// Reloads the configuration on every trigger, for the lifetime of the node.
-    pub(crate) async fn follow(&self, context: &NodeState, mut hangup: Signal) {
+    pub(crate) async fn run(&self, context: &NodeState, mut hangup: Signal) {
         let in_terminal = stderr().is_terminal();
-        self.note(context, true);
+        self.record_metrics(context, true);
         let mut mounted = self.mounted();
         loop {
             let why = tokio::select! {
                 _ = hangup.recv() => "SIGHUP",
-                () = sleep(LOOK_EVERY) => {
+                () = sleep(POLL_INTERVAL) => {
                     let now = self.mounted();
                     if now == mounted {
                         continue;
@@ -74,16 +74,16 @@ impl Configuration {
                 }
             };
             let Some(sources) = self.sources.as_ref().filter(|_| !in_terminal || stderr().is_terminal()) else {
-                context.departure.press(why);
+                context.shutdown.escalate(why);
                 continue;
             };
-            let renewed = self.renew(context, sources);
-            self.note(context, renewed.is_ok());
+            let reloaded = self.reload(context, sources);
+            self.record_metrics(context, reloaded.is_ok());
             let reloads = &context.metrics.config_reloads;
-            match renewed {
-                Ok(Renewed { changed, needs_restart }) => {
+            match reloaded {
+                Ok(Reloaded { changed, needs_restart }) => {
                     reloads.of(ReloadResult::Replaced).inc();
-                    let (changed, needs_restart) = (words(&changed), words(&needs_restart));
+                    let (changed, needs_restart) = (join_changes(&changed), join_changes(&needs_restart));
                     tracing::info!(why, %changed, %needs_restart, "the configuration was read again");
                 }
                 Err(errors) => {
@@ -95,10 +95,10 @@ impl Configuration {
         }
     }
 
-    fn renew(&self, context: &NodeState, sources: &Sources) -> Result<Renewed, Vec<String>> {
-        let found = load(&sources.again()).map_err(|problems| said(&problems))?;
+    fn reload(&self, context: &NodeState, sources: &Sources) -> Result<Reloaded, Vec<String>> {
+        let found = load(&sources.reread()).map_err(|problems| error_lines(&problems))?;
         let before = context.settings().clone();
-        let config = renew(&before.config, &found).map_err(|problems| said(&problems))?;
+        let config = merge_reloadable(&before.config, &found).map_err(|problems| error_lines(&problems))?;
         // Run all fallible steps before applying the rest.
         preflight::descriptors(&config, &found.origins).map_err(|why| vec![why.to_string()])?;
         self.api_keys.set_files(&config.admin.keys).map_err(|why| vec![format!("admin.keys: {why}")])?;
@@ -107,15 +107,16 @@ impl Configuration {
         }
         let changed = changes(&before.config, &config);
         let mut needs_restart = changes(&config, &found.config);
-        context.gate.renew(&config);
+        context.authenticator.reconfigure(&config);
         context.permits.addresses().set_limits(&config.limits);
         let mut settings = Settings::new(config);
-        settings.policy.succeed(&before.policy);
-        if settings.policy.longest_ttl() > self.kept {
-            needs_restart.push(format!("a store that keeps history for longer than {} s", self.kept.as_secs()));
+        settings.policy.inherit_occupancy(&before.policy);
+        if settings.policy.longest_ttl() > self.store_retention {
+            needs_restart
+                .push(format!("a store that keeps history for longer than {} s", self.store_retention.as_secs()));
         }
         context.live.store(Arc::new(settings));
-        Ok(Renewed { changed, needs_restart })
+        Ok(Reloaded { changed, needs_restart })
     }
 
     /// The target of the `..data` link that Kubernetes swaps; `None` if the file is not in a ConfigMap mount.
@@ -124,7 +125,7 @@ impl Configuration {
         fs::read_link(Path::new(&file.name).parent()?.join("..data")).ok()
     }
 
-    fn note(&self, context: &NodeState, good: bool) {
+    fn record_metrics(&self, context: &NodeState, good: bool) {
         let metrics = &context.metrics;
         metrics.config_last_reload_successful.set(i64::from(good));
         let now = i64::try_from(clock::wall_ms() / 1_000).unwrap_or(i64::MAX);
@@ -132,10 +133,10 @@ impl Configuration {
     }
 }
 
-fn words(changes: &[String]) -> String {
+fn join_changes(changes: &[String]) -> String {
     if changes.is_empty() { "nothing".to_owned() } else { changes.join(", ") }
 }
 
-fn said(problems: &[Problem]) -> Vec<String> {
+fn error_lines(problems: &[Problem]) -> Vec<String> {
     problems.iter().filter(|problem| !problem.code.is_warning()).map(ToString::to_string).collect()
 }

@@ -29,21 +29,21 @@ use crate::{
         Shard, commands,
         context::Context,
         counters::log_refusals,
-        gateway::{Awaited, Carry, Giver, Task},
+        gateway::{Awaited, CommandTask, ReplyTo, Task},
         message::Message,
-        ws_writer::Line,
+        ws_writer::WireHandle,
     },
-    state::health::Fact,
+    state::health::Condition,
     util::{clock, conn_key::ConnKey, mailbox, runtime},
 };
 
 /// The longest time between two turns.
-const BEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The timeout for a peer's reply about a slot. A backfill page may wait for a busy disk. A dead peer is detected
 /// sooner, when its link fails.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long tasks have to finish at shutdown. Those still running are dropped with the thread.
-const END_PATIENCE: Duration = Duration::from_millis(200);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The arguments for starting a shard's thread.
 pub(crate) struct Start {
@@ -55,26 +55,26 @@ pub(crate) struct Start {
     pub(crate) listener: std::net::TcpListener,
     pub(crate) end: CancellationToken,
     /// The number of shards that are not serving yet. The last one marks the node as listening.
-    pub(crate) missing: Arc<AtomicUsize>,
+    pub(crate) starting: Arc<AtomicUsize>,
 }
 
 /// The encoded state of each slot at a graceful shutdown.
-pub(crate) type Kept = BTreeMap<u16, Bytes>;
+pub(crate) type SavedSlots = BTreeMap<u16, Bytes>;
 
 /// Runs a shard on this thread until `Start::end` is cancelled, and returns the saved state of its slots.
 ///
 /// # Errors
 /// The runtime or the listener could not be set up; nothing was served.
-pub(crate) fn run(start: Start) -> std::io::Result<Kept> {
+pub(crate) fn run(start: Start) -> std::io::Result<SavedSlots> {
     let runtime = runtime::single_threaded()?;
     LocalSet::new().block_on(&runtime, serve(start))
 }
 
-async fn serve(start: Start) -> std::io::Result<Kept> {
-    let Start { number, context, port, slots, inbox, listener, end, missing } = start;
+async fn serve(start: Start) -> std::io::Result<SavedSlots> {
+    let Start { number, context, port, slots, inbox, listener, end, starting } = start;
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    context.threads.join(usize::from(number));
+    context.threads.register(usize::from(number));
     let shard = Shard::new(number, context, slots, end);
     shard.spawn(read_mailbox(shard.clone(), inbox));
     shard.spawn(server::accept(shard.clone(), port, listener));
@@ -84,11 +84,11 @@ async fn serve(start: Start) -> std::io::Result<Kept> {
     }
     // The first turn counts the slots on disk, so a node that is ready never reports that it has none.
     shard.turn(clock::now()).into_iter().for_each(|task| self::start(&shard, task));
-    if missing.fetch_sub(1, Ordering::AcqRel) == 1 {
-        shard.context().health.set(Fact::Listening, true);
+    if starting.fetch_sub(1, Ordering::AcqRel) == 1 {
+        shard.context().health.set(Condition::Listening, true);
     }
     turns(&shard).await;
-    let _ = timeout(END_PATIENCE, shard.tasks_ended()).await;
+    let _ = timeout(SHUTDOWN_TIMEOUT, shard.tasks_ended()).await;
     Ok(shard.with(|gateway| gateway.save_slots()))
 }
 
@@ -97,7 +97,7 @@ async fn turns(shard: &Rc<Shard>) {
     let thread = usize::from(shard.number());
     loop {
         let now = clock::now();
-        let due = shard.poll_timeout().map_or(now + BEAT, |due| due.min(now + BEAT));
+        let due = shard.poll_timeout().map_or(now + HEARTBEAT, |due| due.min(now + HEARTBEAT));
         let late = tokio::select! {
             () = shard.ending() => return,
             () = shard.woken() => None,
@@ -123,12 +123,12 @@ async fn turns(shard: &Rc<Shard>) {
 fn start(shard: &Rc<Shard>, task: Task) {
     match task {
         Task::Await(awaited) => shard.spawn(resume(shard.clone(), awaited)),
-        Task::AwaitWritable(key, line) => shard.spawn(catch_up(shard.clone(), key, line)),
-        Task::ReadWebSocket { key, line, rest } => websocket::start(shard, key, line, &rest),
-        Task::SendAway(sid) => shard.spawn(forward::edge::send_away(shard.clone(), sid)),
+        Task::AwaitWritable(key, handle) => shard.spawn(catch_up(shard.clone(), key, handle)),
+        Task::ReadWebSocket { key, handle, rest } => websocket::start(shard, key, handle, &rest),
+        Task::DisconnectForwarded(sid) => shard.spawn(forward::edge::request_disconnect(shard.clone(), sid)),
         Task::Serve(forwarded) => shard.spawn(forward::owner::serve(shard.clone(), forwarded)),
-        Task::Carry(carry) => shard.spawn(carry_out(shard.clone(), carry)),
-        Task::Evict { node, order } => shard.spawn(evict(shard.clone(), node, order)),
+        Task::Execute(carry) => shard.spawn(execute_command(shard.clone(), carry)),
+        Task::Evict { node, command } => shard.spawn(evict(shard.clone(), node, command)),
         Task::Fetch { read, from, request } => shard.spawn(fetch(shard.clone(), read, from, request)),
     }
 }
@@ -153,45 +153,45 @@ async fn resume(shard: Rc<Shard>, awaited: Awaited) {
 }
 
 /// Writes a lagging connection's backlog whenever its socket is writable.
-async fn catch_up(shard: Rc<Shard>, key: ConnKey, line: Rc<Line>) {
+async fn catch_up(shard: Rc<Shard>, key: ConnKey, handle: Rc<WireHandle>) {
     loop {
         let writable = tokio::select! {
-            () = line.ended() => return,
-            writable = line.tcp().writable() => writable,
+            () = handle.ended() => return,
+            writable = handle.tcp().writable() => writable,
         };
-        if writable.is_err() || !shard.with(|gateway| gateway.fanout().handle_writable(key, &line)) {
+        if writable.is_err() || !shard.with(|gateway| gateway.fanout().handle_writable(key, &handle)) {
             return;
         }
     }
 }
 
 /// Executes a command and sends the result to its issuer.
-async fn carry_out(shard: Rc<Shard>, Carry { order, back }: Carry) {
+async fn execute_command(shard: Rc<Shard>, CommandTask { command, reply_to }: CommandTask) {
     let context = shard.context().clone();
-    match back {
+    match reply_to {
         // Without a result the responder is dropped, which the peer sees as a failed request.
-        Giver::Peer(responder) => {
-            if let Some(done) = commands::carry_out_for_peer(&context, order).await {
+        ReplyTo::Peer(responder) => {
+            if let Some(done) = commands::execute_for_peer(&context, command).await {
                 responder.answer(done.encode());
             }
         }
-        Giver::Question { token, patience } => {
-            let carried = commands::carry_out(&context, order, patience).await;
-            shard.with(|gateway| gateway.complete_command(token, carried));
+        ReplyTo::Request { token, timeout } => {
+            let result = commands::execute(&context, command, timeout).await;
+            shard.with(|gateway| gateway.complete_command(token, result));
         }
     }
 }
 
 /// Makes a peer disconnect sockets. A failure is ignored, since a dead peer has no sockets.
-async fn evict(shard: Rc<Shard>, node: mesh::NodeId, order: commands::Order) {
-    commands::tell(shard.context(), node, &order).await;
+async fn evict(shard: Rc<Shard>, node: mesh::NodeId, command: commands::Command) {
+    commands::send_to_peer(shard.context(), node, &command).await;
 }
 
 /// Sends a peer a request about a slot, and passes the reply to the gateway.
 async fn fetch(shard: Rc<Shard>, read: u64, from: mesh::NodeId, request: Bytes) {
     let Some(mesh) = shard.context().mesh.clone() else { return };
-    let answer = mesh.request(from, request, FETCH_TIMEOUT).await.ok();
-    shard.with(|gateway| gateway.handle_fetched(read, answer));
+    let reply = mesh.request(from, request, FETCH_TIMEOUT).await.ok();
+    shard.with(|gateway| gateway.handle_fetched(read, reply));
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ use crate::shard::{gateway::Gateway, message::Message};
 use crate::{
     app::{
         mesh_events::Peers,
-        shard_thread::{self, Kept},
+        shard_thread::{self, SavedSlots},
     },
     cluster::key,
     config::{Config, StoreKind, preflight},
@@ -41,7 +41,7 @@ use crate::{
     policy::Policy,
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
-        export::Outward,
+        export::Outbound,
         handler::Handler,
     },
     state::memory,
@@ -57,7 +57,7 @@ pub(super) const SIGXFSZ: i32 = 25;
 const BACKLOG: i32 = 4_096;
 
 /// A node whose listeners are bound and whose mesh is running.
-pub(super) struct Begun {
+pub(super) struct Started {
     pub(super) node: Node,
     pub(super) admin: tokio::net::TcpListener,
     /// The cluster keys at startup.
@@ -70,10 +70,10 @@ pub(super) struct Node {
     pub(super) services: Services,
     opened: Opened,
     inboxes: Inboxes,
-    outward: Option<mailbox::Receiver<Outward>>,
+    outward: Option<mailbox::Receiver<Outbound>>,
     listeners: Vec<std::net::TcpListener>,
     pub(super) mesh: Option<JoinHandle<anyhow::Result<()>>>,
-    end: Ends,
+    end: StopTokens,
     /// Cancelled when the mesh thread exits unexpectedly.
     pub(super) ended: CancellationToken,
 }
@@ -81,7 +81,7 @@ pub(super) struct Node {
 /// The tokens that stop the node's threads. Shards stop first, then the bridge, then the mesh once it has left the
 /// cluster.
 #[derive(Default)]
-pub(super) struct Ends {
+pub(super) struct StopTokens {
     pub(super) shards: CancellationToken,
     pub(super) mesh: CancellationToken,
     pub(super) bridge: CancellationToken,
@@ -89,16 +89,16 @@ pub(super) struct Ends {
 
 /// A node that serves clients.
 pub(super) struct Serving {
-    pub(super) shards: Vec<JoinHandle<std::io::Result<Kept>>>,
+    pub(super) shards: Vec<JoinHandle<std::io::Result<SavedSlots>>>,
     pub(super) mesh: Option<JoinHandle<anyhow::Result<()>>>,
     pub(super) bridge: Option<JoinHandle<()>>,
-    pub(super) end: Ends,
+    pub(super) end: StopTokens,
     /// Cancelled when a shard thread or the mesh thread exits, for any reason.
     pub(super) ended: CancellationToken,
 }
 
 /// Opens the store, binds every listener and starts the mesh, with a generation above `earlier`.
-pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>, earlier: u64) -> anyhow::Result<Begun> {
+pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>, earlier: u64) -> anyhow::Result<Started> {
     preflight::volume(&config)?;
     let mut opened = open_store(&config)?;
     opened.generation = opened.generation.max(earlier.saturating_add(1));
@@ -108,18 +108,18 @@ pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>, earlier: u6
         .await
         .with_context(|| format!("cannot listen on {} for the admin port", config.server.admin_listen))?;
     let keys = cluster_keys(&config)?;
-    let (end, ended) = (Ends::default(), CancellationToken::new());
+    let (end, ended) = (StopTokens::default(), CancellationToken::new());
     let bound = match &keys {
         Some(keys) => Some(mesh_thread::bind(&config, keys, opened.generation, &end.mesh, &ended)?),
         None => None,
     };
     let mesh = bound.as_ref().map(|(mesh, _)| mesh.clone());
-    let (outgoing, outward) = tells_outside(&config).then(mailbox).unzip();
+    let (outgoing, outward) = publishes_to_bridge(&config).then(mailbox).unzip();
     let (context, services, inboxes) = assemble(config, handler, &opened, (mesh, outgoing), keys.as_ref())?;
     context.note_store();
     let peers = Peers::new(context.clone(), services.rebalancer.clone(), services.webhooks.clone());
     let mesh = bound.map(|(_, thread)| thread.run(context.clone(), peers));
-    Ok(Begun { node: Node { context, services, opened, inboxes, outward, listeners, mesh, end, ended }, admin, keys })
+    Ok(Started { node: Node { context, services, opened, inboxes, outward, listeners, mesh, end, ended }, admin, keys })
 }
 
 /// Starts the shards.
@@ -132,8 +132,16 @@ pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
         let number = u8::try_from(number).unwrap_or(u8::MAX);
         let slots = slots::restore(&context, &opened, number)?;
         let (context, end, missing) = (context.clone(), end.shards.clone(), missing.clone());
-        let start =
-            shard_thread::Start { number, context, port: services.port.clone(), slots, inbox, listener, end, missing };
+        let start = shard_thread::Start {
+            number,
+            context,
+            port: services.port.clone(),
+            slots,
+            inbox,
+            listener,
+            end,
+            starting: missing,
+        };
         let ended = ended.clone().drop_guard();
         shards.push(thread::Builder::new().name(format!("shard-{number}")).spawn(move || {
             let _ended = ended;
@@ -143,7 +151,7 @@ pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
     let bridge = redis::start(&context, outward, end.bridge.clone())?;
     // Free the saved slot state, which may be large. The shards have copied what they need.
     drop(opened);
-    announce(&context);
+    log_started(&context);
     Ok(Serving { shards, mesh, bridge, end, ended })
 }
 
@@ -186,7 +194,7 @@ fn open_store(config: &Config) -> anyhow::Result<Opened> {
     let (retention, max_bytes) = (Policy::new(config).longest_ttl(), config.store.max_bytes.0);
     let kind = match config.store.kind {
         StoreKind::Memory => {
-            Kind::Memory { retention, max_bytes: memory::for_history(config), queue_bytes: STORE_QUEUE_BYTES }
+            Kind::Memory { retention, max_bytes: memory::history_limit(config), queue_bytes: STORE_QUEUE_BYTES }
         }
         StoreKind::Sled => Kind::Sled(persistence::Config {
             retention,
@@ -235,11 +243,11 @@ fn cluster_keys(config: &Config) -> anyhow::Result<Option<ClusterKeys>> {
 }
 
 /// Whether client publishes are forwarded to the Redis bridge.
-fn tells_outside(config: &Config) -> bool {
+fn publishes_to_bridge(config: &Config) -> bool {
     config.bridge.redis.url.is_some() && config.bridge.redis.mode.tells()
 }
 
-fn announce(context: &Context) {
+fn log_started(context: &Context) {
     let settings = context.settings();
     let config = &settings.config;
     tracing::info!(

@@ -22,7 +22,7 @@ use super::Exit;
 use crate::{
     config::read_api_key,
     util::{
-        http_client::{Answer, Client, HttpError, Limits},
+        http_client::{Client, HttpError, HttpResponse, Limits},
         runtime,
         terminal::printable_json,
     },
@@ -39,7 +39,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 
 /// The node to contact and the output format.
 #[derive(Clone, Debug, Args)]
-pub(super) struct AskArgs {
+pub(super) struct AdminArgs {
     /// Admin address of the node.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:3001")]
     pub(super) admin: String,
@@ -52,7 +52,7 @@ pub(super) struct AskArgs {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AskError {
+pub(super) enum AdminError {
     #[error("{0:?} is not an address such as http://127.0.0.1:3001")]
     Address(String),
     #[error("{0}")]
@@ -69,45 +69,48 @@ pub(super) enum AskError {
     Unreadable(#[from] serde_json::Error),
 }
 
-impl From<HttpError> for AskError {
-    fn from(error: HttpError) -> AskError {
+impl From<HttpError> for AdminError {
+    fn from(error: HttpError) -> AdminError {
         let message = error.to_string();
         match error {
-            HttpError::Unreachable(cause) => AskError::Unreachable(cause.io.unwrap_or(message)),
-            HttpError::Timeout(_) => AskError::Unreachable(message),
-            HttpError::Broken(cause) => cause.io.map_or(AskError::Malformed, AskError::Unreachable),
-            HttpError::TooLong(bytes) => AskError::TooLong(bytes),
+            HttpError::Unreachable(cause) => AdminError::Unreachable(cause.io.unwrap_or(message)),
+            HttpError::Timeout(_) => AdminError::Unreachable(message),
+            HttpError::Broken(cause) => cause.io.map_or(AdminError::Malformed, AdminError::Unreachable),
+            HttpError::TooLong(bytes) => AdminError::TooLong(bytes),
         }
     }
 }
 
 /// Whether the probe at `path` passes on the admin port `admin`.
-pub(super) fn probe(admin: &str, path: &str) -> Result<bool, AskError> {
+pub(super) fn probe(admin: &str, path: &str) -> Result<bool, AdminError> {
     Ok(get_without_key(admin, path)?.status == StatusCode::OK)
 }
 
 /// The response to `GET path`, whatever its status. The timeout is that of a probe.
-pub(super) fn get_without_key(admin: &str, path: &str) -> Result<Answer, AskError> {
+pub(super) fn get_without_key(admin: &str, path: &str) -> Result<HttpResponse, AdminError> {
     let (runtime, client) = client(admin, path, PROBE_TIMEOUT)?;
     Ok(runtime.block_on(client.get(HeaderMap::new()))?)
 }
 
 /// Sends `GET path` and parses a 200 response.
-pub(super) fn get<T: DeserializeOwned>(node: &AskArgs, path: &str) -> Result<T, AskError> {
+pub(super) fn get<T: DeserializeOwned>(node: &AdminArgs, path: &str) -> Result<T, AdminError> {
     let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
     read(&runtime.block_on(client.get(headers))?)
 }
 
 /// Sends `POST path` with a JSON body and parses a 200 response.
-pub(super) fn post<T: DeserializeOwned>(node: &AskArgs, path: &str, order: &impl Serialize) -> Result<T, AskError> {
+pub(super) fn post<T: DeserializeOwned>(node: &AdminArgs, path: &str, body: &impl Serialize) -> Result<T, AdminError> {
     let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
-    read(&runtime.block_on(client.post(headers, serde_json::to_vec(order)?.into()))?)
+    read(&runtime.block_on(client.post(headers, serde_json::to_vec(body)?.into()))?)
 }
 
 /// Sends `GET path` and streams the lines of a 200 response.
-pub(super) fn lines(node: &AskArgs, path: &str) -> Result<impl Iterator<Item = io::Result<String>> + use<>, AskError> {
+pub(super) fn lines(
+    node: &AdminArgs,
+    path: &str,
+) -> Result<impl Iterator<Item = io::Result<String>> + use<>, AdminError> {
     let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
-    let body = runtime.block_on(client.stream(headers))?.map_err(|answer| refused(&answer))?;
+    let body = runtime.block_on(client.stream(headers))?.map_err(|response| refused(&response))?;
     Ok(BufReader::new(BodyReader { body, unread: Bytes::new(), runtime }).lines())
 }
 
@@ -117,15 +120,15 @@ pub(super) fn encoded(text: &str) -> String {
 }
 
 /// A client for `path` on the admin port `admin`, which is `http://HOST:PORT`, and a runtime to drive it.
-fn client(admin: &str, path: &str, timeout: Duration) -> Result<(Runtime, Client), AskError> {
+fn client(admin: &str, path: &str, timeout: Duration) -> Result<(Runtime, Client), AdminError> {
     let authority = admin.strip_prefix("http://").unwrap_or(admin).trim_end_matches('/');
     let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let url = format!("http://{authority}{path}").parse().ok();
     let url = url.filter(|_| has_port && !authority.contains(['/', '?', '#']));
-    let url = url.ok_or_else(|| AskError::Address(admin.to_owned()))?;
-    let limits = Limits { timeout, answer_bytes: ANSWER_BYTES_MAX, concurrency: 1 };
-    let client = Client::with_connect_timeout(&url, PROBE_TIMEOUT, limits).map_err(AskError::Unreachable)?;
-    Ok((runtime::single_threaded().map_err(|error| AskError::Unreachable(error.to_string()))?, client))
+    let url = url.ok_or_else(|| AdminError::Address(admin.to_owned()))?;
+    let limits = Limits { timeout, response_bytes: ANSWER_BYTES_MAX, concurrency: 1 };
+    let client = Client::with_connect_timeout(&url, PROBE_TIMEOUT, limits).map_err(AdminError::Unreachable)?;
+    Ok((runtime::single_threaded().map_err(|error| AdminError::Unreachable(error.to_string()))?, client))
 }
 
 /// Reads a streamed response body, blocking.
@@ -145,55 +148,60 @@ impl Read for BodyReader {
     }
 }
 
-impl AskArgs {
-    fn headers(&self) -> Result<HeaderMap, AskError> {
+impl AdminArgs {
+    fn headers(&self) -> Result<HeaderMap, AdminError> {
         let mut headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("application/json"))]);
         if let Some(file) = &self.key_file {
-            let bearer = [b"Bearer ", &read_api_key(file).map_err(AskError::Key)?[..]].concat();
-            let bearer = HeaderValue::from_bytes(&bearer).map_err(|error| AskError::Key(error.to_string()))?;
+            let bearer = [b"Bearer ", &read_api_key(file).map_err(AdminError::Key)?[..]].concat();
+            let bearer = HeaderValue::from_bytes(&bearer).map_err(|error| AdminError::Key(error.to_string()))?;
             headers.insert(header::AUTHORIZATION, bearer);
         }
         Ok(headers)
     }
 }
 
-fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T, AskError> {
-    if answer.status == StatusCode::OK { Ok(serde_json::from_slice(&answer.body)?) } else { Err(refused(answer)) }
+fn read<T: DeserializeOwned>(response: &HttpResponse) -> Result<T, AdminError> {
+    if response.status == StatusCode::OK { Ok(serde_json::from_slice(&response.body)?) } else { Err(refused(response)) }
 }
 
-fn refused(answer: &Answer) -> AskError {
-    let body = String::from_utf8_lossy(&answer.body).chars().filter(|c| !c.is_control()).take(300).collect();
-    AskError::Refused { status: answer.status.as_u16(), body }
+fn refused(response: &HttpResponse) -> AdminError {
+    let body = String::from_utf8_lossy(&response.body).chars().filter(|c| !c.is_control()).take(300).collect();
+    AdminError::Refused { status: response.status.as_u16(), body }
 }
 
 /// Prints a failed request's error and returns its exit code.
-pub(super) fn complain(node: &AskArgs, error: &AskError) -> Exit {
-    super::complain(format_args!("error: {}: {error}", node.admin));
+pub(super) fn report_error(node: &AdminArgs, error: &AdminError) -> Exit {
+    super::print_error(format_args!("error: {}: {error}", node.admin));
     match error {
-        AskError::Address(_) | AskError::Key(_) => Exit::Usage,
-        AskError::Unreachable(_) | AskError::Malformed => Exit::Unreachable,
-        AskError::Refused { .. } | AskError::TooLong(_) | AskError::Unreadable(_) => Exit::Failed,
+        AdminError::Address(_) | AdminError::Key(_) => Exit::Usage,
+        AdminError::Unreachable(_) | AdminError::Malformed => Exit::Unreachable,
+        AdminError::Refused { .. } | AdminError::TooLong(_) | AdminError::Unreadable(_) => Exit::Failed,
     }
 }
 
 /// Prints a paginated list; `show` prints one page as text. Nodes that did not reply are named, and the exit code is
 /// then `Unhealthy`.
-pub(super) fn pages(node: &AskArgs, path: &str, wanted: &[(&str, Option<&String>)], show: impl Fn(&Value)) -> Exit {
-    let query = wanted.iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(value.as_ref()?))));
+pub(super) fn print_pages(
+    node: &AdminArgs,
+    path: &str,
+    filters: &[(&str, Option<&String>)],
+    show: impl Fn(&Value),
+) -> Exit {
+    let query = filters.iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(value.as_ref()?))));
     let query = format!("{path}?limit=1000&{}", query.collect::<Vec<_>>().join("&"));
     let (mut cursor, mut exit) = (String::new(), Exit::Ok);
     loop {
         let page: Value = match get(node, &format!("{query}{cursor}")) {
             Ok(page) => page,
-            Err(error) => return complain(node, &error),
+            Err(error) => return report_error(node, &error),
         };
         if node.json {
-            super::say(printable_json(&page));
+            super::print_line(printable_json(&page));
         } else {
             show(&page);
         }
         for silent in page["silent"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-            super::complain(format_args!("{silent} did not answer"));
+            super::print_error(format_args!("{silent} did not answer"));
             exit = Exit::Unhealthy;
         }
         let Some(next) = page["next"].as_str() else { return exit };
@@ -208,7 +216,7 @@ mod tests {
     use super::*;
 
     /// Serves one request with `response`, and returns the result of `request` and the head that the server received.
-    fn exchange<T>(response: &'static str, request: impl FnOnce(AskArgs) -> T) -> (T, Vec<String>) {
+    fn exchange<T>(response: &'static str, request: impl FnOnce(AdminArgs) -> T) -> (T, Vec<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let admin = format!("http://{}", listener.local_addr().unwrap());
         let server = thread::spawn(move || {
@@ -218,7 +226,7 @@ mod tests {
             stream.write_all(response.as_bytes()).unwrap();
             head
         });
-        (request(AskArgs { admin, key_file: None, json: false }), server.join().unwrap())
+        (request(AdminArgs { admin, key_file: None, json: false }), server.join().unwrap())
     }
 
     #[test]
@@ -229,7 +237,7 @@ mod tests {
     #[test]
     fn an_address_needs_a_host_and_a_port_and_nothing_else() {
         for base in ["", "http://", "http://localhost", "http://:3001", "https://a:1", "http://a:1/x", "http://a b:1"] {
-            assert!(matches!(client(base, "/", PROBE_TIMEOUT), Err(AskError::Address(_))), "{base}");
+            assert!(matches!(client(base, "/", PROBE_TIMEOUT), Err(AdminError::Address(_))), "{base}");
         }
         for base in ["localhost:3001", "http://gw_0:3001/", "http://[::1]:3001"] {
             assert!(client(base, "/", PROBE_TIMEOUT).is_ok(), "{base}");
@@ -240,7 +248,7 @@ mod tests {
     fn garbage_is_no_answer() {
         for garbage in ["", "SSH-2.0\r\n\r\n", "HTTP/1.1 abc\r\n\r\n", "HTTP/1.1 200 OK\r\n", "HTTP/1.\r\n\r\n"] {
             let (result, _) = exchange(garbage, |node| probe(&node.admin, "/readyz"));
-            assert!(matches!(result, Err(AskError::Malformed)), "{garbage:?}: {result:?}");
+            assert!(matches!(result, Err(AdminError::Malformed)), "{garbage:?}: {result:?}");
         }
     }
 

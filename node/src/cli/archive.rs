@@ -149,11 +149,11 @@ fn message(record: &Record) -> Option<String> {
     let item = item.replace(['\n', '\r'], "");
     let place = json!({ "namespace": frame.room.namespace(), "room": frame.room.room() }).to_string();
     let bytes = json!({ "frame": STANDARD.encode(&record.body), "sum": sum(&record.body) }).to_string();
-    Some(format!("{{{},{},{}}}", inside(&place), inside(&item), inside(&bytes)))
+    Some(format!("{{{},{},{}}}", strip_braces(&place), strip_braces(&item), strip_braces(&bytes)))
 }
 
 /// Strips the outer braces from a JSON object.
-fn inside(object: &str) -> &str {
+fn strip_braces(object: &str) -> &str {
     object.strip_prefix('{').and_then(|object| object.strip_suffix('}')).unwrap_or(object)
 }
 
@@ -162,7 +162,7 @@ fn sum(body: &[u8]) -> String {
 }
 
 fn slot(slot: u16, state: &str) -> Result<Line, String> {
-    let state = bytes_of("state", state)?;
+    let state = decode_base64("state", state)?;
     if slot >= mesh::SLOTS {
         return Err(format!("needs a slot below {}", mesh::SLOTS));
     }
@@ -172,7 +172,7 @@ fn slot(slot: u16, state: &str) -> Result<Line, String> {
 }
 
 fn record(fields: &Fields, frame: &str) -> Result<Record, String> {
-    let body = bytes_of("frame", frame)?;
+    let body = decode_base64("frame", frame)?;
     if fields.sum != sum(&body) {
         return Err("is damaged: its frame does not match its checksum".to_owned());
     }
@@ -181,21 +181,21 @@ fn record(fields: &Fields, frame: &str) -> Result<Record, String> {
     if frame.slot != frame.room.slot() || frame.n == 0 || frame.is_volatile() {
         return Err("holds a message that is not valid in stored history".to_owned());
     }
-    let said = (&*fields.namespace, &*fields.room, fields.offset, &*fields.epoch, fields.time_ms);
+    let declared = (&*fields.namespace, &*fields.room, fields.offset, &*fields.epoch, fields.time_ms);
     let epoch = envelope::epoch(frame.lineage);
-    if said != (frame.room.namespace(), frame.room.room(), frame.n, &epoch, frame.time_ms) {
+    if declared != (frame.room.namespace(), frame.room.room(), frame.n, &epoch, frame.time_ms) {
         return Err("names another room, offset, epoch or time than its frame; a message cannot be edited".to_owned());
     }
     Ok(Record { slot: frame.slot, room: frame.room.as_bytes().clone(), n: frame.n, time_ms: frame.time_ms, body })
 }
 
-fn bytes_of(name: &str, text: &str) -> Result<Bytes, String> {
+fn decode_base64(name: &str, text: &str) -> Result<Bytes, String> {
     STANDARD.decode(text).map(Bytes::from).map_err(|error| format!("has a \"{name}\" that is no base64: {error}"))
 }
 
 /// Validates the order and the totals of a history file, line by line.
 #[derive(Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct FileValidator {
     header: Option<Header>,
     seen: Totals,
     ended: bool,
@@ -203,7 +203,7 @@ pub(crate) struct Reading {
     newest: HashMap<Bytes, u64>,
 }
 
-impl Reading {
+impl FileValidator {
     /// Parses the next line and checks that it is allowed at this position.
     ///
     /// # Errors

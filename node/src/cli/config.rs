@@ -6,7 +6,7 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::Path;
 
-use super::{ConfigCommand, Exit, ServeArgs, complain, report, say, sources};
+use super::{ConfigCommand, Exit, ServeArgs, print_error, print_line, report, sources};
 use crate::config::{self, Problem};
 
 pub(super) fn run(command: &ConfigCommand) -> Exit {
@@ -15,15 +15,15 @@ pub(super) fn run(command: &ConfigCommand) -> Exit {
         ConfigCommand::Show { origin, json, serve } => show(*origin, *json, serve),
         ConfigCommand::Init { file: Some(path) } => create(path),
         ConfigCommand::Init { file: None } => {
-            say(config::example().trim_end());
+            print_line(config::example().trim_end());
             Exit::Ok
         }
         ConfigCommand::Env { json: true } => {
-            say(config::environment_json());
+            print_line(config::environment_json());
             Exit::Ok
         }
         ConfigCommand::Env { json: false } => {
-            say(config::environment().trim_end());
+            print_line(config::environment().trim_end());
             Exit::Ok
         }
     }
@@ -36,11 +36,11 @@ fn check(json: bool, arguments: &ServeArgs) -> Exit {
     };
     if json {
         let problems: Vec<_> = problems.iter().map(Problem::to_json).collect();
-        say(serde_json::json!({ "good": exit == Exit::Ok, "problems": problems }));
+        print_line(serde_json::json!({ "good": exit == Exit::Ok, "problems": problems }));
     } else {
-        problems.iter().for_each(complain);
+        problems.iter().for_each(print_error);
         if exit == Exit::Ok {
-            say("the configuration is good");
+            print_line("the configuration is good");
         }
     }
     exit
@@ -51,11 +51,11 @@ fn show(origin: bool, json: bool, arguments: &ServeArgs) -> Exit {
         Ok(loaded) => loaded,
         Err(problems) => return report(&problems),
     };
-    loaded.warnings.iter().for_each(complain);
+    loaded.warnings.iter().for_each(print_error);
     if json {
-        say(config::show_json(&loaded));
+        print_line(config::show_json(&loaded));
     } else {
-        say(config::show(&loaded, origin).trim_end());
+        print_line(config::show(&loaded, origin).trim_end());
     }
     Exit::Ok
 }
@@ -64,11 +64,11 @@ fn create(path: &Path) -> Exit {
     let created = OpenOptions::new().write(true).create_new(true).open(path);
     match created.and_then(|mut file| file.write_all(config::example().as_bytes())) {
         Ok(()) => {
-            say(format_args!("wrote {}", path.display()));
+            print_line(format_args!("wrote {}", path.display()));
             Exit::Ok
         }
         Err(error) => {
-            complain(format_args!("error: cannot create {}: {error}", path.display()));
+            print_error(format_args!("error: cannot create {}: {error}", path.display()));
             Exit::Failed
         }
     }

@@ -21,19 +21,19 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{DevArgs, Exit, complain, say};
+use super::{DevArgs, Exit, print_error, print_line};
 use nodes::Nodes;
 use plan::Plan;
-use process::{End, Phase};
+use process::{NodeExit, Phase};
 
 /// How long nodes may take to stop before they are killed. This is longer than a drain.
-const STOP_PATIENCE: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) fn run(arguments: DevArgs) -> Exit {
     match run_nodes(arguments) {
         Ok(exit) => exit,
         Err(error) => {
-            complain(format_args!("error: {error:#}"));
+            print_error(format_args!("error: {error:#}"));
             Exit::Failed
         }
     }
@@ -56,38 +56,38 @@ async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
     let mut hangup = signal(SignalKind::hangup())?;
     let (phase, _) = watch::channel(Phase::Run);
     let nodes = Arc::new(Nodes::new(plan.nodes));
-    say(format_args!("starting {} node(s), data in {}, Ctrl-C stops them", plan.nodes, plan.dir.display()));
+    print_line(format_args!("starting {} node(s), data in {}, Ctrl-C stops them", plan.nodes, plan.dir.display()));
     // Dropping the set aborts its tasks.
     let mut services = JoinSet::new();
     let demo = demo::serve(&plan, &nodes, &mut services).await;
     let mut running = JoinSet::new();
     for index in 0..plan.nodes {
-        running.spawn(process::attend(plan.clone(), nodes.clone(), index, phase.subscribe()));
+        running.spawn(process::supervise_node(plan.clone(), nodes.clone(), index, phase.subscribe()));
     }
     let mut exit = Exit::Ok;
     let ready = nodes.all_serve();
-    let patience = tokio::time::sleep(Duration::MAX);
-    tokio::pin!(ready, patience);
+    let stop_timeout = tokio::time::sleep(Duration::MAX);
+    tokio::pin!(ready, stop_timeout);
     let mut waiting = true;
     // Every arm is cancel safe: receivers, joins, and futures pinned outside the loop.
     loop {
         tokio::select! {
             () = &mut ready, if waiting => {
                 waiting = false;
-                say(plan.welcome(demo));
+                print_line(plan.welcome(demo));
             }
             Some(_) = interrupt.recv() => advance(&phase),
             Some(_) = terminate.recv() => advance(&phase),
             Some(_) = hangup.recv() => advance(&phase),
-            () = &mut patience => {
-                complain("some nodes did not stop in time; killing them");
+            () = &mut stop_timeout => {
+                print_error("some nodes did not stop in time; killing them");
                 phase.send_replace(Phase::Kill);
-                patience.set(tokio::time::sleep(Duration::MAX));
+                stop_timeout.set(tokio::time::sleep(Duration::MAX));
                 continue;
             }
             ended = running.join_next() => match ended {
                 Some(ended) => {
-                    if !reported_as_well(&ended?, *phase.borrow()) {
+                    if !report_exit(&ended?, *phase.borrow()) {
                         exit = Exit::Failed;
                     }
                     continue;
@@ -97,7 +97,7 @@ async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
         }
         if *phase.borrow() == Phase::Stop {
             waiting = false;
-            patience.set(tokio::time::sleep(STOP_PATIENCE));
+            stop_timeout.set(tokio::time::sleep(STOP_TIMEOUT));
         }
     }
     Ok(exit)
@@ -108,18 +108,18 @@ fn advance(phase: &watch::Sender<Phase>) {
 }
 
 /// Reports a node's exit unless it was requested and clean. Returns `false` if the exit was a failure.
-fn reported_as_well(ended: &End, phase: Phase) -> bool {
+fn report_exit(ended: &NodeExit, phase: Phase) -> bool {
     let (index, status) = ended;
     let name = Plan::name(*index);
     match status {
         None => true,
         Some(Ok(status)) if status.success() && phase != Phase::Run => true,
         Some(Ok(status)) => {
-            complain(format_args!("{name} ended: {status}"));
+            print_error(format_args!("{name} ended: {status}"));
             false
         }
         Some(Err(error)) => {
-            complain(format_args!("{name} was lost: {error}"));
+            print_error(format_args!("{name} was lost: {error}"));
             false
         }
     }

@@ -12,7 +12,7 @@ mod storage;
 
 use serde_json::json;
 
-use super::{DoctorArgs, Exit, say, sources};
+use super::{DoctorArgs, Exit, print_line, sources};
 use crate::config::{Loaded, Problem};
 
 /// The severity of a finding.
@@ -41,20 +41,20 @@ struct Finding {
     state: State,
     found: String,
     /// The suggested fix; empty if the check passed.
-    to_do: String,
+    remedy: String,
 }
 
 impl Finding {
     fn ok(about: &'static str, found: impl Into<String>) -> Finding {
-        Finding { about, state: State::Ok, found: found.into(), to_do: String::new() }
+        Finding { about, state: State::Ok, found: found.into(), remedy: String::new() }
     }
 
     fn warn(about: &'static str, found: impl Into<String>, to_do: impl Into<String>) -> Finding {
-        Finding { about, state: State::Warn, found: found.into(), to_do: to_do.into() }
+        Finding { about, state: State::Warn, found: found.into(), remedy: to_do.into() }
     }
 
     fn fail(about: &'static str, found: impl Into<String>, to_do: impl Into<String>) -> Finding {
-        Finding { about, state: State::Fail, found: found.into(), to_do: to_do.into() }
+        Finding { about, state: State::Fail, found: found.into(), remedy: to_do.into() }
     }
 }
 
@@ -63,9 +63,9 @@ pub(super) fn run(arguments: &DoctorArgs) -> Exit {
     let fails = findings.iter().any(|finding| finding.state == State::Fail);
     if arguments.json {
         let rows: Vec<_> = findings.iter().map(to_json).collect();
-        say(json!({ "good": !fails, "findings": rows }));
+        print_line(json!({ "good": !fails, "findings": rows }));
     } else {
-        findings.iter().map(line).for_each(say);
+        findings.iter().map(line).for_each(print_line);
     }
     if fails { Exit::Failed } else { Exit::Ok }
 }
@@ -76,7 +76,7 @@ fn examine(arguments: &super::ServeArgs) -> Vec<Finding> {
         Err(problems) => (configuration(&problems), None),
     };
     if let Some(loaded) = loaded {
-        look_at(&loaded, &mut findings);
+        check_environment(&loaded, &mut findings);
     }
     findings
 }
@@ -94,7 +94,7 @@ fn configuration(problems: &[Problem]) -> Vec<Finding> {
     problems.iter().map(finding).collect()
 }
 
-fn look_at(loaded: &Loaded, findings: &mut Vec<Finding>) {
+fn check_environment(loaded: &Loaded, findings: &mut Vec<Finding>) {
     let config = &loaded.config;
     let running = network::is_running(config);
     findings.extend(network::ports(config, running));
@@ -109,7 +109,7 @@ fn look_at(loaded: &Loaded, findings: &mut Vec<Finding>) {
 }
 
 fn line(finding: &Finding) -> String {
-    let Finding { about, state, found, to_do } = finding;
+    let Finding { about, state, found, remedy: to_do } = finding;
     let to_do = if to_do.is_empty() { String::new() } else { format!("\n      {:<15}  -> {to_do}", "") };
     // File and host names are external input. A line break in one would forge a second finding.
     let found: String = found.chars().filter(|c| !c.is_control()).collect();
@@ -117,6 +117,6 @@ fn line(finding: &Finding) -> String {
 }
 
 fn to_json(finding: &Finding) -> serde_json::Value {
-    let Finding { about, state, found, to_do } = finding;
+    let Finding { about, state, found, remedy: to_do } = finding;
     json!({ "about": about, "state": state.as_str(), "found": found, "to_do": to_do })
 }

@@ -6,9 +6,9 @@
 use clap::Args;
 
 use super::admin_client::encoded;
-use super::{Exit, ExplainArgs, admin_client, say};
+use super::{Exit, ExplainArgs, admin_client, print_line};
 use crate::{
-    api::{PlacementReport, RightsQuestion, RightsReport, SeatsReport},
+    api::{PlacementReport, RightsReport, RightsRequest, SeatsReport},
     policy::Action,
     util::terminal::{printable, printable_json},
 };
@@ -36,7 +36,7 @@ fn action(text: &str) -> Result<Action, String> {
 
 fn rights(arguments: &ExplainArgs, action: Action) -> Exit {
     let RightsArgs { user, token, member, .. } = &arguments.rights;
-    let question = RightsQuestion {
+    let request = RightsRequest {
         namespace: Some(arguments.namespace.clone()),
         room: arguments.room.clone(),
         action,
@@ -44,17 +44,17 @@ fn rights(arguments: &ExplainArgs, action: Action) -> Exit {
         token: token.clone(),
         member: *member,
     };
-    let report: RightsReport = match admin_client::post(&arguments.ask, "/api/explain", &question) {
+    let report: RightsReport = match admin_client::post(&arguments.ask, "/api/explain", &request) {
         Ok(report) => report,
-        Err(error) => return admin_client::complain(&arguments.ask, &error),
+        Err(error) => return admin_client::report_error(&arguments.ask, &error),
     };
     if arguments.ask.json {
-        say(printable_json(serde_json::json!(report)));
+        print_line(printable_json(serde_json::json!(report)));
     } else {
         let RightsReport { code, user, because, .. } = report;
         let who = user.as_deref().unwrap_or("nobody in particular");
         let may = code.map_or("allowed".to_owned(), |code| format!("refused as {code}"));
-        say(printable(format_args!("{may} for {who}: {because}")));
+        print_line(printable(format_args!("{may} for {who}: {because}")));
     }
     Exit::Ok
 }
@@ -67,25 +67,25 @@ pub(super) fn run(arguments: &ExplainArgs) -> Exit {
     let path = format!("/api/rooms/{room}?namespace={namespace}");
     match admin_client::get::<PlacementReport>(&arguments.ask, &path) {
         Ok(placement) if arguments.ask.json => {
-            say(serde_json::json!(placement));
+            print_line(serde_json::json!(placement));
             Exit::Ok
         }
         Ok(placement) => {
-            say(text(&placement));
+            print_line(text(&placement));
             Exit::Ok
         }
-        Err(error) => admin_client::complain(&arguments.ask, &error),
+        Err(error) => admin_client::report_error(&arguments.ask, &error),
     }
 }
 
 fn text(placement: &PlacementReport) -> String {
     let PlacementReport { namespace, room, slot, owner, ring, .. } = placement;
-    let (is_in, ring) = (format!("{room} of {namespace} is in slot {slot}"), seats(ring));
+    let (is_in, ring) = (format!("{room} of {namespace} is in slot {slot}"), describe_replica_set(ring));
     let mut lines = match owner {
         None => vec![format!("{is_in}, which nobody orders yet"), format!("by the ring: {ring}")],
-        Some(_) => vec![is_in, taken(placement)],
+        Some(_) => vec![is_in, current_roles(placement)],
     };
-    let PlacementReport { owner: Some(owner), .. } = placement else { return with_silent(lines, placement) };
+    let PlacementReport { owner: Some(owner), .. } = placement else { return with_unreachable_nodes(lines, placement) };
     if !placement.leads {
         lines.push(format!("{owner} has not confirmed this: it is the last state that other nodes know"));
     }
@@ -99,20 +99,20 @@ fn text(placement: &PlacementReport) -> String {
     } else {
         lines.push(format!("the ring assigns {ring}"));
     }
-    with_silent(lines, placement)
+    with_unreachable_nodes(lines, placement)
 }
 
 /// Describes the slot's current replica set, sync state, term and epoch.
-fn taken(placement: &PlacementReport) -> String {
+fn current_roles(placement: &PlacementReport) -> String {
     let PlacementReport { owner, replica, witness, term, epoch, .. } = placement;
-    let whole = match placement.replica_whole {
+    let sync_state = match placement.replica_whole {
         Some(true) => " (has everything)",
         Some(false) => " (backfilling)",
         None => "",
     };
     let term = term.map_or_else(|| "?".to_owned(), |term| term.to_string());
     format!(
-        "owner {}, replica {}{whole}, witness {}; term {term}, epoch {}",
+        "owner {}, replica {}{sync_state}, witness {}; term {term}, epoch {}",
         name(owner),
         name(replica),
         name(witness),
@@ -120,13 +120,18 @@ fn taken(placement: &PlacementReport) -> String {
     )
 }
 
-fn with_silent(mut lines: Vec<String>, placement: &PlacementReport) -> String {
+fn with_unreachable_nodes(mut lines: Vec<String>, placement: &PlacementReport) -> String {
     lines.extend(placement.silent.iter().map(|node| format!("{node} did not answer")));
     lines.join("\n")
 }
 
-fn seats(seats: &SeatsReport) -> String {
-    format!("owner {}, replica {}, witness {}", name(&seats.owner), name(&seats.replica), name(&seats.witness))
+fn describe_replica_set(replica_set: &SeatsReport) -> String {
+    format!(
+        "owner {}, replica {}, witness {}",
+        name(&replica_set.owner),
+        name(&replica_set.replica),
+        name(&replica_set.witness)
+    )
 }
 
 fn name(node: &Option<String>) -> &str {
@@ -153,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_room_that_nobody_orders_is_where_the_ring_would_have_it() {
+    fn a_room_without_an_owner_shows_its_ring_placement() {
         let text = text(&PlacementReport { silent: vec!["gw-2".to_owned()], ..lobby() });
         assert_eq!(
             text,
@@ -164,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_the_seats_is_said_before_who_should() {
+    fn current_roles_are_printed_before_the_ring_placement() {
         let led = PlacementReport {
             owner: Some("gw-1".to_owned()),
             replica: Some("gw-2".to_owned()),
@@ -179,7 +184,7 @@ mod tests {
             "lobby of / is in slot 2399\nowner gw-1, replica gw-2 (backfilling), witness nobody; term 4, epoch \
              abc\nthe ring assigns owner gw-0, replica gw-1, witness gw-2"
         );
-        let heard = PlacementReport {
+        let unconfirmed = PlacementReport {
             owner: Some("gw-0".to_owned()),
             replica: Some("gw-1".to_owned()),
             witness: Some("gw-2".to_owned()),
@@ -188,7 +193,7 @@ mod tests {
             ..led
         };
         assert_eq!(
-            text(&heard),
+            text(&unconfirmed),
             "lobby of / is in slot 2399\nowner gw-0, replica gw-1 (has everything), witness gw-2; term 4, epoch \
              abc\ngw-0 has not confirmed this: it is the last state that other nodes know\nthis matches the ring"
         );

@@ -14,11 +14,11 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::{Exit, HistoryArgs, HistoryCommand, complain, say};
+use super::{Exit, HistoryArgs, HistoryCommand, print_error, print_line};
 use crate::cli::archive::Totals;
 
 /// The summary of an export or import.
-struct Carried {
+struct Summary {
     rooms: usize,
     totals: Totals,
     /// Whether the store was closed cleanly, so that its epochs continue.
@@ -26,32 +26,32 @@ struct Carried {
 }
 
 pub(super) fn run(command: &HistoryCommand) -> Exit {
-    let (verb, to_stdout, dir, carried) = match command {
+    let (verb, to_stdout, dir, summary) = match command {
         HistoryCommand::Export { file, dir } => {
             ("exported", file.is_none(), dir, export::run(&dir.data_dir, file.as_deref()))
         }
         HistoryCommand::Import { file, dir } => ("imported", false, dir, import::run(&dir.data_dir, file)),
     };
-    match carried {
-        Ok(carried) => {
-            let told = tell(verb, dir, &carried);
+    match summary {
+        Ok(summary) => {
+            let text = format_summary(verb, dir, &summary);
             // Standard output may hold the export itself.
             if to_stdout {
-                complain(told);
+                print_error(text);
             } else {
-                say(told);
+                print_line(text);
             }
             Exit::Ok
         }
         Err(error) => {
-            complain(format_args!("error: {error:#}"));
+            print_error(format_args!("error: {error:#}"));
             Exit::Failed
         }
     }
 }
 
-fn tell(verb: &str, dir: &HistoryArgs, carried: &Carried) -> String {
-    let Carried { rooms, totals: Totals { messages, slots }, clean } = carried;
+fn format_summary(verb: &str, dir: &HistoryArgs, summary: &Summary) -> String {
+    let Summary { rooms, totals: Totals { messages, slots }, clean } = summary;
     if dir.json {
         return json!({ "rooms": rooms, "messages": messages, "slots": slots, "clean": clean }).to_string();
     }

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::{
     Exit,
-    admin_client::{self, AskArgs},
-    complain, say,
+    admin_client::{self, AdminArgs},
+    print_error, print_line,
 };
 
 #[derive(Debug, Args)]
@@ -25,7 +25,7 @@ pub(super) struct PublishArgs {
     #[arg(long)]
     id: Option<String>,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 pub(super) fn run(arguments: &PublishArgs) -> Exit {
@@ -35,19 +35,23 @@ pub(super) fn run(arguments: &PublishArgs) -> Exit {
         match serde_json::from_str(text) {
             Ok(value) => values.push(value),
             Err(error) => {
-                complain(format_args!("error: {text:?} is not JSON: {error}; text needs its own quotes: '\"{text}\"'"));
+                print_error(format_args!(
+                    "error: {text:?} is not JSON: {error}; text needs its own quotes: '\"{text}\"'"
+                ));
                 return Exit::Usage;
             }
         }
     }
-    let order = json!({"namespace": namespace, "room": room, "event": event, "args": values, "id": id});
-    match admin_client::post::<Value>(node, "/api/publish", &order) {
-        Ok(place) if node.json => say(place),
-        Ok(place) => match (place["epoch"].as_str(), place["offset"].as_u64()) {
-            (Some(epoch), Some(offset)) => say(format_args!("published to {room} at offset {offset} of epoch {epoch}")),
-            _ => say(format_args!("published to {room}, which keeps no history")),
+    let request = json!({"namespace": namespace, "room": room, "event": event, "args": values, "id": id});
+    match admin_client::post::<Value>(node, "/api/publish", &request) {
+        Ok(position) if node.json => print_line(position),
+        Ok(position) => match (position["epoch"].as_str(), position["offset"].as_u64()) {
+            (Some(epoch), Some(offset)) => {
+                print_line(format_args!("published to {room} at offset {offset} of epoch {epoch}"))
+            }
+            _ => print_line(format_args!("published to {room}, which keeps no history")),
         },
-        Err(error) => return admin_client::complain(node, &error),
+        Err(error) => return admin_client::report_error(node, &error),
     }
     Exit::Ok
 }

@@ -4,23 +4,23 @@
 
 use std::{thread::sleep, time::Duration};
 
-use super::{Exit, RebalanceArgs, admin_client, say};
-use crate::api::{NodeMoves, RebalanceOrder, RebalanceReport};
+use super::{Exit, RebalanceArgs, admin_client, print_line};
+use crate::api::{NodeMoves, RebalanceReport, RebalanceRequest};
 
 /// Interval between progress requests.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PATH: &str = "/api/rebalance";
 
 /// Sends the request and prints the progress.
 pub(super) fn run(arguments: &RebalanceArgs) -> Exit {
     let RebalanceArgs { ask: node, limit, over, dry_run, stop, look, wait } = arguments;
     let over_ms = over.map(|seconds| seconds.saturating_mul(1_000));
-    let order = RebalanceOrder { limit: *limit, over_ms, dry_run: *dry_run, stop: *stop };
-    let mut answer = if *look { admin_client::get(node, PATH) } else { admin_client::post(node, PATH, &order) };
+    let request = RebalanceRequest { limit: *limit, over_ms, dry_run: *dry_run, stop: *stop };
+    let mut response = if *look { admin_client::get(node, PATH) } else { admin_client::post(node, PATH, &request) };
     loop {
-        let report: RebalanceReport = match answer {
+        let report: RebalanceReport = match response {
             Ok(report) => report,
-            Err(error) => return admin_client::complain(node, &error),
+            Err(error) => return admin_client::report_error(node, &error),
         };
         show(&report, node.json, *dry_run);
         if !report.silent.is_empty() {
@@ -29,14 +29,14 @@ pub(super) fn run(arguments: &RebalanceArgs) -> Exit {
         if !(*wait && report.moving) {
             return Exit::Ok;
         }
-        sleep(LOOK);
-        answer = admin_client::get(node, PATH);
+        sleep(POLL_INTERVAL);
+        response = admin_client::get(node, PATH);
     }
 }
 
 fn show(report: &RebalanceReport, json: bool, dry_run: bool) {
     if json {
-        return say(serde_json::to_string(report).unwrap_or_default());
+        return print_line(serde_json::to_string(report).unwrap_or_default());
     }
     for NodeMoves { node, connections, limit, told, moving, why } in &report.nodes {
         let doing = match (dry_run, *moving, *limit, why.as_str()) {
@@ -46,13 +46,13 @@ fn show(report: &RebalanceReport, json: bool, dry_run: bool) {
             (false, false, 0, "") => "keeps them".to_owned(),
             (false, false, _, why) => format!("{told} told: {why}"),
         };
-        say(format_args!("{node}  {connections} connections  {doing}"));
+        print_line(format_args!("{node}  {connections} connections  {doing}"));
     }
     for node in &report.silent {
-        say(format_args!("{node}  did not answer"));
+        print_line(format_args!("{node}  did not answer"));
     }
-    let nobody = report.nodes.iter().all(|node| node.limit == 0);
-    if report.target > 0 && nobody {
-        say(format_args!("no node has more than {}, a tenth above the mean: nothing to move", report.target));
+    let nothing_to_move = report.nodes.iter().all(|node| node.limit == 0);
+    if report.target > 0 && nothing_to_move {
+        print_line(format_args!("no node has more than {}, a tenth above the mean: nothing to move", report.target));
     }
 }

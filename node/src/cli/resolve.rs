@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_its_own_and_localhost_is_known_to_everybody() {
+    fn ip_addresses_and_localhost_resolve_without_dns() {
         assert_eq!(resolve("192.0.2.1:3001").unwrap(), ["192.0.2.1:3001".parse().unwrap()]);
         assert_eq!(resolve("[::1]:3001").unwrap(), ["[::1]:3001".parse().unwrap()]);
         assert_eq!(resolve("localhost:3001").unwrap()[0], "127.0.0.1:3001".parse().unwrap());

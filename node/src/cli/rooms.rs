@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use super::{
     Exit,
-    admin_client::{self, AskArgs},
-    say,
+    admin_client::{self, AdminArgs},
+    print_line,
 };
 use crate::util::terminal::printable;
 
@@ -16,15 +16,15 @@ pub(super) struct RoomsArgs {
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 pub(super) fn run(arguments: &RoomsArgs) -> Exit {
     let RoomsArgs { namespace, ask: node } = arguments;
-    admin_client::pages(node, "/api/rooms", &[("namespace", Some(namespace))], |page| {
+    admin_client::print_pages(node, "/api/rooms", &[("namespace", Some(namespace))], |page| {
         for room in page["rooms"].as_array().into_iter().flatten() {
             let sockets = room["sockets"].as_u64().unwrap_or_default();
-            say(format_args!("{sockets:>7}  {}", printable(room["room"].as_str().unwrap_or_default())));
+            print_line(format_args!("{sockets:>7}  {}", printable(room["room"].as_str().unwrap_or_default())));
         }
     })
 }

@@ -4,9 +4,9 @@ use clap::Args;
 
 use super::{
     Exit,
-    admin_client::{self, AskArgs},
+    admin_client::{self, AdminArgs},
+    print_line,
     rooms::names,
-    say,
 };
 use crate::util::terminal::printable;
 
@@ -22,16 +22,16 @@ pub(super) struct SocketsArgs {
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 pub(super) fn run(arguments: &SocketsArgs) -> Exit {
     let SocketsArgs { room, user, namespace, ask: node } = arguments;
-    let wanted = [("namespace", Some(namespace)), ("room", room.as_ref()), ("user", user.as_ref())];
-    admin_client::pages(node, "/api/sockets", &wanted, |page| {
+    let filters = [("namespace", Some(namespace)), ("room", room.as_ref()), ("user", user.as_ref())];
+    admin_client::print_pages(node, "/api/sockets", &filters, |page| {
         for socket in page["sockets"].as_array().into_iter().flatten() {
             let text = |key: &str| socket[key].as_str().unwrap_or("-").to_owned();
-            say(printable(format_args!("{}  {}  {}", text("id"), text("user"), names(&socket["rooms"]))));
+            print_line(printable(format_args!("{}  {}  {}", text("id"), text("user"), names(&socket["rooms"]))));
         }
     })
 }

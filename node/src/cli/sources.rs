@@ -6,7 +6,7 @@
 use std::{path::Path, thread};
 
 use super::ServeArgs;
-use crate::config::{self, Code, Facts, File, Flag, Loaded, Problem, Raw, Sources};
+use crate::config::{self, Code, File, Flag, HostInfo, Loaded, Problem, Raw, Sources};
 
 /// The file that users expect to be read without `--config`.
 const CUSTOMARY_FILE: &str = "./starling.toml";
@@ -31,7 +31,7 @@ pub(super) fn gather(arguments: &ServeArgs) -> Sources {
         file: arguments.config.as_ref().map(|path| File::read(path.display().to_string())),
         environment: environment(),
         flags: flags(arguments),
-        facts: facts(),
+        facts: host_info(),
     }
 }
 
@@ -44,8 +44,8 @@ fn environment() -> Vec<(String, String)> {
     variables
 }
 
-fn facts() -> Facts {
-    Facts {
+fn host_info() -> HostInfo {
+    HostInfo {
         host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         cores: thread::available_parallelism().map_or(1, usize::from),
     }

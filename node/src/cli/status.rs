@@ -6,57 +6,57 @@
 
 use std::fmt::Write;
 
-use super::admin_client::{self, AskArgs, AskError};
-use super::{Exit, StatusArgs, say};
+use super::admin_client::{self, AdminArgs, AdminError};
+use super::{Exit, StatusArgs, print_line};
 use crate::api::{ClusterReport, LinkState, MemberReport, OpenReport};
 
 pub(super) fn run(arguments: &StatusArgs) -> Exit {
-    match ask(&arguments.ask) {
+    match fetch(&arguments.ask) {
         Ok((ready, report)) => {
-            let complaints = complaints(ready, &report);
+            let complaints = problems(ready, &report);
             if arguments.ask.json {
-                say(json(&report, &complaints));
+                print_line(json(&report, &complaints));
             } else {
-                say(table(&report, &complaints).trim_end());
+                print_line(table(&report, &complaints).trim_end());
             }
             if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy }
         }
-        Err(error) => admin_client::complain(&arguments.ask, &error),
+        Err(error) => admin_client::report_error(&arguments.ask, &error),
     }
 }
 
 /// Fetches the node's readiness and its view of the cluster.
-pub(super) fn ask(node: &AskArgs) -> Result<(bool, ClusterReport), AskError> {
+pub(super) fn fetch(node: &AdminArgs) -> Result<(bool, ClusterReport), AdminError> {
     let ready = admin_client::probe(&node.admin, "/readyz")?;
     Ok((ready, admin_client::get(node, "/api/cluster")?))
 }
 
 /// Lists the cluster's problems, one sentence each.
-pub(super) fn complaints(ready: bool, report: &ClusterReport) -> Vec<String> {
-    let mut complaints = Vec::new();
+pub(super) fn problems(ready: bool, report: &ClusterReport) -> Vec<String> {
+    let mut problems = Vec::new();
     if !ready {
-        complaints.push("the asked node is not ready".to_owned());
+        problems.push("the asked node is not ready".to_owned());
     }
-    for member in report.members.iter().filter(|member| !member.is_well()) {
-        complaints.push(format!("{} is {}", member.node, member.state.as_str()));
+    for member in report.members.iter().filter(|member| !member.is_healthy()) {
+        problems.push(format!("{} is {}", member.node, member.state.as_str()));
     }
     for link in report.links.iter().filter(|link| link.state != LinkState::Up) {
-        complaints.push(format!("the link to {} is {}", link.node, link.state.as_str()));
+        problems.push(format!("the link to {} is {}", link.node, link.state.as_str()));
     }
-    complaints.extend(report.silent.iter().map(|node| format!("{node} did not answer")));
+    problems.extend(report.silent.iter().map(|node| format!("{node} did not answer")));
     // A cluster of one or two nodes can never lose a node safely, so that is not a problem. Two nodes out of three is
     // one, because a rolling restart must not continue.
-    if let (true, Some(why)) = (complaints.is_empty() && report.could_lose_one(), &report.unsafe_because) {
-        complaints.push(format!("not safe to lose a node: {why}"));
+    if let (true, Some(why)) = (problems.is_empty() && report.could_lose_one(), &report.unsafe_because) {
+        problems.push(format!("not safe to lose a node: {why}"));
     }
-    complaints
+    problems
 }
 
-fn verdict(complaints: &[String]) -> String {
-    if complaints.is_empty() { "HEALTHY".to_owned() } else { format!("DEGRADED: {}", complaints.join("; ")) }
+fn verdict(problems: &[String]) -> String {
+    if problems.is_empty() { "HEALTHY".to_owned() } else { format!("DEGRADED: {}", problems.join("; ")) }
 }
 
-fn table(report: &ClusterReport, complaints: &[String]) -> String {
+fn table(report: &ClusterReport, problems: &[String]) -> String {
     let mut out = String::new();
     let widest = |cell: fn(&MemberReport) -> usize| report.members.iter().map(cell).max().unwrap_or(0);
     let (name, place) = (widest(|m| m.node.len()).max(4), widest(|m| address(m).len()).max(7));
@@ -93,7 +93,7 @@ fn table(report: &ClusterReport, complaints: &[String]) -> String {
         Some(why) => format!("no: {why}"),
     };
     let _ = writeln!(out, "safe to lose a node: {safe}");
-    let _ = writeln!(out, "{}", verdict(complaints));
+    let _ = writeln!(out, "{}", verdict(problems));
     out
 }
 
@@ -101,8 +101,8 @@ fn address(member: &MemberReport) -> &str {
     member.address.as_deref().unwrap_or("-")
 }
 
-fn json(report: &ClusterReport, complaints: &[String]) -> serde_json::Value {
-    serde_json::json!({ "healthy": complaints.is_empty(), "complaints": complaints, "cluster": report })
+fn json(report: &ClusterReport, problems: &[String]) -> serde_json::Value {
+    serde_json::json!({ "healthy": problems.is_empty(), "complaints": problems, "cluster": report })
 }
 
 #[cfg(test)]
@@ -136,37 +136,37 @@ mod tests {
     }
 
     #[test]
-    fn a_ready_node_with_well_members_and_links_is_healthy() {
-        assert_eq!(complaints(true, &two()), Vec::<String>::new());
+    fn a_ready_node_with_healthy_members_and_links_is_healthy() {
+        assert_eq!(problems(true, &two()), Vec::<String>::new());
         assert!(table(&two(), &[]).ends_with("HEALTHY\n"));
     }
 
     #[test]
-    fn a_cluster_that_could_lose_a_node_is_healthy_only_while_it_may() {
+    fn a_cluster_of_three_is_healthy_only_while_it_can_lose_a_node() {
         let mut report = two();
         report.members.push(member("node-2", 2, MemberState::Alive));
         report.copies = 2;
         report.members[0].open = Some(OpenReport::default());
         assert_eq!(
-            complaints(true, &report.clone().judge()),
+            problems(true, &report.clone().summarize()),
             ["not safe to lose a node: replicas of 2 slots are still being filled"]
         );
         report.members.iter_mut().for_each(|member| member.open = Some(OpenReport::default()));
-        let safe = report.clone().judge();
-        assert_eq!(complaints(true, &safe), Vec::<String>::new());
+        let safe = report.clone().summarize();
+        assert_eq!(problems(true, &safe), Vec::<String>::new());
         assert!(table(&safe, &[]).contains("safe to lose a node: yes\n"));
         report.members.truncate(2);
-        let two = report.judge();
-        assert_eq!(complaints(true, &two), Vec::<String>::new());
+        let two = report.summarize();
+        assert_eq!(problems(true, &two), Vec::<String>::new());
         assert!(table(&two, &[]).contains("safe to lose a node: no: it takes three nodes, and 2 answer\n"));
     }
 
     #[test]
-    fn a_node_that_left_is_shown_and_no_complaint_unlike_one_that_was_given_up() {
+    fn a_node_that_left_is_listed_but_only_a_failed_node_is_a_problem() {
         let mut report = two();
         report.members.push(MemberReport { left: true, ..member("node-2", 2, MemberState::Down) });
         report.members.push(member("node-3", 3, MemberState::Down));
-        assert_eq!(complaints(true, &report), ["node-3 is down"]);
+        assert_eq!(problems(true, &report), ["node-3 is down"]);
         assert!(table(&report, &[]).contains("node-2  left  "));
     }
 
@@ -179,21 +179,21 @@ mod tests {
             };
             let left = MemberReport { left: true, open: None, ..member("b", alive, MemberState::Down) };
             let members = (0..alive).map(well).chain([left]).collect();
-            complaints(true, &ClusterReport { members, copies: 2, ..ClusterReport::default() }.judge())
+            problems(true, &ClusterReport { members, copies: 2, ..ClusterReport::default() }.summarize())
         };
         assert_eq!(of(3), Vec::<String>::new());
         assert_eq!(of(2), ["not safe to lose a node: it takes three nodes, and 2 answer"]);
     }
 
     #[test]
-    fn everything_that_is_wrong_is_said() {
+    fn every_problem_is_reported() {
         let mut report = two();
         report.members[1].state = MemberState::Suspect;
         report.members[1].connections = None;
         report.members[1].open = None;
         report.links[0].state = LinkState::Down;
         report.silent = vec!["node-1".to_owned()];
-        let complaints = complaints(false, &report);
+        let complaints = problems(false, &report);
         let expected =
             ["the asked node is not ready", "node-1 is suspect", "the link to node-1 is down", "node-1 did not answer"];
         assert_eq!(complaints, expected);
@@ -205,9 +205,9 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_nobody_runs_is_unreachable_and_a_bad_address_is_a_usage_error() {
-        let ask = |admin: &str| AskArgs { admin: admin.to_owned(), key_file: None, json: false };
-        let status = |admin: &str| run(&StatusArgs { ask: ask(admin) });
+    fn a_stopped_node_is_unreachable_and_a_bad_address_is_a_usage_error() {
+        let admin_args = |admin: &str| AdminArgs { admin: admin.to_owned(), key_file: None, json: false };
+        let status = |admin: &str| run(&StatusArgs { ask: admin_args(admin) });
         assert_eq!(status("http://127.0.0.1:1"), Exit::Unreachable);
         assert_eq!(status("nonsense"), Exit::Usage);
     }

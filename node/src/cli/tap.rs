@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::{
     Exit,
-    admin_client::{self, AskArgs, encoded},
-    complain,
+    admin_client::{self, AdminArgs, encoded},
+    print_error,
 };
 use crate::util::terminal::{printable, printable_json};
 
@@ -26,7 +26,7 @@ pub(super) struct TapArgs {
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 pub(super) fn run(arguments: &TapArgs) -> Exit {
@@ -34,24 +34,24 @@ pub(super) fn run(arguments: &TapArgs) -> Exit {
     let path = format!("/api/rooms/{}/tap?namespace={}", encoded(room), encoded(namespace));
     let lines = match admin_client::lines(node, &path) {
         Ok(lines) => lines,
-        Err(error) => return admin_client::complain(node, &error),
+        Err(error) => return admin_client::report_error(node, &error),
     };
     for (number, line) in (1..).zip(lines) {
         let Ok(line) = line else { break };
         let text = if node.json {
             printable_json(line)
         } else {
-            printable(told(&serde_json::from_str(&line).unwrap_or_default()))
+            printable(format_line(&serde_json::from_str(&line).unwrap_or_default()))
         };
         if writeln!(std::io::stdout().lock(), "{text}").is_err() || Some(number) == *count {
             return Exit::Ok;
         }
     }
-    complain(format_args!("error: {}: the node ended", node.admin));
+    print_error(format_args!("error: {}: the node ended", node.admin));
     Exit::Unreachable
 }
 
-fn told(line: &Value) -> String {
+fn format_line(line: &Value) -> String {
     if let Some(missed) = line["missed"].as_u64() {
         return format!("-- {missed} events were skipped because the output is read too slowly");
     }
@@ -70,11 +70,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_what_happened() {
+    fn events_skips_and_gaps_are_formatted() {
         let event = json!({"offset": 7, "epoch": "e", "event": "news", "args": ["hi", 1], "time_ms": 1, "from": "ann"});
-        assert_eq!(told(&event), r#"7  news  ["hi",1]  from ann"#);
-        assert_eq!(told(&json!({"event": "tick", "args": [], "time_ms": 1})), "-  tick  []");
-        assert!(told(&json!({"missed": 3})).starts_with("-- 3 events"));
-        assert!(told(&json!({"gap": {"epoch": "e", "offset": 9}})).contains("offset 9"));
+        assert_eq!(format_line(&event), r#"7  news  ["hi",1]  from ann"#);
+        assert_eq!(format_line(&json!({"event": "tick", "args": [], "time_ms": 1})), "-  tick  []");
+        assert!(format_line(&json!({"missed": 3})).starts_with("-- 3 events"));
+        assert!(format_line(&json!({"gap": {"epoch": "e", "offset": 9}})).contains("offset 9"));
     }
 }

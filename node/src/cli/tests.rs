@@ -37,7 +37,7 @@ fn every_flag_of_serve_sets_a_key_that_exists() {
 }
 
 #[test]
-fn wrong_words_are_usage_errors() {
+fn invalid_arguments_are_usage_errors() {
     for words in [
         &["nonsense"][..],
         &["--bogus"],
@@ -51,7 +51,7 @@ fn wrong_words_are_usage_errors() {
 }
 
 #[test]
-fn exit_codes_are_those_of_the_contract() {
+fn exit_codes_are_stable() {
     let codes = [Exit::Ok, Exit::Failed, Exit::Usage, Exit::Unreachable, Exit::Unhealthy, Exit::BadConfig];
     assert_eq!(codes.map(|exit| exit as u8), [0, 1, 2, 3, 4, 78]);
 }

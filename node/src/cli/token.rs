@@ -11,11 +11,11 @@ use serde_json::{Map, Value, json};
 
 use super::{
     Exit, ServeArgs,
-    admin_client::{self, AskArgs},
-    complain, report, say, sources,
+    admin_client::{self, AdminArgs},
+    print_error, print_line, report, sources,
 };
 use crate::{
-    api::{RevokeOrder, RevokeReport},
+    api::{RevokeReport, RevokeRequest},
     config::{self, Config, Flag, Jwt, KeySet, Raw, token_keys::Keys},
     state::auth::{self, BadToken, issuer::Issuer},
     util::{
@@ -81,7 +81,7 @@ pub(super) struct Revoke {
     #[arg(long, value_name = "SECONDS")]
     issued_before: Option<u64>,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 /// Where to find the signing keys.
@@ -108,23 +108,23 @@ pub(super) fn run(command: &TokenCommand) -> Exit {
 
 fn revoke(arguments: &Revoke) -> Exit {
     let Revoke { user, id, everybody, issued_before, ask: node } = arguments;
-    let order = RevokeOrder {
+    let request = RevokeRequest {
         user: user.clone(),
         token: id.clone(),
         everybody: *everybody,
         issued_before: *issued_before,
         expires_at: None,
     };
-    let report: RevokeReport = match admin_client::post(node, "/api/revoke", &order) {
+    let report: RevokeReport = match admin_client::post(node, "/api/revoke", &request) {
         Ok(report) => report,
-        Err(error) => return admin_client::complain(node, &error),
+        Err(error) => return admin_client::report_error(node, &error),
     };
     if node.json {
-        say(json!(report));
+        print_line(json!(report));
     } else {
-        say("revoked: their connections are closed, and they do not connect again");
+        print_line("revoked: their connections are closed, and they do not connect again");
         report.silent.iter().for_each(|node| {
-            say(format_args!("{node} did not answer; it will get the revocation from the other nodes"))
+            print_line(format_args!("{node} did not answer; it will get the revocation from the other nodes"))
         });
     }
     Exit::Ok
@@ -138,13 +138,13 @@ fn mint(arguments: &Mint) -> Exit {
     let now_ms = clock::wall_ms();
     let mut random = [0; 12];
     let claims = getrandom::fill(&mut random).map(|()| claims(arguments, &config, now_ms / 1_000, random));
-    let made = claims.ok().and_then(|claims| auth::seal(&claims, &keys));
+    let made = claims.ok().and_then(|claims| auth::sign_token(&claims, &keys));
     let Some(token) = made else {
         return fail("only who has a secret can make tokens: with public keys, their issuer makes them");
     };
     match check(&token, &keys, &config, now_ms) {
         Ok(()) => {
-            say(token);
+            print_line(token);
             Exit::Ok
         }
         Err(why) => fail(&why.to_string()),
@@ -154,7 +154,7 @@ fn mint(arguments: &Mint) -> Exit {
 /// Checks a token as a node with this configuration would, except for revocations.
 fn check(token: &str, keys: &Keys, config: &Config, now_ms: u64) -> Result<(), BadToken> {
     let token = auth::within_limit(token, config.limits.connect_bytes.bytes())?;
-    auth::judge(token, keys, &config.auth.jwt, now_ms).map(drop)
+    auth::verify_token(token, keys, &config.auth.jwt, now_ms).map(drop)
 }
 
 fn claims(arguments: &Mint, config: &Config, now: u64, random: [u8; 12]) -> Value {
@@ -192,18 +192,18 @@ fn inspect(arguments: &Inspect) -> Exit {
     {
         return fail(&format!("standard input: {error}"));
     }
-    let (token, now_ms) = (auth::bare(&token), clock::wall_ms());
+    let (token, now_ms) = (auth::trim_token(&token), clock::wall_ms());
     let refused = check(token, &keys, &config, now_ms).err().map(|why| why.to_string());
-    let said = auth::unproven(token);
+    let decoded = auth::decode_unverified(token);
     if arguments.json {
-        let (header, claims) = said.unwrap_or_default();
-        say(printable_json(json!({"header": header, "claims": claims, "refused": refused})));
+        let (header, claims) = decoded.unwrap_or_default();
+        print_line(printable_json(json!({"header": header, "claims": claims, "refused": refused})));
     } else {
-        let (header, claims) = said.unwrap_or_default();
+        let (header, claims) = decoded.unwrap_or_default();
         for (name, value) in header.as_object().into_iter().chain(claims.as_object()).flatten() {
-            say(printable(format_args!("{name:<8} {}", in_words(name, value, now_ms))));
+            print_line(printable(format_args!("{name:<8} {}", format_claim(name, value, now_ms))));
         }
-        say(refused.as_deref().map_or("taken: this configuration lets its client in".to_owned(), |why| {
+        print_line(refused.as_deref().map_or("taken: this configuration lets its client in".to_owned(), |why| {
             format!("refused: {}", printable(why))
         }));
     }
@@ -211,7 +211,7 @@ fn inspect(arguments: &Inspect) -> Exit {
 }
 
 /// Formats a claim for people. Times are shown as a date and relative to now.
-fn in_words(name: &str, value: &Value, now_ms: u64) -> String {
+fn format_claim(name: &str, value: &Value, now_ms: u64) -> String {
     let time = value.as_u64().filter(|_| ["exp", "iat", "nbf"].contains(&name));
     // Later times, such as those in milliseconds, cannot be formatted as dates.
     let time = time.filter(|time| *time < auth::MILLISECONDS.start);
@@ -239,7 +239,7 @@ fn load(arguments: &KeyArgs) -> Result<(Config, Keys), Exit> {
         Some(Flag { name, path, raw })
     }));
     let loaded = config::load(&sources).map_err(|problems| report(&problems))?;
-    loaded.warnings.iter().for_each(complain);
+    loaded.warnings.iter().for_each(print_error);
     let config = loaded.config;
     if !config.auth.jwt.is_on() {
         return Err(fail("nothing says how tokens are checked: give --key-file, or a --config with auth.jwt"));
@@ -263,6 +263,6 @@ fn capability(text: &str) -> Result<Value, String> {
 }
 
 fn fail(why: &str) -> Exit {
-    complain(format_args!("error: {why}"));
+    print_error(format_args!("error: {why}"));
     Exit::Failed
 }

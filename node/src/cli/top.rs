@@ -24,18 +24,18 @@ use ratatui::{
 use serde_json::Value;
 
 use self::{
-    render::Picture,
-    snapshot::{Answer, Order, Sight},
+    render::Screen,
+    snapshot::{Dashboard, Sample, SortOrder},
 };
 use super::{
     Exit,
-    admin_client::{self, AskArgs, AskError},
-    say, status,
+    admin_client::{self, AdminArgs, AdminError},
+    print_line, status,
 };
 use crate::util::clock;
 
 /// Interval between samples.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between room listings, which involve all nodes.
 const ROOMS_EVERY: Duration = Duration::from_secs(5);
 /// Columns and lines of the output when there is no terminal.
@@ -47,93 +47,93 @@ pub(super) struct TopArgs {
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
-    ask: AskArgs,
+    ask: AdminArgs,
 }
 
 /// The view state that the keyboard controls.
 #[derive(Debug, Default, PartialEq)]
-struct Wishes {
-    order: Order,
+struct Controls {
+    order: SortOrder,
     /// Whether the display is paused.
-    held: bool,
-    leaves: bool,
+    paused: bool,
+    quit: bool,
 }
 
 pub(super) fn run(arguments: &TopArgs) -> Exit {
-    let first = match look(arguments, None) {
+    let first = match fetch_sample(arguments, None) {
         Ok(first) => first,
-        Err(error) => return admin_client::complain(&arguments.ask, &error),
+        Err(error) => return admin_client::report_error(&arguments.ask, &error),
     };
     if arguments.ask.json || !stdout().is_terminal() || !stdin().is_terminal() {
         return print(arguments, &first);
     }
-    let (told, answers) = mpsc::channel();
+    let (sender, samples) = mpsc::channel();
     let mut terminal = match ratatui::try_init() {
         Ok(terminal) => terminal,
         Err(error) => {
-            super::complain(format_args!("error: cannot initialize the terminal: {error}"));
+            super::print_error(format_args!("error: cannot initialize the terminal: {error}"));
             return Exit::Failed;
         }
     };
-    let asking = arguments.clone();
+    let poll_arguments = arguments.clone();
     // The thread is not joined at exit, because it may be blocked on an unresponsive node.
-    thread::spawn(move || ask_on(&asking, first, &told));
-    let watched = watch(&mut terminal, &answers, &arguments.ask.admin);
+    thread::spawn(move || poll_node(&poll_arguments, first, &sender));
+    let watched = watch(&mut terminal, &samples, &arguments.ask.admin);
     ratatui::restore();
     match watched {
         Ok(()) => Exit::Ok,
         Err(error) => {
-            super::complain(format_args!("error: {error}"));
+            super::print_error(format_args!("error: {error}"));
             Exit::Failed
         }
     }
 }
 
 /// Takes a second sample after one second, so that rates are known, and prints the result once.
-fn print(arguments: &TopArgs, first: &Answer) -> Exit {
-    thread::sleep(ASK_EVERY);
-    let now = match look(arguments, Some(first)) {
+fn print(arguments: &TopArgs, first: &Sample) -> Exit {
+    thread::sleep(POLL_INTERVAL);
+    let now = match fetch_sample(arguments, Some(first)) {
         Ok(now) => now,
-        Err(error) => return admin_client::complain(&arguments.ask, &error),
+        Err(error) => return admin_client::report_error(&arguments.ask, &error),
     };
-    let sight = Sight::new(Some(first), &now, Order::default());
+    let dashboard = Dashboard::new(Some(first), &now, SortOrder::default());
     if arguments.ask.json {
-        say(serde_json::json!(sight));
+        print_line(serde_json::json!(dashboard));
         return Exit::Ok;
     }
-    let height = PRINTED.1.max(u16::try_from(sight.nodes.len()).unwrap_or(u16::MAX).saturating_add(12));
+    let height = PRINTED.1.max(u16::try_from(dashboard.nodes.len()).unwrap_or(u16::MAX).saturating_add(12));
     let mut buffer = Buffer::empty(Rect::new(0, 0, PRINTED.0, height));
-    Picture { sight: &sight, keys: None }.render(buffer.area, &mut buffer);
-    say(render::text(&buffer).trim_end());
+    Screen { dashboard: &dashboard, keys: None }.render(buffer.area, &mut buffer);
+    print_line(render::text(&buffer).trim_end());
     Exit::Ok
 }
 
 /// Polls the node and sends each sample, until the receiver is dropped.
-fn ask_on(arguments: &TopArgs, first: Answer, told: &Sender<Result<Answer, String>>) {
+fn poll_node(arguments: &TopArgs, first: Sample, sender: &Sender<Result<Sample, String>>) {
     let mut last = first.clone();
-    let mut answer = Ok(first);
-    while told.send(answer).is_ok() {
-        thread::sleep(ASK_EVERY);
-        answer = look(arguments, Some(&last)).map_err(|error| error.to_string());
-        if let Ok(answer) = &answer {
-            last = answer.clone();
+    let mut sample = Ok(first);
+    while sender.send(sample).is_ok() {
+        thread::sleep(POLL_INTERVAL);
+        sample = fetch_sample(arguments, Some(&last)).map_err(|error| error.to_string());
+        if let Ok(sample) = &sample {
+            last = sample.clone();
         }
     }
 }
 
 fn watch(
     terminal: &mut DefaultTerminal,
-    answers: &Receiver<Result<Answer, String>>,
+    samples: &Receiver<Result<Sample, String>>,
     admin: &str,
 ) -> std::io::Result<()> {
     const KEYS_EVERY: Duration = Duration::from_millis(50);
-    let (mut before, mut now, mut trouble): (Option<Answer>, Option<Answer>, Option<String>) = (None, None, None);
-    let mut wishes = Wishes::default();
-    while !wishes.leaves {
-        match answers.recv_timeout(KEYS_EVERY) {
-            Ok(_) if wishes.held => {}
-            Ok(Ok(answer)) => {
-                before = now.replace(answer);
+    let (mut before, mut now, mut trouble): (Option<Sample>, Option<Sample>, Option<String>) = (None, None, None);
+    let mut controls = Controls::default();
+    while !controls.quit {
+        match samples.recv_timeout(KEYS_EVERY) {
+            Ok(_) if controls.paused => {}
+            Ok(Ok(sample)) => {
+                before = now.replace(sample);
                 trouble = None;
             }
             Ok(Err(error)) => trouble = Some(error),
@@ -142,51 +142,51 @@ fn watch(
         }
         while event::poll(Duration::ZERO)? {
             if let Event::Key(key) = event::read()? {
-                wishes.press(key);
+                controls.press(key);
             }
         }
         if let Some(now) = &now {
-            let mut sight = Sight::new(before.as_ref(), now, wishes.order);
-            sight.complaints.extend(trouble.iter().map(|error| format!("{admin}: {error}")));
-            let picture = Picture { sight: &sight, keys: Some(wishes.held) };
-            terminal.draw(|frame| frame.render_widget(picture, frame.area()))?;
+            let mut dashboard = Dashboard::new(before.as_ref(), now, controls.order);
+            dashboard.complaints.extend(trouble.iter().map(|error| format!("{admin}: {error}")));
+            let screen = Screen { dashboard: &dashboard, keys: Some(controls.paused) };
+            terminal.draw(|frame| frame.render_widget(screen, frame.area()))?;
         }
     }
     Ok(())
 }
 
-impl Wishes {
+impl Controls {
     fn press(&mut self, key: KeyEvent) {
         if key.kind == KeyEventKind::Release {
             return;
         }
         let control = key.modifiers.contains(KeyModifiers::CONTROL);
-        self.leaves |= key.code == KeyCode::Esc;
+        self.quit |= key.code == KeyCode::Esc;
         let KeyCode::Char(letter) = key.code else { return };
         match letter {
-            'c' if control => self.leaves = true,
-            'q' => self.leaves = true,
+            'c' if control => self.quit = true,
+            'q' => self.quit = true,
             's' => self.order = self.order.next(),
-            ' ' => self.held = !self.held,
+            ' ' => self.paused = !self.paused,
             _ => {}
         }
     }
 }
 
 /// Fetches one sample from the node. Reuses the rooms of `last` while they are fresh.
-fn look(arguments: &TopArgs, last: Option<&Answer>) -> Result<Answer, AskError> {
-    let (ready, report) = status::ask(&arguments.ask)?;
+fn fetch_sample(arguments: &TopArgs, last: Option<&Sample>) -> Result<Sample, AdminError> {
+    let (ready, report) = status::fetch(&arguments.ask)?;
     let at = clock::now();
-    let is_fresh = |answer: &&Answer| at.saturating_duration_since(answer.rooms_at) < ROOMS_EVERY;
+    let is_fresh = |sample: &&Sample| at.saturating_duration_since(sample.rooms_at) < ROOMS_EVERY;
     let (rooms, rooms_at) = match last.filter(is_fresh) {
         Some(last) => (last.rooms.clone(), last.rooms_at),
         None => (rooms(arguments)?, at),
     };
-    Ok(Answer { at, ready, report, namespace: arguments.namespace.clone(), rooms, rooms_at })
+    Ok(Sample { at, ready, report, namespace: arguments.namespace.clone(), rooms, rooms_at })
 }
 
 /// Fetches the first thousand rooms by name, with their member counts.
-fn rooms(arguments: &TopArgs) -> Result<Vec<(String, u64)>, AskError> {
+fn rooms(arguments: &TopArgs) -> Result<Vec<(String, u64)>, AdminError> {
     let path = format!("/api/rooms?limit=1000&namespace={}", admin_client::encoded(&arguments.namespace));
     let page: Value = admin_client::get(&arguments.ask, &path)?;
     let room = |room: &Value| Some((room["room"].as_str()?.to_owned(), room["sockets"].as_u64()?));
@@ -198,17 +198,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_sort_hold_and_leave() {
-        let mut wishes = Wishes::default();
+    fn keys_sort_pause_and_quit() {
+        let mut controls = Controls::default();
         let mut press = |code, modifiers| {
-            wishes.press(KeyEvent::new(code, modifiers));
-            (wishes.order, wishes.held, wishes.leaves)
+            controls.press(KeyEvent::new(code, modifiers));
+            (controls.order, controls.paused, controls.quit)
         };
         let none = KeyModifiers::NONE;
-        assert_eq!(press(KeyCode::Char('x'), none), (Order::Node, false, false));
-        assert_eq!(press(KeyCode::Char('s'), none), (Order::Connections, false, false));
-        assert_eq!(press(KeyCode::Char(' '), none), (Order::Connections, true, false));
-        assert_eq!(press(KeyCode::Char('c'), none), (Order::Connections, true, false));
-        assert_eq!(press(KeyCode::Char('c'), KeyModifiers::CONTROL), (Order::Connections, true, true));
+        assert_eq!(press(KeyCode::Char('x'), none), (SortOrder::Node, false, false));
+        assert_eq!(press(KeyCode::Char('s'), none), (SortOrder::Connections, false, false));
+        assert_eq!(press(KeyCode::Char(' '), none), (SortOrder::Connections, true, false));
+        assert_eq!(press(KeyCode::Char('c'), none), (SortOrder::Connections, true, false));
+        assert_eq!(press(KeyCode::Char('c'), KeyModifiers::CONTROL), (SortOrder::Connections, true, true));
     }
 }

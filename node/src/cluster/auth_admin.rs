@@ -5,7 +5,7 @@ use std::sync::Arc;
 use protocol::socket_id;
 
 use crate::{
-    api::{BoxFuture, RevokeOrder, RevokeReport, Rights, RightsQuestion, RightsReport},
+    api::{BoxFuture, RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest},
     cluster::revocation::Revocations,
     policy::{Action, Denied, Rule, Subject},
     shard::{
@@ -14,23 +14,23 @@ use crate::{
     },
     state::{
         anti_entropy,
-        auth::{LEEWAY, Span, Whose},
+        auth::{LEEWAY, RevocationScope, Span},
     },
     util::clock,
 };
 
 /// Explains access decisions and revokes tokens for the admin port.
-pub(crate) struct Desk(pub(crate) Arc<Context>);
+pub(crate) struct AuthAdmin(pub(crate) Arc<Context>);
 
-impl Rights for Desk {
-    fn explain(&self, question: &RightsQuestion) -> RightsReport {
-        let RightsQuestion { namespace, room, action, user, token, member } = question;
+impl Rights for AuthAdmin {
+    fn explain(&self, request: &RightsRequest) -> RightsReport {
+        let RightsRequest { namespace, room, action, user, token, member } = request;
         let namespace = namespace.as_deref().unwrap_or("/");
         let identity = match token {
             Some(token) => {
                 // This call does not wait for the issuer, but the next one finds the key.
-                drop(self.0.gate.fetch_key_for(token, 0));
-                self.0.gate.verify(token, clock::wall_ms())
+                drop(self.0.authenticator.fetch_key_for(token, 0));
+                self.0.authenticator.verify(token, clock::wall_ms())
             }
             None => Ok(user.clone().map_or_else(Identity::default, Identity::user)),
         };
@@ -49,35 +49,35 @@ impl Rights for Desk {
             return report(Some(&Code::Forbidden), user, "the room is private to one socket".into());
         }
         let capabilities = identity.grant.as_ref().map_or(&[][..], |grant| &grant.capabilities);
-        let who = Subject { user, capabilities, member: *member };
+        let subject = Subject { user, capabilities, member: *member };
         let settings = self.0.settings();
-        let verdict = settings.policy.explain(namespace, room, *action, who);
+        let verdict = settings.policy.explain(namespace, room, *action, subject);
         let code = verdict.result.err().map(|denied| match denied {
             Denied::Unauthorized => Code::Unauthorized,
             Denied::NotMember => Code::NotMember,
             Denied::Forbidden => Code::Forbidden,
         });
-        report(code.as_ref(), user, self.because(namespace, *action, verdict.rule))
+        report(code.as_ref(), user, self.describe_rule(namespace, *action, verdict.rule))
     }
 
-    fn revoke(&self, order: RevokeOrder) -> BoxFuture<'_, Result<RevokeReport, String>> {
+    fn revoke(&self, request: RevokeRequest) -> BoxFuture<'_, Result<RevokeReport, String>> {
         Box::pin(async move {
             let now = clock::wall_ms() / 1_000;
-            let whose = match (order.user, order.token) {
-                (Some(user), _) => Whose::User(user),
-                (None, Some(token)) => Whose::Token(token),
-                (None, None) => Whose::Everybody,
+            let scope = match (request.user, request.token) {
+                (Some(user), _) => RevocationScope::User(user),
+                (None, Some(token)) => RevocationScope::Token(token),
+                (None, None) => RevocationScope::Everybody,
             };
-            if !self.0.gate.takes_tokens() {
+            if !self.0.authenticator.accepts_tokens() {
                 return Err("this node does not accept tokens: auth.jwt is not configured".to_owned());
             }
             let longest = (now + LEEWAY).saturating_add(self.0.settings().config.auth.jwt.max_lifetime.as_secs());
-            let until = order.expires_at.map_or(longest, |at| at.min(longest));
+            let until = request.expires_at.map_or(longest, |at| at.min(longest));
             // Include the current second: a token issued later in this second cannot be distinguished from the old
             // ones.
-            let issued_before = order.issued_before.unwrap_or(now + 1);
-            let entry = (whose, Span { issued_before, until });
-            let Some(silent) = anti_entropy::tell(&self.0, &Revocations(&self.0), entry).await else {
+            let issued_before = request.issued_before.unwrap_or(now + 1);
+            let entry = (scope, Span { issued_before, until });
+            let Some(silent) = anti_entropy::broadcast(&self.0, &Revocations(&self.0), entry).await else {
                 return Err("the revocation list is full; entries are removed as their tokens expire".to_owned());
             };
             Ok(RevokeReport { until, partial: !silent.is_empty(), silent })
@@ -85,9 +85,9 @@ impl Rights for Desk {
     }
 }
 
-impl Desk {
+impl AuthAdmin {
     /// Describes a rule so that an operator can find it in the configuration.
-    fn because(&self, namespace: &str, action: Action, rule: Rule<'_>) -> String {
+    fn describe_rule(&self, namespace: &str, action: Action, rule: Rule<'_>) -> String {
         let key = match action {
             Action::Join => "allow_join",
             Action::Publish => "allow_publish",

@@ -52,14 +52,14 @@ mod tests {
     }
 
     #[test]
-    fn a_life_from_its_start_to_its_end_is_told_in_order() {
+    fn the_events_of_one_incarnation_are_reported_in_order() {
         let states =
             [MemberState::Alive, MemberState::Suspect, MemberState::Alive, MemberState::Draining, MemberState::Down];
         let mut before = view(&[]);
-        let mut told = Vec::new();
+        let mut events = Vec::new();
         for state in states {
             let after = view(&[(1, 7, state)]);
-            told.extend(changes(&before, &after));
+            events.extend(changes(&before, &after));
             before = after;
         }
         let expected = [
@@ -69,11 +69,11 @@ mod tests {
             MemberEvent::Draining,
             MemberEvent::Down,
         ];
-        assert_eq!(told, expected);
+        assert_eq!(events, expected);
     }
 
     #[test]
-    fn a_restarted_process_joins_and_one_that_was_gone_before_is_no_news() {
+    fn a_restarted_node_joins_and_an_unknown_down_node_is_ignored() {
         let before = view(&[(1, 7, MemberState::Alive)]);
         let after = view(&[(1, 8, MemberState::Alive), (2, 1, MemberState::Down)]);
         assert_eq!(changes(&before, &after).collect::<Vec<_>>(), [MemberEvent::Joined]);

@@ -57,10 +57,10 @@ pub(crate) async fn watch(context: &Context, keys: Option<ClusterKeys>) {
     };
     let mut used = names(&keys);
     let reloads = &context.metrics.cluster_key_reloads;
-    file_watch::watch("the cluster key", reloads, async || look(&path, &mut used, context).await).await;
+    file_watch::watch("the cluster key", reloads, async || reload_if_changed(&path, &mut used, context).await).await;
 }
 
-async fn look(path: &Path, used: &mut Vec<String>, context: &Context) -> Result<bool, String> {
+async fn reload_if_changed(path: &Path, used: &mut Vec<String>, context: &Context) -> Result<bool, String> {
     let keys = read(path)?;
     let found = names(&keys);
     let Some(mesh) = context.mesh.as_ref().filter(|_| found != *used) else { return Ok(false) };
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_previous_key_lies_beside_the_current_one_or_is_none() {
+    fn the_previous_key_is_read_from_an_optional_sibling_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cluster.key");
         fs::write(&path, NEW).unwrap();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_previous_key_that_cannot_serve_is_an_error_that_names_its_file() {
+    fn an_invalid_previous_key_is_an_error_that_names_its_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cluster.key");
         fs::write(&path, NEW).unwrap();

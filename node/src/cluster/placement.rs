@@ -14,7 +14,7 @@ use mesh::{
 };
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{Cluster, FIGURES_TIMEOUT, name};
+use super::{Cluster, STATUS_TIMEOUT, name};
 use crate::{
     api::{PlacementReport, SeatsReport},
     shard::{
@@ -29,7 +29,7 @@ impl Cluster {
     /// Builds the placement report of a room. Waits at most `STATUS_TIMEOUT` for replies.
     pub(super) async fn place(&self, namespace: &str, room: &str) -> PlacementReport {
         let slot = mesh::slot_of(namespace, room);
-        let mark = self.context.forgotten.mark(&RoomKey::new(namespace, room));
+        let mark = self.context.tombstones.epoch_mask(&RoomKey::new(namespace, room));
         let mut report = PlacementReport {
             namespace: namespace.to_owned(),
             room: room.to_owned(),
@@ -39,52 +39,52 @@ impl Cluster {
         let Some(mesh) = &self.context.mesh else {
             let me = self.context.settings().config.cluster.node.clone();
             report.ring.owner = Some(me.clone());
-            let seats = own(&self.context, slot).await;
-            return tell(report, seats.unwrap_or_default(), mark, |_| me.clone());
+            let state = local_term_state(&self.context, slot).await;
+            return fill_report(report, state.unwrap_or_default(), mark, |_| me.clone());
         };
         let view = mesh.view();
         let [owner, replica, witness] = view.table.triple(slot).map(|node| node.map(|node| name(&view, node)));
         report.ring = SeatsReport { owner, replica, witness };
-        let asked: Vec<_> = others(&view, self.context.node)
-            .map(|(node, name)| (name, mesh.request(node, Request::Seats { slot }.encode(), FIGURES_TIMEOUT)))
+        let requests: Vec<_> = others(&view, self.context.node)
+            .map(|(node, name)| (name, mesh.request(node, Request::Seats { slot }.encode(), STATUS_TIMEOUT)))
             .collect();
         let mut known = Vec::new();
-        match own(&self.context, slot).await {
-            Some(seats) => known.push(seats),
+        match local_term_state(&self.context, slot).await {
+            Some(state) => known.push(state),
             None => report.silent.push(self.context.settings().config.cluster.node.clone()),
         }
-        for (name, answer) in asked {
+        for (name, answer) in requests {
             match answer.await.ok().and_then(|body| Seats::decode(&body).ok()) {
-                Some(seats) => known.push(seats),
+                Some(state) => known.push(state),
                 None => report.silent.push(name),
             }
         }
         report.partial = !report.silent.is_empty();
-        tell(report, Seats::best(known), mark, |node| name(&view, node))
+        fill_report(report, Seats::best(known), mark, |node| name(&view, node))
     }
 }
 
 /// This node's term state for a slot. `None` if the slot's shard does not reply in time.
-async fn own(context: &Context, slot: u16) -> Option<Seats> {
-    let (reply, told) = oneshot::channel();
+async fn local_term_state(context: &Context, slot: u16) -> Option<Seats> {
+    let (reply, replied) = oneshot::channel();
     let shard = context.shard_of_slot(slot);
     context.shards.get(usize::from(shard))?.send(Message::Admin(AdminMessage::Seats { slot, reply }));
-    timeout(FIGURES_TIMEOUT, told).await.ok()?.ok()
+    timeout(STATUS_TIMEOUT, replied).await.ok()?.ok()
 }
 
 /// Fills the report from a slot's term state. `mark` is the room's tombstone, which changes its epoch.
-fn tell(report: PlacementReport, seats: Seats, mark: u64, name: impl Fn(NodeId) -> String) -> PlacementReport {
-    let Some(Term { id, triple, .. }) = seats.term else { return report };
-    let replica_whole = match seats.part {
+fn fill_report(report: PlacementReport, state: Seats, mark: u64, name: impl Fn(NodeId) -> String) -> PlacementReport {
+    let Some(Term { id, triple, .. }) = state.term else { return report };
+    let replica_whole = match state.part {
         Part::Owner { copied } => Some(copied),
         Part::Replica { whole } => Some(whole),
         Part::Witness | Part::None => None,
     };
     PlacementReport {
         owner: Some(name(triple.owner.node)),
-        replica: triple.replica.map(|life| name(life.node)),
-        witness: triple.witness.map(|life| name(life.node)),
-        leads: seats.leads(),
+        replica: triple.replica.map(|incarnation| name(incarnation.node)),
+        witness: triple.witness.map(|incarnation| name(incarnation.node)),
+        leads: state.leads(),
         term: Some(id.number),
         epoch: Some(envelope::epoch(id.lineage ^ mark)),
         replica_whole: replica_whole.filter(|_| triple.replica.is_some()),

@@ -15,11 +15,11 @@ use mesh::{
     wire::request::{Balance, Moving, Request},
 };
 
-use self::plan::{Has, Plan};
+use self::plan::{MemberLoad, Plan};
 pub(crate) use self::run::Rebalancer;
-use super::{Cluster, FIGURES_TIMEOUT};
+use super::{Cluster, STATUS_TIMEOUT};
 use crate::{
-    api::{BoxFuture, ClusterInfo as _, MemberState, NodeMoves, Rebalance, RebalanceOrder, RebalanceReport},
+    api::{BoxFuture, ClusterInfo as _, MemberState, NodeMoves, Rebalance, RebalanceReport, RebalanceRequest},
     shard::context::Context,
     state::shutdown::Urgency,
 };
@@ -32,14 +32,14 @@ pub(crate) struct Coordinator {
 }
 
 impl Rebalance for Coordinator {
-    fn rebalance(&self, order: RebalanceOrder) -> BoxFuture<'_, Result<RebalanceReport, String>> {
-        Box::pin(self.order(order))
+    fn rebalance(&self, request: RebalanceRequest) -> BoxFuture<'_, Result<RebalanceReport, String>> {
+        Box::pin(self.start_rebalance(request))
     }
 
     fn rebalancing(&self) -> BoxFuture<'_, RebalanceReport> {
         Box::pin(async {
             let all = self.members().await;
-            self.tell(all, None, |_| Some(Balance::Look)).await
+            self.command_all(all, None, |_| Some(Balance::Look)).await
         })
     }
 }
@@ -50,41 +50,41 @@ impl Coordinator {
         Coordinator { cluster: Cluster::new(context.clone()), context, local }
     }
 
-    async fn order(&self, order: RebalanceOrder) -> Result<RebalanceReport, String> {
-        let RebalanceOrder { limit, over_ms, dry_run, stop } = order;
+    async fn start_rebalance(&self, request: RebalanceRequest) -> Result<RebalanceReport, String> {
+        let RebalanceRequest { limit, over_ms, dry_run, stop } = request;
         let members = self.members().await;
         if stop {
-            return Ok(self.tell(members, None, |_| Some(Balance::Stop)).await);
+            return Ok(self.command_all(members, None, |_| Some(Balance::Stop)).await);
         }
-        if self.context.departure.urgency() > Urgency::None {
+        if self.context.shutdown.urgency() > Urgency::None {
             return Err("this node stops soon (it is draining): send the request to another node".to_owned());
         }
-        let has: Vec<Has> = members.iter().map(|(_, has)| has.clone()).collect();
+        let has: Vec<MemberLoad> = members.iter().map(|(_, has)| has.clone()).collect();
         let plan = plan::plan(&has, limit)?;
         let window = u32::try_from(self.context.settings().config.drain.window.as_millis()).unwrap_or(u32::MAX);
         let over_ms = over_ms.unwrap_or(window);
         let begins = |limit: u64| Balance::Begin { target: plan.target, limit, over_ms };
-        let said = |limit: u64| if dry_run || limit == 0 { None } else { Some(begins(limit)) };
-        Ok(self.tell(members, Some(&plan), said).await)
+        let command_for = |limit: u64| if dry_run || limit == 0 { None } else { Some(begins(limit)) };
+        Ok(self.command_all(members, Some(&plan), command_for).await)
     }
 
     /// The connection counts of all members that are not down, sorted by ordinal.
-    async fn members(&self) -> Vec<(NodeId, Has)> {
+    async fn members(&self) -> Vec<(NodeId, MemberLoad)> {
         let report = self.cluster.cluster().await;
         let here = report.members.into_iter().filter(|member| member.state != MemberState::Down);
         here.map(|member| {
-            let has = Has { name: member.node, state: member.state, connections: member.connections };
+            let has = MemberLoad { name: member.node, state: member.state, connections: member.connections };
             (NodeId(member.ordinal), has)
         })
         .collect()
     }
 
     /// Sends each member the command that `command_for` derives from its limit, if any, and collects the replies.
-    async fn tell(
+    async fn command_all(
         &self,
-        members: Vec<(NodeId, Has)>,
+        members: Vec<(NodeId, MemberLoad)>,
         plan: Option<&Plan>,
-        said: impl Fn(u64) -> Option<Balance>,
+        command_for: impl Fn(u64) -> Option<Balance>,
     ) -> RebalanceReport {
         let mut report = RebalanceReport::default();
         if let Some(Plan { mean, target, .. }) = plan {
@@ -94,8 +94,8 @@ impl Coordinator {
             let limit = plan.and_then(|plan| plan.limits.get(index).copied()).unwrap_or(0);
             let mut moves =
                 NodeMoves { node: has.name, connections: has.connections.unwrap_or(0), limit, ..NodeMoves::default() };
-            if let Some(balance) = said(limit) {
-                let Some(Moving { goes_on, limit, told, why }) = self.say(node, balance).await else {
+            if let Some(balance) = command_for(limit) {
+                let Some(Moving { goes_on, limit, told, why }) = self.send_command(node, balance).await else {
                     report.silent.push(moves.node);
                     continue;
                 };
@@ -109,13 +109,13 @@ impl Coordinator {
     }
 
     /// Sends a command to one node. A node of an earlier version does not know the command and does not reply.
-    async fn say(&self, node: NodeId, balance: Balance) -> Option<Moving> {
+    async fn send_command(&self, node: NodeId, balance: Balance) -> Option<Moving> {
         let context = &self.context;
         if node == context.node {
             return Some(self.local.handle(balance));
         }
         let mesh = context.mesh.as_ref()?;
-        let answer = mesh.request(node, Request::Balance(balance).encode(), FIGURES_TIMEOUT).await.ok()?;
-        Moving::decode(&answer).ok()
+        let reply = mesh.request(node, Request::Balance(balance).encode(), STATUS_TIMEOUT).await.ok()?;
+        Moving::decode(&reply).ok()
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     },
     state::{
         auth::{Entry, Revoked},
-        replicated_set::Facts,
+        replicated_set::ReplicatedSet,
     },
     util::clock,
 };
@@ -17,17 +17,17 @@ use crate::{
 /// The revoked tokens of a node, as a replicated set.
 pub(crate) struct Revocations<'a>(pub(crate) &'a Context);
 
-impl Facts for Revocations<'_> {
-    type Fact = Entry;
+impl ReplicatedSet for Revocations<'_> {
+    type Entry = Entry;
 
     const KIND: &'static str = Revoked::KIND;
 
     /// Merges revocations and has the shards disconnect the affected clients.
-    fn learn(&self, facts: Vec<Entry>) -> bool {
+    fn merge(&self, entries: Vec<Entry>) -> bool {
         let (mut is_new, mut fits) = (false, true);
         {
-            let mut revoked = self.0.gate.revoked_mut();
-            for entry in facts {
+            let mut revoked = self.0.authenticator.revoked_mut();
+            for entry in entries {
                 let added = revoked.add(entry);
                 is_new |= added == Some(true);
                 fits &= added.is_some();
@@ -40,18 +40,18 @@ impl Facts for Revocations<'_> {
     }
 
     fn all(&self) -> Vec<Entry> {
-        self.0.gate.revoked().iter().collect()
+        self.0.authenticator.revoked().iter().collect()
     }
 
     fn digest(&self) -> u64 {
-        self.0.gate.revoked().digest()
+        self.0.authenticator.revoked().digest()
     }
 
-    fn matter(&self) -> bool {
-        self.0.gate.takes_tokens()
+    fn is_enabled(&self) -> bool {
+        self.0.authenticator.accepts_tokens()
     }
 
     fn expire(&self) {
-        self.0.gate.revoked_mut().forget(clock::wall_ms() / 1_000);
+        self.0.authenticator.revoked_mut().remove_expired(clock::wall_ms() / 1_000);
     }
 }

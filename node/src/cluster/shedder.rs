@@ -10,26 +10,26 @@ use tokio::{sync::oneshot, time::timeout};
 
 use crate::shard::{
     context::Context,
-    gateway::Shed,
+    gateway::ShedResult,
     message::{AdminMessage, Message},
 };
 
 /// How long to wait for a shard's reply.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Distributes disconnects among the shards during a drain or a rebalance.
 #[derive(Debug)]
 pub(crate) struct Shedder {
     reason: CloseReason,
     /// Per shard, the number of connections that can still be disconnected.
-    left: Vec<usize>,
+    remaining: Vec<usize>,
 }
 
 impl Shedder {
     /// Creates a shedder that closes connections with `reason`, and fetches each shard's connection count.
     pub(crate) async fn new(context: &Context, reason: CloseReason) -> Shedder {
-        let mut shedder = Shedder { reason, left: vec![0; context.shards.len()] };
-        shedder.ask(context, &vec![0; context.shards.len()]).await;
+        let mut shedder = Shedder { reason, remaining: vec![0; context.shards.len()] };
+        shedder.request(context, &vec![0; context.shards.len()]).await;
         shedder
     }
 
@@ -38,21 +38,22 @@ impl Shedder {
         if count == 0 {
             return 0;
         }
-        let shares = if count == usize::MAX { vec![usize::MAX; self.left.len()] } else { shares(&self.left, count) };
-        self.ask(context, &shares).await
+        let shares =
+            if count == usize::MAX { vec![usize::MAX; self.remaining.len()] } else { shares(&self.remaining, count) };
+        self.request(context, &shares).await
     }
 
-    async fn ask(&mut self, context: &Context, shares: &[usize]) -> usize {
-        let mut asked = Vec::with_capacity(shares.len());
+    async fn request(&mut self, context: &Context, shares: &[usize]) -> usize {
+        let mut replies = Vec::with_capacity(shares.len());
         for (shard, count) in context.shards.iter().zip(shares) {
             let (reply, answer) = oneshot::channel();
             shard.send(Message::Admin(AdminMessage::Shed { count: *count, reason: self.reason, reply }));
-            asked.push(answer);
+            replies.push(answer);
         }
         let mut told = 0;
-        for (left, answer) in self.left.iter_mut().zip(asked) {
-            if let Ok(Ok(shed)) = timeout(PATIENCE, answer).await {
-                let Shed { told: some, left: still } = shed;
+        for (left, answer) in self.remaining.iter_mut().zip(replies) {
+            if let Ok(Ok(shed)) = timeout(REPLY_TIMEOUT, answer).await {
+                let ShedResult { closed: some, left: still } = shed;
                 told += some;
                 *left = still;
             }
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shards_with_more_give_more_and_nobody_gives_what_it_has_not() {
+    fn fuller_shards_shed_more_and_none_sheds_more_than_it_has() {
         assert_eq!(shares(&[10, 4], 6), [6, 0]);
         assert_eq!(shares(&[10, 4], 10), [8, 2]);
         assert_eq!(shares(&[1, 2], 10), [1, 2]);

@@ -21,7 +21,7 @@ pub struct Backend {
     /// PEM file with the certificate authorities to trust for the backend, instead of the system's.
     pub ca_file: Option<PathBuf>,
     /// The hooks that are called.
-    pub hooks: Words<Hook>,
+    pub hooks: EnumSet<Hook>,
     /// Headers of a connection's first request that are passed to the `connect` hook.
     pub headers: Vec<String>,
     /// Timeout of a call.
@@ -38,7 +38,7 @@ pub struct Webhooks {
     /// The URL to which events are posted. Without it, no webhooks are sent.
     pub url: Option<Url>,
     /// The events to send.
-    pub events: Words<Webhook>,
+    pub events: EnumSet<Webhook>,
 }
 
 impl Backend {
@@ -47,7 +47,7 @@ impl Backend {
             url: None,
             secret_file: None,
             ca_file: None,
-            hooks: Words::default(),
+            hooks: EnumSet::default(),
             headers: Vec::new(),
             timeout: Duration::from_secs(1),
             concurrency: 64,
@@ -58,15 +58,15 @@ impl Backend {
 
 /// A set of enum values, in the order of their declaration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Words<L>(Vec<L>);
+pub struct EnumSet<L>(Vec<L>);
 
-impl<L> Default for Words<L> {
+impl<L> Default for EnumSet<L> {
     fn default() -> Self {
-        Words(Vec::new())
+        EnumSet(Vec::new())
     }
 }
 
-impl<L: Label + PartialEq> Words<L> {
+impl<L: Label + PartialEq> EnumSet<L> {
     /// Whether the set contains `word`.
     pub fn has(&self, word: L) -> bool {
         self.0.contains(&word)
@@ -78,12 +78,12 @@ impl<L: Label + PartialEq> Words<L> {
     }
 }
 
-impl<L: Label> Setting for Words<L> {
+impl<L: Label> Setting for EnumSet<L> {
     fn read(raw: &Raw) -> Result<Self, String> {
-        let said: BTreeSet<String> = Vec::read(raw).unwrap_or_default().into_iter().collect();
-        let known: Vec<L> = L::ALL.iter().copied().filter(|word| said.contains(word.as_str())).collect();
-        if matches!(raw, Raw::List(_) | Raw::Word(_)) && known.len() == said.len() {
-            return Ok(Words(known));
+        let names: BTreeSet<String> = Vec::read(raw).unwrap_or_default().into_iter().collect();
+        let known: Vec<L> = L::ALL.iter().copied().filter(|word| names.contains(word.as_str())).collect();
+        if matches!(raw, Raw::List(_) | Raw::Word(_)) && known.len() == names.len() {
+            return Ok(EnumSet(known));
         }
         let words: Vec<String> = L::ALL.iter().map(|word| format!("\"{}\"", word.as_str())).collect();
         Err(format!("needs a list of {}", words.join(", ")))

@@ -19,7 +19,7 @@ use super::secret::{is_world_readable, read_key_file};
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
 use super::{Code, Config, Drain, Origin, Problem, Size};
-use crate::{config::ADMIN_UI_NAMESPACE, util::tls_pair::Pair};
+use crate::{config::ADMIN_UI_NAMESPACE, util::tls_pair::CertificatePair};
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -196,11 +196,11 @@ impl Checker<'_> {
         match (&self.config.server.tls.cert, &self.config.server.tls.key) {
             (None, None) => {}
             (Some(cert), Some(key)) => {
-                if let Err(reason) = Pair::read(cert, key) {
+                if let Err(reason) = CertificatePair::read(cert, key) {
                     let hint = "give a PEM chain and the key it was made with";
                     self.refuse(Code::Tls, "server.tls.cert", format!("\"server.tls\": {reason}"), hint);
                 }
-                self.secret_of_all("server.tls.key", key);
+                self.warn_if_world_readable("server.tls.key", key);
             }
             (Some(_), None) => {
                 let message = "\"server.tls.cert\" needs \"server.tls.key\"";
@@ -260,7 +260,7 @@ impl Checker<'_> {
         for (number, key) in self.config.admin.keys.iter().enumerate() {
             let path = self.nearest(&format!("admin.keys[{number}]"), "key_file");
             match read_api_key(&key.key_file) {
-                Ok(_) => self.secret_of_all(&path, &key.key_file),
+                Ok(_) => self.warn_if_world_readable(&path, &key.key_file),
                 Err(reason) => self.refuse(Code::Key, &path, format!("\"{path}\": {reason}"), MAKE_A_KEY),
             }
         }
@@ -271,11 +271,11 @@ impl Checker<'_> {
         if let Err(reason) = read_key_file(file) {
             self.refuse(Code::Cluster, path, format!("\"{path}\": {reason}"), MAKE_A_KEY);
         } else {
-            self.secret_of_all(path, file);
+            self.warn_if_world_readable(path, file);
         }
     }
 
-    fn secret_of_all(&mut self, path: &str, file: &Path) {
+    fn warn_if_world_readable(&mut self, path: &str, file: &Path) {
         if is_world_readable(file) {
             let message = format!("\"{path}\": every user of this machine can read {}", file.display());
             self.refuse(Code::Readable, path, message, "chmod o-rwx");

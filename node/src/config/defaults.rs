@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{
-    Admin, Auth, Backend, Bridge, Cluster, Config, Drain, Facts, History, Limits, Log, LogFormat, Minority, Networks,
-    Origin, Origins, Server, Size, SocketIo, Store, StoreKind, TlsFiles, Transports,
+    Admin, Auth, Backend, Bridge, Cluster, Config, Drain, History, HostInfo, Limits, Log, LogFormat, Minority,
+    Networks, Origin, Origins, Server, Size, SocketIo, Store, StoreKind, TlsFiles, Transports,
 };
 
 const MIB: u64 = 1 << 20;
@@ -19,7 +19,7 @@ fn loopback(port: u16) -> SocketAddr {
 }
 
 /// The configuration with every key at its default.
-pub(super) fn defaults(facts: &Facts) -> Config {
+pub(super) fn defaults(host: &HostInfo) -> Config {
     Config {
         development: false,
         server: Server {
@@ -30,7 +30,7 @@ pub(super) fn defaults(facts: &Facts) -> Config {
             allowed_origins: Origins::default(),
             trusted_proxies: Networks::default(),
             proxy_protocol: false,
-            shards: facts.cores.clamp(1, 64),
+            shards: host.cores.clamp(1, 64),
             tls: TlsFiles::default(),
         },
         socketio: SocketIo {
@@ -47,7 +47,7 @@ pub(super) fn defaults(facts: &Facts) -> Config {
         },
         admin: Admin::default(),
         cluster: Cluster {
-            node: facts.host_name.clone(),
+            node: host.host_name.clone(),
             ordinal: 0,
             mesh_listen: loopback(3002),
             advertise: None,
@@ -78,7 +78,7 @@ pub(super) fn defaults(facts: &Facts) -> Config {
 }
 
 /// Sets the defaults that depend on other values.
-pub(super) fn settle(config: &mut Config, origins: &BTreeMap<String, Origin>, has_file: bool) {
+pub(super) fn apply_dependent_defaults(config: &mut Config, origins: &BTreeMap<String, Origin>, has_file: bool) {
     let unset = |path: &str| !origins.contains_key(path);
     config.limits.follow_max_payload(config.socketio.max_payload, origins);
     config.development = !has_file && config.server.listen.ip().is_loopback();

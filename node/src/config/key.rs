@@ -13,7 +13,7 @@
 
 mod notes;
 
-pub(super) use self::notes::{Entry, Notes};
+pub(super) use self::notes::{Diagnostics, Entry};
 use super::Config;
 use super::admin::ApiKey;
 use super::auth::Audiences;
@@ -29,13 +29,13 @@ pub struct Key<T: 'static = Config> {
     pub doc: &'static str,
     /// Whether the key is a repeated table instead of a value.
     pub repeats: bool,
-    pub(super) set: fn(&mut T, &Entry, &mut Notes),
-    pub(super) show: fn(&T) -> Shown,
+    pub(super) set: fn(&mut T, &Entry, &mut Diagnostics),
+    pub(super) show: fn(&T) -> Rendered,
 }
 
 /// The value of a key, rendered as text.
 #[derive(Clone, Debug)]
-pub(super) enum Shown {
+pub(super) enum Rendered {
     /// A TOML literal; two quotes for an optional value that is not set.
     Value(String),
     /// The rows of a repeated table.
@@ -47,7 +47,7 @@ pub(super) enum Shown {
 pub(super) struct Line {
     pub(super) path: &'static str,
     pub(super) doc: &'static str,
-    pub(super) shown: Shown,
+    pub(super) shown: Rendered,
 }
 
 /// A row of a repeated table.
@@ -84,8 +84,8 @@ pub(super) fn lines<T>(keys: &'static [Key<T>], target: &T) -> Vec<Line> {
     keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target) }).collect()
 }
 
-fn show_rows<R: Row>(rows: &[R]) -> Shown {
-    Shown::Rows(rows.iter().map(|row| lines(R::KEYS, row)).collect())
+fn show_rows<R: Row>(rows: &[R]) -> Rendered {
+    Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row)).collect())
 }
 
 /// Finds a key by its path.
@@ -135,7 +135,7 @@ const SIMILAR: f64 = 0.85;
 /// The `set` and `show` of a key. With `via`, the value has a type of its own, which maps it to several fields.
 macro_rules! access {
     (set $($field:ident).+) => { |target, entry, notes| notes.set(&mut target.$($field).+, entry) };
-    (show $($field:ident).+) => { |target| Shown::Value(target.$($field).+.literal()) };
+    (show $($field:ident).+) => { |target| Rendered::Value(target.$($field).+.literal()) };
     (set $($field:ident).+, $via:ident) => {
         |target, entry, notes| {
             let mut value = $via::of(target);
@@ -143,7 +143,7 @@ macro_rules! access {
             value.store(target);
         }
     };
-    (show $($field:ident).+, $via:ident) => { |target| Shown::Value($via::of(target).literal()) };
+    (show $($field:ident).+, $via:ident) => { |target| Rendered::Value($via::of(target).literal()) };
 }
 
 macro_rules! keys {

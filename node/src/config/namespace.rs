@@ -27,16 +27,16 @@ pub struct Namespace {
     pub presence: bool,
     /// History retention of its rooms, overriding `[store]`.
     pub history: HistoryRule,
-    /// Who may join rooms; never [`Who::Member`].
-    pub allow_join: Who,
+    /// Who may join rooms; never [`Access::Member`].
+    pub allow_join: Access,
     /// Who may publish to a room.
-    pub allow_publish: Who,
+    pub allow_publish: Access,
     /// Who may read the history of a room.
-    pub allow_history: Who,
+    pub allow_history: Access,
     /// Who may list the members of a room.
-    pub allow_presence: Who,
-    /// Who may publish to the whole namespace; never [`Who::Member`].
-    pub allow_broadcast: Who,
+    pub allow_presence: Access,
+    /// Who may publish to the whole namespace; never [`Access::Member`].
+    pub allow_broadcast: Access,
     /// How events that have no handler are relayed.
     pub relay: Relay,
     /// Which clients get connection state recovery.
@@ -75,11 +75,11 @@ impl Default for Namespace {
             class: Class::Ordered,
             presence: true,
             history: HistoryRule::default(),
-            allow_join: Who::Nobody,
-            allow_publish: Who::Nobody,
-            allow_history: Who::Nobody,
-            allow_presence: Who::Nobody,
-            allow_broadcast: Who::Nobody,
+            allow_join: Access::Nobody,
+            allow_publish: Access::Nobody,
+            allow_history: Access::Nobody,
+            allow_presence: Access::Nobody,
+            allow_broadcast: Access::Nobody,
             relay: Relay::Off,
             recovery: Recovery::Off,
             recovery_window: RECOVERY_WINDOW,
@@ -96,13 +96,13 @@ pub struct RoomRule {
     /// user.
     pub pattern: String,
     /// Overrides [`Namespace::allow_join`].
-    pub allow_join: Option<Who>,
+    pub allow_join: Option<Access>,
     /// Overrides [`Namespace::allow_publish`].
-    pub allow_publish: Option<Who>,
+    pub allow_publish: Option<Access>,
     /// Overrides [`Namespace::allow_history`].
-    pub allow_history: Option<Who>,
+    pub allow_history: Option<Access>,
     /// Overrides [`Namespace::allow_presence`].
-    pub allow_presence: Option<Who>,
+    pub allow_presence: Option<Access>,
     /// History retention of these rooms, overriding the namespace's.
     pub history: HistoryRule,
 }
@@ -125,7 +125,7 @@ impl HistoryRule {
 
 choice! {
     /// An access level: the clients that may perform an action.
-    Who {
+    Access {
         /// No client, unless the handler or a token allows it.
         Nobody = "nobody",
         /// Every connected client.

@@ -41,7 +41,7 @@ impl<T> Namespaces<T> {
         if name.len() > self.name_bytes_max || (self.has_admin_ui && name == ADMIN_UI_NAMESPACE) {
             return None;
         }
-        let (_, entry) = self.patterns.iter().find(|(pattern, _)| pattern.speaks_of(name))?;
+        let (_, entry) = self.patterns.iter().find(|(pattern, _)| pattern.matches_shape(name))?;
         (!name.contains(|c: char| c.is_control() || matches!(c, ',' | '?' | '#'))).then_some(entry)
     }
 

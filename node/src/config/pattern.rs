@@ -57,17 +57,17 @@ impl Pattern {
 
     /// Matches a room for the requesting `user`.
     pub(crate) fn fit(&self, room: &str, user: Option<&str>) -> Fit {
-        if !self.speaks_of(room) {
+        if !self.matches_shape(room) {
             return Fit::No;
         }
-        if self.texts.len() == self.runs.len() || user.is_some_and(|user| self.names(room, user)) {
+        if self.texts.len() == self.runs.len() || user.is_some_and(|user| self.matches_for_user(room, user)) {
             return Fit::Yes;
         }
         Fit::NamesAnother
     }
 
     /// Whether the room matches when `{user}` is treated as `*`.
-    pub(crate) fn speaks_of(&self, room: &str) -> bool {
+    pub(crate) fn matches_shape(&self, room: &str) -> bool {
         let Some((first, more)) = self.texts.split_first() else { return false };
         let Some(mut rest) = room.strip_prefix(first.as_str()) else { return false };
         let Some((last, between)) = more.split_last() else { return rest.is_empty() };
@@ -79,7 +79,7 @@ impl Pattern {
     }
 
     /// Whether the room matches with this user in place of every `{user}`.
-    fn names(&self, room: &str, user: &str) -> bool {
+    fn matches_for_user(&self, room: &str, user: &str) -> bool {
         let (room, user) = (room.as_bytes(), user.as_bytes());
         let Some((first, more)) = self.runs.split_first() else { return false };
         let Some(mut rest) = strip(room, first, user) else { return false };
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_stars_and_the_user_each_mean_what_they_say() {
+    fn literals_wildcards_and_placeholders_match_as_documented() {
         let table = [
             ("a", "a", Fit::Yes),
             ("a", "ab", Fit::No),
@@ -177,30 +177,30 @@ mod tests {
     }
 
     /// A naive reference implementation of pattern matching.
-    fn meant(pattern: &[char], room: &[char], user: &[char]) -> bool {
+    fn reference_match(pattern: &[char], room: &[char], user: &[char]) -> bool {
         if pattern.starts_with(&['{', 'u', 's', 'e', 'r', '}']) {
-            return room.starts_with(user) && meant(&pattern[6..], &room[user.len()..], user);
+            return room.starts_with(user) && reference_match(&pattern[6..], &room[user.len()..], user);
         }
         match (pattern.first(), room.first()) {
             (None, None) => true,
-            (Some('*'), _) => (0..=room.len()).any(|at| meant(&pattern[1..], &room[at..], user)),
-            (Some(a), Some(b)) if a == b => meant(&pattern[1..], &room[1..], user),
+            (Some('*'), _) => (0..=room.len()).any(|at| reference_match(&pattern[1..], &room[at..], user)),
+            (Some(a), Some(b)) if a == b => reference_match(&pattern[1..], &room[1..], user),
             _ => false,
         }
     }
 
     proptest! {
         #[test]
-        fn a_pattern_matches_exactly_what_it_means(
+        fn matching_agrees_with_the_reference_implementation(
             pattern in proptest::collection::vec(prop_oneof![Just("a"), Just("b"), Just("*"), Just("{user}")], 0..6),
             room in "[ab*]{0,8}", user in "[ab*]{1,2}",
         ) {
             let pattern = pattern.concat();
             let chars = |text: &str| text.chars().collect::<Vec<char>>();
-            let expected = meant(&chars(&pattern), &chars(&room), &chars(&user));
+            let expected = reference_match(&chars(&pattern), &chars(&room), &chars(&user));
             let fit = Pattern::new(&pattern).fit(&room, Some(&user));
             prop_assert_eq!(fit == Fit::Yes, expected, "{} {} {}: {:?}", pattern, room, user, fit);
-            let shape = meant(&chars(&pattern.replace("{user}", "*")), &chars(&room), &[]);
+            let shape = reference_match(&chars(&pattern.replace("{user}", "*")), &chars(&room), &[]);
             prop_assert_eq!(fit != Fit::No, shape, "{} {} {}: {:?}", pattern, room, user, fit);
         }
     }

@@ -11,29 +11,33 @@ const OWNER_FILE: &str = "node";
 
 /// A reason why the node cannot start, and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{found}: {to_do}")]
-pub(crate) struct Obstacle {
+#[error("{found}: {remedy}")]
+pub(crate) struct PreflightError {
     pub(crate) found: String,
-    pub(crate) to_do: String,
+    pub(crate) remedy: String,
 }
 
 /// Raises the open file limit to its maximum, because every connection needs a file descriptor.
 ///
 /// # Errors
 /// `limits.connections` is set explicitly and exceeds the open file limit.
-pub(crate) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -> Result<(), Obstacle> {
+pub(crate) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -> Result<(), PreflightError> {
     // If the limit cannot be raised, use the current one.
     let limit = rlimit::increase_nofile_limit(u64::MAX).or_else(|_| rlimit::Resource::NOFILE.get_soft());
-    judge(limit.unwrap_or(u64::MAX), config.limits.connections as u64, origins.contains_key("limits.connections"))
+    check_file_limit(
+        limit.unwrap_or(u64::MAX),
+        config.limits.connections as u64,
+        origins.contains_key("limits.connections"),
+    )
 }
 
-fn judge(limit: u64, connections: u64, written: bool) -> Result<(), Obstacle> {
-    if limit >= connections || !written {
+fn check_file_limit(limit: u64, connections: u64, configured: bool) -> Result<(), PreflightError> {
+    if limit >= connections || !configured {
         return Ok(());
     }
-    Err(Obstacle {
+    Err(PreflightError {
         found: format!("limits.connections is {connections}, and {limit} files may be open, each connection being one"),
-        to_do:
+        remedy:
             "raise the limit (LimitNOFILE= in systemd, ulimit -Hn in a shell, the runtime's for a container), or lower \
                 limits.connections"
                 .to_owned(),
@@ -45,15 +49,15 @@ fn judge(limit: u64, connections: u64, written: bool) -> Result<(), Obstacle> {
 /// # Errors
 /// The directory belongs to another node. Starting with that node's state would mislead peers about which data this
 /// node holds.
-pub(crate) fn volume(config: &Config) -> Result<(), Obstacle> {
+pub(crate) fn volume(config: &Config) -> Result<(), PreflightError> {
     let (dir, ordinal, node) = (&config.store.dir, config.cluster.ordinal, &config.cluster.node);
     let file = dir.join(OWNER_FILE);
     // Read errors are ignored here, because the store reports disk problems.
     let text = if has_volume(config) { fs::read_to_string(&file).unwrap_or_default() } else { String::new() };
     match text.trim_end().split_once(' ') {
-        Some((owner, name)) if owner.parse().is_ok_and(|owner: u16| owner != ordinal) => Err(Obstacle {
+        Some((owner, name)) if owner.parse().is_ok_and(|owner: u16| owner != ordinal) => Err(PreflightError {
             found: format!("{} belongs to node {owner} ({name}), and this is node {ordinal} ({node})", dir.display()),
-            to_do: format!(
+            remedy: format!(
                 "give each node a volume of its own in store.dir; if this node's ordinal has changed \
                  permanently, delete {}",
                 file.display()
@@ -83,10 +87,10 @@ mod tests {
     use crate::config::{Sources, load};
 
     #[test]
-    fn only_a_written_number_of_connections_has_to_fit() {
-        assert_eq!(judge(1_000, 1_000, true), Ok(()));
-        assert_eq!(judge(1_000, 20_000, false), Ok(()));
-        let why = judge(1_000, 1_001, true).unwrap_err();
+    fn only_an_explicit_connection_limit_must_fit_the_file_limit() {
+        assert_eq!(check_file_limit(1_000, 1_000, true), Ok(()));
+        assert_eq!(check_file_limit(1_000, 20_000, false), Ok(()));
+        let why = check_file_limit(1_000, 1_001, true).unwrap_err();
         assert_eq!(why.found, "limits.connections is 1001, and 1000 files may be open, each connection being one");
     }
 

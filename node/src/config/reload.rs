@@ -1,6 +1,6 @@
 //! Configuration reload: which keys a running node applies, and which need a restart.
 //!
-//! To make a key reloadable, take it from `found` in [`renew`], and read it from `Settings` wherever it is used. All
+//! To make a key reloadable, take it from `found` in [`merge_reloadable`], and read it from `Settings` wherever it is used. All
 //! other keys keep their startup values, and [`changes`] lists those that wait for a restart.
 //!
 //! Invariants: the merged configuration is validated as a whole. A namespace keeps its class and recovery mode, and is
@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 
 use super::{
     Auth, Code, Config, Jwt, KEYS, Loaded, Log, Namespace, Problem, Server, SocketIo, Store, check,
-    key::{Line, Shown, lines},
+    key::{Line, Rendered, lines},
 };
 
 /// Returns `running` with the reloadable keys taken from `found`.
 ///
 /// # Errors
 /// The problems of the merged configuration. A restart would apply all of `found`.
-pub(crate) fn renew(running: &Config, found: &Loaded) -> Result<Config, Vec<Problem>> {
+pub(crate) fn merge_reloadable(running: &Config, found: &Loaded) -> Result<Config, Vec<Problem>> {
     let new = found.config.clone();
     let (socketio, jwt) = (running.socketio.clone(), running.auth.jwt.clone());
     let config = Config {
@@ -77,7 +77,7 @@ fn takeovers(running: &[Namespace], renewed: &[Namespace]) -> Vec<Problem> {
 pub(crate) fn changes(before: &Config, after: &Config) -> Vec<String> {
     let flat = |config| {
         let mut values = BTreeMap::new();
-        lines(KEYS, config).iter().for_each(|line| note(&mut values, "", line));
+        lines(KEYS, config).iter().for_each(|line| flatten(&mut values, "", line));
         values
     };
     let (before, after) = (flat(before), flat(after));
@@ -93,20 +93,20 @@ pub(crate) fn changes(before: &Config, after: &Config) -> Vec<String> {
 }
 
 /// Flattens a key into `values`. Each row of a repeated table adds a `None` entry for itself, plus its keys.
-fn note(values: &mut BTreeMap<String, Option<String>>, above: &str, line: &Line) {
+fn flatten(values: &mut BTreeMap<String, Option<String>>, above: &str, line: &Line) {
     let path = format!("{above}{}", line.path);
     match &line.shown {
-        Shown::Value(literal) => {
+        Rendered::Value(literal) => {
             values.insert(path, Some(literal.clone()));
         }
-        Shown::Rows(rows) => {
+        Rendered::Rows(rows) => {
             for row in rows {
                 let name = row.iter().find_map(|line| match &line.shown {
-                    Shown::Value(literal) if matches!(line.path, "name" | "pattern" | "key_file") => Some(literal),
-                    Shown::Value(_) | Shown::Rows(_) => None,
+                    Rendered::Value(literal) if matches!(line.path, "name" | "pattern" | "key_file") => Some(literal),
+                    Rendered::Value(_) | Rendered::Rows(_) => None,
                 });
                 let row_path = format!("{path}[{}]", name.map_or("", String::as_str));
-                row.iter().for_each(|line| note(values, &format!("{row_path}."), line));
+                row.iter().for_each(|line| flatten(values, &format!("{row_path}."), line));
                 values.insert(row_path, None);
             }
         }
@@ -127,32 +127,32 @@ mod tests {
     /// Returns the changes that a reload applies, and those that need a restart.
     fn renewed(before: &str, after: &str) -> (Vec<String>, Vec<String>) {
         let (before, after) = (loaded(before).config, loaded(after));
-        let now = renew(&before, &after).unwrap_or_else(|problems| panic!("{problems:?}"));
+        let now = merge_reloadable(&before, &after).unwrap_or_else(|problems| panic!("{problems:?}"));
         (changes(&before, &now), changes(&now, &after.config))
     }
 
     #[test]
-    fn what_can_change_does_and_the_rest_is_named() {
+    fn reloadable_keys_are_applied_and_the_others_are_listed() {
         let before = "[server]\nshards = 1\n[limits]\nper_ip = 1\nname_bytes = 100";
         let after = "[server]\nshards = 2\n[limits]\nper_ip = 2\nname_bytes = 200\n[log]\nfilter = \"debug\"";
-        let (taken, waits) = renewed(before, after);
-        assert_eq!(taken, ["limits.per_ip = 2", "log.filter = \"debug\""]);
-        assert_eq!(waits, ["limits.name_bytes = 200", "server.shards = 2"]);
+        let (applied, pending) = renewed(before, after);
+        assert_eq!(applied, ["limits.per_ip = 2", "log.filter = \"debug\""]);
+        assert_eq!(pending, ["limits.name_bytes = 200", "server.shards = 2"]);
         assert_eq!(renewed(before, before), (vec![], vec![]));
     }
 
     #[test]
-    fn namespaces_get_other_rules_and_come_but_neither_turn_into_others_nor_go() {
+    fn a_reload_adds_namespaces_and_rules_but_keeps_classes_and_removed_namespaces() {
         let before = "[[namespace]]\nname = \"/\"\nallow_join = \"nobody\"\n[[namespace]]\nname = \"/old\"";
         let after = "[[namespace]]\nname = \"/new\"\n[[namespace]]\nname = \"/\"\nallow_join = \"anonymous\"\nclass = \"ephemeral\"\n[[namespace.rooms]]\npattern = \"a\"\nallow_join = \"nobody\"";
-        let (taken, waits) = renewed(before, after);
+        let (applied, pending) = renewed(before, after);
         let expected = [
             "namespace[\"/\"].allow_join = \"anonymous\"",
             "namespace[\"/\"].rooms[\"a\"] is new",
             "namespace[\"/new\"] is new",
         ];
-        assert_eq!(taken, expected);
-        assert_eq!(waits, ["namespace[\"/\"].class = \"ephemeral\"", "namespace[\"/old\"] is gone"]);
+        assert_eq!(applied, expected);
+        assert_eq!(pending, ["namespace[\"/\"].class = \"ephemeral\"", "namespace[\"/old\"] is gone"]);
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
         let before = "[[namespace]]\nname = \"/tenant-*\"";
         let add = |name: &str, class: &str| {
             let after = format!("{before}\n[[namespace]]\nname = \"{name}\"\nclass = \"{class}\"");
-            renew(&loaded(before).config, &loaded(&after))
+            merge_reloadable(&loaded(before).config, &loaded(&after))
         };
         for name in ["/tenant-1", "/tenant-eu-*", "/*-cursors"] {
             assert!(add(name, "ordered").is_ok(), "{name}");
@@ -172,9 +172,9 @@ mod tests {
     }
 
     #[test]
-    fn two_good_files_that_do_not_fit_together_change_nothing() {
+    fn a_reload_is_refused_if_the_merged_configuration_is_invalid() {
         let before = "[server]\nproxy_protocol = true\ntrusted_proxies = [\"10.0.0.0/8\"]";
-        let problems = renew(&loaded(before).config, &loaded("")).unwrap_err();
+        let problems = merge_reloadable(&loaded(before).config, &loaded("")).unwrap_err();
         assert!(problems[0].message.contains("server.proxy_protocol"), "{problems:?}");
     }
 }

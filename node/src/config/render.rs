@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::defaults::defaults;
-use super::key::{Line, Shown, lines};
-use super::{Admin, ApiKey, Channel, Config, Facts, KEYS, Loaded, Namespace, Origin, Role, RoomRule};
+use super::key::{Line, Rendered, lines};
+use super::{Admin, ApiKey, Channel, Config, HostInfo, KEYS, Loaded, Namespace, Origin, Role, RoomRule};
 
 /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
 pub fn show(loaded: &Loaded, origin: bool) -> String {
-    let pieces = pieces(lines(KEYS, &loaded.config));
+    let pieces = toml_lines(lines(KEYS, &loaded.config));
     let width = pieces.iter().map(|piece| piece.text.chars().count()).max().unwrap_or(0);
     layout(&pieces, |piece| match piece.kind {
         Kind::Value | Kind::Row if origin => {
@@ -25,8 +25,8 @@ pub fn show(loaded: &Loaded, origin: bool) -> String {
 
 /// The effective configuration as a JSON object from path to `{value, origin}`. Sizes and durations are strings.
 pub fn show_json(loaded: &Loaded) -> Value {
-    let pieces = pieces(lines(KEYS, &loaded.config)).into_iter().filter(|piece| piece.kind == Kind::Value);
-    let entry = |piece: Piece| {
+    let pieces = toml_lines(lines(KEYS, &loaded.config)).into_iter().filter(|piece| piece.kind == Kind::Value);
+    let entry = |piece: TomlLine| {
         let origin = origin_of(&loaded.origins, &piece.path);
         (piece.path, json!({ "value": json_of(&piece.literal), "origin": origin }))
     };
@@ -43,7 +43,7 @@ pub fn example() -> String {
     let key = ApiKey { role: Role::Publish, key_file: "/run/secrets/starling-backend.key".into() };
     let mut config = Config { namespaces: vec![namespace], admin: Admin { keys: vec![key], ui: false }, ..typical() };
     config.bridge.redis.channels = vec![Channel { name: "news".to_owned(), ..Channel::default() }];
-    let body = layout(&pieces(lines(KEYS, &config)), |piece| {
+    let body = layout(&toml_lines(lines(KEYS, &config)), |piece| {
         let doc: String = piece.doc.lines().map(|line| format!("# {line}\n")).collect();
         let is_needed = piece.kind == Kind::Section || ["namespace[0]", "namespace[0].name"].contains(&&*piece.path);
         format!("{doc}{}{}\n", if is_needed { "" } else { "#" }, piece.text)
@@ -79,14 +79,14 @@ struct Variable {
 fn variables() -> impl Iterator<Item = Variable> {
     let shown = lines(KEYS, &typical());
     KEYS.iter().zip(shown).filter_map(|(key, line)| match line.shown {
-        Shown::Value(literal) => Some(Variable { name: key.variable(), path: key.path, doc: key.doc, literal }),
-        Shown::Rows(_) => None,
+        Rendered::Value(literal) => Some(Variable { name: key.variable(), path: key.path, doc: key.doc, literal }),
+        Rendered::Rows(_) => None,
     })
 }
 
 /// The defaults for an example host, so that the output does not depend on this machine.
 fn typical() -> Config {
-    defaults(&Facts { host_name: "starling-0".to_owned(), cores: 2 })
+    defaults(&HostInfo { host_name: "starling-0".to_owned(), cores: 2 })
 }
 
 /// Converts a TOML literal to environment syntax: no quotes, and lists separated by commas.
@@ -104,7 +104,7 @@ fn origin_of(origins: &BTreeMap<String, Origin>, path: &str) -> String {
 }
 
 /// One line of a rendered TOML file.
-struct Piece {
+struct TomlLine {
     kind: Kind,
     /// The key path with row indexes, as in `Loaded::origins`.
     path: String,
@@ -123,15 +123,15 @@ enum Kind {
     Value,
 }
 
-fn pieces(lines: Vec<Line>) -> Vec<Piece> {
+fn toml_lines(lines: Vec<Line>) -> Vec<TomlLine> {
     let mut out = Vec::new();
     let mut current = "";
     for line in lines {
         let (section, name) = line.path.split_once('.').unwrap_or(("", line.path));
-        if section != current && matches!(line.shown, Shown::Value(_)) {
+        if section != current && matches!(line.shown, Rendered::Value(_)) {
             current = section;
             let text = format!("[{section}]");
-            out.push(Piece { kind: Kind::Section, path: section.to_owned(), doc: "", literal: String::new(), text });
+            out.push(TomlLine { kind: Kind::Section, path: section.to_owned(), doc: "", literal: String::new(), text });
         }
         push(&mut out, line.path.to_owned(), name, line.path, &line);
     }
@@ -139,17 +139,17 @@ fn pieces(lines: Vec<Line>) -> Vec<Piece> {
 }
 
 /// Appends the output lines for the key at `path`. `table` is the header to use if the key is a repeated table.
-fn push(out: &mut Vec<Piece>, path: String, name: &str, table: &str, line: &Line) {
+fn push(out: &mut Vec<TomlLine>, path: String, name: &str, table: &str, line: &Line) {
     match &line.shown {
-        Shown::Value(literal) => {
+        Rendered::Value(literal) => {
             let text = format!("{name} = {literal}");
-            out.push(Piece { kind: Kind::Value, path, doc: line.doc, literal: literal.clone(), text });
+            out.push(TomlLine { kind: Kind::Value, path, doc: line.doc, literal: literal.clone(), text });
         }
-        Shown::Rows(rows) => {
+        Rendered::Rows(rows) => {
             for (number, row) in rows.iter().enumerate() {
                 let (path, text) = (format!("{path}[{number}]"), format!("[[{table}]]"));
                 let doc = if number == 0 { line.doc } else { "" };
-                out.push(Piece { kind: Kind::Row, path: path.clone(), doc, literal: String::new(), text });
+                out.push(TomlLine { kind: Kind::Row, path: path.clone(), doc, literal: String::new(), text });
                 for line in row {
                     push(out, format!("{path}.{}", line.path), line.path, &format!("{table}.{}", line.path), line);
                 }
@@ -159,9 +159,9 @@ fn push(out: &mut Vec<Piece>, path: String, name: &str, table: &str, line: &Line
 }
 
 /// Joins the lines, with an empty line before every table except the first.
-fn layout(pieces: &[Piece], print: impl Fn(&Piece) -> String) -> String {
+fn layout(toml_lines: &[TomlLine], print: impl Fn(&TomlLine) -> String) -> String {
     let mut out = String::new();
-    for piece in pieces {
+    for piece in toml_lines {
         if !out.is_empty() && piece.kind != Kind::Value {
             out.push('\n');
         }

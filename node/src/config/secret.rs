@@ -25,7 +25,7 @@ const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// A message that names the file and why it is not a usable key.
 pub fn read_key_file(path: &Path) -> Result<Vec<u8>, String> {
     let key = read_trimmed(path)?;
-    judge_key(&key).map_err(|why| format!("{} {why}", path.display()))?;
+    check_key(&key).map_err(|why| format!("{} {why}", path.display()))?;
     Ok(key)
 }
 
@@ -44,7 +44,7 @@ fn read_trimmed(path: &Path) -> Result<Vec<u8>, String> {
 ///
 /// # Errors
 /// The reason. It continues a sentence that begins with the key's source.
-pub(crate) fn judge_key(key: &[u8]) -> Result<(), String> {
+pub(crate) fn check_key(key: &[u8]) -> Result<(), String> {
     if key.len() < KEY_BYTES_MIN {
         return Err(format!("holds {} bytes, a key needs {KEY_BYTES_MIN}", key.len()));
     }

@@ -8,7 +8,7 @@ use std::io::Read;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::key::{self, Entry, KEYS, Notes};
+use super::key::{self, Diagnostics, Entry, KEYS};
 use super::value::{Node, Raw, Table};
 use super::{Code, Config, Origin, Problem, encoding, environment};
 
@@ -23,7 +23,7 @@ pub struct Sources {
     /// Flags that were given.
     pub flags: Vec<Flag>,
     /// Properties of the host.
-    pub facts: Facts,
+    pub facts: HostInfo,
 }
 
 /// The result of reading a configuration file.
@@ -57,12 +57,12 @@ impl Sources {
     #[cfg(test)]
     pub(crate) fn of_text(text: Option<&str>) -> Sources {
         let file = text.map(|text| File { name: "test".to_owned(), text: Ok(text.to_owned()) });
-        let facts = Facts { host_name: "test".to_owned(), cores: 1 };
+        let facts = HostInfo { host_name: "test".to_owned(), cores: 1 };
         Sources { file, environment: Vec::new(), flags: Vec::new(), facts }
     }
 
     /// Returns the same sources with the file read again.
-    pub(crate) fn again(&self) -> Sources {
+    pub(crate) fn reread(&self) -> Sources {
         Sources { file: self.file.as_ref().map(|file| File::read(file.name.clone())), ..self.clone() }
     }
 }
@@ -80,7 +80,7 @@ pub struct Flag {
 
 /// Properties of the host from which defaults are derived.
 #[derive(Clone, Debug)]
-pub struct Facts {
+pub struct HostInfo {
     /// The host name.
     pub host_name: String,
     /// Usable cores, at least 1.
@@ -88,36 +88,36 @@ pub struct Facts {
 }
 
 /// Applies all sources to `config`. Returns `false` if the file could not be read, so that its values are unknown.
-pub(super) fn apply(sources: &Sources, config: &mut Config, notes: &mut Notes) -> bool {
-    let readable = sources.file.as_ref().is_none_or(|file| read_file(file, config, notes));
-    read_environment(&sources.environment, config, notes);
+pub(super) fn apply(sources: &Sources, config: &mut Config, diagnostics: &mut Diagnostics) -> bool {
+    let readable = sources.file.as_ref().is_none_or(|file| read_file(file, config, diagnostics));
+    read_environment(&sources.environment, config, diagnostics);
     for flag in &sources.flags {
         let origin = Origin::Flag(flag.name);
         if let Some(key) = key::find(KEYS, flag.path) {
-            (key.set)(config, &Entry { path: key.path.to_owned(), raw: flag.raw.clone(), origin }, notes);
+            (key.set)(config, &Entry { path: key.path.to_owned(), raw: flag.raw.clone(), origin }, diagnostics);
         }
     }
     readable
 }
 
-fn read_environment(variables: &[(String, String)], config: &mut Config, notes: &mut Notes) {
+fn read_environment(variables: &[(String, String)], config: &mut Config, diagnostics: &mut Diagnostics) {
     for (name, value) in variables {
         match environment::read(name, value) {
             Ok(Some((key, raw))) => {
                 let origin = Origin::Environment(name.clone());
-                (key.set)(config, &Entry { path: key.path.to_owned(), raw, origin }, notes);
+                (key.set)(config, &Entry { path: key.path.to_owned(), raw, origin }, diagnostics);
             }
             Ok(None) => {}
-            Err(problem) => notes.problems.push(problem),
+            Err(problem) => diagnostics.problems.push(problem),
         }
     }
 }
 
-fn read_file(file: &File, config: &mut Config, notes: &mut Notes) -> bool {
+fn read_file(file: &File, config: &mut Config, diagnostics: &mut Diagnostics) -> bool {
     let text = match &file.text {
         Ok(text) => text,
         Err(reason) => {
-            notes.problems.push(Problem::new(Code::Unreadable, format!("cannot read {}: {reason}", file.name)));
+            diagnostics.problems.push(Problem::new(Code::Unreadable, format!("cannot read {}: {reason}", file.name)));
             return false;
         }
     };
@@ -130,12 +130,12 @@ fn read_file(file: &File, config: &mut Config, notes: &mut Notes) -> bool {
         let message = format!("not TOML: {}", error.message());
         let line = origin.as_ref().and_then(|origin| text.lines().nth(origin.place().0.saturating_sub(1)));
         let hint = line.and_then(encoding::lookalike);
-        notes.problems.push(Problem { hint, ..Problem::new(Code::Syntax, message).at(origin.as_ref()) });
+        diagnostics.problems.push(Problem { hint, ..Problem::new(Code::Syntax, message).at(origin.as_ref()) });
         return false;
     }
-    notes.read_table(config, KEYS, ("", ""), &nodes(table.get_ref(), &origin));
+    diagnostics.read_table(config, KEYS, ("", ""), &nodes(table.get_ref(), &origin));
     // The parser sorts keys by name. Report problems in line order instead.
-    notes.problems.sort_by_key(|problem| problem.origin.as_ref().map_or((0, 0), Origin::place));
+    diagnostics.problems.sort_by_key(|problem| problem.origin.as_ref().map_or((0, 0), Origin::place));
     true
 }
 

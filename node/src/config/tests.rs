@@ -12,13 +12,13 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn facts() -> Facts {
-    Facts { host_name: "starling-7".to_owned(), cores: 2 }
+fn host_info() -> HostInfo {
+    HostInfo { host_name: "starling-7".to_owned(), cores: 2 }
 }
 
 fn sources(text: Option<&str>) -> Sources {
     let file = text.map(|text| File { name: "s.toml".to_owned(), text: Ok(text.to_owned()) });
-    Sources { file, environment: Vec::new(), flags: Vec::new(), facts: facts() }
+    Sources { file, environment: Vec::new(), flags: Vec::new(), facts: host_info() }
 }
 
 /// Loads a file, and adds the required namespace if the text has none.
@@ -351,7 +351,7 @@ const REFUSED_NAMESPACES: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn each_mistake_about_namespaces_is_one_line_with_its_place() {
+fn each_namespace_mistake_is_one_line_with_its_position() {
     for (text, expected) in REFUSED_NAMESPACES {
         assert_eq!(
             from_file(&format!("[[namespace]]\nname = \"/\"\n{text}")).expect_err(text),
@@ -368,7 +368,7 @@ fn each_mistake_about_namespaces_is_one_line_with_its_place() {
 }
 
 #[test]
-fn outside_development_a_namespace_must_be_written() {
+fn outside_development_a_namespace_must_be_configured() {
     let expected = "error[C021]: no [[namespace]] is written, so that no client could connect (write one in a file, \
                     starling config init shows how; without a file, listen on loopback)";
     assert_eq!(lines(&load(&sources(Some(""))).unwrap_err()), [expected]);
@@ -383,13 +383,13 @@ fn outside_development_a_namespace_must_be_written() {
 }
 
 #[test]
-fn a_namespace_allows_nothing_that_is_not_written() {
+fn a_namespace_denies_everything_by_default() {
     let config = from_file("[[namespace]]\nname = \"/\"").unwrap().config;
     assert_eq!(config.namespaces, [Namespace { name: "/".to_owned(), ..Namespace::default() }]);
     let Namespace { allow_join, allow_publish, allow_history, allow_presence, allow_broadcast, .. } =
         config.namespaces[0];
     let all = [allow_join, allow_publish, allow_history, allow_presence, allow_broadcast];
-    assert_eq!(all, [Who::Nobody; 5]);
+    assert_eq!(all, [Access::Nobody; 5]);
 }
 
 const TWO_NAMESPACES: &str = "[[namespace]]\nname = \"/\"\nallow_join = \"anonymous\"\nrelay = \"sender_rooms\"\n\
@@ -398,14 +398,14 @@ const TWO_NAMESPACES: &str = "[[namespace]]\nname = \"/\"\nallow_join = \"anonym
     rooms = [{pattern = \"a\"}, {pattern = \"b*\", allow_join = \"authenticated\"}]\n";
 
 #[test]
-fn namespaces_and_their_rooms_are_read_with_their_places() {
+fn namespaces_and_room_rules_are_read_with_their_origins() {
     let loaded = from_file(TWO_NAMESPACES).unwrap();
     let [first, second] = &loaded.config.namespaces[..] else { panic!("two namespaces") };
-    assert_eq!((first.allow_join, first.relay, first.presence), (Who::Anonymous, Relay::SenderRooms, true));
+    assert_eq!((first.allow_join, first.relay, first.presence), (Access::Anonymous, Relay::SenderRooms, true));
     let store = &loaded.config.store.history;
     assert_eq!(first.history.within(store), History { size: 50, ttl: store.ttl });
     let inbox = &first.rooms[0];
-    assert_eq!((inbox.allow_join, inbox.allow_publish), (None, Some(Who::Authenticated)));
+    assert_eq!((inbox.allow_join, inbox.allow_publish), (None, Some(Access::Authenticated)));
     let kept = inbox.history.within(&first.history.within(store));
     assert_eq!(kept, History { size: 50, ttl: Duration::from_secs(3600) });
     assert_eq!((second.class, second.presence, second.rooms.len()), (Class::Ephemeral, false, 2));
@@ -416,7 +416,7 @@ fn namespaces_and_their_rooms_are_read_with_their_places() {
 }
 
 #[test]
-fn each_mistake_in_a_file_is_one_line_with_its_place() {
+fn each_mistake_in_a_file_is_one_line_with_its_position() {
     for (text, expected) in REFUSED {
         assert_eq!(from_file(text).expect_err(text), [*expected], "\n{text}\n");
     }
@@ -493,7 +493,7 @@ fn the_environment_reaches_nested_keys_and_lists() {
 }
 
 #[test]
-fn without_a_file_a_node_serves_loopback_and_invites_to_try() {
+fn without_a_file_a_node_uses_development_defaults_on_loopback() {
     let config = load(&sources(None)).unwrap().config;
     assert!(config.development && config.server.demo && config.server.allowed_origins.any && config.auth.anonymous);
     for address in [config.server.listen, config.server.admin_listen, config.cluster.mesh_listen] {
@@ -504,7 +504,7 @@ fn without_a_file_a_node_serves_loopback_and_invites_to_try() {
 }
 
 #[test]
-fn a_public_address_is_safe_with_tokens_and_lets_nobody_in_without_one() {
+fn a_public_address_with_token_keys_requires_a_token() {
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("jwt.key");
     fs::write(&key, "a secret of tests, 32 bytes or longer").unwrap();
@@ -532,7 +532,7 @@ fn a_file_or_a_public_address_ends_development() {
 }
 
 #[test]
-fn a_stop_that_might_not_be_over_when_the_node_is_killed_is_refused() {
+fn a_grace_period_shorter_than_the_shutdown_is_refused() {
     let drain = |grace: &str| from_file(&format!("drain = {{window = \"60s\", delay = \"3s\", grace = \"{grace}\"}}"));
     let why = drain("102s").unwrap_err();
     assert_eq!(why.len(), 1);
@@ -571,7 +571,7 @@ fn a_cluster_needs_a_key_numbers_and_seeds_that_can_be_reached() {
 }
 
 #[test]
-fn a_key_is_what_is_left_between_white_space_and_long_enough() {
+fn a_key_is_trimmed_and_must_be_long_and_varied() {
     let read = |bytes: &[u8]| read_key_file(key_file(bytes).path());
     assert_eq!(read(b"  0123456789abcdef0123456789abcdef\r\n").unwrap(), b"0123456789abcdef0123456789abcdef");
     assert!(read(b"0123456789abcdef0123456789abcde\n\n\n\n").unwrap_err().contains("holds 31 bytes"));
@@ -581,7 +581,7 @@ fn a_key_is_what_is_left_between_white_space_and_long_enough() {
 }
 
 #[test]
-fn a_secret_that_everybody_can_read_is_a_warning() {
+fn a_world_readable_secret_is_a_warning() {
     let key = key_file(b"0123456789abcdef0123456789abcdef");
     let load = || from_file(&format!("[cluster]\nkey_file = \"{}\"", key.path().display())).unwrap();
     for (mode, warnings) in [(0o600, 0), (0o640, 0), (0o604, 1), (0o644, 1)] {
@@ -618,7 +618,7 @@ fn origins_are_compared_exactly() {
 }
 
 #[test]
-fn what_show_prints_is_a_file_with_the_same_meaning() {
+fn the_output_of_show_loads_as_the_same_configuration() {
     let text =
         "[server]\nlisten = \"[::1]:9\"\nallowed_origins = [\"*\", \"https://a\"]\n[store]\nhistory.ttl = \"1h 30m\"";
     let loaded = from_file(text).unwrap();
@@ -657,15 +657,15 @@ fn the_example_file_is_current_and_every_line_of_it_is_the_default() {
 }
 
 #[test]
-fn the_admin_ui_shares_its_namespace_with_nobody() {
+fn the_admin_ui_namespace_is_reserved() {
     let dir = tempfile::tempdir().unwrap();
     let key_file = dir.path().join("api.key");
     fs::write(&key_file, "0123456789abcdefghijklmnopqrstuvwxyz").unwrap();
     let keys = format!("[admin]\nui = true\nkeys = [{{key_file = {key_file:?}}}]\n");
     assert!(from_file(&keys).unwrap().config.admin.ui);
     let problems = from_file(&format!("{keys}[[namespace]]\nname = \"/admin\"")).unwrap_err();
-    let told = problems.iter().any(|problem| problem.to_string().contains("takes the namespace \"/admin\""));
-    assert!(told, "{problems:?}");
+    let reported = problems.iter().any(|problem| problem.to_string().contains("takes the namespace \"/admin\""));
+    assert!(reported, "{problems:?}");
 }
 
 #[test]
@@ -688,12 +688,12 @@ fn every_key_is_documented_unique_and_reachable_by_its_variable() {
 
 proptest! {
     #[test]
-    fn no_file_ends_the_process(text in "(\\[|\\]|=|\"|\n|[a-z_.]{0,9}|server|listen|history|[0-9{},#']){0,40}") {
+    fn no_file_causes_a_panic(text in "(\\[|\\]|=|\"|\n|[a-z_.]{0,9}|server|listen|history|[0-9{},#']){0,40}") {
         let _ = load(&sources(Some(&text)));
     }
 
     #[test]
-    fn no_variable_ends_the_process(key in 0..KEYS.len(), value in "\\PC{0,24}") {
+    fn no_variable_causes_a_panic(key in 0..KEYS.len(), value in "\\PC{0,24}") {
         let _ = from_environment(&KEYS[key].variable(), &value);
     }
 

@@ -17,7 +17,7 @@ use ring::{
 use serde::Deserialize;
 
 use crate::{
-    config::{Algorithm, Jwt, KeySet, judge_key, previous_of, read_key_file},
+    config::{Algorithm, Jwt, KeySet, check_key, previous_of, read_key_file},
     util::key_file::{BOM, read_pem, read_text},
 };
 
@@ -30,7 +30,7 @@ pub(crate) struct Keys {
 }
 
 /// The result of reading keys. A running node uses the keys even if there is a problem, which it logs.
-pub(crate) struct Found {
+pub(crate) struct LoadedKeys {
     pub(crate) keys: Keys,
     /// Why the set has no usable key, or why one was skipped.
     pub(crate) problem: Option<String>,
@@ -70,25 +70,25 @@ impl Keys {
     }
 
     /// Rereads the key files of a running node.
-    pub(crate) fn reread(jwt: &Jwt) -> Result<Found, String> {
+    pub(crate) fn reread(jwt: &Jwt) -> Result<LoadedKeys, String> {
         let algorithm = jwt.algorithm;
         if let Some(KeySet::File(path)) = &jwt.jwks {
-            return Found::in_set(&read_text(path)?, algorithm, &path.display().to_string());
+            return LoadedKeys::in_set(&read_text(path)?, algorithm, &path.display().to_string());
         }
         let Some(path) = &jwt.key_file else {
-            return Ok(Found { keys: Keys { algorithm, keys: None }, problem: None });
+            return Ok(LoadedKeys { keys: Keys { algorithm, keys: None }, problem: None });
         };
         let mut keys = of_file(path, algorithm)?;
         if let Some(previous) = previous_of(path) {
             keys.extend(of_file(&previous, algorithm)?);
         }
-        Ok(Found { keys: Keys { algorithm, keys: Some(keys) }, problem: None })
+        Ok(LoadedKeys { keys: Keys { algorithm, keys: Some(keys) }, problem: None })
     }
 
     /// Parses a JSON Web Key Set and keeps the keys for `algorithm`.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn of_set(text: &[u8], algorithm: Algorithm) -> Result<Keys, String> {
-        Found::in_set(text, algorithm, "the set")?.complete()
+        LoadedKeys::in_set(text, algorithm, "the set")?.complete()
     }
 
     /// Whether the issuer's set has not been fetched yet.
@@ -121,7 +121,7 @@ impl Keys {
             return Err(Unverified::UnknownKey);
         }
         let method = method(self.algorithm);
-        let is_signed = self.candidates(name).any(|key| key.signed(&method, signed, signature));
+        let is_signed = self.candidates(name).any(|key| key.verifies(&method, signed, signature));
         if is_signed { Ok(()) } else { Err(Unverified::Signature) }
     }
 
@@ -136,15 +136,15 @@ impl Keys {
     }
 }
 
-impl Found {
+impl LoadedKeys {
     /// Parses a JSON Web Key Set. `source` names it in messages.
-    pub(crate) fn in_set(text: &[u8], algorithm: Algorithm, source: &str) -> Result<Found, String> {
+    pub(crate) fn in_set(text: &[u8], algorithm: Algorithm, source: &str) -> Result<LoadedKeys, String> {
         let set: Set = serde_json::from_slice(text.strip_prefix(BOM).unwrap_or(text))
             .map_err(|error| format!("{source} is not a JSON Web Key Set: {error}"))?;
         let (mut keys, mut problem) = (Vec::new(), None);
         for jwk in set.keys.iter().filter_map(|jwk| Jwk::deserialize(jwk).ok()) {
             let Some(bytes) = jwk.bytes_for(algorithm) else { continue };
-            match algorithm.is_symmetric().then(|| judge_key(&bytes)) {
+            match algorithm.is_symmetric().then(|| check_key(&bytes)) {
                 Some(Err(why)) => {
                     problem = Some(format!("{source} has a key {:?} that {why}", jwk.kid.unwrap_or_default()));
                 }
@@ -153,7 +153,7 @@ impl Found {
         }
         let problem =
             problem.or_else(|| keys.is_empty().then(|| format!("{source} holds no key for {}", algorithm.as_str())));
-        Ok(Found { keys: Keys { algorithm, keys: Some(keys) }, problem })
+        Ok(LoadedKeys { keys: Keys { algorithm, keys: Some(keys) }, problem })
     }
 
     /// Returns the keys, or the problem as an error.
@@ -163,7 +163,7 @@ impl Found {
 }
 
 impl Key {
-    fn signed(&self, method: &Method, message: &[u8], signature: &[u8]) -> bool {
+    fn verifies(&self, method: &Method, message: &[u8], signature: &[u8]) -> bool {
         match method {
             Method::Secret(algorithm) => {
                 hmac::verify(&hmac::Key::new(*algorithm, &self.bytes), message, signature).is_ok()
@@ -194,11 +194,13 @@ fn method(algorithm: Algorithm) -> Method {
 
 /// Reads the secret or the public keys in a file.
 fn of_file(path: &Path, algorithm: Algorithm) -> Result<Vec<Key>, String> {
-    let (name, word) = (path.display(), algorithm.as_str());
+    let (name, algorithm_name) = (path.display(), algorithm.as_str());
     let keys = if algorithm.is_symmetric() {
         // A public key is known to everyone, so it must never be accepted as the secret.
         if let Some(kind) = public_key::recognize(&read_text(path)?) {
-            return Err(format!("{name} holds {kind}, and {word} needs a secret; is auth.jwt.algorithm another one?"));
+            return Err(format!(
+                "{name} holds {kind}, and {algorithm_name} needs a secret; is auth.jwt.algorithm another one?"
+            ));
         }
         vec![read_key_file(path)?]
     } else {
@@ -232,7 +234,7 @@ struct Jwk {
 impl Jwk {
     /// The key in the encoding that `algorithm` needs. `None` if the key is for another algorithm or another use.
     fn bytes_for(&self, algorithm: Algorithm) -> Option<Vec<u8>> {
-        let other = |said: &Option<String>, wanted: &str| said.as_deref().is_some_and(|said| said != wanted);
+        let other = |actual: &Option<String>, wanted: &str| actual.as_deref().is_some_and(|actual| actual != wanted);
         if other(&self.usage, "sig") || other(&self.alg, algorithm.as_str()) {
             return None;
         }

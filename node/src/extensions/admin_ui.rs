@@ -28,38 +28,38 @@ use crate::{
     api::Keys,
     config::{ADMIN_UI_NAMESPACE, Role},
     shard::handler::{
-        Ack, Admission, Args, Code, Decision, Departure, Event, Handled, Handler, Handshake, Identity, Later, Layer,
-        Message, Node, Publish, Reached, Refused, Reply, Socket, Speech,
+        Ack, Admission, Args, BulkResult, Code, Decision, Deferred, DisconnectReason, Emitter, Event, Handled, Handler,
+        Handshake, Identity, Layer, Message, Node, Publish, Refused, Reply, Socket,
     },
     util::clock,
 };
 
-pub(crate) use poller::attend;
+pub(crate) use poller::serve_pages;
 
 /// The lifetime of a session token, in seconds.
-const PASS_S: u64 = 12 * 60 * 60;
+const SESSION_SECONDS: u64 = 12 * 60 * 60;
 /// How long nodes have to reply to a command or a listing.
-const PATIENCE: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The handler of the Admin UI's namespace.
 pub(crate) struct AdminUi {
     keys: Arc<Keys>,
-    visits: Arc<Visits>,
+    visits: Arc<AdminUiClients>,
     /// The handler for all other namespaces.
     others: Arc<dyn Handler>,
 }
 
 /// The newly connected pages, and the signal that wakes the polling task.
 #[derive(Default)]
-pub(crate) struct Visits {
-    newcomers: Mutex<Vec<String>>,
-    look: Notify,
+pub(crate) struct AdminUiClients {
+    new_sockets: Mutex<Vec<String>>,
+    refresh: Notify,
 }
 
 /// The page's `auth` object. Its user name is ignored, because API keys have none.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown {
+struct Credentials {
     password: Option<String>,
     session_id: Option<String>,
 }
@@ -67,34 +67,34 @@ struct Shown {
 /// The arguments of `join` and `leave`: namespace, room, and a socket id or room that selects the sockets (`None` for
 /// all).
 #[derive(Deserialize)]
-struct Move(String, String, #[serde(default)] Option<String>);
+struct RoomArgs(String, String, #[serde(default)] Option<String>);
 
 /// The arguments of `_disconnect`: namespace, whether to close the connection, and a socket id or room that selects the
 /// sockets.
 #[derive(Deserialize)]
-struct SendAway(String, bool, #[serde(default)] Option<String>);
+struct DisconnectArgs(String, bool, #[serde(default)] Option<String>);
 
 impl AdminUi {
-    pub(crate) fn new(keys: Arc<Keys>, visits: Arc<Visits>, others: Arc<dyn Handler>) -> AdminUi {
+    pub(crate) fn new(keys: Arc<Keys>, visits: Arc<AdminUiClients>, others: Arc<dyn Handler>) -> AdminUi {
         AdminUi { keys, visits, others }
     }
 
     /// Authenticates a page by API key or session token, and stores the session token in the identity's data.
     fn identity(&self, auth: Option<&str>) -> Result<Identity, Refused> {
-        let shown: Shown = auth.and_then(|auth| serde_json::from_str(auth).ok()).unwrap_or_default();
+        let credentials: Credentials = auth.and_then(|auth| serde_json::from_str(auth).ok()).unwrap_or_default();
         let now_s = clock::wall_ms() / 1_000;
-        let known = shown.session_id.filter(|pass| self.keys.role_of_pass(pass, now_s).is_some());
-        let pass = known.or_else(|| self.keys.pass(shown.password?.as_bytes(), now_s + PASS_S));
-        let data = pass.and_then(|pass| to_raw_value(&pass).ok());
+        let known = credentials.session_id.filter(|token| self.keys.role_of_token(token, now_s).is_some());
+        let token = known.or_else(|| self.keys.issue_token(credentials.password?.as_bytes(), now_s + SESSION_SECONDS));
+        let data = token.and_then(|token| to_raw_value(&token).ok());
         // The page matches this exact message and shows its sign-in form again.
         let data = data.ok_or_else(|| Refused::new(Code::Unauthorized, "invalid credentials"))?;
         Ok(Identity::default().with_data(data))
     }
 
     /// Runs a command from the page, acknowledges it and triggers a refresh.
-    fn obey(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
-        let order = match self.order(socket, event) {
-            Ok(Some(order)) => order,
+    fn handle_command(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
+        let command = match self.start_command(socket, event) {
+            Ok(Some(command)) => command,
             Ok(None) => return Handled::No(ack),
             Err(why) => {
                 socket.refuse(ack, &why);
@@ -102,13 +102,13 @@ impl AdminUi {
             }
         };
         let (visits, mut ack) = (self.visits.clone(), ack);
-        Handled::Later(Later::new(order, move |socket, outcome| {
-            visits.look.notify_one();
-            let answered = outcome.and_then(|_| match ack.take() {
+        Handled::Later(Deferred::new(command, move |socket, outcome| {
+            visits.refresh.notify_one();
+            let acked = outcome.and_then(|_| match ack.take() {
                 Some(ack) => Ok(socket.ack(ack, &Args::text("[]"))?),
                 None => Ok(()),
             });
-            if let Err(why) = answered {
+            if let Err(why) = acked {
                 socket.refuse(ack, &why);
             }
             Handled::Yes
@@ -116,7 +116,7 @@ impl AdminUi {
     }
 
     /// Checks the role and starts a command. `None` if the event is not a command.
-    fn order(&self, socket: &Socket<'_>, event: &Event<'_>) -> Result<Option<Reply<Reached>>, Refused> {
+    fn start_command(&self, socket: &Socket<'_>, event: &Event<'_>) -> Result<Option<Reply<BulkResult>>, Refused> {
         let name = event.name();
         if !["join", "leave", "_disconnect"].contains(&name) {
             return Ok(None);
@@ -124,53 +124,57 @@ impl AdminUi {
         if !role(&self.keys, socket).is_some_and(|role| role.includes(Role::Admin)) {
             return Err(Refused::forbidden("this takes a key with the role admin"));
         }
-        tracing::info!(order = name, "the Admin UI was used");
+        tracing::info!(command = name, "the Admin UI was used");
         let (node, args) = (socket.node(), event.args());
         let reply = if name == "_disconnect" {
-            let SendAway(namespace, close, whom) = read(&args)?;
-            those(&node, &namespace, whom.as_deref()).disconnect_sockets(close, PATIENCE)
+            let DisconnectArgs(namespace, close, selector) = read(&args)?;
+            select_sockets(&node, &namespace, selector.as_deref()).disconnect_sockets(close, NODE_TIMEOUT)
         } else {
-            let Move(namespace, room, whom) = read(&args)?;
-            let those = those(&node, &namespace, whom.as_deref());
+            let RoomArgs(namespace, room, selector) = read(&args)?;
+            let those = select_sockets(&node, &namespace, selector.as_deref());
             let rooms = [&*room];
-            if name == "join" { those.sockets_join(&rooms, PATIENCE) } else { those.sockets_leave(&rooms, PATIENCE) }
+            if name == "join" {
+                those.sockets_join(&rooms, NODE_TIMEOUT)
+            } else {
+                those.sockets_leave(&rooms, NODE_TIMEOUT)
+            }
         };
         Ok(Some(reply))
     }
 
     /// Sends a new page its session token and supported features, and registers it with the polling task.
-    fn welcome(&self, socket: &mut Socket<'_>) {
+    fn register_page(&self, socket: &mut Socket<'_>) {
         let may_all = role(&self.keys, socket).is_some_and(|role| role.includes(Role::Admin));
-        let orders: &[&str] =
+        let commands: &[&str] =
             if may_all { &["JOIN", "LEAVE", "DISCONNECT", "MJOIN", "MLEAVE", "MDISCONNECT"] } else { &[] };
         // Without ALL_EVENTS the page shows no sockets.
-        let features: Vec<&str> = orders.iter().copied().chain(["ALL_EVENTS"]).collect();
-        let pass = socket.data().map(|pass| format!("[{pass}]")).unwrap_or_default();
+        let features: Vec<&str> = commands.iter().copied().chain(["ALL_EVENTS"]).collect();
+        let token = socket.data().map(|token| format!("[{token}]")).unwrap_or_default();
         let config = json!([{ "supportedFeatures": features }]).to_string();
-        for (event, args) in [("session", pass), ("config", config)] {
+        for (event, args) in [("session", token), ("config", config)] {
             if let Err(error) = socket.emit(event, &Args::text(args)) {
                 tracing::error!(%error, event, "could not send an event to the Admin UI");
             }
         }
-        self.visits.newcomers.lock().unwrap_or_else(PoisonError::into_inner).push(socket.id().to_owned());
-        self.visits.look.notify_one();
+        self.visits.new_sockets.lock().unwrap_or_else(PoisonError::into_inner).push(socket.id().to_owned());
+        self.visits.refresh.notify_one();
     }
 }
 
 /// The role of a socket's session token, or `None` if the token is no longer valid.
 fn role(keys: &Keys, socket: &Socket<'_>) -> Option<Role> {
-    let pass: String = serde_json::from_str(socket.data()?.get()).ok()?;
-    keys.role_of_pass(&pass, clock::wall_ms() / 1_000)
+    let token: String = serde_json::from_str(socket.data()?.get()).ok()?;
+    keys.role_of_token(&token, clock::wall_ms() / 1_000)
 }
 
 fn read<T: DeserializeOwned>(args: &Args) -> Result<T, Refused> {
     serde_json::from_str(&args.json).map_err(|error| Refused::bad_request(error.to_string()))
 }
 
-fn those(node: &Node, namespace: &str, whom: Option<&str>) -> Speech {
+fn select_sockets(node: &Node, namespace: &str, selector: Option<&str>) -> Emitter {
     let all = node.of(namespace);
-    match whom {
-        Some(whom) => all.to(whom),
+    match selector {
+        Some(selector) => all.to(selector),
         None => all,
     }
 }
@@ -202,7 +206,7 @@ impl Handler for AdminUi {
 
     fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {
         if socket.namespace() == ADMIN_UI_NAMESPACE {
-            self.welcome(socket);
+            self.register_page(socket);
         } else {
             self.others.on_connect(socket, auth);
         }
@@ -210,7 +214,7 @@ impl Handler for AdminUi {
 
     fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
         if socket.namespace() == ADMIN_UI_NAMESPACE {
-            self.obey(socket, event, ack)
+            self.handle_command(socket, event, ack)
         } else {
             self.others.on_event(socket, event, ack)
         }
@@ -220,15 +224,15 @@ impl Handler for AdminUi {
         self.others.on_join(socket, room)
     }
 
-    fn on_return(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
-        self.others.on_return(socket, room)
+    fn on_rejoin(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
+        self.others.on_rejoin(socket, room)
     }
 
     fn on_publish(&self, socket: &mut Socket<'_>, publish: &Publish<'_>) -> Decision {
         self.others.on_publish(socket, publish)
     }
 
-    fn on_disconnect(&self, socket: &mut Socket<'_>, why: Departure) {
+    fn on_disconnect(&self, socket: &mut Socket<'_>, why: DisconnectReason) {
         if socket.namespace() != ADMIN_UI_NAMESPACE {
             self.others.on_disconnect(socket, why);
         }

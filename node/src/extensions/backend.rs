@@ -22,9 +22,9 @@ mod webhooks;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub(crate) use self::{failure::Failure, reply::Answer, webhooks::Webhooks};
+pub(crate) use self::{failure::Failure, reply::HookReply, webhooks::Webhooks};
 use crate::{
-    config::{Config, Words},
+    config::{Config, EnumSet},
     metrics::{Hook, HookResult, Label, Metrics},
     shard::export::Call,
     util::{
@@ -33,20 +33,20 @@ use crate::{
         log_limit::{excerpt, warn_limited},
     },
 };
-use breaker::{Breaker, Leave, State};
+use breaker::{Breaker, CallPermit, State};
 use budget::Budget;
-use client::Courier;
+use client::BackendClient;
 
 /// A reply may have twice `socketio.max_payload`, for base64 or for an event and its acknowledgement, plus this much.
-const ANSWER_SPARE_BYTES: usize = 64 * 1024;
+const REPLY_SPARE_BYTES: usize = 64 * 1024;
 /// The size limit of a reply is never below this.
-const ANSWER_BYTES_MIN: usize = 1024 * 1024;
+const REPLY_BYTES_MIN: usize = 1024 * 1024;
 
 /// Makes the hook calls of a node.
 pub(crate) struct Backend {
     client: Client,
-    courier: Arc<Courier>,
-    hooks: Words<Hook>,
+    sender: Arc<BackendClient>,
+    hooks: EnumSet<Hook>,
     /// The handshake headers that are included in the `connect` call.
     headers: Vec<String>,
     /// Whether clients without a user may connect.
@@ -57,33 +57,33 @@ pub(crate) struct Backend {
 
 /// The configured connections to the backend: hooks, webhooks, both or neither.
 #[derive(Default)]
-pub(crate) struct Behind {
-    pub(crate) asked: Option<Arc<Backend>>,
-    pub(crate) told: Option<Arc<Webhooks>>,
+pub(crate) struct BackendParts {
+    pub(crate) hooks: Option<Arc<Backend>>,
+    pub(crate) webhooks: Option<Arc<Webhooks>>,
 }
 
 /// Sets up the configured hooks and webhooks, and starts the thread that sends them.
 ///
 /// # Errors
 /// A message that names an unusable file, or the reason why the thread could not start.
-pub(crate) fn start(config: &Config, generation: u64, metrics: &Arc<Metrics>) -> Result<Behind, String> {
+pub(crate) fn start(config: &Config, generation: u64, metrics: &Arc<Metrics>) -> Result<BackendParts, String> {
     if config.backend.url.is_none() && config.backend.webhooks.url.is_none() {
-        return Ok(Behind::default());
+        return Ok(BackendParts::default());
     }
-    let Some(courier) = Courier::start(config, generation, metrics)? else { return Ok(Behind::default()) };
-    Ok(Behind { asked: Backend::new(config, &courier)?, told: Webhooks::start(config, &courier)? })
+    let Some(courier) = BackendClient::start(config, generation, metrics)? else { return Ok(BackendParts::default()) };
+    Ok(BackendParts { hooks: Backend::new(config, &courier)?, webhooks: Webhooks::start(config, &courier)? })
 }
 
 impl Backend {
-    fn new(config: &Config, courier: &Arc<Courier>) -> Result<Option<Arc<Backend>>, String> {
+    fn new(config: &Config, courier: &Arc<BackendClient>) -> Result<Option<Arc<Backend>>, String> {
         let backend = &config.backend;
         let Some(url) = &backend.url else { return Ok(None) };
         let (timeout, concurrency) = (backend.timeout, backend.concurrency);
-        let limits = Limits { timeout, answer_bytes: ANSWER_BYTES_MIN, concurrency };
+        let limits = Limits { timeout, response_bytes: REPLY_BYTES_MIN, concurrency };
         Ok(Some(Arc::new(Backend {
             client: Client::new(url, backend.ca_file.as_deref(), limits)
                 .map_err(|why| format!("backend.ca_file: {why}"))?,
-            courier: courier.clone(),
+            sender: courier.clone(),
             hooks: backend.hooks.clone(),
             headers: backend.headers.clone(),
             anonymous: config.auth.anonymous,
@@ -93,7 +93,7 @@ impl Backend {
     }
 
     /// Whether this hook is enabled.
-    pub(crate) fn decides(&self, hook: Hook) -> bool {
+    pub(crate) fn has_hook(&self, hook: Hook) -> bool {
         self.hooks.has(hook)
     }
 
@@ -110,62 +110,62 @@ impl Backend {
     /// Calls a hook. The call has started when this returns, and dropping the future does not cancel it.
     ///
     /// `max_payload` is the current `socketio.max_payload`, which determines the largest reply.
-    pub(crate) fn ask(
+    pub(crate) fn call_hook(
         self: &Arc<Self>,
         call: Call<Hook>,
         max_payload: usize,
-    ) -> impl Future<Output = Result<Answer, Failure>> + use<> {
-        let answer_bytes = (2 * max_payload + ANSWER_SPARE_BYTES).max(ANSWER_BYTES_MIN);
-        let leave = self.take_leave(&call).inspect_err(|failure| self.note_failure(call.kind, failure));
-        let asked = leave.map(|leave| {
+    ) -> impl Future<Output = Result<HookReply, Failure>> + use<> {
+        let answer_bytes = (2 * max_payload + REPLY_SPARE_BYTES).max(REPLY_BYTES_MIN);
+        let permit = self.acquire_permit(&call).inspect_err(|failure| self.note_failure(call.kind, failure));
+        let task = permit.map(|permit| {
             let backend = self.clone();
-            self.courier.spawn(async move { backend.exchange(call, leave, answer_bytes).await })
+            self.sender.spawn(async move { backend.exchange(call, permit, answer_bytes).await })
         });
-        async move { asked?.await.unwrap_or(Err(Failure::Stopping)) }
+        async move { task?.await.unwrap_or(Err(Failure::Stopping)) }
     }
 
-    fn take_leave(&self, call: &Call<Hook>) -> Result<Leave, Failure> {
+    fn acquire_permit(&self, call: &Call<Hook>) -> Result<CallPermit, Failure> {
         if !self.budget.reserve(call.weight()) {
             return Err(Failure::Overloaded);
         }
-        self.judge(|breaker| breaker.ask(clock::now())).ok_or_else(|| {
+        self.with_breaker(|breaker| breaker.try_acquire(clock::now())).ok_or_else(|| {
             self.budget.release(call.weight());
             Failure::BreakerOpen
         })
     }
 
-    async fn exchange(&self, call: Call<Hook>, leave: Leave, answer_bytes: usize) -> Result<Answer, Failure> {
+    async fn exchange(&self, call: Call<Hook>, permit: CallPermit, answer_bytes: usize) -> Result<HookReply, Failure> {
         let (hook, weight, begun) = (call.kind, call.weight(), clock::now());
         let outcome = self.post(call, answer_bytes).await;
         self.budget.release(weight);
-        let (now, metrics) = (clock::now(), &self.courier.metrics);
+        let (now, metrics) = (clock::now(), &self.sender.metrics);
         metrics.backend_call_seconds.of(hook).observe(now.saturating_duration_since(begun));
         match &outcome {
-            Ok(answer) => {
-                let result = if answer.refuses() { HookResult::Refused } else { HookResult::Answered };
+            Ok(reply) => {
+                let result = if reply.refuses() { HookResult::Refused } else { HookResult::Answered };
                 metrics.backend_calls.of(hook, result).inc();
             }
             Err(failure) => self.note_failure(hook, failure),
         }
         let outage = outcome.as_ref().is_err_and(Failure::is_outage);
-        self.judge(|breaker| if outage { breaker.handle_failure(leave, now) } else { breaker.handle_answer() });
+        self.with_breaker(|breaker| if outage { breaker.handle_failure(permit, now) } else { breaker.handle_reply() });
         outcome
     }
 
-    async fn post(&self, call: Call<Hook>, answer_bytes: usize) -> Result<Answer, Failure> {
-        let body = call.text("id", &self.courier.name()).text("node", &self.courier.node).finish();
-        let answer = self.courier.post(&self.client.with_answer_bytes(answer_bytes), body).await?;
-        if !answer.status.is_success() {
-            return Err(Failure::Status(answer.status));
+    async fn post(&self, call: Call<Hook>, answer_bytes: usize) -> Result<HookReply, Failure> {
+        let body = call.text("id", &self.sender.next_id()).text("node", &self.sender.node).finish();
+        let reply = self.sender.post(&self.client.with_response_bytes(answer_bytes), body).await?;
+        if !reply.status.is_success() {
+            return Err(Failure::Status(reply.status));
         }
-        Ok(Answer::parse(answer.status, &answer.body)?)
+        Ok(HookReply::parse(reply.status, &reply.body)?)
     }
 
     /// Runs `with` on the circuit breaker, then updates the breaker's gauge.
-    fn judge<T>(&self, with: impl FnOnce(&mut Breaker) -> T) -> T {
+    fn with_breaker<T>(&self, with: impl FnOnce(&mut Breaker) -> T) -> T {
         let mut breaker = self.breaker.lock().unwrap_or_else(PoisonError::into_inner);
         let result = with(&mut breaker);
-        self.courier.metrics.backend_breaker.set(match breaker.state() {
+        self.sender.metrics.backend_breaker.set(match breaker.state() {
             State::Closed => 0,
             State::HalfOpen => 1,
             State::Open { .. } => 2,
@@ -174,7 +174,7 @@ impl Backend {
     }
 
     fn note_failure(&self, hook: Hook, failure: &Failure) {
-        self.courier.metrics.backend_calls.of(hook, failure.result()).inc();
+        self.sender.metrics.backend_calls.of(hook, failure.result()).inc();
         let (hook, hint) = (hook.as_str(), failure.hint());
         // Calls that were never sent have a rate limit of their own, so that they cannot hide the cause.
         if matches!(failure, Failure::Overloaded | Failure::BreakerOpen) {

@@ -14,10 +14,10 @@ use crate::{
     config::{Class, Relay},
     policy::Action,
     shard::handler::{
-        Ack, Admission, Decision, Departure, Event, Handled, Handler, Handshake, ID_BYTES_MAX, Join, Later, Layer,
-        Message, Node, Page, Publish, Refused, Socket,
+        Ack, Admission, Decision, Deferred, DisconnectReason, Event, Handled, Handler, Handshake, ID_BYTES_MAX, Join,
+        Layer, Message, Node, Page, Publish, Refused, Socket,
     },
-    state::{auth::BadToken, settings::Live},
+    state::{auth::BadToken, settings::SharedSettings},
     util::{envelope, names::Names},
 };
 
@@ -25,15 +25,15 @@ mod args;
 mod fields;
 mod permission;
 
-use args::{HistoryArgs, JoinArgs, PublishArgs, Replay, publish_args, relayed, room_of, token_of, with_past};
-use permission::{Unmet, is_own};
+use args::{HistoryArgs, JoinArgs, PublishArgs, Replay, publish_args, relayed, room_of, token_of, with_history};
+use permission::{NotExecuted, is_own};
 
 /// The event that replaces a client's token with a newer one. Its name does not follow `socketio.builtin_prefix`.
 pub(crate) const REFRESH: &str = "auth:refresh";
 
 /// The built-in room events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verb {
+enum RoomAction {
     Join,
     Leave,
     Publish,
@@ -41,16 +41,16 @@ enum Verb {
     Presence,
 }
 
-impl FromStr for Verb {
+impl FromStr for RoomAction {
     type Err = ();
 
-    fn from_str(name: &str) -> Result<Verb, ()> {
+    fn from_str(name: &str) -> Result<RoomAction, ()> {
         match name {
-            "join" => Ok(Verb::Join),
-            "leave" => Ok(Verb::Leave),
-            "publish" => Ok(Verb::Publish),
-            "history" => Ok(Verb::History),
-            "presence" => Ok(Verb::Presence),
+            "join" => Ok(RoomAction::Join),
+            "leave" => Ok(RoomAction::Leave),
+            "publish" => Ok(RoomAction::Publish),
+            "history" => Ok(RoomAction::History),
+            "presence" => Ok(RoomAction::Presence),
             _ => Err(()),
         }
     }
@@ -60,47 +60,49 @@ impl FromStr for Verb {
 #[derive(Clone)]
 pub(crate) struct Builtin {
     names: Names,
-    live: Live,
+    live: SharedSettings,
     program: Arc<dyn Handler>,
 }
 
 impl Builtin {
     /// Wraps the application's handler with the built-in events.
-    pub(crate) fn new(names: Names, live: Live, program: Arc<dyn Handler>) -> Builtin {
+    pub(crate) fn new(names: Names, live: SharedSettings, program: Arc<dyn Handler>) -> Builtin {
         Builtin { names, live, program }
     }
 
-    fn verb(&self, event: &str) -> Option<Verb> {
+    fn room_action(&self, event: &str) -> Option<RoomAction> {
         event.strip_prefix(self.names.builtin_prefix())?.parse().ok()
     }
 
     /// Handles a built-in room event. `decided` is the application's decision, if a deferred one has just completed.
     fn handle(
         &self,
-        verb: Verb,
+        action: RoomAction,
         socket: &mut Socket<'_>,
         event: &Event<'_>,
         ack: Option<Ack>,
         decided: Option<Decision>,
     ) -> Handled {
         let mut ack = ack;
-        let done = match verb {
-            Verb::Join => self.join(socket, event, &mut ack, decided),
-            Verb::Publish => self.publish(socket, event, &mut ack, decided),
-            Verb::Leave => self.leave(socket, event, &mut ack).map_err(Unmet::Refused),
-            Verb::History => self.history(socket, event, &mut ack).map_err(Unmet::Refused),
-            Verb::Presence => self.presence(socket, event, &mut ack).map_err(Unmet::Refused),
+        let done = match action {
+            RoomAction::Join => self.join(socket, event, &mut ack, decided),
+            RoomAction::Publish => self.publish(socket, event, &mut ack, decided),
+            RoomAction::Leave => self.leave(socket, event, &mut ack).map_err(NotExecuted::Refused),
+            RoomAction::History => self.history(socket, event, &mut ack).map_err(NotExecuted::Refused),
+            RoomAction::Presence => self.presence(socket, event, &mut ack).map_err(NotExecuted::Refused),
         };
         match done {
             Ok(()) => Handled::Yes,
-            Err(Unmet::Refused(why)) => {
+            Err(NotExecuted::Refused(why)) => {
                 socket.refuse(ack, &why);
                 Handled::Yes
             }
-            Err(Unmet::Undecided(later)) => {
-                let (this, event) = (self.clone(), event.kept());
+            Err(NotExecuted::Undecided(deferred)) => {
+                let (this, event) = (self.clone(), event.to_owned_event());
                 Handled::Later(
-                    later.map(move |socket, decision| this.handle(verb, socket, &event.shown(), ack, Some(decision))),
+                    deferred.map(move |socket, decision| {
+                        this.handle(action, socket, &event.as_event(), ack, Some(decision))
+                    }),
                 )
             }
         }
@@ -112,7 +114,7 @@ impl Builtin {
         event: &Event<'_>,
         ack: &mut Option<Ack>,
         decided: Option<Decision>,
-    ) -> Result<(), Unmet> {
+    ) -> Result<(), NotExecuted> {
         let JoinArgs { room, history, replay, presence, positions } = JoinArgs::read(event)?;
         self.check_room(socket, &room)?;
         if history.is_some() {
@@ -122,13 +124,13 @@ impl Builtin {
             self.check_presence(socket)?;
         }
         let wants_history = history.is_some();
-        let join = with_past(Join::new(&room), history)?;
+        let join = with_history(Join::new(&room), history)?;
         let decision = decided.unwrap_or_else(|| self.program.on_join(socket, &room));
         self.may_join(socket, decision, &room, wants_history, presence)?;
         let join = if replay == Some(Replay::Events) { join.replayed() } else { join };
         let join = if presence { join.present() } else { join };
         let join = if positions { join.positions() } else { join };
-        socket.join(join.asked())?.answer(ack.take());
+        socket.join(join.by_client())?.answer(ack.take());
         Ok(())
     }
 
@@ -139,7 +141,7 @@ impl Builtin {
             return Err(Refused::forbidden("room: is one's own, and cannot be left"));
         }
         socket.leave(&room);
-        socket.settled().answer(ack.take());
+        socket.await_record().answer(ack.take());
         Ok(())
     }
 
@@ -149,7 +151,7 @@ impl Builtin {
         event: &Event<'_>,
         ack: &mut Option<Ack>,
         decided: Option<Decision>,
-    ) -> Result<(), Unmet> {
+    ) -> Result<(), NotExecuted> {
         // Checked first, so that a flood costs neither parsing nor backend calls.
         socket.check_in_time()?;
         let PublishArgs { room, room_is_null, event: name, args, echo, volatile, id } = PublishArgs::read(event)?;
@@ -186,7 +188,7 @@ impl Builtin {
         if volatile {
             broadcast = broadcast.volatile();
         }
-        broadcast.publish_read(&name, &args)?.answer(ack.take());
+        broadcast.publish_validated(&name, &args)?.answer(ack.take());
         Ok(())
     }
 
@@ -194,7 +196,7 @@ impl Builtin {
         let HistoryArgs { room, limit, since, epoch, reverse } = HistoryArgs::read(event)?;
         self.check_room(socket, &room)?;
         self.check_history(socket)?;
-        let page = Page::asked(limit, (since, epoch.as_deref()), reverse)?;
+        let page = Page::from_request(limit, (since, epoch.as_deref()), reverse)?;
         self.may(socket, &room, Action::History)?;
         socket.history(&room, page)?.answer(ack.take());
         Ok(())
@@ -220,21 +222,21 @@ impl Builtin {
                 }
                 Handled::Yes
             }
-            Handled::Later(later) => {
-                let (this, event) = (self.clone(), event.kept());
-                Handled::Later(later.map(move |socket, handled| this.relayed(handled, socket, &event.shown())))
+            Handled::Later(deferred) => {
+                let (this, event) = (self.clone(), event.to_owned_event());
+                Handled::Later(deferred.map(move |socket, handled| this.relayed(handled, socket, &event.as_event())))
             }
         }
     }
 
     /// Joins a socket to the rooms that its token names, except those that recovery has already restored.
-    fn enter_granted(socket: &mut Socket<'_>) {
+    fn join_granted_rooms(socket: &mut Socket<'_>) {
         let Some(grant) = socket.grant().cloned() else { return };
         for room in grant.rooms.iter() {
             if socket.is_in(room) {
                 continue;
             }
-            if let Err(error) = socket.join(Join::new(room).asked()) {
+            if let Err(error) = socket.join(Join::new(room).by_client()) {
                 tracing::debug!(%error, "failed to join a room that the token names");
             }
         }
@@ -254,7 +256,7 @@ impl Builtin {
         }
         let broadcast = socket.broadcast().volatile().numeric_event(event.has_numeric_name());
         let broadcast = allowed.iter().fold(broadcast, |broadcast, room| broadcast.to(room));
-        broadcast.publish_read(event.name(), &args)?.answer(ack.take());
+        broadcast.publish_validated(event.name(), &args)?.answer(ack.take());
         Ok(())
     }
 }
@@ -277,10 +279,10 @@ impl Handler for Builtin {
     }
 
     fn admit(&self, client: &Handshake<'_>) -> Admission {
-        let Some((saved, fetch)) = client.gate.defer(client) else { return self.program.admit(client) };
+        let Some((saved, fetch)) = client.authenticator.defer(client) else { return self.program.admit(client) };
         let program = self.program.clone();
-        Admission::Later(Later::new(fetch, move |socket, fetched| match fetched {
-            Ok(()) => program.admit(&saved.restore(socket.gate())),
+        Admission::Later(Deferred::new(fetch, move |socket, fetched| match fetched {
+            Ok(()) => program.admit(&saved.restore(socket.authenticator())),
             Err(why) => {
                 // The token may be valid. A stock client gives up after a CONNECT_ERROR, but reconnects after a close.
                 socket.close();
@@ -290,7 +292,7 @@ impl Handler for Builtin {
     }
 
     fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {
-        Self::enter_granted(socket);
+        Self::join_granted_rooms(socket);
         self.program.on_connect(socket, auth);
     }
 
@@ -298,8 +300,8 @@ impl Handler for Builtin {
         if event.name() == REFRESH && socket.takes_tokens() {
             return refresh(socket, event, ack);
         }
-        if let Some(verb) = self.verb(event.name()) {
-            return self.handle(verb, socket, event, ack, None);
+        if let Some(action) = self.room_action(event.name()) {
+            return self.handle(action, socket, event, ack, None);
         }
         let handled = self.program.on_event(socket, event, ack);
         match self.live.load().policy.relay(socket.namespace()) {
@@ -312,16 +314,16 @@ impl Handler for Builtin {
         self.program.on_join(socket, room)
     }
 
-    fn on_return(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
-        let decision = self.program.on_return(socket, room);
-        self.settled(decision, socket, room)
+    fn on_rejoin(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
+        let decision = self.program.on_rejoin(socket, room);
+        self.resolve_join_decision(decision, socket, room)
     }
 
     fn on_publish(&self, socket: &mut Socket<'_>, publish: &Publish<'_>) -> Decision {
         self.program.on_publish(socket, publish)
     }
 
-    fn on_disconnect(&self, socket: &mut Socket<'_>, why: Departure) {
+    fn on_disconnect(&self, socket: &mut Socket<'_>, why: DisconnectReason) {
         self.program.on_disconnect(socket, why);
     }
 
@@ -333,14 +335,14 @@ impl Handler for Builtin {
 /// Handles `auth:refresh`. A token with an unknown key waits for the issuer's keys.
 fn refresh(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
     let token = token_of(event);
-    let fetch = token.as_ref().ok().and_then(|token| socket.gate().fetch_key_for(token, token.len()));
+    let fetch = token.as_ref().ok().and_then(|token| socket.authenticator().fetch_key_for(token, token.len()));
     let finish = move |socket: &mut Socket<'_>, fetched: Result<(), BadToken>| {
         let mut ack = ack;
         let done = token.and_then(|token| {
             fetched?;
             socket.refresh(&token)?;
             let answer = json!({"ok": true, "expires_at": socket.expires_at()});
-            answered(socket, &mut ack, &answer.to_string())
+            ack_with(socket, &mut ack, &answer.to_string())
         });
         if let Err(why) = done {
             socket.refuse(ack, &why);
@@ -348,20 +350,20 @@ fn refresh(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Hand
         Handled::Yes
     };
     match fetch {
-        Some(fetch) => Handled::Later(Later::new(fetch, finish)),
+        Some(fetch) => Handled::Later(Deferred::new(fetch, finish)),
         None => finish(socket, Ok(())),
     }
 }
 
 /// Replies with `{ok: true}` if the client expects an ack.
 fn done(socket: &mut Socket<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
-    answered(socket, ack, r#"{"ok":true}"#)
+    ack_with(socket, ack, r#"{"ok":true}"#)
 }
 
 /// Replies with a JSON object if the client expects an ack.
-fn answered(socket: &mut Socket<'_>, ack: &mut Option<Ack>, object: &str) -> Result<(), Refused> {
+fn ack_with(socket: &mut Socket<'_>, ack: &mut Option<Ack>, object: &str) -> Result<(), Refused> {
     match ack.take() {
-        Some(ack) => Ok(socket.ack(ack, &envelope::answer(object, Vec::new()))?),
+        Some(ack) => Ok(socket.ack(ack, &envelope::ack_args(object, Vec::new()))?),
         None => Ok(()),
     }
 }

@@ -11,18 +11,18 @@ use serde_json::{Map, Value, value::RawValue};
 
 use crate::{
     extensions::{
-        backend::{Answer, Backend, Failure},
+        backend::{Backend, Failure, HookReply},
         builtin::REFRESH,
     },
     metrics::Hook,
     shard::{
         export::Call,
         handler::{
-            Ack, Admission, Decision, Departure, Event, Greeting, Handled, Handler, Handshake, Later, Layer, Message,
-            Node, Publish, Socket,
+            Ack, Admission, Decision, Deferred, DisconnectReason, Event, Handled, Handler, Handshake, Layer, Message,
+            Node, OnConnect, Publish, Socket,
         },
     },
-    state::settings::Live,
+    state::settings::SharedSettings,
     util::envelope,
 };
 
@@ -30,34 +30,34 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct Hooks {
     backend: Arc<Backend>,
-    live: Live,
+    live: SharedSettings,
     program: Arc<dyn Handler>,
 }
 
 impl Hooks {
-    pub(crate) fn new(backend: Arc<Backend>, live: Live, program: Arc<dyn Handler>) -> Hooks {
+    pub(crate) fn new(backend: Arc<Backend>, live: SharedSettings, program: Arc<dyn Handler>) -> Hooks {
         Hooks { backend, live, program }
     }
 
-    fn ask(&self, call: Call<Hook>) -> impl Future<Output = Result<Answer, Failure>> + use<> {
-        self.backend.ask(call, self.live.load().session.max_payload)
+    fn call_backend(&self, call: Call<Hook>) -> impl Future<Output = Result<HookReply, Failure>> + use<> {
+        self.backend.call_hook(call, self.live.load().session.max_payload)
     }
 
     /// Calls the `connect` hook for a client that the program has admitted.
     fn admission(&self, admission: Admission, call: Call<Hook>) -> Admission {
-        let (identity, greeting) = match admission {
-            Admission::Admit(identity) => (identity, Box::new(|_: &mut Socket<'_>| {}) as Greeting),
-            Admission::Welcome(identity, greeting) => (identity, greeting),
+        let (identity, on_connect) = match admission {
+            Admission::Admit(identity) => (identity, Box::new(|_: &mut Socket<'_>| {}) as OnConnect),
+            Admission::Welcome(identity, on_connect) => (identity, on_connect),
             refused @ Admission::Refuse(_) => return refused,
             Admission::Later(later) => {
                 let hooks = self.clone();
                 return Admission::Later(later.map(move |_, admission| hooks.admission(admission, call)));
             }
         };
-        let asked = self.ask(call.maybe("user", identity.name()));
+        let pending = self.call_backend(call.optional_text("user", identity.name()));
         let anonymous = self.backend.admits_anonymous();
-        Admission::Later(Later::new(asked, move |socket, answer| match answer {
-            Ok(answer) => answer.admission(identity, greeting, anonymous),
+        Admission::Later(Deferred::new(pending, move |socket, reply| match reply {
+            Ok(reply) => reply.admission(identity, on_connect, anonymous),
             Err(failure) => {
                 // A stock client gives up after a CONNECT_ERROR, but reconnects after a closed connection.
                 if failure.is_temporary() {
@@ -71,8 +71,8 @@ impl Hooks {
     /// Calls the backend if the program leaves the decision open.
     fn decision(&self, decision: Decision, call: Call<Hook>) -> Decision {
         match decision {
-            Decision::Default => Decision::Later(Later::new(self.ask(call), |socket, answer| match answer {
-                Ok(answer) => answer.decision(socket),
+            Decision::Default => Decision::Later(Deferred::new(self.call_backend(call), |socket, reply| match reply {
+                Ok(reply) => reply.decision(socket),
                 Err(failure) => Decision::Refuse(failure.refusal()),
             })),
             Decision::Later(later) => {
@@ -85,12 +85,12 @@ impl Hooks {
 
     /// Passes an event that the program did not handle to the backend. `default_ack` builds the acknowledgement if the
     /// reply has none.
-    fn handled(&self, handled: Handled, silent: fn(&Socket<'_>) -> String, call: Call<Hook>) -> Handled {
+    fn handled(&self, handled: Handled, default_ack: fn(&Socket<'_>) -> String, call: Call<Hook>) -> Handled {
         match handled {
             Handled::No(ack) => {
-                let asked = self.ask(call.json("ack", if ack.is_some() { "true" } else { "false" }));
-                Handled::Later(Later::new(asked, move |socket, answer| match answer {
-                    Ok(answer) => answer.answer(socket, ack, silent),
+                let pending = self.call_backend(call.json("ack", if ack.is_some() { "true" } else { "false" }));
+                Handled::Later(Deferred::new(pending, move |socket, reply| match reply {
+                    Ok(reply) => reply.apply_to_event(socket, ack, default_ack),
                     Err(failure) => {
                         socket.refuse(ack, &failure.refusal());
                         Handled::Yes
@@ -99,24 +99,24 @@ impl Hooks {
             }
             Handled::Later(later) => {
                 let hooks = self.clone();
-                Handled::Later(later.map(move |_, handled| hooks.handled(handled, silent, call)))
+                Handled::Later(later.map(move |_, handled| hooks.handled(handled, default_ack, call)))
             }
             Handled::Yes => Handled::Yes,
         }
     }
 
     fn joined(&self, decision: Decision, socket: &Socket<'_>, room: &str) -> Decision {
-        if !self.backend.decides(Hook::Join) || decision.is_final() {
+        if !self.backend.has_hook(Hook::Join) || decision.is_final() {
             return decision;
         }
-        self.decision(decision, about(Hook::Join, socket).text("room", room))
+        self.decision(decision, socket_call(Hook::Join, socket).text("room", room))
     }
 }
 
 /// Starts a hook call with a socket's namespace, id, user and data.
-fn about(hook: Hook, socket: &Socket<'_>) -> Call<Hook> {
+fn socket_call(hook: Hook, socket: &Socket<'_>) -> Call<Hook> {
     let call = Call::new(hook, socket.namespace()).text("socket", socket.id());
-    call.maybe("user", socket.user()).value("data", socket.data())
+    call.optional_text("user", socket.user()).value("data", socket.data())
 }
 
 /// The client's query parameters as an object. A repeated parameter becomes an array, as in `socket.handshake.query`.
@@ -161,12 +161,12 @@ impl Handler for Hooks {
 
     fn admit(&self, client: &Handshake<'_>) -> Admission {
         let admission = self.program.admit(client);
-        if !self.backend.decides(Hook::Connect) || matches!(admission, Admission::Refuse(_)) {
+        if !self.backend.has_hook(Hook::Connect) || matches!(admission, Admission::Refuse(_)) {
             return admission;
         }
-        let shown = self.backend.headers().iter();
-        let shown = shown.filter_map(|name| Some((name.clone(), client.header(name)?.into())));
-        let headers = Value::Object(shown.collect()).to_string();
+        let forwarded = self.backend.headers().iter();
+        let forwarded = forwarded.filter_map(|name| Some((name.clone(), client.header(name)?.into())));
+        let headers = Value::Object(forwarded.collect()).to_string();
         let call = Call::new(Hook::Connect, client.namespace).text("socket", client.socket).json("headers", &headers);
         let call = call.text("address", &client.address.to_string()).json("auth", client.auth.unwrap_or("{}"));
         self.admission(admission, call.json("query", &query(client).to_string()))
@@ -179,14 +179,14 @@ impl Handler for Hooks {
     fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
         let handled = self.program.on_event(socket, event, ack);
         let hook = if event.name() == REFRESH { Hook::Refresh } else { Hook::Event };
-        if !self.backend.decides(hook) || matches!(handled, Handled::Yes) {
+        if !self.backend.has_hook(hook) || matches!(handled, Handled::Yes) {
             return handled;
         }
         if hook == Hook::Refresh {
             let auth = event.first::<&RawValue>().map_or("null", RawValue::get);
-            return self.handled(handled, refreshed, about(hook, socket).json("auth", auth));
+            return self.handled(handled, refreshed, socket_call(hook, socket).json("auth", auth));
         }
-        let call = about(hook, socket).event(event);
+        let call = socket_call(hook, socket).event(event);
         self.handled(handled, |_| "[]".to_owned(), call)
     }
 
@@ -195,21 +195,21 @@ impl Handler for Hooks {
         self.joined(decision, socket, room)
     }
 
-    fn on_return(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
-        let decision = self.program.on_return(socket, room);
+    fn on_rejoin(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
+        let decision = self.program.on_rejoin(socket, room);
         self.joined(decision, socket, room)
     }
 
     fn on_publish(&self, socket: &mut Socket<'_>, publish: &Publish<'_>) -> Decision {
         let decision = self.program.on_publish(socket, publish);
-        if !self.backend.decides(Hook::Publish) || decision.is_final() {
+        if !self.backend.has_hook(Hook::Publish) || decision.is_final() {
             return decision;
         }
-        let call = about(Hook::Publish, socket).maybe("room", publish.room);
+        let call = socket_call(Hook::Publish, socket).optional_text("room", publish.room);
         self.decision(decision, call.text("event", publish.event).json("args", &envelope::to_text(publish.args)))
     }
 
-    fn on_disconnect(&self, socket: &mut Socket<'_>, why: Departure) {
+    fn on_disconnect(&self, socket: &mut Socket<'_>, why: DisconnectReason) {
         self.program.on_disconnect(socket, why);
     }
 

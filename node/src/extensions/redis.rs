@@ -36,7 +36,7 @@ use crate::{
     metrics::{BridgeDrop, Direction},
     shard::{
         context::Context,
-        export::Outward,
+        export::Outbound,
         handler::{self, Code, Refused},
     },
     util::{
@@ -69,7 +69,7 @@ use outbox::Outbox;
 /// The initial and the maximum pause between connection attempts.
 const PAUSE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 /// A connection that lasted this long resets the backoff.
-const LASTED: Duration = Duration::from_secs(10);
+const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// The size limit of a reply to a probe.
 const PROBE_BYTES_MAX: usize = 4_096;
 /// How long the last messages may take to reach Redis at shutdown.
@@ -88,7 +88,7 @@ struct Bridge {
     outbox: RefCell<Outbox>,
     filled: Notify,
     /// The number of commands that Redis has not replied to yet.
-    unanswered: Cell<usize>,
+    pending_replies: Cell<usize>,
     responses: mailbox::Sender<responses::Response>,
     listings: mailbox::Sender<listings::Job>,
     /// The publishing connection has found a new primary, and the subscribing one should follow.
@@ -99,16 +99,16 @@ struct Bridge {
 /// The status of the two connections.
 struct State {
     /// The current error of each connection, indexed by `Side`.
-    troubles: [Option<String>; 2],
+    errors: [Option<String>; 2],
     /// The status that was logged last: `true` for connected. `None` before the first log line.
-    told: Option<bool>,
+    logged: Option<bool>,
 }
 
 /// One of the two Redis connections.
 #[derive(Clone, Copy, Debug)]
-enum Half {
-    Listens,
-    Speaks,
+enum Side {
+    Subscriber,
+    Publisher,
 }
 
 /// Starts the bridge thread, if a bridge is configured. `outward` receives the shards' outgoing messages. The thread
@@ -118,7 +118,7 @@ enum Half {
 /// The system could not provide a thread or random bytes.
 pub(crate) fn start(
     context: &Arc<Context>,
-    outward: Option<mailbox::Receiver<Outward>>,
+    outward: Option<mailbox::Receiver<Outbound>>,
     end: CancellationToken,
 ) -> std::io::Result<Option<JoinHandle<()>>> {
     let redis = context.settings().config.bridge.redis.clone();
@@ -132,8 +132,8 @@ pub(crate) fn start(
         let node = handler::Node::new(context.clone());
         let channels = Channels::new(&redis.prefix);
         let untried = || Some("not connected yet".to_owned());
-        let state = RefCell::new(State { troubles: [untried(), untried()], told: None });
-        let (outbox, filled, unanswered) = (RefCell::default(), Notify::new(), Cell::new(0));
+        let state = RefCell::new(State { errors: [untried(), untried()], logged: None });
+        let (outbox, filled, pending_replies) = (RefCell::default(), Notify::new(), Cell::new(0));
         let ((responses, to_forward), (listings, to_list)) = (mailbox::mailbox(), mailbox::mailbox());
         let failed_over = Notify::new();
         let bridge = Bridge {
@@ -145,7 +145,7 @@ pub(crate) fn start(
             uid,
             outbox,
             filled,
-            unanswered,
+            pending_replies,
             responses,
             listings,
             failed_over,
@@ -172,12 +172,12 @@ pub(crate) fn start(
 /// `None` if no bridge is configured.
 pub(crate) fn probe(settings: &Redis) -> Option<Result<(), LinkError>> {
     let url = settings.url.as_ref()?;
-    let asked = async {
+    let check = async {
         let mut link = Link::open(settings, url, "starling-doctor", PROBE_BYTES_MAX).await?;
-        link.ask(&[b"PSUBSCRIBE", Channels::new(&settings.prefix).broadcasts().as_bytes()]).await
+        link.request(&[b"PSUBSCRIBE", Channels::new(&settings.prefix).broadcasts().as_bytes()]).await
     };
     let runtime = runtime::single_threaded();
-    Some(runtime.map_err(LinkError::Io).and_then(|runtime| runtime.block_on(asked)))
+    Some(runtime.map_err(LinkError::Io).and_then(|runtime| runtime.block_on(check)))
 }
 
 impl Bridge {
@@ -185,20 +185,20 @@ impl Bridge {
         &self.redis
     }
 
-    async fn run(&self, outward: Option<mailbox::Receiver<Outward>>, end: CancellationToken) {
+    async fn run(&self, outward: Option<mailbox::Receiver<Outbound>>, end: CancellationToken) {
         let mode = self.settings().mode;
         let listens = async {
             if mode.takes() {
                 subscriber::run(self).await;
             }
-            self.note(Half::Listens, None);
+            self.set_status(Side::Subscriber, None);
             std::future::pending::<()>().await;
         };
         let ended = async {
             end.cancelled().await;
             // The shards have stopped, so all of their messages are in the mailbox or in the outbox.
-            let told = || self.context.outward.as_ref().is_none_or(|outward| outward.bytes() == 0);
-            let idle = || self.outbox.borrow().is_empty() && self.unanswered.get() == 0 && told();
+            let drained = || self.context.outbound.as_ref().is_none_or(|outward| outward.bytes() == 0);
+            let idle = || self.outbox.borrow().is_empty() && self.pending_replies.get() == 0 && drained();
             let flushed = async {
                 while !idle() {
                     sleep(Duration::from_millis(10)).await;
@@ -221,7 +221,7 @@ impl Bridge {
     }
 
     /// Counts dropped messages.
-    fn give_up(&self, why: BridgeDrop, count: u64) {
+    fn count_dropped(&self, why: BridgeDrop, count: u64) {
         self.context.metrics.bridge_dropped.of(why).inc_by(count);
     }
 
@@ -232,7 +232,7 @@ impl Bridge {
             return;
         };
         warn_limited!(why = %excerpt(&why), "a message or request from Redis failed");
-        self.give_up(if why.code == Code::TooLarge { BridgeDrop::TooLarge } else { BridgeDrop::Refused }, 1);
+        self.count_dropped(if why.code == Code::TooLarge { BridgeDrop::TooLarge } else { BridgeDrop::Refused }, 1);
     }
 
     /// Whether servers wait for this node's response to the requests of a namespace.
@@ -282,20 +282,20 @@ impl Bridge {
     }
 
     /// Records a connection's status, updates the metrics and health, and logs if the overall status changed.
-    fn note(&self, half: Half, trouble: Option<&LinkError>) {
+    fn set_status(&self, side: Side, trouble: Option<&LinkError>) {
         let mut state = self.state.borrow_mut();
-        state.troubles[half as usize] = trouble.map(excerpt);
-        let wrong = state.troubles.iter().flatten().next().cloned();
+        state.errors[side as usize] = trouble.map(excerpt);
+        let wrong = state.errors.iter().flatten().next().cloned();
         self.context.metrics.bridge_up.set(i64::from(wrong.is_none()));
         self.context.health.set_bridge(wrong.as_deref());
         match trouble {
-            Some(error) if state.told != Some(false) => {
+            Some(error) if state.logged != Some(false) => {
                 tracing::warn!(redis = %self.url, error = %excerpt(error), "no connection to Redis; clients are served without, and it is tried again");
-                state.told = Some(false);
+                state.logged = Some(false);
             }
-            None if wrong.is_none() && state.told != Some(true) => {
+            None if wrong.is_none() && state.logged != Some(true) => {
                 tracing::info!(redis = %self.url, "connected to Redis");
-                state.told = Some(true);
+                state.logged = Some(true);
             }
             Some(_) | None => {}
         }
@@ -303,22 +303,22 @@ impl Bridge {
 }
 
 /// Exponential backoff between connection attempts.
-struct Pauses {
+struct Backoff {
     next: Duration,
     /// When the last pause ended.
     ended: Instant,
 }
 
-impl Pauses {
-    fn new() -> Pauses {
-        Pauses { next: PAUSE[0], ended: clock::now() }
+impl Backoff {
+    fn new() -> Backoff {
+        Backoff { next: PAUSE[0], ended: clock::now() }
     }
 
     async fn pause(&mut self) {
-        if clock::now().saturating_duration_since(self.ended) > LASTED {
+        if clock::now().saturating_duration_since(self.ended) > STABLE_AFTER {
             self.next = PAUSE[0];
         }
         sleep(self.next).await;
-        *self = Pauses { next: (self.next * 2).min(PAUSE[1]), ended: clock::now() };
+        *self = Backoff { next: (self.next * 2).min(PAUSE[1]), ended: clock::now() };
     }
 }

@@ -13,7 +13,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 pub(super) struct Process;
 
 /// One sample of the process's statistics.
-pub(crate) struct Reading {
+pub(crate) struct ProcessStats {
     /// Processor time in milliseconds.
     pub(crate) cpu_ms: u64,
     start_time_seconds: f64,
@@ -24,7 +24,7 @@ pub(crate) struct Reading {
     pub(crate) max_fds: Option<u64>,
 }
 
-pub(crate) fn read() -> procfs::ProcResult<Reading> {
+pub(crate) fn read() -> procfs::ProcResult<ProcessStats> {
     let process = procfs::process::Process::myself()?;
     let stat = process.stat()?;
     let seconds = |ticks: u64| float(ticks) / float(procfs::ticks_per_second());
@@ -32,7 +32,7 @@ pub(crate) fn read() -> procfs::ProcResult<Reading> {
         LimitValue::Value(limit) => Some(limit),
         LimitValue::Unlimited => None,
     });
-    Ok(Reading {
+    Ok(ProcessStats {
         cpu_ms: (stat.utime + stat.stime).saturating_mul(1_000) / procfs::ticks_per_second().max(1),
         start_time_seconds: float(procfs::boot_time_secs()?) + seconds(stat.starttime),
         resident_bytes: stat.rss.saturating_mul(procfs::page_size()),
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_meant_for_the_port_counts_as_dropped() {
+    fn only_drops_for_the_given_port_are_counted() {
         let table = "   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode ref pointer drops\n\
             \x20 84: 0100007F:0BBA 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 183231 2 0000 7\n\
             \x20 85: 00000000:0BBA 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 183232 2 0000 2\n\

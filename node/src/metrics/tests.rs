@@ -57,7 +57,7 @@ fn every_series_has_help_type_and_prefix_from_the_start() {
 }
 
 #[test]
-fn the_names_of_the_contract_are_there() {
+fn the_released_metric_names_exist() {
     let text = metrics().render(Format::Prometheus);
     let names = "build_info connections connections_opened_total connections_closed_total handshake_errors_total \
                  upgrades_total packets_received_total bytes_received_total bytes_sent_total events_published_total \
@@ -78,7 +78,7 @@ fn the_names_of_the_contract_are_there() {
 }
 
 #[test]
-fn labels_are_a_closed_set_of_words() {
+fn label_names_are_a_fixed_set() {
     let (_, _, samples) = parse(&metrics().render(Format::Prometheus));
     let allowed = [
         "transport",
@@ -106,7 +106,7 @@ fn labels_are_a_closed_set_of_words() {
 }
 
 #[test]
-fn what_is_counted_appears_under_its_label_and_nowhere_else() {
+fn a_value_appears_only_under_its_own_label() {
     let metrics = metrics();
     metrics.connections.of(Transport::WebSocket).inc_by(3);
     metrics.dropped.of(DropReason::Duplicate).inc_by(5);
@@ -142,14 +142,14 @@ fn the_process_is_measured() {
 }
 
 #[test]
-fn openmetrics_ends_as_it_must() {
+fn openmetrics_text_ends_with_eof() {
     let text = metrics().render(Format::OpenMetrics);
     assert!(text.ends_with("# EOF\n"));
     assert!(text.contains("# TYPE starling_deliveries counter\nstarling_deliveries_total 0\n"), "{text}");
 }
 
 #[test]
-fn words_of_a_label_are_distinct_and_in_order() {
+fn label_values_are_distinct_and_in_index_order() {
     fn check<L: Label>() {
         let words: BTreeSet<_> = L::ALL.iter().map(|label| label.as_str()).collect();
         assert_eq!(words.len(), L::ALL.len(), "{}", L::NAME);

@@ -42,7 +42,7 @@ fn who(text: &str) -> Subject<'_> {
 }
 
 #[test]
-fn the_most_specific_rule_that_says_something_decides() {
+fn the_most_specific_rule_that_sets_the_action_decides() {
     use Action::{Broadcast, History, Join, Presence, Publish};
     use Denied::{Forbidden, NotMember, Unauthorized};
     let room = Rule::Room;
@@ -90,7 +90,7 @@ fn the_most_specific_rule_that_says_something_decides() {
 }
 
 #[test]
-fn a_capability_adds_and_takes_nothing_away() {
+fn a_capability_only_adds_permissions() {
     let text = r#"[
         {"rooms": "staff:*", "allow": ["join", "history"]},
         {"rooms": "in:{user}", "allow": ["publish"]},
@@ -125,7 +125,7 @@ fn a_capability_adds_and_takes_nothing_away() {
 }
 
 #[test]
-fn what_is_not_written_is_allowed_in_development_only() {
+fn unconfigured_namespaces_are_open_only_in_development() {
     let loaded = load(&Sources::of_text(None)).unwrap();
     let open = Policy::new(&loaded.config);
     assert!(open.has("/") && open.has("/anything") && open.presence("/anything"));
@@ -146,7 +146,7 @@ fn what_is_not_written_is_allowed_in_development_only() {
 }
 
 #[test]
-fn a_room_keeps_what_the_most_specific_rule_says_key_by_key() {
+fn each_retention_key_comes_from_the_most_specific_rule() {
     let policy = policy(RULES);
     let kept = |room: &str| {
         let History { size, ttl } = policy.history("/", room);
@@ -170,7 +170,7 @@ fn allow() -> impl Strategy<Value = &'static str> {
 
 proptest! {
     #[test]
-    fn whatever_the_rules_say(
+    fn authorization_invariants_hold_for_any_rules(
         rules in proptest::collection::btree_map(pattern(), allow(), 1..6),
         general in allow(), room in "[ab:*]{1,6}", user in "[ab:*]{1,3}", member in any::<bool>(),
     ) {
@@ -179,10 +179,10 @@ proptest! {
         let text = format!("[[namespace]]\nname = \"/\"\nallow_publish = \"{general}\"\nrooms = [{}]", rooms.join(","));
         let policy = policy(&text);
         let decide = |room: &str, who: Subject<'_>| policy.decide("/", room, Action::Publish, who);
-        let nobody = Subject { member, ..Subject::default() };
-        let named = Subject { user: Some(&user), ..nobody };
+        let anonymous = Subject { member, ..Subject::default() };
+        let named = Subject { user: Some(&user), ..anonymous };
         // Signing in or being a member never removes a permission.
-        if decide(&room, nobody).is_ok() {
+        if decide(&room, anonymous).is_ok() {
             prop_assert_eq!(decide(&room, named), Ok(()));
         }
         if decide(&room, Subject { member: false, ..named }).is_ok() {
@@ -198,8 +198,8 @@ proptest! {
         }
         // None of these patterns begins with `user:`, so none opens a user's own room to others.
         let own = format!("user:{user}");
-        prop_assert_eq!(decide(&own, Subject { user: Some("somebody else"), ..nobody }), Err(Denied::Forbidden));
-        prop_assert_eq!(decide(&own, nobody), Err(Denied::Forbidden));
+        prop_assert_eq!(decide(&own, Subject { user: Some("somebody else"), ..anonymous }), Err(Denied::Forbidden));
+        prop_assert_eq!(decide(&own, anonymous), Err(Denied::Forbidden));
     }
 }
 
@@ -231,7 +231,7 @@ fn a_pattern_bounds_the_namespaces_in_use_also_across_a_reload() {
     let first = policy(PATTERNS);
     assert_eq!(["/tenant-1", "/tenant-2", "/tenant-2"].map(|name| first.enter_namespace(name)), [true; 3]);
     let mut second = policy(PATTERNS);
-    second.succeed(&first);
+    second.inherit_occupancy(&first);
     assert!(!second.enter_namespace("/tenant-3"));
     assert!(second.enter_namespace("/tenant-closed") && second.enter_namespace("/tenant-3/cursors"));
     second.leave_namespace("/tenant-2");

@@ -107,7 +107,7 @@ impl Assets {
         let file = self.files.get(path)?;
         let compressed = accepts_gzip(headers);
         let chosen = if compressed { &file.gzip } else { &file.plain };
-        let unchanged = is_known(headers, &chosen.tag);
+        let unchanged = matches_etag(headers, &chosen.tag);
         let (status, body) =
             if unchanged { (StatusCode::NOT_MODIFIED, Bytes::new()) } else { (StatusCode::OK, chosen.body.clone()) };
         let mut response = Response::new(body);
@@ -176,7 +176,7 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
 }
 
 /// Whether `If-None-Match` matches the ETag, by weak comparison (RFC 9110 13.1.2).
-fn is_known(headers: &HeaderMap, tag: &HeaderValue) -> bool {
+fn matches_etag(headers: &HeaderMap, tag: &HeaderValue) -> bool {
     values(headers, header::IF_NONE_MATCH)
         .any(|item| item == "*" || item.strip_prefix("W/").unwrap_or(item).as_bytes() == tag.as_bytes())
 }

@@ -8,27 +8,27 @@
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
 
-use super::remote_addr::Visit;
+use super::remote_addr::ClientInfo;
 use crate::{
     config::{Origins, canonical_origin},
     server::transport::Body,
 };
 
 /// Whether a page at `origin` may connect. A request without an origin is not from a web page and is allowed.
-pub(super) fn may_connect(allowed: &Origins, origin: Option<&HeaderValue>, visit: &Visit) -> bool {
+pub(super) fn may_connect(allowed: &Origins, origin: Option<&HeaderValue>, client: &ClientInfo) -> bool {
     let Some(origin) = origin else { return true };
-    origin.to_str().is_ok_and(|origin| may_reach(allowed, origin, visit))
+    origin.to_str().is_ok_and(|origin| is_origin_allowed(allowed, origin, client))
 }
 
 /// Whether a JSONP request is allowed. Browsers send no `Origin` for a script tag and expose the response to any page,
 /// so the `Referer` must name an allowed origin, unless all origins are allowed.
-pub(super) fn may_script(allowed: &Origins, headers: &HeaderMap, visit: &Visit) -> bool {
+pub(super) fn may_use_jsonp(allowed: &Origins, headers: &HeaderMap, client: &ClientInfo) -> bool {
     let page = headers.get(header::REFERER).and_then(|page| page.to_str().ok()).and_then(origin_of);
-    may_reach(allowed, page.unwrap_or_default(), visit)
+    is_origin_allowed(allowed, page.unwrap_or_default(), client)
 }
 
-fn may_reach(allowed: &Origins, origin: &str, visit: &Visit) -> bool {
-    let is_allowed = |origin: &str| visit.is_at_home(origin) || allowed.contains(origin);
+fn is_origin_allowed(allowed: &Origins, origin: &str, client: &ClientInfo) -> bool {
+    let is_allowed = |origin: &str| client.is_same_origin(origin) || allowed.contains(origin);
     is_allowed(origin) || as_page_origin(origin).is_some_and(|origin| is_allowed(&origin))
 }
 
@@ -48,12 +48,12 @@ fn origin_of(address: &str) -> Option<&str> {
 }
 
 /// Adds the CORS headers for an allowed `origin`, and `Vary: Origin` so that caches keep origins apart.
-pub(super) fn allow(allowed: &Origins, origin: Option<&HeaderValue>, answer: &mut HeaderMap) {
-    answer.append(header::VARY, HeaderValue::from_static("Origin"));
+pub(super) fn allow(allowed: &Origins, origin: Option<&HeaderValue>, response: &mut HeaderMap) {
+    response.append(header::VARY, HeaderValue::from_static("Origin"));
     // Same-origin pages need no CORS headers.
     if let Some(origin) = origin.filter(|origin| origin.to_str().is_ok_and(|origin| allowed.contains(origin))) {
-        answer.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
-        answer.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+        response.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
     }
 }
 
@@ -67,10 +67,10 @@ pub(super) fn preflight(request: &HeaderMap) -> Response<Body> {
     *response.status_mut() = StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
-    let asked = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
+    let requested = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
     headers.insert(
         header::ACCESS_CONTROL_ALLOW_HEADERS,
-        asked.unwrap_or_else(|| HeaderValue::from_static("content-type")),
+        requested.unwrap_or_else(|| HeaderValue::from_static("content-type")),
     );
     headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
     response
@@ -81,24 +81,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_names_its_one_origin() {
-        let mut answer = HeaderMap::new();
-        allow(&Origins::any(), Some(&HeaderValue::from_static("http://a.example")), &mut answer);
-        assert_eq!(answer[header::ACCESS_CONTROL_ALLOW_ORIGIN], "http://a.example");
-        assert_eq!(answer[header::VARY], "Origin");
+    fn a_response_names_exactly_one_origin() {
+        let mut response = HeaderMap::new();
+        allow(&Origins::any(), Some(&HeaderValue::from_static("http://a.example")), &mut response);
+        assert_eq!(response[header::ACCESS_CONTROL_ALLOW_ORIGIN], "http://a.example");
+        assert_eq!(response[header::VARY], "Origin");
     }
 
     #[test]
-    fn a_page_that_is_not_listed_may_not_read_and_no_cache_mixes_that_up() {
-        let mut answer = HeaderMap::new();
-        allow(&Origins::default(), Some(&HeaderValue::from_static("http://a.example")), &mut answer);
-        allow(&Origins::default(), None, &mut answer);
-        assert!(!answer.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN));
-        assert_eq!(answer.get_all(header::VARY).iter().count(), 2);
+    fn an_unlisted_origin_gets_vary_but_no_allow_header() {
+        let mut response = HeaderMap::new();
+        allow(&Origins::default(), Some(&HeaderValue::from_static("http://a.example")), &mut response);
+        allow(&Origins::default(), None, &mut response);
+        assert!(!response.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN));
+        assert_eq!(response.get_all(header::VARY).iter().count(), 2);
     }
 
     #[test]
-    fn a_browser_may_send_any_method_and_gets_our_own_refusal() {
+    fn preflight_allows_the_methods_of_the_reference_server() {
         let methods = preflight(&HeaderMap::new()).headers()[header::ACCESS_CONTROL_ALLOW_METHODS].clone();
         assert_eq!(methods, "GET,HEAD,PUT,PATCH,POST,DELETE");
     }

@@ -17,21 +17,21 @@ use crate::shard::{Shard, poll_reply::PollReply};
 
 /// The location of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Home {
+pub(crate) enum SessionLocation {
     /// The given shard of this node.
     Shard(u8),
     /// Another node, which the session id names.
-    Elsewhere,
+    Remote,
 }
 
 /// Serves one polling request of the session `sid`.
-pub(crate) async fn serve(shard: &Rc<Shard>, home: Home, sid: Sid, request: Request<Incoming>) -> PollReply {
+pub(crate) async fn serve(shard: &Rc<Shard>, home: SessionLocation, sid: Sid, request: Request<Incoming>) -> PollReply {
     match (request.method(), home) {
-        (&Method::GET, Home::Shard(at)) => OpenPoll::begin(shard, at, sid).answered().await,
-        (&Method::GET, Home::Elsewhere) => edge::poll(shard, sid).await,
+        (&Method::GET, SessionLocation::Shard(at)) => OpenPoll::begin(shard, at, sid).wait_reply().await,
+        (&Method::GET, SessionLocation::Remote) => edge::poll(shard, sid).await,
         (&Method::POST, _) if is_binary(&request) && sid.revision() == Revision::V4 => Refusal::EMPTY.into(),
-        (&Method::POST, Home::Shard(at)) => post(shard, at, sid, request.into_body()).await,
-        (&Method::POST, Home::Elsewhere) => edge::post(shard, sid, request.into_body()).await,
+        (&Method::POST, SessionLocation::Shard(at)) => post(shard, at, sid, request.into_body()).await,
+        (&Method::POST, SessionLocation::Remote) => edge::post(shard, sid, request.into_body()).await,
         _ => Refusal::BAD_METHOD.into(),
     }
 }

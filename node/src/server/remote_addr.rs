@@ -17,7 +17,7 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// The remote end of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Guest {
+pub(super) struct RemoteAddr {
     /// The socket's peer address: the client itself, or a proxy in front of it.
     pub(super) address: IpAddr,
     /// Whether the connection uses TLS.
@@ -26,7 +26,7 @@ pub(super) struct Guest {
 
 /// The client address, scheme and host of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Visit {
+pub(super) struct ClientInfo {
     /// The client's address.
     pub(super) address: IpAddr,
     /// The scheme that the client used. `None` if only a proxy could know it and no trusted proxy reported it.
@@ -35,13 +35,13 @@ pub(super) struct Visit {
     host: Option<String>,
 }
 
-impl Visit {
+impl ClientInfo {
     /// Derives the client's details from the connection and the request headers.
-    pub(super) fn of(guest: Guest, headers: &HeaderMap, trusted: &Networks) -> Visit {
+    pub(super) fn of(remote: RemoteAddr, headers: &HeaderMap, trusted: &Networks) -> ClientInfo {
         let host = last(headers, &header::HOST);
-        let secure = guest.secure.then_some("https");
-        if !trusted.contains(guest.address) {
-            return Visit { address: guest.address, scheme: secure, host: host.map(str::to_owned) };
+        let secure = remote.secure.then_some("https");
+        if !trusted.contains(remote.address) {
+            return ClientInfo { address: remote.address, scheme: secure, host: host.map(str::to_owned) };
         }
         let scheme = match last(headers, &FORWARDED_PROTO) {
             Some(scheme) if scheme.eq_ignore_ascii_case("https") => Some("https"),
@@ -49,11 +49,11 @@ impl Visit {
             Some(_) | None => secure,
         };
         let host = last(headers, &FORWARDED_HOST).or(host).map(str::to_owned);
-        Visit { address: client(headers, trusted).unwrap_or(guest.address), scheme, host }
+        ClientInfo { address: client(headers, trusted).unwrap_or(remote.address), scheme, host }
     }
 
     /// Whether `origin` matches the requested scheme, host and port.
-    pub(super) fn is_at_home(&self, origin: &str) -> bool {
+    pub(super) fn is_same_origin(&self, origin: &str) -> bool {
         let Some((scheme, authority)) = origin.split_once("://") else { return false };
         let Some(host) = &self.host else { return false };
         let port = match scheme {
@@ -99,18 +99,18 @@ mod tests {
 
     const PROXY: &str = "10.0.0.1";
 
-    fn visit(from: &str, secure: bool, lines: &[(&'static str, &str)]) -> Visit {
+    fn client_info(from: &str, secure: bool, lines: &[(&'static str, &str)]) -> ClientInfo {
         let mut headers = HeaderMap::new();
         for (name, value) in lines {
             headers.append(*name, value.parse().unwrap());
         }
         let trusted = Networks(vec!["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()]);
-        Visit::of(Guest { address: from.parse().unwrap(), secure }, &headers, &trusted)
+        ClientInfo::of(RemoteAddr { address: from.parse().unwrap(), secure }, &headers, &trusted)
     }
 
     fn address_of(from: &str, forwarded: &[&str]) -> String {
         let lines: Vec<_> = forwarded.iter().map(|value| ("x-forwarded-for", *value)).collect();
-        visit(from, false, &lines).address.to_string()
+        client_info(from, false, &lines).address.to_string()
     }
 
     #[test]
@@ -141,42 +141,43 @@ mod tests {
     }
 
     #[test]
-    fn a_page_is_at_home_on_the_site_that_was_asked_for_and_nowhere_else() {
-        let home =
-            |from, secure, lines: &[(&'static str, &str)], origin: &str| visit(from, secure, lines).is_at_home(origin);
+    fn only_the_requested_site_is_same_origin() {
+        let same_origin = |from, secure, lines: &[(&'static str, &str)], origin: &str| {
+            client_info(from, secure, lines).is_same_origin(origin)
+        };
         let host = [("host", "Chat.example:8443")];
-        assert!(home("192.0.2.9", false, &host, "http://chat.example:8443"));
-        assert!(home("192.0.2.9", false, &host, "https://chat.example:8443"), "TLS may terminate at a proxy");
-        assert!(home("192.0.2.9", true, &host, "https://chat.example:8443"));
+        assert!(same_origin("192.0.2.9", false, &host, "http://chat.example:8443"));
+        assert!(same_origin("192.0.2.9", false, &host, "https://chat.example:8443"), "TLS may terminate at a proxy");
+        assert!(same_origin("192.0.2.9", true, &host, "https://chat.example:8443"));
         assert!(
-            !home("192.0.2.9", true, &host, "http://chat.example:8443"),
+            !same_origin("192.0.2.9", true, &host, "http://chat.example:8443"),
             "a plain HTTP page can be modified in transit"
         );
         for foreign in
             ["https://chat.example", "https://chat.example:8444", "https://example:8443", "null", "https://", ""]
         {
-            assert!(!home("192.0.2.9", true, &host, foreign), "{foreign}");
+            assert!(!same_origin("192.0.2.9", true, &host, foreign), "{foreign}");
         }
         assert!(
-            home("192.0.2.9", true, &[("host", "a:443")], "https://a")
-                && home("1.1.1.1", true, &[("host", "a")], "https://a:443")
+            same_origin("192.0.2.9", true, &[("host", "a:443")], "https://a")
+                && same_origin("1.1.1.1", true, &[("host", "a")], "https://a:443")
         );
-        assert!(!home("192.0.2.9", true, &[], "https://a"));
+        assert!(!same_origin("192.0.2.9", true, &[], "https://a"));
     }
 
     #[test]
-    fn only_a_trusted_proxy_says_what_site_was_asked_for() {
+    fn only_a_trusted_proxy_can_set_the_host_and_scheme() {
         let lines = [("host", "inside:3000"), ("x-forwarded-host", "chat.example"), ("x-forwarded-proto", "https")];
-        assert!(visit(PROXY, false, &lines).is_at_home("https://chat.example"));
-        assert!(!visit(PROXY, false, &lines).is_at_home("http://chat.example"));
-        assert!(!visit(PROXY, false, &lines).is_at_home("http://inside:3000"));
-        assert!(!visit("192.0.2.9", false, &lines).is_at_home("https://chat.example"));
-        assert!(visit("192.0.2.9", false, &lines).is_at_home("http://inside:3000"));
+        assert!(client_info(PROXY, false, &lines).is_same_origin("https://chat.example"));
+        assert!(!client_info(PROXY, false, &lines).is_same_origin("http://chat.example"));
+        assert!(!client_info(PROXY, false, &lines).is_same_origin("http://inside:3000"));
+        assert!(!client_info("192.0.2.9", false, &lines).is_same_origin("https://chat.example"));
+        assert!(client_info("192.0.2.9", false, &lines).is_same_origin("http://inside:3000"));
     }
 
     proptest! {
         #[test]
-        fn nobody_gets_an_address_by_writing_to_the_left(forged in "[ -~]{0,60}") {
+        fn a_client_cannot_spoof_its_address_by_prepending_entries(forged in "[ -~]{0,60}") {
             let line = format!("{forged}, 1.1.1.1");
             prop_assert_eq!(address_of(PROXY, &[&line]), "1.1.1.1");
         }

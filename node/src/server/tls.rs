@@ -20,22 +20,22 @@ use crate::{
     metrics::Metrics,
     util::{
         file_watch,
-        tls_pair::{Pair, provider},
+        tls_pair::{CertificatePair, provider},
     },
 };
 
 /// The TLS configuration of the client port.
 pub(crate) struct Tls {
     config: Arc<ServerConfig>,
-    current: Arc<Current>,
+    current: Arc<CertificateResolver>,
     files: (PathBuf, PathBuf),
 }
 
 /// The certificate and key for the next handshake.
 #[derive(Debug)]
-struct Current(ArcSwap<Pair>);
+struct CertificateResolver(ArcSwap<CertificatePair>);
 
-impl ResolvesServerCert for Current {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.load().key.clone())
     }
@@ -47,9 +47,9 @@ impl Tls {
     /// # Errors
     /// A message that explains why the files are unusable.
     pub(crate) fn new(cert: &Path, key: &Path, metrics: &Metrics) -> Result<Tls, String> {
-        let pair = Pair::read(cert, key)?;
+        let pair = CertificatePair::read(cert, key)?;
         metrics.tls_certificate_expiry_seconds.set(pair.expires);
-        let current = Arc::new(Current(ArcSwap::from_pointee(pair)));
+        let current = Arc::new(CertificateResolver(ArcSwap::from_pointee(pair)));
         let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
@@ -69,7 +69,7 @@ impl Tls {
     ///
     /// # Errors
     /// A message that explains why the files are unusable. The old certificate stays in use.
-    fn look(&self, metrics: &Metrics) -> Result<bool, String> {
+    fn reload(&self, metrics: &Metrics) -> Result<bool, String> {
         let (cert, key) = &self.files;
         let Some(pair) = self.current.0.load().reread(cert, key)? else { return Ok(false) };
         metrics.tls_certificate_expiry_seconds.set(pair.expires);
@@ -81,7 +81,7 @@ impl Tls {
 /// Reloads the certificate whenever its files change. Never returns.
 pub(crate) async fn watch(tls: Option<&Tls>, metrics: &Metrics) {
     let Some(tls) = tls else { return std::future::pending().await };
-    file_watch::watch("the certificate of the client port", &metrics.tls_reloads, async || tls.look(metrics)).await;
+    file_watch::watch("the certificate of the client port", &metrics.tls_reloads, async || tls.reload(metrics)).await;
 }
 
 impl fmt::Debug for Tls {

@@ -16,7 +16,7 @@ const RATE_MIN: f64 = 1_024.0;
 const LARGE_UPLOAD_BYTES: usize = 2 << 20;
 /// The rejection reason for a message larger than `max`. A limit below `max_payload` applies only to clients that have
 /// not connected to a namespace.
-fn beyond(max: usize, context: &Context) -> RejectReason {
+fn size_limit_reason(max: usize, context: &Context) -> RejectReason {
     if max < context.settings().session.max_payload { RejectReason::ConnectBytes } else { RejectReason::Payload }
 }
 

@@ -106,9 +106,9 @@ struct Backlog {
 
 /// The rate limiter of one connection.
 #[derive(Debug, Default)]
-pub(crate) struct Conduct(Option<Box<State>>);
+pub(crate) struct ClientLimiter(Option<Box<State>>);
 
-impl Conduct {
+impl ClientLimiter {
     /// Counts bytes that arrive before a namespace is joined. Returns whether they are within `limits.connect_bytes`.
     pub(crate) fn count_unconnected(&mut self, limits: &Limits, bytes: usize) -> bool {
         let state = self.0.get_or_insert_default();
@@ -164,7 +164,7 @@ impl Conduct {
         if limits.flood_messages.is_some_and(|most| backlog.received > most) { Err(Flood) } else { Ok(()) }
     }
 
-    /// Takes the oldest input. It must be processed or returned with [`Conduct::postpone`].
+    /// Takes the oldest input. It must be processed or returned with [`ClientLimiter::postpone`].
     pub(crate) fn dequeue(&mut self) -> Option<Input> {
         let backlog = self.backlog_mut()?;
         let input = backlog.queue.pop_front()?;
@@ -252,7 +252,7 @@ impl Conduct {
     }
 
     /// Frees the state if it no longer differs from that of a new connection.
-    pub(crate) fn forget(&mut self, now: Instant) {
+    pub(crate) fn free_if_idle(&mut self, now: Instant) {
         self.0.take_if(|state| {
             state.unconnected == 0
                 && state.assemble_by.is_none()
@@ -306,67 +306,67 @@ mod tests {
         let now = clock::now();
         let later = now + Duration::from_millis(100);
         for limits in [limits(10, 0, 0), limits(0, 1_000, 0), limits(0, 0, 10)] {
-            let mut conduct = Conduct::default();
-            assert!((0..20).all(|_| conduct.charge(&limits, &input(100), true, now).is_ok()));
-            assert_eq!(conduct.charge(&limits, &input(100), true, now), Err(later));
-            assert_eq!(conduct.charge(&limits, &input(100), true, later), Ok(()));
+            let mut limiter = ClientLimiter::default();
+            assert!((0..20).all(|_| limiter.charge(&limits, &input(100), true, now).is_ok()));
+            assert_eq!(limiter.charge(&limits, &input(100), true, now), Err(later));
+            assert_eq!(limiter.charge(&limits, &input(100), true, later), Ok(()));
         }
     }
 
     #[test]
     fn a_message_larger_than_the_burst_passes_a_full_bucket_and_delays_the_next() {
-        let (limits, mut conduct, now) = (limits(0, 1_000, 0), Conduct::default(), clock::now());
-        assert_eq!(conduct.charge(&limits, &input(3_000), false, now), Ok(()));
-        assert_eq!(conduct.charge(&limits, &input(0), false, now), Err(now + Duration::from_secs(1)));
+        let (limits, mut limiter, now) = (limits(0, 1_000, 0), ClientLimiter::default(), clock::now());
+        assert_eq!(limiter.charge(&limits, &input(3_000), false, now), Ok(()));
+        assert_eq!(limiter.charge(&limits, &input(0), false, now), Err(now + Duration::from_secs(1)));
     }
 
     #[test]
     fn a_backlog_that_never_ends_is_a_flood() {
-        let (limits, mut conduct, now) = (limits(10, 0, 0), Conduct::default(), clock::now());
+        let (limits, mut limiter, now) = (limits(10, 0, 0), ClientLimiter::default(), clock::now());
         for _ in 0..300 {
-            assert_eq!(conduct.enqueue(&limits, input(1), now), Ok(()));
-            conduct.dequeue().unwrap();
+            assert_eq!(limiter.enqueue(&limits, input(1), now), Ok(()));
+            limiter.dequeue().unwrap();
         }
-        assert_eq!(conduct.enqueue(&limits, input(1), now), Err(Flood));
-        assert_eq!(conduct.clear_backlog(), 1);
-        assert_eq!(conduct.enqueue(&limits, input(1), now), Ok(()));
+        assert_eq!(limiter.enqueue(&limits, input(1), now), Err(Flood));
+        assert_eq!(limiter.clear_backlog(), 1);
+        assert_eq!(limiter.enqueue(&limits, input(1), now), Ok(()));
     }
 
     #[test]
     fn small_queued_input_does_not_keep_its_post_in_memory() {
-        let (mut conduct, post) = (Conduct::default(), Bytes::from(vec![0; 1_000]));
-        conduct.enqueue(&limits(10, 0, 0), Input::Raw(Message::Binary(post.slice(..10))), clock::now()).unwrap();
+        let (mut limiter, post) = (ClientLimiter::default(), Bytes::from(vec![0; 1_000]));
+        limiter.enqueue(&limits(10, 0, 0), Input::Raw(Message::Binary(post.slice(..10))), clock::now()).unwrap();
         assert!(post.is_unique());
     }
 
     #[test]
     fn a_post_gets_its_reply_when_the_queue_has_room() {
-        let (limits, mut conduct, now) = (limits(10, 0, 0), Conduct::default(), clock::now());
-        conduct.enqueue(&limits, input(QUEUE_BYTES_MAX), now).unwrap();
+        let (limits, mut limiter, now) = (limits(10, 0, 0), ClientLimiter::default(), clock::now());
+        limiter.enqueue(&limits, input(QUEUE_BYTES_MAX), now).unwrap();
         let (post, mut reply) = oneshot::channel();
-        assert_eq!(conduct.reply_to_post(post), Ok(()));
+        assert_eq!(limiter.reply_to_post(post), Ok(()));
         assert!(reply.try_recv().is_err());
         let (post, mut reply) = oneshot::channel();
-        assert_eq!(conduct.reply_to_post(post), Err(Flood), "the client did not wait");
-        conduct.dequeue().unwrap();
-        conduct.release_post();
+        assert_eq!(limiter.reply_to_post(post), Err(Flood), "the client did not wait");
+        limiter.dequeue().unwrap();
+        limiter.release_post();
         assert!(reply.try_recv().is_ok());
     }
 
     #[test]
     fn input_before_a_namespace_is_bounded_even_without_rates() {
-        let (limits, mut conduct) = (limits(0, 0, 0), Conduct::default());
-        assert!(conduct.count_unconnected(&limits, 100));
-        assert!(!conduct.count_unconnected(&limits, 1));
+        let (limits, mut limiter) = (limits(0, 0, 0), ClientLimiter::default());
+        assert!(limiter.count_unconnected(&limits, 100));
+        assert!(!limiter.count_unconnected(&limits, 1));
     }
 
     #[test]
     fn an_idle_connection_has_no_state() {
-        let (limits, mut conduct, now) = (limits(10, 10, 10), Conduct::default(), clock::now());
-        conduct.charge(&limits, &input(10), true, now).unwrap();
-        conduct.forget(now);
-        assert!(conduct.0.is_some());
-        conduct.forget(now + Duration::from_secs(1));
-        assert!(conduct.0.is_none());
+        let (limits, mut limiter, now) = (limits(10, 10, 10), ClientLimiter::default(), clock::now());
+        limiter.charge(&limits, &input(10), true, now).unwrap();
+        limiter.free_if_idle(now);
+        assert!(limiter.0.is_some());
+        limiter.free_if_idle(now + Duration::from_secs(1));
+        assert!(limiter.0.is_none());
     }
 }

@@ -38,11 +38,11 @@ pub(crate) const PAGE_MAX: u32 = 1_000;
 /// Maximum size of one page in bytes, both per node and after merging.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// How long a node works on a peer's command. The issuer has stopped waiting by then.
-const PEER_PATIENCE: Duration = Duration::from_secs(10);
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The scope of a server-side disconnect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Leaving {
+pub(crate) enum DisconnectScope {
     /// Only the socket leaves its namespace.
     Namespace,
     /// The whole connection is closed.
@@ -55,7 +55,7 @@ const FLUSH: &str = "\0";
 
 /// The action that a command applies to each selected socket.
 #[derive(Clone, Debug)]
-pub(crate) enum Deed {
+pub(crate) enum CommandAction {
     /// Lists the sockets whose ids follow `after`. A `limit` of 0 only counts them.
     List { after: ByteString, limit: u32 },
     /// Joins the sockets to these rooms, and completes when they have joined.
@@ -63,7 +63,7 @@ pub(crate) enum Deed {
     /// Removes the sockets from these rooms.
     Leave(Vec<ByteString>),
     /// Disconnects the sockets.
-    Disconnect(Leaving),
+    Disconnect(DisconnectScope),
     /// Lists the sockets' rooms, each with the number of those sockets in it.
     Rooms { after: ByteString, limit: u32 },
     /// Waits until the sockets have received what was acknowledged so far in these rooms, or was sent to them directly.
@@ -72,67 +72,78 @@ pub(crate) enum Deed {
 
 /// An action on the sockets that an audience selects, on all nodes.
 #[derive(Clone, Debug)]
-pub(crate) struct Order {
+pub(crate) struct Command {
     /// The node that issued the command.
-    pub(crate) giver: NodeId,
+    pub(crate) issuer: NodeId,
     pub(crate) audience: Audience,
-    pub(crate) deed: Deed,
+    pub(crate) action: CommandAction,
 }
 
 /// The merged result of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Carried {
+pub(crate) struct CommandResult {
     /// The combined result of the nodes that replied.
     pub(crate) done: Done,
     /// Names of the nodes that did not reply and are not known to be down.
-    pub(crate) unheard: Vec<String>,
+    pub(crate) unreachable_nodes: Vec<String>,
 }
 
-impl Order {
+impl Command {
     fn encode(&self) -> bytes::Bytes {
         let prefixed: Vec<ByteString>;
-        let deed = match &self.deed {
-            Deed::List { after, limit } => sockets::Deed::List { after: after.as_bytes(), limit: *limit },
-            Deed::Join(rooms) => sockets::Deed::Join { rooms: names(rooms) },
-            Deed::Leave(rooms) => sockets::Deed::Leave { rooms: names(rooms) },
-            Deed::Disconnect(leaving) => sockets::Deed::Disconnect { close: *leaving == Leaving::Connection },
-            Deed::Rooms { after, limit } => sockets::Deed::Rooms { after: after.as_bytes(), limit: *limit },
-            Deed::Flush(rooms) => {
+        let action = match &self.action {
+            CommandAction::List { after, limit } => sockets::Deed::List { after: after.as_bytes(), limit: *limit },
+            CommandAction::Join(rooms) => sockets::Deed::Join { rooms: names(rooms) },
+            CommandAction::Leave(rooms) => sockets::Deed::Leave { rooms: names(rooms) },
+            CommandAction::Disconnect(scope) => {
+                sockets::Deed::Disconnect { close: *scope == DisconnectScope::Connection }
+            }
+            CommandAction::Rooms { after, limit } => sockets::Deed::Rooms { after: after.as_bytes(), limit: *limit },
+            CommandAction::Flush(rooms) => {
                 let rooms = rooms.iter().map(|room| format!("{FLUSH}{room}").into());
                 prefixed = std::iter::once(FLUSH.into()).chain(rooms).collect();
                 sockets::Deed::Leave { rooms: names(&prefixed) }
             }
         };
-        Request::Sockets { audience: self.audience.to_wire(), deed }.encode()
+        Request::Sockets { audience: self.audience.to_wire(), deed: action }.encode()
     }
 
     /// Converts a peer's command. Returns `None` if a name is not UTF-8.
     pub(crate) fn from_wire(
-        giver: NodeId,
+        issuer: NodeId,
         audience: &sockets::Audience<'_>,
-        deed: &sockets::Deed<'_>,
-    ) -> Option<Order> {
+        action: &sockets::Deed<'_>,
+    ) -> Option<Command> {
         let names = |rooms: &[&[u8]]| rooms.iter().map(|room| text(room)).collect::<Option<Vec<_>>>();
-        let deed = match deed {
-            sockets::Deed::List { after, limit } => Deed::List { after: text(after)?, limit: (*limit).min(PAGE_MAX) },
-            sockets::Deed::Join { rooms } => Deed::Join(names(rooms)?),
+        let action = match action {
+            sockets::Deed::List { after, limit } => {
+                CommandAction::List { after: text(after)?, limit: (*limit).min(PAGE_MAX) }
+            }
+            sockets::Deed::Join { rooms } => CommandAction::Join(names(rooms)?),
             sockets::Deed::Leave { rooms } if rooms.first() == Some(&FLUSH.as_bytes()) => {
                 let rooms = rooms.iter().skip(1).map(|room| text(room.strip_prefix(FLUSH.as_bytes())?));
-                Deed::Flush(rooms.collect::<Option<_>>()?)
+                CommandAction::Flush(rooms.collect::<Option<_>>()?)
             }
-            sockets::Deed::Leave { rooms } => Deed::Leave(names(rooms)?),
-            sockets::Deed::Disconnect { close: true } => Deed::Disconnect(Leaving::Connection),
-            sockets::Deed::Disconnect { close: false } => Deed::Disconnect(Leaving::Namespace),
-            sockets::Deed::Rooms { after, limit } => Deed::Rooms { after: text(after)?, limit: (*limit).min(PAGE_MAX) },
+            sockets::Deed::Leave { rooms } => CommandAction::Leave(names(rooms)?),
+            sockets::Deed::Disconnect { close: true } => CommandAction::Disconnect(DisconnectScope::Connection),
+            sockets::Deed::Disconnect { close: false } => CommandAction::Disconnect(DisconnectScope::Namespace),
+            sockets::Deed::Rooms { after, limit } => {
+                CommandAction::Rooms { after: text(after)?, limit: (*limit).min(PAGE_MAX) }
+            }
         };
-        Some(Order { giver, audience: Audience::from_wire(audience)?, deed })
+        Some(Command { issuer, audience: Audience::from_wire(audience)?, action })
     }
 
     /// The page size of a listing, or 0 for other actions.
     fn limit(&self) -> usize {
-        match &self.deed {
-            Deed::List { limit, .. } | Deed::Rooms { limit, .. } => usize::try_from(*limit).unwrap_or(usize::MAX),
-            Deed::Join(_) | Deed::Leave(_) | Deed::Disconnect(_) | Deed::Flush(_) => 0,
+        match &self.action {
+            CommandAction::List { limit, .. } | CommandAction::Rooms { limit, .. } => {
+                usize::try_from(*limit).unwrap_or(usize::MAX)
+            }
+            CommandAction::Join(_)
+            | CommandAction::Leave(_)
+            | CommandAction::Disconnect(_)
+            | CommandAction::Flush(_) => 0,
         }
     }
 
@@ -156,60 +167,60 @@ fn names(rooms: &[ByteString]) -> Vec<&[u8]> {
 }
 
 /// Executes a command on all nodes, waiting at most `reply_timeout`.
-pub(crate) async fn carry_out(context: &Context, order: Order, patience: Duration) -> Carried {
-    let order = Arc::new(order);
+pub(crate) async fn execute(context: &Context, command: Command, reply_timeout: Duration) -> CommandResult {
+    let command = Arc::new(command);
     // Send to all nodes before awaiting any reply, so that the total time is that of the slowest node.
-    let asked = ask_others(context, &order, patience);
-    let mut carried = Carried::default();
+    let requests = send_to_peers(context, &command, reply_timeout);
+    let mut result = CommandResult::default();
     let mut parts = Vec::new();
-    match timeout(patience, carry_out_here(context, &order)).await {
+    match timeout(reply_timeout, execute_locally(context, &command)).await {
         Ok(done) => parts.push(done),
-        Err(_) => carried.unheard.push(context.settings().config.cluster.node.clone()),
+        Err(_) => result.unreachable_nodes.push(context.settings().config.cluster.node.clone()),
     }
-    for (name, answer) in asked {
-        match answer.await.ok().and_then(|body| Done::decode(body).ok()) {
+    for (name, response) in requests {
+        match response.await.ok().and_then(|body| Done::decode(body).ok()) {
             Some(done) => parts.push(done),
-            None => carried.unheard.push(name),
+            None => result.unreachable_nodes.push(name),
         }
     }
-    carried.done = merged(parts, order.limit());
-    carried
+    result.done = merged(parts, command.limit());
+    result
 }
 
 /// Executes a peer's command on this node. Returns `None` on timeout.
-pub(crate) async fn carry_out_for_peer(context: &Context, order: Order) -> Option<Done> {
-    timeout(PEER_PATIENCE, carry_out_here(context, &Arc::new(order))).await.ok()
+pub(crate) async fn execute_for_peer(context: &Context, command: Command) -> Option<Done> {
+    timeout(PEER_TIMEOUT, execute_locally(context, &Arc::new(command))).await.ok()
 }
 
 /// Sends a command to the other nodes that it concerns. Returns each node's name and pending reply.
-fn ask_others(
+fn send_to_peers(
     context: &Context,
-    order: &Order,
-    patience: Duration,
+    command: &Command,
+    reply_timeout: Duration,
 ) -> Vec<(String, impl Future<Output = Result<bytes::Bytes, mesh::RequestError>> + use<>)> {
     let Some(mesh) = &context.mesh else { return Vec::new() };
     let view = mesh.view();
     let alive = view.members.iter().chain(&view.outside).filter(|member| member.state != MemberState::Down);
-    let others = alive.filter(|member| member.node != context.node && order.concerns(context, member.node));
-    let body = order.encode();
-    others.map(|member| (member.name.clone(), mesh.request(member.node, body.clone(), patience))).collect()
+    let others = alive.filter(|member| member.node != context.node && command.concerns(context, member.node));
+    let body = command.encode();
+    others.map(|member| (member.name.clone(), mesh.request(member.node, body.clone(), reply_timeout))).collect()
 }
 
 /// Sends a command to one node and ignores the result.
-pub(crate) async fn tell(context: &Context, node: NodeId, order: &Order) {
+pub(crate) async fn send_to_peer(context: &Context, node: NodeId, command: &Command) {
     if let Some(mesh) = &context.mesh
-        && let Err(error) = mesh.request(node, order.encode(), PEER_PATIENCE).await
+        && let Err(error) = mesh.request(node, command.encode(), PEER_TIMEOUT).await
     {
         tracing::debug!(%node, %error, "failed to send a command to a peer");
     }
 }
 
 /// Executes a command on every shard of this node.
-async fn carry_out_here(context: &Context, order: &Arc<Order>) -> Done {
+async fn execute_locally(context: &Context, command: &Arc<Command>) -> Done {
     let mut parts = Vec::with_capacity(context.shards.len());
     for shard in &context.shards {
         let (reply, done) = oneshot::channel();
-        shard.send(Message::Handler(HandlerMessage::Order { order: order.clone(), reply }));
+        shard.send(Message::Handler(HandlerMessage::Command { command: command.clone(), reply }));
         parts.push(done);
     }
     let mut all = Vec::with_capacity(parts.len());
@@ -217,7 +228,7 @@ async fn carry_out_here(context: &Context, order: &Arc<Order>) -> Done {
         // A shard that is shutting down has no sockets left.
         all.extend(part.await.ok());
     }
-    merged(all, order.limit())
+    merged(all, command.limit())
 }
 
 /// Merges partial results: sums the counts, and combines the listings into one page that ends at the lowest last id of
@@ -228,7 +239,7 @@ pub(crate) fn merged(parts: Vec<Done>, limit: usize) -> Done {
 
 fn merged_within(parts: Vec<Done>, limit: usize, bytes_max: usize) -> Done {
     let horizon =
-        parts.iter().filter(|part| part.more).filter_map(|part| part.sockets.last()).map(|told| &told.id).min();
+        parts.iter().filter(|part| part.more).filter_map(|part| part.sockets.last()).map(|entry| &entry.id).min();
     let horizon = horizon.cloned();
     let mut all = Done { more: horizon.is_some(), ..Done::default() };
     for part in parts {
@@ -237,11 +248,11 @@ fn merged_within(parts: Vec<Done>, limit: usize, bytes_max: usize) -> Done {
         all.sockets.extend(part.sockets);
     }
     all.sockets.sort_unstable_by(|a, b| a.id.cmp(&b.id));
-    all.sockets.dedup_by(|again, first| again.id == first.id && add(first, again));
+    all.sockets.dedup_by(|again, first| again.id == first.id && merge_room_counts(first, again));
     let within = |id: &ByteString| horizon.as_ref().is_none_or(|horizon| id <= horizon);
     let mut bytes = 0;
-    let fits = all.sockets.iter().take_while(|told| within(&told.id)).take(limit).take_while(|told| {
-        bytes += told.id.len() + told.body.len();
+    let fits = all.sockets.iter().take_while(|entry| within(&entry.id)).take(limit).take_while(|entry| {
+        bytes += entry.id.len() + entry.body.len();
         bytes <= bytes_max
     });
     // Keep at least one entry, or paging would make no progress.
@@ -252,8 +263,8 @@ fn merged_within(parts: Vec<Done>, limit: usize, bytes_max: usize) -> Done {
 }
 
 /// Adds the member counts of a room that two parts list. Returns `false` if the entries are sockets rather than rooms.
-fn add(first: &mut Told, again: &Told) -> bool {
-    let members = |told: &Told| told.body.parse::<u64>();
+fn merge_room_counts(first: &mut Told, again: &Told) -> bool {
+    let members = |entry: &Told| entry.body.parse::<u64>();
     let (Ok(some), Ok(more)) = (members(first), members(again)) else { return false };
     first.body = (some + more).to_string().into();
     true

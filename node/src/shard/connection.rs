@@ -23,11 +23,11 @@ use tokio::sync::oneshot;
 
 use crate::{
     shard::{
-        client_limiter::Conduct, outbox::behind_max, poll_reply::PollReply, recovery::Session, room::RoomId,
+        client_limiter::ClientLimiter, outbox::behind_max, poll_reply::PollReply, recovery::Session, room::RoomId,
         ws_writer::Wire,
     },
     state::{
-        admission::Place,
+        admission::SessionPermit,
         auth::{handshake::Headers, identity::Identity},
     },
 };
@@ -50,7 +50,7 @@ pub(crate) struct Socket {
 /// One client connection: its Engine.IO session, transport and sockets.
 pub(crate) struct Connection {
     /// The permit under the connection limits, released when the connection is dropped.
-    pub(crate) place: Place,
+    pub(crate) permit: SessionPermit,
     /// The client address of the first request.
     pub(crate) address: IpAddr,
     /// The headers and query of the first request that are retained for the handler.
@@ -65,30 +65,30 @@ pub(crate) struct Connection {
     /// When the connection was opened. `None` once it has connected to a namespace.
     pub(crate) connecting_since: Option<Instant>,
     /// When the first token of its sockets expires, or `None` if none does.
-    pub(crate) known_until: Option<Instant>,
+    pub(crate) auth_deadline: Option<Instant>,
     /// Whether the client was notified of an expired token. `auth_deadline` is then the end of the grace period.
-    pub(crate) told_expired: bool,
+    pub(crate) expiry_notified: bool,
     /// The deadline for the latest upgrade candidate to become the transport.
     pub(crate) upgrade_by: Option<Instant>,
     /// The client's rate limits and delayed input.
-    pub(crate) conduct: Conduct,
+    pub(crate) limiter: ClientLimiter,
     /// When the connection was opened, in seconds since the shard started.
     pub(crate) opened: u32,
     /// When the client last sent a message, in seconds since the shard started.
-    pub(crate) heard: u32,
+    pub(crate) last_input: u32,
     /// The earliest timer that is set for this connection.
     pub(crate) timer_at: Option<Instant>,
     /// Whether the connection has output to flush at the end of the turn.
     pub(crate) dirty: bool,
     /// Whether the connection was shed. A polling client gets the close with its next poll.
-    pub(crate) told: bool,
+    pub(crate) shed: bool,
 }
 
 impl Connection {
     /// Records that the client has connected to a namespace. For the first namespace, returns when the connection was
     /// opened.
-    pub(crate) fn enter(&mut self) -> Option<Instant> {
-        self.conduct.set_connected();
+    pub(crate) fn mark_connected(&mut self) -> Option<Instant> {
+        self.limiter.set_connected();
         self.connecting_since.take()
     }
 
@@ -98,21 +98,21 @@ impl Connection {
     }
 
     /// The WebSocket, if it is the transport. A connection that neither polls nor has one is closing.
-    pub(crate) fn direct(&mut self) -> Option<&mut Wire> {
+    pub(crate) fn websocket(&mut self) -> Option<&mut Wire> {
         self.wire.as_mut().filter(|wire| wire.is_transport())
     }
 
     /// Whether output is already queued for the client.
     pub(crate) fn is_busy(&mut self) -> bool {
         let buffered = self.session.buffered_bytes() > 0;
-        self.direct().map_or(buffered, |wire| wire.lags())
+        self.websocket().map_or(buffered, |wire| wire.lags())
     }
 
     /// Whether output is queued and `bytes` more would exceed half of `queue_bytes`. Volatile messages are then
     /// dropped, which reserves the other half for reliable ones.
     pub(crate) fn is_full(&self, bytes: usize, queue_bytes: usize) -> bool {
         let wire = self.wire.as_ref().filter(|wire| wire.is_transport());
-        let waiting = wire.map_or_else(|| self.session.buffered_bytes(), Wire::behind);
+        let waiting = wire.map_or_else(|| self.session.buffered_bytes(), Wire::backlog_bytes);
         waiting > 0 && waiting + bytes > queue_bytes / 2
     }
 
@@ -123,17 +123,17 @@ impl Connection {
 
     /// Stops or resumes the client's input, depending on whether its queue of delayed input is full.
     pub(crate) fn apply_backpressure(&mut self) {
-        self.conduct.release_post();
-        let is_full = self.conduct.is_full();
-        if let Some(wire) = self.direct() {
-            wire.line().set_paused(is_full);
+        self.limiter.release_post();
+        let is_full = self.limiter.is_full();
+        if let Some(wire) = self.websocket() {
+            wire.handle().set_paused(is_full);
         }
     }
 
     /// Sends one Engine.IO message over the current transport.
     pub(crate) fn send(&mut self, message: Message) {
         let revision = self.sid.revision();
-        match self.direct() {
+        match self.websocket() {
             Some(wire) => revision.put_message(wire.own(), &message),
             None => self.session.send(message),
         }
@@ -148,7 +148,7 @@ impl Connection {
     pub(crate) fn send_packet(&mut self, packet: &Packet) {
         let parser = self.parser();
         let packet = packet.encode_as(parser);
-        match self.direct() {
+        match self.websocket() {
             Some(wire) => packet.put_frames(wire.own()),
             None => packet.messages().for_each(|frame| self.session.send(parser.polled(frame))),
         }
@@ -156,7 +156,7 @@ impl Connection {
 
     /// Sends one Socket.IO packet, appending the recovery token to an event of a recoverable socket. Returns whether it
     /// was sent.
-    pub(crate) fn say(&mut self, packet: &Packet) -> bool {
+    pub(crate) fn send_packet_with_token(&mut self, packet: &Packet) -> bool {
         let Packet::Event { nsp, id: None, args } = packet else {
             self.send_packet(packet);
             return true;
@@ -182,12 +182,12 @@ impl Connection {
     ///
     /// # Errors
     /// As `send_payload`.
-    pub(crate) fn give(&mut self, namespace: &str, payload: &Bytes) -> Result<(), TranscodeError> {
+    pub(crate) fn send_payload_with_token(&mut self, namespace: &str, payload: &Bytes) -> Result<(), TranscodeError> {
         match self.socket(namespace).and_then(|socket| socket.recovery.as_deref()) {
             Some(session) if session.is_live() => {
                 let token = session.positions.to_token();
-                let marked = OpenEvent::of(payload).map(|event| event.with(&token));
-                self.send_payload(marked.as_ref().unwrap_or(payload))
+                let with_token = OpenEvent::of(payload).map(|event| event.with(&token));
+                self.send_payload(with_token.as_ref().unwrap_or(payload))
             }
             // The client has not received its CONNECT reply yet.
             Some(_) => Ok(()),
@@ -215,7 +215,7 @@ impl Connection {
     /// The frames are malformed. A polling client gets those before the malformed one.
     pub(crate) fn send_frames(&mut self, frames: &Bytes) -> Result<(), FrameError> {
         let parser = self.parser();
-        match self.direct() {
+        match self.websocket() {
             Some(wire) => wire.own().extend_from_slice(frames),
             None => {
                 for frame in frame::messages(frames) {

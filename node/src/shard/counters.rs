@@ -25,9 +25,9 @@ pub(crate) struct Tally {
     pub(crate) writes: u64,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
-    /// Accepted publishes, by `Source`.
+    /// Accepted publishes, by `BodySource`.
     pub(crate) published: [u64; Source::ALL.len()],
-    /// Sent packets that are not counted in `deliveries`, by `Sent`.
+    /// Sent packets that are not counted in `deliveries`, by `ForwardedBody`.
     pub(crate) sent: [u64; Sent::ALL.len()],
     pub(crate) events: u64,
     pub(crate) appends: u64,
@@ -41,9 +41,9 @@ pub(crate) struct Tally {
     pub(crate) dropped: Vec<DropReason>,
     /// The earliest publish time, in Unix milliseconds, of the events delivered in this turn: one for local and one for
     /// remote publishers.
-    pub(crate) stamped: [Option<u64>; 2],
+    pub(crate) oldest_event_ms: [Option<u64>; 2],
     /// The request time of the oldest publish that completed in this turn.
-    pub(crate) answered: Option<Instant>,
+    pub(crate) oldest_publish: Option<Instant>,
     /// Volatile events that were dropped instead of sent to a node.
     pub(crate) unreached: u64,
     /// Volatile events that were dropped instead of sent to a client.
@@ -52,9 +52,9 @@ pub(crate) struct Tally {
 
 impl Tally {
     /// Records the publish time of an event that is delivered to members on this shard.
-    pub(crate) fn note_stamp(&mut self, path: Path, stamped_ms: u64) {
-        let earliest = &mut self.stamped[path.index()];
-        *earliest = Some(earliest.map_or(stamped_ms, |earliest| earliest.min(stamped_ms)));
+    pub(crate) fn note_delivery(&mut self, path: Path, published_ms: u64) {
+        let earliest = &mut self.oldest_event_ms[path.index()];
+        *earliest = Some(earliest.map_or(published_ms, |earliest| earliest.min(published_ms)));
     }
 
     /// Counts accepted publishes from one source.
@@ -68,8 +68,8 @@ impl Tally {
     }
 
     /// Records the request time of a completed publish.
-    pub(crate) fn note_answered(&mut self, asked_at: Instant) {
-        self.answered = Some(self.answered.map_or(asked_at, |earliest| earliest.min(asked_at)));
+    pub(crate) fn note_publish_reply(&mut self, requested_at: Instant) {
+        self.oldest_publish = Some(self.oldest_publish.map_or(requested_at, |earliest| earliest.min(requested_at)));
     }
 
     /// Adds the counters to the metrics and resets them.
@@ -98,15 +98,15 @@ impl Tally {
         metrics.interest_rooms.inc_by(turn.interest);
         metrics.dropped.of(DropReason::Unreached).inc_by(turn.unreached);
         metrics.dropped.of(DropReason::Volatile).inc_by(turn.missed);
-        for (path, stamped) in Path::ALL.iter().zip(turn.stamped) {
-            if let Some(stamped) = stamped {
+        for (path, oldest_event_ms) in Path::ALL.iter().zip(turn.oldest_event_ms) {
+            if let Some(oldest_event_ms) = oldest_event_ms {
                 // Another node's clock may be ahead of ours.
-                let took = clock::wall_ms().saturating_sub(stamped);
+                let took = clock::wall_ms().saturating_sub(oldest_event_ms);
                 metrics.delivery_seconds.of(*path).observe(Duration::from_millis(took));
             }
         }
-        if let Some(asked_at) = turn.answered {
-            metrics.publish_seconds.observe(clock::now().saturating_duration_since(asked_at));
+        if let Some(requested_at) = turn.oldest_publish {
+            metrics.publish_seconds.observe(clock::now().saturating_duration_since(requested_at));
         }
         for reason in turn.rejected {
             metrics.rejected.of(reason).inc();

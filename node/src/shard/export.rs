@@ -1,6 +1,6 @@
 //! What a shard hands to other systems: webhook events, and messages for the Redis bridge.
 //!
-//! The receivers are in `extensions`. A shard knows them only as a [`WebhookSink`] and a mailbox of [`Outward`] messages.
+//! The receivers are in `extensions`. A shard knows them only as a [`WebhookSink`] and a mailbox of [`Outbound`] messages.
 
 mod call;
 
@@ -32,25 +32,25 @@ pub(crate) trait WebhookSink: Send + Sync {
 pub(crate) struct Event {
     pub(crate) call: Call<Webhook>,
     /// For a disconnect event, the id of the socket.
-    pub(crate) end_of: Option<ByteString>,
+    pub(crate) disconnect_of: Option<ByteString>,
 }
 
 impl From<Call<Webhook>> for Event {
     fn from(call: Call<Webhook>) -> Event {
-        Event { call, end_of: None }
+        Event { call, disconnect_of: None }
     }
 }
 
 impl Event {
     /// Marks this event as the disconnect of `socket`.
-    pub(crate) fn ending(self, socket: &ByteString) -> Event {
-        Event { end_of: Some(socket.clone()), ..self }
+    pub(crate) fn for_disconnect(self, socket: &ByteString) -> Event {
+        Event { disconnect_of: Some(socket.clone()), ..self }
     }
 }
 
 /// A message that a room has accepted, to be sent to Redis.
 #[derive(Clone, Debug)]
-pub(crate) struct Outward {
+pub(crate) struct Outbound {
     /// The room in which the message was published.
     pub(crate) room: RoomKey,
     /// All rooms of a broadcast that goes out as one message; empty if this message is for `room` alone.
@@ -65,7 +65,7 @@ pub(crate) struct Outward {
     pub(crate) payload: Bytes,
 }
 
-impl Weigh for Outward {
+impl Weigh for Outbound {
     fn weight(&self) -> usize {
         128 + self.payload.len() + self.all_rooms.iter().map(|room| room.len()).sum::<usize>()
     }

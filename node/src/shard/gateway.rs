@@ -47,7 +47,7 @@ use self::{
     members::Members,
     outgoing::Outgoing,
     overload::Overload,
-    pending::{Pending, Question},
+    pending::{PendingRequest, Request},
     presence::Presence,
     quota::Quota,
     records::{RecordSchedule, Records},
@@ -94,15 +94,15 @@ mod webhooks;
 pub use acks::AskError;
 pub(crate) use acks::Waiter;
 pub use broadcast_acks::Answers;
-pub(crate) use broadcast_acks::{AckSink, Back, Progress, Report, Survey};
-pub(crate) use calls::{Awaited, Errand};
-pub(crate) use clients::Asker;
-pub(crate) use commands::{Carry, Giver};
+pub(crate) use broadcast_acks::{AckReport, AckSink, BroadcastAck, Progress, ReturnAddress};
+pub(crate) use calls::{Awaited, SocketTask};
+pub(crate) use clients::SocketRef;
+pub(crate) use commands::{CommandTask, ReplyTo};
 pub(crate) use members::EVERYONE;
 pub(crate) use outgoing::Task;
 pub(crate) use overlap::Overlap;
-pub(crate) use overload::Shed;
-pub(crate) use pending::{Entry, PendingRequests, Speaker};
+pub(crate) use overload::ShedResult;
+pub(crate) use pending::{JoinParams, PendingRequests, Requester};
 
 /// Rounds in one turn. Each round performs the work that the previous one caused; the rest waits for the next turn.
 const ROUNDS_MAX: usize = 8;
@@ -198,7 +198,7 @@ impl Gateway {
 
     /// Whether the next turn is due immediately.
     pub(crate) fn has_more(&self) -> bool {
-        self.needs_another_round() || self.rooms.are_behind()
+        self.needs_another_round() || self.rooms.has_pending()
     }
 
     /// Passes the last writes to the store, and returns the state of each slot for the next start.
@@ -237,7 +237,7 @@ impl Gateway {
     /// Replies to the requests that needed no slot, then handles the output of this shard's slots in order.
     fn poll_slots(&mut self) {
         for (token, outcome) in self.pending.take_ready() {
-            if let Some(Pending { asker, then, .. }) = self.pending.take(token) {
+            if let Some(PendingRequest { socket_ref: asker, then, .. }) = self.pending.take(token) {
                 self.resolve(asker, then, outcome.map(Outcome::Published));
             }
         }
@@ -254,22 +254,24 @@ impl Gateway {
                 self.fanout().append_gap(id, &room, stamp);
                 self.records().restart_at_gap(id, stamp);
             }
-            SlotEvent::Change { room, change } => self.presence().notify(&room, &change),
+            SlotEvent::PresenceChange { room, change } => self.presence().notify(&room, &change),
             SlotEvent::Answer { token, answer } => self.handle_reply(token, answer),
         }
     }
 
     /// Passes a slot's reply to the operation that made the request.
     fn handle_reply(&mut self, token: u64, answer: Answer) {
-        let Some(Pending { asker, then, question }) = self.pending.take(token) else { return };
+        let Some(PendingRequest { socket_ref: asker, then, request: question }) = self.pending.take(token) else {
+            return;
+        };
         let outcome = match (question, answer) {
-            (Question::Publish(publish), Answer::Published(result)) => self.complete_publish(&asker, publish, result),
-            (Question::History(room), Answer::History(result)) => history::complete(&self.env, &room, result),
-            (Question::Presence, Answer::Presence(roster)) => Ok(Outcome::Presence(roster)),
-            (Question::Join(join), Answer::Joined(result)) => {
+            (Request::Publish(publish), Answer::Published(result)) => self.complete_publish(&asker, publish, result),
+            (Request::History(room), Answer::History(result)) => history::complete(&self.env, &room, result),
+            (Request::Presence, Answer::Presence(roster)) => Ok(Outcome::Presence(roster)),
+            (Request::Join(join), Answer::Joined(result)) => {
                 return self.complete_join(asker, then, token, join, result);
             }
-            (Question::Recovery(step), answer) => return self.handle_record_reply(&asker, step, answer),
+            (Request::Recovery(step), answer) => return self.handle_record_reply(&asker, step, answer),
             // A reply of the wrong kind is a bug, and must not look like success.
             (_, _) => Err(Refusal::Internal.into()),
         };

@@ -1,7 +1,7 @@
 //! The API for application logic that runs inside a node and handles its clients' events.
 //!
 //! Implement [`Handler`]. Its methods get a [`Socket`], the starting point for every operation. [`Broadcast`] addresses
-//! many sockets, and [`Pending`] delivers the outcome of an operation. From other threads, [`Node`] reaches a socket
+//! many sockets, and [`PendingRequest`] delivers the outcome of an operation. From other threads, [`Node`] reaches a socket
 //! and [`Emitter`] broadcasts without one. The built-in events are written on this same API.
 //!
 //! Invariants:
@@ -15,6 +15,7 @@
 mod audience;
 mod broadcast;
 mod deferred;
+mod deprecated;
 mod emitter;
 mod errors;
 mod event;
@@ -26,6 +27,7 @@ mod reply;
 mod socket;
 mod sockets;
 
+pub use self::deprecated::*;
 pub use protocol::{
     engine::{Message, session::CloseReason},
     socketio::Args,
@@ -34,22 +36,22 @@ pub use protocol::{
 pub(crate) use self::{
     audience::{Audience, text},
     broadcast::ID_BYTES_MAX,
-    deferred::Word,
-    outcome::{Joined, Outcome, Shows, Then},
+    deferred::Completion,
+    outcome::{HistoryMode, Joined, Outcome, Then},
 };
 pub use self::{
     broadcast::Broadcast,
-    deferred::Later,
-    emitter::Speech,
-    errors::SayError,
+    deferred::Deferred,
+    emitter::Emitter,
+    errors::EmitError,
     event::{Ack, Event, Publish, ReadError},
     history::{Join, Page},
-    listener::{Heard, Listener},
+    listener::{Listener, RoomEvent},
     node::{CallError, Node},
-    outcome::{Asked, History, Item, Present, Published},
+    outcome::{History, Item, Pending, Present, Published},
     reply::Reply,
     socket::Socket,
-    sockets::{ConnectionInfo, Listing, Reached, RoomList, SocketInfo, Sockets},
+    sockets::{BulkResult, ConnectionInfo, Listing, RoomList, SocketInfo, Sockets},
 };
 pub use crate::shard::gateway::{Answers, AskError};
 pub use crate::state::auth::{
@@ -107,6 +109,13 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Authorizes a room again when a session is recovered, before the socket is connected. Called only for rooms that
     /// the client joined itself, not for those that the handler joined it to.
+    fn on_rejoin(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
+        #[expect(deprecated, reason = "handlers that implement only the old name must still be called")]
+        self.on_return(socket, room)
+    }
+
+    /// The old name of [`Handler::on_rejoin`], which calls it by default.
+    #[deprecated(note = "renamed to `on_rejoin`")]
     fn on_return(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
         self.on_join(socket, room)
     }
@@ -118,7 +127,7 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Called when a socket disconnects. It can no longer receive anything, but still has its user and rooms, so the
     /// other members can be notified. Not called for sockets that are still connected when the process exits.
-    fn on_disconnect(&self, _socket: &mut Socket<'_>, _why: Departure) {}
+    fn on_disconnect(&self, _socket: &mut Socket<'_>, _why: DisconnectReason) {}
 
     /// Called for each Engine.IO message, at [`Layer::EngineIo`] only. The returned message is sent back to the client.
     fn on_message(&self, _message: Message) -> Option<Message> {
@@ -149,16 +158,16 @@ pub enum Admission {
     /// Admits the client with this identity.
     Admit(Identity),
     /// Admits the client, and runs the callback with its new socket before [`Handler::on_connect`].
-    Welcome(Identity, Greeting),
+    Welcome(Identity, OnConnect),
     /// Refuses the client and sends it the reason.
     Refuse(Refused),
     /// Decides asynchronously. If the client sends another CONNECT for the namespace meanwhile, only the newest counts.
     /// The socket passed to the callback is not connected yet.
-    Later(Later<Admission>),
+    Later(Deferred<Admission>),
 }
 
 /// A callback that runs with a socket right after its client is sent the CONNECT reply.
-pub type Greeting = Box<dyn FnOnce(&mut Socket<'_>)>;
+pub type OnConnect = Box<dyn FnOnce(&mut Socket<'_>)>;
 
 impl From<Result<Identity, Refused>> for Admission {
     fn from(result: Result<Identity, Refused>) -> Admission {
@@ -175,7 +184,7 @@ pub enum Handled {
     /// The handler does not know the event. It returns the ack, and the client gets `unhandled_event`.
     No(Option<Ack>),
     /// The event is handled asynchronously. Later events of the same socket wait for it.
-    Later(Later<Handled>),
+    Later(Deferred<Handled>),
 }
 
 /// The handler's decision on whether a client may join or publish.
@@ -189,7 +198,7 @@ pub enum Decision {
     /// Refuses the client and sends it the reason.
     Refuse(Refused),
     /// Decides asynchronously. Later events of the same socket wait for the decision.
-    Later(Later<Decision>),
+    Later(Deferred<Decision>),
 }
 
 impl Decision {
@@ -201,7 +210,7 @@ impl Decision {
 
 /// Why a socket disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Departure {
+pub enum DisconnectReason {
     /// The client left the namespace. The connection may stay open.
     Left,
     /// The server disconnected the socket ([`Socket::disconnect`]). The connection stays open.

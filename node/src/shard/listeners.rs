@@ -20,7 +20,7 @@ const OVERHEAD: usize = 256;
 
 /// An item in a listener's channel.
 #[derive(Debug)]
-pub(crate) enum Sound {
+pub(crate) enum ListenerItem {
     Frame(Arc<Frame>),
     /// This many frames were dropped at this point.
     Missed(u64),
@@ -38,26 +38,26 @@ struct Backlog {
 
 /// The sending end of a listener's channel, held by the room.
 #[derive(Debug)]
-pub(crate) struct Ear {
-    to: UnboundedSender<Sound>,
+pub(crate) struct ListenerTx {
+    to: UnboundedSender<ListenerItem>,
     backlog: Arc<Backlog>,
 }
 
 /// The receiving end of a listener's channel.
 #[derive(Debug)]
-pub(crate) struct Sounds {
-    from: UnboundedReceiver<Sound>,
+pub(crate) struct ListenerRx {
+    from: UnboundedReceiver<ListenerItem>,
     backlog: Arc<Backlog>,
 }
 
 /// Creates a listener's channel.
-pub(crate) fn ear() -> (Ear, Sounds) {
+pub(crate) fn listener_channel() -> (ListenerTx, ListenerRx) {
     let (to, from) = unbounded_channel();
     let backlog = Arc::new(Backlog::default());
-    (Ear { to, backlog: backlog.clone() }, Sounds { from, backlog })
+    (ListenerTx { to, backlog: backlog.clone() }, ListenerRx { from, backlog })
 }
 
-impl Ear {
+impl ListenerTx {
     /// Sends a frame, or counts it as missed if the listener is too far behind.
     pub(super) fn send_frame(&self, frame: &Arc<Frame>) {
         let bytes = frame.payload.len() + OVERHEAD;
@@ -66,15 +66,15 @@ impl Ear {
             return;
         }
         if let Some(missed) = self.backlog.take_missed() {
-            self.say(Sound::Missed(missed));
+            self.send(ListenerItem::Missed(missed));
         }
         self.backlog.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.say(Sound::Frame(frame.clone()));
+        self.send(ListenerItem::Frame(frame.clone()));
     }
 
     /// Notifies the listener that the room's history continues at `position` and may lack earlier messages.
     pub(super) fn send_gap(&self, position: Stamp) {
-        self.say(Sound::Gap(position));
+        self.send(ListenerItem::Gap(position));
     }
 
     /// Whether the receiving end was closed or dropped.
@@ -83,8 +83,8 @@ impl Ear {
     }
 
     /// Ignores a closed channel: a dropped listener is removed from the room separately.
-    fn say(&self, sound: Sound) {
-        let _ = self.to.send(sound);
+    fn send(&self, item: ListenerItem) {
+        let _ = self.to.send(item);
     }
 }
 
@@ -96,19 +96,19 @@ impl Backlog {
     }
 }
 
-impl Sounds {
+impl ListenerRx {
     /// Receives the next item, or `None` when the node shuts down. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<Sound> {
+    pub(crate) async fn next(&mut self) -> Option<ListenerItem> {
         if self.from.is_empty()
             && let Some(missed) = self.backlog.take_missed()
         {
-            return Some(Sound::Missed(missed));
+            return Some(ListenerItem::Missed(missed));
         }
-        let sound = self.from.recv().await?;
-        if let Sound::Frame(frame) = &sound {
+        let item = self.from.recv().await?;
+        if let ListenerItem::Frame(frame) = &item {
             self.backlog.bytes.fetch_sub(frame.payload.len() + OVERHEAD, Ordering::Relaxed);
         }
-        Some(sound)
+        Some(item)
     }
 }
 
@@ -123,31 +123,31 @@ mod tests {
 
     #[tokio::test]
     async fn a_listener_that_keeps_up_gets_a_frame_of_any_size() {
-        let (ear, mut sounds) = ear();
-        ear.send_frame(&frame(1, 3 * WAITING_BYTES_MAX));
-        assert!(matches!(sounds.next().await, Some(Sound::Frame(frame)) if frame.n == 1));
+        let (tx, mut rx) = listener_channel();
+        tx.send_frame(&frame(1, 3 * WAITING_BYTES_MAX));
+        assert!(matches!(rx.next().await, Some(ListenerItem::Frame(frame)) if frame.n == 1));
     }
 
     #[tokio::test]
-    async fn a_slow_listener_is_told_how_much_it_missed_where_it_did() {
-        let (ear, mut sounds) = ear();
+    async fn a_slow_listener_gets_the_missed_count_at_the_point_of_loss() {
+        let (tx, mut rx) = listener_channel();
         let quarter = WAITING_BYTES_MAX / 4;
-        (1..=5).for_each(|n| ear.send_frame(&frame(n, quarter)));
-        let mut heard = Vec::new();
+        (1..=5).for_each(|n| tx.send_frame(&frame(n, quarter)));
+        let mut received = Vec::new();
         for _ in 0..2 {
-            heard.push(sounds.next().await);
+            received.push(rx.next().await);
         }
-        ear.send_frame(&frame(6, quarter));
-        (7..=9).for_each(|n| ear.send_frame(&frame(n, quarter)));
-        drop(ear);
-        while let Some(sound) = sounds.next().await {
-            heard.push(Some(sound));
+        tx.send_frame(&frame(6, quarter));
+        (7..=9).for_each(|n| tx.send_frame(&frame(n, quarter)));
+        drop(tx);
+        while let Some(item) = rx.next().await {
+            received.push(Some(item));
         }
-        let told = heard.into_iter().flatten().map(|sound| match sound {
-            Sound::Frame(frame) => frame.n.to_string(),
-            Sound::Missed(missed) => format!("-{missed}"),
-            Sound::Gap(_) => "gap".to_owned(),
+        let converted = received.into_iter().flatten().map(|item| match item {
+            ListenerItem::Frame(frame) => frame.n.to_string(),
+            ListenerItem::Missed(missed) => format!("-{missed}"),
+            ListenerItem::Gap(_) => "gap".to_owned(),
         });
-        assert_eq!(told.collect::<Vec<_>>(), ["1", "2", "3", "-2", "6", "7", "-2"]);
+        assert_eq!(converted.collect::<Vec<_>>(), ["1", "2", "3", "-2", "6", "7", "-2"]);
     }
 }

@@ -19,9 +19,9 @@ use tokio::sync::oneshot;
 
 use crate::{
     shard::{
-        commands::Order,
+        commands::Command,
         forwarded::Forwarded,
-        gateway::{Errand, Report, Shed, Speaker, Survey},
+        gateway::{AckReport, BroadcastAck, Requester, ShedResult, SocketTask},
         handler::Ack,
         poll_reply::PollReply,
         tcp::Detached,
@@ -90,7 +90,7 @@ pub(crate) enum SlotEvent {
     /// The room's members may have missed messages before this position.
     Gap { room: RoomKey, stamp: Stamp },
     /// A socket was added to or removed from the room's presence list.
-    Change { room: RoomKey, change: Change },
+    PresenceChange { room: RoomKey, change: Change },
     /// The reply to one of this shard's pending requests.
     Answer { token: u64, answer: Answer },
 }
@@ -100,17 +100,17 @@ pub(crate) enum HandlerMessage {
     /// An event for one socket of this shard.
     Direct(Direct),
     /// An ack for a socket of this shard, from a handler call on another shard.
-    Answered { ack: Ack, args: Args },
+    Ack { ack: Ack, args: Args },
     /// A broadcast that this shard's clients are to acknowledge.
-    Survey(Arc<Survey>),
+    BroadcastAck(Arc<BroadcastAck>),
     /// A shard's report on a broadcast with acks that this shard started.
-    Report { from: NodeId, survey: u64, report: Report },
+    AckReport { from: NodeId, broadcast: u64, report: AckReport },
     /// A command to execute on this shard's sockets.
-    Order { order: Arc<Order>, reply: oneshot::Sender<Done> },
+    Command { command: Arc<Command>, reply: oneshot::Sender<Done> },
     /// A closure to call with a socket of this shard.
-    Errand { socket: ByteString, errand: Errand },
+    SocketTask { socket: ByteString, task: SocketTask },
     /// A closure to call on behalf of a sender that has no socket.
-    Speak { speaker: Speaker, errand: Errand },
+    SocketlessTask { requester: Requester, task: SocketTask },
 }
 
 /// From the mesh thread.
@@ -126,7 +126,7 @@ pub(crate) enum PeerMessage {
     /// A peer's request to one of this shard's slots.
     Request { body: Bytes, responder: Responder },
     /// A peer's command for the sockets of this node.
-    Order { order: Order, responder: Responder },
+    Command { command: Command, responder: Responder },
     /// An HTTP request for a session of this shard that arrived at another node.
     Forwarded(Forwarded),
 }
@@ -150,7 +150,7 @@ pub(crate) enum AdminMessage {
     /// Requests the replica set of a slot, as this node knows it.
     Seats { slot: u16, reply: oneshot::Sender<Seats> },
     /// Closes up to `count` connections.
-    Shed { count: usize, reason: CloseReason, reply: oneshot::Sender<Shed> },
+    Shed { count: usize, reason: CloseReason, reply: oneshot::Sender<ShedResult> },
 }
 
 impl Weigh for Message {
@@ -179,7 +179,7 @@ impl SlotEvent {
         match self {
             SlotEvent::Deliver { frame } => frame.payload.len(),
             SlotEvent::Gap { .. } => 0,
-            SlotEvent::Change { change, .. } => change.member.body.len(),
+            SlotEvent::PresenceChange { change, .. } => change.member.body.len(),
             SlotEvent::Answer { answer, .. } => match answer {
                 Answer::Joined(Ok(history)) | Answer::History(Ok(history)) => {
                     let members: usize = history.members.iter().flatten().map(|member| member.len()).sum();
@@ -196,14 +196,14 @@ impl HandlerMessage {
     fn payload_bytes(&self) -> usize {
         match self {
             HandlerMessage::Direct(direct) => direct.payload.len(),
-            HandlerMessage::Answered { args, .. } | HandlerMessage::Report { report: Report::Answer(args), .. } => {
+            HandlerMessage::Ack { args, .. } | HandlerMessage::AckReport { report: AckReport::Ack(args), .. } => {
                 args.weight()
             }
-            HandlerMessage::Survey(survey) => survey.payload.len(),
-            HandlerMessage::Report { report: Report::Asked { .. } | Report::Silence, .. }
-            | HandlerMessage::Order { .. }
-            | HandlerMessage::Errand { .. }
-            | HandlerMessage::Speak { .. } => 0,
+            HandlerMessage::BroadcastAck(broadcast) => broadcast.payload.len(),
+            HandlerMessage::AckReport { report: AckReport::Sent { .. } | AckReport::NoAck, .. }
+            | HandlerMessage::Command { .. }
+            | HandlerMessage::SocketTask { .. }
+            | HandlerMessage::SocketlessTask { .. } => 0,
         }
     }
 }

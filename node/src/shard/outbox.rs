@@ -23,7 +23,7 @@ pub(crate) use lag::behind_max;
 const CATCH_UP_BYTES: usize = 256 * 1024;
 /// Maximum bytes written to finish the current frame, or what TLS has already encrypted, so that a close frame can
 /// follow when a slow client is disconnected.
-const CUT_BYTES_MAX: usize = 128 * 1024;
+const CLOSE_BYTES_MAX: usize = 128 * 1024;
 
 /// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +55,8 @@ impl Outbox {
     }
 
     /// Whether the backlog exceeds the hard limit, so that the connection must be closed now.
-    pub(crate) fn is_over(&self, queue_bytes: usize) -> bool {
-        self.lag.as_ref().is_some_and(|lag| lag.is_over(queue_bytes))
+    pub(crate) fn exceeds_limit(&self, queue_bytes: usize) -> bool {
+        self.lag.as_ref().is_some_and(|lag| lag.exceeds_limit(queue_bytes))
     }
 
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
@@ -65,7 +65,7 @@ impl Outbox {
     }
 
     /// The size of the backlog in bytes.
-    pub(crate) fn behind(&self) -> usize {
+    pub(crate) fn backlog_bytes(&self) -> usize {
         self.lag.as_ref().map_or(0, |lag| lag.bytes())
     }
 
@@ -122,7 +122,7 @@ impl Outbox {
             None => match write(tcp, frames, &mut self.sent) {
                 Ok(written) if written == frames.len() => return Progress::Done,
                 Ok(written) => keep(self.lag.insert(Box::new(Lag::after(frames, written))), written),
-                Err(error) => return lost(&error),
+                Err(error) => return classify_error(&error),
             },
         }
         Progress::Blocked
@@ -135,7 +135,7 @@ impl Outbox {
             let offered = front.len().min(CATCH_UP_BYTES);
             let written = match write(tcp, &front[..offered], &mut self.sent) {
                 Ok(written) => written,
-                Err(error) => return lost(&error),
+                Err(error) => return classify_error(&error),
             };
             lag.advance(written, rooms);
             if written < offered {
@@ -147,9 +147,9 @@ impl Outbox {
     }
 
     /// Discards the backlog except for the rest of the current frame. Returns whether another frame can follow.
-    pub(crate) fn cut(&mut self, tcp: &Tcp, rooms: &mut Rooms) -> bool {
+    pub(crate) fn discard_backlog(&mut self, tcp: &Tcp, rooms: &mut Rooms) -> bool {
         let Some(lag) = self.lag.take() else { return true };
-        let rest = lag.front_frames(rooms, tcp.encrypted_ahead()).filter(|rest| rest.len() <= CUT_BYTES_MAX);
+        let rest = lag.front_frames(rooms, tcp.encrypted_ahead()).filter(|rest| rest.len() <= CLOSE_BYTES_MAX);
         let is_whole = rest.is_some();
         self.own = rest.unwrap_or_default().to_vec();
         lag.abandon(rooms);
@@ -170,7 +170,7 @@ impl Outbox {
 
 /// Classifies a write error. A timeout means that the client read nothing for the whole TCP user timeout; any other
 /// error is a broken connection.
-fn lost(error: &io::Error) -> Progress {
+fn classify_error(error: &io::Error) -> Progress {
     if error.kind() == io::ErrorKind::TimedOut { Progress::Behind } else { Progress::Broken }
 }
 
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
     use crate::{
         shard::{
-            room::{Form, Saying},
+            room::{DeliveryOptions, Encoding},
             tcp,
         },
         util::conn_key::ConnKey,
@@ -223,7 +223,9 @@ mod tests {
 
     /// Writes a turn to the single member, as the fan-out does.
     fn turn(outbox: &mut Outbox, tcp: &Tcp, rooms: &mut Rooms, stream: StreamId, bytes: &[u8]) -> Progress {
-        rooms.append(stream.room, &Bytes::copy_from_slice(bytes), Saying::default(), |_| Bytes::new()).unwrap();
+        rooms
+            .append(stream.room, &Bytes::copy_from_slice(bytes), DeliveryOptions::default(), |_| Bytes::new())
+            .unwrap();
         let (log, _) = rooms.lend(stream).unwrap();
         let (_, given) = rooms.next_member(stream, log.end()).unwrap();
         let (progress, cursor) = outbox.write_turn(tcp, stream, given, log.get(given..log.end()).unwrap());
@@ -236,18 +238,18 @@ mod tests {
     /// Creates a room with one member and returns its JSON stream.
     fn stream(rooms: &mut Rooms, name: &str) -> StreamId {
         let room = rooms.find_or_create(&RoomKey::new("/", name));
-        rooms.get_mut(room).unwrap().insert(MEMBER, Form::default());
-        StreamId { room, form: Form::default() }
+        rooms.get_mut(room).unwrap().insert(MEMBER, Encoding::default());
+        StreamId { room, encoding: Encoding::default() }
     }
 
     #[tokio::test]
-    async fn a_laggard_gets_every_byte_in_order_once_it_reads() {
+    async fn a_lagging_client_gets_every_byte_in_order_once_it_reads() {
         let (near, far) = pair().await;
         catches_up(near, far).await;
     }
 
     #[tokio::test]
-    async fn a_laggard_behind_tls_gets_every_byte_in_order_once_it_reads() {
+    async fn a_lagging_tls_client_gets_every_byte_in_order_once_it_reads() {
         let (near, far) = sockets().await;
         let (near, far) = tcp::tests::encrypted(near, far).await;
         catches_up(near, far).await;
@@ -286,13 +288,13 @@ mod tests {
         rooms.get_mut(a.room).unwrap().remove(&MEMBER);
         rooms.remove_if_unused(a.room);
         assert!(
-            !outbox.is_over(0) && rooms.find(&RoomKey::new("/", "a")).is_none(),
+            !outbox.exceeds_limit(0) && rooms.find(&RoomKey::new("/", "a")).is_none(),
             "a backlog or a room was not released"
         );
     }
 
     #[tokio::test]
-    async fn a_laggard_that_fell_out_of_the_log_is_told_so() {
+    async fn a_client_behind_the_start_of_the_log_is_reported_as_behind() {
         let (near, _far) = pair().await;
         let (mut outbox, mut rooms) = (Outbox::default(), Rooms::new(1_024));
         let room = stream(&mut rooms, "a");
@@ -300,7 +302,7 @@ mod tests {
         for _ in 0..=behind_max(1_024) / 4_096 {
             turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]);
         }
-        assert!(outbox.is_over(1_024));
+        assert!(outbox.exceeds_limit(1_024));
         assert_eq!(outbox.catch_up(&near, &mut rooms), Progress::Behind);
     }
 
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_cut_off_gets_whole_frames_and_then_the_last_word() {
+    async fn a_disconnected_slow_client_gets_whole_frames_and_then_the_close() {
         for read_before in [0, 300_000] {
             let (near, far) = client().await;
             is_cut_off(Tcp::plain(near), far, read_before).await;
@@ -334,7 +336,7 @@ mod tests {
             far.read_buf(&mut got).await.unwrap();
             assert_eq!(outbox.catch_up(&near, &mut rooms), Progress::Blocked);
         }
-        assert!(outbox.cut(&near, &mut rooms));
+        assert!(outbox.discard_backlog(&near, &mut rooms));
         outbox.own().extend_from_slice(b"bye");
         outbox.finish(&near, &mut rooms);
         near.shut_down_write();
@@ -345,21 +347,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_at_an_orderly_end_is_left_to_the_kernel() {
+    async fn an_orderly_close_hands_the_backlog_to_the_kernel() {
         let (near, mut far) = client().await;
         let (near, mut outbox, mut rooms) = (Tcp::plain(near), Outbox::default(), Rooms::new(usize::MAX / 4));
-        let (room, mut said) = (stream(&mut rooms, "a"), 0);
-        while outbox.behind() < 50_000 {
+        let (room, mut sent) = (stream(&mut rooms, "a"), 0);
+        while outbox.backlog_bytes() < 50_000 {
             turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]);
-            said += 4_096;
+            sent += 4_096;
         }
         outbox.finish(&near, &mut rooms);
         near.shut_down_write();
-        assert_eq!(far.read_to_end(&mut Vec::new()).await.unwrap(), said);
+        assert_eq!(far.read_to_end(&mut Vec::new()).await.unwrap(), sent);
     }
 
     #[tokio::test]
-    async fn a_peer_that_is_gone_is_not_taken_for_one_that_is_behind() {
+    async fn a_broken_connection_is_not_reported_as_behind() {
         let (near, far) = pair().await;
         let (mut outbox, mut rooms) = (Outbox::default(), Rooms::new(usize::MAX / 4));
         let room = stream(&mut rooms, "a");

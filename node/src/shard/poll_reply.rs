@@ -43,7 +43,7 @@ impl PollReply {
     }
 
     /// Whether the client misses data if this reply is lost. A noop carries no data.
-    pub(crate) fn matters(&self) -> bool {
+    pub(crate) fn has_data(&self) -> bool {
         self.status == StatusCode::OK && self.body != NOOP && self.body != OLD_NOOP
     }
 
@@ -65,7 +65,7 @@ impl PollReply {
     }
 
     /// Rebuilds a reply received from another node. `None` if the status is invalid.
-    pub(crate) fn of_peer(status: u16, content: Content, code: Option<u8>, body: Bytes) -> Option<PollReply> {
+    pub(crate) fn from_peer(status: u16, content: Content, code: Option<u8>, body: Bytes) -> Option<PollReply> {
         let status = StatusCode::from_u16(status).ok().filter(|status| status.as_u16() >= 200)?;
         let content_type = match content {
             Content::Text => CONTENT_TEXT,
@@ -76,7 +76,7 @@ impl PollReply {
     }
 
     /// Splits the reply into a header and a body, for forwarding to another node.
-    pub(crate) fn into_word(self) -> (Word, Bytes) {
+    pub(crate) fn into_forwarded(self) -> (Word, Bytes) {
         let content = match self.content_type {
             CONTENT_TEXT => Content::Text,
             CONTENT_JSON => Content::Json,
@@ -86,7 +86,7 @@ impl PollReply {
     }
 
     /// Converts a refusal for a WebSocket client, which expects the message as plain text instead of JSON.
-    pub(crate) fn bare(self) -> PollReply {
+    pub(crate) fn into_plain_text(self) -> PollReply {
         let text = [Refusal::UNKNOWN_SID, Refusal::BAD_REQUEST].into_iter().find(|refusal| refusal.code == self.code);
         let body = text.map_or(self.body, |refusal| Bytes::from_static(refusal.message.as_bytes()));
         PollReply { content_type: CONTENT_HTML, body, ..self }

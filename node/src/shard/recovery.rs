@@ -17,10 +17,10 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mesh::room::RoomKey;
 use serde::Deserialize;
 
-pub(crate) use decide::{Plan, Seen, choose, plan};
+pub(crate) use decide::{RejoinPlan, StoredRecord, choose, plan};
 pub(crate) use record::{Fence, Kind, Record, RecordedRoom};
-pub(crate) use session::{Entered, Entrance, Phase, Return, Session};
-pub(crate) use token::{Positions, place};
+pub(crate) use session::{JoinedRoom, PendingConnect, Phase, RecoveryAttempt, Session};
+pub(crate) use token::{Positions, room_hash};
 
 pub(crate) use crate::policy::recovery::{MISSED_MAX, RECORDS_KEPT, is_record};
 use crate::{config::Recovery, policy::recovery::RECORDS};
@@ -45,11 +45,11 @@ pub(crate) fn pid(random: [u8; PID_BYTES]) -> String {
 
 /// The kind of recovery that a CONNECT requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Wish {
+pub(crate) enum RecoveryIntent {
     /// Start a new recoverable session.
     Begin,
     /// Recover an existing session.
-    Return {
+    Recover {
         /// The private id that the client got when the session began.
         pid: String,
         /// The last recovery token that the client received (its `offset`), not validated yet.
@@ -57,10 +57,10 @@ pub(crate) enum Wish {
     },
 }
 
-impl Wish {
+impl RecoveryIntent {
     /// Reads the intent from the `auth` of a CONNECT. Returns `None` if recovery is off for the namespace, or is
     /// optional and was not requested.
-    pub(crate) fn of(recovery: Recovery, auth: Option<&str>) -> Option<Wish> {
+    pub(crate) fn of(recovery: Recovery, auth: Option<&str>) -> Option<RecoveryIntent> {
         #[derive(Default, Deserialize)]
         struct Auth<'a> {
             #[serde(default)]
@@ -71,10 +71,10 @@ impl Wish {
             offset: Option<&'a serde_json::value::RawValue>,
         }
         let auth: Auth<'_> = auth.and_then(|auth| serde_json::from_str(auth).ok()).unwrap_or_default();
-        let asked = auth.recovery == serde_json::Value::Bool(true);
+        let requested = auth.recovery == serde_json::Value::Bool(true);
         match recovery {
             Recovery::Off => return None,
-            Recovery::Asked if !asked => return None,
+            Recovery::Asked if !requested => return None,
             Recovery::Asked | Recovery::Always => {}
         }
         let text = |raw: Option<&serde_json::value::RawValue>| {
@@ -83,7 +83,7 @@ impl Wish {
         };
         let known =
             text(auth.pid).filter(|pid| URL_SAFE_NO_PAD.decode(pid).is_ok_and(|bytes| bytes.len() == PID_BYTES));
-        Some(known.map_or(Wish::Begin, |pid| Wish::Return { pid, token: text(auth.offset) }))
+        Some(known.map_or(RecoveryIntent::Begin, |pid| RecoveryIntent::Recover { pid, token: text(auth.offset) }))
     }
 }
 

@@ -18,9 +18,9 @@ use protocol::socketio::{Parser, TranscodeError, transcode};
 use slab::Slab;
 use smallvec::SmallVec;
 
-use crate::{shard::listeners::Ear, util::conn_key::ConnKey};
-use stream::Marked;
-pub(crate) use stream::{Form, Log, Manner, Saying, Skip, Spoken, Stream, StreamId};
+use crate::{shard::listeners::ListenerTx, util::conn_key::ConnKey};
+use stream::RecoverableMembers;
+pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, Log, QueuedMessage, Skip, Stream, StreamId};
 
 /// The name prefix of the companion room for presence notices. Clients cannot use it in a room name.
 const NOTICES: char = '\u{1}';
@@ -38,13 +38,13 @@ pub(crate) struct Room {
     /// The stream for the default encoding, which most clients use.
     plain: Stream,
     /// The streams for other encodings, each kept while it has members or cursors.
-    others: Vec<(Form, Stream)>,
+    others: Vec<(Encoding, Stream)>,
     /// The recoverable members, if there are any.
-    marked: Option<Box<Marked>>,
+    recoverable: Option<Box<RecoverableMembers>>,
     /// The companion room of the members that receive presence notices, if there are any.
     notices: Option<RoomId>,
     /// Listeners, which receive the room's frames without being members.
-    pub(crate) ears: Vec<Ear>,
+    pub(crate) listeners: Vec<ListenerTx>,
 }
 
 impl Room {
@@ -54,9 +54,9 @@ impl Room {
             joining: 0,
             plain: Stream::default(),
             others: Vec::new(),
-            marked: None,
+            recoverable: None,
             notices: None,
-            ears: Vec::new(),
+            listeners: Vec::new(),
         }
     }
 
@@ -76,8 +76,8 @@ impl Room {
 
     /// All members, in any encoding.
     pub(crate) fn members(&self) -> impl Iterator<Item = &ConnKey> {
-        let marked = self.marked.iter().flat_map(|marked| marked.members.keys());
-        self.streams().flat_map(Stream::members).chain(marked)
+        let recoverable = self.recoverable.iter().flat_map(|recoverable| recoverable.members.keys());
+        self.streams().flat_map(Stream::members).chain(recoverable)
     }
 
     fn streams(&self) -> impl Iterator<Item = &Stream> {
@@ -85,78 +85,82 @@ impl Room {
     }
 
     /// The encodings of the room's streams.
-    pub(crate) fn forms(&self) -> SmallVec<[Form; 4]> {
-        std::iter::once(Form::default()).chain(self.others.iter().map(|(form, _)| *form)).collect()
+    pub(crate) fn encodings(&self) -> SmallVec<[Encoding; 4]> {
+        std::iter::once(Encoding::default()).chain(self.others.iter().map(|(encoding, _)| *encoding)).collect()
     }
 
     /// Whether the room has neither members nor listeners.
     pub(crate) fn is_empty(&self) -> bool {
-        self.ears.is_empty() && self.members().next().is_none()
+        self.listeners.is_empty() && self.members().next().is_none()
     }
 
     /// Whether a connection is a member.
     pub(crate) fn contains(&self, member: &ConnKey) -> bool {
-        self.is_marked(member) || self.streams().any(|stream| stream.contains(member))
+        self.is_recoverable(member) || self.streams().any(|stream| stream.contains(member))
     }
 
     /// Adds a member with this encoding, and returns whether it is new. A member that once requested positions gets
     /// them until it leaves.
-    pub(crate) fn insert(&mut self, member: ConnKey, form: Form) -> bool {
+    pub(crate) fn insert(&mut self, member: ConnKey, encoding: Encoding) -> bool {
         let mut others = self.others.iter();
-        if others.any(|(form, stream)| form.positions && stream.contains(&member)) {
+        if others.any(|(encoding, stream)| encoding.positions && stream.contains(&member)) {
             return false;
         }
-        let was = form.positions && self.remove(&member);
-        if self.stream(form).is_none() {
-            self.others.push((form, Stream::default()));
+        let was = encoding.positions && self.remove(&member);
+        if self.stream(encoding).is_none() {
+            self.others.push((encoding, Stream::default()));
         }
-        self.stream_mut(form).is_some_and(|stream| stream.insert(member)) && !was
+        self.stream_mut(encoding).is_some_and(|stream| stream.insert(member)) && !was
     }
 
     /// Adds a recoverable member, with position notices if `positions` is set. Returns whether it is new.
-    pub(crate) fn insert_marked(&mut self, member: ConnKey, positions: bool) -> bool {
-        let marked = self.marked.get_or_insert_default();
-        let positions = positions || marked.members.get(&member).is_some_and(|had| *had);
-        marked.members.insert(member, positions).is_none()
+    pub(crate) fn insert_recoverable(&mut self, member: ConnKey, positions: bool) -> bool {
+        let recoverable = self.recoverable.get_or_insert_default();
+        let positions = positions || recoverable.members.get(&member).is_some_and(|had| *had);
+        recoverable.members.insert(member, positions).is_none()
     }
 
     /// The recoverable members, each with whether it gets position notices.
-    pub(crate) fn marked(&self) -> impl Iterator<Item = (ConnKey, bool)> {
-        self.marked.iter().flat_map(|marked| &marked.members).map(|(member, positions)| (*member, *positions))
+    pub(crate) fn recoverable(&self) -> impl Iterator<Item = (ConnKey, bool)> {
+        self.recoverable
+            .iter()
+            .flat_map(|recoverable| &recoverable.members)
+            .map(|(member, positions)| (*member, *positions))
     }
 
     /// Whether a connection is a recoverable member.
-    pub(crate) fn is_marked(&self, member: &ConnKey) -> bool {
-        self.marked.as_ref().is_some_and(|marked| marked.members.contains_key(member))
+    pub(crate) fn is_recoverable(&self, member: &ConnKey) -> bool {
+        self.recoverable.as_ref().is_some_and(|recoverable| recoverable.members.contains_key(member))
     }
 
     /// Removes a connection, and returns whether it was a member.
     pub(crate) fn remove(&mut self, member: &ConnKey) -> bool {
         let mut streams = std::iter::once(&mut self.plain).chain(self.others.iter_mut().map(|(_, stream)| stream));
         let was = streams.any(|stream| stream.remove(member));
-        let marked = self.marked.as_mut().is_some_and(|marked| marked.members.swap_remove(member).is_some());
+        let recoverable =
+            self.recoverable.as_mut().is_some_and(|recoverable| recoverable.members.swap_remove(member).is_some());
         self.end_unused_streams();
-        was || marked
+        was || recoverable
     }
 
     /// The stream for this encoding, if it has members or cursors.
-    pub(crate) fn stream(&self, form: Form) -> Option<&Stream> {
-        if form == Form::default() {
+    pub(crate) fn stream(&self, encoding: Encoding) -> Option<&Stream> {
+        if encoding == Encoding::default() {
             return Some(&self.plain);
         }
-        self.others.iter().find(|(other, _)| *other == form).map(|(_, stream)| stream)
+        self.others.iter().find(|(other, _)| *other == encoding).map(|(_, stream)| stream)
     }
 
-    fn stream_mut(&mut self, form: Form) -> Option<&mut Stream> {
-        if form == Form::default() {
+    fn stream_mut(&mut self, encoding: Encoding) -> Option<&mut Stream> {
+        if encoding == Encoding::default() {
             return Some(&mut self.plain);
         }
-        self.others.iter_mut().find(|(other, _)| *other == form).map(|(_, stream)| stream)
+        self.others.iter_mut().find(|(other, _)| *other == encoding).map(|(_, stream)| stream)
     }
 
     fn end_unused_streams(&mut self) {
         self.others.retain(|(_, stream)| !stream.is_unused());
-        self.marked.take_if(|marked| marked.members.is_empty());
+        self.recoverable.take_if(|recoverable| recoverable.members.is_empty());
     }
 
     fn is_unused(&self) -> bool {
@@ -172,7 +176,7 @@ pub(crate) struct Rooms {
     /// Streams with undelivered messages, longest waiting first.
     behind: VecDeque<StreamId>,
     /// Rooms with undelivered messages for recoverable members.
-    dirty_marked: Vec<RoomId>,
+    dirty_recoverable: Vec<RoomId>,
     log_bytes_max: usize,
 }
 
@@ -233,11 +237,11 @@ impl Rooms {
 
     /// The stream with this id.
     pub(crate) fn stream(&self, id: StreamId) -> Option<&Stream> {
-        self.get(id.room)?.stream(id.form)
+        self.get(id.room)?.stream(id.encoding)
     }
 
     fn stream_mut(&mut self, id: StreamId) -> Option<&mut Stream> {
-        self.get_mut(id.room)?.stream_mut(id.form)
+        self.get_mut(id.room)?.stream_mut(id.encoding)
     }
 
     /// Appends a frame to each stream that has members. `position` builds the position notice for the members that
@@ -249,58 +253,58 @@ impl Rooms {
         &mut self,
         id: RoomId,
         payload: &Bytes,
-        saying: Saying<'_>,
+        delivery: DeliveryOptions<'_>,
         position: impl Fn(&RoomKey) -> Bytes,
     ) -> Result<(), TranscodeError> {
         let Some(room) = self.rooms.get_mut(id.0) else { return Ok(()) };
-        if let Some(marked) = &mut room.marked {
-            if marked.turn.is_empty() {
-                self.dirty_marked.push(id);
+        if let Some(recoverable) = &mut room.recoverable {
+            if recoverable.turn.is_empty() {
+                self.dirty_recoverable.push(id);
             }
-            let Saying { at, except, volatile } = saying;
-            marked.turn.push(Spoken { at, payload: payload.clone(), except: except.to_vec(), volatile });
+            let DeliveryOptions { at, except, volatile } = delivery;
+            recoverable.turn.push(QueuedMessage { at, payload: payload.clone(), except: except.to_vec(), volatile });
         }
-        if room.plain.say(payload, saying) {
-            self.behind.push_back(StreamId { room: id, form: Form::default() });
+        if room.plain.append(payload, delivery) {
+            self.behind.push_back(StreamId { room: id, encoding: Encoding::default() });
         }
         let mut positioned: Option<Bytes> = None;
-        for (form, stream) in &mut room.others {
+        for (encoding, stream) in &mut room.others {
             if stream.members().next().is_none() {
                 continue;
             }
             // A notice such as `room:gap` is neither ordered nor volatile, and has no position.
-            let json = if form.positions && (saying.at.is_some() || saying.volatile) {
+            let json = if encoding.positions && (delivery.at.is_some() || delivery.volatile) {
                 // Concatenated, so that the event directly follows its notice and both are skipped together.
                 positioned.get_or_insert_with(|| [&position(&room.key), payload].map(|part| &part[..]).concat().into())
             } else {
                 payload
             };
-            let bytes = match form.parser {
+            let bytes = match encoding.parser {
                 Parser::Json => json.clone(),
-                Parser::MsgPack | Parser::Old => transcode(json, form.parser)?,
+                Parser::MsgPack | Parser::Old => transcode(json, encoding.parser)?,
             };
-            if stream.say(&bytes, saying) {
-                self.behind.push_back(StreamId { room: id, form: *form });
+            if stream.append(&bytes, delivery) {
+                self.behind.push_back(StreamId { room: id, encoding: *encoding });
             }
         }
         Ok(())
     }
 
     /// Takes the list of rooms with undelivered messages for recoverable members.
-    pub(crate) fn take_dirty_marked(&mut self) -> Vec<RoomId> {
-        std::mem::take(&mut self.dirty_marked)
+    pub(crate) fn take_dirty_recoverable(&mut self) -> Vec<RoomId> {
+        std::mem::take(&mut self.dirty_recoverable)
     }
 
     /// Takes a room's undelivered messages for its recoverable members.
-    pub(crate) fn take_spoken(&mut self, id: RoomId) -> Vec<Spoken> {
+    pub(crate) fn take_recoverable_turn(&mut self, id: RoomId) -> Vec<QueuedMessage> {
         self.get_mut(id)
-            .and_then(|room| room.marked.as_mut())
-            .map(|marked| std::mem::take(&mut marked.turn))
+            .and_then(|room| room.recoverable.as_mut())
+            .map(|recoverable| std::mem::take(&mut recoverable.turn))
             .unwrap_or_default()
     }
 
     /// Whether any stream has undelivered messages.
-    pub(crate) fn are_behind(&self) -> bool {
+    pub(crate) fn has_pending(&self) -> bool {
         !self.behind.is_empty()
     }
 
@@ -317,14 +321,14 @@ impl Rooms {
     }
 
     /// The number of bytes that at least one member of a stream has not been sent.
-    pub(crate) fn waits_with(&self, id: StreamId) -> u64 {
-        self.stream(id).map_or(0, Stream::waits_with)
+    pub(crate) fn pending_bytes(&self, id: StreamId) -> u64 {
+        self.stream(id).map_or(0, Stream::pending_bytes)
     }
 
     /// Lends a stream's log, with the number of deliveries not counted yet. The log must be returned with `give_back`.
     /// Returns `None` if all members are up to date.
     pub(crate) fn lend(&mut self, id: StreamId) -> Option<(Log, u64)> {
-        self.stream_mut(id).filter(|stream| stream.waits_with() > 0).map(Stream::lend)
+        self.stream_mut(id).filter(|stream| stream.pending_bytes() > 0).map(Stream::lend)
     }
 
     /// The stream's next member to serve and its log position, or `None` when the round is over.
@@ -368,14 +372,14 @@ impl Rooms {
         if self.get(id).is_some_and(Room::is_unused) {
             let room = self.rooms.remove(id.0);
             self.by_key.remove(&room.key);
-            if let Some(beside) = room.key.room().strip_prefix(NOTICES)
-                && let Some(beside) = self.find(&RoomKey::new(room.key.namespace(), beside))
-                && let Some(beside) = self.get_mut(beside)
+            if let Some(parent) = room.key.room().strip_prefix(NOTICES)
+                && let Some(parent) = self.find(&RoomKey::new(room.key.namespace(), parent))
+                && let Some(parent) = self.get_mut(parent)
             {
-                beside.notices = None;
+                parent.notices = None;
             }
             self.behind.retain(|behind| behind.room != id);
-            self.dirty_marked.retain(|dirty| *dirty != id);
+            self.dirty_recoverable.retain(|dirty| *dirty != id);
         }
     }
 }

@@ -146,7 +146,7 @@ impl Tcp {
     /// Shuts down the write half, after sending `close_notify` if TLS is used.
     pub(crate) fn shut_down_write(&self) {
         if let Some(tls) = &self.tls {
-            tls.borrow_mut().say_goodbye(&self.socket);
+            tls.borrow_mut().send_close_notify(&self.socket);
         }
         let _ = SockRef::from(self.socket.kernel()).shutdown(Shutdown::Write);
     }
@@ -184,7 +184,7 @@ impl Tls {
     fn write(&mut self, socket: &Socket, bytes: &[u8]) -> io::Result<usize> {
         let (mut written, mut encrypted) = (0, self.encrypted);
         loop {
-            if !self.push(socket)? {
+            if !self.flush_ciphertext(socket)? {
                 self.encrypted = encrypted - written;
                 return if written == 0 { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(written) };
             }
@@ -202,9 +202,9 @@ impl Tls {
     }
 
     /// Writes buffered ciphertext to the socket. Returns whether all of it was written.
-    fn push(&mut self, socket: &Socket) -> io::Result<bool> {
+    fn flush_ciphertext(&mut self, socket: &Socket) -> io::Result<bool> {
         while self.connection.wants_write() {
-            match self.connection.write_tls(&mut Kernel(socket)) {
+            match self.connection.write_tls(&mut SocketIo(socket)) {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),
@@ -221,32 +221,32 @@ impl Tls {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
-            self.connection.read_tls(&mut Kernel(socket))?;
+            self.connection.read_tls(&mut SocketIo(socket))?;
             let state = self.connection.process_new_packets();
             // Flush what TLS itself sends, such as an alert. If the socket is full, it is sent before the next write.
-            let pushed = self.push(socket);
+            let pushed = self.flush_ciphertext(socket);
             self.decrypted = state.map_err(io::Error::other)?.plaintext_bytes_to_read() > 0;
             pushed?;
         }
     }
 
-    fn say_goodbye(&mut self, socket: &Socket) {
+    fn send_close_notify(&mut self, socket: &Socket) {
         self.connection.send_close_notify();
         // Best effort: the connection is closing, so a failure has no consequence.
-        let _ = self.push(socket);
+        let _ = self.flush_ciphertext(socket);
     }
 }
 
 /// Adapts a socket to the `Read` and `Write` traits that rustls requires.
-struct Kernel<'a>(&'a Socket);
+struct SocketIo<'a>(&'a Socket);
 
-impl Read for Kernel<'_> {
+impl Read for SocketIo<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer)
     }
 }
 
-impl Write for Kernel<'_> {
+impl Write for SocketIo<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes)
     }
@@ -316,7 +316,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn what_came_in_one_record_can_be_read_in_pieces_without_waiting_for_the_next() {
+    async fn one_record_can_be_read_in_parts_without_waiting_for_the_next() {
         let (near, mut far) = pair().await;
         far.write_all(b"abcdef").await.unwrap();
         let mut buffer = [0; 2];
@@ -372,7 +372,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_changes_its_thread_goes_on_where_it_was() {
+    async fn a_connection_keeps_its_tls_state_across_detach_and_attach() {
         let (near, mut far) = pair().await;
         far.write_all(b"one").await.unwrap();
         let mut buffer = [0; 8];

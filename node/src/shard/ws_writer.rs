@@ -29,7 +29,7 @@ use crate::shard::{
 
 /// The state that a `Wire` shares with the tasks that wait on its TCP socket.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct WireHandle {
     tcp: Tcp,
     ended: Cell<bool>,
     /// Notified once, when the wire ends.
@@ -40,7 +40,7 @@ pub(crate) struct Line {
     reader: RefCell<Option<Waker>>,
 }
 
-impl Line {
+impl WireHandle {
     /// The TCP socket. Only the `Wire` writes to it.
     pub(crate) fn tcp(&self) -> &Tcp {
         &self.tcp
@@ -106,7 +106,7 @@ pub(crate) enum Next {
     /// No action is needed.
     Nothing,
     /// Wait until the socket is writable, then call `catch_up`.
-    Await(Rc<Line>),
+    Await(Rc<WireHandle>),
     /// Close the connection, because the client lags too far.
     Behind,
     /// Close the connection, because it is broken.
@@ -116,7 +116,7 @@ pub(crate) enum Next {
 /// The write side of one WebSocket, with its queue of unwritten output.
 #[derive(Debug)]
 pub(crate) struct Wire {
-    line: Rc<Line>,
+    handle: Rc<WireHandle>,
     outbox: Outbox,
     /// Whether the wire is counted as lagging in the metrics.
     lags: bool,
@@ -127,14 +127,14 @@ pub(crate) struct Wire {
 impl Wire {
     /// Creates an upgrade candidate that writes to this socket.
     pub(crate) fn new(tcp: Tcp) -> Wire {
-        let line = Rc::new(Line {
+        let handle = Rc::new(WireHandle {
             tcp,
             ended: Cell::new(false),
             end: Notify::new(),
             paused: Cell::new(false),
             reader: RefCell::new(None),
         });
-        Wire { line, outbox: Outbox::default(), lags: false, is_transport: false }
+        Wire { handle, outbox: Outbox::default(), lags: false, is_transport: false }
     }
 
     /// Makes this WebSocket the connection's transport.
@@ -148,13 +148,13 @@ impl Wire {
     }
 
     /// The handle that the wire's tasks hold.
-    pub(crate) fn line(&self) -> &Rc<Line> {
-        &self.line
+    pub(crate) fn handle(&self) -> &Rc<WireHandle> {
+        &self.handle
     }
 
     /// Whether `handle` belongs to this wire.
-    pub(crate) fn is(&self, line: &Rc<Line>) -> bool {
-        Rc::ptr_eq(&self.line, line)
+    pub(crate) fn is(&self, handle: &Rc<WireHandle>) -> bool {
+        Rc::ptr_eq(&self.handle, handle)
     }
 
     /// Whether the wire has a backlog that the kernel has not accepted.
@@ -163,9 +163,9 @@ impl Wire {
     }
 
     /// Prefetches the fields that a write reads into the CPU cache.
-    pub(crate) fn warm(&self) {
+    pub(crate) fn prefetch(&self) {
         black_box((self.is_transport, self.outbox.is_lagging()));
-        self.line.tcp.warm();
+        self.handle.tcp.warm();
     }
 
     /// The buffer for frames that only this client gets. The next `flush` writes them.
@@ -175,15 +175,15 @@ impl Wire {
 
     /// Writes the connection's own frames.
     pub(crate) fn flush(&mut self, queue_bytes: usize, tally: &mut Tally) -> Next {
-        let progress = self.outbox.flush(&self.line.tcp);
-        self.settle(progress, queue_bytes, tally)
+        let progress = self.outbox.flush(&self.handle.tcp);
+        self.finish_write(progress, queue_bytes, tally)
     }
 
     /// Writes frames shared with other connections, after the connection's own.
     pub(crate) fn write_shared(&mut self, frames: &Bytes, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.writes += u64::from(!self.lags);
-        let progress = self.outbox.write_shared(&self.line.tcp, frames);
-        self.settle(progress, queue_bytes, tally)
+        let progress = self.outbox.write_shared(&self.handle.tcp, frames);
+        self.finish_write(progress, queue_bytes, tally)
     }
 
     /// Writes a stream's turn, which starts at log position `start`.
@@ -197,20 +197,20 @@ impl Wire {
         tally: &mut Tally,
     ) -> (Next, bool) {
         tally.writes += u64::from(!self.lags);
-        let (progress, cursor) = self.outbox.write_turn(&self.line.tcp, stream, start, turn);
-        (self.settle(progress, queue_bytes, tally), cursor)
+        let (progress, cursor) = self.outbox.write_turn(&self.handle.tcp, stream, start, turn);
+        (self.finish_write(progress, queue_bytes, tally), cursor)
     }
 
     /// Writes as much of the backlog as the kernel accepts.
     pub(crate) fn catch_up(&mut self, rooms: &mut Rooms, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.writes += 1;
-        let progress = self.outbox.catch_up(&self.line.tcp, rooms);
-        self.settle(progress, queue_bytes, tally)
+        let progress = self.outbox.catch_up(&self.handle.tcp, rooms);
+        self.finish_write(progress, queue_bytes, tally)
     }
 
     /// The size of the backlog in bytes.
-    pub(crate) fn behind(&self) -> usize {
-        self.outbox.behind()
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.outbox.backlog_bytes()
     }
 
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
@@ -228,7 +228,7 @@ impl Wire {
         tally: &mut Tally,
     ) {
         let reads = !matches!(reason, Some(CloseReason::SlowConsumer | CloseReason::PingTimeout));
-        if reads || self.outbox.cut(&self.line.tcp, rooms) {
+        if reads || self.outbox.discard_backlog(&self.handle.tcp, rooms) {
             match code {
                 Some(code) => frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str)),
                 None => self.own().extend_from_slice(&[0x88, 0]),
@@ -239,22 +239,22 @@ impl Wire {
 
     /// Ends the wire: writes what the kernel accepts now, discards the rest, and shuts down the write side.
     pub(crate) fn end(mut self, rooms: &mut Rooms, tally: &mut Tally) {
-        self.outbox.finish(&self.line.tcp, rooms);
+        self.outbox.finish(&self.handle.tcp, rooms);
         tally.bytes_sent += self.outbox.take_sent();
         tally.lagging -= i64::from(self.lags);
-        self.line.tcp.shut_down_write();
+        self.handle.tcp.shut_down_write();
     }
 
     #[inline]
-    fn settle(&mut self, progress: Progress, queue_bytes: usize, tally: &mut Tally) -> Next {
+    fn finish_write(&mut self, progress: Progress, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.bytes_sent += self.outbox.take_sent();
         let lagged = std::mem::replace(&mut self.lags, self.outbox.is_lagging());
         tally.lagging += i64::from(self.lags) - i64::from(lagged);
         match progress {
             Progress::Broken => Next::Lost,
             Progress::Behind => Next::Behind,
-            Progress::Blocked if self.outbox.is_over(queue_bytes) => Next::Behind,
-            Progress::Blocked if !lagged => Next::Await(self.line.clone()),
+            Progress::Blocked if self.outbox.exceeds_limit(queue_bytes) => Next::Behind,
+            Progress::Blocked if !lagged => Next::Await(self.handle.clone()),
             Progress::Blocked | Progress::Done => Next::Nothing,
         }
     }
@@ -262,7 +262,7 @@ impl Wire {
 
 impl Drop for Wire {
     fn drop(&mut self) {
-        self.line.ended.set(true);
-        self.line.end.notify_waiters();
+        self.handle.ended.set(true);
+        self.handle.end.notify_waiters();
     }
 }

@@ -21,7 +21,7 @@ use crate::{
     state::{
         auth::handshake::Headers,
         ip_limits::{Addresses, Client, Excess, Kind},
-        settings::Live,
+        settings::SharedSettings,
     },
     util::query::Query,
 };
@@ -30,7 +30,7 @@ use crate::{
 pub(crate) const BARRED: &str = "clients from your address were refused too often; try again in a minute\n";
 
 /// The permit of one session, which counts against the limits of the node and of the client's address.
-pub(crate) struct Place {
+pub(crate) struct SessionPermit {
     permits: Arc<Permits>,
     client: Option<Client>,
     /// The fingerprint of any credentials in the session's first request.
@@ -38,27 +38,27 @@ pub(crate) struct Place {
 }
 
 /// An admitted client: its permit, the random part of its session id and the details of its first request.
-pub(crate) struct Newcomer {
-    pub(crate) place: Place,
+pub(crate) struct NewSession {
+    pub(crate) permit: SessionPermit,
     pub(crate) random: [u8; 12],
     pub(crate) address: IpAddr,
     /// The headers of the first request that handlers need.
     pub(crate) headers: Headers,
     /// The query of the first request, for Socket.IO 1 and 2 clients, which pass their parameters there.
-    pub(crate) old: Option<Box<str>>,
+    pub(crate) legacy_query: Option<Box<str>>,
     /// Whether the client accepts any number of packets in a polling response.
     pub(crate) long_responses: bool,
 }
 
 /// The permit of an HTTP connection, held until it closes or is upgraded to a WebSocket.
-pub(crate) struct Visitor {
+pub(crate) struct HttpPermit {
     permits: Arc<Permits>,
     client: Option<Client>,
 }
 
 /// Why a connection or session is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoPlace {
+pub(crate) enum AdmissionError {
     /// The node has reached `limits.connections`.
     Full,
     /// The node is shutting down.
@@ -71,37 +71,37 @@ pub(crate) enum NoPlace {
     Address(Excess),
 }
 
-impl NoPlace {
+impl AdmissionError {
     /// The label of this refusal in the metrics.
     pub(crate) fn reason(self) -> RejectReason {
         match self {
-            NoPlace::Full => RejectReason::Connections,
-            NoPlace::Stopping => RejectReason::Draining,
-            NoPlace::Memory => RejectReason::Memory,
-            NoPlace::Descriptors => RejectReason::Descriptors,
-            NoPlace::Address(Excess::Open) => RejectReason::PerIp,
-            NoPlace::Address(Excess::Rate) => RejectReason::PerIpRate,
-            NoPlace::Address(Excess::Barred) => RejectReason::FailedAuth,
+            AdmissionError::Full => RejectReason::Connections,
+            AdmissionError::Stopping => RejectReason::Draining,
+            AdmissionError::Memory => RejectReason::Memory,
+            AdmissionError::Descriptors => RejectReason::Descriptors,
+            AdmissionError::Address(Excess::Open) => RejectReason::PerIp,
+            AdmissionError::Address(Excess::Rate) => RejectReason::PerIpRate,
+            AdmissionError::Address(Excess::Barred) => RejectReason::FailedAuth,
         }
     }
 
     /// The HTTP status and response text for the refused client.
-    pub(crate) fn answer(self) -> (u16, &'static str) {
+    pub(crate) fn response(self) -> (u16, &'static str) {
         match self {
-            NoPlace::Full => (503, "this node has as many connections as it may have\n"),
-            NoPlace::Stopping => (503, "this node stops; others go on\n"),
-            NoPlace::Memory => (503, "this node is short of memory\n"),
-            NoPlace::Descriptors => (503, "this node is short of descriptors\n"),
-            NoPlace::Address(Excess::Open) => (429, "your address has as many connections as it may have\n"),
-            NoPlace::Address(Excess::Rate) => (429, "connections from your address come too fast\n"),
-            NoPlace::Address(Excess::Barred) => (429, BARRED),
+            AdmissionError::Full => (503, "this node has as many connections as it may have\n"),
+            AdmissionError::Stopping => (503, "this node stops; others go on\n"),
+            AdmissionError::Memory => (503, "this node is short of memory\n"),
+            AdmissionError::Descriptors => (503, "this node is short of descriptors\n"),
+            AdmissionError::Address(Excess::Open) => (429, "your address has as many connections as it may have\n"),
+            AdmissionError::Address(Excess::Rate) => (429, "connections from your address come too fast\n"),
+            AdmissionError::Address(Excess::Barred) => (429, BARRED),
         }
     }
 }
 
 /// Counts the sessions and HTTP connections of the node, in total and by client address, and issues a permit for each.
 pub(crate) struct Permits {
-    live: Live,
+    live: SharedSettings,
     addresses: Addresses,
     /// Open connections of all shards, the ones being opened included.
     connections: AtomicUsize,
@@ -111,7 +111,7 @@ pub(crate) struct Permits {
 
 impl Permits {
     /// Starts without connections. Each session keeps the values of `headers` from its first request.
-    pub(crate) fn new(live: Live, headers: Vec<HeaderName>) -> Arc<Permits> {
+    pub(crate) fn new(live: SharedSettings, headers: Vec<HeaderName>) -> Arc<Permits> {
         let addresses = Addresses::new(&live.load().config.limits);
         Arc::new(Permits { live, addresses, connections: AtomicUsize::new(0), headers })
     }
@@ -132,42 +132,46 @@ impl Permits {
         address: IpAddr,
         request: &Request<T>,
         now: Instant,
-    ) -> Result<Newcomer, NoPlace> {
+    ) -> Result<NewSession, AdmissionError> {
         let before = self.connections.fetch_add(1, Ordering::Relaxed);
-        let mut place = Place { permits: self.clone(), client: None, credentials: 0 };
+        let mut permit = SessionPermit { permits: self.clone(), client: None, credentials: 0 };
         if before >= self.live.load().config.limits.connections {
-            return Err(NoPlace::Full);
+            return Err(AdmissionError::Full);
         }
-        place.client = self.addresses.enter(address, Kind::Session, now).map_err(NoPlace::Address)?;
+        permit.client = self.addresses.enter(address, Kind::Session, now).map_err(AdmissionError::Address)?;
         let mut random = [0; 12];
-        getrandom::fill(&mut random).map_err(|_| NoPlace::Full)?;
+        getrandom::fill(&mut random).map_err(|_| AdmissionError::Full)?;
         let query = request.uri().query().unwrap_or_default();
         let old = (Query::parse(query).revision() == Some(Revision::V3)).then(|| query.into());
-        if place.client.is_some() {
+        if permit.client.is_some() {
             let headers: Vec<_> = self.headers.iter().flat_map(|name| request.headers().get_all(name)).collect();
             let parameters: Vec<_> = query.split('&').filter(|pair| !pair.starts_with("t=")).collect();
-            place.credentials = self.addresses.fingerprint((headers, parameters));
+            permit.credentials = self.addresses.fingerprint((headers, parameters));
         }
         let long_responses = accepts_long_responses(query);
-        Ok(Newcomer {
+        Ok(NewSession {
             long_responses,
-            place,
+            permit,
             random,
             address,
             headers: Headers::of_request(&self.headers, request),
-            old,
+            legacy_query: old,
         })
     }
 
     /// Acquires a permit for an accepted socket. A trusted proxy has no limit, because its clients are counted by their
     /// forwarded addresses.
-    pub(crate) fn receive(self: &Arc<Permits>, address: IpAddr, now: Instant) -> Result<Visitor, NoPlace> {
+    pub(crate) fn admit_socket(
+        self: &Arc<Permits>,
+        address: IpAddr,
+        now: Instant,
+    ) -> Result<HttpPermit, AdmissionError> {
         let client = if self.live.load().config.server.trusted_proxies.contains(address) {
             None
         } else {
-            self.addresses.enter(address, Kind::Socket, now).map_err(NoPlace::Address)?
+            self.addresses.enter(address, Kind::Socket, now).map_err(AdmissionError::Address)?
         };
-        Ok(Visitor { permits: self.clone(), client })
+        Ok(HttpPermit { permits: self.clone(), client })
     }
 }
 
@@ -177,9 +181,9 @@ fn accepts_long_responses(query: &str) -> bool {
     query.split('&').any(|pair| pair.starts_with("t=") && !pair.contains('.'))
 }
 
-impl Place {
+impl SessionPermit {
     /// Records a failed authentication with this `auth` object against the client's address.
-    pub(crate) fn fail(&self, auth: Option<&str>, now: Instant) {
+    pub(crate) fn record_auth_failure(&self, auth: Option<&str>, now: Instant) {
         if let Some(client) = self.client {
             self.permits.addresses.fail(client, (self.credentials, auth), now);
         }
@@ -191,7 +195,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for SessionPermit {
     fn drop(&mut self) {
         self.permits.connections.fetch_sub(1, Ordering::Relaxed);
         if let Some(client) = self.client {
@@ -200,7 +204,7 @@ impl Drop for Place {
     }
 }
 
-impl Drop for Visitor {
+impl Drop for HttpPermit {
     fn drop(&mut self) {
         if let Some(client) = self.client {
             self.permits.addresses.leave(client, Kind::Socket);

@@ -25,7 +25,7 @@ use http::{HeaderName, header};
 use crate::{
     config::{
         Algorithm, Auth, Config, Jwt, KeySet, StoreKind,
-        token_keys::{Found, Keys, Unverified},
+        token_keys::{Keys, LoadedKeys, Unverified},
     },
     metrics::{Hook, Metrics, TokenResult},
     policy::Capability,
@@ -49,16 +49,16 @@ mod revoked;
 mod tests;
 
 pub(crate) use claims::{Claims, LEEWAY, MILLISECONDS};
-pub(crate) use credentials::bare;
+pub(crate) use credentials::trim_token;
 use issuer::Issuer;
-pub(crate) use jws::{seal, unproven};
-pub(crate) use revoked::{Entry, Revoked, Span, Whose};
+pub(crate) use jws::{decode_unverified, sign_token};
+pub(crate) use revoked::{Entry, RevocationScope, Revoked, Span};
 
 /// Authenticates clients by their tokens.
-pub(crate) struct Gate {
+pub(crate) struct Authenticator {
     auth: ArcSwap<Auth>,
     /// Whether the backend's `connect` hook decides on clients without a token.
-    asks: bool,
+    has_connect_hook: bool,
     /// The keys that verify tokens. `None` if tokens are not accepted.
     keys: Option<ArcSwap<Keys>>,
     /// Fetches the keys, if they are published at a URL instead of stored in a file.
@@ -160,37 +160,47 @@ impl From<BadToken> for Refused {
     }
 }
 
-impl Gate {
+impl Authenticator {
     /// Creates the authenticator, reading its keys and any saved revocations.
     ///
     /// # Errors
     /// A message that explains why a key file is unusable.
-    pub(crate) fn new(config: &Config, names: Names, metrics: Arc<Metrics>) -> Result<Gate, String> {
+    pub(crate) fn new(config: &Config, names: Names, metrics: Arc<Metrics>) -> Result<Authenticator, String> {
         let auth = config.auth.clone();
         let keys = if auth.jwt.is_on() { Some(ArcSwap::from_pointee(Keys::read(&auth.jwt)?)) } else { None };
         let issuer = match &auth.jwt.jwks {
             Some(KeySet::Url(url)) => Some(Issuer::new(url)?),
             Some(KeySet::File(_)) | None => None,
         };
-        let keeps = keys.is_some() && config.store.kind == StoreKind::Sled;
+        let persistent = keys.is_some() && config.store.kind == StoreKind::Sled;
         let mut revoked = Revoked::default();
-        for entry in keeps.then(|| replicated_set::read(&config.store.dir, Revoked::KIND)).into_iter().flatten() {
+        for entry in persistent.then(|| replicated_set::read(&config.store.dir, Revoked::KIND)).into_iter().flatten() {
             revoked.add(entry);
         }
         let (revoked, rooms_max) = (RwLock::new(revoked), config.limits.rooms_per_socket.into());
         let asks = config.backend.hooks.has(Hook::Connect);
         let auth = ArcSwap::from_pointee(auth);
         let token_bytes_max = config.limits.connect_bytes.bytes().into();
-        Ok(Gate { auth, asks, keys, issuer, token_bytes_max, revoked, names, rooms_max, metrics })
+        Ok(Authenticator {
+            auth,
+            has_connect_hook: asks,
+            keys,
+            issuer,
+            token_bytes_max,
+            revoked,
+            names,
+            rooms_max,
+            metrics,
+        })
     }
 
     /// Creates an authenticator that admits every client.
     #[cfg(test)]
-    pub(crate) fn open() -> Gate {
+    pub(crate) fn open() -> Authenticator {
         let metrics = Arc::new(Metrics::new(&[]));
-        Gate {
+        Authenticator {
             auth: ArcSwap::default(),
-            asks: false,
+            has_connect_hook: false,
             keys: None,
             issuer: None,
             token_bytes_max: 16_384.into(),
@@ -208,26 +218,26 @@ impl Gate {
     }
 
     /// Applies a reloaded configuration to future checks. Connected clients are unaffected.
-    pub(crate) fn renew(&self, config: &Config) {
+    pub(crate) fn reconfigure(&self, config: &Config) {
         self.auth.store(Arc::new(config.auth.clone()));
         self.rooms_max.store(config.limits.rooms_per_socket, Ordering::Relaxed);
         self.token_bytes_max.store(config.limits.connect_bytes.bytes(), Ordering::Relaxed);
     }
 
     /// Whether token authentication is configured.
-    pub(crate) fn takes_tokens(&self) -> bool {
+    pub(crate) fn accepts_tokens(&self) -> bool {
         self.keys.is_some()
     }
 
     /// Verifies the token of a connecting client and returns its identity. `None` if the client presents no token.
     pub(crate) fn identify(&self, client: &Handshake<'_>) -> Result<Option<Identity>, Refused> {
-        let shown = if self.takes_tokens() { credentials::token_of(client, &self.auth.load())? } else { None };
-        shown.map(|token| self.verify(&token, clock::wall_ms())).transpose()
+        let presented = if self.accepts_tokens() { credentials::token_of(client, &self.auth.load())? } else { None };
+        presented.map(|token| self.verify(&token, clock::wall_ms())).transpose()
     }
 
     /// Returns the anonymous identity for a client without a token, or refuses the client if a token is required.
     pub(crate) fn without_token(&self) -> Result<Identity, Refused> {
-        if self.auth.load().anonymous || self.asks {
+        if self.auth.load().anonymous || self.has_connect_hook {
             return Ok(Identity::default());
         }
         let why = "token missing: send one as auth.token, or in the header Authorization: Bearer";
@@ -237,11 +247,13 @@ impl Gate {
     /// Verifies a token at the time `now_ms` and returns the identity that it grants.
     pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Result<Identity, Refused> {
         let keys = self.keys.as_ref().ok_or(BadToken::UnknownKey)?;
-        let identity = within_limit(bare(token), self.token_bytes_max.load(Ordering::Relaxed)).and_then(|token| {
-            let identity = self.identity(judge(token, &keys.load(), &self.auth.load().jwt, now_ms)?, now_ms)?;
-            self.revoked().judge(&identity)?;
-            Ok(identity)
-        });
+        let identity =
+            within_limit(trim_token(token), self.token_bytes_max.load(Ordering::Relaxed)).and_then(|token| {
+                let identity =
+                    self.identity(verify_token(token, &keys.load(), &self.auth.load().jwt, now_ms)?, now_ms)?;
+                self.revoked().check(&identity)?;
+                Ok(identity)
+            });
         let result = match &identity {
             Ok(_) => TokenResult::Accepted,
             Err(BadToken::Expired) => TokenResult::Expired,
@@ -266,7 +278,7 @@ impl Gate {
 
     /// Requests a fetch of the issuer's keys if `token` needs one. The caller holds `bytes` of memory while it waits.
     pub(crate) fn fetch_key_for(&self, token: &str, bytes: usize) -> Option<impl KeyFetch + use<>> {
-        self.issuer.as_ref().filter(|_| self.lacks_key_for(bare(token))).map(|issuer| issuer.refetch(bytes))
+        self.issuer.as_ref().filter(|_| self.lacks_key_for(trim_token(token))).map(|issuer| issuer.refetch(bytes))
     }
 
     fn lacks_key_for(&self, token: &str) -> bool {
@@ -275,7 +287,7 @@ impl Gate {
     }
 
     /// Replaces the keys; returns whether they changed.
-    fn take_keys(&self, Found { keys: found, problem }: Found) -> bool {
+    fn replace_keys(&self, LoadedKeys { keys: found, problem }: LoadedKeys) -> bool {
         let Some(keys) = self.keys.as_ref().filter(|keys| found != **keys.load()) else { return false };
         keys.store(Arc::new(found));
         if let Some(problem) = problem {
@@ -328,20 +340,20 @@ pub(crate) fn within_limit(token: &str, bytes_max: usize) -> Result<&str, BadTok
 }
 
 /// Verifies a token's signature and validates its claims at the time `now_ms`.
-pub(crate) fn judge(token: &str, keys: &Keys, wanted: &Jwt, now_ms: u64) -> Result<Claims, BadToken> {
-    let claims = Claims::read(&jws::open(token, keys)?, &wanted.user_claim)?;
-    claims.judge(wanted, now_ms)?;
+pub(crate) fn verify_token(token: &str, keys: &Keys, wanted: &Jwt, now_ms: u64) -> Result<Claims, BadToken> {
+    let claims = Claims::read(&jws::verify_signature(token, keys)?, &wanted.user_claim)?;
+    claims.validate(wanted, now_ms)?;
     Ok(claims)
 }
 
 /// Reloads the keys whenever their files or the issuer's key set change. Never returns.
-pub(crate) async fn watch(gate: &Gate) {
-    if let Some(issuer) = &gate.issuer {
-        return issuer::follow(gate, issuer).await;
+pub(crate) async fn watch(authenticator: &Authenticator) {
+    if let Some(issuer) = &authenticator.issuer {
+        return issuer::refresh_keys(authenticator, issuer).await;
     }
-    if !gate.takes_tokens() {
+    if !authenticator.accepts_tokens() {
         return std::future::pending().await;
     }
-    let look = async || Ok(gate.take_keys(Keys::reread(&gate.auth.load().jwt)?));
-    file_watch::watch("the keys of tokens", &gate.metrics.token_key_reloads, look).await;
+    let reload_keys = async || Ok(authenticator.replace_keys(Keys::reread(&authenticator.auth.load().jwt)?));
+    file_watch::watch("the keys of tokens", &authenticator.metrics.token_key_reloads, reload_keys).await;
 }

@@ -4,28 +4,28 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Counts the WebSockets and requests that this node is currently forwarding.
 #[derive(Debug, Default)]
-pub(crate) struct Carried {
+pub(crate) struct ForwardCounts {
     websockets: AtomicUsize,
     requests: AtomicUsize,
 }
 
 /// A guard that counts one forwarded WebSocket or request until it is dropped.
-pub(crate) struct Carrying<'a>(&'a AtomicUsize);
+pub(crate) struct ForwardGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Carrying<'a> {
-    fn one_of(all: &'a AtomicUsize) -> Carrying<'a> {
+impl<'a> ForwardGuard<'a> {
+    fn new(all: &'a AtomicUsize) -> ForwardGuard<'a> {
         all.fetch_add(1, Ordering::Relaxed);
-        Carrying(all)
+        ForwardGuard(all)
     }
 }
 
-impl Drop for Carrying<'_> {
+impl Drop for ForwardGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Carried {
+impl ForwardCounts {
     /// The number of WebSockets being forwarded.
     pub(crate) fn websockets(&self) -> usize {
         self.websockets.load(Ordering::Relaxed)
@@ -37,12 +37,12 @@ impl Carried {
     }
 
     /// Counts a WebSocket until the guard is dropped.
-    pub(crate) fn websocket(&self) -> Carrying<'_> {
-        Carrying::one_of(&self.websockets)
+    pub(crate) fn websocket(&self) -> ForwardGuard<'_> {
+        ForwardGuard::new(&self.websockets)
     }
 
     /// Counts a request until the guard is dropped.
-    pub(crate) fn request(&self) -> Carrying<'_> {
-        Carrying::one_of(&self.requests)
+    pub(crate) fn request(&self) -> ForwardGuard<'_> {
+        ForwardGuard::new(&self.requests)
     }
 }

@@ -21,7 +21,7 @@ pub const HEARTBEAT_MAX: Duration = Duration::from_secs(15);
 
 /// A health condition that the probes check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fact {
+pub enum Condition {
     /// Every shard accepts connections on the client port.
     Listening,
     /// The node has joined the mesh, has no mesh, or has stopped waiting for peers. Never cleared.
@@ -34,15 +34,15 @@ pub enum Fact {
 #[derive(Debug)]
 pub struct Health {
     /// Why the store rejects writes. `None` if it accepts them.
-    store_trouble: ArcSwapOption<String>,
+    store_error: ArcSwapOption<String>,
     /// Why the Redis bridge is disconnected. `None` if it is connected or not configured.
-    bridge_trouble: ArcSwapOption<String>,
+    bridge_error: ArcSwapOption<String>,
     listening: AtomicBool,
     joined: AtomicBool,
     draining: AtomicBool,
     start: Instant,
     /// Each thread's name and last heartbeat, in milliseconds since `start`.
-    beats: Vec<(String, AtomicU64)>,
+    heartbeats: Vec<(String, AtomicU64)>,
 }
 
 /// The response to a probe.
@@ -76,47 +76,47 @@ impl Health {
     /// one at `now`.
     pub fn new(threads: &[String], now: Instant) -> Health {
         Health {
-            store_trouble: ArcSwapOption::from_pointee("the store is not open yet".to_owned()),
-            bridge_trouble: ArcSwapOption::empty(),
+            store_error: ArcSwapOption::from_pointee("the store is not open yet".to_owned()),
+            bridge_error: ArcSwapOption::empty(),
             listening: AtomicBool::new(false),
             joined: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             start: now,
-            beats: threads.iter().map(|name| (name.clone(), AtomicU64::new(0))).collect(),
+            heartbeats: threads.iter().map(|name| (name.clone(), AtomicU64::new(0))).collect(),
         }
     }
 
-    fn cell(&self, fact: Fact) -> &AtomicBool {
+    fn cell(&self, fact: Condition) -> &AtomicBool {
         match fact {
-            Fact::Listening => &self.listening,
-            Fact::Joined => &self.joined,
-            Fact::Draining => &self.draining,
+            Condition::Listening => &self.listening,
+            Condition::Joined => &self.joined,
+            Condition::Draining => &self.draining,
         }
     }
 
     /// Sets or clears a condition.
-    pub fn set(&self, fact: Fact, value: bool) {
+    pub fn set(&self, fact: Condition, value: bool) {
         self.cell(fact).store(value, Ordering::Release);
     }
 
     /// Records why the store rejects writes, or `None` if it is open and writable.
     pub fn set_store(&self, trouble: Option<&str>) {
-        self.store_trouble.store(trouble.map(|why| Arc::new(why.to_owned())));
+        self.store_error.store(trouble.map(|why| Arc::new(why.to_owned())));
     }
 
     /// Records why the Redis bridge is disconnected, or `None` if it is connected or not configured.
     pub fn set_bridge(&self, trouble: Option<&str>) {
-        self.bridge_trouble.store(trouble.map(|why| Arc::new(why.to_owned())));
+        self.bridge_error.store(trouble.map(|why| Arc::new(why.to_owned())));
     }
 
     /// Whether a condition holds.
-    pub fn is(&self, fact: Fact) -> bool {
+    pub fn is(&self, fact: Condition) -> bool {
         self.cell(fact).load(Ordering::Acquire)
     }
 
     /// Records a heartbeat of a thread, given its index in the names passed to `new`. Call at least every five seconds.
     pub fn beat(&self, thread: usize, now: Instant) {
-        if let Some((_, beat)) = self.beats.get(thread) {
+        if let Some((_, beat)) = self.heartbeats.get(thread) {
             beat.fetch_max(self.millis(now), Ordering::Relaxed);
         }
     }
@@ -126,31 +126,31 @@ impl Health {
         let now = self.millis(now);
         let max = HEARTBEAT_MAX.as_millis();
         let fresh = |beat: &AtomicU64| u128::from(now.saturating_sub(beat.load(Ordering::Relaxed))) < max;
-        report(self.beats.iter().map(|(name, beat)| check(name, fresh(beat))))
+        report(self.heartbeats.iter().map(|(name, beat)| check(name, fresh(beat))))
     }
 
     /// The startup probe: passes if the store is open and clients can connect.
     pub fn started(&self) -> Report {
-        report([self.store_open(), check("listening", self.is(Fact::Listening))])
+        report([self.store_open(), check("listening", self.is(Condition::Listening))])
     }
 
     /// The readiness probe: passes if this node should receive new clients.
     pub fn ready(&self) -> Report {
         let mut report = report([
             self.store_open(),
-            check("listening", self.is(Fact::Listening)),
-            check("joined", self.is(Fact::Joined)),
-            check("not_draining", !self.is(Fact::Draining)),
+            check("listening", self.is(Condition::Listening)),
+            check("joined", self.is(Condition::Joined)),
+            check("not_draining", !self.is(Condition::Draining)),
         ]);
         // Clients are served without the bridge, so its failure is reported but does not affect `ok`.
-        if let Some(why) = self.bridge_trouble.load().as_deref() {
+        if let Some(why) = self.bridge_error.load().as_deref() {
             report.checks.push(Check { why: Some(why.clone()), ..check("bridge", false) });
         }
         report
     }
 
     fn store_open(&self) -> Check {
-        let why = self.store_trouble.load().as_ref().map(|why| why.to_string());
+        let why = self.store_error.load().as_ref().map(|why| why.to_string());
         Check { why: why.clone(), ..check("store_open", why.is_none()) }
     }
 

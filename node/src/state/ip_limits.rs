@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_so_many_open_and_one_that_leaves_makes_room() {
+    fn open_sessions_are_limited_per_address_until_one_closes() {
         let (addresses, now) = (addresses(2, 0), clock::now());
         let enter = |text, kind| addresses.enter(ip(text), kind, now);
         let first = enter("192.0.2.1", Kind::Session).unwrap().unwrap();
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn arrivals_are_counted_by_the_second_also_those_that_left_again() {
+    fn the_rate_limit_also_counts_closed_connections() {
         let (addresses, now) = (addresses(0, 2), clock::now());
         for _ in 0..10 {
             let client = addresses.enter(ip("192.0.2.1"), Kind::Socket, now).unwrap().unwrap();
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_forgets_who_has_nothing_and_counts_no_newcomers_until_then() {
+    fn a_full_table_counts_no_new_address_until_idle_ones_are_evicted() {
         let (addresses, now) = (addresses(1, 1), clock::now());
         let address = |n: usize| IpAddr::from(u32::try_from(n).unwrap().to_be_bytes());
         let holder = addresses.enter(address(0), Kind::Session, now).unwrap();
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn without_limits_nobody_is_counted() {
+    fn without_limits_nothing_is_counted() {
         assert_eq!(addresses(0, 0).enter(ip("192.0.2.1"), Kind::Session, clock::now()), Ok(None));
     }
 }

@@ -25,13 +25,13 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// Interval between memory samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 /// Mount point of the cgroup file system.
-const GROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// cgroup v1 reports at least this value when there is no limit.
 const UNLIMITED: u64 = 1 << 60;
 
 /// Updates the memory pressure level for the lifetime of the node.
 pub(crate) async fn watch(context: &NodeState) {
-    let usual = usual();
+    let usual = default_limit();
     let mut before = Level::Calm;
     loop {
         let limit = limit(&context.settings().config, usual);
@@ -57,21 +57,21 @@ pub(crate) async fn watch(context: &NodeState) {
 }
 
 /// The byte limit for in-memory history: `store.max_bytes`, capped at a quarter of the memory limit.
-pub(crate) fn for_history(config: &Config) -> u64 {
-    match limit(config, usual()) {
+pub(crate) fn history_limit(config: &Config) -> u64 {
+    match limit(config, default_limit()) {
         0 => config.store.max_bytes.0,
         limit => config.store.max_bytes.0.min(limit / 4),
     }
 }
 
 /// The memory limit of the process in bytes; 0 means no limit.
-fn limit(config: &Config, usual: u64) -> u64 {
-    config.limits.memory_bytes.map_or(usual, |Size(limit)| limit)
+fn limit(config: &Config, default_limit: u64) -> u64 {
+    config.limits.memory_bytes.map_or(default_limit, |Size(limit)| limit)
 }
 
 /// The default memory limit: 80 % of the cgroup limit, or 0 if there is none.
-fn usual() -> u64 {
-    allowed().map_or(0, |allowed| allowed / 5 * 4)
+fn default_limit() -> u64 {
+    cgroup_limit().map_or(0, |allowed| allowed / 5 * 4)
 }
 
 /// The resident set size of this process, in bytes.
@@ -96,9 +96,9 @@ fn spare() -> Option<u64> {
 }
 
 /// The lowest memory limit of this process's cgroup and its ancestors.
-fn allowed() -> Option<u64> {
+fn cgroup_limit() -> Option<u64> {
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    limit_in(Path::new(GROUPS), &own)
+    limit_in(Path::new(CGROUP_ROOT), &own)
 }
 
 fn limit_in(root: &Path, own: &str) -> Option<u64> {
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tightest_control_group_on_the_way_up_counts() {
+    fn the_lowest_limit_among_ancestor_cgroups_applies() {
         let dir = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = dir.path().join(path);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_version_says_no_limit_with_a_huge_one() {
+    fn a_huge_cgroup_v1_limit_means_no_limit() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("memory")).unwrap();
         let limit = |text: &str| {
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     #[cfg(feature = "jemalloc")]
-    fn what_was_freed_and_cannot_be_given_back_is_spare() {
+    fn fragmented_free_memory_counts_as_spare() {
         const PIECES: usize = 100_000;
         const BYTES: usize = 600;
         // Keep every second allocation, so that no page becomes free.

@@ -12,13 +12,13 @@ use persistence::{Status, Store};
 use protocol::socket_id;
 
 use super::{
-    admission::{Newcomer, NoPlace, Permits},
-    auth::Gate,
+    admission::{AdmissionError, NewSession, Permits},
+    auth::Authenticator,
     health::Health,
-    settings::{Live, Settings},
-    shutdown::Departure,
+    settings::{Settings, SharedSettings},
+    shutdown::Shutdown,
     threads::Threads,
-    tombstones::Forgotten,
+    tombstones::Tombstones,
 };
 use crate::{
     config::ADMIN_UI_NAMESPACE,
@@ -38,18 +38,18 @@ pub(crate) struct NodeState {
     pub(crate) sid_keys: SidKeys,
 
     // Configuration.
-    pub(crate) live: Live,
+    pub(crate) live: SharedSettings,
     pub(crate) names: Names,
 
     // Admission of clients.
-    pub(crate) gate: Gate,
+    pub(crate) authenticator: Authenticator,
     pub(crate) permits: Arc<Permits>,
     pub(crate) pressure: Pressure,
-    pub(crate) departure: Departure,
+    pub(crate) shutdown: Shutdown,
 
     // Storage and peers.
     pub(crate) store: Store,
-    pub(crate) forgotten: Arc<Forgotten>,
+    pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) mesh: Option<Mesh>,
 
     // Monitoring.
@@ -66,7 +66,7 @@ impl NodeState {
 
     /// Resolves the name that an Engine.IO 3 client uses for its socket to the socket id. Returns `None` for any other
     /// name.
-    pub(crate) fn by_own_name(&self, name: &str) -> Option<ByteString> {
+    pub(crate) fn resolve_legacy_name(&self, name: &str) -> Option<ByteString> {
         let served = self.settings().config.socketio.allow_eio3;
         served.then(|| self.sid_keys.find(|key| socket_id::of_own_name(name, key))).flatten().map(ByteString::from)
     }
@@ -85,12 +85,17 @@ impl NodeState {
     }
 
     /// Admits a new session, unless the node is shutting down, short of memory or at a connection limit.
-    pub(crate) fn admit<T>(&self, address: IpAddr, request: &Request<T>, now: Instant) -> Result<Newcomer, NoPlace> {
-        if !self.departure.is_accepting() {
-            return Err(NoPlace::Stopping);
+    pub(crate) fn admit<T>(
+        &self,
+        address: IpAddr,
+        request: &Request<T>,
+        now: Instant,
+    ) -> Result<NewSession, AdmissionError> {
+        if !self.shutdown.is_accepting() {
+            return Err(AdmissionError::Stopping);
         }
         if self.pressure.level() >= Level::Newcomers {
-            return Err(NoPlace::Memory);
+            return Err(AdmissionError::Memory);
         }
         self.permits.admit(address, request, now)
     }

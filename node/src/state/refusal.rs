@@ -141,7 +141,7 @@ impl Refused {
     }
 
     /// The JSON object that is sent as the ack of a refused event.
-    pub(crate) fn answer(&self) -> String {
+    pub(crate) fn to_ack_json(&self) -> String {
         // Serialized directly, without a `Value` tree, because a flooded node does little else.
         #[derive(Serialize)]
         struct Answer<'a> {
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connect_error_has_its_code_unless_the_program_says_otherwise() {
+    fn a_connect_error_has_its_code_unless_data_is_omitted() {
         let why = Refused::forbidden("no");
         assert_eq!(why.connect_error(), r#"{"data":{"code":"forbidden"},"message":"no"}"#);
         assert_eq!(why.without_data().connect_error(), r#"{"message":"no"}"#);

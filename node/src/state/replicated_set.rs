@@ -15,26 +15,26 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A grow-only set that is replicated to every node.
-pub(crate) trait Facts {
+pub(crate) trait ReplicatedSet {
     /// One entry of the set.
-    type Fact: Clone + Serialize + DeserializeOwned + Send + Sync;
+    type Entry: Clone + Serialize + DeserializeOwned + Send + Sync;
 
     /// The name of the set in peer requests and in its file name.
     const KIND: &'static str;
 
     /// Merges entries into the set and applies them immediately. Returns `false` if they do not all fit.
-    fn learn(&self, facts: Vec<Self::Fact>) -> bool;
+    fn merge(&self, facts: Vec<Self::Entry>) -> bool;
 
     /// All entries of the set.
-    fn all(&self) -> Vec<Self::Fact>;
+    fn all(&self) -> Vec<Self::Entry>;
 
     /// A hash of the entries that does not depend on their order.
     fn digest(&self) -> u64 {
-        self.all().iter().map(|fact| xxh3_64(&json(fact))).fold(0, |all, one| all ^ one)
+        self.all().iter().map(|entry| xxh3_64(&json(entry))).fold(0, |all, one| all ^ one)
     }
 
     /// Whether this node uses the set.
-    fn matter(&self) -> bool {
+    fn is_enabled(&self) -> bool {
         true
     }
 
@@ -45,7 +45,7 @@ pub(crate) trait Facts {
 /// A request to a peer: new entries and the sender's digest. The reply is the peer's whole set, or empty if the digests
 /// match.
 #[derive(Serialize, Deserialize)]
-struct News<F> {
+struct SyncRequest<F> {
     facts: Vec<F>,
     digest: u64,
 }
@@ -56,15 +56,15 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// Encodes entries for a peer, with the digest of the whole set.
-pub(super) fn said<T: Facts>(set: &T, facts: Vec<T::Fact>) -> Vec<u8> {
-    json(&News { facts, digest: set.digest() })
+pub(super) fn encode_request<T: ReplicatedSet>(set: &T, facts: Vec<T::Entry>) -> Vec<u8> {
+    json(&SyncRequest { facts, digest: set.digest() })
 }
 
 /// Merges the entries in a peer's request and returns the reply.
-pub(crate) fn handle<T: Facts>(set: &T, said: &[u8]) -> Option<Vec<u8>> {
-    let News { facts, digest } = serde_json::from_slice(said).ok()?;
+pub(crate) fn handle<T: ReplicatedSet>(set: &T, payload: &[u8]) -> Option<Vec<u8>> {
+    let SyncRequest { facts, digest } = serde_json::from_slice(payload).ok()?;
     // Entries that do not fit here are still held by the sender.
-    set.learn(facts);
+    set.merge(facts);
     Some(json(&if set.digest() == digest { Vec::new() } else { set.all() }))
 }
 
@@ -99,37 +99,37 @@ pub(super) fn write(facts: &impl Serialize, file: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::tombstones::Forgotten;
+    use crate::state::tombstones::Tombstones;
 
     fn room(name: &str, until: u64) -> (String, String, u64) {
         ("/".to_owned(), name.to_owned(), until)
     }
 
     #[test]
-    fn two_nodes_that_asked_each_other_know_the_same() {
-        let (here, there) = (&Forgotten::default(), &Forgotten::default());
-        assert!(Forgotten::learn(here, vec![room("a", 1), room("b", 5)]));
-        assert!(Forgotten::learn(there, vec![room("b", 3), room("c", 1)]));
-        let answer = handle(there, &said(here, Forgotten::all(here))).unwrap();
-        assert!(Forgotten::learn(here, serde_json::from_slice(&answer).unwrap()));
+    fn two_nodes_converge_after_one_exchange() {
+        let (here, there) = (&Tombstones::default(), &Tombstones::default());
+        assert!(Tombstones::merge(here, vec![room("a", 1), room("b", 5)]));
+        assert!(Tombstones::merge(there, vec![room("b", 3), room("c", 1)]));
+        let answer = handle(there, &encode_request(here, Tombstones::all(here))).unwrap();
+        assert!(Tombstones::merge(here, serde_json::from_slice(&answer).unwrap()));
         for node in [here, there] {
-            let mut known = Forgotten::all(node);
+            let mut known = Tombstones::all(node);
             known.sort();
             assert_eq!(known, [room("a", 1), room("b", 5), room("c", 1)]);
         }
-        assert_eq!(handle(there, &said(here, vec![])), Some(b"[]".to_vec()), "nothing to add");
+        assert_eq!(handle(there, &encode_request(here, vec![])), Some(b"[]".to_vec()), "nothing to add");
         assert_eq!(handle(there, b"{"), None);
     }
 
     #[test]
-    fn what_is_written_down_is_read_again_and_what_is_damaged_is_nothing() {
+    fn a_persisted_set_is_read_back_and_a_damaged_file_is_empty() {
         let folder = tempfile::tempdir().unwrap();
-        let stored = || read::<(String, String, u64)>(folder.path(), Forgotten::KIND);
+        let stored = || read::<(String, String, u64)>(folder.path(), Tombstones::KIND);
         assert_eq!(stored(), []);
         let facts = [room("a \"b\"\n", 7), room("c", 9)];
-        write(&facts, &file(folder.path(), Forgotten::KIND)).unwrap();
+        write(&facts, &file(folder.path(), Tombstones::KIND)).unwrap();
         assert_eq!(stored(), facts);
-        fs::write(file(folder.path(), Forgotten::KIND), b"[[").unwrap();
+        fs::write(file(folder.path(), Tombstones::KIND), b"[[").unwrap();
         assert_eq!(stored(), []);
     }
 }

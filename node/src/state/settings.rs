@@ -23,13 +23,13 @@ pub(crate) struct Settings {
     /// Limits for decoding client messages.
     pub(crate) decoder: DecoderLimits,
     /// Per-client rate limits.
-    pub(crate) conduct: client_limits::Limits,
+    pub(crate) client_limits: client_limits::Limits,
     /// Authorization rules and history retention.
     pub(crate) policy: Policy,
 }
 
 /// A shared handle to the current settings.
-pub(crate) type Live = Arc<ArcSwap<Settings>>;
+pub(crate) type SharedSettings = Arc<ArcSwap<Settings>>;
 
 impl Settings {
     /// Derives the settings from a validated configuration.
@@ -37,7 +37,7 @@ impl Settings {
         Settings {
             session: Arc::new(session(&config)),
             decoder: decoder(&config),
-            conduct: client_limits::Limits::new(&config),
+            client_limits: client_limits::Limits::new(&config),
             policy: Policy::new(&config),
             config,
         }

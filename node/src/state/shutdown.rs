@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::forwarding::Carried;
+use super::forwarding::ForwardCounts;
 
 /// How quickly the node shuts down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,19 +88,19 @@ pub struct DrainReport {
 
 /// The shutdown request and the drain's progress, shared by all threads.
 #[derive(Debug, Default)]
-pub(crate) struct Departure {
+pub(crate) struct Shutdown {
     urgency: watch::Sender<Urgency>,
     /// Number of connections that the drain has disconnected.
-    told: AtomicUsize,
+    disconnected: AtomicUsize,
     report: Mutex<DrainReport>,
     refuses_sessions: AtomicBool,
-    last_call: CancellationToken,
-    carried: Carried,
+    drain_ended: CancellationToken,
+    forwarded: ForwardCounts,
 }
 
-impl Departure {
+impl Shutdown {
     /// Raises the urgency to at least `urgency`, and logs `why` as the cause.
-    pub(crate) fn ask(&self, urgency: Urgency, why: &str) {
+    pub(crate) fn request(&self, urgency: Urgency, why: &str) {
         let raised = self.urgency.send_if_modified(|now| {
             let raised = *now < urgency;
             *now = (*now).max(urgency);
@@ -116,8 +116,8 @@ impl Departure {
     }
 
     /// Raises the urgency by one step.
-    pub(crate) fn press(&self, why: &str) {
-        self.ask(self.urgency().next(), why);
+    pub(crate) fn escalate(&self, why: &str) {
+        self.request(self.urgency().next(), why);
     }
 
     /// The current urgency.
@@ -144,22 +144,22 @@ impl Departure {
     /// Cancelled at the end of a drain. Requests forwarded to other nodes must then finish, and new publishes are
     /// refused.
     pub(crate) fn last_call(&self) -> &CancellationToken {
-        &self.last_call
+        &self.drain_ended
     }
 
     /// The forwarded requests and WebSockets in progress.
-    pub(crate) fn carried(&self) -> &Carried {
-        &self.carried
+    pub(crate) fn carried(&self) -> &ForwardCounts {
+        &self.forwarded
     }
 
     /// Adds to the count of connections that the drain has disconnected.
-    pub(crate) fn note_told(&self, told: usize) {
-        self.told.fetch_add(told, Ordering::Relaxed);
+    pub(crate) fn add_disconnected(&self, told: usize) {
+        self.disconnected.fetch_add(told, Ordering::Relaxed);
     }
 
     /// Number of connections that the drain has disconnected so far.
-    pub(crate) fn told(&self) -> usize {
-        self.told.load(Ordering::Relaxed)
+    pub(crate) fn disconnected(&self) -> usize {
+        self.disconnected.load(Ordering::Relaxed)
     }
 
     /// The progress of the drain.
@@ -168,7 +168,7 @@ impl Departure {
     }
 
     /// Updates the progress report.
-    pub(crate) fn note(&self, change: impl FnOnce(&mut DrainReport)) {
+    pub(crate) fn update_report(&self, change: impl FnOnce(&mut DrainReport)) {
         change(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
@@ -179,21 +179,21 @@ mod tests {
 
     #[test]
     fn each_signal_is_more_urgent_than_the_one_before() {
-        let departure = Departure::default();
+        let shutdown = Shutdown::default();
         let seen: Vec<Urgency> = (0..4)
             .map(|_| {
-                departure.press("a test");
-                departure.urgency()
+                shutdown.escalate("a test");
+                shutdown.urgency()
             })
             .collect();
         assert_eq!(seen, [Urgency::Paced, Urgency::AtOnce, Urgency::Abandoned, Urgency::Abandoned]);
     }
 
     #[test]
-    fn asking_again_for_less_changes_nothing() {
-        let departure = Departure::default();
-        departure.ask(Urgency::AtOnce, "a test");
-        departure.ask(Urgency::Paced, "a test");
-        assert_eq!(departure.urgency(), Urgency::AtOnce);
+    fn a_less_urgent_request_changes_nothing() {
+        let shutdown = Shutdown::default();
+        shutdown.request(Urgency::AtOnce, "a test");
+        shutdown.request(Urgency::Paced, "a test");
+        assert_eq!(shutdown.urgency(), Urgency::AtOnce);
     }
 }

@@ -12,7 +12,7 @@ use tokio::runtime::{Handle, RuntimeMetrics};
 use crate::metrics::{ByThread, SecondsGauge};
 
 /// The shortest interval that gives a meaningful busy ratio.
-const LOOK_MIN: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The monitored threads and their runtimes. A thread's index is its position in [`Threads::names`].
 pub(crate) struct Threads {
@@ -43,7 +43,7 @@ impl Threads {
     }
 
     /// Registers the calling thread's runtime under the index `thread`.
-    pub(crate) fn join(&self, thread: usize) {
+    pub(crate) fn register(&self, thread: usize) {
         if let Some(place) = self.runtimes.get(thread) {
             place.get_or_init(|| Handle::current().metrics());
         }
@@ -58,17 +58,17 @@ impl Threads {
 
 /// The busy times at the previous sample.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct BusySampler {
     at: Option<Instant>,
     busy: Vec<Duration>,
 }
 
-impl Seen {
+impl BusySampler {
     /// Sets each thread's busy ratio since the previous sample. Within `SAMPLE_INTERVAL_MIN` of that sample, the ratios
     /// stay unchanged.
-    pub(crate) fn look(&mut self, threads: &Threads, ratio: &ByThread<SecondsGauge>, now: Instant) {
+    pub(crate) fn sample(&mut self, threads: &Threads, ratio: &ByThread<SecondsGauge>, now: Instant) {
         let passed = self.at.map(|at| now.saturating_duration_since(at));
-        if passed.is_some_and(|passed| passed < LOOK_MIN) {
+        if passed.is_some_and(|passed| passed < SAMPLE_INTERVAL_MIN) {
             return;
         }
         let before = std::mem::replace(&mut self.busy, threads.busy().collect());
@@ -92,15 +92,16 @@ mod tests {
     async fn a_thread_that_works_half_of_the_time_is_half_busy() {
         const WORK: Duration = Duration::from_millis(200);
         let threads = Threads::new(1, false);
-        threads.join(0);
-        let (metrics, mut seen) = (Metrics::new(&["works".to_owned(), "does not run".to_owned()]), Seen::default());
+        threads.register(0);
+        let (metrics, mut sampler) =
+            (Metrics::new(&["works".to_owned(), "does not run".to_owned()]), BusySampler::default());
         tokio::task::yield_now().await;
-        seen.look(&threads, &metrics.runtime_busy_ratio, clock::now());
+        sampler.sample(&threads, &metrics.runtime_busy_ratio, clock::now());
         for _ in 0..3 {
             std::thread::sleep(WORK);
             tokio::time::sleep(WORK).await;
         }
-        seen.look(&threads, &metrics.runtime_busy_ratio, clock::now());
+        sampler.sample(&threads, &metrics.runtime_busy_ratio, clock::now());
         let ratio = |thread| metrics.runtime_busy_ratio.of(thread).unwrap().get();
         assert!((0.3..0.7).contains(&ratio(0)), "{}", ratio(0));
         assert_eq!(ratio(1).to_bits(), 0);

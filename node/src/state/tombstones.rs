@@ -15,8 +15,8 @@ use mesh::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::state::{
-    replicated_set::{self, Facts},
-    settings::Live,
+    replicated_set::{self, ReplicatedSet},
+    settings::SharedSettings,
 };
 
 /// Limit on the total bytes of room names. One request or reply between nodes must hold all of them.
@@ -24,35 +24,35 @@ const NAME_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The tombstone of each room whose history was deleted.
 #[derive(Debug, Default)]
-pub(crate) struct Forgotten {
+pub(crate) struct Tombstones {
     /// Per room, the time before which messages are deleted, in Unix milliseconds.
     rooms: ArcSwap<HashMap<RoomKey, u64>>,
 }
 
-impl Forgotten {
+impl Tombstones {
     /// Loads the tombstones from a data directory.
-    pub(crate) fn read(directory: &Path) -> Forgotten {
-        let forgotten = Forgotten::default();
-        forgotten.add(&replicated_set::read(directory, Forgotten::KIND));
+    pub(crate) fn read(directory: &Path) -> Tombstones {
+        let forgotten = Tombstones::default();
+        forgotten.add(&replicated_set::read(directory, Tombstones::KIND));
         forgotten
     }
 
     /// The time before which the room's messages are deleted, in Unix milliseconds; 0 if none are.
-    pub(crate) fn until(&self, room: &RoomKey) -> u64 {
+    pub(crate) fn deleted_before(&self, room: &RoomKey) -> u64 {
         let rooms = self.rooms.load();
         if rooms.is_empty() { 0 } else { rooms.get(room).copied().unwrap_or(0) }
     }
 
     /// The XOR mask that turns the slot's epoch into the room's epoch; 0 if no history was deleted.
-    pub(crate) fn mark(&self, room: &RoomKey) -> u64 {
-        match self.until(room) {
+    pub(crate) fn epoch_mask(&self, room: &RoomKey) -> u64 {
+        match self.deleted_before(room) {
             0 => 0,
             until => xxh3_64(&until.to_be_bytes()),
         }
     }
 
     /// Merges tombstones. Returns `false` if they do not all fit.
-    fn add(&self, facts: &[Fact]) -> bool {
+    fn add(&self, facts: &[Tombstone]) -> bool {
         let mut fits = true;
         self.rooms.rcu(|rooms| {
             let mut rooms = HashMap::clone(rooms);
@@ -75,7 +75,7 @@ impl Forgotten {
         fits
     }
 
-    fn all_rooms(&self) -> Vec<Fact> {
+    fn all_rooms(&self) -> Vec<Tombstone> {
         let rooms = self.rooms.load();
         let fact = |(room, until): (&RoomKey, &u64)| (room.namespace().to_owned(), room.room().to_owned(), *until);
         rooms.iter().map(fact).collect()
@@ -83,36 +83,36 @@ impl Forgotten {
 }
 
 /// A tombstone: namespace, room, and the time before which messages are deleted.
-type Fact = (String, String, u64);
+type Tombstone = (String, String, u64);
 
-impl Facts for Forgotten {
-    type Fact = Fact;
+impl ReplicatedSet for Tombstones {
+    type Entry = Tombstone;
 
     const KIND: &'static str = "forgotten";
 
-    fn learn(&self, facts: Vec<Fact>) -> bool {
+    fn merge(&self, facts: Vec<Tombstone>) -> bool {
         facts.is_empty() || self.add(&facts)
     }
 
-    fn all(&self) -> Vec<Fact> {
+    fn all(&self) -> Vec<Tombstone> {
         self.all_rooms()
     }
 }
 
 /// The retention policy of rooms, with deleted history excluded.
 #[derive(Debug)]
-pub(crate) struct Past {
-    pub(crate) live: Live,
-    pub(crate) forgotten: Arc<Forgotten>,
+pub(crate) struct RoomRetention {
+    pub(crate) live: SharedSettings,
+    pub(crate) tombstones: Arc<Tombstones>,
 }
 
-impl Retention for Past {
+impl Retention for RoomRetention {
     fn keep(&self, room: &RoomKey) -> Keep {
-        Keep { since_ms: self.forgotten.until(room), ..self.live.load().policy.keep(room) }
+        Keep { since_ms: self.tombstones.deleted_before(room), ..self.live.load().policy.keep(room) }
     }
 
     fn show(&self, room: &RoomKey) -> Keep {
-        Keep { since_ms: self.forgotten.until(room), ..self.live.load().policy.show(room) }
+        Keep { since_ms: self.tombstones.deleted_before(room), ..self.live.load().policy.show(room) }
     }
 }
 
@@ -120,28 +120,28 @@ impl Retention for Past {
 mod tests {
     use super::*;
 
-    fn fact(room: &str, until: u64) -> Fact {
+    fn fact(room: &str, until: u64) -> Tombstone {
         ("/".to_owned(), room.to_owned(), until)
     }
 
     #[test]
-    fn a_past_is_only_deleted_further_and_each_time_the_epoch_is_another() {
-        let forgotten = Forgotten::default();
+    fn a_tombstone_only_advances_and_each_advance_changes_the_epoch() {
+        let forgotten = Tombstones::default();
         let (a, b) = (RoomKey::new("/", "a"), RoomKey::new("/", "b"));
-        assert_eq!((forgotten.until(&a), forgotten.mark(&a)), (0, 0));
+        assert_eq!((forgotten.deleted_before(&a), forgotten.epoch_mask(&a)), (0, 0));
         forgotten.add(&[fact("a", 7), fact("a", 3)]);
-        assert_eq!(forgotten.until(&a), 7);
-        let mark = forgotten.mark(&a);
+        assert_eq!(forgotten.deleted_before(&a), 7);
+        let mark = forgotten.epoch_mask(&a);
         forgotten.add(&[fact("a", 9)]);
-        assert_eq!((forgotten.until(&a), forgotten.until(&b)), (9, 0));
-        assert!(mark != 0 && forgotten.mark(&a) != mark && forgotten.mark(&b) == 0);
+        assert_eq!((forgotten.deleted_before(&a), forgotten.deleted_before(&b)), (9, 0));
+        assert!(mark != 0 && forgotten.epoch_mask(&a) != mark && forgotten.epoch_mask(&b) == 0);
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
-        let forgotten = Forgotten::default();
+    fn tombstones_are_bounded_in_bytes() {
+        let forgotten = Tombstones::default();
         let room = |n: usize| fact(&format!("{n:01000}"), 1);
-        let many: Vec<Fact> = (0..NAME_BYTES_MAX / 1_000).map(room).collect();
+        let many: Vec<Tombstone> = (0..NAME_BYTES_MAX / 1_000).map(room).collect();
         assert!(!forgotten.add(&many), "each key also has a separator");
         assert!(forgotten.add(&[room(3)]), "the room already has a tombstone");
     }

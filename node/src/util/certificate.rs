@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_certificate_is_read_in_both_of_its_forms() {
+    fn the_expiry_is_parsed_from_both_time_formats() {
         for (year, end) in [(2040, 2_208_988_800), (2060, 2_840_140_800)] {
             let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
             params.not_after = rcgen::date_time_ymd(year, 1, 1);

@@ -215,7 +215,7 @@ pub(crate) fn member_notice(room: &RoomKey, event: &str, member: &str) -> Bytes 
 }
 
 /// Wraps a JSON object as the arguments of an ack.
-pub(crate) fn answer(object: &str, attachments: Vec<Bytes>) -> Args {
+pub(crate) fn ack_args(object: &str, attachments: Vec<Bytes>) -> Args {
     Args { json: ByteString::from(["[", object, "]"].concat()), attachments }
 }
 
@@ -249,10 +249,10 @@ pub(crate) mod tests {
 
     #[test]
     fn a_payload_is_the_event_as_members_receive_it() {
-        let said =
+        let messages =
             |args: &str| frame::messages(&payload("/chat", "say \"hi\"", None, &Args::text(args))).collect::<Vec<_>>();
-        assert_eq!(said(r#"[1,{"x":"é"}]"#), [Ok(Message::Text(r#"2/chat,["say \"hi\"",1,{"x":"é"}]"#.into()))]);
-        assert_eq!(said(" [ ]"), [Ok(Message::Text(r#"2/chat,["say \"hi\"" ]"#.into()))]);
+        assert_eq!(messages(r#"[1,{"x":"é"}]"#), [Ok(Message::Text(r#"2/chat,["say \"hi\"",1,{"x":"é"}]"#.into()))]);
+        assert_eq!(messages(" [ ]"), [Ok(Message::Text(r#"2/chat,["say \"hi\"" ]"#.into()))]);
     }
 
     fn binary(arg: &str, attachments: &[&'static [u8]], n: u64) -> Frame {
@@ -263,7 +263,7 @@ pub(crate) mod tests {
     const PLACEHOLDER: &str = r#"{"_placeholder":true,"num":0}"#;
 
     #[test]
-    fn an_item_shows_the_text_of_the_event_and_arguments_again() {
+    fn an_item_preserves_the_text_of_the_event_and_arguments() {
         let text = r#"{"z":1,"a":123456789012345678901234567890,"cut":"\ud83d","big":1e999}"#;
         let frame = frame_of("/[odd", 3, payload("/[odd", "e", None, &Args::text(format!("[{text},[1, 2]]"))));
         let items = items([&frame].into_iter(), Parser::Json);
@@ -292,7 +292,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_placeholder_that_somebody_typed_points_at_nobodys_bytes() {
+    fn a_forged_placeholder_refers_to_no_attachment() {
         let frames = [binary(r#"{"_placeholder":true,"num":99}"#, &[], 1), binary(PLACEHOLDER, &[b"hi"], 2)];
         let items = items(frames.iter(), Parser::Json);
         assert!(items.attachments.is_empty(), "the reply would be a binary packet with the invalid placeholder 99");
@@ -301,7 +301,7 @@ pub(crate) mod tests {
 
     /// A placeholder with extra keys must be renumbered too, or it would refer to another event's attachment.
     #[test]
-    fn every_item_of_an_answer_has_its_own_bytes_however_its_placeholders_are_written() {
+    fn placeholders_with_extra_keys_are_renumbered() {
         let more = r#"{"_placeholder":true,"num":0,"x":1}"#;
         let frames = [binary(PLACEHOLDER, &[b"hi"], 1), binary(more, &[b"ho"], 2)];
         let items = items(frames.iter(), Parser::Json);
@@ -310,7 +310,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_epoch_reads_back_and_garbage_does_not() {
+    fn an_epoch_round_trips_and_garbage_is_rejected() {
         assert_eq!(lineage(&epoch(0x0102_0304)), Some(0x0102_0304));
         assert_eq!(lineage("not an epoch"), None);
         assert_eq!(lineage(""), None);

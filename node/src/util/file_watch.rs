@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::metrics::{By, ReloadResult};
 
 /// Interval between polls.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum bytes read from a file. Certificate chains and key sets are small, so a longer file is the wrong file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -35,24 +35,24 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
 pub(crate) async fn watch(
     what: &str,
     reloads: &By<ReloadResult, Counter>,
-    mut look: impl AsyncFnMut() -> Result<bool, String>,
+    mut reload: impl AsyncFnMut() -> Result<bool, String>,
 ) {
-    let mut told = None;
+    let mut last_error = None;
     loop {
-        sleep(LOOK_EVERY).await;
-        match look().await {
+        sleep(POLL_INTERVAL).await;
+        match reload().await {
             Ok(replaced) => {
-                told = None;
+                last_error = None;
                 if replaced {
                     reloads.of(ReloadResult::Replaced).inc();
                     tracing::info!(what, "replaced");
                 }
             }
-            Err(error) if told.as_ref() == Some(&error) => {}
+            Err(error) if last_error.as_ref() == Some(&error) => {}
             Err(error) => {
                 reloads.of(ReloadResult::Refused).inc();
                 tracing::error!(what, %error, "cannot be replaced; the previous one stays in use");
-                told = Some(error);
+                last_error = Some(error);
             }
         }
     }

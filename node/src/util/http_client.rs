@@ -47,7 +47,7 @@ pub(crate) struct Limits {
     /// Total time for a request, including queueing, DNS, connecting and reading the response.
     pub(crate) timeout: Duration,
     /// Maximum size of a response body.
-    pub(crate) answer_bytes: usize,
+    pub(crate) response_bytes: usize,
     /// Maximum number of requests in flight.
     pub(crate) concurrency: usize,
 }
@@ -59,14 +59,14 @@ pub(crate) struct Client {
     pool: legacy::Client<Connector, Full<Bytes>>,
     /// Opens a connection for every request.
     unpooled: legacy::Client<Connector, Full<Bytes>>,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     large_bodies: Arc<Semaphore>,
     limits: Limits,
 }
 
 /// A response with any status.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: StatusCode,
     pub(crate) body: Bytes,
 }
@@ -123,14 +123,14 @@ impl Client {
             pool: pool.build(connector.clone()),
             unpooled: pool.pool_max_idle_per_host(0).build(connector),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
-            turns: Arc::new(Semaphore::new(limits.concurrency)),
+            permits: Arc::new(Semaphore::new(limits.concurrency)),
             limits,
         }
     }
 
     /// The same client, with another limit for response bodies.
-    pub(crate) fn with_answer_bytes(&self, answer_bytes: usize) -> Client {
-        Client { limits: Limits { answer_bytes, ..self.limits }, ..self.clone() }
+    pub(crate) fn with_response_bytes(&self, answer_bytes: usize) -> Client {
+        Client { limits: Limits { response_bytes: answer_bytes, ..self.limits }, ..self.clone() }
     }
 
     /// The same client, with more time for a request.
@@ -142,7 +142,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`HttpError`].
-    pub(crate) async fn get(&self, headers: HeaderMap) -> Result<Answer, HttpError> {
+    pub(crate) async fn get(&self, headers: HeaderMap) -> Result<HttpResponse, HttpError> {
         self.ask(Method::GET, headers, Bytes::new()).await
     }
 
@@ -151,7 +151,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`HttpError`].
-    pub(crate) async fn stream(&self, headers: HeaderMap) -> Result<Result<Incoming, Answer>, HttpError> {
+    pub(crate) async fn stream(&self, headers: HeaderMap) -> Result<Result<Incoming, HttpResponse>, HttpError> {
         self.within_limits(async {
             let response = self.send(Method::GET, headers, Bytes::new()).await?;
             if response.status() == StatusCode::OK {
@@ -166,24 +166,24 @@ impl Client {
     ///
     /// # Errors
     /// See [`HttpError`].
-    pub(crate) async fn post(&self, headers: HeaderMap, json: Bytes) -> Result<Answer, HttpError> {
+    pub(crate) async fn post(&self, headers: HeaderMap, json: Bytes) -> Result<HttpResponse, HttpError> {
         let mut headers = headers;
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         self.ask(Method::POST, headers, json).await
     }
 
     /// Sends a request within the limits. Cancel safe: a cancelled request closes its connection.
-    async fn ask(&self, method: Method, headers: HeaderMap, body: Bytes) -> Result<Answer, HttpError> {
+    async fn ask(&self, method: Method, headers: HeaderMap, body: Bytes) -> Result<HttpResponse, HttpError> {
         self.within_limits(async { self.collect(self.send(method, headers, body).await?).await }).await
     }
 
     async fn within_limits<T>(&self, exchange: impl Future<Output = Result<T, HttpError>>) -> Result<T, HttpError> {
-        let answered = timeout(self.limits.timeout, async {
+        let response = timeout(self.limits.timeout, async {
             // The semaphore is never closed.
-            let _turn = self.turns.acquire().await;
+            let _turn = self.permits.acquire().await;
             exchange.await
         });
-        answered.await.unwrap_or(Err(HttpError::Timeout(self.limits.timeout)))
+        response.await.unwrap_or(Err(HttpError::Timeout(self.limits.timeout)))
     }
 
     async fn send(&self, method: Method, headers: HeaderMap, body: Bytes) -> Result<Response<Incoming>, HttpError> {
@@ -202,14 +202,14 @@ impl Client {
         response.map_err(|error| failed(&error))
     }
 
-    async fn collect(&self, response: Response<Incoming>) -> Result<Answer, HttpError> {
+    async fn collect(&self, response: Response<Incoming>) -> Result<HttpResponse, HttpError> {
         let (head, body) = response.into_parts();
         let body = match self.read(body).await {
             // The status names the cause better than the size of an error page does.
             Err(HttpError::TooLong(_)) if !head.status.is_success() => Bytes::new(),
             body => body?,
         };
-        Ok(Answer { status: head.status, body })
+        Ok(HttpResponse { status: head.status, body })
     }
 
     async fn read(&self, mut body: Incoming) -> Result<Bytes, HttpError> {
@@ -218,8 +218,8 @@ impl Client {
             let frame = frame.map_err(|error| HttpError::Broken(Cause::of(&error)))?;
             let Some(data) = frame.data_ref() else { continue };
             let length = bytes.len() + data.len();
-            if length > self.limits.answer_bytes {
-                return Err(HttpError::TooLong(self.limits.answer_bytes));
+            if length > self.limits.response_bytes {
+                return Err(HttpError::TooLong(self.limits.response_bytes));
             }
             if length > LARGE_BODY_BYTES && permit.is_none() {
                 permit = Some(self.large_bodies.acquire().await);

@@ -20,7 +20,7 @@ pub(crate) struct Names {
 }
 
 /// The error message for an invalid name, returned to its sender.
-pub(crate) type Wrong = Cow<'static, str>;
+pub(crate) type NameError = Cow<'static, str>;
 
 impl Names {
     pub(crate) fn new(bytes_max: usize, builtin_prefix: &str) -> Names {
@@ -39,13 +39,13 @@ impl Names {
     }
 
     /// Validates a room name.
-    pub(crate) fn room(&self, name: &str) -> Result<(), Wrong> {
+    pub(crate) fn room(&self, name: &str) -> Result<(), NameError> {
         self.check("room", name)
     }
 
     /// Validates the name of an event to publish. Only the names that the node or Socket.IO use are reserved, so that a
     /// notice cannot be forged and an application can still send `auth:logout` or `room:updated`.
-    pub(crate) fn event(&self, name: &str) -> Result<(), Wrong> {
+    pub(crate) fn event(&self, name: &str) -> Result<(), NameError> {
         self.check("event", name)?;
         let builtin = name.strip_prefix(&self.builtin_prefix).is_some_and(|rest| BUILTIN_EVENTS.contains(&rest));
         if builtin || AUTH_EVENTS.contains(&name) || RESERVED_EVENTS.contains(&name) {
@@ -55,7 +55,7 @@ impl Names {
     }
 
     /// Checks the length and characters of a name. `field` labels it in the error message.
-    pub(crate) fn check(&self, field: &str, name: &str) -> Result<(), Wrong> {
+    pub(crate) fn check(&self, field: &str, name: &str) -> Result<(), NameError> {
         let max = self.bytes_max;
         if name.is_empty() || name.len() > max || name.chars().any(char::is_control) {
             return Err(format!("{field}: 1 to {max} bytes of text without control characters").into());
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_bytes_and_no_control_characters() {
+    fn a_name_has_a_bounded_length_and_no_control_characters() {
         let names = Names::new(4, "room:");
         for (name, good) in [("", false), ("a", true), ("äö", true), ("abcde", false), ("a\n", false), ("\0", false)]
         {

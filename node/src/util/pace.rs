@@ -21,7 +21,7 @@ pub(crate) struct Pace {
     owed: f64,
     /// Disconnects that may be handed out at once.
     burst: f64,
-    looked: Instant,
+    last_poll: Instant,
 }
 
 impl Pace {
@@ -29,7 +29,7 @@ impl Pace {
     pub(crate) fn new(total: usize, window: Duration, now: Instant) -> Pace {
         let total = count(total);
         let rate = if window.is_zero() { f64::INFINITY } else { total / window.as_secs_f64() };
-        Pace { rate, owed: 0.0, burst: 0.0, looked: now }
+        Pace { rate, owed: 0.0, burst: 0.0, last_poll: now }
     }
 
     /// The planned rate, in connections per second.
@@ -42,8 +42,8 @@ impl Pace {
         if self.rate.is_infinite() {
             return usize::MAX;
         }
-        let passed = now.saturating_duration_since(self.looked);
-        self.looked = now;
+        let passed = now.saturating_duration_since(self.last_poll);
+        self.last_poll = now;
         self.owed += self.rate * passed.as_secs_f64();
         let quick = self.rate * CATCH_UP;
         let burst = self.burst + quick * passed.min(LATE).as_secs_f64();
@@ -80,11 +80,11 @@ mod tests {
     /// Polls after each pause, and returns the time and result of each poll.
     fn given(pace: &mut Pace, begin: Instant, pauses: impl Iterator<Item = Duration>) -> Vec<(Duration, usize)> {
         let mut now = begin;
-        let mut look = |pause| {
+        let mut poll = |pause| {
             now += pause;
             (now - begin, pace.due(now))
         };
-        pauses.map(&mut look).collect()
+        pauses.map(&mut poll).collect()
     }
 
     fn most_in_a_second(given: &[(Duration, usize)]) -> usize {
@@ -104,8 +104,8 @@ mod tests {
         let begin = clock::now();
         for (total, seconds) in [(1, 60), (7, 3), (333, 60), (1_000, 10), (10_000, 1)] {
             let mut pace = Pace::new(total, Duration::from_secs(seconds), begin);
-            let looks = (0..seconds * 20 + 2).map(|_| Duration::from_millis(50));
-            let given = given(&mut pace, begin, looks);
+            let pauses = (0..seconds * 20 + 2).map(|_| Duration::from_millis(50));
+            let given = given(&mut pace, begin, pauses);
             assert!(sum(&given) >= total, "{total} in {seconds} s: {}", sum(&given));
             let most = usize::try_from((total as u64).div_ceil(seconds)).unwrap() + 1;
             assert!(most_in_a_second(&given) <= most, "{total} in {seconds} s: {}", most_in_a_second(&given));
@@ -113,17 +113,17 @@ mod tests {
     }
 
     #[test]
-    fn who_looks_late_catches_up_without_a_crowd() {
+    fn a_late_poll_catches_up_without_a_burst() {
         let begin = clock::now();
         let mut pace = Pace::new(1_000, Duration::from_secs(10), begin);
-        let looks = [Duration::from_secs(3)].into_iter().chain((0..240).map(|_| Duration::from_millis(50)));
-        let given = given(&mut pace, begin, looks);
+        let pauses = [Duration::from_secs(3)].into_iter().chain((0..240).map(|_| Duration::from_millis(50)));
+        let given = given(&mut pace, begin, pauses);
         assert!(sum(&given) >= 1_000, "{}", sum(&given));
         assert!(most_in_a_second(&given) <= 150, "{}", most_in_a_second(&given));
     }
 
     #[test]
-    fn what_was_given_back_is_due_again() {
+    fn returned_disconnects_are_due_again() {
         let begin = clock::now();
         let mut pace = Pace::new(100, Duration::from_secs(10), begin);
         assert_eq!(pace.due(begin + Duration::from_millis(100)), 1);

@@ -31,7 +31,7 @@ impl Level {
         [Level::Calm, Level::Newcomers, Level::Polling, Level::Laggards, Level::Volatile, Level::Publishes];
 
     /// The threshold of this level, in percent of the memory limit.
-    fn begins_at(self) -> u64 {
+    fn threshold(self) -> u64 {
         match self {
             Level::Calm => 0,
             Level::Newcomers => 80,
@@ -64,7 +64,7 @@ pub(crate) fn level(before: Level, used: u64, limit: u64) -> Level {
     let reached = |percent: u64| u128::from(used) * 100 >= u128::from(limit) * u128::from(percent);
     let holds = |level: &Level| {
         let margin = if *level <= before { HYSTERESIS } else { 0 };
-        reached(level.begins_at().saturating_sub(margin))
+        reached(level.threshold().saturating_sub(margin))
     };
     Level::ALL.into_iter().rev().find(holds).unwrap_or_default()
 }
@@ -86,11 +86,11 @@ mod tests {
     }
 
     #[test]
-    fn what_one_thread_says_every_thread_sees() {
+    fn every_level_is_read_back_as_it_was_set() {
         let pressure = Pressure::default();
-        for said in Level::ALL {
-            pressure.set(said);
-            assert_eq!(pressure.level(), said);
+        for expected in Level::ALL {
+            pressure.set(expected);
+            assert_eq!(pressure.level(), expected);
         }
         assert!(Level::ALL.is_sorted());
     }

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ours_are_found_among_others() {
+    fn engine_io_parameters_are_found_among_others() {
         let query = Query::parse("a=1&EIO=4&transport=polling&t=xyz&transport=websocket&sid&j=7");
         let (transport, sid, eio) = (Some("polling"), Some(""), Some("4"));
         assert_eq!(query, Query { transport, sid, eio, callback: Some("7") });

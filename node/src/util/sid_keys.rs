@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_long_ago_are_forgotten() {
+    fn old_keys_are_dropped_after_enough_rotations() {
         let keys = SidKeys::new(&key(0).into());
         let first = mint(&keys);
         for n in 1..KEPT {

@@ -16,7 +16,7 @@ use crate::util::{
 
 /// A certificate chain and its private key, verified to match.
 #[derive(Debug)]
-pub(crate) struct Pair {
+pub(crate) struct CertificatePair {
     pub(crate) key: Arc<CertifiedKey>,
     /// The certificate's expiry time, in Unix seconds.
     pub(crate) expires: i64,
@@ -24,28 +24,28 @@ pub(crate) struct Pair {
     content: (u128, u128),
 }
 
-impl Pair {
+impl CertificatePair {
     /// Reads a chain and a key from two PEM files.
     ///
     /// # Errors
     /// A message that names the unusable file and the reason.
-    pub(crate) fn read(cert: &Path, key: &Path) -> Result<Pair, String> {
-        Pair::new(&read_pem(cert)?, &read_pem(key)?, cert, key)
+    pub(crate) fn read(cert: &Path, key: &Path) -> Result<CertificatePair, String> {
+        CertificatePair::new(&read_pem(cert)?, &read_pem(key)?, cert, key)
     }
 
     /// Reads the files again. Returns `None` if their content has not changed.
     ///
     /// # Errors
-    /// As [`Pair::read`].
-    pub(crate) fn reread(&self, cert: &Path, key: &Path) -> Result<Option<Pair>, String> {
+    /// As [`CertificatePair::read`].
+    pub(crate) fn reread(&self, cert: &Path, key: &Path) -> Result<Option<CertificatePair>, String> {
         let (chain, secret) = (read_pem(cert)?, read_pem(key)?);
         if self.content == (digest(&chain), digest(&secret)) {
             return Ok(None);
         }
-        Pair::new(&chain, &secret, cert, key).map(Some)
+        CertificatePair::new(&chain, &secret, cert, key).map(Some)
     }
 
-    fn new(chain: &[u8], secret: &[u8], cert: &Path, key: &Path) -> Result<Pair, String> {
+    fn new(chain: &[u8], secret: &[u8], cert: &Path, key: &Path) -> Result<CertificatePair, String> {
         if let Some((_, file)) = [(chain, cert), (secret, key)].into_iter().find(|(content, _)| is_der(content)) {
             let how = "convert it with openssl x509, openssl pkey or openssl pkcs12";
             return Err(format!("{} is binary (DER or PKCS #12), not PEM; {how}", file.display()));
@@ -64,7 +64,7 @@ impl Pair {
             .map_err(|error| format!("{} holds no private key: {error}", key.display()))?;
         let pair = CertifiedKey::from_der(certificates, private, &provider())
             .map_err(|error| format!("{} does not serve with {}: {error}", key.display(), cert.display()))?;
-        Ok(Pair { key: Arc::new(pair), expires, content: (digest(chain), digest(secret)) })
+        Ok(CertificatePair { key: Arc::new(pair), expires, content: (digest(chain), digest(secret)) })
     }
 }
 

@@ -38,10 +38,12 @@ impl FromStr for Url {
         const EXPECTED: &str = "needs a URL such as \"https://app.example.com/hooks\", without a password";
         let uri: Uri = text.parse().map_err(|_| EXPECTED.to_owned())?;
         let host = uri.host().is_some_and(|host| !host.is_empty());
-        let secretive = uri.authority().is_some_and(|authority| authority.as_str().contains('@'));
+        let has_credentials = uri.authority().is_some_and(|authority| authority.as_str().contains('@'));
         // `Uri` ignores a port that is not a number, and the request would go to the default port.
-        let usable =
-            matches!(uri.scheme_str(), Some("http" | "https")) && url::Url::parse(text).is_ok() && host && !secretive;
+        let usable = matches!(uri.scheme_str(), Some("http" | "https"))
+            && url::Url::parse(text).is_ok()
+            && host
+            && !has_credentials;
         if usable { Ok(Url(uri)) } else { Err(EXPECTED.to_owned()) }
     }
 }

@@ -2,9 +2,9 @@
 //! upgrades.
 
 use crate::{
-    http::{BAD_REQUEST, UNKNOWN_SID, Want, compare},
+    http::{BAD_REQUEST, Expected, UNKNOWN_SID, compare},
     row::{Outcome, Row, unexpected},
-    wire::{Answer, Connection, Frame, WebSocket, exchange, get, polling, post},
+    wire::{Connection, Frame, Response, WebSocket, exchange, get, polling, post},
 };
 
 const MAX_PAYLOAD: usize = 1_000_000;
@@ -14,7 +14,7 @@ const SOON: std::time::Duration = std::time::Duration::from_millis(200);
 const TRIES: usize = 3;
 
 pub(crate) fn rows() -> Vec<Row> {
-    [bodies(), too_large(), doubled(), upgrades()].concat()
+    [bodies(), too_large(), overlapping(), upgrades()].concat()
 }
 
 /// A case with a body that Engine.IO cannot decode. The POST may get 200 or 400, and the session must be closed.
@@ -22,20 +22,20 @@ fn body(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("polling: {name}"), move |node| {
         let query = polling(node.clients);
-        compare(Want::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
+        compare(Expected::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
         compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())
     })
 }
 
 /// A case with a body that violates the protocol. The server closes the session, and may send a close packet to one
 /// more poll.
-fn wrong(name: &str, body: impl Into<Vec<u8>>) -> Row {
+fn violation(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("polling: {name}"), move |node| {
         let query = polling(node.clients);
-        compare(Want::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
+        compare(Expected::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
         match exchange(node.clients, &get(&query)) {
-            Some(said) if said.status == 200 && said.body.ends_with('1') => {
+            Some(response) if response.status == 200 && response.body.ends_with('1') => {
                 compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())
             }
             gone => compare(UNKNOWN_SID, gone.as_ref()),
@@ -52,22 +52,25 @@ fn bodies() -> Vec<Row> {
         body("nothing after the last separator", "4a\u{1e}"),
         body("invalid base64", "b!!!!"),
         body("base64 cut short", "bAAAAA"),
-        wrong("no UTF-8", vec![b'4', 0xff, 0xfe]),
-        wrong("a ping from a client", "2"),
-        wrong("a Socket.IO packet of an unknown type", "49"),
-        wrong("an event in a namespace that was not joined", r#"42["x"]"#),
+        violation("no UTF-8", vec![b'4', 0xff, 0xfe]),
+        violation("a ping from a client", "2"),
+        violation("a Socket.IO packet of an unknown type", "49"),
+        violation("an event in a namespace that was not joined", r#"42["x"]"#),
         body("more packets than a payload may have", ["3"; PACKETS_MAX + 1].join("\u{1e}")),
         Row::new("polling: a body of octets", |node| {
             let query = polling(node.clients);
             let head =
                 format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nContent-Type: application/octet-stream\r\n");
             let request = format!("{head}Content-Length: 2\r\n\r\n4a");
-            compare(Want::Empty(400), exchange(node.clients, request.as_bytes()).as_ref())
+            compare(Expected::Empty(400), exchange(node.clients, request.as_bytes()).as_ref())
         }),
         Row::new("polling: a chunk size that is no number", |node| {
             let query = polling(node.clients);
             let head = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n");
-            compare(Want::Refusal(&[400]), exchange(node.clients, format!("{head}ZZ\r\n4a\r\n").as_bytes()).as_ref())
+            compare(
+                Expected::Refusal(&[400]),
+                exchange(node.clients, format!("{head}ZZ\r\n4a\r\n").as_bytes()).as_ref(),
+            )
         }),
         Row::new("polling: a body that breaks off", |node| {
             let query = polling(node.clients);
@@ -85,9 +88,9 @@ fn bodies() -> Vec<Row> {
 fn refused_by_size(name: &str, request: impl Fn(&str) -> Vec<u8> + Send + Sync + 'static) -> Row {
     Row::new(&format!("polling: {name}"), move |node| {
         let query = polling(node.clients);
-        compare(Want::Empty(413), exchange(node.clients, &request(&query)).as_ref())?;
-        compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
-        compare(Want::Text(200, r#"40{"sid":"#), exchange(node.clients, &get(&query)).as_ref())
+        compare(Expected::Empty(413), exchange(node.clients, &request(&query)).as_ref())?;
+        compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
+        compare(Expected::Text(200, r#"40{"sid":"#), exchange(node.clients, &get(&query)).as_ref())
     })
 }
 
@@ -106,7 +109,7 @@ fn too_large() -> Vec<Row> {
     ]
 }
 
-fn doubled() -> Vec<Row> {
+fn overlapping() -> Vec<Row> {
     vec![
         Row::new("polling: a second GET while one is open", |node| {
             let query = polling(node.clients);
@@ -114,9 +117,9 @@ fn doubled() -> Vec<Row> {
             // close packet.
             let mut both = [Connection::open(node.clients), Connection::open(node.clients)];
             both.iter_mut().for_each(|connection| connection.send(&get(&query)));
-            let [first, second] = both.map(|mut connection| connection.answer());
-            let refused = |answer: &Option<Answer>| compare(Want::Empty(400), answer.as_ref()).is_ok();
-            let ended = |answer: &Option<Answer>| is_end(answer.as_ref());
+            let [first, second] = both.map(|mut connection| connection.response());
+            let refused = |response: &Option<Response>| compare(Expected::Empty(400), response.as_ref()).is_ok();
+            let ended = |response: &Option<Response>| is_end(response.as_ref());
             if !(refused(&first) && ended(&second) || ended(&first) && refused(&second)) {
                 return unexpected("one refused and one ended", (first, second));
             }
@@ -128,8 +131,8 @@ fn doubled() -> Vec<Row> {
             let head = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nContent-Length: 100\r\n");
             // The POST is in progress once the node replies with `100 Continue`.
             first.send(format!("{head}Expect: 100-continue\r\n\r\n").as_bytes());
-            compare(Want::Empty(100), first.answer().as_ref())?;
-            compare(Want::Empty(400), exchange(node.clients, &post(&query, b"3")).as_ref())?;
+            compare(Expected::Empty(100), first.response().as_ref())?;
+            compare(Expected::Empty(400), exchange(node.clients, &post(&query, b"3")).as_ref())?;
             compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())
         }),
         Row::new("polling: an aborted poll ends the session", |node| {
@@ -141,9 +144,9 @@ fn doubled() -> Vec<Row> {
                 drop(poll);
                 // Until the node notices the abort, a new poll may be refused as an overlapping one.
                 let mut polls = (0..TRIES).filter_map(|_| exchange(node.clients, &get(&query)));
-                let last = polls.find(|answer| compare(Want::Empty(400), Some(answer)).is_err());
+                let last = polls.find(|response| compare(Expected::Empty(400), Some(response)).is_err());
                 // A ping means that the aborted poll never reached the session, so try again.
-                if last.as_ref().is_none_or(|answer| answer.body != "2") {
+                if last.as_ref().is_none_or(|response| response.body != "2") {
                     return compare(UNKNOWN_SID, last.as_ref());
                 }
             }
@@ -151,7 +154,7 @@ fn doubled() -> Vec<Row> {
         }),
         Row::new("polling: requests after the client closed", |node| {
             let query = polling(node.clients);
-            compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"1")).as_ref())?;
+            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"1")).as_ref())?;
             compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())?;
             compare(UNKNOWN_SID, exchange(node.clients, &post(&query, b"3")).as_ref())
         }),
@@ -159,8 +162,8 @@ fn doubled() -> Vec<Row> {
 }
 
 /// Whether the response to a poll is the close packet.
-fn is_end(answer: Option<&Answer>) -> bool {
-    answer.is_some_and(|answer| answer.status == 200 && answer.body == "1")
+fn is_end(response: Option<&Response>) -> bool {
+    response.is_some_and(|response| response.status == 200 && response.body == "1")
 }
 
 fn upgrades() -> Vec<Row> {
@@ -170,8 +173,8 @@ fn upgrades() -> Vec<Row> {
             let mut socket = candidate(node.clients, &query)?;
             socket.text("4hello");
             closed(&mut socket)?;
-            compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
-            compare(Want::Text(200, r#"40{"sid":"#), exchange(node.clients, &get(&query)).as_ref())
+            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
+            compare(Expected::Text(200, r#"40{"sid":"#), exchange(node.clients, &get(&query)).as_ref())
         }),
         Row::new("upgrade: a second candidate while one is probing", |node| {
             let query = polling(node.clients);
@@ -210,7 +213,7 @@ fn upgrades() -> Vec<Row> {
 
 fn candidate(clients: std::net::SocketAddr, query: &str) -> Result<WebSocket, String> {
     let query = query.replace("transport=polling", "transport=websocket");
-    WebSocket::open(clients, &query).or_else(|answer| unexpected("101", answer))
+    WebSocket::open(clients, &query).or_else(|response| unexpected("101", response))
 }
 
 fn closed(socket: &mut WebSocket) -> Outcome {

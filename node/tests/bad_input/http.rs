@@ -3,12 +3,12 @@
 use crate::{
     node::Node,
     row::{Outcome, Row, unexpected},
-    wire::{Answer, Connection, exchange, get, polling, post, upgrade},
+    wire::{Connection, Response, exchange, get, polling, post, upgrade},
 };
 
 /// The expected response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Want {
+pub(crate) enum Expected {
     /// A JSON body `{"code":N,"message":"…"}` with this status.
     Error(u16, u8, &'static str),
     /// The error format for a WebSocket handshake: status 400 and the bare message, as `text/html`.
@@ -23,35 +23,40 @@ pub(crate) enum Want {
     Refusal(&'static [u16]),
 }
 
-pub(crate) const UNKNOWN_SID: Want = Want::Error(400, 1, "Session ID unknown");
-pub(crate) const BAD_REQUEST: Want = Want::Error(400, 3, "Bad request");
-const TRANSPORT_UNKNOWN: Want = Want::Error(400, 0, "Transport unknown");
-const BAD_METHOD: Want = Want::Error(400, 2, "Bad handshake method");
-const FORBIDDEN: Want = Want::Error(403, 4, "Forbidden");
-const BAD_VERSION: Want = Want::Error(400, 5, "Unsupported protocol version");
+pub(crate) const UNKNOWN_SID: Expected = Expected::Error(400, 1, "Session ID unknown");
+pub(crate) const BAD_REQUEST: Expected = Expected::Error(400, 3, "Bad request");
+const TRANSPORT_UNKNOWN: Expected = Expected::Error(400, 0, "Transport unknown");
+const BAD_METHOD: Expected = Expected::Error(400, 2, "Bad handshake method");
+const FORBIDDEN: Expected = Expected::Error(403, 4, "Forbidden");
+const BAD_VERSION: Expected = Expected::Error(400, 5, "Unsupported protocol version");
 
-pub(crate) fn compare(want: Want, seen: Option<&Answer>) -> Outcome {
-    let Some(answer) = seen else {
-        return if matches!(want, Want::Refusal(_)) { Ok(()) } else { unexpected(want, "a closed connection") };
+pub(crate) fn compare(expected: Expected, seen: Option<&Response>) -> Outcome {
+    let Some(response) = seen else {
+        return if matches!(expected, Expected::Refusal(_)) {
+            Ok(())
+        } else {
+            unexpected(expected, "a closed connection")
+        };
     };
-    let holds = match want {
-        Want::Error(status, code, message) => {
-            answer.status == status
-                && answer.body == format!(r#"{{"code":{code},"message":"{message}"}}"#)
-                && answer.header("content-type").is_some_and(|kind| kind.starts_with("application/json"))
+    let holds = match expected {
+        Expected::Error(status, code, message) => {
+            response.status == status
+                && response.body == format!(r#"{{"code":{code},"message":"{message}"}}"#)
+                && response.header("content-type").is_some_and(|kind| kind.starts_with("application/json"))
         }
-        Want::Bare(message) => {
-            (answer.status, answer.body.as_str(), answer.header("content-type")) == (400, message, Some("text/html"))
+        Expected::Bare(message) => {
+            (response.status, response.body.as_str(), response.header("content-type"))
+                == (400, message, Some("text/html"))
         }
-        Want::Empty(status) => answer.status == status && answer.body.is_empty(),
-        Want::Text(status, text) => answer.status == status && answer.body.contains(text),
-        Want::Status(statuses) | Want::Refusal(statuses) => statuses.contains(&answer.status),
+        Expected::Empty(status) => response.status == status && response.body.is_empty(),
+        Expected::Text(status, text) => response.status == status && response.body.contains(text),
+        Expected::Status(statuses) | Expected::Refusal(statuses) => statuses.contains(&response.status),
     };
-    if holds { Ok(()) } else { unexpected(want, answer) }
+    if holds { Ok(()) } else { unexpected(expected, response) }
 }
 
 pub(crate) fn rows() -> Vec<Row> {
-    [quick(), sessions(), slow(), elsewhere()].concat()
+    [quick(), sessions(), slow(), other_paths()].concat()
 }
 
 /// Requests that are refused at once and leave no session.
@@ -60,13 +65,13 @@ pub(crate) fn quick() -> Vec<Row> {
 }
 
 /// A case that sends one request to the client port.
-fn request(name: &str, bytes: impl Into<Vec<u8>>, want: Want) -> Row {
+fn request(name: &str, bytes: impl Into<Vec<u8>>, expected: Expected) -> Row {
     let bytes = bytes.into();
-    Row::new(&format!("http: {name}"), move |node| compare(want, exchange(node.clients, &bytes).as_ref()))
+    Row::new(&format!("http: {name}"), move |node| compare(expected, exchange(node.clients, &bytes).as_ref()))
 }
 
 fn malformed() -> Vec<Row> {
-    const REFUSED: Want = Want::Refusal(&[400]);
+    const REFUSED: Expected = Expected::Refusal(&[400]);
     let with =
         |headers: &str| format!("GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\n{headers}\r\n\r\n");
     let many: Vec<String> = (0..100).map(|n| format!("X-{n}: y")).collect();
@@ -74,35 +79,39 @@ fn malformed() -> Vec<Row> {
         request("a TLS hello", b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\r\n\r\n".to_vec(), REFUSED),
         request("nothing but zeros", vec![0; 64], REFUSED),
         request("random binary", (0..=255).rev().collect::<Vec<u8>>(), REFUSED),
-        request("the HTTP/2 preface", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), Want::Refusal(&[400, 505])),
+        request("the HTTP/2 preface", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), Expected::Refusal(&[400, 505])),
         request("HTTP/0.9", b"GET /socket.io/\r\n\r\n".to_vec(), REFUSED),
-        request("an unknown version", b"GET / HTTP/9.9\r\nHost: t\r\n\r\n".to_vec(), Want::Refusal(&[400, 505])),
+        request("an unknown version", b"GET / HTTP/9.9\r\nHost: t\r\n\r\n".to_vec(), Expected::Refusal(&[400, 505])),
         request("a request line of one word", b"GET\r\n\r\n".to_vec(), REFUSED),
         request("a space in the path", b"GET /socket.io/ ?EIO=4 HTTP/1.1\r\nHost: t\r\n\r\n".to_vec(), REFUSED),
         request("a header without a colon", with("nonsense"), REFUSED),
         request("a zero byte in a header", with("X: a\0b"), REFUSED),
         request("a space before the colon", with("X : a"), REFUSED),
-        request("a header block over 16 KiB", with(&format!("X: {}", "a".repeat(200_000))), Want::Refusal(&[431])),
-        request("a hundred headers", with(&many.join("\r\n")), Want::Refusal(&[431])),
+        request("a header block over 16 KiB", with(&format!("X: {}", "a".repeat(200_000))), Expected::Refusal(&[431])),
+        request("a hundred headers", with(&many.join("\r\n")), Expected::Refusal(&[431])),
         request("a negative length", with("Content-Length: -1"), REFUSED),
         request("a length that is no number", with("Content-Length: many"), REFUSED),
         request("a length over 64 bits", with("Content-Length: 99999999999999999999999"), REFUSED),
         request("two lengths", with("Content-Length: 1\r\nContent-Length: 2"), REFUSED),
-        request("a transfer coding that is not chunked", with("Transfer-Encoding: gzip"), Want::Refusal(&[400, 501])),
+        request(
+            "a transfer coding that is not chunked",
+            with("Transfer-Encoding: gzip"),
+            Expected::Refusal(&[400, 501]),
+        ),
         request(
             "a path of 60,000 bytes",
             format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(60_000)),
-            Want::Refusal(&[404, 414, 431]),
+            Expected::Refusal(&[404, 414, 431]),
         ),
         Row::new("http: a second request smuggled behind two kinds of length", |node| {
             let mut connection = Connection::open(node.clients);
             let smuggled = "GET /socket.io/socket.io.js HTTP/1.1\r\nHost: t\r\n\r\n";
             let head = "POST /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\nContent-Length: 5\r\n";
             connection.send(format!("{head}Transfer-Encoding: chunked\r\n\r\n0\r\n\r\nX{smuggled}").as_bytes());
-            compare(Want::Refusal(&[400]), connection.answer().as_ref())?;
+            compare(Expected::Refusal(&[400]), connection.response().as_ref())?;
             // The remaining bytes start with `X` and are not a valid request. A 200 would be the response to the
             // smuggled request.
-            compare(Want::Refusal(&[400, 404, 405]), connection.answer().as_ref())
+            compare(Expected::Refusal(&[400, 404, 405]), connection.response().as_ref())
         }),
     ]
 }
@@ -111,7 +120,7 @@ fn slow() -> Vec<Row> {
     vec![Row::new("http: a header block that never ends", |node| {
         let mut connection = Connection::open(node.clients);
         connection.send(b"GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\nX: ");
-        compare(Want::Refusal(&[400, 408]), connection.answer().as_ref())
+        compare(Expected::Refusal(&[400, 408]), connection.response().as_ref())
     })]
 }
 
@@ -133,12 +142,16 @@ fn handshakes() -> Vec<Row> {
         request("a handshake by an unknown method", method("BREW"), BAD_METHOD),
         request("transport=websocket without an upgrade", get("EIO=4&transport=websocket"), BAD_REQUEST),
         request("an origin that is no text", origin.to_vec(), BAD_REQUEST),
-        request("a page of another site", from("https://evil.example", &get("EIO=4&transport=polling")), FORBIDDEN),
+        request(
+            "a page of another site",
+            with_origin("https://evil.example", &get("EIO=4&transport=polling")),
+            FORBIDDEN,
+        ),
     ]
 }
 
 /// Adds an `Origin` header to a request.
-fn from(origin: &str, request: &[u8]) -> Vec<u8> {
+fn with_origin(origin: &str, request: &[u8]) -> Vec<u8> {
     let (line, rest) = request.split_at(request.windows(2).position(|two| two == b"\r\n").unwrap());
     [line, b"\r\nOrigin: ", origin.as_bytes(), rest].concat()
 }
@@ -146,7 +159,7 @@ fn from(origin: &str, request: &[u8]) -> Vec<u8> {
 /// A request with two errors gets the first in the reference server's order: transport, origin, session, method,
 /// version.
 fn order() -> Vec<Row> {
-    let evil = |request: Vec<u8>| from("https://evil.example", &request);
+    let evil = |request: Vec<u8>| with_origin("https://evil.example", &request);
     vec![
         request("order: transport before origin", evil(get("EIO=4&transport=pigeon")), TRANSPORT_UNKNOWN),
         request("order: transport before session", get("transport=pigeon&sid=nobody"), TRANSPORT_UNKNOWN),
@@ -161,26 +174,26 @@ fn order() -> Vec<Row> {
 
 fn upgrades() -> Vec<Row> {
     let open = "EIO=4&transport=websocket";
-    let bad_version = Want::Bare("Unsupported protocol version");
+    let bad_version = Expected::Bare("Unsupported protocol version");
     vec![
         request(
             "an upgrade to an unknown transport",
             upgrade("EIO=4&transport=pigeon", &[]),
-            Want::Bare("Transport unknown"),
+            Expected::Bare("Transport unknown"),
         ),
         request(
             "an upgrade of an unknown session",
             upgrade(&format!("{open}&sid=nobody"), &[]),
-            Want::Bare("Session ID unknown"),
+            Expected::Bare("Session ID unknown"),
         ),
         // The reference server writes this error to the socket after a 101.
         request("an upgrade with version 3", upgrade("EIO=3&transport=websocket", &[]), bad_version),
         request("an upgrade without a version", upgrade("transport=websocket", &[]), bad_version),
-        request("an upgrade without a key", upgrade(open, &["Sec-WebSocket-Key"]), Want::Status(&[400])),
+        request("an upgrade without a key", upgrade(open, &["Sec-WebSocket-Key"]), Expected::Status(&[400])),
         request(
             "an upgrade without a WebSocket version",
             upgrade(open, &["Sec-WebSocket-Version"]),
-            Want::Status(&[400, 426]),
+            Expected::Status(&[400, 426]),
         ),
         request("an upgrade without Connection: Upgrade", upgrade(open, &["Connection"]), BAD_REQUEST),
         request("an upgrade to something else", upgrade(open, &["Upgrade"]), BAD_REQUEST),
@@ -189,7 +202,7 @@ fn upgrades() -> Vec<Row> {
             // clearer error.
             let mut connection = Connection::open(node.clients);
             connection.send(&upgrade("EIO=4&transport=polling", &[]));
-            compare(Want::Status(&[101, 400]), connection.answer().as_ref())
+            compare(Expected::Status(&[101, 400]), connection.response().as_ref())
         }),
     ]
 }
@@ -218,9 +231,9 @@ fn sessions() -> Vec<Row> {
             let query = polling(node.clients);
             for method in ["PUT", "DELETE"] {
                 let request = format!("{method} /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n\r\n");
-                compare(Want::Empty(500), exchange(node.clients, request.as_bytes()).as_ref())?;
+                compare(Expected::Empty(500), exchange(node.clients, request.as_bytes()).as_ref())?;
             }
-            compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())
+            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())
         }),
         Row::new("http: a polling session asked for by a WebSocket GET without an upgrade", |node| {
             let query = polling(node.clients).replace("polling", "websocket");
@@ -229,26 +242,26 @@ fn sessions() -> Vec<Row> {
     ]
 }
 
-fn elsewhere() -> Vec<Row> {
+fn other_paths() -> Vec<Row> {
     let plain = |line: &str| format!("{line} HTTP/1.1\r\nHost: t\r\n\r\n");
     let local = |line: &str| format!("{line} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
-    let admin = |name: &str, bytes: String, want: Want| {
+    let admin = |name: &str, bytes: String, expected: Expected| {
         Row::new(&format!("admin: {name}"), move |node: &Node| {
-            compare(want, exchange(node.admin, bytes.as_bytes()).as_ref())
+            compare(expected, exchange(node.admin, bytes.as_bytes()).as_ref())
         })
     };
     vec![
-        request("a longer path", plain("GET /socket.iox?EIO=4&transport=polling"), Want::Status(&[404])),
-        request("an unknown path", plain("GET /nothing/here"), Want::Status(&[404])),
-        request("a path out of the bundle", plain("GET /socket.io/../../../etc/passwd"), Want::Status(&[404])),
+        request("a longer path", plain("GET /socket.iox?EIO=4&transport=polling"), Expected::Status(&[404])),
+        request("an unknown path", plain("GET /nothing/here"), Expected::Status(&[404])),
+        request("a path out of the bundle", plain("GET /socket.io/../../../etc/passwd"), Expected::Status(&[404])),
         request(
             "an encoded path out of the bundle",
             plain("GET /socket.io/%2e%2e%2f%2e%2e%2fetc/passwd"),
-            Want::Status(&[404]),
+            Expected::Status(&[404]),
         ),
-        request("a POST to the bundle", plain("POST /socket.io/socket.io.js"), Want::Status(&[404, 405])),
-        admin("an unknown call", local("GET /api/nonsense"), Want::Text(404, r#""code""#)),
-        admin("a wrong method", local("POST /api/cluster"), Want::Status(&[405])),
-        admin("no HTTP", "\u{1}\u{2}\u{3}\r\n\r\n".to_owned(), Want::Refusal(&[400])),
+        request("a POST to the bundle", plain("POST /socket.io/socket.io.js"), Expected::Status(&[404, 405])),
+        admin("an unknown call", local("GET /api/nonsense"), Expected::Text(404, r#""code""#)),
+        admin("a wrong method", local("POST /api/cluster"), Expected::Status(&[405])),
+        admin("no HTTP", "\u{1}\u{2}\u{3}\r\n\r\n".to_owned(), Expected::Refusal(&[400])),
     ]
 }

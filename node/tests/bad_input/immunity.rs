@@ -11,14 +11,14 @@ use std::{
 
 use crate::{
     canary::is_ok,
-    http::{BAD_REQUEST, UNKNOWN_SID, Want, compare},
+    http::{BAD_REQUEST, Expected, UNKNOWN_SID, compare},
     row::{Outcome, Row, unexpected},
-    websocket::ends,
+    websocket::expect_close,
     wire::{Connection, Frame, WebSocket, exchange, frame, get, polling, post, socket, upgrade},
 };
 
-const BAD_VERSION: Want = Want::Error(400, 5, "Unsupported protocol version");
-const FORBIDDEN: Want = Want::Error(403, 4, "Forbidden");
+const BAD_VERSION: Expected = Expected::Error(400, 5, "Unsupported protocol version");
+const FORBIDDEN: Expected = Expected::Error(403, 4, "Forbidden");
 /// The time limit for linear work on a megabyte, in a debug build on a machine overloaded twentyfold. Quadratic work
 /// would take a hundred times as long.
 const LINEAR: Duration = Duration::from_secs(25);
@@ -38,9 +38,9 @@ fn in_time(work: impl FnOnce() -> Outcome) -> Outcome {
 }
 
 /// Checks that the polling session still works.
-fn lives(to: SocketAddr, query: &str) -> Outcome {
-    compare(Want::Text(200, "ok"), exchange(to, &post(query, b"40")).as_ref())?;
-    compare(Want::Text(200, r#"40{"sid":"#), exchange(to, &get(query)).as_ref())
+fn session_works(to: SocketAddr, query: &str) -> Outcome {
+    compare(Expected::Text(200, "ok"), exchange(to, &post(query, b"40")).as_ref())?;
+    compare(Expected::Text(200, r#"40{"sid":"#), exchange(to, &get(query)).as_ref())
 }
 
 fn still_works(socket: &mut WebSocket) -> Outcome {
@@ -55,7 +55,7 @@ fn ids() -> Vec<Row> {
     vec![
         Row::new("CVE-2017-16031: session ids cannot be guessed from others", |node| {
             let ids: BTreeSet<String> = (0..IDS).map(|_| polling(node.clients)).collect();
-            unlike(&ids, "EIO=4&transport=polling&sid=".len())
+            assert_dissimilar(&ids, "EIO=4&transport=polling&sid=".len())
         }),
         Row::new("CVE-2017-16031: socket ids cannot be guessed from others, nor from the session's", |node| {
             let mut ids = BTreeSet::new();
@@ -69,14 +69,14 @@ fn ids() -> Vec<Row> {
                 }
                 ids.insert(id);
             }
-            unlike(&ids, 0)
+            assert_dissimilar(&ids, 0)
         }),
     ]
 }
 
 /// Checks that the ids are distinct, and that any two agree in fewer than half of their characters. Only the node and
 /// shard part may be shared.
-fn unlike(ids: &BTreeSet<String>, prefix: usize) -> Outcome {
+fn assert_dissimilar(ids: &BTreeSet<String>, prefix: usize) -> Outcome {
     let ids: Vec<&[u8]> = ids.iter().map(|id| &id.as_bytes()[prefix..]).collect();
     let alike = |a: &[u8], b: &[u8]| a.iter().zip(b).filter(|(a, b)| a == b).count();
     let worst = ids.iter().enumerate().flat_map(|(n, a)| ids[..n].iter().map(|b| alike(a, b))).max();
@@ -104,20 +104,20 @@ fn origins() -> Vec<Row> {
     rows.extend([
         Row::new("GHSA-f53g-frr2-jhpf: a WebSocket of a page from elsewhere", move |node| {
             let request = from(&upgrade("EIO=4&transport=websocket", &[]), "http://evil.example");
-            compare(Want::Text(403, "Forbidden"), exchange(node.clients, &request).as_ref())
+            compare(Expected::Text(403, "Forbidden"), exchange(node.clients, &request).as_ref())
         }),
         Row::new("CVE-2020-28481: a poll and a POST of a page from elsewhere, and the session lives", move |node| {
             let query = polling(node.clients);
             for request in [get(&query), post(&query, b"1")] {
                 compare(FORBIDDEN, exchange(node.clients, &from(&request, "http://evil.example")).as_ref())?;
             }
-            lives(node.clients, &query)
+            session_works(node.clients, &query)
         }),
         Row::new("CVE-2020-28481: an upgrade of a page from elsewhere, and the session lives", move |node| {
             let query = polling(node.clients);
             let request = from(&upgrade(&query.replace("polling", "websocket"), &[]), "http://evil.example");
-            compare(Want::Text(403, "Forbidden"), exchange(node.clients, &request).as_ref())?;
-            lives(node.clients, &query)
+            compare(Expected::Text(403, "Forbidden"), exchange(node.clients, &request).as_ref())?;
+            session_works(node.clients, &query)
         }),
     ]);
     rows
@@ -129,7 +129,7 @@ fn parsers() -> Vec<Row> {
             in_time(|| {
                 let mut socket = WebSocket::connected(node.clients);
                 socket.text(&packet);
-                if closes { ends(&mut socket, &[]) } else { still_works(&mut socket) }
+                if closes { expect_close(&mut socket, &[]) } else { still_works(&mut socket) }
             })
         })
     };
@@ -153,7 +153,7 @@ fn parsers() -> Vec<Row> {
                 let head =
                     format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n");
                 let request = format!("{head}{chunk}0\r\n\r\n");
-                compare(Want::Status(&[200, 400, 413]), exchange(node.clients, request.as_bytes()).as_ref())
+                compare(Expected::Status(&[200, 400, 413]), exchange(node.clients, request.as_bytes()).as_ref())
             })
         }),
         ending("CVE-2022-2421: a placeholder named splice", r#"451-["x",{"_placeholder":true,"num":"splice"}]"#),
@@ -170,12 +170,12 @@ fn parsers() -> Vec<Row> {
         Row::new("CVE-2026-33219: much of an event before any namespace is joined", |node| {
             let (mut socket, _) = WebSocket::session(node.clients);
             socket.text(&format!("42[\"x\",\"{}\"]", "a".repeat(900_000)));
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         }),
         Row::new("CVE-2026-33219: much of a CONNECT", |node| {
             let (mut socket, _) = WebSocket::session(node.clients);
             socket.text(&format!("40{{\"token\":\"{}\"}}", "a".repeat(900_000)));
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         }),
     ]
 }
@@ -187,7 +187,7 @@ fn ending(name: &str, packet: &'static str) -> Row {
         socket.text(packet);
         // Send an attachment too: the connection must close even if the announced data arrives.
         socket.raw(&frame(0x82, b"data"));
-        ends(&mut socket, &[])
+        expect_close(&mut socket, &[])
     })
 }
 
@@ -202,7 +202,7 @@ fn upgrades() -> Vec<Row> {
                 // Closing with unread data makes the kernel send a reset.
                 drop(stream);
             }
-            lives(node.clients, &query)
+            session_works(node.clients, &query)
         })
     };
     let revision = |name: &str, revision: &'static str| {
@@ -210,10 +210,10 @@ fn upgrades() -> Vec<Row> {
             let query = polling(node.clients);
             let other = query.replace("EIO=4&", revision).replace("polling", "websocket");
             compare(
-                Want::Text(400, "Unsupported protocol version"),
+                Expected::Text(400, "Unsupported protocol version"),
                 exchange(node.clients, &upgrade(&other, &[])).as_ref(),
             )?;
-            lives(node.clients, &query)
+            session_works(node.clients, &query)
         })
     };
     vec![
@@ -228,12 +228,12 @@ fn upgrades() -> Vec<Row> {
             let other = query.replace("EIO=4", "EIO=3");
             compare(BAD_VERSION, exchange(node.clients, &get(&other)).as_ref())?;
             compare(BAD_VERSION, exchange(node.clients, &post(&other, b"1")).as_ref())?;
-            lives(node.clients, &query)
+            session_works(node.clients, &query)
         }),
         Row::new("CVE-2022-21667: a POST without a body and without a length", |node| {
             let query = polling(node.clients);
             let request = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n\r\n");
-            compare(Want::Status(&[200, 400, 411]), exchange(node.clients, request.as_bytes()).as_ref())
+            compare(Expected::Status(&[200, 400, 411]), exchange(node.clients, request.as_bytes()).as_ref())
         }),
         Row::new("CVE-2026-59725: fifty bodies of octets are all answered", |node| {
             let query = polling(node.clients);
@@ -242,7 +242,7 @@ fn upgrades() -> Vec<Row> {
             let mut connection = Connection::open(node.clients);
             for _ in 0..50 {
                 connection.send(request.as_bytes());
-                compare(Want::Empty(400), connection.answer().as_ref())?;
+                compare(Expected::Empty(400), connection.response().as_ref())?;
             }
             Ok(())
         }),
@@ -256,7 +256,7 @@ fn sessions() -> Vec<Row> {
         .map(|name| {
             Row::new(&format!("GHSA-gr94-w7qr-f4j3: an upgrade of a session named {name}"), move |node| {
                 let request = upgrade(&format!("EIO=4&transport=websocket&sid={name}"), &[]);
-                compare(Want::Text(400, "Session ID unknown"), exchange(node.clients, &request).as_ref())
+                compare(Expected::Text(400, "Session ID unknown"), exchange(node.clients, &request).as_ref())
             })
         })
         .collect();
@@ -268,7 +268,7 @@ fn sessions() -> Vec<Row> {
             let forged = format!("{start}{}{other}{}", &sid[..at], &sid[at + 1..]);
             compare(UNKNOWN_SID, exchange(node.clients, &get(&forged)).as_ref())?;
         }
-        lives(node.clients, &query)
+        session_works(node.clients, &query)
     }));
     rows
 }
@@ -280,11 +280,12 @@ fn with_headers(name: &str, headers: String, statuses: &'static [u16]) -> Row {
         in_time(|| {
             let request = String::from_utf8(upgrade("EIO=4&transport=websocket", &[])).unwrap();
             let request = request.replacen("Host: t\r\n", &format!("Host: t\r\n{headers}\r\n"), 1);
-            let answer = exchange(node.clients, request.as_bytes());
-            if let Some(extensions) = answer.as_ref().and_then(|answer| answer.header("sec-websocket-extensions")) {
+            let response = exchange(node.clients, request.as_bytes());
+            if let Some(extensions) = response.as_ref().and_then(|response| response.header("sec-websocket-extensions"))
+            {
                 return unexpected("no extension", extensions);
             }
-            compare(Want::Refusal(statuses), answer.as_ref())
+            compare(Expected::Refusal(statuses), response.as_ref())
         })
     })
 }
@@ -311,8 +312,12 @@ fn headers() -> Vec<Row> {
         ),
         Row::new("RUSTSEC-2024-0332: an upgrade to HTTP/2 without TLS", |node| {
             let head = "GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\n";
-            let ask = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n\r\n";
-            compare(Want::Text(200, "0{"), exchange(node.clients, format!("{head}{ask}").as_bytes()).as_ref())
+            let upgrade_headers =
+                "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n\r\n";
+            compare(
+                Expected::Text(200, "0{"),
+                exchange(node.clients, format!("{head}{upgrade_headers}").as_bytes()).as_ref(),
+            )
         }),
     ]
     .into_iter()
@@ -340,7 +345,7 @@ fn smuggling() -> Vec<Row> {
             Row::new(&format!("RUSTSEC-2021-0079: a length with {name}"), move |node| {
                 let query = polling(node.clients);
                 let request = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n{rest}");
-                compare(Want::Refusal(&[400, 411, 413, 501]), exchange(node.clients, request.as_bytes()).as_ref())
+                compare(Expected::Refusal(&[400, 411, 413, 501]), exchange(node.clients, request.as_bytes()).as_ref())
             })
         })
         .collect()
@@ -352,7 +357,7 @@ fn frames() -> Vec<Row> {
         Row::new(name, move |node| {
             let mut socket = WebSocket::connected(node.clients);
             socket.raw(&bytes);
-            ends(&mut socket, &[1002, 1009])
+            expect_close(&mut socket, &[1002, 1009])
         })
     };
     let pieces = |name: &str, count: usize, piece: &'static [u8]| {
@@ -393,7 +398,7 @@ fn frames() -> Vec<Row> {
         Row::new("CVE-2026-45736: a close is answered by its code and nothing else", |node| {
             let mut socket = WebSocket::connected(node.clients);
             socket.raw(&frame(0x88, &[&[0x03, 0xe8][..], &[b'r'; 123]].concat()));
-            ends(&mut socket, &[1000])
+            expect_close(&mut socket, &[1000])
         }),
         Row::new("CVE-2016-10518: a ping that claims more than it has", |node| {
             let mut socket = WebSocket::connected(node.clients);
@@ -412,9 +417,9 @@ fn secrets() -> Vec<Row> {
             socket.packet();
             for path in ["/metrics", "/api/cluster", "/readyz", "/livez"] {
                 let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
-                let answer = exchange(node.admin, request.as_bytes());
-                match answer {
-                    Some(answer) if answer.status == 200 && !answer.body.contains(&sid) => {}
+                let response = exchange(node.admin, request.as_bytes());
+                match response {
+                    Some(response) if response.status == 200 && !response.body.contains(&sid) => {}
                     other => return unexpected(format!("{path} without the id"), other),
                 }
             }
@@ -422,9 +427,9 @@ fn secrets() -> Vec<Row> {
         }),
         Row::new("CVE-2023-46129: an error does not repeat the id it refuses", |node| {
             let query = "EIO=4&transport=websocket&sid=do-not-repeat-me";
-            let answer = exchange(node.clients, &get(query));
-            match &answer {
-                Some(answer) if !answer.body.contains("repeat") => compare(UNKNOWN_SID, Some(answer)),
+            let response = exchange(node.clients, &get(query));
+            match &response {
+                Some(response) if !response.body.contains("repeat") => compare(UNKNOWN_SID, Some(response)),
                 other => unexpected(BAD_REQUEST, other),
             }
         }),

@@ -3,12 +3,12 @@
 
 use crate::{
     row::{Outcome, Row, unexpected},
-    websocket::ends,
+    websocket::expect_close,
     wire::{Frame, WebSocket, frame},
 };
 
 pub(crate) fn rows() -> Vec<Row> {
-    [firsts(), packets(), values()].concat()
+    [first_messages(), packets(), values()].concat()
 }
 
 /// Encodes `{"type": kind, "nsp": "/", "data": data}`, where `data` is already msgpack.
@@ -26,17 +26,17 @@ fn connected(to: std::net::SocketAddr) -> Result<WebSocket, String> {
     let (mut socket, _) = WebSocket::session(to);
     socket.raw(&binary(b"\x82\xa4type\x00\xa3nsp\xa1/"));
     match socket.packet() {
-        Frame::Binary(answer) if answer.windows(3).any(|three| three == b"sid") => Ok(socket),
+        Frame::Binary(reply) if reply.windows(3).any(|three| three == b"sid") => Ok(socket),
         other => unexpected("CONNECT in msgpack", other),
     }
 }
 
-fn firsts() -> Vec<Row> {
+fn first_messages() -> Vec<Row> {
     let first = |name: &str, payload: &'static [u8]| {
         Row::new(&format!("msgpack: a session that begins with {name}"), move |node| {
             let (mut socket, _) = WebSocket::session(node.clients);
             socket.raw(&binary(payload));
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         })
     };
     vec![
@@ -58,12 +58,12 @@ fn firsts() -> Vec<Row> {
         Row::new("msgpack: a session that goes on in JSON", |node| {
             let mut socket = connected(node.clients)?;
             socket.text(r#"42["x"]"#);
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         }),
         Row::new("msgpack: a session of JSON that goes on in msgpack", |node| {
             let mut socket = WebSocket::connected(node.clients);
             socket.raw(&binary(&packet(2, b"\x91\xa1x")));
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         }),
     ]
 }
@@ -74,7 +74,7 @@ fn closing(name: &str, payload: impl Into<Vec<u8>>) -> Row {
     Row::new(&format!("msgpack: {name}"), move |node| -> Outcome {
         let mut socket = connected(node.clients)?;
         socket.raw(&binary(&payload));
-        ends(&mut socket, &[])
+        expect_close(&mut socket, &[])
     })
 }
 
@@ -120,7 +120,7 @@ fn values() -> Vec<Row> {
             let mut socket = connected(node.clients)?;
             let attachments = b"\xc4\x01b".repeat(11);
             socket.raw(&binary(&packet(2, &[b"\x9c\xa1x".as_slice(), &attachments].concat())));
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         }),
         Row::new("msgpack: keys of others are ignored", |node| -> Outcome {
             let mut socket = connected(node.clients)?;

@@ -1,7 +1,7 @@
 //! Bad input from Socket.IO 1 and 2 clients: Engine.IO v3 violations, and JSONP polling.
 
 use crate::{
-    http::{UNKNOWN_SID, Want, compare},
+    http::{Expected, UNKNOWN_SID, compare},
     node::Node,
     row::{Outcome, Row, unexpected},
     wire::{Frame, WebSocket, exchange, frame, get, post},
@@ -9,8 +9,8 @@ use crate::{
 
 const POLLING: &str = "EIO=3&transport=polling";
 const WEBSOCKET: &str = "EIO=3&transport=websocket";
-const BAD_VERSION: Want = Want::Error(400, 5, "Unsupported protocol version");
-const FORBIDDEN: Want = Want::Error(403, 4, "Forbidden");
+const BAD_VERSION: Expected = Expected::Error(400, 5, "Unsupported protocol version");
+const FORBIDDEN: Expected = Expected::Error(403, 4, "Forbidden");
 const PACKETS_MAX: usize = 4_096;
 
 pub(crate) fn rows() -> Vec<Row> {
@@ -19,9 +19,9 @@ pub(crate) fn rows() -> Vec<Row> {
 
 /// Opens a polling session and returns its id.
 fn open(node: &Node) -> Result<String, String> {
-    let answer = exchange(node.clients, &get(POLLING));
-    let sid = answer.as_ref().and_then(|answer| answer.body.split("\"sid\":\"").nth(1)?.split('"').next());
-    sid.map_or_else(|| unexpected("a session", &answer), |sid| Ok(sid.to_owned()))
+    let response = exchange(node.clients, &get(POLLING));
+    let sid = response.as_ref().and_then(|response| response.body.split("\"sid\":\"").nth(1)?.split('"').next());
+    sid.map_or_else(|| unexpected("a session", &response), |sid| Ok(sid.to_owned()))
 }
 
 /// A case with an invalid body, which must close the session.
@@ -29,7 +29,7 @@ fn body(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("old polling: {name}"), move |node| {
         let query = format!("{POLLING}&sid={}", open(node)?);
-        compare(Want::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
+        compare(Expected::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
         let next = exchange(node.clients, &get(&query));
         // After a Socket.IO error, one more poll receives the close packet.
         let next = next.filter(|next| next.status != 200 || next.body != "1:1");
@@ -63,9 +63,9 @@ fn bodies() -> Vec<Row> {
         body("an event of a namespace that is not joined", "14:42/admin,[\"a\"]"),
         Row::new("old polling: an unsolicited pong changes nothing", |node| {
             let query = format!("{POLLING}&sid={}", open(node)?);
-            compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"1:3")).as_ref())?;
-            compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"1:2")).as_ref())?;
-            compare(Want::Text(200, "1:3"), exchange(node.clients, &get(&query)).as_ref())
+            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"1:3")).as_ref())?;
+            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"1:2")).as_ref())?;
+            compare(Expected::Text(200, "1:3"), exchange(node.clients, &get(&query)).as_ref())
         }),
     ]
 }
@@ -73,7 +73,7 @@ fn bodies() -> Vec<Row> {
 /// A case with a frame that must close the WebSocket.
 fn fatal(name: &str, bytes: Vec<u8>) -> Row {
     Row::new(&format!("old websocket: {name}"), move |node| {
-        let mut socket = welcomed(node)?;
+        let mut socket = connected(node)?;
         socket.raw(&bytes);
         match socket.next() {
             Frame::Close(Some(1002)) => Ok(()),
@@ -82,8 +82,9 @@ fn fatal(name: &str, bytes: Vec<u8>) -> Row {
     })
 }
 
-fn welcomed(node: &Node) -> Result<WebSocket, String> {
-    let mut socket = WebSocket::open(node.clients, WEBSOCKET).or_else(|answer| unexpected("a WebSocket", answer))?;
+fn connected(node: &Node) -> Result<WebSocket, String> {
+    let mut socket =
+        WebSocket::open(node.clients, WEBSOCKET).or_else(|response| unexpected("a WebSocket", response))?;
     match (socket.next(), socket.next()) {
         (Frame::Text(open), Frame::Text(connect)) if open.starts_with("0{") && connect == "40" => Ok(socket),
         other => unexpected("an open packet and a CONNECT", other),
@@ -99,7 +100,7 @@ fn frames() -> Vec<Row> {
         fatal("invalid base64", frame(0x81, b"b4!")),
         fatal("a binary event without attachments", frame(0x81, br#"450-["a"]"#)),
         Row::new("old websocket: ten thousand pings get as many pongs", |node| {
-            let mut socket = welcomed(node)?;
+            let mut socket = connected(node)?;
             socket.raw(&frame(0x81, b"2").repeat(10_000));
             let answered = (0..10_000).all(|_| socket.next() == Frame::Text("3".to_owned()));
             if answered { Ok(()) } else { unexpected("a pong for each ping", "something else") }
@@ -114,30 +115,32 @@ fn versions() -> Vec<Row> {
         }),
         Row::new("old: a session of one revision and a request of the other", |node| {
             let old = open(node)?;
-            let new =
-                exchange(node.clients, &get("EIO=4&transport=polling")).map(|answer| answer.body).unwrap_or_default();
+            let new = exchange(node.clients, &get("EIO=4&transport=polling"))
+                .map(|response| response.body)
+                .unwrap_or_default();
             let new = new.split('"').nth(3).unwrap_or_default();
             compare(BAD_VERSION, exchange(node.clients, &get(&format!("EIO=4&transport=polling&sid={old}"))).as_ref())?;
             compare(BAD_VERSION, exchange(node.clients, &get(&format!("{POLLING}&sid={new}"))).as_ref())?;
             let upgrade = |query: String| WebSocket::open(node.clients, &query).map(|_| ());
             match upgrade(format!("EIO=4&transport=websocket&sid={old}")) {
-                Err(Some(answer)) if answer.status == 400 => {}
+                Err(Some(response)) if response.status == 400 => {}
                 other => return unexpected("a refusal", other),
             }
-            upgrade(format!("transport=websocket&sid={old}")).or_else(|answer| unexpected("the oldest version", answer))
+            upgrade(format!("transport=websocket&sid={old}"))
+                .or_else(|response| unexpected("the oldest version", response))
         }),
     ]
 }
 
 /// Sends a JSONP poll with these extra headers, such as `Referer`, and checks the response.
-fn script(node: &Node, query: &str, headers: &str, want: Want) -> Outcome {
+fn script(node: &Node, query: &str, headers: &str, expected: Expected) -> Outcome {
     let request = format!("GET /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n{headers}\r\n");
-    compare(want, exchange(node.clients, request.as_bytes()).as_ref())
+    compare(expected, exchange(node.clients, request.as_bytes()).as_ref())
 }
 
 fn scripts() -> Vec<Row> {
     const JSONP: &str = "EIO=3&transport=polling&j=0";
-    const CALL: Want = Want::Text(200, "___eio[0](\"");
+    const CALL: Expected = Expected::Text(200, "___eio[0](\"");
     vec![
         Row::new("old: a script for a page of another site", |node| {
             for headers in ["", "Referer: https://evil.example/\r\n", "Referer: nonsense\r\n", "Referer: null\r\n"] {
@@ -155,10 +158,10 @@ fn scripts() -> Vec<Row> {
         }),
         Row::new("old: a callback that is a program", |node| {
             let query = "EIO=3&transport=polling&j=0](alert(1))//";
-            script(node, query, "Referer: http://t/\r\n", Want::Text(200, "___eio[01](\""))
+            script(node, query, "Referer: http://t/\r\n", Expected::Text(200, "___eio[01](\""))
         }),
         Row::new("old: JSONP is ignored for a v4 client", |node| {
-            script(node, "EIO=4&transport=polling&j=0", "", Want::Text(200, "0{\"sid\""))
+            script(node, "EIO=4&transport=polling&j=0", "", Expected::Text(200, "0{\"sid\""))
         }),
     ]
 }

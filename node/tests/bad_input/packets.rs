@@ -2,7 +2,7 @@
 
 use crate::{
     row::{Row, unexpected},
-    websocket::ends,
+    websocket::expect_close,
     wire::{Frame, WebSocket, frame},
 };
 
@@ -18,7 +18,7 @@ fn closing(name: &str, packets: &[&str]) -> Row {
     Row::new(&format!("packet: {name}"), move |node| {
         let mut socket = WebSocket::connected(node.clients);
         packets.iter().for_each(|packet| socket.text(packet));
-        ends(&mut socket, &[])
+        expect_close(&mut socket, &[])
     })
 }
 
@@ -69,7 +69,7 @@ fn binaries() -> Vec<Row> {
             let mut socket = WebSocket::connected(node.clients);
             socket.text(&header);
             (0..binaries).for_each(|_| socket.raw(&frame(0x82, b"data")));
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         })
     };
     vec![
@@ -88,7 +88,7 @@ fn binaries() -> Vec<Row> {
             let mut socket = WebSocket::connected(node.clients);
             socket.text(r#"451-["x",{"_placeholder":true,"num":0}]"#);
             socket.text(r#"42["x"]"#);
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         }),
     ]
 }
@@ -98,7 +98,7 @@ fn connects() -> Vec<Row> {
         Row::new(&format!("connect: {name}"), move |node| {
             let (mut socket, _) = WebSocket::session(node.clients);
             socket.raw(&bytes);
-            ends(&mut socket, &[])
+            expect_close(&mut socket, &[])
         })
     };
     vec![

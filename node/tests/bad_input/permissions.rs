@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use crate::{
     canary::is_ok,
-    http::{Want, compare},
-    rooms::{ask_in, refused_in},
+    http::{Expected, compare},
+    rooms::{call_in, refused_in},
     row::{Outcome, Row, unexpected},
     wire::{Frame, WebSocket, exchange, get, polling, post},
 };
@@ -94,15 +94,15 @@ const OPEN: &str = "/open";
 const LOUD: &str = "/loud";
 const CURSORS: &str = "/cursors";
 /// The time limit for one pass over a long list, on a loaded machine.
-const AT_ONCE: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn rows() -> Vec<Row> {
-    [quick(), lookalikes(), namespaces(), forgeries(), disguises()].concat()
+    [quick(), lookalikes(), namespaces(), forgeries(), bypass_attempts()].concat()
 }
 
 /// The cases that finish immediately and leave no message or session behind.
 pub(crate) fn quick() -> Vec<Row> {
-    [rooms(), strangers(), members(), sockets(), ephemeral()].concat()
+    [rooms(), non_members(), members(), sockets(), ephemeral()].concat()
 }
 
 /// Builds the event `verb` for a room. The argument has extra fields, so that it is valid for all four events.
@@ -133,8 +133,8 @@ fn all_denied(name: &str, room: &str, code: &'static str) -> Vec<Row> {
 }
 
 fn granted(socket: &mut WebSocket, namespace: &str, event: &Value) -> Result<Value, String> {
-    let answer = ask_in(socket, namespace, event)?;
-    if answer["ok"] == json!(true) { Ok(answer) } else { unexpected(format!("yes to {event}"), answer) }
+    let reply = call_in(socket, namespace, event)?;
+    if reply["ok"] == json!(true) { Ok(reply) } else { unexpected(format!("yes to {event}"), reply) }
 }
 
 fn rooms() -> Vec<Row> {
@@ -162,15 +162,15 @@ fn lookalikes() -> Vec<Row> {
             granted(&mut star, "/", &event("room:join", "*"))?;
             granted(&mut other, "/", &event("room:join", "star-test"))?;
             granted(&mut other, "/", &event("room:publish", "star-test"))?;
-            hears_nothing(&mut star, "/")
+            receives_nothing(&mut star, "/")
         }),
         Row::new("permission: a refusal does not reveal whether the room exists", |node| {
             let mut socket = client(node.clients, "/")?;
             granted(&mut client(node.clients, "/")?, "/", &event("room:join", "exists"))?;
             for verb in ["room:publish", "room:history", "room:presence"] {
-                let answers = ["exists", "does-not"].map(|room| ask_in(&mut socket, "/", &event(verb, room)));
-                if answers[0].is_err() || answers[0] != answers[1] {
-                    return unexpected("the same reply for both rooms", answers);
+                let replies = ["exists", "does-not"].map(|room| call_in(&mut socket, "/", &event(verb, room)));
+                if replies[0].is_err() || replies[0] != replies[1] {
+                    return unexpected("the same reply for both rooms", replies);
                 }
             }
             Ok(())
@@ -179,11 +179,11 @@ fn lookalikes() -> Vec<Row> {
 }
 
 /// Checks that the socket received no event: its next packet must be the ack of a new request.
-fn hears_nothing(socket: &mut WebSocket, namespace: &str) -> Outcome {
+fn receives_nothing(socket: &mut WebSocket, namespace: &str) -> Outcome {
     granted(socket, namespace, &json!(["room:leave", {"room": "never joined"}])).map(|_| ())
 }
 
-fn strangers() -> Vec<Row> {
+fn non_members() -> Vec<Row> {
     vec![
         denied("publishing without joining", "/", event("room:publish", "lobby"), "not_member"),
         denied("reading history without joining", "/", event("room:history", "lobby"), "not_member"),
@@ -236,10 +236,10 @@ fn members() -> Vec<Row> {
             refused_in(&mut socket, "/", &event, "forbidden")
         })
     };
-    let joining = |name: &str, wish: Value| {
+    let joining = |name: &str, options: Value| {
         Row::new(&format!("permission: {name}"), move |node| {
             let mut socket = client(node.clients, "/")?;
-            refused_in(&mut socket, "/", &json!(["room:join", wish]), "forbidden")?;
+            refused_in(&mut socket, "/", &json!(["room:join", options]), "forbidden")?;
             refused_in(&mut socket, "/", &event("room:publish", "diary"), "not_member")
         })
     };
@@ -276,7 +276,7 @@ fn sockets() -> Vec<Row> {
             Row::new(&format!("permission: {verb} of the room of another socket"), move |node| {
                 let (mut other, id) = with_id(node.clients)?;
                 refused_in(&mut client(node.clients, "/")?, "/", &event(verb, &id), "forbidden")?;
-                hears_nothing(&mut other, "/")
+                receives_nothing(&mut other, "/")
             })
         })
         .collect();
@@ -299,8 +299,8 @@ fn with_id(to: std::net::SocketAddr) -> Result<(WebSocket, String), String> {
 }
 
 fn namespaces() -> Vec<Row> {
-    let unwritten = ["/admin", "/Open", "/open/", "//open", "/open%2f", "/*", "/user:ann", "/open/../open"];
-    let mut rows: Vec<Row> = unwritten
+    let unconfigured = ["/admin", "/Open", "/open/", "//open", "/open%2f", "/*", "/user:ann", "/open/../open"];
+    let mut rows: Vec<Row> = unconfigured
         .into_iter()
         .map(|namespace| {
             Row::new(&format!("permission: a namespace that is not configured, {namespace}"), move |node| {
@@ -311,7 +311,7 @@ fn namespaces() -> Vec<Row> {
                     Frame::Text(no) if no == format!("44{namespace},{refusal}") => {}
                     other => return unexpected("Invalid namespace", other),
                 }
-                hears_nothing(&mut socket, "/")
+                receives_nothing(&mut socket, "/")
             })
         })
         .collect();
@@ -330,12 +330,12 @@ fn namespaces() -> Vec<Row> {
             let (mut here, mut there) = (client(node.clients, "/")?, client(node.clients, OPEN)?);
             granted(&mut here, "/", &event("room:join", "namesake"))?;
             granted(&mut there, OPEN, &event("room:publish", "namesake"))?;
-            hears_nothing(&mut here, "/")
+            receives_nothing(&mut here, "/")
         }),
         Row::new("permission: a namespace broadcast stays in its namespace", |node| {
             let (mut here, mut there) = (client(node.clients, "/")?, client(node.clients, LOUD)?);
             granted(&mut there, LOUD, &json!(["room:publish", {"event": "all", "args": []}]))?;
-            hears_nothing(&mut here, "/")
+            receives_nothing(&mut here, "/")
         }),
     ]);
     rows
@@ -372,16 +372,16 @@ fn forgeries() -> Vec<Row> {
         claimed("a user in the handshake", r#"40{"user":"ann","sub":"ann","identity":{"user":"ann"}}"#),
         claimed("a token without a signature", r#"40{"token":"eyJhbGciOiJub25lIn0.eyJzdWIiOiJhbm4ifQ."}"#),
         Row::new("permission: a list of 10,000 to leave out is refused, and costs nothing", |node| {
-            let (mut speaker, mut listener) = (client(node.clients, OPEN)?, client(node.clients, OPEN)?);
+            let (mut publisher, mut listener) = (client(node.clients, OPEN)?, client(node.clients, OPEN)?);
             granted(&mut listener, OPEN, &event("room:join", "excepted"))?;
             let except: Vec<String> = (0..10_000).map(|n| format!("somebody-{n}")).collect();
             let publish = json!(["room:publish", {"room": "excepted", "event": "heard", "args": [], "except": except}]);
             let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-            refused_in(&mut speaker, OPEN, &publish, "bad_request")?;
+            refused_in(&mut publisher, OPEN, &publish, "bad_request")?;
             let took = SystemTime::UNIX_EPOCH.elapsed().unwrap().saturating_sub(begin);
-            granted(&mut speaker, OPEN, &json!(["room:publish", {"room": "excepted", "event": "next"}]))?;
+            granted(&mut publisher, OPEN, &json!(["room:publish", {"room": "excepted", "event": "next"}]))?;
             match listener.packet() {
-                Frame::Text(heard) if heard == r#"42/open,["next"]"# && took < AT_ONCE => Ok(()),
+                Frame::Text(received) if received == r#"42/open,["next"]"# && took < TIME_LIMIT => Ok(()),
                 other => unexpected("the message, soon", (other, took)),
             }
         }),
@@ -405,7 +405,7 @@ fn claimed(name: &str, connect: &'static str) -> Row {
 }
 
 fn ephemeral() -> Vec<Row> {
-    let join = |wish: Value| json!(["room:join", wish]);
+    let join = |options: Value| json!(["room:join", options]);
     let publish = json!(["room:publish", {"room": "r", "event": "e", "args": [], "id": "once"}]);
     vec![
         denied("history of an ephemeral namespace", CURSORS, event("room:history", "r"), "bad_request"),
@@ -428,39 +428,39 @@ fn ephemeral() -> Vec<Row> {
 }
 
 /// Cases that try to bypass a refusal by polling or through relayed events.
-fn disguises() -> Vec<Row> {
-    let passed_on = |name: &str, room: &'static str, event: Value, code: &'static str| {
+fn bypass_attempts() -> Vec<Row> {
+    let relayed = |name: &str, room: &'static str, event: Value, code: &'static str| {
         Row::new(&format!("permission: {name}"), move |node| {
             let (mut sender, mut other) = (client(node.clients, CURSORS)?, client(node.clients, CURSORS)?);
             for socket in [&mut sender, &mut other] {
                 granted(socket, CURSORS, &json!(["room:join", {"room": room}]))?;
             }
             refused_in(&mut sender, CURSORS, &event, code)?;
-            hears_nothing(&mut other, CURSORS)
+            receives_nothing(&mut other, CURSORS)
         })
     };
     vec![
         Row::new("permission: a client that polls is refused the same", |node| {
             let query = polling(node.clients);
-            compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
-            compare(Want::Text(200, "40{"), exchange(node.clients, &get(&query)).as_ref())?;
+            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
+            compare(Expected::Text(200, "40{"), exchange(node.clients, &get(&query)).as_ref())?;
             let join = br#"427["room:join",{"room":"closed"}]"#;
-            compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, join)).as_ref())?;
-            compare(Want::Text(200, r#""code":"forbidden""#), exchange(node.clients, &get(&query)).as_ref())
+            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, join)).as_ref())?;
+            compare(Expected::Text(200, r#""code":"forbidden""#), exchange(node.clients, &get(&query)).as_ref())
         }),
-        passed_on("an event relayed to a read-only room", "read:2", json!(["move", 1]), "forbidden"),
-        passed_on("a forged notice of a member", "notices", json!(["room:joined", {"room": "notices"}]), "bad_request"),
-        passed_on("a forged notice of a gap", "notices", json!(["room:gap", {"room": "notices"}]), "bad_request"),
-        passed_on("a forged notice of the session", "notices", json!(["auth:expired", {}]), "bad_request"),
+        relayed("an event relayed to a read-only room", "read:2", json!(["move", 1]), "forbidden"),
+        relayed("a forged notice of a member", "notices", json!(["room:joined", {"room": "notices"}]), "bad_request"),
+        relayed("a forged notice of a gap", "notices", json!(["room:gap", {"room": "notices"}]), "bad_request"),
+        relayed("a forged notice of the session", "notices", json!(["auth:expired", {}]), "bad_request"),
         Row::new("permission: a relayed event reaches only its sender's rooms", |node| {
             let (mut sender, mut other) = (client(node.clients, CURSORS)?, client(node.clients, CURSORS)?);
             granted(&mut other, CURSORS, &event("room:join", "elsewhere"))?;
             sender.text(r#"42/cursors,7["move",{"room":"elsewhere"}]"#);
             match sender.packet() {
                 Frame::Text(ack) if is_ok(&ack.replace("/cursors,", ""), 7) => {}
-                answer => return unexpected("an ack", answer),
+                reply => return unexpected("an ack", reply),
             }
-            hears_nothing(&mut other, CURSORS)
+            receives_nothing(&mut other, CURSORS)
         }),
     ]
 }

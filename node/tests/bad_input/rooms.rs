@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::{
     row::{Outcome, Row, unexpected},
-    websocket::ends,
+    websocket::expect_close,
     wire::{Frame, WebSocket},
 };
 
@@ -17,8 +17,8 @@ pub(crate) fn rows() -> Vec<Row> {
     [joins(), leaves_and_reads(), publishes(), names(), limits()].concat()
 }
 
-fn ask(socket: &mut WebSocket, event: &Value) -> Result<Value, String> {
-    ask_in(socket, "/", event)
+fn call(socket: &mut WebSocket, event: &Value) -> Result<Value, String> {
+    call_in(socket, "/", event)
 }
 
 fn refused(socket: &mut WebSocket, event: &Value, code: &str) -> Outcome {
@@ -27,7 +27,7 @@ fn refused(socket: &mut WebSocket, event: &Value, code: &str) -> Outcome {
 
 /// Sends one event in a namespace and returns the argument of its ack. A string is sent verbatim, which allows text
 /// that `Value` cannot represent.
-pub(crate) fn ask_in(socket: &mut WebSocket, namespace: &str, event: &Value) -> Result<Value, String> {
+pub(crate) fn call_in(socket: &mut WebSocket, namespace: &str, event: &Value) -> Result<Value, String> {
     let text = event.as_str().map_or_else(|| event.to_string(), str::to_owned);
     let namespace = if namespace == "/" { String::new() } else { format!("{namespace},") };
     socket.text(&format!("42{namespace}{ACK_ID}{text}"));
@@ -44,12 +44,12 @@ pub(crate) fn ask_in(socket: &mut WebSocket, namespace: &str, event: &Value) -> 
 
 /// Checks that the event is refused with `code` and a message, and that the socket still works afterwards.
 pub(crate) fn refused_in(socket: &mut WebSocket, namespace: &str, event: &Value, code: &str) -> Outcome {
-    let answer = ask_in(socket, namespace, event)?;
-    let message = answer["message"].as_str().is_some_and(|message| !message.is_empty());
-    if answer["ok"] != json!(false) || answer["code"] != json!(code) || !message {
-        return unexpected(code, answer);
+    let reply = call_in(socket, namespace, event)?;
+    let message = reply["message"].as_str().is_some_and(|message| !message.is_empty());
+    if reply["ok"] != json!(false) || reply["code"] != json!(code) || !message {
+        return unexpected(code, reply);
     }
-    let after = ask_in(socket, namespace, &json!(["room:leave", {"room": "never joined"}]))?;
+    let after = call_in(socket, namespace, &json!(["room:leave", {"room": "never joined"}]))?;
     if after["ok"] == json!(true) { Ok(()) } else { unexpected("a socket that works", after) }
 }
 
@@ -144,10 +144,10 @@ fn limits() -> Vec<Row> {
         Row::new("room: one room too many", |node| {
             let mut socket = WebSocket::connected(node.clients);
             for n in 0..ROOMS_MAX {
-                let answer = ask(&mut socket, &json!(["room:join", {"room": format!("r{n}")}]))?;
-                if answer["ok"] != json!(true) {
+                let reply = call(&mut socket, &json!(["room:join", {"room": format!("r{n}")}]))?;
+                if reply["ok"] != json!(true) {
                     // The room of the socket's own id may count.
-                    return if n + 2 >= ROOMS_MAX { Ok(()) } else { unexpected(format!("room {n}"), answer) };
+                    return if n + 2 >= ROOMS_MAX { Ok(()) } else { unexpected(format!("room {n}"), reply) };
                 }
             }
             refused(&mut socket, &json!(["room:join", {"room": "one more"}]), "limit_reached")
@@ -157,13 +157,13 @@ fn limits() -> Vec<Row> {
             let large = "x".repeat(MAX_PAYLOAD);
             let event = json!(["room:publish", {"room": "r", "event": "e", "args": [large]}]);
             socket.text(&format!("42{ACK_ID}{event}"));
-            ends(&mut socket, &[1009])
+            expect_close(&mut socket, &[1009])
         }),
         Row::new("room: nonsense without an ack id is ignored", |node| {
             let mut socket = WebSocket::connected(node.clients);
             socket.text(r#"42["room:join",17]"#);
             socket.text(r#"42["room:publish"]"#);
-            let after = ask(&mut socket, &json!(["room:leave", {"room": "r"}]))?;
+            let after = call(&mut socket, &json!(["room:leave", {"room": "r"}]))?;
             if after["ok"] == json!(true) { Ok(()) } else { unexpected("a socket that works", after) }
         }),
         Row::new("room: an event without a handler", |node| {

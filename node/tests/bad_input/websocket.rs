@@ -11,9 +11,9 @@ use crate::{
 
 const MAX_PAYLOAD: usize = 1_000_000;
 /// The time limit for the node to close the TCP connection. It is below the node's own timeout for the client's close.
-const AT_ONCE: Duration = Duration::from_secs(4);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time limit for the node to release a closed socket: its five-second linger, plus a margin for a loaded machine.
-const LET_GO: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 const PROTOCOL_ERROR: &[u16] = &[1002];
 const NOT_UTF8: &[u16] = &[1007];
@@ -21,7 +21,7 @@ const TOO_BIG: &[u16] = &[1009];
 
 /// Checks that the node closes the WebSocket with one of `codes` (any code if empty), and then ends the TCP connection
 /// without waiting for the client.
-pub(crate) fn ends(socket: &mut WebSocket, codes: &[u16]) -> Outcome {
+pub(crate) fn expect_close(socket: &mut WebSocket, codes: &[u16]) -> Outcome {
     match socket.packet() {
         Frame::Close(Some(code)) if codes.is_empty() || codes.contains(&code) => {}
         Frame::Close(None) | Frame::End if codes.is_empty() => {}
@@ -30,7 +30,7 @@ pub(crate) fn ends(socket: &mut WebSocket, codes: &[u16]) -> Outcome {
     let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap();
     let begin = now();
     match (socket.next(), now().saturating_sub(begin)) {
-        (Frame::End, waited) if waited < AT_ONCE => Ok(()),
+        (Frame::End, waited) if waited < CLOSE_TIMEOUT => Ok(()),
         other => unexpected("the connection to end right after the close frame", other),
     }
 }
@@ -45,7 +45,7 @@ fn ending(name: &str, bytes: impl Into<Vec<u8>>, codes: &'static [u16]) -> Row {
     Row::new(&format!("websocket: {name}"), move |node| {
         let mut socket = WebSocket::connected(node.clients);
         socket.raw(&bytes);
-        ends(&mut socket, codes)
+        expect_close(&mut socket, codes)
     })
 }
 
@@ -94,7 +94,7 @@ fn packets() -> Vec<Row> {
         Row::new("websocket: a connection that joins no namespace in time", |node| {
             let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
             let (mut socket, _) = WebSocket::session(node.clients);
-            ends(&mut socket, &[])?;
+            expect_close(&mut socket, &[])?;
             let waited = SystemTime::UNIX_EPOCH.elapsed().unwrap().saturating_sub(begin);
             if waited + CONNECT_TIMEOUT / 10 < CONNECT_TIMEOUT {
                 return unexpected(CONNECT_TIMEOUT, waited);
@@ -142,11 +142,11 @@ fn harmless() -> Vec<Row> {
         Row::new("websocket: the socket is released if the client stays connected after the close", |node| {
             let mut socket = WebSocket::connected(node.clients);
             socket.raw(&frame(0xf1, b"3"));
-            ends(&mut socket, PROTOCOL_ERROR)?;
-            let pings = LET_GO.as_millis() / PAUSE.as_millis();
+            expect_close(&mut socket, PROTOCOL_ERROR)?;
+            let pings = RELEASE_TIMEOUT.as_millis() / PAUSE.as_millis();
             let refused = (0..pings).any(|_| {
                 std::thread::sleep(PAUSE);
-                !socket.takes(&frame(0x89, b"still here"))
+                !socket.try_write(&frame(0x89, b"still here"))
             });
             if refused {
                 Ok(())
@@ -157,7 +157,7 @@ fn harmless() -> Vec<Row> {
         Row::new("websocket: a close is echoed", |node| {
             let mut socket = WebSocket::connected(node.clients);
             socket.raw(&frame(0x88, b"\x03\xe8"));
-            ends(&mut socket, &[1000])
+            expect_close(&mut socket, &[1000])
         }),
     ]
 }

@@ -85,7 +85,7 @@ impl Node {
         for _ in 0..START_ATTEMPTS {
             node.check_process().expect("the node ended while it started");
             let ready = wire::fetch(admin, "/readyz");
-            if ready.is_some_and(|answer| answer.status == 200) {
+            if ready.is_some_and(|response| response.status == 200) {
                 return node;
             }
             thread::sleep(PAUSE);
@@ -98,15 +98,15 @@ impl Node {
         self.check_process()?;
         let live = wire::fetch(self.admin, "/livez");
         match live {
-            Some(answer) if answer.status == 200 => Ok(()),
+            Some(response) if response.status == 200 => Ok(()),
             other => unexpected("/livez 200", other),
         }
     }
 
     /// Sends SIGTERM, and checks that the process exits cleanly without a panic.
     pub(crate) fn stop(&self) -> Outcome {
-        let asked = kill_process(Pid::from_child(&self.child.lock().unwrap()), Signal::TERM);
-        assert_eq!(asked, Ok(()), "SIGTERM could not be sent");
+        let sent = kill_process(Pid::from_child(&self.child.lock().unwrap()), Signal::TERM);
+        assert_eq!(sent, Ok(()), "SIGTERM could not be sent");
         for _ in 0..START_ATTEMPTS {
             let ended = self.child.lock().unwrap().try_wait().unwrap();
             if let Some(status) = ended {

@@ -10,7 +10,7 @@ use std::{
 };
 
 /// The read and write timeout. It is longer than every node timeout that a test waits for.
-const PATIENCE: Duration = Duration::from_secs(30);
+const IO_TIMEOUT: Duration = Duration::from_secs(30);
 /// A test fails after this many consecutive heartbeats while it waits for a packet.
 const HEARTBEATS_MAX: usize = 4;
 const MASK: [u8; 4] = [0x37, 0xfa, 0x21, 0x3d];
@@ -20,13 +20,13 @@ pub(crate) const FRESH_WEBSOCKET: &str = "EIO=4&transport=websocket";
 
 /// An HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
@@ -62,7 +62,7 @@ impl Connection {
     }
 
     /// Reads the next response; `None` if the node closed the connection instead.
-    pub(crate) fn answer(&mut self) -> Option<Answer> {
+    pub(crate) fn response(&mut self) -> Option<Response> {
         let status = self.line()?.split(' ').nth(1)?.parse().ok()?;
         let mut headers = Vec::new();
         loop {
@@ -70,17 +70,17 @@ impl Connection {
             let Some((name, value)) = line.split_once(':') else { break };
             headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
         }
-        let mut answer = Answer { status, headers, body: String::new() };
-        let length = answer.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
+        let mut response = Response { status, headers, body: String::new() };
+        let length = response.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
         let mut body = vec![0; length];
-        heard(self.reader.read_exact(&mut body))?;
-        answer.body = String::from_utf8(body).ok()?;
-        Some(answer)
+        unless_closed(self.reader.read_exact(&mut body))?;
+        response.body = String::from_utf8(body).ok()?;
+        Some(response)
     }
 
     fn line(&mut self) -> Option<String> {
         let mut line = String::new();
-        let read = heard(self.reader.read_line(&mut line))?;
+        let read = unless_closed(self.reader.read_line(&mut line))?;
         (read > 0).then(|| line.trim_end().to_owned())
     }
 }
@@ -88,28 +88,31 @@ impl Connection {
 /// A socket whose reads and writes have a deadline.
 pub(crate) fn socket(to: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(to)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
 /// The result of a read; `None` if the connection ended. Panics if the read timed out.
-fn heard<T>(read: io::Result<T>) -> Option<T> {
-    let silent = |error: &io::Error| matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
-    assert!(!read.as_ref().is_err_and(silent), "the node sent nothing for {PATIENCE:?} and kept the connection open");
+fn unless_closed<T>(read: io::Result<T>) -> Option<T> {
+    let timed_out = |error: &io::Error| matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
+    assert!(
+        !read.as_ref().is_err_and(timed_out),
+        "the node sent nothing for {IO_TIMEOUT:?} and kept the connection open"
+    );
     read.ok()
 }
 
 /// One request on a connection of its own.
-pub(crate) fn exchange(to: SocketAddr, request: &[u8]) -> Option<Answer> {
+pub(crate) fn exchange(to: SocketAddr, request: &[u8]) -> Option<Response> {
     let mut connection = Connection::try_open(to).ok()?;
     connection.send(request);
-    connection.answer()
+    connection.response()
 }
 
 /// Gets a path on a connection of its own.
-pub(crate) fn fetch(to: SocketAddr, path: &str) -> Option<Answer> {
+pub(crate) fn fetch(to: SocketAddr, path: &str) -> Option<Response> {
     exchange(to, format!("GET {path} HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n").as_bytes())
 }
 
@@ -139,25 +142,25 @@ impl Frame {
 pub(crate) struct WebSocket {
     connection: Connection,
     /// The reason text of the last close frame.
-    pub(crate) last_words: String,
+    pub(crate) close_reason: String,
 }
 
 impl WebSocket {
     /// Opens a WebSocket at the Engine.IO path. The error is the response if its status is not 101.
-    pub(crate) fn open(to: SocketAddr, query: &str) -> Result<WebSocket, Option<Answer>> {
+    pub(crate) fn open(to: SocketAddr, query: &str) -> Result<WebSocket, Option<Response>> {
         WebSocket::over(Connection::open(to), query)
     }
 
     /// Like `open`, on an existing connection.
-    pub(crate) fn over(mut connection: Connection, query: &str) -> Result<WebSocket, Option<Answer>> {
+    pub(crate) fn over(mut connection: Connection, query: &str) -> Result<WebSocket, Option<Response>> {
         connection.send(&upgrade(query, &[]));
         WebSocket::upgraded(connection)
     }
 
     /// Reads the response to an upgrade request that was already sent on `connection`.
-    pub(crate) fn upgraded(mut connection: Connection) -> Result<WebSocket, Option<Answer>> {
-        match connection.answer() {
-            Some(answer) if answer.status == 101 => Ok(WebSocket { connection, last_words: String::new() }),
+    pub(crate) fn upgraded(mut connection: Connection) -> Result<WebSocket, Option<Response>> {
+        match connection.response() {
+            Some(response) if response.status == 101 => Ok(WebSocket { connection, close_reason: String::new() }),
             other => Err(other),
         }
     }
@@ -203,7 +206,7 @@ impl WebSocket {
     }
 
     /// Writes `bytes` and returns whether that succeeded. Writes fail once the node has closed the socket.
-    pub(crate) fn takes(&mut self, bytes: &[u8]) -> bool {
+    pub(crate) fn try_write(&mut self, bytes: &[u8]) -> bool {
         self.connection.reader.get_mut().write_all(bytes).is_ok()
     }
 
@@ -224,7 +227,7 @@ impl WebSocket {
     }
 
     /// Emits an event in `/` and returns its ack, skipping other text packets.
-    pub(crate) fn ask(&mut self, event: &str, argument: &str) -> String {
+    pub(crate) fn call(&mut self, event: &str, argument: &str) -> String {
         self.text(&format!(r#"420["{event}",{argument}]"#));
         loop {
             match self.packet() {
@@ -238,27 +241,27 @@ impl WebSocket {
     fn read(&mut self) -> Option<Frame> {
         let reader = &mut self.connection.reader;
         let mut head = [0; 2];
-        heard(reader.read_exact(&mut head))?;
+        unless_closed(reader.read_exact(&mut head))?;
         let length = match head[1] {
             126 => {
                 let mut length = [0; 2];
-                heard(reader.read_exact(&mut length))?;
+                unless_closed(reader.read_exact(&mut length))?;
                 usize::from(u16::from_be_bytes(length))
             }
             127 => {
                 let mut length = [0; 8];
-                heard(reader.read_exact(&mut length))?;
+                unless_closed(reader.read_exact(&mut length))?;
                 usize::try_from(u64::from_be_bytes(length)).ok()?
             }
             short => usize::from(short),
         };
         let mut payload = vec![0; length];
-        heard(reader.read_exact(&mut payload))?;
+        unless_closed(reader.read_exact(&mut payload))?;
         match head[0] {
             0x81 => Some(Frame::Text(String::from_utf8(payload).expect("UTF-8 in a text frame"))),
             0x82 => Some(Frame::Binary(payload)),
             0x88 => {
-                self.last_words = String::from_utf8(payload.get(2..).unwrap_or_default().to_vec()).expect("UTF-8");
+                self.close_reason = String::from_utf8(payload.get(2..).unwrap_or_default().to_vec()).expect("UTF-8");
                 Some(Frame::Close(payload.first_chunk().map(|code| u16::from_be_bytes(*code))))
             }
             0x89 => Some(Frame::Ping(payload)),
@@ -316,9 +319,9 @@ pub(crate) fn post(query: &str, body: &[u8]) -> Vec<u8> {
 
 /// Opens a polling session and returns the query string for its requests.
 pub(crate) fn polling(to: SocketAddr) -> String {
-    let answer = exchange(to, &get("EIO=4&transport=polling")).expect("an open packet");
-    assert_eq!(answer.status, 200, "{answer:?}");
-    format!("EIO=4&transport=polling&sid={}", sid_of(&answer.body))
+    let response = exchange(to, &get("EIO=4&transport=polling")).expect("an open packet");
+    assert_eq!(response.status, 200, "{response:?}");
+    format!("EIO=4&transport=polling&sid={}", sid_of(&response.body))
 }
 
 fn sid_of(open: &str) -> String {

@@ -136,9 +136,11 @@ impl Dormant {
 
     /// The state that this incarnation saved, if it was still in the epoch of `term` and had not requested a takeover
     /// by the witness.
-    fn saved_by(&self, slot: u16, life: Life, term: &Term) -> Option<Stopped> {
-        let stopped = self.holding(slot, life.node)?.stopped?;
-        (stopped.generation == life.generation && stopped.term.id.lineage == term.id.lineage && !stopped.deserted)
+    fn saved_by(&self, slot: u16, incarnation: Life, term: &Term) -> Option<Stopped> {
+        let stopped = self.holding(slot, incarnation.node)?.stopped?;
+        (stopped.generation == incarnation.generation
+            && stopped.term.id.lineage == term.id.lineage
+            && !stopped.deserted)
             .then_some(stopped)
     }
 
@@ -168,9 +170,13 @@ mod tests {
     use crate::wire::triple::TermId;
 
     fn term(number: u32) -> Term {
-        let life = |node| Life { node: NodeId(node), generation: 5 };
+        let incarnation = |node| Life { node: NodeId(node), generation: 5 };
         let id = TermId { number, lineage: 7 };
-        Term { id, parent: id, triple: Triple { owner: life(0), replica: Some(life(1)), witness: Some(life(2)) } }
+        Term {
+            id,
+            parent: id,
+            triple: Triple { owner: incarnation(0), replica: Some(incarnation(1)), witness: Some(incarnation(2)) },
+        }
     }
 
     fn stopped(number: u32) -> Stopped {

@@ -20,8 +20,8 @@ use crate::{
     slot::{
         Limits, Resume,
         context::Context,
-        election::{Role, Seat},
-        log::{Book, ID_WINDOW},
+        election::{Role, TermState},
+        log::{ID_WINDOW, SlotLog},
         replication::{RoomsPage, put_frame, take_frame},
     },
     wire::{
@@ -38,76 +38,76 @@ const HEAD: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 1];
 pub(crate) struct Saved {
     pub(crate) stopped: Stopped,
     /// The encoded slot log; empty if the node had no complete one. Only the node that opens the slot decodes it.
-    book: Bytes,
+    slot_log: Bytes,
 }
 
 impl Saved {
     /// The state of a node that holds no log of the slot.
-    fn without_book(stopped: Stopped) -> Saved {
-        Saved { stopped, book: Bytes::new() }
+    fn without_log(stopped: Stopped) -> Saved {
+        Saved { stopped, slot_log: Bytes::new() }
     }
 
     /// The state with a slot log. Uncommitted frames are saved up to offset `upto`, because another owner may have
     /// committed them.
-    pub(crate) fn new(stopped: Stopped, book: &Book, upto: u64, now_ms: u64) -> Saved {
-        let page = RoomsPage::summary(book).encode();
+    pub(crate) fn new(stopped: Stopped, slot_log: &SlotLog, upto: u64, now_ms: u64) -> Saved {
+        let page = RoomsPage::summary(slot_log).encode();
         let mut out = BytesMut::new();
         out.put_u64(now_ms);
-        out.put_u64(book.shown);
+        out.put_u64(slot_log.committed);
         out.put_u32(u32::try_from(page.len()).unwrap_or(u32::MAX));
         out.put_slice(&page);
-        let tail = book.tail.iter().map(|tailed| &tailed.frame);
+        let tail = slot_log.tail.iter().map(|entry| &entry.frame);
         tail.take_while(|frame| frame.n <= upto).for_each(|frame| put_frame(&mut out, frame));
-        Saved { stopped, book: out.freeze() }
+        Saved { stopped, slot_log: out.freeze() }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
         let stopped = self.stopped.encode();
         let len = u16::try_from(stopped.len()).unwrap_or(u16::MAX).to_be_bytes();
-        [&HEAD[..], &len, &stopped, &self.book].concat().into()
+        [&HEAD[..], &len, &stopped, &self.slot_log].concat().into()
     }
 
     pub(crate) fn decode(bytes: &Bytes) -> Option<Saved> {
         let mut rest = bytes.strip_prefix(&HEAD)?;
         let len = usize::from(rest.try_get_u16().ok()?);
-        let (stopped, book) = rest.split_at_checked(len)?;
-        Some(Saved { stopped: Stopped::decode(stopped).ok()?, book: bytes.slice_ref(book) })
+        let (stopped, slot_log) = rest.split_at_checked(len)?;
+        Some(Saved { stopped: Stopped::decode(stopped).ok()?, slot_log: bytes.slice_ref(slot_log) })
     }
 
     /// The saved slot log, if there is a readable one.
-    pub(crate) fn book(&self, limits: &Limits, now: Instant, now_ms: u64) -> Option<Book> {
-        let Parts { saved_ms, shown, mut page, tail: mut bytes } = self.parts()?;
+    pub(crate) fn slot_log(&self, limits: &Limits, now: Instant, now_ms: u64) -> Option<SlotLog> {
+        let Parts { saved_ms, committed, mut page, tail: mut bytes } = self.parts()?;
         if Duration::from_millis(now_ms.saturating_sub(saved_ms)) > ID_WINDOW {
             page.forget_ids();
         }
-        let mut book = Book::new(self.stopped.term.id, shown, TermId::default());
-        page.merge_into(&mut book, shown, limits, now);
+        let mut slot_log = SlotLog::new(self.stopped.term.id, committed, TermId::default());
+        page.merge_into(&mut slot_log, committed, limits, now);
         while bytes.has_remaining() {
             let frame = Arc::unwrap_or_clone(take_frame(&mut bytes).ok()?);
-            book.take(frame, Bytes::new(), TermId::default()).then_some(())?;
+            slot_log.append_replicated(frame, Bytes::new(), TermId::default()).then_some(())?;
         }
-        Some(book)
+        Some(slot_log)
     }
 
     /// The saved log in the format of a standalone node, which cannot hold uncommitted frames.
     pub(crate) fn to_resume(&self) -> Option<Resume> {
-        let Parts { shown, page, .. } = self.parts().filter(|parts| parts.tail.is_empty())?;
-        Some(page.into_resume(self.stopped.term.id.lineage, shown))
+        let Parts { committed, page, .. } = self.parts().filter(|parts| parts.tail.is_empty())?;
+        Some(page.into_resume(self.stopped.term.id.lineage, committed))
     }
 
     fn parts(&self) -> Option<Parts> {
-        let mut bytes = self.book.clone();
-        let (saved_ms, shown) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
+        let mut bytes = self.slot_log.clone();
+        let (saved_ms, committed) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
         let len = usize::try_from(bytes.try_get_u32().ok()?).ok().filter(|len| *len <= bytes.len())?;
         let page = RoomsPage::decode_whole(bytes.split_to(len))?;
-        Some(Parts { saved_ms, shown, page, tail: bytes })
+        Some(Parts { saved_ms, committed, page, tail: bytes })
     }
 }
 
 /// The fields of a saved slot log.
 struct Parts {
     saved_ms: u64,
-    shown: u64,
+    committed: u64,
     page: RoomsPage,
     tail: Bytes,
 }
@@ -119,8 +119,8 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
         // marker.
         let resume =
             Resume::decode(bytes.clone()).filter(|resume| cx.disk.complete_log(number) == Some(resume.lineage))?;
-        let book = Book::resume(resume, cx.config.started_ms);
-        let term = Term::first(book.term, Triple { owner: cx.me(), replica: None, witness: None });
+        let slot_log = SlotLog::resume(resume, cx.config.started_ms);
+        let term = Term::first(slot_log.term, Triple { owner: cx.me(), replica: None, witness: None });
         let stopped = Stopped {
             generation: cx.config.generation,
             term,
@@ -128,36 +128,36 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
             deserted: false,
             resumable: true,
         };
-        return Some(Saved::new(stopped, &book, 0, cx.config.started_ms));
+        return Some(Saved::new(stopped, &slot_log, 0, cx.config.started_ms));
     };
     // The saved log describes the frames on disk, and is useless without them.
     let intact = cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
     let is_own = saved.stopped.term.triple.has(Life { node: cx.config.node, generation: saved.stopped.generation });
     let resumable = saved.stopped.resumable && intact && is_own;
-    let mut saved = if intact { saved } else { Saved::without_book(saved.stopped) };
+    let mut saved = if intact { saved } else { Saved::without_log(saved.stopped) };
     saved.stopped.resumable = resumable;
     Some(saved)
 }
 
 /// The state to save of one slot. `owned` is its log if this node is the owner.
-pub(super) fn save_term_state(seat: &Seat, owned: Option<&Book>, now_ms: u64, me: Life) -> Saved {
+pub(super) fn save_term_state(seat: &TermState, owned: Option<&SlotLog>, now_ms: u64, me: Life) -> Saved {
     let stopped = Stopped {
         generation: me.generation,
         term: seat.term,
         highest: seat.voted.map_or(seat.term, |(next, _)| next).id.number,
-        deserted: seat.let_take_over(me),
+        deserted: seat.proposed_witness(me),
         resumable: false,
     };
-    match (seat.lead(), owned, seat.kept()) {
-        (Some(lead), Some(book), _) if !lead.recalls => {
-            let resumable = lead.merge.is_none() && lead.unasked.is_none();
-            Saved::new(Stopped { resumable, ..stopped }, book, lead.base, now_ms)
+    match (seat.as_owner(), owned, seat.contiguous_copy()) {
+        (Some(lead), Some(slot_log), _) if !lead.scanning_disk => {
+            let resumable = lead.merge.is_none() && lead.missing_quorum.is_none();
+            Saved::new(Stopped { resumable, ..stopped }, slot_log, lead.base, now_ms)
         }
-        (None, _, Some(book)) => {
-            let resumable = matches!(&seat.role, Role::Copies(copy) if copy.whole) && !stopped.deserted;
-            Saved::new(Stopped { resumable, ..stopped }, book, book.n, now_ms)
+        (None, _, Some(slot_log)) => {
+            let resumable = matches!(&seat.role, Role::Replica(copy) if copy.complete) && !stopped.deserted;
+            Saved::new(Stopped { resumable, ..stopped }, slot_log, slot_log.last_offset, now_ms)
         }
-        _ => Saved::without_book(stopped),
+        _ => Saved::without_log(stopped),
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
     SLOTS,
     slot::{
         Effect, Output,
-        log::{Book, Starts},
+        log::{SlotLog, TermStarts},
     },
     wire::{
         message::Frame,
@@ -170,12 +170,12 @@ impl Disk {
     }
 
     /// An empty log that continues after the highest offset that the store has ever held.
-    pub(crate) fn empty_log(&self, number: u16, id: TermId) -> Book {
+    pub(crate) fn empty_log(&self, number: u16, id: TermId) -> SlotLog {
         let last = self.last(number);
         let head = self.entry(number).head.max(last);
-        let mut book = Book::new(id, head, TermId::default());
+        let mut book = SlotLog::new(id, head, TermId::default());
         if let Some(lineage) = self.complete_log(number).filter(|_| last > 0) {
-            book.starts = Starts::stored(lineage, last, head);
+            book.starts = TermStarts::stored(lineage, last, head);
         }
         book
     }

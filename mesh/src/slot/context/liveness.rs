@@ -14,9 +14,9 @@ use std::{
 use crate::{LANES, MemberState, NodeId, Table, View, wire::triple::Life};
 
 /// A peer counts as reachable, and may join a replica set, for this long after its last message.
-pub(crate) const HEARD: Duration = Duration::from_millis(700);
+pub(crate) const REACHABLE_WITHIN: Duration = Duration::from_millis(700);
 /// How long ownerless slots wait for peers that have not sent their terms yet.
-const COLD: Duration = Duration::from_secs(5);
+const TERMS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Cluster membership, links and failure detection, as one shard sees them.
 #[derive(Debug)]
@@ -105,14 +105,14 @@ impl Liveness {
 
     /// Restarts every failure timeout. After a pause of this node, the silence of its peers proves nothing.
     pub(super) fn reset_timeouts(&mut self, now: Instant) {
-        self.last_seen.values_mut().for_each(|heard| *heard = now);
+        self.last_seen.values_mut().for_each(|reachable| *reachable = now);
     }
 
     /// Handles a peer's end marker: one of its shards has sent all its terms in that lane.
     pub(crate) fn handle_terms_sent(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant) {
-        let (told, shards) = self.terms_received.entry(from).or_default();
+        let (terms_received, shards) = self.terms_received.entry(from).or_default();
         *shards = of;
-        told.insert((shard, lane));
+        terms_received.insert((shard, lane));
         self.update_settled(now);
     }
 
@@ -123,16 +123,16 @@ impl Liveness {
         self.starting_up &= now < since + self.startup;
         let others: Vec<NodeId> =
             self.members.keys().chain(self.leaving.keys()).copied().filter(|node| *node != me).collect();
-        let told = others.iter().all(|node| self.has_sent_terms(*node));
+        let terms_received = others.iter().all(|node| self.has_sent_terms(*node));
         // A linked node that is not in the view yet could open the same slots as this node.
-        let strangers = self.starting_up && self.links.keys().any(|node| !others.contains(node));
-        if told && !strangers && (!others.is_empty() || !self.starting_up) {
+        let has_unlisted_peers = self.starting_up && self.links.keys().any(|node| !others.contains(node));
+        if terms_received && !has_unlisted_peers && (!others.is_empty() || !self.starting_up) {
             self.unsettled_since = None;
             self.settled = true;
             return;
         }
         let since = *self.unsettled_since.get_or_insert(now);
-        self.settled = !self.starting_up && since + COLD <= now;
+        self.settled = !self.starting_up && since + TERMS_TIMEOUT <= now;
     }
 
     pub(crate) fn table(&self) -> Option<&Arc<Table>> {
@@ -154,13 +154,13 @@ impl Liveness {
     }
 
     /// Whether a link leads to exactly this incarnation.
-    pub(crate) fn reaches(&self, life: Life) -> bool {
-        self.links.get(&life.node) == Some(&life.generation)
+    pub(crate) fn reaches(&self, incarnation: Life) -> bool {
+        self.links.get(&incarnation.node) == Some(&incarnation.generation)
     }
 
     /// Whether this incarnation is in the ring of the latest view.
-    pub(crate) fn is_member(&self, life: Life) -> bool {
-        self.members.get(&life.node) == Some(&life.generation)
+    pub(crate) fn is_member(&self, incarnation: Life) -> bool {
+        self.members.get(&incarnation.node) == Some(&incarnation.generation)
     }
 
     /// The incarnation of `node`, if that node is in the cluster but outside the ring.
@@ -168,9 +168,9 @@ impl Liveness {
         self.leaving.get(&node).map(|generation| Life { node, generation: *generation })
     }
 
-    /// Whether a frame or heartbeat arrived from `node` within [`HEARD`].
+    /// Whether a frame or heartbeat arrived from `node` within [`REACHABLE_WITHIN`].
     pub(crate) fn is_responsive(&self, node: NodeId, now: Instant) -> bool {
-        self.last_seen.get(&node).is_some_and(|at| *at + HEARD > now)
+        self.last_seen.get(&node).is_some_and(|at| *at + REACHABLE_WITHIN > now)
     }
 
     /// The node's current generation; `None` if the node is not in the cluster.
@@ -180,17 +180,17 @@ impl Liveness {
     }
 
     /// Whether the incarnation is dead: its node has restarted or is no longer in the cluster.
-    pub(crate) fn is_gone(&self, life: Life) -> bool {
-        if life.node == self.me.node {
-            return life.generation != self.me.generation;
+    pub(crate) fn is_gone(&self, incarnation: Life) -> bool {
+        if incarnation.node == self.me.node {
+            return incarnation.generation != self.me.generation;
         }
         // A node that has just started may not know all its peers yet.
-        self.generation(life.node).map_or(!self.starting_up, |known| known > life.generation)
+        self.generation(incarnation.node).map_or(!self.starting_up, |known| known > incarnation.generation)
     }
 
     /// Whether the incarnation is dead or has sent nothing for the duration `long`.
-    pub(crate) fn is_silent(&self, life: Life, long: Duration, now: Instant) -> bool {
-        self.is_gone(life) || self.last_seen.get(&life.node).is_none_or(|at| *at + long <= now)
+    pub(crate) fn is_silent(&self, incarnation: Life, long: Duration, now: Instant) -> bool {
+        self.is_gone(incarnation) || self.last_seen.get(&incarnation.node).is_none_or(|at| *at + long <= now)
     }
 
     /// The reachable members that may join the slot's replica set, with the ring's choices first.
@@ -202,12 +202,12 @@ impl Liveness {
                 nodes.push(node);
             }
         }
-        let lives = nodes.into_iter().filter_map(|node| {
-            let life = self.linked_incarnation(node)?;
-            let heard = self.members.contains_key(&node) && !self.is_silent(life, HEARD, now);
-            heard.then_some(life)
+        let incarnations = nodes.into_iter().filter_map(|node| {
+            let incarnation = self.linked_incarnation(node)?;
+            let reachable = self.members.contains_key(&node) && !self.is_silent(incarnation, REACHABLE_WITHIN, now);
+            reachable.then_some(incarnation)
         });
-        lives.collect()
+        incarnations.collect()
     }
 
     /// Whether this node is draining and no other member is reachable, as when the whole cluster shuts down. Then no
@@ -221,7 +221,9 @@ impl Liveness {
     }
 
     pub(crate) fn has_sent_terms(&self, node: NodeId) -> bool {
-        let complete = |(told, of): &(BTreeSet<(u8, u8)>, u8)| told.len() >= usize::from(*of) * usize::from(LANES);
+        let complete = |(terms_received, of): &(BTreeSet<(u8, u8)>, u8)| {
+            terms_received.len() >= usize::from(*of) * usize::from(LANES)
+        };
         self.terms_received.get(&node).is_some_and(complete)
     }
 

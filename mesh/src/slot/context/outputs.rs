@@ -19,7 +19,7 @@ use crate::{
     room::RoomKey,
     slot::{
         Answer, Ask, Effect, Output, Stamp,
-        log::{Book, Shards},
+        log::{Shards, SlotLog},
     },
     wire::message::Frame,
 };
@@ -160,8 +160,8 @@ impl Outputs {
 
     /// Notifies the local members of `room` of a gap. A namespace-wide room (with an empty name) carries only volatile
     /// frames, so it never has a gap.
-    pub(crate) fn notify_gap(&mut self, book: &Book, room: &RoomKey) {
-        let facts = book.facts(room);
+    pub(crate) fn notify_gap(&mut self, book: &SlotLog, room: &RoomKey) {
+        let facts = book.room_state(room);
         let shards = book.rooms.get(room).map(|room| room.shards).unwrap_or_default();
         self.notify_gap_at(room, shards, Stamp { lineage: facts.lineage, n: facts.head });
     }

@@ -8,7 +8,7 @@
 //! Invariants:
 //! - Waiting changes when a frame is sent, never which frames are sent or their order within a slot.
 //! - Waiting slots take turns.
-//! - One slow node cannot stall a room. A slot stops waiting for a lane that has been congested for [`PATIENCE`], and
+//! - One slow node cannot stall a room. A slot stops waiting for a lane that has been congested for [`CONGESTION_TIMEOUT`], and
 //!   no frame waits longer than [`AGE_MAX_MS`]. The lane then overflows, and the slow node fetches what it missed.
 
 use std::{
@@ -16,23 +16,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{LANE_SOFT_BYTES, LANE_SPARE_BYTES, LANES, NodeId, slot::log::Book};
+use crate::{LANE_SOFT_BYTES, LANE_SPARE_BYTES, LANES, NodeId, slot::log::SlotLog};
 
 /// A slot is hot while more than this many of its bytes are waiting.
 const HOT_BYTES: usize = 64 * 1024;
 /// A lane with this backlog is congested. It takes no frames of hot slots, and still has spare capacity for volatile
 /// messages.
-const LONG_BYTES: usize = LANE_SPARE_BYTES / 2;
+const CONGESTED_BYTES: usize = LANE_SPARE_BYTES / 2;
 /// A lane with this backlog takes no frames of any slot. The other half is reserved for the last accepted frame and for
 /// messages that never wait: replies and presence.
-const MOST_BYTES: usize = LANE_SOFT_BYTES / 2;
+const FULL_BYTES: usize = LANE_SOFT_BYTES / 2;
 /// How long a lane may be continuously congested before slots stop waiting for it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONGESTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// A frame of this age no longer waits for a lane. A slow node must not delay a room until its publishers time out
 /// (`Limits::patience`).
 const AGE_MAX_MS: u64 = 3_000;
 /// How often the lanes are polled while a slot is waiting.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The backlog of each lane, and the slots that wait for capacity.
 #[derive(Debug, Default)]
@@ -41,8 +41,8 @@ pub(crate) struct Pace {
     lanes: BTreeMap<(NodeId, u8), Backlog>,
     /// The waiting slots, each with the number of the last poll at which it could send.
     waiting: BTreeMap<u16, u64>,
-    looks: u64,
-    look_at: Option<Instant>,
+    polls: u64,
+    poll_at: Option<Instant>,
     /// Lanes that dropped frames. Their peers must be notified so that they subscribe again.
     resync: BTreeSet<(NodeId, u8)>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Pace {
 struct Backlog {
     /// The bytes queued by all shards at the last poll, plus those that this shard has sent since.
     bytes: usize,
-    long_since: Option<Instant>,
+    congested_since: Option<Instant>,
     given_up: bool,
 }
 
@@ -64,7 +64,7 @@ impl Pace {
     /// The bytes that the lane to `node` accepts from a slot that has `waiting` bytes queued. A frame of any size fits
     /// unless this is 0.
     pub(crate) fn space(&self, node: NodeId, slot: u16, waiting: usize) -> usize {
-        let most = if waiting > HOT_BYTES { LONG_BYTES } else { MOST_BYTES };
+        let most = if waiting > HOT_BYTES { CONGESTED_BYTES } else { FULL_BYTES };
         match self.lanes.get(&(node, lane_of(slot))) {
             Some(backlog) if backlog.given_up => usize::MAX,
             Some(backlog) => most.saturating_sub(backlog.bytes),
@@ -74,25 +74,25 @@ impl Pace {
 
     /// Whether the lane to `node` takes a frame that must not be dropped, however long the lane has been full.
     pub(crate) fn has_room(&self, node: NodeId, slot: u16) -> bool {
-        self.lanes.get(&(node, lane_of(slot))).is_none_or(|backlog| backlog.bytes < MOST_BYTES)
+        self.lanes.get(&(node, lane_of(slot))).is_none_or(|backlog| backlog.bytes < FULL_BYTES)
     }
 
     /// Registers a slot as waiting for lane capacity.
     pub(crate) fn wait(&mut self, slot: u16) {
-        self.waiting.entry(slot).or_insert(self.looks);
+        self.waiting.entry(slot).or_insert(self.polls);
     }
 
     /// When the lanes must be polled again.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.look_at
+        self.poll_at
     }
 
     /// Whether the first frame of the tail may be committed: its offset is at most `upto`, and every subscriber's lane
     /// has capacity or the wait has timed out.
-    pub(crate) fn may_commit(&mut self, number: u16, book: &Book, upto: u64, now_ms: u64) -> bool {
-        let Some(next) = book.tail.front().filter(|next| next.frame.n <= upto) else { return false };
-        let mut nodes = book.rooms.get(&next.frame.room).into_iter().flat_map(|room| &room.nodes);
-        let fits = nodes.all(|node| self.space(*node, number, book.tail_bytes()) > 0);
+    pub(crate) fn may_commit(&mut self, number: u16, slot_log: &SlotLog, upto: u64, now_ms: u64) -> bool {
+        let Some(next) = slot_log.tail.front().filter(|next| next.frame.n <= upto) else { return false };
+        let mut nodes = slot_log.rooms.get(&next.frame.room).into_iter().flat_map(|room| &room.nodes);
+        let fits = nodes.all(|node| self.space(*node, number, slot_log.tail_bytes()) > 0);
         let may = fits || now_ms.saturating_sub(next.frame.time_ms) >= AGE_MAX_MS;
         if !may {
             self.wait(number);
@@ -105,11 +105,12 @@ impl Pace {
     pub(crate) fn begin_round(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant) -> Vec<(u16, u64)> {
         self.lanes.retain(|(node, lane), backlog| {
             backlog.bytes = queued(*node, *lane);
-            backlog.long_since = (backlog.bytes >= LONG_BYTES).then(|| backlog.long_since.unwrap_or(now));
-            backlog.given_up = backlog.long_since.is_some_and(|since| since + PATIENCE <= now);
+            backlog.congested_since =
+                (backlog.bytes >= CONGESTED_BYTES).then(|| backlog.congested_since.unwrap_or(now));
+            backlog.given_up = backlog.congested_since.is_some_and(|since| since + CONGESTION_TIMEOUT <= now);
             backlog.bytes > 0
         });
-        self.looks += 1;
+        self.polls += 1;
         let mut turns: Vec<(u16, u64)> = std::mem::take(&mut self.waiting).into_iter().collect();
         turns.sort_by_key(|(_, served)| *served);
         turns
@@ -117,12 +118,12 @@ impl Pace {
 
     /// A slot that could send nothing in this round keeps its place in the queue.
     pub(crate) fn keep_turn(&mut self, slot: u16, served: u64) {
-        self.waiting.entry(slot).and_modify(|look| *look = served);
+        self.waiting.entry(slot).and_modify(|poll| *poll = served);
     }
 
     /// Schedules another round if slots are still waiting.
     pub(crate) fn end_round(&mut self, now: Instant) {
-        self.look_at = (!self.waiting.is_empty()).then(|| now + LOOK);
+        self.poll_at = (!self.waiting.is_empty()).then(|| now + POLL_INTERVAL);
     }
 
     /// The number of slots that wait for space.

@@ -12,34 +12,34 @@ const MERGE_BITS: u32 = 32;
 
 /// The purpose of a store scan, which determines where its result goes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Scanner {
+pub(crate) enum ScanPurpose {
     /// Serves a replica's backfill request: the driver's id for the request, and the slot.
     Peer(u64, u16),
     /// This node sends its frames of the slot to the owner of another epoch.
     Merge(u16),
     /// This node starts an epoch and must recognize the publishes that it already has.
-    Recall(u16),
+    Recovery(u16),
 }
 
 /// The running scans of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Scans {
     /// By the id of their `Output::Scan`.
-    running: HashMap<u64, Scanner>,
+    running: HashMap<u64, ScanPurpose>,
     /// The number of merges that this process has started.
     merges: u64,
 }
 
 impl Scans {
     /// Requests the page of a slot that follows the cursor `after`.
-    pub(crate) fn start(&mut self, slot: u16, after: u64, scanner: Scanner, outputs: &mut Outputs) {
+    pub(crate) fn start(&mut self, slot: u16, after: u64, purpose: ScanPurpose, outputs: &mut Outputs) {
         let scan = outputs.next_id();
-        self.running.insert(scan, scanner);
+        self.running.insert(scan, purpose);
         outputs.push_back(Output::Scan { scan, slot, after });
     }
 
     /// Takes the purpose of a scan that the store has answered; `None` if the scan was cancelled.
-    pub(crate) fn finish(&mut self, scan: u64) -> Option<Scanner> {
+    pub(crate) fn finish(&mut self, scan: u64) -> Option<ScanPurpose> {
         self.running.remove(&scan)
     }
 
@@ -49,7 +49,7 @@ impl Scans {
 
     /// Allocates an unused range of `oseq` for a new merge, and cancels the slot's scans for earlier merges.
     pub(crate) fn merge_base(&mut self, number: u16) -> u64 {
-        self.running.retain(|_, scanner| !matches!(scanner, Scanner::Merge(slot) if *slot == number));
+        self.running.retain(|_, purpose| !matches!(purpose, ScanPurpose::Merge(slot) if *slot == number));
         self.merges += 1;
         self.merges << MERGE_BITS
     }

@@ -10,9 +10,9 @@ use std::{
 /// The interval between checks of the slots' terms.
 const TICK: Duration = Duration::from_millis(100);
 /// The heartbeat interval.
-const BEAT: Duration = Duration::from_millis(250);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A longer interval between two ticks means that this node was paused.
-const LATE: Duration = Duration::from_millis(500);
+const LATE_TICK: Duration = Duration::from_millis(500);
 /// The interval between retries for a slot with pending work.
 pub(crate) const RETRY: Duration = Duration::from_millis(250);
 /// How often a share of the slots is swept.
@@ -87,9 +87,9 @@ impl Timers {
         self.ticked = Some(now);
         let heartbeat_due = self.heartbeat_at.is_none_or(|at| at <= now);
         if heartbeat_due {
-            self.heartbeat_at = Some(now + BEAT);
+            self.heartbeat_at = Some(now + HEARTBEAT_INTERVAL);
         }
-        Some(Tick { is_late: before + LATE < now, heartbeat_due })
+        Some(Tick { is_late: before + LATE_TICK < now, heartbeat_due })
     }
 
     pub(crate) fn end_tick(&mut self) {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{
     moves::REPLICA_SILENT,
-    term_state::{Hole, Role, Source},
+    term_state::{BackfillStep, Role, Source},
     terms::{Terms, Transition},
 };
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 /// The replica starts a failover when the owner has been silent for this long, like Raft's election timeout.
 const OWNER_SILENT: Duration = Duration::from_secs(1);
 /// How long a node waits for a vote before it starts a new epoch.
-const VOTE_PATIENCE: Duration = Duration::from_secs(5);
+const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replica that cannot complete its copy or get a vote starts a new epoch when the owner has been silent for this
 /// long. This is shorter than `Limits::patience`, so waiting requests do not time out first.
 const OWNER_LOST: Duration = Duration::from_secs(4);
@@ -37,26 +37,26 @@ pub(crate) fn check_owner(
     now: Instant,
     cx: &mut Context,
 ) -> Transition {
-    let other = terms.rival(number).map(|foreign| foreign.triple.owner);
-    let Some(seat) = terms.get_mut(number) else { return Transition::Stay };
-    let (term, voted) = (seat.term, seat.voted);
-    if let Some(merge) = seat.lead_mut().and_then(|lead| lead.merge.as_mut()) {
+    let other = terms.rival(number).map(|rival| rival.triple.owner);
+    let Some(state) = terms.get_mut(number) else { return Transition::Stay };
+    let (term, voted) = (state.term, state.voted);
+    if let Some(merge) = state.as_owner_mut().and_then(|owner_state| owner_state.merge.as_mut()) {
         return if merge.retry(number, cx) { Transition::ContinueMerge } else { Transition::AbortMerge };
     }
-    let Some(lead) = seat.lead_mut() else { return Transition::Stay };
+    let Some(owner_state) = state.as_owner_mut() else { return Transition::Stay };
     // While the lane is full, the frames may still be in it.
     let has_room = term.triple.replica.is_some_and(|replica| cx.pace.has_room(replica.node, number));
-    let resends = has_room && lead.is_resend_due();
-    let unconfirmed =
-        (term.triple.replica.is_some() && lead.acked.is_none()) || (term.triple.witness.is_some() && !lead.witness_met);
-    let replica_unconfirmed = term.triple.replica.is_some() && lead.acked.is_none();
-    lead.unmet_since = replica_unconfirmed.then(|| lead.unmet_since.unwrap_or(now));
-    let unmet_since = lead.unmet_since;
+    let resends = has_room && owner_state.is_resend_due();
+    let unconfirmed = (term.triple.replica.is_some() && owner_state.acked.is_none())
+        || (term.triple.witness.is_some() && !owner_state.witness_confirmed);
+    let replica_unconfirmed = term.triple.replica.is_some() && owner_state.acked.is_none();
+    owner_state.unconfirmed_since = replica_unconfirmed.then(|| owner_state.unconfirmed_since.unwrap_or(now));
+    let unconfirmed_since = owner_state.unconfirmed_since;
 
     // If two nodes opened the slot at once, each with the other as its replica, no ack will come, so wait less.
-    let is_apart = term.triple.replica.is_some_and(|replica| lead.is_apart(replica, now));
-    let timeout = if other == term.triple.replica || is_apart { REPLICA_SILENT } else { VOTE_PATIENCE };
-    if (other.is_some() || is_apart) && unmet_since.is_some_and(|since| since + timeout <= now) {
+    let in_other_epoch = term.triple.replica.is_some_and(|replica| owner_state.is_in_other_epoch(replica, now));
+    let timeout = if other == term.triple.replica || in_other_epoch { REPLICA_SILENT } else { VOTE_TIMEOUT };
+    if (other.is_some() || in_other_epoch) && unconfirmed_since.is_some_and(|since| since + timeout <= now) {
         // The rest of the replica set is in the other epoch by now.
         return Transition::NewLineage;
     }
@@ -72,8 +72,9 @@ pub(crate) fn check_owner(
         accept_store_loss(number, slots, cx);
     }
     if let Some((_, since)) = voted {
-        let no_voter_left = term.triple.members().all(|life| life == cx.me() || cx.liveness.is_gone(life));
-        if no_voter_left || since + VOTE_PATIENCE <= now {
+        let no_voter_left =
+            term.triple.members().all(|incarnation| incarnation == cx.me() || cx.liveness.is_gone(incarnation));
+        if no_voter_left || since + VOTE_TIMEOUT <= now {
             return Transition::NewLineage;
         }
         terms.request_votes(number, cx);
@@ -81,7 +82,7 @@ pub(crate) fn check_owner(
     }
     terms.negotiate_merge(number, cx);
     // Check whether any other member is left to vote.
-    let silent = |life: Life| life == cx.me() || cx.liveness.is_silent(life, VOTE_PATIENCE, now);
+    let silent = |incarnation: Life| incarnation == cx.me() || cx.liveness.is_silent(incarnation, VOTE_TIMEOUT, now);
     if term.triple.quorum() > 1 && term.triple.members().all(silent) {
         return Transition::NewLineage;
     }
@@ -97,10 +98,10 @@ pub(crate) fn check_replica(
     now: Instant,
     cx: &mut Context,
 ) -> Transition {
-    let Some(seat) = terms.get_mut(number) else { return Transition::Stay };
-    let Role::Copies(copy) = &mut seat.role else { return Transition::Stay };
-    let (term, voted, whole) = (seat.term, seat.voted, copy.whole);
-    let from_witness = copy.source == Source::Witness && copy.hole != Hole::Closed;
+    let Some(state) = terms.get_mut(number) else { return Transition::Stay };
+    let Role::Replica(copy) = &mut state.role else { return Transition::Stay };
+    let (term, voted, complete) = (state.term, state.voted, copy.complete);
+    let from_witness = copy.source == Source::Witness && copy.step != BackfillStep::Done;
     if std::mem::take(&mut copy.ack_lost) || cx.timers.every(ACK_TICKS, number) {
         cx.outputs.schedule(Due::Ack, number);
     }
@@ -123,10 +124,10 @@ pub(crate) fn check_replica(
         }
         return Transition::Stay;
     }
-    let may_complete = whole || recover_from_witness(number, terms, backfill, now, cx);
+    let may_complete = complete || recover_from_witness(number, terms, backfill, now, cx);
     let cannot_take_over = !may_complete || witness.is_none_or(|witness| cx.liveness.is_gone(witness));
     let owner_lost = cx.liveness.is_silent(owner, OWNER_LOST, now);
-    let vote_timed_out = voted.is_some_and(|(_, since)| since + VOTE_PATIENCE <= now);
+    let vote_timed_out = voted.is_some_and(|(_, since)| since + VOTE_TIMEOUT <= now);
     if (cannot_take_over && owner_lost) || vote_timed_out {
         return Transition::NewLineage;
     }
@@ -134,12 +135,12 @@ pub(crate) fn check_replica(
         terms.request_votes(number, cx);
         return Transition::Stay;
     }
-    if whole {
+    if complete {
         let others = cx.liveness.candidates(number, now);
-        let others = || others.iter().copied().filter(|life| *life != owner);
+        let others = || others.iter().copied().filter(|incarnation| *incarnation != owner);
         // Prefer the witness as the new replica: its vote proves that it is alive.
         let replica = witness.filter(|witness| !cx.liveness.is_gone(*witness)).or_else(|| others().next());
-        let spare = others().find(|life| Some(*life) != replica);
+        let spare = others().find(|incarnation| Some(*incarnation) != replica);
         return terms.propose(number, Triple { owner: cx.me(), replica, witness: spare }, now, cx);
     }
     Transition::Stay
@@ -154,21 +155,21 @@ fn recover_from_witness(
     now: Instant,
     cx: &mut Context,
 ) -> bool {
-    let Some(seat) = terms.get(number) else { return false };
-    let Role::Copies(copy) = &seat.role else { return false };
-    let (Triple { owner, witness, .. }, met, source) = (seat.term.triple, copy.met, copy.source);
-    let lacks = copy.hole != Hole::Closed;
-    let Some(witness) = witness.filter(|witness| !cx.liveness.is_silent(*witness, VOTE_PATIENCE, now)) else {
+    let Some(state) = terms.get(number) else { return false };
+    let Role::Replica(copy) = &state.role else { return false };
+    let (Triple { owner, witness, .. }, contacted, source) = (state.term.triple, copy.contacted, copy.source);
+    let lacks = copy.step != BackfillStep::Done;
+    let Some(witness) = witness.filter(|witness| !cx.liveness.is_silent(*witness, VOTE_TIMEOUT, now)) else {
         return false;
     };
-    if !met {
+    if !contacted {
         // Nothing was or will be committed in this term, so the witness can take over with its copy.
         let others = cx.liveness.candidates(number, now);
-        let spare = others.into_iter().find(|life| *life != owner && *life != witness);
+        let spare = others.into_iter().find(|incarnation| *incarnation != owner && *incarnation != witness);
         // A term with a witness needs a second vote, so this node enters no term yet.
         let _ = terms.propose(number, Triple { owner: witness, replica: Some(cx.me()), witness: spare }, now, cx);
     } else if lacks && source == Source::Owner {
         backfill.switch_source(number, Source::Witness, terms);
     }
-    !met || (lacks && source != Source::Nobody)
+    !contacted || (lacks && source != Source::Unavailable)
 }

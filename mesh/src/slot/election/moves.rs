@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    term_state::{Lead, Seat},
+    term_state::{OwnerState, TermState},
     terms::Terms,
 };
 use crate::{
@@ -37,12 +37,12 @@ pub(crate) struct Moves {
 impl Moves {
     /// Recounts the running moves, once per tick. The tick then adds the slots that still wait.
     pub(crate) fn recount(&mut self, terms: &Terms) {
-        let is_running = |seat: &Seat| {
-            let replica = seat.term.triple.replica;
-            let replaces = seat.voted.is_some_and(|(next, _)| next.triple.replica != replica);
-            seat.lead().is_some_and(|lead| replaces || (replica.is_some() && !lead.copied))
+        let is_running = |state: &TermState| {
+            let replica = state.term.triple.replica;
+            let replaces = state.voted.is_some_and(|(next, _)| next.triple.replica != replica);
+            state.as_owner().is_some_and(|owner_state| replaces || (replica.is_some() && !owner_state.replica_in_sync))
         };
-        self.running = terms.iter().filter(|(_, seat)| is_running(seat)).map(|(number, _)| *number).collect();
+        self.running = terms.iter().filter(|(_, state)| is_running(state)).map(|(number, _)| *number).collect();
         self.waiting.clear();
     }
 
@@ -72,8 +72,8 @@ impl Moves {
         cx: &Context,
     ) -> Option<Triple> {
         match wanted_change(number, terms, now, cx)? {
-            Change::Now(triple) => Some(triple),
-            Change::Planned(triple) => self.admit(number).then_some(triple),
+            Change::Now(replica_set) => Some(replica_set),
+            Change::Planned(replica_set) => self.admit(number).then_some(replica_set),
         }
     }
 }
@@ -88,55 +88,60 @@ enum Change {
 }
 
 /// The replica set in which owner and replica have changed places, if the replica is ready to be the owner.
-fn handed_over(lead: &Lead, Triple { owner, replica, witness }: Triple) -> Option<Triple> {
-    let is_ready = lead.copied && !lead.recalls && lead.unasked.is_none() && lead.acked.is_some();
+fn handed_over(owner_state: &OwnerState, Triple { owner, replica, witness }: Triple) -> Option<Triple> {
+    let is_ready = owner_state.replica_in_sync
+        && !owner_state.scanning_disk
+        && owner_state.missing_quorum.is_none()
+        && owner_state.acked.is_some();
     let successor = replica.filter(|_| is_ready)?;
     Some(Triple { owner: successor, replica: Some(owner), witness: witness.filter(|witness| *witness != successor) })
 }
 
 /// The replica set that the owner should propose, if it differs from the current one.
 fn wanted_change(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Option<Change> {
-    let seat = terms.get(number)?;
-    let (lead, triple @ Triple { owner, replica, witness }) = (seat.lead()?, seat.term.triple);
+    let state = terms.get(number)?;
+    let (owner_state, replica_set @ Triple { owner, replica, witness }) = (state.as_owner()?, state.term.triple);
     if terms.rival(number).is_some() || (replica.is_none() && !cx.liveness.is_settled()) {
         // Recruit no members while a competing epoch exists or may exist, because that epoch may win the merge.
         return None;
     }
     let mut others = cx.liveness.candidates(number, now);
-    others.retain(|life| !lead.is_apart(*life, now));
-    let is_lost = |replica: &Life| lead.deserted || cx.liveness.is_silent(*replica, REPLICA_SILENT, now);
+    others.retain(|incarnation| !owner_state.is_in_other_epoch(*incarnation, now));
+    let is_lost = |replica: &Life| owner_state.deserted || cx.liveness.is_silent(*replica, REPLICA_SILENT, now);
     let Some(replica) = replica.filter(|replica| !is_lost(replica) && can_store(*replica, cx)) else {
-        return with_new_replica(triple, replica.is_some_and(|replica| is_lost(&replica)), &others, cx)
+        return with_new_replica(replica_set, replica.is_some_and(|replica| is_lost(&replica)), &others, cx)
             .map(Change::Now);
     };
     if witness.is_none_or(|witness| cx.liveness.is_silent(witness, WITNESS_SILENT, now))
-        && let Some(spare) = others.iter().copied().find(|life| *life != replica && Some(*life) != witness)
+        && let Some(spare) =
+            others.iter().copied().find(|incarnation| *incarnation != replica && Some(*incarnation) != witness)
     {
         return Some(Change::Now(Triple { owner, replica: Some(replica), witness: Some(spare) }));
     }
     if cx.stores.has_failed() || !cx.disk.is_complete(number) {
-        return handed_over(lead, triple).map(Change::Now);
+        return handed_over(owner_state, replica_set).map(Change::Now);
     }
-    if !lead.copied && cx.liveness.is_member(replica) {
+    if !owner_state.replica_in_sync && cx.liveness.is_member(replica) {
         return None;
     }
-    towards_ring(number, lead, (owner, replica, witness), &others, now, cx)
+    towards_ring(number, owner_state, (owner, replica, witness), &others, now, cx)
 }
 
 /// The replica set that replaces a replica that is missing, is `lost`, or has a failed store.
-fn with_new_replica(triple: Triple, lost: bool, others: &[Life], cx: &Context) -> Option<Triple> {
-    let Triple { owner, replica, witness } = triple;
+fn with_new_replica(replica_set: Triple, lost: bool, others: &[Life], cx: &Context) -> Option<Triple> {
+    let Triple { owner, replica, witness } = replica_set;
     let in_order = || {
-        let others = others.iter().copied().filter(|life| Some(*life) != replica);
-        others.clone().filter(|life| Some(*life) == witness).chain(others)
+        let others = others.iter().copied().filter(|incarnation| Some(*incarnation) != replica);
+        others.clone().filter(|incarnation| Some(*incarnation) == witness).chain(others)
     };
     // A lost replica blocks the slot, so then a node with a failed store is better than none.
-    let Some(fresh) = in_order().find(|life| can_store(*life, cx)).or_else(|| in_order().next().filter(|_| lost))
+    let Some(fresh) =
+        in_order().find(|incarnation| can_store(*incarnation, cx)).or_else(|| in_order().next().filter(|_| lost))
     else {
         let goes_on_alone = replica.is_some() && !lost && !cx.stores.has_failed();
         return goes_on_alone.then_some(Triple { owner, replica: None, witness: None });
     };
-    let spare = in_order().find(|life| *life != fresh);
+    let spare = in_order().find(|incarnation| *incarnation != fresh);
     let previous = replica.filter(|replica| !cx.liveness.is_gone(*replica));
     Some(Triple { owner, replica: Some(fresh), witness: spare.or(previous) })
 }
@@ -145,27 +150,27 @@ fn with_new_replica(triple: Triple, lost: bool, others: &[Life], cx: &Context) -
 /// replica is in sync, or is leaving.
 fn towards_ring(
     number: u16,
-    lead: &Lead,
+    owner_state: &OwnerState,
     (owner, replica, witness): (Life, Life, Option<Life>),
     others: &[Life],
     now: Instant,
     cx: &Context,
 ) -> Option<Change> {
     let ring = cx.liveness.table()?.triple(number);
-    let life = |node: NodeId| others.iter().copied().find(|life| life.node == node);
+    let incarnation = |node: NodeId| others.iter().copied().find(|incarnation| incarnation.node == node);
     let holders = || ring.into_iter().flatten().filter(|node| !cx.stores.peer_has_failed(*node));
     let copied_to = |next: Life| Change::Planned(Triple { owner, replica: Some(next), witness: Some(replica) });
-    match holders().next().filter(|node| *node != owner.node).and_then(life) {
+    match holders().next().filter(|node| *node != owner.node).and_then(incarnation) {
         Some(first) if first == replica => {
-            let stays = lead.stays_until.is_some_and(|until| now < until);
-            return handed_over(lead, Triple { owner, replica: Some(replica), witness })
+            let stays = owner_state.stays_until.is_some_and(|until| now < until);
+            return handed_over(owner_state, Triple { owner, replica: Some(replica), witness })
                 .filter(|_| !stays)
                 .map(Change::Now);
         }
         Some(first) => return Some(copied_to(first)),
         None => {}
     }
-    match holders().find(|node| *node != owner.node).map(life) {
+    match holders().find(|node| *node != owner.node).map(incarnation) {
         Some(Some(second)) if second != replica => Some(copied_to(second)),
         // The only other node with a working store is leaving.
         None if cx.liveness.leaving(replica.node) == Some(replica) => {
@@ -173,12 +178,12 @@ fn towards_ring(
         }
         Some(_) | None => {
             let third = ring.into_iter().flatten().filter(|node| *node != owner.node && *node != replica.node);
-            let third = third.filter_map(life).next().filter(|third| Some(*third) != witness)?;
+            let third = third.filter_map(incarnation).next().filter(|third| Some(*third) != witness)?;
             Some(Change::Now(Triple { owner, replica: Some(replica), witness: Some(third) }))
         }
     }
 }
 
-fn can_store(life: Life, cx: &Context) -> bool {
-    !cx.stores.peer_has_failed(life.node)
+fn can_store(incarnation: Life, cx: &Context) -> bool {
+    !cx.stores.peer_has_failed(incarnation.node)
 }

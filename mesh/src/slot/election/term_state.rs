@@ -20,7 +20,7 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    slot::{log::Book, partition::Merge, pubsub::Queue, read::Early},
+    slot::{log::SlotLog, partition::Merge, pubsub::PublishQueue, read::DeferredRequest},
     wire::{
         message::Frame,
         triple::{Life, Term, TermId, Triple},
@@ -29,17 +29,17 @@ use crate::{
 
 /// How long a node's report that it is in another epoch stays valid. By then that epoch's owner has been reached or is
 /// known to be gone.
-const APART: Duration = Duration::from_secs(3);
+const OTHER_EPOCH_TTL: Duration = Duration::from_secs(3);
 
 /// A handover needs an empty tail. A slot whose tail is not empty for this many ticks pauses publishes until it is.
-const BUSY_LOOKS: u32 = 10;
+const BUSY_TICKS: u32 = 10;
 
 /// Ticks between two resends to a replica that acknowledges nothing. One that applies backpressure must not be flooded.
 const RESEND_TICKS: u32 = 10;
 
 /// This node's term, vote and role in one slot.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct TermState {
     pub(crate) term: Term,
     /// The next term that this node voted for in the current one, and when it voted.
     pub(crate) voted: Option<(Term, Instant)>,
@@ -50,33 +50,33 @@ pub(crate) struct Seat {
 #[derive(Debug)]
 pub(crate) enum Role {
     /// The owner. Its log is in `Slot::Owner`.
-    Leads(Lead),
+    Owner(OwnerState),
     /// The replica.
-    Copies(Copy),
+    Replica(ReplicaState),
     /// The witness, or a node outside the replica set. A witness that was the previous replica keeps its log until the
     /// new replica is in sync.
-    Watches(Option<Book>),
+    Observer(Option<SlotLog>),
 }
 
 /// The owner's replication state for one term.
 #[derive(Debug, Default)]
-pub(crate) struct Lead {
+pub(crate) struct OwnerState {
     /// The highest offset that the replica acked in this term, like Raft's `matchIndex`; `None` before its first ack.
     pub(crate) acked: Option<u64>,
     /// The replica is in sync: it has the whole log, and its store has confirmed the backfill.
-    pub(crate) copied: bool,
-    pub(crate) witness_met: bool,
+    pub(crate) replica_in_sync: bool,
+    pub(crate) witness_confirmed: bool,
     /// The replica considered this owner dead and proposed the witness as owner. It will not ack in this term any more.
     pub(crate) deserted: bool,
     /// A node that reported being in the replica set of another epoch, and when. It will not replicate for this one.
-    pub(crate) apart: Option<(Life, Instant)>,
+    pub(crate) in_other_epoch: Option<(Life, Instant)>,
     /// Frames up to this offset may have been committed in an earlier term, or in an epoch that was merged into this
     /// one.
     pub(crate) base: u64,
     /// Since when the owner has been waiting for the replica's first ack in this term.
-    pub(crate) unmet_since: Option<Instant>,
+    pub(crate) unconfirmed_since: Option<Instant>,
     /// The acked offset at the last tick. No progress since then suggests that a message was lost.
-    pub(crate) looked: Option<u64>,
+    pub(crate) acked_at_last_tick: Option<u64>,
     /// Consecutive ticks at which frames were waiting and none was acknowledged.
     pub(crate) stalled_ticks: u32,
     /// The lane to the replica may have dropped frames.
@@ -84,23 +84,23 @@ pub(crate) struct Lead {
     /// The highest offset sent to the replica.
     pub(crate) sent: u64,
     /// Consecutive ticks at which uncommitted frames delayed a handover.
-    pub(crate) busy_looks: u32,
+    pub(crate) busy_ticks: u32,
     /// After a takeover, the owner does not hand the slot to the ring's choice before this time. Otherwise the slot
     /// would move back and forth while views differ.
     pub(crate) stays_until: Option<Instant>,
     /// The owner refused a backfill request of this term's replica because its store had lost frames.
     pub(crate) refused_replica: bool,
     /// Local publishes that are held during a handover, a merge or a recovery scan.
-    pub(crate) held: Queue,
+    pub(crate) held: PublishQueue,
     /// Requests that are deferred until the inherited frames are committed.
-    pub(crate) early: Vec<Early>,
+    pub(crate) deferred: Vec<DeferredRequest>,
     /// The owner is scanning its disk to rebuild the deduplication state, and accepts no publishes or merges meanwhile.
-    pub(crate) recalls: bool,
+    pub(crate) scanning_disk: bool,
     /// In-memory frames of earlier epochs, to be merged into this epoch after the disk scan.
-    pub(crate) finds: Vec<Arc<Frame>>,
+    pub(crate) salvaged: Vec<Arc<Frame>>,
     /// With `Limits::needs_quorum`: the replica set of the previous epoch, until two of its members have joined this
     /// one.
-    pub(crate) unasked: Option<Triple>,
+    pub(crate) missing_quorum: Option<Triple>,
     /// The running merge of this epoch into another. The owner steps down when it completes.
     pub(crate) merge: Option<Merge>,
     /// The base `oseq` of this owner's merged frames; 0 before its first merge.
@@ -109,18 +109,18 @@ pub(crate) struct Lead {
 
 /// The replica's state for one term: its copy of the log and the progress of its backfill.
 #[derive(Debug)]
-pub(crate) struct Copy {
+pub(crate) struct ReplicaState {
     /// The replica's log. `None` if it has no usable one and the owner has not contacted it yet.
-    pub(crate) book: Option<Book>,
+    pub(crate) slot_log: Option<SlotLog>,
     /// The owner of this term has contacted the replica.
-    pub(crate) met: bool,
+    pub(crate) contacted: bool,
     /// The offset up to which frames may have been committed, as reported by the owner.
     pub(crate) base: u64,
-    pub(crate) hole: Hole,
+    pub(crate) step: BackfillStep,
     /// The boundary of the backfill: frames up to this offset arrive in pages, and later ones through replication.
     pub(crate) fence: u64,
     /// The copy holds every frame that was committed in this epoch, so it can take over.
-    pub(crate) whole: bool,
+    pub(crate) complete: bool,
     /// Whether the store has made the copy durable.
     pub(crate) durability: Durability,
     /// The node that serves the backfill pages.
@@ -128,11 +128,11 @@ pub(crate) struct Copy {
     /// The lane to the owner may have dropped the last acknowledgement.
     pub(crate) ack_lost: bool,
     /// The witness knows that this copy is in sync.
-    pub(crate) told: bool,
+    pub(crate) witness_notified: bool,
     /// The (epoch, offset) pairs on the owner's disk, collected to find the frames that only this disk has.
-    pub(crate) places: HashSet<(u64, u64)>,
+    pub(crate) positions: HashSet<(u64, u64)>,
     /// The running merge of the frames that only this disk has into the owner's log.
-    pub(crate) brings: Option<Box<Merge>>,
+    pub(crate) merge: Option<Box<Merge>>,
 }
 
 /// Whether a replica's store has confirmed all that the replica had when its backfill ended.
@@ -154,82 +154,82 @@ pub(crate) enum Source {
     /// The witness, which may be the previous replica. Used when the owner is silent or cannot read its store.
     Witness,
     /// No source is left: the witness has no copy either.
-    Nobody,
+    Unavailable,
 }
 
 /// The current step of a backfill, or of reconciling a disk with the owner's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Hole {
+pub(crate) enum BackfillStep {
     /// Not a replica: request the owner's term history, to learn which frames it has of each epoch.
     Starts,
     /// Not a replica: check whether the owner's replica is in sync, so that this disk can drop the slot.
-    Replicated,
+    CheckReplica,
     /// Fetch the rooms after this key. The frames on disk follow.
     Rooms(Bytes),
     /// List the owner's stored frames from this cursor, to find the old frames that only this disk has.
-    Compared(u64),
+    Compare(u64),
     /// Send the owner the frames that only this disk has. No page is requested meanwhile.
-    Brought,
+    Merge,
     /// Fetch the stored frames from this cursor.
     Disk(u64),
     /// No frame is missing.
-    Closed,
+    Done,
 }
 
-impl Seat {
-    pub(crate) fn new(term: Term, role: Role) -> Seat {
-        Seat { term, voted: None, role }
+impl TermState {
+    pub(crate) fn new(term: Term, role: Role) -> TermState {
+        TermState { term, voted: None, role }
     }
 
     /// The owner's state if this node is the owner, even during a handover or a merge.
-    pub(crate) fn lead(&self) -> Option<&Lead> {
+    pub(crate) fn as_owner(&self) -> Option<&OwnerState> {
         match &self.role {
-            Role::Leads(lead) => Some(lead),
-            Role::Copies(_) | Role::Watches(_) => None,
+            Role::Owner(owner_state) => Some(owner_state),
+            Role::Replica(_) | Role::Observer(_) => None,
         }
     }
 
-    pub(crate) fn lead_mut(&mut self) -> Option<&mut Lead> {
+    pub(crate) fn as_owner_mut(&mut self) -> Option<&mut OwnerState> {
         match &mut self.role {
-            Role::Leads(lead) => Some(lead),
-            Role::Copies(_) | Role::Watches(_) => None,
+            Role::Owner(owner_state) => Some(owner_state),
+            Role::Replica(_) | Role::Observer(_) => None,
         }
     }
 
-    pub(crate) fn copy_mut(&mut self) -> Option<&mut Copy> {
+    pub(crate) fn as_replica_mut(&mut self) -> Option<&mut ReplicaState> {
         match &mut self.role {
-            Role::Copies(copy) => Some(copy),
-            Role::Leads(_) | Role::Watches(_) => None,
+            Role::Replica(copy) => Some(copy),
+            Role::Owner(_) | Role::Observer(_) => None,
         }
     }
 
     /// This node's copy of another owner's log, if it has no holes.
-    pub(crate) fn kept(&self) -> Option<&Book> {
+    pub(crate) fn contiguous_copy(&self) -> Option<&SlotLog> {
         match &self.role {
-            Role::Copies(copy) => copy.book.as_ref().filter(|_| copy.hole == Hole::Closed),
-            Role::Watches(kept) => kept.as_ref(),
-            Role::Leads(_) => None,
+            Role::Replica(copy) => copy.slot_log.as_ref().filter(|_| copy.step == BackfillStep::Done),
+            Role::Observer(kept) => kept.as_ref(),
+            Role::Owner(_) => None,
         }
     }
 
     /// This node's copy of another owner's log, even if it has holes.
-    pub(crate) fn held_mut(&mut self) -> Option<&mut Book> {
+    pub(crate) fn any_copy_mut(&mut self) -> Option<&mut SlotLog> {
         match &mut self.role {
-            Role::Copies(copy) => copy.book.as_mut(),
-            Role::Watches(kept) => kept.as_mut(),
-            Role::Leads(_) => None,
+            Role::Replica(copy) => copy.slot_log.as_mut(),
+            Role::Observer(kept) => kept.as_mut(),
+            Role::Owner(_) => None,
         }
     }
 
     /// Whether this replica proposed the witness as owner, which it does only if the owner never contacted it. It
     /// ignores that owner from then on.
-    pub(crate) fn let_take_over(&self, me: Life) -> bool {
-        matches!(self.role, Role::Copies(_)) && self.voted.is_some_and(|(next, _)| next.triple.owner != me)
+    pub(crate) fn proposed_witness(&self, me: Life) -> bool {
+        matches!(self.role, Role::Replica(_)) && self.voted.is_some_and(|(next, _)| next.triple.owner != me)
     }
 
     /// Whether this owner proposed a term with another owner. It then neither assigns offsets nor commits.
     pub(super) fn is_handing_over(&self) -> bool {
-        self.lead().is_some() && self.voted.is_some_and(|(next, _)| next.triple.owner != self.term.triple.owner)
+        self.as_owner().is_some() && self.voted.is_some_and(|(next, _)| next.triple.owner != self.term.triple.owner)
     }
 
     /// When the handover started, if one is running.
@@ -239,12 +239,13 @@ impl Seat {
 
     /// Whether the owner accepts no publishes for now.
     pub(crate) fn is_closed(&self) -> bool {
-        self.gives_way() || self.lead().is_some_and(|lead| lead.busy_looks >= BUSY_LOOKS)
+        self.is_suspended() || self.as_owner().is_some_and(|owner_state| owner_state.busy_ticks >= BUSY_TICKS)
     }
 
     /// Whether the owner has stopped assigning offsets and committing, for a handover, a merge or a recovery scan.
-    pub(crate) fn gives_way(&self) -> bool {
-        self.is_handing_over() || self.lead().is_some_and(|lead| lead.merge.is_some() || lead.recalls)
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_handing_over()
+            || self.as_owner().is_some_and(|owner_state| owner_state.merge.is_some() || owner_state.scanning_disk)
     }
 
     /// Whether frames commit without a replica's ack.
@@ -255,76 +256,90 @@ impl Seat {
     /// Whether this epoch must refuse publishes because it has no quorum of the previous replica set. Nodes never
     /// return to an epoch that they left, so such a quorum proves that the previous epoch has ended.
     pub(crate) fn lacks_quorum(&self) -> bool {
-        let Some(old) = self.lead().and_then(|lead| lead.unasked) else { return false };
-        let here = |old: &Life| self.term.triple.members().any(|life| life.node == old.node);
+        let Some(old) = self.as_owner().and_then(|owner_state| owner_state.missing_quorum) else { return false };
+        let here = |old: &Life| self.term.triple.members().any(|incarnation| incarnation.node == old.node);
         self.term.triple.replica.is_none() || old.members().filter(here).count() < old.quorum()
     }
 }
 
-impl Lead {
+impl OwnerState {
     /// Whether the incarnation recently reported that it is in another epoch.
-    pub(super) fn is_apart(&self, life: Life, now: Instant) -> bool {
-        self.apart.is_some_and(|(apart, since)| apart == life && since + APART > now)
+    pub(super) fn is_in_other_epoch(&self, incarnation: Life, now: Instant) -> bool {
+        self.in_other_epoch
+            .is_some_and(|(in_other_epoch, since)| in_other_epoch == incarnation && since + OTHER_EPOCH_TTL > now)
     }
 
     /// Advances by one tick, and returns whether to send the unacknowledged frames again.
     pub(super) fn is_resend_due(&mut self) -> bool {
         let waits = self.sent > self.acked.unwrap_or(0);
-        let stands = std::mem::replace(&mut self.looked, self.acked) == self.acked;
+        let is_stalled = std::mem::replace(&mut self.acked_at_last_tick, self.acked) == self.acked;
         // A replica ignores frames until it has received the start of the term.
         let lost = std::mem::take(&mut self.frames_lost) || self.acked.is_none();
-        self.stalled_ticks = if waits && stands { self.stalled_ticks.wrapping_add(1) } else { 0 };
+        self.stalled_ticks = if waits && is_stalled { self.stalled_ticks.wrapping_add(1) } else { 0 };
         waits && (lost || self.stalled_ticks % RESEND_TICKS == 1)
     }
 
     /// The state for the same owner's next term, which no member has acked yet.
-    pub(crate) fn renewed(self) -> Lead {
-        let (acked, copied, witness_met, deserted) = (None, false, false, false);
-        Lead {
+    pub(crate) fn renewed(self) -> OwnerState {
+        let (acked, replica_in_sync, witness_confirmed, deserted) = (None, false, false, false);
+        OwnerState {
             acked,
-            copied,
-            witness_met,
+            replica_in_sync,
+            witness_confirmed,
             deserted,
-            unmet_since: None,
-            looked: None,
+            unconfirmed_since: None,
+            acked_at_last_tick: None,
             sent: 0,
-            busy_looks: 0,
+            busy_ticks: 0,
             refused_replica: false,
             ..self
         }
     }
 }
 
-impl Copy {
+impl ReplicaState {
     /// The state of a replica that the owner has not contacted yet, with the log that it held before, if any.
-    pub(crate) fn new(book: Option<Book>, whole: bool, (hole, fence): (Hole, u64)) -> Copy {
-        let (durability, source, places) = (Durability::Unknown, Source::Owner, HashSet::new());
-        let (met, ack_lost, told) = (false, false, false);
-        Copy { book, met, base: 0, hole, fence, whole, durability, source, ack_lost, told, places, brings: None }
+    pub(crate) fn new(slot_log: Option<SlotLog>, complete: bool, (step, fence): (BackfillStep, u64)) -> ReplicaState {
+        let (durability, source, positions) = (Durability::Unknown, Source::Owner, HashSet::new());
+        let (contacted, ack_lost, witness_notified) = (false, false, false);
+        ReplicaState {
+            slot_log,
+            contacted,
+            base: 0,
+            step,
+            fence,
+            complete,
+            durability,
+            source,
+            ack_lost,
+            witness_notified,
+            positions,
+            merge: None,
+        }
     }
 
     /// Whether the copy has the whole log and the store has confirmed it. A copy that is complete but unconfirmed can
     /// take over, but the cluster does not give up another copy for it.
     pub(crate) fn is_in_sync(&self) -> bool {
-        self.whole && self.hole == Hole::Closed && self.durability == Durability::Confirmed
+        self.complete && self.step == BackfillStep::Done && self.durability == Durability::Confirmed
     }
 
     /// Starts the backfill again from its first page.
     pub(crate) fn restart(&mut self) {
-        (self.hole, self.brings, self.durability) = (Hole::Rooms(Bytes::new()), None, Durability::Unknown);
+        (self.step, self.merge, self.durability) = (BackfillStep::Rooms(Bytes::new()), None, Durability::Unknown);
     }
 
     /// Marks the copy as complete once it has no holes and reaches the owner's base offset.
-    pub(crate) fn look(&mut self) {
-        let here = self.book.as_ref().is_some_and(|book| book.n >= self.base);
-        self.whole |= self.met && here && self.hole == Hole::Closed;
+    pub(crate) fn update_complete(&mut self) {
+        let here = self.slot_log.as_ref().is_some_and(|slot_log| slot_log.last_offset >= self.base);
+        self.complete |= self.contacted && here && self.step == BackfillStep::Done;
     }
 }
 
 impl Term {
     /// The first term of an epoch, which needs no vote.
-    pub(crate) fn first(id: TermId, triple: Triple) -> Term {
-        Term { id, parent: id, triple }
+    pub(crate) fn first(id: TermId, replica_set: Triple) -> Term {
+        Term { id, parent: id, triple: replica_set }
     }
 
     /// Whether this term's epoch wins a merge against the other's. The larger replica set wins, then the higher term

@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use super::term_state::{Copy, Lead, Role, Seat};
+use super::term_state::{OwnerState, ReplicaState, Role, TermState};
 use crate::{
     NodeId,
     slot::context::{Context, lane_of},
@@ -27,7 +27,7 @@ pub(crate) use votes::Previous;
 #[derive(Debug)]
 pub(crate) struct Terms {
     /// Per slot: the newest known term, and this node's vote and role in it.
-    states: BTreeMap<u16, Seat>,
+    states: BTreeMap<u16, TermState>,
     /// Per slot: the last term of each epoch that this node has left.
     left_epochs: BTreeMap<u16, VecDeque<TermId>>,
     /// Per slot: the term of a competing epoch, known until the two epochs merge.
@@ -70,11 +70,11 @@ impl Terms {
         }
     }
 
-    pub(crate) fn get(&self, number: u16) -> Option<&Seat> {
+    pub(crate) fn get(&self, number: u16) -> Option<&TermState> {
         self.states.get(&number)
     }
 
-    pub(crate) fn get_mut(&mut self, number: u16) -> Option<&mut Seat> {
+    pub(crate) fn get_mut(&mut self, number: u16) -> Option<&mut TermState> {
         self.states.get_mut(&number)
     }
 
@@ -86,7 +86,7 @@ impl Terms {
         self.states.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&u16, &Seat)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&u16, &TermState)> {
         self.states.iter()
     }
 
@@ -95,27 +95,27 @@ impl Terms {
     }
 
     /// The owner's state, if this node owns the slot.
-    pub(crate) fn as_owner(&self, number: u16) -> Option<&Lead> {
-        self.get(number)?.lead()
+    pub(crate) fn as_owner(&self, number: u16) -> Option<&OwnerState> {
+        self.get(number)?.as_owner()
     }
 
-    pub(crate) fn as_owner_mut(&mut self, number: u16) -> Option<&mut Lead> {
-        self.get_mut(number)?.lead_mut()
+    pub(crate) fn as_owner_mut(&mut self, number: u16) -> Option<&mut OwnerState> {
+        self.get_mut(number)?.as_owner_mut()
     }
 
     /// The owner's state of every slot that this node owns.
-    pub(crate) fn owned_mut(&mut self) -> impl Iterator<Item = &mut Lead> {
-        self.states.values_mut().filter_map(Seat::lead_mut)
+    pub(crate) fn owned_mut(&mut self) -> impl Iterator<Item = &mut OwnerState> {
+        self.states.values_mut().filter_map(TermState::as_owner_mut)
     }
 
     /// The replica's state, if this node replicates the slot.
-    pub(crate) fn as_replica_mut(&mut self, number: u16) -> Option<&mut Copy> {
-        self.get_mut(number)?.copy_mut()
+    pub(crate) fn as_replica_mut(&mut self, number: u16) -> Option<&mut ReplicaState> {
+        self.get_mut(number)?.as_replica_mut()
     }
 
     /// Takes a role in a term, without a vote for the next one.
     pub(crate) fn assume(&mut self, number: u16, term: Term, role: Role) {
-        self.states.insert(number, Seat::new(term, role));
+        self.states.insert(number, TermState::new(term, role));
     }
 
     pub(super) fn note_owner_changed(&mut self) {
@@ -129,31 +129,34 @@ impl Terms {
 
     /// The slot's epoch as far as this node knows; 0 if it knows none.
     pub(crate) fn lineage_of(&self, number: u16) -> u64 {
-        self.get(number).map_or(0, |seat| seat.term.id.lineage)
+        self.get(number).map_or(0, |state| state.term.id.lineage)
     }
 
     /// Whether the slot's frames commit without a replica's ack.
     pub(crate) fn is_alone(&self, number: u16) -> bool {
-        self.get(number).is_none_or(Seat::is_alone)
+        self.get(number).is_none_or(TermState::is_alone)
     }
 
     /// Whether no live node is known to own the slot or to be able to take it over.
     pub(crate) fn is_ownerless(&self, number: u16, cx: &Context) -> bool {
-        self.get(number).is_none_or(|seat| match seat.role {
-            Role::Watches(_) => {
-                let Triple { owner, replica, .. } = seat.term.triple;
+        self.get(number).is_none_or(|state| match state.role {
+            Role::Observer(_) => {
+                let Triple { owner, replica, .. } = state.term.triple;
                 cx.liveness.is_gone(owner) && replica.is_none_or(|replica| cx.liveness.is_gone(replica))
             }
-            Role::Leads(_) | Role::Copies(_) => false,
+            Role::Owner(_) | Role::Replica(_) => false,
         })
     }
 
     /// Whether this node owns the slot and has a live, in-sync replica with a working store.
     pub(crate) fn has_replica_in_sync(&self, number: u16, cx: &Context) -> bool {
-        let Some(seat) = self.get(number).filter(|seat| seat.lead().is_some_and(|lead| lead.copied)) else {
+        let Some(state) =
+            self.get(number).filter(|state| state.as_owner().is_some_and(|owner_state| owner_state.replica_in_sync))
+        else {
             return false;
         };
-        seat.term
+        state
+            .term
             .triple
             .replica
             .is_some_and(|replica| !cx.liveness.is_gone(replica) && !cx.stores.peer_has_failed(replica.node))
@@ -166,7 +169,7 @@ impl Terms {
 
     /// Whether the slot accepts new frames. With an in-sync replica it does so even if this node's disk is full.
     pub(crate) fn storage_of(&self, number: u16, cx: &Context) -> Result<(), Refusal> {
-        if self.get(number).is_some_and(Seat::lacks_quorum) {
+        if self.get(number).is_some_and(TermState::lacks_quorum) {
             return Err(Refusal::NoQuorum);
         }
         cx.stores.admits(|| self.has_replica_in_sync(number, cx))
@@ -212,7 +215,7 @@ impl Terms {
         let witnessed = self.states.iter_mut().filter(|(number, seat)| {
             meant(**number) && seat.term.triple.witness.is_some_and(|witness| witness.node == node)
         });
-        witnessed.filter_map(|(_, seat)| seat.copy_mut()).for_each(|copy| copy.told = false);
+        witnessed.filter_map(|(_, seat)| seat.as_replica_mut()).for_each(|copy| copy.witness_notified = false);
     }
 
     /// The lane to `node` dropped a frame: owners resend at the next tick, and replicas acknowledge again.
@@ -220,9 +223,9 @@ impl Terms {
         for (_, seat) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
             let Triple { owner, replica, .. } = seat.term.triple;
             match &mut seat.role {
-                Role::Leads(lead) if replica.is_some_and(|replica| replica.node == node) => lead.frames_lost = true,
-                Role::Copies(copy) if owner.node == node => copy.ack_lost = true,
-                Role::Leads(_) | Role::Copies(_) | Role::Watches(_) => {}
+                Role::Owner(lead) if replica.is_some_and(|replica| replica.node == node) => lead.frames_lost = true,
+                Role::Replica(copy) if owner.node == node => copy.ack_lost = true,
+                Role::Owner(_) | Role::Replica(_) | Role::Observer(_) => {}
             }
         }
     }

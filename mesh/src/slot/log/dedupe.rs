@@ -29,29 +29,29 @@ pub(crate) const ID_WINDOW: Duration = Duration::from_secs(120);
 const IDS_MAX: usize = 16_384;
 /// How long a publish that may be in two epochs is remembered. History is normally not retained longer, so no later
 /// merge resends it.
-pub(crate) const AGAIN_WINDOW: Duration = Duration::from_secs(600);
+pub(crate) const RESENT_WINDOW: Duration = Duration::from_secs(600);
 /// The most publishes per slot that are remembered because they may be in two epochs.
-const AGAIN_MAX: usize = 16_384;
+const RESENT_MAX: usize = 16_384;
 /// The replies retained per origin shard. This exceeds the publishes that an origin can have in flight
-/// (`UNANSWERED_MAX`), so every resend gets its reply.
+/// (`PENDING_MAX`), so every resend gets its reply.
 pub(crate) const RECENT_MAX: usize = 2_048;
 
 /// The result of checking a publish for duplicates before it gets an offset.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum DedupeCheck {
     /// The publish is new and in order.
     New,
     /// A duplicate, with the original reply.
-    Answered(Result<Stamp, Refusal>),
+    Duplicate(Result<Stamp, Refusal>),
     /// The publish is new, but an earlier one from the same origin is missing. Both must be resent, in order.
-    Early,
+    OutOfOrder,
     /// The publish is from an earlier incarnation, or so old that its reply was evicted. It must not get an offset
     /// again.
     Stale,
 }
 
 #[derive(Debug, Default)]
-struct Mark {
+struct HighWaterMark {
     generation: u64,
     high: u64,
     /// Recent replies, sorted by `oseq`.
@@ -62,18 +62,18 @@ struct Mark {
 /// than one epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Origins {
-    marks: HashMap<(NodeId, u8), Mark>,
-    again: Window<Origin>,
+    marks: HashMap<(NodeId, u8), HighWaterMark>,
+    resent: Window<Origin>,
 }
 
 impl Origins {
     /// Checks whether a publish is a duplicate or out of order. `before` is the `oseq` of the publish that must have
     /// preceded it.
-    pub(crate) fn seen(&self, origin: Origin, before: u64) -> Seen {
-        let fresh = |high: u64| if before <= high { Seen::New } else { Seen::Early };
+    pub(crate) fn check(&self, origin: Origin, before: u64) -> DedupeCheck {
+        let fresh = |high: u64| if before <= high { DedupeCheck::New } else { DedupeCheck::OutOfOrder };
         let Some(mark) = self.marks.get(&(origin.node, origin.shard)) else { return fresh(0) };
         if origin.generation < mark.generation {
-            return Seen::Stale;
+            return DedupeCheck::Stale;
         }
         if origin.generation > mark.generation {
             return fresh(0);
@@ -82,32 +82,32 @@ impl Origins {
             return fresh(mark.high);
         }
         match mark.recent.binary_search_by_key(&origin.oseq, |(oseq, _)| *oseq) {
-            Ok(at) => Seen::Answered(mark.recent[at].1),
-            Err(_) => Seen::Stale,
+            Ok(at) => DedupeCheck::Duplicate(mark.recent[at].1),
+            Err(_) => DedupeCheck::Stale,
         }
     }
 
     /// The position of this publish, if it was accepted before and is still remembered.
-    pub(super) fn stamped(&self, origin: Origin) -> Option<Stamp> {
-        self.again.stamps.get(&origin).copied().or_else(|| match self.seen(origin, 0) {
-            Seen::Answered(Ok(stamp)) => Some(stamp),
-            Seen::Answered(Err(_)) | Seen::New | Seen::Early | Seen::Stale => None,
+    pub(super) fn position_of(&self, origin: Origin) -> Option<Stamp> {
+        self.resent.stamps.get(&origin).copied().or_else(|| match self.check(origin, 0) {
+            DedupeCheck::Duplicate(Ok(stamp)) => Some(stamp),
+            DedupeCheck::Duplicate(Err(_)) | DedupeCheck::New | DedupeCheck::OutOfOrder | DedupeCheck::Stale => None,
         })
     }
 
     /// Records the position of a publish that another epoch may also hold.
-    pub(crate) fn record_again(&mut self, origin: Origin, stamp: Stamp, now: Instant) {
-        self.again.record(origin, stamp, now + AGAIN_WINDOW, AGAIN_MAX);
+    pub(crate) fn record_resent(&mut self, origin: Origin, stamp: Stamp, now: Instant) {
+        self.resent.record(origin, stamp, now + RESENT_WINDOW, RESENT_MAX);
     }
 
-    /// The publishes recorded by `record_again`, oldest first.
-    pub(crate) fn published_again(&self) -> impl Iterator<Item = (Origin, Stamp)> {
-        self.again.recorded().map(|(origin, stamp)| (*origin, stamp))
+    /// The publishes recorded by `record_resent`, oldest first.
+    pub(crate) fn resent_publishes(&self) -> impl Iterator<Item = (Origin, Stamp)> {
+        self.resent.recorded().map(|(origin, stamp)| (*origin, stamp))
     }
 
     /// Evicts the entries whose window has passed.
     pub(crate) fn expire(&mut self, now: Instant) {
-        self.again.expire(now);
+        self.resent.expire(now);
     }
 
     /// Records the reply to a publish, replacing any earlier reply.
@@ -145,14 +145,15 @@ impl Origins {
 
     /// The origin's high-water mark. When a new incarnation appears, the publishes of the previous one are remembered
     /// separately, because another epoch may also hold them.
-    fn mark(&mut self, origin: Origin, now: Instant) -> &mut Mark {
+    fn mark(&mut self, origin: Origin, now: Instant) -> &mut HighWaterMark {
         let mark = self.marks.entry((origin.node, origin.shard)).or_default();
         if origin.generation > mark.generation {
-            let past = std::mem::replace(mark, Mark { generation: origin.generation, ..Mark::default() });
+            let past =
+                std::mem::replace(mark, HighWaterMark { generation: origin.generation, ..HighWaterMark::default() });
             for (oseq, answer) in past.recent {
                 if let Ok(stamp) = answer {
                     let origin = Origin { generation: past.generation, oseq, ..origin };
-                    self.again.record(origin, stamp, now + AGAIN_WINDOW, AGAIN_MAX);
+                    self.resent.record(origin, stamp, now + RESENT_WINDOW, RESENT_MAX);
                 }
             }
         }
@@ -160,7 +161,7 @@ impl Origins {
     }
 
     /// Imports one entry of another node's `published` list.
-    pub(crate) fn recall(&mut self, origin: Origin, stamp: Stamp, now: Instant) {
+    pub(crate) fn import(&mut self, origin: Origin, stamp: Stamp, now: Instant) {
         if stamp.lineage != 0 {
             return self.record(origin, Ok(stamp), now);
         }
@@ -177,7 +178,7 @@ pub(crate) struct Ids(Window<(RoomKey, ByteString)>);
 
 impl Ids {
     /// The position of the first publish with this `id` in `room`, if it is within the window.
-    pub(crate) fn answer(&mut self, room: &RoomKey, id: &ByteString, now: Instant) -> Option<Stamp> {
+    pub(crate) fn position_of(&mut self, room: &RoomKey, id: &ByteString, now: Instant) -> Option<Stamp> {
         self.expire(now);
         self.0.stamps.get(&(room.clone(), id.clone())).copied()
     }
@@ -263,26 +264,26 @@ mod tests {
     #[test]
     fn a_publish_is_new_once_and_only_after_the_one_before_it() {
         let (mut origins, now) = (Origins::default(), clock());
-        assert_eq!(origins.seen(origin(1, 5), 0), Seen::New);
-        assert_eq!(origins.seen(origin(1, 6), 5), Seen::Early);
+        assert_eq!(origins.check(origin(1, 5), 0), DedupeCheck::New);
+        assert_eq!(origins.check(origin(1, 6), 5), DedupeCheck::OutOfOrder);
         origins.record(origin(1, 5), Ok(STAMP), now);
-        assert_eq!(origins.seen(origin(1, 5), 0), Seen::Answered(Ok(STAMP)));
-        assert_eq!(origins.seen(origin(1, 4), 0), Seen::Stale, "a later publish overtook it");
-        assert_eq!(origins.seen(origin(1, 9), 5), Seen::New);
-        assert_eq!(origins.seen(origin(1, 9), 8), Seen::Early);
+        assert_eq!(origins.check(origin(1, 5), 0), DedupeCheck::Duplicate(Ok(STAMP)));
+        assert_eq!(origins.check(origin(1, 4), 0), DedupeCheck::Stale, "a later publish overtook it");
+        assert_eq!(origins.check(origin(1, 9), 5), DedupeCheck::New);
+        assert_eq!(origins.check(origin(1, 9), 8), DedupeCheck::OutOfOrder);
     }
 
     #[test]
-    fn a_restarted_origin_begins_anew_and_its_past_is_remembered() {
+    fn a_restarted_origin_starts_a_new_sequence_and_its_old_publishes_are_remembered() {
         let (mut origins, now) = (Origins::default(), clock());
         origins.record(origin(1, 5), Ok(STAMP), now);
-        assert_eq!(origins.seen(origin(2, 1), 0), Seen::New);
-        assert_eq!(origins.seen(origin(2, 2), 1), Seen::Early);
+        assert_eq!(origins.check(origin(2, 1), 0), DedupeCheck::New);
+        assert_eq!(origins.check(origin(2, 2), 1), DedupeCheck::OutOfOrder);
         origins.record(origin(2, 1), Ok(STAMP), now);
-        assert_eq!(origins.seen(origin(1, 6), 0), Seen::Stale);
-        assert_eq!(origins.stamped(origin(1, 5)), Some(STAMP), "a merge may resend it");
-        origins.expire(now + AGAIN_WINDOW);
-        assert_eq!(origins.stamped(origin(1, 5)), None);
+        assert_eq!(origins.check(origin(1, 6), 0), DedupeCheck::Stale);
+        assert_eq!(origins.position_of(origin(1, 5)), Some(STAMP), "a merge may resend it");
+        origins.expire(now + RESENT_WINDOW);
+        assert_eq!(origins.position_of(origin(1, 5)), None);
     }
 
     #[test]
@@ -290,7 +291,7 @@ mod tests {
         let (mut ids, room, now) = (Ids::default(), RoomKey::new("/", "a"), clock());
         ids.record(&room, &"k".into(), STAMP, now);
         ids.expire(now + ID_WINDOW - Duration::from_millis(1));
-        assert_eq!(ids.answer(&room, &"k".into(), now), Some(STAMP));
+        assert_eq!(ids.position_of(&room, &"k".into(), now), Some(STAMP));
         ids.expire(now + ID_WINDOW);
         assert!(ids.0.stamps.is_empty() && ids.0.order.is_empty());
     }
@@ -301,7 +302,7 @@ mod tests {
         let room = RoomKey::from_bytes(buffer.slice(..3)).unwrap();
         ids.record(&room, &ByteString::try_from(buffer.slice(3..6)).unwrap(), STAMP, clock());
         drop(room);
-        assert_eq!(ids.answer(&RoomKey::new("/", "a"), &"key".into(), clock()), Some(STAMP));
+        assert_eq!(ids.position_of(&RoomKey::new("/", "a"), &"key".into(), clock()), Some(STAMP));
         assert!(buffer.is_unique());
     }
 }

@@ -64,20 +64,20 @@ impl Want {
     /// The range to read for this request, within the retention `keep`.
     pub(crate) fn range(self, keep: Keep, now_ms: u64) -> Range {
         let (size, oldest_ms) = (keep.size, keep.oldest_ms(now_ms));
-        let all = Range { after: 0, upto: u64::MAX, of: 0, count: size, newest: true, size, oldest_ms };
+        let all = Range { after: 0, upto: u64::MAX, lineage: 0, count: size, newest: true, size, oldest_ms };
         match self {
             Want::Nothing | Want::Settled => Range { count: 0, ..all },
             Want::Last(count) => Range { count: count.min(size), ..all },
-            Want::Since { after, lineage } => Range { after, of: lineage.unwrap_or(0), ..all },
-            Want::Missed { after, lineage } => Range { after, of: lineage, ..all },
+            Want::Since { after, lineage } => Range { after, lineage: lineage.unwrap_or(0), ..all },
+            Want::Missed { after, lineage } => Range { after, lineage, ..all },
             Want::Page { limit, since, reverse } => {
                 let page = Range { count: limit.min(size), ..all };
                 match since {
                     None => page,
                     Some((below, lineage)) if reverse => {
-                        Range { upto: below.saturating_sub(1), of: lineage.unwrap_or(0), ..page }
+                        Range { upto: below.saturating_sub(1), lineage: lineage.unwrap_or(0), ..page }
                     }
-                    Some((after, lineage)) => Range { after, of: lineage.unwrap_or(0), newest: false, ..page },
+                    Some((after, lineage)) => Range { after, lineage: lineage.unwrap_or(0), newest: false, ..page },
                 }
             }
         }
@@ -92,7 +92,7 @@ pub(crate) struct Range {
     /// The upper bound of the offsets, inclusive.
     pub(crate) upto: u64,
     /// The epoch that the bounds belong to; 0 for none.
-    pub(crate) of: u64,
+    pub(crate) lineage: u64,
     pub(crate) count: u32,
     /// Whether to read the newest `count` frames of the range instead of the oldest.
     pub(crate) newest: bool,
@@ -105,15 +105,15 @@ pub(crate) struct Range {
 impl Range {
     /// Whether the range starts at a valid position of this log. Offsets of another epoch are not comparable, and an
     /// offset beyond the head must come from an owner that took over from this one.
-    fn is_known(self, facts: RoomFacts) -> bool {
-        self.of == facts.lineage && self.after <= facts.head
+    fn is_known(self, room_state: RoomState) -> bool {
+        self.lineage == room_state.lineage && self.after <= room_state.head
     }
 
     /// Clamps the range to the room's state: bounds from an unknown position are dropped, and frames after the room's
     /// last offset are excluded.
-    pub(crate) fn within(self, facts: RoomFacts) -> Range {
-        let (after, upto) = if self.is_known(facts) { (self.after, self.upto) } else { (0, u64::MAX) };
-        Range { after, upto: upto.min(facts.last), of: facts.lineage, ..self }
+    pub(crate) fn within(self, room_state: RoomState) -> Range {
+        let (after, upto) = if self.is_known(room_state) { (self.after, self.upto) } else { (0, u64::MAX) };
+        Range { after, upto: upto.min(room_state.last), lineage: room_state.lineage, ..self }
     }
 
     pub(crate) fn is_empty(self) -> bool {
@@ -171,7 +171,7 @@ impl Found {
 /// A snapshot of a room's position (epoch, the slot's commit offset, the room's last offset), against which a history
 /// reply is evaluated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RoomFacts {
+pub(crate) struct RoomState {
     pub(crate) lineage: u64,
     pub(crate) head: u64,
     /// The offset of the room's last frame, or an upper bound of it.
@@ -179,21 +179,21 @@ pub(crate) struct RoomFacts {
 }
 
 /// Builds the reply to `want` from the frames found in `range`.
-pub(crate) fn assemble(want: Want, range: Range, facts: RoomFacts, found: Found) -> History {
-    let known = range.is_known(facts);
-    let range = range.within(facts);
+pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, found: Found) -> History {
+    let known = range.is_known(room_state);
+    let range = range.within(room_state);
     // If more pages follow, this page need not reach the room's last frame.
-    let end = if found.more && !range.newest { 0 } else { facts.last };
+    let end = if found.more && !range.newest { 0 } else { room_state.last };
     let contiguous = is_contiguous(range.after, &found.frames, end);
     let past = found.frames.iter().any(|frame| frame.is_history_only());
     // One reply is limited in bytes, so it can hold fewer frames than were requested and retained.
-    let is_cut = found.more && found.frames.len() < range.count as usize;
+    let is_truncated = found.more && found.frames.len() < range.count as usize;
     let mut history = History {
-        lineage: facts.lineage,
-        head: facts.head,
+        lineage: room_state.lineage,
+        head: room_state.head,
         frames: found.frames,
         recovered: None,
-        complete: !is_cut,
+        complete: !is_truncated,
         gap: false,
         members: None,
     };
@@ -205,7 +205,7 @@ pub(crate) fn assemble(want: Want, range: Range, facts: RoomFacts, found: Found)
         }
         Want::Page { since, reverse, .. } => {
             // Reading forward without a position returns the newest frames, so nothing follows them.
-            history.complete = !found.more || (since.is_none() && !reverse && !is_cut);
+            history.complete = !found.more || (since.is_none() && !reverse && !is_truncated);
             history.gap = since.is_some() && (!known || (!reverse && !contiguous));
             if reverse {
                 history.frames.reverse();
@@ -232,21 +232,21 @@ fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
 /// Layout: `status u8 | lineage u64 | head u64 | last u64 | more u8 | (len u32, frame)*`. Status 0 has no further
 /// fields.
 #[derive(Clone, Debug)]
-pub(crate) enum Reply {
+pub(crate) enum HistoryReply {
     /// The node owns the slot and has read the range.
-    Found(RoomFacts, Found),
+    Found(RoomState, Found),
     /// The node does not own the slot, or its read failed.
     Unavailable,
 }
 
-impl Reply {
+impl HistoryReply {
     pub(crate) fn encode(&self) -> Bytes {
-        let Reply::Found(facts, found) = self else { return Bytes::from_static(&[0]) };
+        let HistoryReply::Found(room_state, found) = self else { return Bytes::from_static(&[0]) };
         let mut out = BytesMut::new();
         out.put_u8(1);
-        out.put_u64(facts.lineage);
-        out.put_u64(facts.head);
-        out.put_u64(facts.last);
+        out.put_u64(room_state.lineage);
+        out.put_u64(room_state.head);
+        out.put_u64(room_state.last);
         out.put_u8(u8::from(found.more));
         for frame in &found.frames {
             let bytes = frame.encode();
@@ -256,9 +256,9 @@ impl Reply {
         out.freeze()
     }
 
-    pub(crate) fn decode(mut bytes: Bytes) -> Result<Reply, DecodeError> {
+    pub(crate) fn decode(mut bytes: Bytes) -> Result<HistoryReply, DecodeError> {
         if bytes.try_get_u8().map_err(short)? == 0 {
-            return Ok(Reply::Unavailable);
+            return Ok(HistoryReply::Unavailable);
         }
         let lineage = bytes.try_get_u64().map_err(short)?;
         let head = bytes.try_get_u64().map_err(short)?;
@@ -272,7 +272,7 @@ impl Reply {
             }
             frames.push(Arc::new(Frame::decode(bytes.split_to(len))?));
         }
-        Ok(Reply::Found(RoomFacts { lineage, head, last }, Found { frames, more }))
+        Ok(HistoryReply::Found(RoomState { lineage, head, last }, Found { frames, more }))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Size limits and timeouts of a shard's slots, and per-room retention.
 //!
-//! Invariant: code that needs a room's retention gets it from [`Limits::kept`] or [`Limits::open_to`], which apply the
+//! Invariant: code that needs a room's retention gets it from [`Limits::retention_of`] or [`Limits::readable_by`], which apply the
 //! per-room settings.
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
@@ -88,8 +88,8 @@ impl Default for Limits {
 
 impl Limits {
     /// The history that a room retains.
-    pub(crate) fn kept(&self, room: &RoomKey) -> Keep {
-        self.retention.as_ref().map_or_else(|| self.usual(), |retention| retention.keep(room))
+    pub(crate) fn retention_of(&self, room: &RoomKey) -> Keep {
+        self.retention.as_ref().map_or_else(|| self.default_retention(), |retention| retention.keep(room))
     }
 
     /// How long a publish waits for its acknowledgement. A large one gets a second more per MiB, to reach the owner and
@@ -99,14 +99,14 @@ impl Limits {
     }
 
     /// How long a join waits for an owner.
-    pub(crate) fn patience_of(&self, want: Want) -> Duration {
+    pub(crate) fn join_timeout(&self, want: Want) -> Duration {
         if want == Want::Settled { self.settled } else { self.patience }
     }
 
     /// The part of a room's history that the request `want` may read.
-    pub(crate) fn open_to(&self, want: Want, room: &RoomKey) -> Keep {
+    pub(crate) fn readable_by(&self, want: Want, room: &RoomKey) -> Keep {
         match (&self.retention, want) {
-            (None, _) => self.usual(),
+            (None, _) => self.default_retention(),
             (Some(retention), Want::Missed { .. }) => retention.keep(room),
             (
                 Some(retention),
@@ -115,7 +115,7 @@ impl Limits {
         }
     }
 
-    fn usual(&self) -> Keep {
+    fn default_retention(&self) -> Keep {
         Keep { size: self.history_size, ttl: self.history_ttl, since_ms: 0 }
     }
 }

@@ -83,12 +83,12 @@ pub(crate) fn from_memory(log: &RoomLog, range: Range) -> Option<Found> {
         return Some(Found::default());
     }
     let after = range.after.max(log.floor(range.size));
-    let (whole, count) = (log.covers(after), range.count as usize);
+    let (is_covered, count) = (log.covers(after), range.count as usize);
     let have = log.range(after, range.upto);
     let extra = have.len().saturating_sub(count);
-    if !whole && (!range.newest || have.len() < count) {
+    if !is_covered && (!range.newest || have.len() < count) {
         return None;
     }
     let skip = if range.newest { extra } else { 0 };
-    Some(Found { frames: have.skip(skip).take(count).cloned().collect(), more: extra > 0 || !whole })
+    Some(Found { frames: have.skip(skip).take(count).cloned().collect(), more: extra > 0 || !is_covered })
 }

@@ -15,18 +15,18 @@ const MAX: usize = 64;
 
 /// The first offset of each recent term, oldest first.
 #[derive(Debug)]
-pub(crate) struct Starts(VecDeque<(u64, TermId)>);
+pub(crate) struct TermStarts(VecDeque<(u64, TermId)>);
 
-impl Starts {
+impl TermStarts {
     /// A log whose frames so far all belong to `term`.
-    pub(crate) fn new(term: TermId) -> Starts {
-        Starts(VecDeque::from([(0, term)]))
+    pub(crate) fn new(term: TermId) -> TermStarts {
+        TermStarts(VecDeque::from([(0, term)]))
     }
 
     /// A log that was read from disk: it is that of `lineage` up to offset `last`, in unknown terms, and unknown from
     /// there to `head`.
-    pub(crate) fn stored(lineage: u64, last: u64, head: u64) -> Starts {
-        let mut starts = Starts::new(TermId { number: 0, lineage });
+    pub(crate) fn stored(lineage: u64, last: u64, head: u64) -> TermStarts {
+        let mut starts = TermStarts::new(TermId { number: 0, lineage });
         if head > last {
             starts.note(last + 1, TermId::default());
         }
@@ -34,12 +34,12 @@ impl Starts {
     }
 
     /// Wraps the list that another node sent.
-    pub(crate) fn told(starts: Vec<(u64, TermId)>) -> Starts {
-        Starts(starts.into())
+    pub(crate) fn from_peer(starts: Vec<(u64, TermId)>) -> TermStarts {
+        TermStarts(starts.into())
     }
 
     /// The term in which offset `n` was assigned, if it is still remembered.
-    pub(crate) fn of(&self, n: u64) -> Option<TermId> {
+    pub(crate) fn term_at(&self, n: u64) -> Option<TermId> {
         self.0.iter().rev().find(|(first, _)| *first <= n).map(|(_, term)| *term)
     }
 
@@ -61,9 +61,9 @@ impl Starts {
 
     /// Whether `known` accounts for every frame up to `end`: the slot started empty, no term was evicted since, and all
     /// epochs fit in the list.
-    pub(crate) fn know_all(&self, end: u64) -> bool {
-        let nobody = self.0.get(1).map_or(end, |(first, _)| first.saturating_sub(1));
-        self.0.front() == Some(&(0, TermId::default())) && nobody == 0 && self.known(end).last() == Some(&(0, 0))
+    pub(crate) fn is_exhaustive(&self, end: u64) -> bool {
+        let unknown_upto = self.0.get(1).map_or(end, |(first, _)| first.saturating_sub(1));
+        self.0.front() == Some(&(0, TermId::default())) && unknown_upto == 0 && self.known(end).last() == Some(&(0, 0))
     }
 
     /// The last offset of each recent epoch, for a log that ends at `end`.
@@ -88,7 +88,7 @@ impl Starts {
     }
 
     /// Replaces the terms up to `fence` with the owner's list, for a replica whose log starts after `fence`.
-    pub(crate) fn recall(&mut self, starts: &[(u64, TermId)], fence: u64) {
+    pub(crate) fn import(&mut self, starts: &[(u64, TermId)], fence: u64) {
         let newer: Vec<(u64, TermId)> = self.iter().filter(|(n, _)| *n > fence).collect();
         let older = starts.iter().copied().filter(|(n, _)| *n <= fence);
         self.0 = older.chain(newer).collect();

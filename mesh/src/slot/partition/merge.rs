@@ -15,8 +15,8 @@ use crate::{
     NodeId,
     slot::{
         Scanned,
-        context::{Context, Scanner},
-        log::{Book, brought},
+        context::{Context, ScanPurpose},
+        log::{SlotLog, to_merged_frame},
     },
     wire::{
         message::{FLAG_HISTORY_ONLY, Frame},
@@ -24,8 +24,8 @@ use crate::{
     },
 };
 
-/// How long an owner is certain to recognize a resent publish. Slightly shorter than `AGAIN_WINDOW`.
-const SETTLED_MS: u64 = 540_000;
+/// How long an owner is certain to recognize a resent publish. Slightly shorter than `RESENT_WINDOW`.
+const DEDUPE_CERTAIN_MS: u64 = 540_000;
 /// The most frames that a merge has in flight.
 const WINDOW: usize = 256;
 /// The most payload bytes that a merge has in flight. A single frame may exceed this.
@@ -38,7 +38,7 @@ pub(crate) struct Merge {
     /// The frames that the target already has, as the last offset of each epoch.
     known: Known,
     /// Further frames that the target has, as (epoch, offset), found by scanning its disk.
-    places: HashSet<(u64, u64)>,
+    positions: HashSet<(u64, u64)>,
     /// The `oseq` before that of the first merged frame.
     base: u64,
     /// How many frames were read so far.
@@ -50,32 +50,32 @@ pub(crate) struct Merge {
     /// Frames that were sent and not yet acked, by `oseq`.
     sent: BTreeMap<u64, Frame>,
     /// The number of queued and unacked frames at the last tick. No change means that the merge has stalled.
-    looked: usize,
+    last_pending: usize,
 }
 
 impl Merge {
-    pub(crate) fn new(into: Term, known: Known, places: HashSet<(u64, u64)>, base: u64) -> Merge {
+    pub(crate) fn new(into: Term, known: Known, positions: HashSet<(u64, u64)>, base: u64) -> Merge {
         Merge {
             into,
             known,
-            places,
+            positions,
             base,
             read: 0,
             after: Some(0),
             reading: false,
             waiting: VecDeque::new(),
             sent: BTreeMap::new(),
-            looked: 0,
+            last_pending: 0,
         }
     }
 
-    fn is_there(&self, frame: &Frame) -> bool {
+    fn target_has(&self, frame: &Frame) -> bool {
         let known = self.known.iter().any(|(lineage, last)| frame.lineage == *lineage && frame.n <= *last);
-        known || self.places.contains(&(frame.lineage, frame.n))
+        known || self.positions.contains(&(frame.lineage, frame.n))
     }
 
     /// Whether `term` is a later term of the target epoch with a different owner.
-    pub(crate) fn is_led_elsewhere(&self, term: &Term) -> bool {
+    pub(crate) fn has_new_target_owner(&self, term: &Term) -> bool {
         let later = self.into.id.lineage == term.id.lineage && self.into.id.number < term.id.number;
         later && self.into.triple.owner != term.triple.owner
     }
@@ -103,7 +103,7 @@ impl Merge {
         }
         if let Some(after) = self.after.filter(|_| !self.reading && self.waiting.is_empty()) {
             self.reading = true;
-            cx.scans.start(number, after, Scanner::Merge(number), &mut cx.outputs);
+            cx.scans.start(number, after, ScanPurpose::Merge(number), &mut cx.outputs);
         }
         self.after.is_none() && self.waiting.is_empty() && self.sent.is_empty()
     }
@@ -116,8 +116,8 @@ impl Merge {
             return false;
         }
         let progress = self.sent.len() + self.waiting.len();
-        let stands = std::mem::replace(&mut self.looked, progress) == progress;
-        if stands && cx.pace.has_room(to.node, number) {
+        let is_stalled = std::mem::replace(&mut self.last_pending, progress) == progress;
+        if is_stalled && cx.pace.has_room(to.node, number) {
             let mut before = 0;
             for (oseq, frame) in &self.sent {
                 cx.send(to.node, number, Frame { prev: before, ..frame.clone() }.encode());
@@ -137,11 +137,13 @@ impl Merge {
     }
 
     /// Queues those frames of a stored page that the target lacks. `book` is the slot's log if this node owns it.
-    pub(super) fn add_page(&mut self, scanned: Option<Scanned>, book: Option<&Book>, now_ms: u64, cx: &Context) {
+    pub(super) fn add_page(&mut self, scanned: Option<Scanned>, slot_log: Option<&SlotLog>, now_ms: u64, cx: &Context) {
         let (me, limits) = (cx.me(), &cx.config.limits);
 
-        let (parted, settled, inherited) = match book {
-            Some(book) => (book.parted, book.settled_by(self.into.id.lineage), book.inherited()),
+        let (exposed_upto, settled, inherited) = match slot_log {
+            Some(slot_log) => {
+                (slot_log.exposed_upto, slot_log.undelivered_in(self.into.id.lineage), slot_log.inherited())
+            }
             // These frames are from a former copy on disk, so clients in any epoch may have received them.
             None => (u64::MAX, HashSet::new(), Vec::new()),
         };
@@ -155,12 +157,12 @@ impl Merge {
             for frame in frames.into_iter().chain(last) {
                 // Count skipped frames too, so that a frame has the same `oseq` for every target.
                 self.read += 1;
-                let (n, kept) = (frame.n, limits.kept(&frame.room));
-                if self.is_there(&frame) || kept.size == 0 || frame.time_ms < kept.oldest_ms(now_ms) {
+                let (n, kept) = (frame.n, limits.retention_of(&frame.room));
+                if self.target_has(&frame) || kept.size == 0 || frame.time_ms < kept.oldest_ms(now_ms) {
                     continue;
                 }
-                let mut frame = brought(&frame, me, self.base + self.read, frame.n <= parted);
-                if settled.contains(&n) && now_ms.saturating_sub(frame.time_ms) < SETTLED_MS {
+                let mut frame = to_merged_frame(&frame, me, self.base + self.read, frame.n <= exposed_upto);
+                if settled.contains(&n) && now_ms.saturating_sub(frame.time_ms) < DEDUPE_CERTAIN_MS {
                     frame.flags &= !FLAG_HISTORY_ONLY;
                 }
                 self.waiting.push_back(frame);

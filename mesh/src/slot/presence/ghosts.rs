@@ -13,33 +13,33 @@ use crate::{NodeId, room::RoomKey, wire::presence::Said};
 
 impl Presence {
     /// Starts a full grace period for the members of `node`, replacing any running one.
-    pub(super) fn haunt(&mut self, node: NodeId, now: Instant) {
-        self.ghosts.insert(node, now + self.ghost);
+    pub(super) fn start_grace(&mut self, node: NodeId, now: Instant) {
+        self.grace_deadlines.insert(node, now + self.grace_period);
     }
 
     /// Starts the grace period for a node that has not reported its members. A running period is not extended for a
     /// node outside the view, so that moving slots cannot keep a dead node's members listed.
-    pub(super) fn begin_haunting(&mut self, node: NodeId, now: Instant) {
-        if self.here.contains(&node) || !self.ghosts.contains_key(&node) {
-            self.haunt(node, now);
+    pub(super) fn ensure_grace(&mut self, node: NodeId, now: Instant) {
+        if self.view_nodes.contains(&node) || !self.grace_deadlines.contains_key(&node) {
+            self.start_grace(node, now);
         }
     }
 
     /// Starts the grace period for the nodes that left the view, even if their links still seem to be up.
     pub(super) fn handle_members(&mut self, here: BTreeSet<NodeId>, now: Instant) {
-        let before = std::mem::replace(&mut self.here, here);
-        let gone: Vec<NodeId> = before.difference(&self.here).filter(|node| **node != self.me).copied().collect();
-        gone.into_iter().for_each(|node| self.haunt(node, now));
+        let before = std::mem::replace(&mut self.view_nodes, here);
+        let gone: Vec<NodeId> = before.difference(&self.view_nodes).filter(|node| **node != self.me).copied().collect();
+        gone.into_iter().for_each(|node| self.start_grace(node, now));
     }
 
     /// Queries a reconnected node about the rooms in which its members are unconfirmed. If it has no members left in
     /// such a room, it would not report that unprompted.
-    pub(super) fn ask_ghosts(&mut self, node: NodeId) {
+    pub(super) fn query_unconfirmed(&mut self, node: NodeId) {
         let me = self.me;
-        let owned = self.rolls.iter().filter(|(_, roll)| roll.owner == Some(me));
-        let ghosts = owned.filter_map(|(room, roll)| Some((room.clone(), roll.unheard(me).remove(&node)?)));
-        for (room, member) in ghosts.collect::<Vec<_>>() {
-            self.ask_about(node, &room, &member);
+        let owned = self.lists.iter().filter(|(_, list)| list.owner == Some(me));
+        let unconfirmed = owned.filter_map(|(room, list)| Some((room.clone(), list.unconfirmed(me).remove(&node)?)));
+        for (room, member) in unconfirmed.collect::<Vec<_>>() {
+            self.prompt_resend(node, &room, &member);
         }
     }
 
@@ -47,8 +47,8 @@ impl Presence {
     pub(super) fn handle_generation(&mut self, node: NodeId, generation: u64) {
         let before = self.generations.insert(node, generation);
         if before.is_some_and(|before| before != generation) {
-            self.ghosts.remove(&node);
-            self.dismiss_members(node, true);
+            self.grace_deadlines.remove(&node);
+            self.remove_members_of(node, true);
         }
     }
 
@@ -56,63 +56,64 @@ impl Presence {
     /// resends them.
     pub(super) fn handle_elsewhere(&mut self, node: NodeId, room: &RoomKey, now: Instant) {
         let me = self.me;
-        let Some(roll) = self.rolls.get_mut(room).filter(|roll| roll.owner == Some(me)) else { return };
-        roll.nodes.remove(&node);
-        roll.owed.remove(&node);
-        roll.incoming.forget(node);
-        if !roll.ids_of(node).is_empty() {
-            self.haunt(node, now);
+        let Some(list) = self.lists.get_mut(room).filter(|list| list.owner == Some(me)) else { return };
+        list.nodes.remove(&node);
+        list.awaiting_list.remove(&node);
+        list.incoming.forget(node);
+        if !list.ids_of(node).is_empty() {
+            self.start_grace(node, now);
         }
         self.forget_if_unused(room);
     }
 
     /// Prompts a node to resend its members of a room, by sending it an out-of-sequence change about one of them.
-    pub(super) fn ask_about(&mut self, node: NodeId, room: &RoomKey, Member { id, body }: &Member) {
-        let said = Said::Change { seq: 0, node: node.0, id: id.as_bytes(), body: Some(body.as_bytes()) };
-        self.effects.push_back(Effect::Send { to: node, room: room.clone(), bytes: said.encode(room) });
+    pub(super) fn prompt_resend(&mut self, node: NodeId, room: &RoomKey, Member { id, body }: &Member) {
+        let message = Said::Change { seq: 0, node: node.0, id: id.as_bytes(), body: Some(body.as_bytes()) };
+        self.effects.push_back(Effect::Send { to: node, room: room.clone(), bytes: message.encode(room) });
     }
 
     /// Removes the members whose grace period has ended.
-    pub(super) fn lay_ghosts(&mut self, now: Instant) {
+    pub(super) fn expire_grace(&mut self, now: Instant) {
         if self.settle_at.is_some() {
             // Their nodes may still confirm them while the lists are withheld.
             return;
         }
-        let over: Vec<NodeId> = self.ghosts.iter().filter(|(_, at)| **at <= now).map(|(node, _)| *node).collect();
+        let over: Vec<NodeId> =
+            self.grace_deadlines.iter().filter(|(_, at)| **at <= now).map(|(node, _)| *node).collect();
         for node in over {
-            self.ghosts.remove(&node);
-            self.dismiss_members(node, false);
+            self.grace_deadlines.remove(&node);
+            self.remove_members_of(node, false);
         }
     }
 
     /// On a new owner: lists the members of unreachable nodes that another subscriber passed on. Nodes that have
     /// reported their own members are skipped.
-    pub(super) fn adopt_ghosts(&mut self, room: &RoomKey, members: Vec<(NodeId, Member)>) {
+    pub(super) fn adopt_unreachable_members(&mut self, room: &RoomKey, members: Vec<(NodeId, Member)>) {
         if self.settle_at.is_none() {
             return;
         }
         for (node, member) in members {
-            let spoke = self.knows(node, room);
-            if node != self.me && !spoke && self.ghosts.contains_key(&node) {
+            let has_reported = self.is_synced_with(node, room);
+            if node != self.me && !has_reported && self.grace_deadlines.contains_key(&node) {
                 // If the list is full, skip the member. Its node is unreachable and cannot be notified.
-                let _ = self.list(room, node, member);
+                let _ = self.add_member(room, node, member);
             }
         }
     }
 
     /// Removes the members of `node` from the rooms in which it has not confirmed them, or from every room if `all`.
-    fn dismiss_members(&mut self, node: NodeId, all: bool) {
+    fn remove_members_of(&mut self, node: NodeId, all: bool) {
         let me = self.me;
-        let owned = self.rolls.iter().filter(|(_, roll)| roll.owner == Some(me));
-        let meant = owned.filter(|(_, roll)| all || !roll.nodes.contains(&node));
-        let rooms: Vec<RoomKey> = meant.map(|(room, _)| room.clone()).collect();
+        let owned = self.lists.iter().filter(|(_, list)| list.owner == Some(me));
+        let selects = owned.filter(|(_, list)| all || !list.nodes.contains(&node));
+        let rooms: Vec<RoomKey> = selects.map(|(room, _)| room.clone()).collect();
         for room in rooms {
-            if let Some(roll) = self.rolls.get_mut(&room) {
-                roll.nodes.remove(&node);
-                roll.owed.remove(&node);
+            if let Some(list) = self.lists.get_mut(&room) {
+                list.nodes.remove(&node);
+                list.awaiting_list.remove(&node);
             }
-            for id in self.rolls.get(&room).map(|roll| roll.ids_of(node)).unwrap_or_default() {
-                self.unlist(&room, &id);
+            for id in self.lists.get(&room).map(|list| list.ids_of(node)).unwrap_or_default() {
+                self.remove_member(&room, &id);
             }
             self.forget_if_unused(&room);
         }

@@ -2,7 +2,7 @@
 //! subscribers.
 //!
 //! Invariants:
-//! - Every change of a list goes through `Presence::number`.
+//! - Every change of a list goes through `Presence::publish_change`.
 //! - A node that is waiting for the full list receives no changes before it.
 //! - No list is sent while the owner waits for nodes to resend their members (`settle_at`).
 
@@ -12,8 +12,8 @@ use bytestring::ByteString;
 
 use super::{
     Change, Effect, Member, Presence, SETTLE,
-    parts::{self, Parted},
-    roll::Crowded,
+    parts::{self, DecodedPart},
+    roll::ListFull,
 };
 use crate::{
     NodeId,
@@ -24,11 +24,11 @@ use crate::{
 impl Presence {
     /// Lists a subscriber's new member. Returns `false` if that node must first send all its members.
     pub(super) fn handle_enter(&mut self, from: NodeId, room: &RoomKey, member: Member) -> bool {
-        if !self.knows(from, room) {
+        if !self.is_synced_with(from, room) {
             return false;
         }
         let id = member.id.clone();
-        if self.list(room, from, member) == Err(Crowded) {
+        if self.add_member(room, from, member) == Err(ListFull) {
             self.refuse_member(from, room, &id);
         }
         true
@@ -36,77 +36,83 @@ impl Presence {
 
     /// Removes a subscriber's member. Returns `false` if that node must first send all its members.
     pub(super) fn handle_depart(&mut self, from: NodeId, room: &RoomKey, id: &ByteString) -> bool {
-        if !self.knows(from, room) {
+        if !self.is_synced_with(from, room) {
             return false;
         }
-        if self.rolls.get(room).is_some_and(|roll| roll.is_listed_by(from, id)) {
-            self.unlist(room, id);
+        if self.lists.get(room).is_some_and(|list| list.is_listed_by(from, id)) {
+            self.remove_member(room, id);
         }
-        self.dismiss(from, room);
+        self.unsubscribe_if_empty(from, room);
         true
     }
 
     /// Stops sending changes to a node that has no members left in the room.
-    fn dismiss(&mut self, node: NodeId, room: &RoomKey) {
-        if let Some(roll) = self.rolls.get_mut(room)
-            && roll.ids_of(node).is_empty()
+    fn unsubscribe_if_empty(&mut self, node: NodeId, room: &RoomKey) {
+        if let Some(list) = self.lists.get_mut(room)
+            && list.ids_of(node).is_empty()
         {
-            roll.nodes.remove(&node);
-            roll.owed.remove(&node);
+            list.nodes.remove(&node);
+            list.awaiting_list.remove(&node);
         }
         self.forget_if_unused(room);
     }
 
     /// Handles one part of a subscriber's members, and replaces its listed members when the last part arrives.
-    pub(super) fn handle_mine(&mut self, from: NodeId, room: &RoomKey, part: Parted, now: Instant) -> bool {
+    pub(super) fn handle_node_members(
+        &mut self,
+        from: NodeId,
+        room: &RoomKey,
+        part: DecodedPart,
+        now: Instant,
+    ) -> bool {
         let me = self.me;
-        let Some(roll) = self.rolls.get_mut(room).filter(|roll| roll.owner == Some(me)) else { return false };
-        let Some(members) = roll.incoming.add(from, part) else { return true };
+        let Some(list) = self.lists.get_mut(room).filter(|list| list.owner == Some(me)) else { return false };
+        let Some(members) = list.incoming.add(from, part) else { return true };
         let (members, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|(node, _)| *node == from);
         let members: Vec<Member> = members.into_iter().map(|(_, member)| member).collect();
-        roll.nodes.insert(from);
-        roll.owed.insert(from);
-        for id in roll.strangers(from, &members) {
-            self.unlist(room, &id);
+        list.nodes.insert(from);
+        list.awaiting_list.insert(from);
+        for id in list.stale_ids(from, &members) {
+            self.remove_member(room, &id);
         }
         if members.is_empty() {
-            self.dismiss(from, room);
+            self.unsubscribe_if_empty(from, room);
             return true;
         }
         for member in members {
             let id = member.id.clone();
-            if self.list(room, from, member) == Err(Crowded) {
+            if self.add_member(room, from, member) == Err(ListFull) {
                 self.refuse_member(from, room, &id);
             }
         }
-        self.adopt_ghosts(room, others);
-        self.pay(room);
+        self.adopt_unreachable_members(room, others);
+        self.send_full_list(room);
         self.wait(room, now);
         true
     }
 
     /// On a new owner: makes the list's entries for this node match its actual members.
-    pub(super) fn vouch_for_own(&mut self, room: &RoomKey) {
+    pub(super) fn list_own_members(&mut self, room: &RoomKey) {
         let me = self.me;
-        let Some(roll) = self.rolls.get(room) else { return };
-        let own = roll.own_members();
-        for id in roll.strangers(me, &own) {
-            self.unlist(room, &id);
+        let Some(list) = self.lists.get(room) else { return };
+        let own = list.own_members();
+        for id in list.stale_ids(me, &own) {
+            self.remove_member(room, &id);
         }
         for member in own {
             // If the list is full, the socket stays in the room but is not listed.
-            let _ = self.list(room, me, member);
+            let _ = self.add_member(room, me, member);
         }
     }
 
     /// Requests that `node` resend its members in the selected slots, because its messages may have been lost. Members
     /// that it has not confirmed after `SETTLE` enter their grace period.
-    pub(super) fn doubt(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, now: Instant) {
+    pub(super) fn request_resend(&mut self, node: NodeId, selects: impl Fn(u16) -> bool, now: Instant) {
         let me = self.me;
-        let owned = self.rolls.iter_mut().filter(|(room, roll)| roll.owner == Some(me) && meant(room.slot()));
-        for (room, roll) in owned {
-            if roll.nodes.remove(&node) {
-                roll.owed.remove(&node);
+        let owned = self.lists.iter_mut().filter(|(room, list)| list.owner == Some(me) && selects(room.slot()));
+        for (room, list) in owned {
+            if list.nodes.remove(&node) {
+                list.awaiting_list.remove(&node);
                 let bytes = Control::NotOwner { slot: room.slot() }.encode();
                 self.effects.push_back(Effect::Send { to: node, room: room.clone(), bytes });
                 self.settle_at = Some(now + SETTLE);
@@ -118,67 +124,67 @@ impl Presence {
     /// period, because their node may only be slow to learn of the new owner.
     pub(super) fn settle(&mut self, now: Instant) {
         let me = self.me;
-        let owned = self.rolls.iter().filter(|(_, roll)| roll.owner == Some(me));
+        let owned = self.lists.iter().filter(|(_, list)| list.owner == Some(me));
         let rooms: Vec<RoomKey> = owned.map(|(room, _)| room.clone()).collect();
         for room in rooms {
-            for (node, member) in self.rolls.get(&room).map(|roll| roll.unheard(me)).unwrap_or_default() {
-                self.ask_about(node, &room, &member);
-                self.begin_haunting(node, now);
+            for (node, member) in self.lists.get(&room).map(|list| list.unconfirmed(me)).unwrap_or_default() {
+                self.prompt_resend(node, &room, &member);
+                self.ensure_grace(node, now);
             }
-            self.pay(&room);
+            self.send_full_list(&room);
             self.advance(&room);
             self.forget_if_unused(&room);
         }
     }
 
     /// Adds a member to the list and notifies the subscribers and the local members.
-    pub(super) fn list(&mut self, room: &RoomKey, node: NodeId, member: Member) -> Result<(), Crowded> {
-        let Some(roll) = self.rolls.get_mut(room) else { return Ok(()) };
+    pub(super) fn add_member(&mut self, room: &RoomKey, node: NodeId, member: Member) -> Result<(), ListFull> {
+        let Some(list) = self.lists.get_mut(room) else { return Ok(()) };
         let change = Change { member, joined: true };
-        if roll.is_listed_by(node, &change.member.id) {
+        if list.is_listed_by(node, &change.member.id) {
             return Ok(());
         }
-        roll.fits(&change.member)?;
-        self.number(room, node, change);
+        list.fits(&change.member)?;
+        self.publish_change(room, node, change);
         Ok(())
     }
 
-    pub(super) fn unlist(&mut self, room: &RoomKey, id: &ByteString) {
-        let Some((node, member)) = self.rolls.get(room).and_then(|roll| roll.listed(id)) else { return };
-        self.number(room, node, Change { member, joined: false });
+    pub(super) fn remove_member(&mut self, room: &RoomKey, id: &ByteString) {
+        let Some((node, member)) = self.lists.get(room).and_then(|list| list.listed(id)) else { return };
+        self.publish_change(room, node, Change { member, joined: false });
     }
 
     /// Applies a change with the next sequence number, and notifies the subscribers and the local members.
-    pub(super) fn number(&mut self, room: &RoomKey, node: NodeId, change: Change) {
-        let Some(roll) = self.rolls.get_mut(room) else { return };
-        roll.seq += 1;
-        let news = roll.apply(node, &change);
+    pub(super) fn publish_change(&mut self, room: &RoomKey, node: NodeId, change: Change) {
+        let Some(list) = self.lists.get_mut(room) else { return };
+        list.seq += 1;
+        let is_visible = list.apply(node, &change);
         let Member { id, body } = &change.member;
         let body = change.joined.then(|| body.as_bytes().as_ref());
-        let bytes = Said::Change { seq: roll.seq, node: node.0, id: id.as_bytes(), body }.encode(room);
+        let bytes = Said::Change { seq: list.seq, node: node.0, id: id.as_bytes(), body }.encode(room);
         // Nodes that are waiting for the full list receive the change as part of it.
-        for to in roll.nodes.difference(&roll.owed) {
+        for to in list.nodes.difference(&list.awaiting_list) {
             self.effects.push_back(Effect::Send { to: *to, room: room.clone(), bytes: bytes.clone() });
         }
-        if news {
-            let shards = roll.shards();
-            self.effects.push_back(Effect::Tell { room: room.clone(), shards, change });
+        if is_visible {
+            let shards = list.shards();
+            self.effects.push_back(Effect::Notify { room: room.clone(), shards, change });
         }
     }
 
     /// Sends the full list to the nodes that are waiting for it, unless the lists are still withheld.
-    fn pay(&mut self, room: &RoomKey) {
+    fn send_full_list(&mut self, room: &RoomKey) {
         if self.settle_at.is_some() {
             return;
         }
-        let Some(roll) = self.rolls.get_mut(room) else { return };
-        let owed = std::mem::take(&mut roll.owed);
-        if owed.is_empty() {
+        let Some(list) = self.lists.get_mut(room) else { return };
+        let recipients = std::mem::take(&mut list.awaiting_list);
+        if recipients.is_empty() {
             return;
         }
-        let seq = roll.seq;
-        let parts = parts::in_parts(roll.all(), |part| Said::List { seq, part }.encode(room));
-        for to in owed {
+        let seq = list.seq;
+        let parts = parts::in_parts(list.all(), |part| Said::List { seq, part }.encode(room));
+        for to in recipients {
             let sends = parts.iter().map(|bytes| Effect::Send { to, room: room.clone(), bytes: bytes.clone() });
             self.effects.extend(sends);
         }
@@ -190,11 +196,11 @@ impl Presence {
     }
 
     fn is_owner(&self, room: &RoomKey) -> bool {
-        self.rolls.get(room).is_some_and(|roll| roll.owner == Some(self.me))
+        self.lists.get(room).is_some_and(|list| list.owner == Some(self.me))
     }
 
     /// Whether this node owns the room and `node` has sent all its members of it.
-    pub(super) fn knows(&self, node: NodeId, room: &RoomKey) -> bool {
-        self.is_owner(room) && self.rolls.get(room).is_some_and(|roll| roll.nodes.contains(&node))
+    pub(super) fn is_synced_with(&self, node: NodeId, room: &RoomKey) -> bool {
+        self.is_owner(room) && self.lists.get(room).is_some_and(|list| list.nodes.contains(&node))
     }
 }

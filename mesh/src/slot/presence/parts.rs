@@ -23,15 +23,15 @@ const PART_BYTES: usize = 32 * 1024;
 
 /// One decoded part of a member list.
 #[derive(Debug)]
-pub(super) struct Parted {
+pub(super) struct DecodedPart {
     first: bool,
     last: bool,
     members: Vec<(NodeId, Member)>,
 }
 
-impl Parted {
+impl DecodedPart {
     /// Decodes a part's members.
-    pub(super) fn decode(Part { first, last, members }: Part<'_>) -> Result<Parted, DecodeError> {
+    pub(super) fn decode(Part { first, last, members }: Part<'_>) -> Result<DecodedPart, DecodeError> {
         let mut bytes = Bytes::copy_from_slice(members);
         let mut members = Vec::new();
         while bytes.has_remaining() {
@@ -41,7 +41,7 @@ impl Parted {
             let (id, body) = (take(&mut bytes, id_len)?, take(&mut bytes, body_len)?);
             members.push((node, Member { id, body }));
         }
-        Ok(Parted { first, last, members })
+        Ok(DecodedPart { first, last, members })
     }
 }
 
@@ -83,8 +83,8 @@ pub(super) struct Incoming(BTreeMap<NodeId, Vec<(NodeId, Member)>>);
 
 impl Incoming {
     /// Adds a part, and returns the whole list if it was the last.
-    pub(super) fn add(&mut self, from: NodeId, part: Parted) -> Option<Vec<(NodeId, Member)>> {
-        let Parted { first, last, members } = part;
+    pub(super) fn add(&mut self, from: NodeId, part: DecodedPart) -> Option<Vec<(NodeId, Member)>> {
+        let DecodedPart { first, last, members } = part;
         if first {
             self.0.insert(from, Vec::new());
         }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_has_the_bytes_it_always_had_and_no_prefix_of_it_is_whole() {
+    fn the_encoding_of_a_part_is_stable_and_truncation_is_rejected() {
         let member = Member { id: "ab".into(), body: "{}".into() };
         let mut parts = Vec::new();
         in_parts([(NodeId(258), member)].into_iter(), |part| {
@@ -131,12 +131,12 @@ mod tests {
         assert_eq!(parts, [&[1, 2, 0, 2, 0, 2, b'a', b'b', b'{', b'}'][..]]);
         for end in 1..parts[0].len() {
             let part = Part { first: true, last: true, members: &parts[0][..end] };
-            assert!(Parted::decode(part).is_err(), "{end} bytes");
+            assert!(DecodedPart::decode(part).is_err(), "{end} bytes");
         }
     }
 
     #[test]
-    fn what_does_not_fit_into_one_part_comes_in_several_and_is_whole_with_the_last() {
+    fn a_large_list_is_split_into_parts_and_reassembled() {
         let members =
             (0..300u16).map(|n| (NodeId(n), Member { id: format!("{n}").into(), body: "x".repeat(1_000).into() }));
         let members: Vec<(NodeId, Member)> = members.collect();
@@ -149,11 +149,11 @@ mod tests {
             Bytes::copy_from_slice(part.members)
         });
         for (bytes, (first, last)) in parts.iter().zip(marks.into_inner()) {
-            let part = Parted::decode(Part { first, last, members: bytes }).unwrap();
+            let part = DecodedPart::decode(Part { first, last, members: bytes }).unwrap();
             whole.extend(incoming.add(NodeId(1), part));
         }
         assert_eq!(whole, [members]);
-        let late = Parted { first: false, last: true, members: Vec::new() };
+        let late = DecodedPart { first: false, last: true, members: Vec::new() };
         assert_eq!(incoming.add(NodeId(1), late), None, "a list without its first part");
     }
 }

@@ -67,15 +67,15 @@ impl Roster {
 impl Presence {
     /// The room's members as this node lists them.
     pub(crate) fn roster(&self, room: &RoomKey) -> Roster {
-        let members = self.rolls.get(room).map(|roll| roll.bodies()).unwrap_or_default();
-        Roster { members, partial: !self.is_whole(room) }
+        let members = self.lists.get(room).map(|list| list.bodies()).unwrap_or_default();
+        Roster { members, partial: !self.is_complete(room) }
     }
 
     /// Whether this node's list of the room is complete and current.
-    fn is_whole(&self, room: &RoomKey) -> bool {
-        match self.rolls.get(room) {
-            Some(roll) if roll.shows_any(&self.ghosts) => false,
-            Some(roll) if roll.owner != Some(self.me) => roll.stream == Stream::Following,
+    fn is_complete(&self, room: &RoomKey) -> bool {
+        match self.lists.get(room) {
+            Some(list) if list.has_unconfirmed_from(&self.grace_deadlines) => false,
+            Some(list) if list.owner != Some(self.me) => list.stream == Stream::Live,
             Some(_) | None => self.settle_at.is_none(),
         }
     }
@@ -84,14 +84,16 @@ impl Presence {
     /// the owner.
     fn request_roster(&mut self, room: &RoomKey, owner: Option<NodeId>, ask: Ask, cx: &mut Context) {
         let roster = self.roster(room);
-        let followed = self.rolls.contains_key(room) && !roster.partial;
+        let has_current_list = self.lists.contains_key(room) && !roster.partial;
         let elsewhere = owner.filter(|owner| *owner != cx.config.node);
         match elsewhere {
-            Some(from) if !followed && cx.liveness.is_linked(from) => {
+            Some(from) if !has_current_list && cx.liveness.is_linked(from) => {
                 let read = cx.outputs.fetch(from, Request::Presence { room: room.as_bytes() }.encode());
-                self.asked.insert(read, (room.clone(), ask));
+                self.queries.insert(read, (room.clone(), ask));
             }
-            Some(_) if !followed => cx.outputs.send_reply(ask, Answer::Presence(Roster { partial: true, ..roster })),
+            Some(_) if !has_current_list => {
+                cx.outputs.send_reply(ask, Answer::Presence(Roster { partial: true, ..roster }))
+            }
             Some(_) | None => cx.outputs.send_reply(ask, Answer::Presence(roster)),
         }
     }
@@ -99,7 +101,7 @@ impl Presence {
     /// Handles the owner's reply to a presence query. If the query failed, replies with the local list, marked as
     /// partial.
     pub(crate) fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, cx: &mut Context) {
-        let Some((room, ask)) = self.asked.remove(&read) else { return };
+        let Some((room, ask)) = self.queries.remove(&read) else { return };
         let known = || Roster { partial: true, ..self.roster(&room) };
         let roster = body.and_then(Roster::decode).unwrap_or_else(known);
         cx.outputs.send_reply(ask, Answer::Presence(roster));
@@ -108,9 +110,9 @@ impl Presence {
     /// Whether any presence list has a different owner than its slot.
     pub(crate) fn has_stale_owner(&self, owner_of: impl Fn(u16) -> Option<NodeId>) -> bool {
         let mut owners: BTreeMap<u16, Option<NodeId>> = BTreeMap::new();
-        self.rolls.iter().any(|(room, roll)| {
+        self.lists.iter().any(|(room, list)| {
             let owner = owners.entry(room.slot()).or_insert_with(|| owner_of(room.slot()));
-            roll.owner != *owner
+            list.owner != *owner
         })
     }
 
@@ -121,14 +123,14 @@ impl Presence {
 
     /// Resynchronizes presence with `node` after its link has come up.
     pub(crate) fn handle_link_up(&mut self, node: NodeId, now: Instant) {
-        self.ask_ghosts(node);
-        self.say_again(node, |_| true, now);
+        self.query_unconfirmed(node);
+        self.resend_members(node, |_| true, now);
     }
 
     /// Resynchronizes presence in the selected slots after messages from `node` were lost.
-    pub(crate) fn resync(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, now: Instant) {
-        self.say_again(node, &meant, now);
-        self.doubt(node, meant, now);
+    pub(crate) fn resync(&mut self, node: NodeId, selects: impl Fn(u16) -> bool, now: Instant) {
+        self.resend_members(node, &selects, now);
+        self.request_resend(node, selects, now);
     }
 }
 
@@ -173,16 +175,16 @@ impl Slots {
     }
 
     /// Handles a presence message from a peer.
-    pub(crate) fn handle_said(
+    pub(crate) fn handle_presence_message(
         &mut self,
         from: NodeId,
         room: &RoomKey,
-        said: Said<'_>,
+        message: Said<'_>,
         now: Instant,
         now_ms: u64,
     ) -> Result<(), DecodeError> {
         let owner = self.owner_of(room.slot());
-        let taken = self.presence.handle_said(from, room, owner, said, now)?;
+        let taken = self.presence.handle_presence_message(from, room, owner, message, now)?;
         if !taken {
             let slot = room.slot();
             self.cx.send(from, slot, Control::NotOwner { slot }.encode());
@@ -201,7 +203,7 @@ impl Slots {
     /// Points each presence list at its slot's current owner.
     pub(crate) fn reassign_presence(&mut self, now: Instant, now_ms: u64) {
         let alone = self.cx.liveness.linked().next().is_none();
-        let slots: BTreeSet<u16> = self.presence.rolls.keys().map(RoomKey::slot).collect();
+        let slots: BTreeSet<u16> = self.presence.lists.keys().map(RoomKey::slot).collect();
         let owners: BTreeMap<u16, Option<NodeId>> = slots.into_iter().map(|slot| (slot, self.owner_of(slot))).collect();
         self.presence.handle_owners(|slot| owners.get(&slot).copied().flatten(), alone, now);
         self.perform_presence(now, now_ms);
@@ -212,9 +214,9 @@ impl Slots {
         while let Some(effect) = self.presence.effects.pop_front() {
             match effect {
                 Effect::Send { to, room, bytes } => self.cx.send(to, room.slot(), bytes),
-                Effect::Tell { room, shards, change } => {
-                    let tell = |shard| Output::Presence { shard, room: room.clone(), change: change.clone() };
-                    self.cx.outputs.extend(shards.iter().map(tell));
+                Effect::Notify { room, shards, change } => {
+                    let notify = |shard| Output::Presence { shard, room: room.clone(), change: change.clone() };
+                    self.cx.outputs.extend(shards.iter().map(notify));
                 }
                 Effect::Proceed { room, join } => self.join(&room, join, now, now_ms),
                 Effect::Refuse { ask, why } => self.cx.outputs.send_reply(ask, Answer::Joined(Err(why))),

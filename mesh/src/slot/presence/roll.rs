@@ -25,16 +25,16 @@ pub(super) const BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The error for a presence list that is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Crowded;
+pub(super) struct ListFull;
 
 /// The state of a subscriber's list relative to the owner's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stream {
     /// Waiting for the full list, and ignoring changes until it arrives. Holds when the local members were sent, or
     /// `None` if they still have to be.
-    Asking { asked_at: Option<Instant> },
+    Subscribing { requested_at: Option<Instant> },
     /// The list is current, and changes are applied as they arrive.
-    Following,
+    Live,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ struct Own {
 
 /// One room's presence list, with the local members and the state of its replication.
 #[derive(Debug)]
-pub(super) struct Roll {
+pub(super) struct MemberList {
     pub(super) owner: Option<NodeId>,
     pub(super) stream: Stream,
     /// The sequence number of the newest change.
@@ -61,7 +61,7 @@ pub(super) struct Roll {
     /// On the owner: the nodes that have sent their members and receive changes.
     pub(super) nodes: BTreeSet<NodeId>,
     /// The nodes in `nodes` that have not received the full list yet.
-    pub(super) owed: BTreeSet<NodeId>,
+    pub(super) awaiting_list: BTreeSet<NodeId>,
     pub(super) incoming: Incoming,
     own: BTreeMap<ByteString, Own>,
     own_by_shard: BTreeMap<u8, usize>,
@@ -69,15 +69,15 @@ pub(super) struct Roll {
     bytes: usize,
 }
 
-impl Roll {
-    pub(super) fn new(owner: Option<NodeId>) -> Roll {
-        Roll {
+impl MemberList {
+    pub(super) fn new(owner: Option<NodeId>) -> MemberList {
+        MemberList {
             owner,
-            stream: Stream::Asking { asked_at: None },
+            stream: Stream::Subscribing { requested_at: None },
             seq: 0,
             waiting: Vec::new(),
             nodes: BTreeSet::new(),
-            owed: BTreeSet::new(),
+            awaiting_list: BTreeSet::new(),
             incoming: Incoming::default(),
             own: BTreeMap::new(),
             own_by_shard: BTreeMap::new(),
@@ -146,27 +146,27 @@ impl Roll {
     }
 
     /// Listed members of `node` that are not among `members`.
-    pub(super) fn strangers(&self, node: NodeId, members: &[Member]) -> Vec<ByteString> {
+    pub(super) fn stale_ids(&self, node: NodeId, members: &[Member]) -> Vec<ByteString> {
         let known: HashSet<&ByteString> = members.iter().map(|member| &member.id).collect();
         self.ids_of(node).into_iter().filter(|id| !known.contains(id)).collect()
     }
 
     /// The other nodes that have listed members but have not confirmed them, each with one such member.
-    pub(super) fn unheard(&self, me: NodeId) -> BTreeMap<NodeId, Member> {
-        let unheard = self.all().filter(|(node, _)| *node != me && !self.nodes.contains(node));
-        unheard.collect()
+    pub(super) fn unconfirmed(&self, me: NodeId) -> BTreeMap<NodeId, Member> {
+        let unconfirmed = self.all().filter(|(node, _)| *node != me && !self.nodes.contains(node));
+        unconfirmed.collect()
     }
 
     /// Whether one of `nodes` has listed members that it has not confirmed.
-    pub(super) fn shows_any(&self, nodes: &BTreeMap<NodeId, Instant>) -> bool {
-        let unheard = |node: &NodeId| nodes.contains_key(node) && !self.nodes.contains(node);
-        !nodes.is_empty() && self.listed.values().any(|listed| unheard(&listed.node))
+    pub(super) fn has_unconfirmed_from(&self, nodes: &BTreeMap<NodeId, Instant>) -> bool {
+        let unconfirmed = |node: &NodeId| nodes.contains_key(node) && !self.nodes.contains(node);
+        !nodes.is_empty() && self.listed.values().any(|listed| unconfirmed(&listed.node))
     }
 
     /// Whether one more member can be listed.
-    pub(super) fn fits(&self, member: &Member) -> Result<(), Crowded> {
-        let fits = self.listed.len() < MEMBERS_MAX && self.bytes + weight(&member.id, &member.body) <= BYTES_MAX;
-        if fits { Ok(()) } else { Err(Crowded) }
+    pub(super) fn fits(&self, member: &Member) -> Result<(), ListFull> {
+        let fits = self.listed.len() < MEMBERS_MAX && self.bytes + entry_bytes(&member.id, &member.body) <= BYTES_MAX;
+        if fits { Ok(()) } else { Err(ListFull) }
     }
 
     /// Adds or removes a member, and returns whether clients must be notified. A member that moves to another node with
@@ -174,12 +174,12 @@ impl Roll {
     pub(super) fn apply(&mut self, node: NodeId, change: &Change) -> bool {
         let Member { id, body } = &change.member;
         let before = if change.joined {
-            self.bytes += weight(id, body);
+            self.bytes += entry_bytes(id, body);
             self.listed.insert(id.clone(), Listed { node, body: body.clone() })
         } else {
             self.listed.remove(id)
         };
-        self.bytes -= before.as_ref().map_or(0, |before| weight(id, &before.body));
+        self.bytes -= before.as_ref().map_or(0, |before| entry_bytes(id, &before.body));
         !change.joined || before.is_none_or(|before| before.body != *body)
     }
 
@@ -195,10 +195,10 @@ impl Roll {
     }
 
     /// Resets the replication state after a change of owner.
-    pub(super) fn begin_again(&mut self) {
-        self.stream = Stream::Asking { asked_at: None };
+    pub(super) fn reset_replication(&mut self) {
+        self.stream = Stream::Subscribing { requested_at: None };
         self.nodes.clear();
-        self.owed.clear();
+        self.awaiting_list.clear();
         self.incoming = Incoming::default();
     }
 
@@ -231,14 +231,14 @@ impl Roll {
     /// Whether the local members must be sent or resent to the owner.
     pub(super) fn is_due(&self, now: Instant, retry: Duration) -> bool {
         match self.stream {
-            Stream::Asking { asked_at } => asked_at.is_none_or(|at| at + retry <= now),
-            Stream::Following => false,
+            Stream::Subscribing { requested_at } => requested_at.is_none_or(|at| at + retry <= now),
+            Stream::Live => false,
         }
     }
 
     /// Whether a join or the subscription is waiting, so that the room needs a retry.
     pub(super) fn is_waiting(&self, me: NodeId) -> bool {
-        !self.waiting.is_empty() || (self.owner != Some(me) && self.stream != Stream::Following)
+        !self.waiting.is_empty() || (self.owner != Some(me) && self.stream != Stream::Live)
     }
 
     /// Whether the list can be dropped: it has no local members or joins, and nothing that an owner must keep.
@@ -248,6 +248,6 @@ impl Roll {
     }
 }
 
-fn weight(id: &ByteString, body: &ByteString) -> usize {
+fn entry_bytes(id: &ByteString, body: &ByteString) -> usize {
     id.len() + body.len()
 }

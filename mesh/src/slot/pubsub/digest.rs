@@ -12,7 +12,7 @@
 
 use super::{
     open_slots::{OpenSlots, Slot},
-    subscriber::{Follower, Stream},
+    subscriber::{Stream, Subscriber},
 };
 use crate::{
     NodeId,
@@ -32,10 +32,11 @@ fn digest<'a>(rooms: impl Iterator<Item = &'a RoomKey>) -> Digest {
 }
 
 /// Sends the owner a digest of this node's subscriptions in the slot, unless one of them is being renewed.
-pub(super) fn send_digest(slot: u16, follower: &Follower, cx: &mut Context) {
-    let asking = follower.rooms().values().any(|room| matches!(room.stream, Stream::Asking { whole: false, .. }));
-    if let (Some(owner), false) = (follower.owner(), asking) {
-        let (rooms, sum) = digest(follower.rooms().keys());
+pub(super) fn send_digest(slot: u16, subscriber: &Subscriber, cx: &mut Context) {
+    let asking =
+        subscriber.rooms().values().any(|room| matches!(room.stream, Stream::Subscribing { contiguous: false, .. }));
+    if let (Some(owner), false) = (subscriber.owner(), asking) {
+        let (rooms, sum) = digest(subscriber.rooms().keys());
         cx.send(owner, slot, Control::InterestDigest(slot, rooms, sum).encode());
     }
 }
@@ -44,7 +45,7 @@ pub(super) fn send_digest(slot: u16, follower: &Follower, cx: &mut Context) {
 pub(crate) fn handle_digest(
     from: NodeId,
     number: u16,
-    told: Digest,
+    digests: Digest,
     slots: &mut OpenSlots,
     terms: &Terms,
     cx: &mut Context,
@@ -53,17 +54,17 @@ pub(crate) fn handle_digest(
         Some(Slot::Owner(owner)) => {
             let wanted = owner.rooms.iter().filter(|(_, room)| room.nodes.contains(&from));
             let known = digest(wanted.map(|(room, _)| room));
-            if known != told {
+            if known != digests {
                 owner.drop_node(from);
                 cx.outputs.schedule(Due::Leases, number);
             }
             known
         }
         // The sender missed a change of owner, and would otherwise wait here forever.
-        Some(Slot::Follower(_)) => return terms.send_not_owner(from, number, cx),
+        Some(Slot::Subscriber(_)) => return terms.send_not_owner(from, number, cx),
         None => (0, 0),
     };
-    if known != told {
+    if known != digests {
         tracing::warn!(
             node = %from,
             slot = number,

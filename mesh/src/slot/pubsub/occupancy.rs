@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::{room::RoomKey, slot::log::Book};
+use crate::{room::RoomKey, slot::log::SlotLog};
 
 /// A change in a room's occupancy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(crate) struct Occupancy {
     /// Without a listener, nothing is tracked.
     enabled: bool,
     occupied: BTreeMap<u16, HashSet<RoomKey>>,
-    news: Vec<News>,
+    changes: Vec<News>,
 }
 
 impl Occupancy {
@@ -38,29 +38,29 @@ impl Occupancy {
 
     /// Takes the changes since the last call.
     pub(crate) fn take_news(&mut self) -> Vec<News> {
-        std::mem::take(&mut self.news)
+        std::mem::take(&mut self.changes)
     }
 
     /// Compares the slot's occupied rooms with those already reported, and queues the differences.
-    pub(crate) fn compare(&mut self, number: u16, book: &Book) {
+    pub(crate) fn compare(&mut self, number: u16, slot_log: &SlotLog) {
         if !self.enabled {
             return;
         }
-        let told = self.occupied.entry(number).or_default();
-        let is_occupied = |room: &RoomKey| book.rooms.get(room).is_some_and(|room| room.is_occupied());
-        for room in book.rooms.keys().filter(|room| is_occupied(room)) {
-            if told.insert(room.clone()) {
-                self.news.push(News::Occupied(room.clone()));
+        let reported = self.occupied.entry(number).or_default();
+        let is_occupied = |room: &RoomKey| slot_log.rooms.get(room).is_some_and(|room| room.is_occupied());
+        for room in slot_log.rooms.keys().filter(|room| is_occupied(room)) {
+            if reported.insert(room.clone()) {
+                self.changes.push(News::Occupied(room.clone()));
             }
         }
-        told.retain(|room| {
+        reported.retain(|room| {
             let stays = is_occupied(room);
             if !stays {
-                self.news.push(News::Vacated(room.clone()));
+                self.changes.push(News::Vacated(room.clone()));
             }
             stays
         });
-        if told.is_empty() {
+        if reported.is_empty() {
             self.occupied.remove(&number);
         }
     }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Instant};
 
 use super::{
     digest::send_digest,
-    subscriber::{Followed, Follower},
+    subscriber::{Subscriber, Subscription},
 };
 use crate::{
     NodeId,
@@ -15,7 +15,7 @@ use crate::{
         Stamp,
         context::{Context, Due, Sweep, lane_of},
         election::Terms,
-        log::{Book, RoomFacts, RoomLog, Shards},
+        log::{RoomLog, RoomState, Shards, SlotLog},
     },
     wire::message::{Control, Refusal},
 };
@@ -27,8 +27,8 @@ use crate::{
     reason = "every message looks up its slot, and a pointer indirection costs more than the memory"
 )]
 pub(crate) enum Slot {
-    Owner(Book),
-    Follower(Follower),
+    Owner(SlotLog),
+    Subscriber(Subscriber),
 }
 
 /// The open slots of one shard, by number.
@@ -61,53 +61,53 @@ impl OpenSlots {
     }
 
     /// The log of a slot that this node owns.
-    pub(crate) fn log(&self, number: u16) -> Option<&Book> {
+    pub(crate) fn log(&self, number: u16) -> Option<&SlotLog> {
         match self.get(number)? {
             Slot::Owner(book) => Some(book),
-            Slot::Follower(_) => None,
+            Slot::Subscriber(_) => None,
         }
     }
 
-    pub(crate) fn log_mut(&mut self, number: u16) -> Option<&mut Book> {
+    pub(crate) fn log_mut(&mut self, number: u16) -> Option<&mut SlotLog> {
         match self.get_mut(number)? {
             Slot::Owner(book) => Some(book),
-            Slot::Follower(_) => None,
+            Slot::Subscriber(_) => None,
         }
     }
 
     /// The logs of all slots that this node owns.
-    pub(crate) fn logs(&self) -> impl Iterator<Item = (u16, &Book)> {
+    pub(crate) fn logs(&self) -> impl Iterator<Item = (u16, &SlotLog)> {
         self.iter().filter_map(|(number, slot)| match slot {
             Slot::Owner(book) => Some((*number, book)),
-            Slot::Follower(_) => None,
+            Slot::Subscriber(_) => None,
         })
     }
 
     /// The subscriptions in a slot that another node owns.
-    pub(crate) fn subscriber(&self, number: u16) -> Option<&Follower> {
+    pub(crate) fn subscriber(&self, number: u16) -> Option<&Subscriber> {
         match self.get(number)? {
-            Slot::Follower(follower) => Some(follower),
+            Slot::Subscriber(follower) => Some(follower),
             Slot::Owner(_) => None,
         }
     }
 
-    pub(crate) fn subscriber_mut(&mut self, number: u16) -> Option<&mut Follower> {
+    pub(crate) fn subscriber_mut(&mut self, number: u16) -> Option<&mut Subscriber> {
         match self.get_mut(number)? {
-            Slot::Follower(follower) => Some(follower),
+            Slot::Subscriber(follower) => Some(follower),
             Slot::Owner(_) => None,
         }
     }
 
     /// The subscriptions in all slots that other nodes own.
-    pub(crate) fn subscribers(&self) -> impl Iterator<Item = (u16, &Follower)> {
+    pub(crate) fn subscribers(&self) -> impl Iterator<Item = (u16, &Subscriber)> {
         self.iter().filter_map(|(number, slot)| match slot {
-            Slot::Follower(follower) => Some((*number, follower)),
+            Slot::Subscriber(follower) => Some((*number, follower)),
             Slot::Owner(_) => None,
         })
     }
 
     /// The subscription to a room.
-    pub(crate) fn subscription(&mut self, room: &RoomKey) -> Option<&mut Followed> {
+    pub(crate) fn subscription(&mut self, room: &RoomKey) -> Option<&mut Subscription> {
         self.subscriber_mut(room.slot())?.room_mut(room)
     }
 
@@ -117,13 +117,15 @@ impl OpenSlots {
     }
 
     /// The state and in-memory log of a room that this node owns, or subscribes to without a gap.
-    pub(crate) fn room_view(&self, room: &RoomKey) -> Option<(RoomFacts, &RoomLog)> {
+    pub(crate) fn room_view(&self, room: &RoomKey) -> Option<(RoomState, &RoomLog)> {
         static EMPTY: RoomLog = RoomLog::new();
         match self.get(room.slot())? {
-            Slot::Owner(owner) => Some((owner.facts(room), owner.rooms.get(room).map_or(&EMPTY, |room| &room.log))),
-            Slot::Follower(follower) => {
-                let room = follower.rooms().get(room).filter(|room| room.is_whole())?;
-                Some((room.facts(), &room.log))
+            Slot::Owner(owner) => {
+                Some((owner.room_state(room), owner.rooms.get(room).map_or(&EMPTY, |room| &room.log)))
+            }
+            Slot::Subscriber(follower) => {
+                let room = follower.rooms().get(room).filter(|room| room.is_contiguous())?;
+                Some((room.room_state(), &room.log))
             }
         }
     }
@@ -135,7 +137,7 @@ impl OpenSlots {
                 cx.outputs.schedule(Due::Leases, room.slot());
                 Some(&mut owner.room(room).shards)
             }
-            Some(Slot::Follower(follower)) => follower.room_mut(room).map(|room| {
+            Some(Slot::Subscriber(subscriber)) => subscriber.room_mut(room).map(|room| {
                 room.linger_until = None;
                 &mut room.shards
             }),
@@ -155,7 +157,7 @@ impl OpenSlots {
                     cx.outputs.schedule(Due::Leases, room.slot());
                 }
             }
-            Some(Slot::Follower(follower)) => follower.leave(room, shard, now, cx),
+            Some(Slot::Subscriber(follower)) => follower.leave(room, shard, now, cx),
             None => {}
         }
     }
@@ -169,7 +171,7 @@ impl OpenSlots {
         if !owned.nodes.contains(&node) {
             owned.nodes.push(node);
         }
-        let RoomFacts { lineage, head, last } = book.facts(room);
+        let RoomState { lineage, head, last } = book.room_state(room);
         cx.send(node, number, Control::InterestAck { room: room.as_bytes(), lineage, head, last }.encode());
         cx.outputs.schedule(Due::Leases, number);
         true
@@ -193,7 +195,7 @@ impl OpenSlots {
         cx: &mut Context,
     ) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| meant(**number)) {
-            if let Slot::Follower(follower) = slot {
+            if let Slot::Subscriber(follower) = slot {
                 follower.resync_with_owner(node, terms.lineage_of(*number), now, cx);
             }
         }
@@ -207,7 +209,7 @@ impl OpenSlots {
                     book.drop_node(node);
                     cx.outputs.schedule(Due::Leases, *number);
                 }
-                Slot::Follower(follower) => follower.handle_link_down(node, now, cx),
+                Slot::Subscriber(follower) => follower.handle_link_down(node, now, cx),
             }
         }
     }
@@ -221,8 +223,8 @@ impl OpenSlots {
                     book.drop_node(node);
                     cx.outputs.schedule(Due::Leases, *number);
                 }
-                Slot::Follower(follower) if follower.is_waiting() => follower.schedule_resend(node, now, cx),
-                Slot::Follower(_) => {}
+                Slot::Subscriber(follower) if follower.is_waiting() => follower.schedule_resend(node, now, cx),
+                Slot::Subscriber(_) => {}
             }
         }
     }
@@ -232,9 +234,9 @@ impl OpenSlots {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| sweep.includes(**number)) {
             match slot {
                 Slot::Owner(book) => book.sweep(&cx.config.limits, now, now_ms),
-                Slot::Follower(follower) => {
-                    follower.leases_mut().expire(now);
-                    send_digest(*number, follower, cx);
+                Slot::Subscriber(subscriber) => {
+                    subscriber.leases_mut().expire(now);
+                    send_digest(*number, subscriber, cx);
                 }
             }
         }

@@ -22,8 +22,8 @@ use crate::{
     slot::{
         Answer, Ask, Publish, Slots, Stamp,
         context::{Context, Due},
-        election::{Role, Seat},
-        log::{Book, MERGED, Rules, Verdict, Waiter},
+        election::{Role, TermState},
+        log::{MERGED, PublishContext, PublishOutcome, SlotLog, Waiter},
         replication::Owner,
     },
     wire::{
@@ -79,21 +79,21 @@ impl Slots {
 
         let deadline = now + self.cx.config.limits.publish_timeout(frame.payload.len());
         self.open(number);
-        let seat = self.terms.get_mut(number);
-        if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {
-            if let Err((ask, refusal)) = lead.held.push(frame, ask, deadline) {
+        let state = self.terms.get_mut(number);
+        if let Some(owner_state) = state.filter(|state| state.is_closed()).and_then(|state| state.as_owner_mut()) {
+            if let Err((ask, refusal)) = owner_state.held.push(frame, ask, deadline) {
                 self.cx.outputs.send_reply(ask, refusal);
             }
             return;
         }
-        if let Some(follower) = self.slots.subscriber_mut(number) {
-            return follower.forward(frame, ask, deadline, self.terms.lineage_of(number), now, &mut self.cx);
+        if let Some(subscriber) = self.slots.subscriber_mut(number) {
+            return subscriber.forward(frame, ask, deadline, self.terms.lineage_of(number), now, &mut self.cx);
         }
-        let waiter = Waiter::Here(ask, deadline);
+        let waiter = Waiter::Local(ask, deadline);
         let result = match self.append(frame, is_new, now, now_ms) {
             // The original position is no longer known, so the publish may have taken effect.
-            None | Some(Verdict::Early | Verdict::Ignore) => Some(Err(Refusal::Timeout)),
-            Some(verdict) => self.perform(number, verdict, waiter, now_ms),
+            None | Some(PublishOutcome::OutOfOrder | PublishOutcome::Ignore) => Some(Err(Refusal::Timeout)),
+            Some(outcome) => self.apply_outcome(number, outcome, waiter, now_ms),
         };
         if let Some(result) = result {
             reply(number, waiter, result, &mut self.cx);
@@ -105,70 +105,71 @@ impl Slots {
         let (number, origin) = (frame.slot, frame.origin);
 
         self.open(number);
-        if self.terms.get(number).is_some_and(Seat::is_closed) {
+        if self.terms.get(number).is_some_and(TermState::is_closed) {
             // The origin resends the publish, to this node or to the next owner.
             return;
         }
         let is_new_to_members = origin.shard == MERGED && !frame.is_history_only();
-        let Some(verdict) = self.append(frame, false, now, now_ms) else {
+        let Some(outcome) = self.append(frame, false, now, now_ms) else {
             return self.terms.send_not_owner(from, number, &mut self.cx);
         };
-        if let (true, Verdict::Kept(stamp)) = (is_new_to_members, &verdict)
-            && let Some(lead) = self.terms.as_owner_mut(number)
-            && lead.early.is_empty()
+        if let (true, PublishOutcome::Appended(stamp)) = (is_new_to_members, &outcome)
+            && let Some(owner_state) = self.terms.as_owner_mut(number)
+            && owner_state.deferred.is_empty()
         {
             // Clients of the old owner already received this frame, and move here if that owner dies. Delay new joins
             // until it is committed here. Requests that are already deferred do not wait for later frames.
-            lead.base = lead.base.max(stamp.n);
+            owner_state.base = owner_state.base.max(stamp.n);
         }
-        if matches!(verdict, Verdict::Early) {
+        if matches!(outcome, PublishOutcome::OutOfOrder) {
             return self.cx.send(from, number, Control::Resend { slot: number }.encode());
         }
-        self.cx.stats.accepted_from_peers += u64::from(matches!(verdict, Verdict::Release(..) | Verdict::Kept(_)));
-        let waiter = Waiter::There { node: from, shard: origin.shard, oseq: origin.oseq };
-        if let Some(result) = self.perform(number, verdict, waiter, now_ms) {
+        self.cx.stats.accepted_from_peers +=
+            u64::from(matches!(outcome, PublishOutcome::Committed(..) | PublishOutcome::Appended(_)));
+        let waiter = Waiter::Remote { node: from, shard: origin.shard, oseq: origin.oseq };
+        if let Some(result) = self.apply_outcome(number, outcome, waiter, now_ms) {
             reply(number, waiter, result, &mut self.cx);
         }
     }
 
     /// Appends a publish to the log of a slot that this node owns, unless it is a duplicate or has to be refused.
-    fn append(&mut self, frame: Frame, is_new: bool, now: Instant, now_ms: u64) -> Option<Verdict> {
+    fn append(&mut self, frame: Frame, is_new: bool, now: Instant, now_ms: u64) -> Option<PublishOutcome> {
         let number = frame.slot;
         let (storage, alone, remember) =
             (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
-        let rules = Rules { limits: &self.cx.config.limits, storage, alone, remember, now, now_ms };
+        let rules = PublishContext { limits: &self.cx.config.limits, storage, alone, remember, now, now_ms };
         Some(self.slots.log_mut(number)?.publish(frame, is_new, &rules))
     }
 
     /// Delivers or replicates a publish according to its outcome. Returns the reply if one is due now.
-    pub(crate) fn perform(
+    pub(crate) fn apply_outcome(
         &mut self,
         number: u16,
-        verdict: Verdict,
+        outcome: PublishOutcome,
         waiter: Waiter,
         now_ms: u64,
     ) -> Option<Result<Stamp, Refusal>> {
-        match verdict {
-            Verdict::Release(frame, stamp) => {
+        match outcome {
+            PublishOutcome::Committed(frame, stamp) => {
                 fan_out(self.slots.log(number)?, &frame, || frame.encode(), &mut self.cx);
                 Some(Ok(stamp))
             }
-            Verdict::Kept(stamp) => {
+            PublishOutcome::Appended(stamp) => {
                 self.slots.log_mut(number)?.wait(stamp.n, waiter);
                 self.owner(number)?.replicate_tail();
                 if self.terms.is_alone(number) {
                     // Earlier frames are still in the tail, and there is no replica to ack them.
-                    self.release_tail(number, now_ms);
+                    self.commit_tail(number, now_ms);
                 }
                 None
             }
-            Verdict::Waits(stamp) => {
+            PublishOutcome::DuplicatePending(stamp) => {
                 self.slots.log_mut(number)?.wait(stamp.n, waiter);
                 None
             }
-            Verdict::Repeat(stamp) => Some(Ok(stamp)),
-            Verdict::Refuse(why) => Some(Err(why)),
-            Verdict::Early | Verdict::Ignore => None,
+            PublishOutcome::Duplicate(stamp) => Some(Ok(stamp)),
+            PublishOutcome::Refuse(why) => Some(Err(why)),
+            PublishOutcome::OutOfOrder | PublishOutcome::Ignore => None,
         }
     }
 
@@ -179,22 +180,24 @@ impl Slots {
         number: u16,
         from: Life,
         id: TermId,
-        (n, whole): (Option<u64>, bool),
+        (n, in_sync): (Option<u64>, bool),
         now: Instant,
         now_ms: u64,
     ) {
-        let Some(seat) = self.terms.get_mut(number) else { return };
-        let term = seat.term;
+        let Some(state) = self.terms.get_mut(number) else { return };
+        let term = state.term;
         if term.id != id {
             // The sender is in another term. Send it the current one.
             return self.cx.send_term_message(number, from, Say::Exists(term));
         }
-        if let Role::Watches(kept) = &mut seat.role {
+        if let Role::Observer(kept) = &mut state.role {
             // The previous replica can drop its copy once the new replica is in sync.
-            let released = whole && term.triple.replica == Some(from);
+            let released = in_sync && term.triple.replica == Some(from);
             return *kept = kept.take().filter(|_| !released);
         }
-        let Some(caught_up) = self.owner(number).and_then(|mut owner| owner.record_ack(from, n, whole)) else { return };
+        let Some(caught_up) = self.owner(number).and_then(|mut owner| owner.record_ack(from, n, in_sync)) else {
+            return;
+        };
         self.flush(number, now_ms);
         if caught_up {
             self.continue_moves(number, now, now_ms);
@@ -203,25 +206,26 @@ impl Slots {
 
     /// Commits the acknowledged frames, then sends the replica those that now fit into its window.
     pub(crate) fn flush(&mut self, number: u16, now_ms: u64) {
-        self.release_tail(number, now_ms);
+        self.commit_tail(number, now_ms);
         if let Some(mut owner) = self.owner(number) {
             owner.replicate_tail();
         }
     }
 
     /// Commits the acknowledged frames, then serves the requests that were deferred until that commit.
-    pub(crate) fn release_tail(&mut self, number: u16, now_ms: u64) {
+    pub(crate) fn commit_tail(&mut self, number: u16, now_ms: u64) {
         let Some(mut owner) = self.owner(number) else { return };
         if owner.commit(now_ms) {
             let early = owner.take_deferred();
-            self.answer_early(early);
+            self.serve_deferred(early);
         }
     }
 
     /// Publishes the frames that were held while the slot was closed, if it is open again.
     pub(crate) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let lead = self.terms.get_mut(number).filter(|seat| !seat.is_closed()).and_then(|seat| seat.lead_mut());
-        let held = lead.map(|lead| std::mem::take(&mut lead.held)).unwrap_or_default();
+        let owner_state =
+            self.terms.get_mut(number).filter(|state| !state.is_closed()).and_then(|state| state.as_owner_mut());
+        let held = owner_state.map(|owner_state| std::mem::take(&mut owner_state.held)).unwrap_or_default();
         for (frame, ask) in held.into_publishes() {
             self.publish_frame(frame, ask, true, now, now_ms);
         }
@@ -233,22 +237,22 @@ impl Owner<'_> {
     pub(crate) fn replicate_tail(&mut self) {
         let (number, Owner { state, log, cx, .. }) = (self.number, self);
         let term = state.term;
-        let (Some(replica), Some(lead)) = (term.triple.replica, state.lead_mut()) else { return };
+        let (Some(replica), Some(owner_state)) = (term.triple.replica, state.as_owner_mut()) else { return };
         if !cx.liveness.reaches(replica) {
             return;
         }
 
-        let acked = lead.acked.unwrap_or(0);
+        let acked = owner_state.acked.unwrap_or(0);
         let Some(window_end) = log.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
-        for tailed in log.behind(acked.max(lead.sent)).take_while(|tailed| tailed.start < window_end) {
+        for tailed in log.tail_after(acked.max(owner_state.sent)).take_while(|tailed| tailed.start < window_end) {
             if !cx.pace.has_room(replica.node, number) {
                 return cx.pace.wait(number);
             }
-            if tailed.said_in != term.id {
-                (tailed.keep, tailed.said_in) = (encode_replicate(term.id, &tailed.frame), term.id);
+            if tailed.encoded_in != term.id {
+                (tailed.encoded, tailed.encoded_in) = (encode_replicate(term.id, &tailed.frame), term.id);
             }
-            lead.sent = tailed.frame.n;
-            cx.send(replica.node, number, tailed.keep.clone());
+            owner_state.sent = tailed.frame.n;
+            cx.send(replica.node, number, tailed.encoded.clone());
         }
     }
 
@@ -256,36 +260,36 @@ impl Owner<'_> {
     /// otherwise whether the replica has just come in sync.
     fn record_ack(&mut self, from: Life, n: Option<u64>, whole: bool) -> Option<bool> {
         let (triple, lacks_quorum) = (self.state.term.triple, self.state.lacks_quorum());
-        let lead = self.state.lead_mut()?;
+        let owner_state = self.state.as_owner_mut()?;
         if triple.witness == Some(from) {
-            lead.witness_met = true;
+            owner_state.witness_confirmed = true;
         }
         let n = n.filter(|_| triple.replica == Some(from))?;
-        lead.acked = lead.acked.max(Some(n.min(self.log.n)));
+        owner_state.acked = owner_state.acked.max(Some(n.min(self.log.last_offset)));
         if !lacks_quorum {
-            lead.unasked = None;
+            owner_state.missing_quorum = None;
         }
-        Some(!std::mem::replace(&mut lead.copied, whole) && whole)
+        Some(!std::mem::replace(&mut owner_state.replica_in_sync, whole) && whole)
     }
 
     /// Commits the frames that the replica has acknowledged, as far as the lanes have space, and replies to their
     /// publishers. Returns `false`, and commits nothing, during a handover, a merge or a recovery scan.
     fn commit(&mut self, now_ms: u64) -> bool {
         let (number, Owner { state, log, cx, .. }) = (self.number, self);
-        let (false, Some(lead)) = (state.gives_way(), state.lead()) else { return false };
-        let upto = if state.is_alone() { u64::MAX } else { lead.acked.unwrap_or(0) };
-        let before = log.shown;
+        let (false, Some(owner_state)) = (state.is_suspended(), state.as_owner()) else { return false };
+        let upto = if state.is_alone() { u64::MAX } else { owner_state.acked.unwrap_or(0) };
+        let before = log.committed;
         while cx.pace.may_commit(number, log, upto, now_ms)
-            && let Some(tailed) = log.show_next(upto, &cx.config.limits, now_ms)
+            && let Some(tailed) = log.commit_next(upto, &cx.config.limits, now_ms)
         {
-            let bytes = || if tailed.keep.is_empty() { tailed.frame.encode() } else { plain(&tailed.keep) };
+            let bytes = || if tailed.encoded.is_empty() { tailed.frame.encode() } else { plain(&tailed.encoded) };
             fan_out(log, &tailed.frame, bytes, cx);
             let stamp = Stamp { lineage: tailed.frame.lineage, n: tailed.frame.n };
             for waiter in tailed.waiting {
                 reply(number, waiter, Ok(stamp), cx);
             }
         }
-        if log.shown != before {
+        if log.committed != before {
             cx.outputs.schedule(Due::Commit, number);
         }
         true
@@ -294,17 +298,17 @@ impl Owner<'_> {
 
 /// Passes a committed frame to the store, the subscribed nodes and the local shards with members. `bytes` is called
 /// only if the encoding is needed.
-fn fan_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &mut Context) {
+fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &mut Context) {
     let bytes = LazyCell::new(bytes);
 
-    let (nodes, shards, delivered) = book
+    let (nodes, shards, delivered) = slot_log
         .rooms
         .get(&frame.room)
         .map_or_else(Default::default, |room| (room.nodes.clone(), room.shards, room.delivered));
     for node in nodes {
         cx.send(node, frame.slot, bytes.clone());
     }
-    if cx.config.limits.kept(&frame.room).size > 0 {
+    if cx.config.limits.retention_of(&frame.room).size > 0 {
         cx.disk.append(frame.clone(), bytes.clone(), &mut cx.outputs);
     }
     if frame.n > delivered {
@@ -315,8 +319,8 @@ fn fan_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &
 /// Sends a publisher the result of its publish.
 fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, cx: &mut Context) {
     match to {
-        Waiter::Here(ask, _) => cx.outputs.send_reply(ask, Answer::Published(result)),
-        Waiter::There { node, shard, oseq } => {
+        Waiter::Local(ask, _) => cx.outputs.send_reply(ask, Answer::Published(result)),
+        Waiter::Remote { node, shard, oseq } => {
             let reply = match result {
                 Ok(Stamp { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
                 Err(why) => Control::Refused { slot, shard, oseq, why },
@@ -330,7 +334,7 @@ fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, cx: &mut Context
 /// to the previous one must not match a publish of this one. `generation` is the start time in milliseconds, and no
 /// shard publishes a thousand messages per millisecond, so the ranges do not overlap. The result fits the 40 bits that
 /// a merged frame has for it.
-pub(crate) fn count_from(generation: u64) -> u64 {
+pub(crate) fn first_oseq(generation: u64) -> u64 {
     (generation % (1 << 29)) << 10
 }
 
@@ -339,11 +343,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_lives_near_each_other_count_alike() {
-        let (life, next) = (1_798_010_035_283, 1_798_010_037_283);
-        assert!(count_from(next) - count_from(life) >= 2_000_000, "two seconds at 1,000 publishes per millisecond");
+    fn consecutive_incarnations_use_disjoint_sequence_numbers() {
+        let (incarnation, next) = (1_798_010_035_283, 1_798_010_037_283);
         assert!(
-            (0..40).all(|bit| count_from(1 << bit) < 1 << 39),
+            first_oseq(next) - first_oseq(incarnation) >= 2_000_000,
+            "two seconds at 1,000 publishes per millisecond"
+        );
+        assert!(
+            (0..40).all(|bit| first_oseq(1 << bit) < 1 << 39),
             "the rest of an incarnation's publishes must also fit in 40 bits"
         );
     }

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use super::{
-    unacked::{Queue, is_overdue},
+    unacked::{PublishQueue, is_overdue},
     volatile::Leases,
 };
 use crate::{
@@ -31,54 +31,54 @@ mod room;
 mod stream;
 
 pub(crate) use handover::Leftovers;
-pub(crate) use room::{Followed, Stream};
+pub(crate) use room::{Stream, Subscription};
 pub(crate) use stream::Subscribed;
 
 /// The state of one slot on a node that does not own it.
 #[derive(Debug)]
-pub(crate) struct Follower {
+pub(crate) struct Subscriber {
     slot: u16,
     owner: Option<NodeId>,
-    rooms: BTreeMap<RoomKey, Followed>,
+    rooms: BTreeMap<RoomKey, Subscription>,
     retry_at: Option<Instant>,
     /// The owner did not receive or accept a message. All pending requests are resent at the next retry, and no publish
     /// is sent before then.
-    again: bool,
+    resend_all: bool,
     /// Rooms whose volatile messages this node sends directly to their subscribers.
     leases: Leases,
-    unanswered: Queue,
+    pending: PublishQueue,
 }
 
-impl Follower {
-    pub(crate) fn new(slot: u16, owner: Option<NodeId>) -> Follower {
-        Follower {
+impl Subscriber {
+    pub(crate) fn new(slot: u16, owner: Option<NodeId>) -> Subscriber {
+        Subscriber {
             slot,
             owner,
             rooms: BTreeMap::new(),
             retry_at: None,
-            again: false,
+            resend_all: false,
             leases: Leases::default(),
-            unanswered: Queue::default(),
+            pending: PublishQueue::default(),
         }
     }
 
     /// The rooms whose subscription request must be resent: every pending one if `all`, else only the overdue ones.
-    fn due_to_ask(&self, all: bool, now: Instant) -> Vec<RoomKey> {
+    fn due_to_subscribe(&self, all: bool, now: Instant) -> Vec<RoomKey> {
         let asking = self.rooms.iter().filter(|(_, room)| match room.stream {
-            Stream::Asking { asked_at, .. } => all || is_overdue(asked_at, now),
-            Stream::Following | Stream::Filling { .. } => false,
+            Stream::Subscribing { requested_at, .. } => all || is_overdue(requested_at, now),
+            Stream::Live | Stream::CatchingUp { .. } => false,
         });
         asking.map(|(key, _)| key.clone()).collect()
     }
 
     /// Whether a publish or a subscription is waiting for the owner.
     pub(crate) fn is_waiting(&self) -> bool {
-        !self.unanswered.is_empty() || self.rooms.values().any(|room| !room.is_following())
+        !self.pending.is_empty() || self.rooms.values().any(|room| !room.is_live())
     }
 
     /// Whether local members receive the slot's frames from `owner`.
     pub(crate) fn receives_from(&self, owner: Life) -> bool {
-        let shown = |room: &Followed| room.lineage.is_some() && !room.shards.is_empty();
+        let shown = |room: &Subscription| room.lineage.is_some() && !room.shards.is_empty();
         self.owner == Some(owner.node) && self.rooms.values().any(shown)
     }
 
@@ -92,11 +92,11 @@ impl Follower {
         std::mem::replace(&mut self.owner, owner) != owner
     }
 
-    pub(crate) fn rooms(&self) -> &BTreeMap<RoomKey, Followed> {
+    pub(crate) fn rooms(&self) -> &BTreeMap<RoomKey, Subscription> {
         &self.rooms
     }
 
-    pub(super) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Followed> {
+    pub(super) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Subscription> {
         self.rooms.get_mut(room)
     }
 
@@ -123,14 +123,14 @@ impl Follower {
         now: Instant,
         cx: &mut Context,
     ) {
-        if let Err((ask, refusal)) = self.unanswered.push(frame, ask, deadline) {
+        if let Err((ask, refusal)) = self.pending.push(frame, ask, deadline) {
             return cx.outputs.send_reply(ask, refusal);
         }
         self.schedule_retry(now, cx);
-        let has_space = |owner: &NodeId| cx.pace.space(*owner, self.slot, self.unanswered.bytes()) > 0;
+        let has_space = |owner: &NodeId| cx.pace.space(*owner, self.slot, self.pending.bytes()) > 0;
         let Some(owner) = self.reachable(cx).filter(has_space) else { return cx.pace.wait(self.slot) };
-        if !self.again
-            && let Some(frame) = self.unanswered.newest_to_send(lineage, now)
+        if !self.resend_all
+            && let Some(frame) = self.pending.newest_to_send(lineage, now)
         {
             cx.send(owner, self.slot, frame);
         }
@@ -145,7 +145,7 @@ impl Follower {
         cx: &mut Context,
     ) {
         if self.owner == Some(from)
-            && let Some(ask) = self.unanswered.answered(oseq)
+            && let Some(ask) = self.pending.complete(oseq)
         {
             cx.outputs.send_reply(ask, Answer::Published(result));
         }
@@ -155,8 +155,8 @@ impl Follower {
     /// are due.
     pub(crate) fn resend(&mut self, all: bool, lineage: u64, now: Instant, cx: &mut Context) {
         let Some(owner) = self.reachable(cx) else { return };
-        let space = cx.pace.space(owner, self.slot, self.unanswered.bytes());
-        let (frames, more) = self.unanswered.due_to_send(all, space, lineage, now);
+        let space = cx.pace.space(owner, self.slot, self.pending.bytes());
+        let (frames, more) = self.pending.due_to_send(all, space, lineage, now);
         for frame in frames {
             cx.send(owner, self.slot, frame);
         }
@@ -167,7 +167,7 @@ impl Follower {
 
     /// Sends the publishes that waited for space in the lane.
     pub(crate) fn resume(&mut self, lineage: u64, now: Instant, cx: &mut Context) {
-        if !self.again {
+        if !self.resend_all {
             self.resend(false, lineage, now, cx);
         }
     }
@@ -176,7 +176,7 @@ impl Follower {
     /// receive or accept one.
     pub(crate) fn schedule_resend(&mut self, owner: NodeId, now: Instant, cx: &mut Context) {
         if self.owner == Some(owner) {
-            self.again = true;
+            self.resend_all = true;
             self.schedule_retry(now, cx);
         }
     }
@@ -186,7 +186,7 @@ impl Follower {
         if self.owner != Some(node) {
             return;
         }
-        self.again = false;
+        self.resend_all = false;
         if cx.liveness.is_linked(node) {
             self.leases.clear();
         }
@@ -210,7 +210,7 @@ impl Follower {
 
     fn break_streams(&mut self) {
         for room in self.rooms.values_mut() {
-            room.stream = Stream::Asking { asked_at: None, whole: false };
+            room.stream = Stream::Subscribing { requested_at: None, contiguous: false };
         }
     }
 
@@ -221,7 +221,7 @@ impl Follower {
     }
 
     /// If the retry is due: times out requests, ends idle subscriptions and resends what has no reply. Returns the
-    /// joins that can proceed. The caller serves them, and then calls [`Follower::end_retry`].
+    /// joins that can proceed. The caller serves them, and then calls [`Subscriber::end_retry`].
     pub(crate) fn retry(
         &mut self,
         lineage: u64,
@@ -240,12 +240,12 @@ impl Follower {
                 cx.send(owner, self.slot, Control::InterestDrop { room: room.as_bytes() }.encode());
             }
         }
-        let all = std::mem::take(&mut self.again);
-        for room in self.due_to_ask(all, now) {
+        let all = std::mem::take(&mut self.resend_all);
+        for room in self.due_to_subscribe(all, now) {
             self.send_subscribe(&room, now, cx);
         }
         self.resend(all, lineage, now, cx);
-        let open = self.rooms.iter_mut().filter(|(_, room)| room.is_following());
+        let open = self.rooms.iter_mut().filter(|(_, room)| room.is_live());
         Some(open.flat_map(|(key, room)| room.joins.drain(..).map(|join| (key.clone(), join))).collect())
     }
 
@@ -258,7 +258,7 @@ impl Follower {
 
     /// Removes the publishes and joins that have timed out, and returns their replies.
     fn expire_requests(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
-        let mut answers = self.unanswered.give_up(now);
+        let mut answers = self.pending.expire(now);
         for room in self.rooms.values_mut() {
             let (over, waiting): (Vec<PendingJoin>, Vec<PendingJoin>) =
                 std::mem::take(&mut room.joins).into_iter().partition(|join| join.deadline <= now);

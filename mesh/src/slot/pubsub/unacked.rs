@@ -23,23 +23,23 @@ use crate::{
 
 /// The most pending publishes per slot, and their most bytes. Beyond either limit, new ones are refused as
 /// `overloaded`. The count is well below the replies that the owner retains, so every resend gets its reply.
-const UNANSWERED_MAX: usize = RECENT_MAX / 2;
-const UNANSWERED_BYTES_MAX: usize = 4 * 1024 * 1024;
+const PENDING_MAX: usize = RECENT_MAX / 2;
+const PENDING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The bytes counted for each pending publish in addition to its payload.
 const OVERHEAD: usize = 300;
 /// How long a publish or a subscription request waits for a reply before it is resent, even if no loss is known.
-const PATIENT: Duration = Duration::from_secs(1);
+const RESEND_AFTER: Duration = Duration::from_secs(1);
 
 /// The pending publishes of one slot, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
-    publishes: VecDeque<Unanswered>,
+pub(crate) struct PublishQueue {
+    publishes: VecDeque<PendingPublish>,
     bytes: usize,
 }
 
 /// A publish that is waiting for the owner's reply.
 #[derive(Debug)]
-struct Unanswered {
+struct PendingPublish {
     frame: Frame,
     ask: Ask,
     deadline: Instant,
@@ -49,7 +49,7 @@ struct Unanswered {
     is_due: bool,
 }
 
-impl Unanswered {
+impl PendingPublish {
     /// The failure reply for this publish. `why` promises that the publish had no effect, so one that an owner may have
     /// accepted gets `Timeout` instead.
     fn refused(self, why: Refusal) -> (Ask, Answer) {
@@ -76,16 +76,16 @@ impl Unanswered {
     }
 }
 
-impl Queue {
+impl PublishQueue {
     /// Queues a publish until `deadline`. If the queue is full, returns the refusal for the publisher instead.
     pub(crate) fn push(&mut self, frame: Frame, ask: Ask, deadline: Instant) -> Result<(), (Ask, Answer)> {
-        let unanswered = Unanswered { frame, ask, deadline, sent_at: None, is_due: true };
-        let bytes = self.bytes + unanswered.bytes();
-        if self.publishes.len() >= UNANSWERED_MAX || (bytes > UNANSWERED_BYTES_MAX && !self.is_empty()) {
-            return Err(unanswered.refused(Refusal::BUSY));
+        let pending = PendingPublish { frame, ask, deadline, sent_at: None, is_due: true };
+        let bytes = self.bytes + pending.bytes();
+        if self.publishes.len() >= PENDING_MAX || (bytes > PENDING_BYTES_MAX && !self.is_empty()) {
+            return Err(pending.refused(Refusal::BUSY));
         }
         self.bytes = bytes;
-        self.publishes.push_back(unanswered);
+        self.publishes.push_back(pending);
         Ok(())
     }
 
@@ -105,7 +105,7 @@ impl Queue {
             return None;
         }
         let before = before.map_or(0, |before| before.frame.origin.oseq);
-        self.publishes.back_mut().map(|unanswered| unanswered.send(before, lineage, now))
+        self.publishes.back_mut().map(|pending| pending.send(before, lineage, now))
     }
 
     /// Encodes publishes for sending, in order, until `space` bytes are used: all of them, or only the unsent and
@@ -118,44 +118,44 @@ impl Queue {
         now: Instant,
     ) -> (Vec<Bytes>, bool) {
         let (mut before, mut due, mut more) = (0, Vec::new(), false);
-        for unanswered in &mut self.publishes {
-            unanswered.is_due |= all || is_overdue(unanswered.sent_at, now);
-            if unanswered.is_due && space > 0 {
-                let bytes = unanswered.send(before, lineage, now);
+        for pending in &mut self.publishes {
+            pending.is_due |= all || is_overdue(pending.sent_at, now);
+            if pending.is_due && space > 0 {
+                let bytes = pending.send(before, lineage, now);
                 space = space.saturating_sub(bytes.len());
                 due.push(bytes);
             }
-            more |= unanswered.is_due;
-            before = unanswered.frame.origin.oseq;
+            more |= pending.is_due;
+            before = pending.frame.origin.oseq;
         }
         (due, more)
     }
 
     /// Removes the publish with this `oseq` and returns its request id.
-    pub(crate) fn answered(&mut self, oseq: u64) -> Option<Ask> {
-        let at = self.publishes.binary_search_by_key(&oseq, |unanswered| unanswered.frame.origin.oseq).ok()?;
-        let unanswered = self.publishes.remove(at)?;
-        self.bytes -= unanswered.bytes();
-        Some(unanswered.ask)
+    pub(crate) fn complete(&mut self, oseq: u64) -> Option<Ask> {
+        let at = self.publishes.binary_search_by_key(&oseq, |pending| pending.frame.origin.oseq).ok()?;
+        let pending = self.publishes.remove(at)?;
+        self.bytes -= pending.bytes();
+        Some(pending.ask)
     }
 
     /// Removes the oldest publishes whose deadlines passed, and returns their replies. Those behind a large publish
     /// wait as long as it does.
-    pub(crate) fn give_up(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
-        let count = self.publishes.iter().take_while(|unanswered| unanswered.deadline <= now).count();
-        self.bytes -= self.publishes.range(..count).map(Unanswered::bytes).sum::<usize>();
-        self.publishes.drain(..count).map(|unanswered| unanswered.refused(UNREACHABLE)).collect()
+    pub(crate) fn expire(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
+        let count = self.publishes.iter().take_while(|pending| pending.deadline <= now).count();
+        self.bytes -= self.publishes.range(..count).map(PendingPublish::bytes).sum::<usize>();
+        self.publishes.drain(..count).map(|pending| pending.refused(UNREACHABLE)).collect()
     }
 
     /// All queued publishes in order, for publishing them again.
     pub(crate) fn into_publishes(self) -> impl Iterator<Item = (Frame, Ask)> {
-        self.publishes.into_iter().map(|unanswered| (unanswered.frame, unanswered.ask))
+        self.publishes.into_iter().map(|pending| (pending.frame, pending.ask))
     }
 }
 
 /// Whether a request that was last sent at this time, or never, must be sent now.
-pub(super) fn is_overdue(said_at: Option<Instant>, now: Instant) -> bool {
-    said_at.is_none_or(|at| at + PATIENT <= now)
+pub(super) fn is_overdue(sent_at: Option<Instant>, now: Instant) -> bool {
+    sent_at.is_none_or(|at| at + RESEND_AFTER <= now)
 }
 
 #[cfg(test)]
@@ -183,13 +183,13 @@ pub(crate) mod tests {
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "any instant will do, and only the clock can create an `Instant`")]
-    fn a_queue_is_bounded_in_number_and_in_bytes_and_takes_again_what_it_gave_up() {
+    fn a_queue_is_bounded_in_count_and_bytes_and_expiry_frees_its_capacity() {
         let (ask, deadline) = (Ask { shard: 0, token: 1 }, Instant::now());
-        for (payload, fit) in [(1, UNANSWERED_MAX), (100_000, 41)] {
-            let mut queue = Queue::default();
+        for (payload, fit) in [(1, PENDING_MAX), (100_000, 41)] {
+            let mut queue = PublishQueue::default();
             for _ in 0..2 {
                 assert_eq!((0..5_000).filter(|_| queue.push(frame(payload), ask, deadline).is_ok()).count(), fit);
-                assert_eq!(queue.give_up(deadline).len(), fit);
+                assert_eq!(queue.expire(deadline).len(), fit);
                 assert_eq!(queue.bytes(), 0);
             }
         }
@@ -198,11 +198,11 @@ pub(crate) mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "any instant will do, and only the clock can create an `Instant`")]
     fn a_publish_does_not_time_out_before_an_older_one() {
-        let (mut queue, now) = (Queue::default(), Instant::now());
+        let (mut queue, now) = (PublishQueue::default(), Instant::now());
         for (token, seconds) in [(1, 5), (2, 20), (3, 5), (4, 5), (5, 5)] {
             assert!(queue.push(frame(1), Ask { shard: 0, token }, now + Duration::from_secs(seconds)).is_ok());
         }
-        assert_eq!(queue.give_up(now + Duration::from_secs(5)).len(), 1);
-        assert_eq!(queue.give_up(now + Duration::from_secs(20)).len(), 4);
+        assert_eq!(queue.expire(now + Duration::from_secs(5)).len(), 1);
+        assert_eq!(queue.expire(now + Duration::from_secs(20)).len(), 4);
     }
 }

@@ -30,7 +30,7 @@ use crate::{
         Answer, Ask, Stamp,
         context::Context,
         election::Terms,
-        log::{Book, Nodes},
+        log::{Nodes, SlotLog},
     },
     wire::message::{Control, Frame, NO_TERM},
 };
@@ -42,11 +42,11 @@ const RENEW: Duration = Duration::from_secs(5);
 /// The interval between renewal requests that get no reply.
 const RENEW_AGAIN: Duration = Duration::from_secs(1);
 /// How long the owner sends updates to a lease holder.
-const KEEP: Duration = Duration::from_secs(20);
+const GRANT_TTL: Duration = Duration::from_secs(20);
 /// The most leases that one origin holds per slot. Messages to further rooms go through the owner.
 const LEASES_MAX: usize = 256;
 /// The `upto` of an unsolicited lease update, which changes the subscriber list without extending the lease.
-const UNASKED: u64 = 0;
+const UNSOLICITED: u64 = 0;
 /// The `upto` of a reply to a renewal request: the owner has forwarded every message sent before that request.
 const ALL: u64 = u64::MAX;
 
@@ -67,7 +67,7 @@ pub(crate) struct Leases {
 }
 
 /// The route of one volatile message.
-enum Way {
+enum Route {
     /// Directly to these nodes. The flag is set if the lease must be renewed.
     Direct(Nodes, bool),
     /// Through the owner.
@@ -82,19 +82,19 @@ impl Lease {
 
 impl Leases {
     /// Chooses the route of a local volatile message.
-    fn route(&mut self, frame: &Frame, now: Instant) -> Way {
+    fn route(&mut self, frame: &Frame, now: Instant) -> Route {
         match self.rooms.get_mut(&frame.room) {
             Some(lease) if now < lease.until => {
                 let renew = lease.renew_at <= now;
                 if renew {
                     lease.renew_at = now + RENEW_AGAIN;
                 }
-                Way::Direct(lease.nodes.clone(), renew)
+                Route::Direct(lease.nodes.clone(), renew)
             }
             Some(_) | None => {
                 self.rooms.remove(&frame.room);
                 self.last_via_owner = frame.origin.oseq;
-                Way::Owner
+                Route::Owner
             }
         }
     }
@@ -109,7 +109,7 @@ impl Leases {
         let nodes: Nodes = nodes.chunks_exact(2).map(|pair| NodeId(u16::from_be_bytes([pair[0], pair[1]]))).collect();
         let full = self.rooms.len() >= LEASES_MAX;
         match self.rooms.get_mut(room) {
-            Some(lease) if upto == UNASKED => lease.nodes = nodes,
+            Some(lease) if upto == UNSOLICITED => lease.nodes = nodes,
             Some(lease) => *lease = Lease::new(nodes, now),
             None if upto >= self.last_via_owner && !full => {
                 self.rooms.insert(room.clone(), Lease::new(nodes, now));
@@ -138,22 +138,22 @@ impl Slot {
     /// Publishes a volatile message from this node. The immediate reply does not confirm delivery.
     pub(super) fn publish_volatile(&mut self, frame: Frame, ask: Ask, now: Instant, cx: &mut Context) {
         let number = frame.slot;
-        let shown = Arc::new(Frame { term: NO_TERM, ..frame });
+        let message = Arc::new(Frame { term: NO_TERM, ..frame });
         match self {
-            Slot::Owner(book) => fan_out_volatile(book, &shown, None, cx),
-            Slot::Follower(follower) => {
-                let (way, owner) = (follower.leases_mut().route(&shown, now), follower.owner());
-                let shards = follower.rooms().get(&shown.room).map(|room| room.shards).unwrap_or_default();
-                cx.outputs.deliver(shards, &shown);
-                match way {
-                    Way::Direct(nodes, renew) => {
-                        cx.multicast_best_effort(&nodes, &shown);
+            Slot::Owner(slot_log) => fan_out_volatile(slot_log, &message, None, cx),
+            Slot::Subscriber(subscriber) => {
+                let (route, owner) = (subscriber.leases_mut().route(&message, now), subscriber.owner());
+                let shards = subscriber.rooms().get(&message.room).map(|room| room.shards).unwrap_or_default();
+                cx.outputs.deliver(shards, &message);
+                match route {
+                    Route::Direct(nodes, renew) => {
+                        cx.multicast_best_effort(&nodes, &message);
                         if let (Some(owner), true) = (owner, renew) {
-                            cx.send(owner, number, Control::LeaseAsk { room: shown.room.as_bytes() }.encode());
+                            cx.send(owner, number, Control::LeaseAsk { room: message.room.as_bytes() }.encode());
                         }
                     }
-                    Way::Owner => {
-                        let frame = Frame { term: 0, ..(*shown).clone() };
+                    Route::Owner => {
+                        let frame = Frame { term: 0, ..(*message).clone() };
                         cx.send_best_effort(owner, number, &frame.encode());
                     }
                 }
@@ -165,25 +165,25 @@ impl Slot {
     /// Handles a volatile message that a peer sent to this node as the owner: forwards it and grants a lease.
     pub(crate) fn relay_volatile(&mut self, from: NodeId, frame: Frame, terms: &Terms, now: Instant, cx: &mut Context) {
         let (number, oseq) = (frame.slot, frame.origin.oseq);
-        let Slot::Owner(book) = self else {
+        let Slot::Owner(slot_log) = self else {
             cx.stats.undeliverable += 1;
             return terms.send_term(number, from, cx);
         };
         cx.stats.accepted_from_peers += 1;
-        let shown = Arc::new(Frame { term: NO_TERM, ..frame });
-        fan_out_volatile(book, &shown, Some(from), cx);
-        grant(book, from, &shown.room, oseq, now, cx);
+        let message = Arc::new(Frame { term: NO_TERM, ..frame });
+        fan_out_volatile(slot_log, &message, Some(from), cx);
+        grant(slot_log, from, &message.room, oseq, now, cx);
     }
 
     /// Delivers a volatile message from its origin or from the owner to the local members.
     pub(crate) fn deliver_volatile(&self, from: NodeId, frame: &Arc<Frame>, cx: &mut Context) {
         let origin = frame.origin.node;
         let shards = match self {
-            Slot::Owner(book) if origin == from => book.rooms.get(&frame.room).map(|room| room.shards),
-            Slot::Follower(follower) if origin == from || follower.owner() == Some(from) => {
-                follower.rooms().get(&frame.room).map(|room| room.shards)
+            Slot::Owner(slot_log) if origin == from => slot_log.rooms.get(&frame.room).map(|room| room.shards),
+            Slot::Subscriber(subscriber) if origin == from || subscriber.owner() == Some(from) => {
+                subscriber.rooms().get(&frame.room).map(|room| room.shards)
             }
-            Slot::Owner(_) | Slot::Follower(_) => return,
+            Slot::Owner(_) | Slot::Subscriber(_) => return,
         };
         // The origin has already delivered the message to its own members.
         if origin != cx.config.node {
@@ -193,8 +193,8 @@ impl Slot {
 }
 
 /// On the owner: sends a volatile message to the local members and to all subscribed nodes except `without`.
-fn fan_out_volatile(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Context) {
-    let Some(room) = book.rooms.get(&frame.room) else { return };
+fn fan_out_volatile(slot_log: &SlotLog, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Context) {
+    let Some(room) = slot_log.rooms.get(&frame.room) else { return };
     let shards = room.shards;
     let nodes: Nodes = room.nodes.iter().copied().filter(|node| Some(*node) != without).collect();
     cx.multicast_best_effort(&nodes, frame);
@@ -202,33 +202,39 @@ fn fan_out_volatile(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx
 }
 
 /// Handles a request to renew a lease.
-pub(crate) fn renew_lease(book: Option<&mut Book>, from: NodeId, room: &RoomKey, now: Instant, cx: &mut Context) {
-    if !book.is_some_and(|book| grant(book, from, room, ALL, now, cx)) {
+pub(crate) fn renew_lease(
+    slot_log: Option<&mut SlotLog>,
+    from: NodeId,
+    room: &RoomKey,
+    now: Instant,
+    cx: &mut Context,
+) {
+    if !slot_log.is_some_and(|slot_log| grant(slot_log, from, room, ALL, now, cx)) {
         send_lease(from, room, ALL, &[], cx);
     }
 }
 
 /// On the owner: grants or renews a lease and sends the subscriber list. Returns `false` if the room has no
 /// subscribers.
-fn grant(book: &mut Book, to: NodeId, room: &RoomKey, upto: u64, now: Instant, cx: &mut Context) -> bool {
-    let Some(wanted) = book.grant_lease(room, to, now + KEEP, cx.config.node) else { return false };
-    send_lease(to, room, upto, &wanted, cx);
+fn grant(slot_log: &mut SlotLog, to: NodeId, room: &RoomKey, upto: u64, now: Instant, cx: &mut Context) -> bool {
+    let Some(subscribers) = slot_log.grant_lease(room, to, now + GRANT_TTL, cx.config.node) else { return false };
+    send_lease(to, room, upto, &subscribers, cx);
     true
 }
 
 /// Sends a room's subscriber list to a lease holder. An empty list revokes the lease.
-fn send_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut Context) {
-    let others = wanted.iter().filter(|node| **node != to);
+fn send_lease(to: NodeId, room: &RoomKey, upto: u64, subscribers: &[NodeId], cx: &mut Context) {
+    let others = subscribers.iter().filter(|node| **node != to);
     let nodes: Vec<u8> = others.flat_map(|node| node.0.to_be_bytes()).collect();
-    let nodes = (!wanted.is_empty()).then_some(nodes.as_slice());
+    let nodes = (!subscribers.is_empty()).then_some(nodes.as_slice());
     cx.send(to, room.slot(), Control::Lease { room: room.as_bytes(), upto, nodes }.encode());
 }
 
 /// Sends lease holders the subscriber lists that changed in this turn.
-pub(crate) fn send_lease_updates(book: &mut Book, cx: &mut Context) {
-    for (room, wanted, lessees) in book.changed_leases(cx.config.node) {
-        for (lessee, _) in lessees {
-            send_lease(lessee, &room, UNASKED, &wanted, cx);
+pub(crate) fn send_lease_updates(slot_log: &mut SlotLog, cx: &mut Context) {
+    for (room, subscribers, holders) in slot_log.changed_leases(cx.config.node) {
+        for (holder, _) in holders {
+            send_lease(holder, &room, UNSOLICITED, &subscribers, cx);
         }
     }
 }

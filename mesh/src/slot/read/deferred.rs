@@ -10,7 +10,7 @@
 //!   term.
 //! - The queue of deferred requests is bounded, and they are retried at the new owner if the slot moves.
 
-use super::pending::Asker;
+use super::pending::Requester;
 use crate::{
     NodeId,
     room::RoomKey,
@@ -18,15 +18,15 @@ use crate::{
 };
 
 /// The most deferred requests per slot.
-const EARLY_MAX: usize = 4_096;
+const DEFERRED_MAX: usize = 4_096;
 
 /// A request that waits until the new owner has committed its inherited frames.
 #[derive(Debug)]
-pub(crate) enum Early {
+pub(crate) enum DeferredRequest {
     /// Another node subscribes to the room.
-    Interest(NodeId, RoomKey),
+    Subscribe(NodeId, RoomKey),
     /// A local join or history request.
-    Asked(RoomKey, Asker),
+    Local(RoomKey, Requester),
     /// A history request from another node, with the driver's id for it.
     Read(u64, RoomKey, Range),
 }
@@ -34,16 +34,16 @@ pub(crate) enum Early {
 impl Owner<'_> {
     /// Whether this owner has yet to commit frames that an earlier owner may have committed.
     fn has_uncommitted_inherited(&self) -> bool {
-        self.state.lead().is_some_and(|lead| self.log.shown < lead.base)
+        self.state.as_owner().is_some_and(|owner_state| self.log.committed < owner_state.base)
     }
 
     /// Holds back a request while inherited frames are uncommitted, and returns whether it did. A full queue refuses
     /// the request.
-    pub(super) fn defer(&mut self, request: impl FnOnce() -> Early) -> bool {
-        let inherits = self.has_uncommitted_inherited();
-        let Some(lead) = self.state.lead_mut().filter(|_| inherits) else { return false };
-        if lead.early.len() < EARLY_MAX {
-            lead.early.push(request());
+    pub(super) fn defer(&mut self, request: impl FnOnce() -> DeferredRequest) -> bool {
+        let has_uncommitted_inherited = self.has_uncommitted_inherited();
+        let Some(owner_state) = self.state.as_owner_mut().filter(|_| has_uncommitted_inherited) else { return false };
+        if owner_state.deferred.len() < DEFERRED_MAX {
+            owner_state.deferred.push(request());
         } else {
             request().refuse(&mut self.cx.outputs);
         }
@@ -51,20 +51,24 @@ impl Owner<'_> {
     }
 
     /// Takes the requests that were held back, if all inherited frames are committed.
-    pub(crate) fn take_deferred(&mut self) -> Vec<Early> {
+    pub(crate) fn take_deferred(&mut self) -> Vec<DeferredRequest> {
         let is_ready = !self.has_uncommitted_inherited();
-        self.state.lead_mut().filter(|_| is_ready).map(|lead| std::mem::take(&mut lead.early)).unwrap_or_default()
+        self.state
+            .as_owner_mut()
+            .filter(|_| is_ready)
+            .map(|owner_state| std::mem::take(&mut owner_state.deferred))
+            .unwrap_or_default()
     }
 }
 
-impl Early {
+impl DeferredRequest {
     /// Replies that this node cannot serve the request.
     pub(crate) fn refuse(self, outputs: &mut Outputs) {
         match self {
             // The subscriber retries.
-            Early::Interest(..) => {}
-            Early::Asked(_, asker) => asker.refuse(outputs),
-            Early::Read(request, ..) => Asker::Peer(request).refuse(outputs),
+            DeferredRequest::Subscribe(..) => {}
+            DeferredRequest::Local(_, requester) => requester.refuse(outputs),
+            DeferredRequest::Read(request, ..) => Requester::Peer(request).refuse(outputs),
         }
     }
 }

@@ -5,14 +5,14 @@
 
 use std::{collections::HashMap, time::Instant};
 
-use super::deferred::Early;
+use super::deferred::DeferredRequest;
 use crate::{
     room::RoomKey,
     slot::{
         Answer, Ask, Found, Want,
         context::Outputs,
         election::Terms,
-        log::{Range, Reply, RoomFacts, UNREACHABLE},
+        log::{HistoryReply, Range, RoomState, UNREACHABLE},
     },
 };
 
@@ -36,14 +36,14 @@ impl PendingJoin {
     /// Whether the join must first learn the room's position from the owner. Frames after offset `n` may be in flight
     /// to this node and must not reach this member: it has already received some of them, or the join must be ordered
     /// after them.
-    pub(crate) fn minds_what_comes(&self, lineage: Option<u64>, n: u64) -> bool {
+    pub(crate) fn needs_owner_check(&self, lineage: Option<u64>, n: u64) -> bool {
         self.want == Want::Settled || self.want.position().is_some_and(|(after, of)| of == lineage && after > n)
     }
 }
 
 /// The party that waits for a history read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     /// A local join.
     Join(PendingJoin),
     /// A local `room:history` request.
@@ -63,52 +63,52 @@ pub(crate) struct PendingPage {
     pub(super) deadline: Option<Instant>,
 }
 
-impl Asker {
+impl Requester {
     /// The history that a local request needs; `None` for other requesters.
     pub(crate) fn want(self) -> Option<Want> {
         match self {
-            Asker::Join(PendingJoin { want, .. }) | Asker::Page(PendingPage { want, .. }) => Some(want),
-            Asker::Peer(_) | Asker::Stream => None,
+            Requester::Join(PendingJoin { want, .. }) | Requester::Page(PendingPage { want, .. }) => Some(want),
+            Requester::Peer(_) | Requester::Stream => None,
         }
     }
 
     /// The deadline of a local request; `None` for other requesters.
     pub(crate) fn deadline(self) -> Option<Instant> {
         match self {
-            Asker::Join(join) => Some(join.deadline),
-            Asker::Page(page) => page.deadline,
-            Asker::Peer(_) | Asker::Stream => None,
+            Requester::Join(join) => Some(join.deadline),
+            Requester::Page(page) => page.deadline,
+            Requester::Peer(_) | Requester::Stream => None,
         }
     }
 
     /// Replies to the requester that the owner is unavailable.
     pub(crate) fn refuse(self, outputs: &mut Outputs) {
         match self {
-            Asker::Join(join) => outputs.send_reply(join.ask, Answer::Joined(Err(UNREACHABLE))),
-            Asker::Page(page) => outputs.send_reply(page.ask, Answer::History(Err(UNREACHABLE))),
-            Asker::Peer(request) => outputs.respond(request, Reply::Unavailable.encode()),
-            Asker::Stream => {}
+            Requester::Join(join) => outputs.send_reply(join.ask, Answer::Joined(Err(UNREACHABLE))),
+            Requester::Page(page) => outputs.send_reply(page.ask, Answer::History(Err(UNREACHABLE))),
+            Requester::Peer(request) => outputs.respond(request, HistoryReply::Unavailable.encode()),
+            Requester::Stream => {}
         }
     }
 }
 
 /// A history read that is waiting for the store or the owner.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct PendingRead {
     pub(super) room: RoomKey,
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
     /// The range being read.
     pub(super) range: Range,
     /// The room's state when the read started; `None` if the owner's reply provides it.
-    pub(super) facts: Option<RoomFacts>,
+    pub(super) room_state: Option<RoomState>,
     pub(super) found: Found,
     pub(super) attempts: u8,
 }
 
-impl Reading {
-    pub(crate) fn new(room: RoomKey, asker: Asker, range: Range, facts: Option<RoomFacts>) -> Reading {
-        let range = facts.map_or(range, |facts| range.within(facts));
-        Reading { room, asker, range, facts, found: Found::default(), attempts: 0 }
+impl PendingRead {
+    pub(crate) fn new(room: RoomKey, requester: Requester, range: Range, room_state: Option<RoomState>) -> PendingRead {
+        let range = room_state.map_or(range, |room_state| range.within(room_state));
+        PendingRead { room, requester, range, room_state, found: Found::default(), attempts: 0 }
     }
 }
 
@@ -116,14 +116,14 @@ impl Reading {
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     /// By the id of their `Output::Read` or `Output::Fetch`.
-    running: HashMap<u64, Reading>,
+    running: HashMap<u64, PendingRead>,
     /// Local joins and history requests that failed and are retried at the next tick.
-    retries: Vec<(RoomKey, Asker)>,
+    retries: Vec<(RoomKey, Requester)>,
 }
 
 impl Reads {
-    pub(crate) fn start(&mut self, read: u64, reading: Reading) {
-        self.running.insert(read, reading);
+    pub(crate) fn start(&mut self, read: u64, pending: PendingRead) {
+        self.running.insert(read, pending);
     }
 
     pub(crate) fn is_running(&self, read: u64) -> bool {
@@ -131,48 +131,48 @@ impl Reads {
     }
 
     /// Takes the read that a reply is for; `None` if it has timed out or was restarted.
-    pub(crate) fn finish(&mut self, read: u64) -> Option<Reading> {
+    pub(crate) fn finish(&mut self, read: u64) -> Option<PendingRead> {
         self.running.remove(&read)
     }
 
     /// Keeps a failed read for the next tick.
-    pub(super) fn retry_later(&mut self, reading: &Reading) {
-        self.retries.push((reading.room.clone(), reading.asker));
+    pub(super) fn retry_later(&mut self, pending: &PendingRead) {
+        self.retries.push((pending.room.clone(), pending.requester));
     }
 
     /// Takes the reads that failed since the last tick.
-    pub(crate) fn take_retries(&mut self) -> Vec<(RoomKey, Asker)> {
+    pub(crate) fn take_retries(&mut self) -> Vec<(RoomKey, Requester)> {
         std::mem::take(&mut self.retries)
     }
 
     /// Removes and returns the pending reads of a slot whose owner changed. The caller must restart them.
-    pub(crate) fn take_slot(&mut self, number: u16) -> Vec<(RoomKey, Asker)> {
-        self.take(|reading| reading.room.slot() == number)
+    pub(crate) fn take_slot(&mut self, number: u16) -> Vec<(RoomKey, Requester)> {
+        self.take(|pending| pending.room.slot() == number)
     }
 
     /// Times out the local requests that wait for a read, or for a new owner to commit its inherited frames.
     pub(crate) fn expire(&mut self, terms: &mut Terms, now: Instant, outputs: &mut Outputs) {
-        let is_late = |asker: Asker| asker.deadline().is_some_and(|until| until <= now);
-        let mut askers: Vec<Asker> =
-            self.take(|reading| is_late(reading.asker)).into_iter().map(|(_, asker)| asker).collect();
+        let is_late = |requester: Requester| requester.deadline().is_some_and(|until| until <= now);
+        let mut askers: Vec<Requester> =
+            self.take(|pending| is_late(pending.requester)).into_iter().map(|(_, requester)| requester).collect();
         for lead in terms.owned_mut() {
-            lead.early.retain(|early| match early {
-                Early::Asked(_, asker) if is_late(*asker) => {
-                    askers.push(*asker);
+            lead.deferred.retain(|early| match early {
+                DeferredRequest::Local(_, requester) if is_late(*requester) => {
+                    askers.push(*requester);
                     false
                 }
-                Early::Asked(..) | Early::Interest(..) | Early::Read(..) => true,
+                DeferredRequest::Local(..) | DeferredRequest::Subscribe(..) | DeferredRequest::Read(..) => true,
             });
         }
-        for asker in askers {
-            asker.refuse(outputs);
+        for requester in askers {
+            requester.refuse(outputs);
         }
     }
 
     /// Removes the selected reads, oldest first.
-    fn take(&mut self, selected: impl Fn(&Reading) -> bool) -> Vec<(RoomKey, Asker)> {
-        let mut taken: Vec<(u64, Reading)> = self.running.extract_if(|_, reading| selected(reading)).collect();
+    fn take(&mut self, selected: impl Fn(&PendingRead) -> bool) -> Vec<(RoomKey, Requester)> {
+        let mut taken: Vec<(u64, PendingRead)> = self.running.extract_if(|_, pending| selected(pending)).collect();
         taken.sort_unstable_by_key(|(read, _)| *read);
-        taken.into_iter().map(|(_, reading)| (reading.room, reading.asker)).collect()
+        taken.into_iter().map(|(_, pending)| (pending.room, pending.requester)).collect()
     }
 }

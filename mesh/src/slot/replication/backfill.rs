@@ -16,8 +16,8 @@ use crate::{
     slot::{
         Effect, Scanned,
         context::{Context, Due},
-        election::{Copy, Durability, Hole, Role, Seat, Source, Terms},
-        log::Book,
+        election::{BackfillStep, Durability, ReplicaState, Role, Source, TermState, Terms},
+        log::SlotLog,
     },
     wire::{message::Frame, request::Request, triple::TermId},
 };
@@ -49,11 +49,11 @@ pub(crate) struct Backfill {
 }
 
 /// The node that a replica fetches its pages from.
-fn source_of(seat: &Seat, copy: &Copy) -> Option<NodeId> {
+fn source_of(state: &TermState, copy: &ReplicaState) -> Option<NodeId> {
     match copy.source {
-        Source::Owner => Some(seat.term.triple.owner.node),
-        Source::Witness => seat.term.triple.witness.map(|witness| witness.node),
-        Source::Nobody => None,
+        Source::Owner => Some(state.term.triple.owner.node),
+        Source::Witness => state.term.triple.witness.map(|witness| witness.node),
+        Source::Unavailable => None,
     }
 }
 
@@ -71,24 +71,29 @@ impl Backfill {
         cx: &mut Context,
     ) {
         let Some(copy) = terms.as_replica_mut(number) else { return };
-        (copy.met, copy.base) = (true, base.max(at.0));
+        (copy.contacted, copy.base) = (true, base.max(at.0));
         // The log may extend beyond that offset, but only in the owner's epoch.
-        let goes_on = |book: &Book| book.starts.of(book.n).is_some_and(|last| last.lineage == term.lineage);
-        let agrees =
-            |book: &Book| book.n >= at.0 && book.starts.of(at.0) == Some(at.1) && (book.n == at.0 || goes_on(book));
-        if let Some(book) = copy.book.as_mut().filter(|book| agrees(book)) {
-            let before = std::mem::replace(&mut book.term, term).lineage;
+        let goes_on = |slot_log: &SlotLog| {
+            slot_log.starts.term_at(slot_log.last_offset).is_some_and(|last| last.lineage == term.lineage)
+        };
+        let agrees = |slot_log: &SlotLog| {
+            slot_log.last_offset >= at.0
+                && slot_log.starts.term_at(at.0) == Some(at.1)
+                && (slot_log.last_offset == at.0 || goes_on(slot_log))
+        };
+        if let Some(slot_log) = copy.slot_log.as_mut().filter(|slot_log| agrees(slot_log)) {
+            let before = std::mem::replace(&mut slot_log.term, term).lineage;
             if !self.pending_rewrites.contains_key(&number) {
-                let complete = copy.hole == Hole::Closed && cx.disk.complete_log(number) == Some(before);
+                let complete = copy.step == BackfillStep::Done && cx.disk.complete_log(number) == Some(before);
                 let hole = (!complete).then(|| cx.disk.prefix(number, before).unwrap_or(0));
                 cx.disk.mark(number, term.lineage, hole, &mut cx.outputs);
             }
-            if copy.hole != Hole::Closed {
+            if copy.step != BackfillStep::Done {
                 // The backfill continues, perhaps from another owner.
                 copy.restart();
             }
         } else {
-            (copy.book, copy.whole, copy.fence) = (Some(Book::new(term, at.0, at.1)), false, at.0);
+            (copy.slot_log, copy.complete, copy.fence) = (Some(SlotLog::new(term, at.0, at.1)), false, at.0);
             copy.restart();
             self.pending_rewrites.remove(&number);
             if cx.disk.prefix(number, term.lineage).is_none() && cx.disk.holds(number) {
@@ -96,7 +101,7 @@ impl Backfill {
                 self.pending_rewrites.insert(number, Vec::new());
             } else if at.0 == 0 {
                 // The slot is new: all its frames arrive in the lane.
-                copy.hole = Hole::Closed;
+                copy.step = BackfillStep::Done;
                 cx.disk.mark(number, term.lineage, None, &mut cx.outputs);
             } else {
                 mark_disk_incomplete(number, terms, cx);
@@ -109,16 +114,16 @@ impl Backfill {
     /// Takes the next step of a replica that is not in sync: queues a request for a page, or has the store confirm the
     /// copy.
     pub(crate) fn continue_backfill(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
-        let Some(copy) = terms.as_replica_mut(number).filter(|copy| copy.met) else { return };
-        if let (Hole::Closed, false, Some(book)) = (&copy.hole, cx.disk.is_complete(number), &copy.book) {
+        let Some(copy) = terms.as_replica_mut(number).filter(|copy| copy.contacted) else { return };
+        if let (BackfillStep::Done, false, Some(slot_log)) = (&copy.step, cx.disk.is_complete(number), &copy.slot_log) {
             // The store has lost frames, so the backfill starts again.
-            copy.fence = book.shown;
+            copy.fence = slot_log.committed;
             copy.restart();
         }
-        copy.look();
-        if copy.hole.asks() {
-            self.requests.want(number);
-        } else if copy.hole == Hole::Closed && copy.durability == Durability::Unknown {
+        copy.update_complete();
+        if copy.step.sends_request() {
+            self.requests.enqueue(number);
+        } else if copy.step == BackfillStep::Done && copy.durability == Durability::Unknown {
             let id = cx.outputs.next_id();
             copy.durability = Durability::Requested(id);
             cx.outputs.push(Effect::Confirm { slot: number, id });
@@ -132,30 +137,33 @@ impl Backfill {
             else {
                 continue;
             };
-            let request = match page.hole {
-                Hole::Replicated => Request::Seats { slot }.encode(),
-                Hole::Starts | Hole::Rooms(_) | Hole::Compared(_) | Hole::Disk(_) => {
+            let request = match page.step {
+                BackfillStep::CheckReplica => Request::Seats { slot }.encode(),
+                BackfillStep::Starts | BackfillStep::Rooms(_) | BackfillStep::Compare(_) | BackfillStep::Disk(_) => {
                     Request::Copy { slot, after: &page.encode() }.encode()
                 }
-                Hole::Brought | Hole::Closed => continue,
+                BackfillStep::Merge | BackfillStep::Done => continue,
             };
             let id = cx.outputs.fetch(from, request);
-            self.requests.start(id, Running { slot, hole: page.hole, by_offset: cx.stores.is_current(from) });
+            self.requests.start(id, Running { slot, step: page.step, by_offset: cx.stores.is_current(from) });
         }
     }
 
     /// The page that the slot needs next, and the node to request it from.
     fn next_page(&self, number: u16, terms: &Terms, cx: &Context) -> Option<(NodeId, PageRequest)> {
-        let seat = terms.get(number)?;
-        let Role::Copies(copy) = &seat.role else {
-            let hole = self.offers.get(&number)?.hole.clone();
-            return Some((seat.term.triple.owner.node, PageRequest { hole, fence: (0, TermId::default()), since: 0 }));
+        let state = terms.get(number)?;
+        let Role::Replica(copy) = &state.role else {
+            let hole = self.offers.get(&number)?.step.clone();
+            return Some((
+                state.term.triple.owner.node,
+                PageRequest { step: hole, fence: (0, TermId::default()), since: 0 },
+            ));
         };
-        let book = copy.book.as_ref().filter(|_| copy.met)?;
-        let fence = (copy.fence, book.starts.of(copy.fence).unwrap_or_default());
+        let slot_log = copy.slot_log.as_ref().filter(|_| copy.contacted)?;
+        let fence = (copy.fence, slot_log.starts.term_at(copy.fence).unwrap_or_default());
         Some((
-            source_of(seat, copy)?,
-            PageRequest { hole: copy.hole.clone(), fence, since: backfill_since(number, terms, cx) },
+            source_of(state, copy)?,
+            PageRequest { step: copy.step.clone(), fence, since: backfill_since(number, terms, cx) },
         ))
     }
 
@@ -163,10 +171,10 @@ impl Backfill {
     /// backfill starts again.
     pub(crate) fn switch_source(&mut self, number: u16, source: Source, terms: &mut Terms) {
         let Some(copy) = terms.as_replica_mut(number) else { return };
-        if copy.source != source && copy.hole != Hole::Closed {
+        if copy.source != source && copy.step != BackfillStep::Done {
             copy.restart();
             self.requests.cancel(number);
-            self.requests.want(number);
+            self.requests.enqueue(number);
         }
         copy.source = source;
     }
@@ -183,17 +191,17 @@ impl Backfill {
         let Some(request) = self.requests.finish(read) else { return false };
         let number = request.slot;
         let page = || Page::decode(body?.clone(), number).ok();
-        if request.hole == Hole::Replicated {
+        if request.step == BackfillStep::CheckReplica {
             self.handle_replicated(number, body, terms, cx);
         } else if self.offers.contains_key(&number) {
-            self.handle_offered(number, &request.hole, page(), terms, cx);
+            self.handle_offered(number, &request.step, page(), terms, cx);
         } else if let Some(page) = page() {
             self.handle_page(&request, page, now, terms, cx);
         } else if body.is_some_and(|body| body[..] == REFUSED)
             && let Some(copy) = terms.as_replica_mut(number)
         {
             if copy.source == Source::Witness {
-                copy.source = Source::Nobody;
+                copy.source = Source::Unavailable;
             } else if !self.pending_rewrites.contains_key(&number) {
                 self.switch_source(number, Source::Witness, terms);
             }
@@ -206,22 +214,22 @@ impl Backfill {
         let (number, since) = (request.slot, backfill_since(request.slot, terms, cx));
         let copy = terms.as_replica_mut(number);
         // The backfill may have started again meanwhile.
-        let Some(copy) = copy.filter(|copy| copy.hole == request.hole) else { return };
-        let Some(book) = &mut copy.book else { return };
-        match (page, &copy.hole) {
-            (Page::Rooms(page), Hole::Rooms(_)) => {
+        let Some(copy) = copy.filter(|copy| copy.step == request.step) else { return };
+        let Some(slot_log) = &mut copy.slot_log else { return };
+        match (page, &copy.step) {
+            (Page::Rooms(page), BackfillStep::Rooms(_)) => {
                 let more = page.more.clone();
-                page.merge_into(book, copy.fence, &cx.config.limits, now);
-                copy.hole = if more.is_empty() { Hole::Disk(since) } else { Hole::Rooms(more) };
+                page.merge_into(slot_log, copy.fence, &cx.config.limits, now);
+                copy.step = if more.is_empty() { BackfillStep::Disk(since) } else { BackfillStep::Rooms(more) };
             }
-            (Page::Disk(scanned), Hole::Compared(_)) => {
-                copy.places.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
-                copy.hole = if scanned.next == 0 { Hole::Brought } else { Hole::Compared(scanned.next) };
+            (Page::Disk(scanned), BackfillStep::Compare(_)) => {
+                copy.positions.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
+                copy.step = if scanned.next == 0 { BackfillStep::Merge } else { BackfillStep::Compare(scanned.next) };
             }
-            (Page::Disk(Scanned { frames, next }), Hole::Disk(_)) => {
-                let (lineage, fence) = (book.term.lineage, copy.fence);
+            (Page::Disk(Scanned { frames, next }), BackfillStep::Disk(_)) => {
+                let (lineage, fence) = (slot_log.term.lineage, copy.fence);
                 let is_last = next == 0 || (request.by_offset && next >= fence);
-                copy.hole = if is_last { Hole::Closed } else { Hole::Disk(next) };
+                copy.step = if is_last { BackfillStep::Done } else { BackfillStep::Disk(next) };
                 for frame in frames.into_iter().filter(|frame| frame.n <= fence) {
                     let bytes = frame.encode();
                     cx.disk.append(frame, bytes, &mut cx.outputs);
@@ -254,15 +262,15 @@ impl Backfill {
     /// After the store has lost data, fetches every replicated slot again.
     pub(crate) fn handle_store_loss(&mut self, terms: &mut Terms, cx: &mut Context) {
         cx.disk.lose(&mut cx.outputs);
-        let copies = terms.iter().filter(|(_, seat)| matches!(seat.role, Role::Copies(_)));
+        let copies = terms.iter().filter(|(_, state)| matches!(state.role, Role::Replica(_)));
         for number in copies.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.requests.cancel(number);
             if let Some(copy) = terms.as_replica_mut(number)
-                && let Some(book) = &copy.book
+                && let Some(slot_log) = &copy.slot_log
             {
                 // Frames that arrived in the lane may be lost too.
-                copy.fence = book.shown;
-                if matches!(copy.hole, Hole::Disk(_)) {
+                copy.fence = slot_log.committed;
+                if matches!(copy.step, BackfillStep::Disk(_)) {
                     copy.restart();
                 }
             }
@@ -284,7 +292,7 @@ impl Backfill {
 
 /// Marks a replica's disk as incomplete after its prefix of the log. This must precede the append of newer frames.
 fn mark_disk_incomplete(number: u16, terms: &Terms, cx: &mut Context) {
-    if let Some(Seat { term, role: Role::Copies(_), .. }) = terms.get(number) {
+    if let Some(TermState { term, role: Role::Replica(_), .. }) = terms.get(number) {
         let prefix = cx.disk.prefix(number, term.id.lineage).unwrap_or(0);
         cx.disk.mark(number, term.id.lineage, Some(prefix), &mut cx.outputs);
     }
@@ -292,7 +300,7 @@ fn mark_disk_incomplete(number: u16, terms: &Terms, cx: &mut Context) {
 
 /// The offset after which a replica needs the frames of its source.
 fn backfill_since(number: u16, terms: &Terms, cx: &Context) -> u64 {
-    let Some(seat @ Seat { role: Role::Copies(copy), .. }) = terms.get(number) else { return 0 };
-    let by_offset = source_of(seat, copy).is_some_and(|source| cx.stores.is_current(source));
-    cx.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
+    let Some(state @ TermState { role: Role::Replica(copy), .. }) = terms.get(number) else { return 0 };
+    let by_offset = source_of(state, copy).is_some_and(|source| cx.stores.is_current(source));
+    cx.disk.prefix(number, state.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
 }

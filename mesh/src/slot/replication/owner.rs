@@ -9,8 +9,8 @@ use crate::{
     slot::{
         Answer,
         context::{Context, Due},
-        election::{Seat, Terms},
-        log::Book,
+        election::{TermState, Terms},
+        log::SlotLog,
         pubsub::OpenSlots,
     },
     wire::{message::Refusal, triple::Say},
@@ -20,8 +20,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Owner<'a> {
     pub(crate) number: u16,
-    pub(crate) state: &'a mut Seat,
-    pub(crate) log: &'a mut Book,
+    pub(crate) state: &'a mut TermState,
+    pub(crate) log: &'a mut SlotLog,
     pub(crate) cx: &'a mut Context,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Owner<'a> {
         slots: &'a mut OpenSlots,
         cx: &'a mut Context,
     ) -> Option<Owner<'a>> {
-        let state = terms.get_mut(number).filter(|seat| seat.lead().is_some())?;
+        let state = terms.get_mut(number).filter(|seat| seat.as_owner().is_some())?;
         Some(Owner { number, state, log: slots.log_mut(number)?, cx })
     }
 
@@ -54,11 +54,11 @@ impl<'a> Owner<'a> {
     /// Sends the start of the term to the replica and the witness, unless they have already acked it.
     pub(crate) fn send_term_start(&mut self) {
         let Owner { number, state, log, cx } = self;
-        let (term, Some(lead)) = (state.term, state.lead()) else { return };
-        let (from, base) = (log.shown, lead.base);
-        let stamped = log.starts.of(from).unwrap_or_default();
+        let (term, Some(lead)) = (state.term, state.as_owner()) else { return };
+        let (from, base) = (log.committed, lead.base);
+        let stamped = log.starts.term_at(from).unwrap_or_default();
         let replica = term.triple.replica.filter(|_| lead.acked.is_none());
-        let witness = term.triple.witness.filter(|_| !lead.witness_met);
+        let witness = term.triple.witness.filter(|_| !lead.witness_confirmed);
         for member in [replica, witness].into_iter().flatten() {
             cx.send_term_message(*number, member, Say::Began { term, from, stamped, base });
         }
@@ -66,7 +66,7 @@ impl<'a> Owner<'a> {
 
     /// Resends the frames that the replica has not acked.
     pub(crate) fn resend_tail(&mut self) {
-        if let Some(lead) = self.state.lead_mut() {
+        if let Some(lead) = self.state.as_owner_mut() {
             lead.sent = 0;
         }
         self.replicate_tail();
@@ -85,16 +85,16 @@ impl<'a> Owner<'a> {
     pub(crate) fn send_commit(&mut self) {
         let term = self.state.term;
         if let Some(replica) = term.triple.replica {
-            self.cx.send_term_message(self.number, replica, Say::Shown { term: term.id, n: self.log.shown });
+            self.cx.send_term_message(self.number, replica, Say::Shown { term: term.id, n: self.log.committed });
         }
     }
 
     /// Times out the local publishes that wait in a slot that this node owns, also during a handover or a merge.
     pub(crate) fn expire_publishes(&mut self, now: Instant) {
-        for ask in self.log.overdue(now) {
+        for ask in self.log.take_overdue(now) {
             self.cx.outputs.send_reply(ask, Answer::Published(Err(Refusal::Timeout)));
         }
-        for (ask, refusal) in self.state.lead_mut().map(|lead| lead.held.give_up(now)).unwrap_or_default() {
+        for (ask, refusal) in self.state.as_owner_mut().map(|lead| lead.held.expire(now)).unwrap_or_default() {
             self.cx.outputs.send_reply(ask, refusal);
         }
     }

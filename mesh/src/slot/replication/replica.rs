@@ -13,7 +13,7 @@ use crate::{
     NodeId,
     slot::{
         context::{Context, Due},
-        election::{Role, Seat, Source},
+        election::{Role, Source, TermState},
     },
     wire::{
         message::Frame,
@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-impl Seat {
+impl TermState {
     /// The owner has announced its term. Schedules the acknowledgement, and returns whether this is a replica's first
     /// contact with it.
     pub(crate) fn handle_term_start(&mut self, number: u16, from: Life, term: &Term, cx: &mut Context) -> bool {
@@ -31,14 +31,14 @@ impl Seat {
             cx.send_term_message(number, from, Say::Exists(newer));
             return false;
         }
-        if self.let_take_over(me) {
+        if self.proposed_witness(me) {
             return false;
         }
 
         if term.triple.has(me) {
             cx.outputs.schedule(Due::Ack, number);
         }
-        matches!(&self.role, Role::Copies(copy) if !copy.met)
+        matches!(&self.role, Role::Replica(copy) if !copy.contacted)
     }
 
     /// On the replica: appends a frame from the owner and schedules an ack.
@@ -52,11 +52,11 @@ impl Seat {
             }
             return;
         }
-        if let Some(copy) = self.copy_mut().filter(|copy| copy.met)
-            && let Some(book) = &mut copy.book
+        if let Some(copy) = self.as_replica_mut().filter(|copy| copy.contacted)
+            && let Some(book) = &mut copy.slot_log
         {
-            book.take(frame, bytes, id);
-            copy.look();
+            book.append_replicated(frame, bytes, id);
+            copy.update_complete();
             cx.outputs.schedule(Due::Ack, number);
         }
     }
@@ -64,7 +64,7 @@ impl Seat {
     /// Whether a commit notice from that node in that term applies to the frames held here.
     pub(crate) fn trusts(&self, from: Life, id: TermId) -> bool {
         // Until this owner has contacted the replica, the replica's uncommitted frames may differ from the owner's.
-        let is_unmet = matches!(&self.role, Role::Copies(copy) if !copy.met);
+        let is_unmet = matches!(&self.role, Role::Replica(copy) if !copy.contacted);
         self.term.id == id && self.term.triple.owner == from && !is_unmet
     }
 
@@ -78,11 +78,11 @@ impl Seat {
         now_ms: u64,
         cx: &mut Context,
     ) {
-        let Some(book) = self.held_mut() else { return };
-        while let Some(tailed) = book.show_next(n, &cx.config.limits, now_ms) {
-            book.remember(&tailed.frame, now);
-            if cx.config.limits.kept(&tailed.frame.room).size > 0 {
-                backfill.store(number, tailed.frame, &tailed.keep, cx);
+        let Some(book) = self.any_copy_mut() else { return };
+        while let Some(tailed) = book.commit_next(n, &cx.config.limits, now_ms) {
+            book.record_publish(&tailed.frame, now);
+            if cx.config.limits.retention_of(&tailed.frame.room).size > 0 {
+                backfill.store(number, tailed.frame, &tailed.encoded, cx);
             }
         }
     }
@@ -91,13 +91,13 @@ impl Seat {
     pub(crate) fn send_ack(&mut self, number: u16, cx: &mut Context) {
         let term = self.term;
         let (n, whole, tell) = match &mut self.role {
-            Role::Copies(_) if cx.stores.withholds(number) => return,
-            Role::Copies(copy) => {
-                let n = copy.book.as_ref().filter(|_| copy.met).map(|book| book.n);
-                let tell = copy.met && copy.is_in_sync() && copy.source == Source::Owner;
-                (n, copy.is_in_sync(), tell && !std::mem::replace(&mut copy.told, tell))
+            Role::Replica(_) if cx.stores.withholds(number) => return,
+            Role::Replica(copy) => {
+                let n = copy.slot_log.as_ref().filter(|_| copy.contacted).map(|book| book.last_offset);
+                let tell = copy.contacted && copy.is_in_sync() && copy.source == Source::Owner;
+                (n, copy.is_in_sync(), tell && !std::mem::replace(&mut copy.witness_notified, tell))
             }
-            Role::Leads(_) | Role::Watches(_) => (None, false, false),
+            Role::Owner(_) | Role::Observer(_) => (None, false, false),
         };
         let ack = Say::Ack { term: term.id, n, whole };
         cx.send_term_message(number, term.triple.owner, ack);

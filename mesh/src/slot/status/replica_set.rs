@@ -57,32 +57,37 @@ mod tests {
     use crate::NodeId;
 
     fn seats(number: u32, lineage: u64, replica: bool, part: Part) -> Seats {
-        let life = |node| Life { node: NodeId(node), generation: 1 };
+        let incarnation = |node| Life { node: NodeId(node), generation: 1 };
         let id = TermId { number, lineage };
-        let triple = Triple { owner: life(0), replica: replica.then(|| life(1)), witness: None };
-        Seats { term: Some(Term { id, parent: id, triple }), part }
+        let replica_set = Triple { owner: incarnation(0), replica: replica.then(|| incarnation(1)), witness: None };
+        Seats { term: Some(Term { id, parent: id, triple: replica_set }), part }
     }
 
     #[test]
-    fn who_leads_is_believed_before_who_has_heard_of_more() {
+    fn the_owners_report_wins_over_a_non_owners_higher_term() {
         let leads = seats(3, 7, true, Part::Owner { copied: true });
-        let heard = [seats(9, 7, true, Part::None), seats(9, 7, true, Part::Replica { whole: true }), Seats::default()];
-        for order in [[leads, heard[0], heard[1]], [heard[0], leads, heard[2]], [heard[2], heard[1], leads]] {
+        let non_owners =
+            [seats(9, 7, true, Part::None), seats(9, 7, true, Part::Replica { whole: true }), Seats::default()];
+        for order in [
+            [leads, non_owners[0], non_owners[1]],
+            [non_owners[0], leads, non_owners[2]],
+            [non_owners[2], non_owners[1], leads],
+        ] {
             assert_eq!(Seats::best(order), leads);
         }
-        assert_eq!(Seats::best(heard), heard[1], "without an owner, the replica's report wins");
+        assert_eq!(Seats::best(non_owners), non_owners[1], "without an owner, the replica's report wins");
         assert_eq!(Seats::best([]), Seats::default());
     }
 
     #[test]
-    fn an_owner_that_has_not_heard_of_the_next_term_is_not_believed() {
+    fn the_owner_with_the_higher_term_wins() {
         let (fenced, leads) =
             (seats(3, 7, true, Part::Owner { copied: true }), seats(4, 7, false, Part::Owner { copied: false }));
         assert_eq!((Seats::best([fenced, leads]), Seats::best([leads, fenced])), (leads, leads));
     }
 
     #[test]
-    fn of_two_that_lead_the_one_that_stays_is_said() {
+    fn between_two_epochs_the_merge_winner_is_reported() {
         let alone = seats(9, 7, false, Part::Owner { copied: false });
         let pair = seats(3, 8, true, Part::Owner { copied: true });
         assert_eq!((Seats::best([alone, pair]), Seats::best([pair, alone])), (pair, pair));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_waits_for_its_second_copy_says_since_when() {
+fn the_publish_time_of_the_oldest_unreplicated_frame_is_reported() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     world.join(1, &room, Want::Nothing);
     world.publish(0, &room, "before");
@@ -17,7 +17,7 @@ fn what_waits_for_its_second_copy_says_since_when() {
 }
 
 #[test]
-fn a_namespace_is_counted_once_in_the_cluster_as_long_as_somebody_is_in_it() {
+fn an_occupied_namespace_is_counted_once_in_the_cluster() {
     // Every slot is swept within this time.
     const SWEPT: Duration = Duration::from_secs(17);
     let mut world = World::new(3);

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn the_smaller_side_of_a_cut_refuses_and_is_read() {
+fn the_minority_side_of_a_partition_is_read_only() {
     let limits = Limits { needs_quorum: true, ..Limits::default() };
     let (mut world, room) = (World::of(3, &limits), room_of(0, 3));
     world.join(0, &room, Want::Nothing);
@@ -12,7 +12,7 @@ fn the_smaller_side_of_a_cut_refuses_and_is_read() {
     world.pass(Duration::from_secs(1));
     assert!(matches!(world.published(0, first), Some(Ok(_))), "a new slot has a quorum");
 
-    world.cut_first_off();
+    world.isolate_first();
     let early = world.publish(0, &room, "early");
     world.pass(Duration::from_secs(7));
     let (smaller, larger) = (world.publish(0, &room, "smaller"), world.publish(1, &room, "larger"));
@@ -34,7 +34,7 @@ fn the_smaller_side_of_a_cut_refuses_and_is_read() {
 }
 
 #[test]
-fn a_node_whose_peers_are_all_gone_takes_publishes_when_one_is_back() {
+fn an_isolated_node_accepts_publishes_again_when_a_peer_restarts() {
     let limits = Limits { needs_quorum: true, ..Limits::default() };
     let (mut world, room) = (World::of(2, &limits), room_of(0, 2));
     world.publish(0, &room, "before");

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The changes that the nodes reported since the last call, as "+room" and "-room".
-fn told(world: &mut World) -> Vec<String> {
+fn reported(world: &mut World) -> Vec<String> {
     let news = world.nodes.iter_mut().flat_map(|node| node.slots.take_news());
     news.map(|news| match news {
         News::Occupied(room) => format!("+{}", room.room()),
@@ -13,7 +13,7 @@ fn told(world: &mut World) -> Vec<String> {
 }
 
 /// Three nodes that track occupancy, and a room that the second one owns.
-fn telling() -> (World, RoomKey) {
+fn tracking_cluster() -> (World, RoomKey) {
     let (mut world, room) = (World::new(3), room_of(1, 3));
     world.nodes.iter_mut().for_each(|node| node.slots.keep_news());
     (world, room)
@@ -26,19 +26,19 @@ fn leave(world: &mut World, node: u16, room: &RoomKey) {
 }
 
 #[test]
-fn the_first_to_come_and_the_last_to_go_are_told_once_by_the_owner() {
-    let (mut world, room) = telling();
+fn the_owner_reports_the_first_join_and_the_last_leave_once() {
+    let (mut world, room) = tracking_cluster();
     let name = room.room();
     for node in [0, 2, 1] {
         world.join(node, &room, Want::Nothing);
         world.settle();
     }
-    assert_eq!(told(&mut world), [format!("+{name}")]);
+    assert_eq!(reported(&mut world), [format!("+{name}")]);
     leave(&mut world, 1, &room);
     leave(&mut world, 0, &room);
     world.pass(Limits::default().linger * 2);
-    assert!(told(&mut world).is_empty());
+    assert!(reported(&mut world).is_empty());
     leave(&mut world, 2, &room);
     world.pass(Limits::default().linger * 2);
-    assert_eq!(told(&mut world), [format!("-{name}")]);
+    assert_eq!(reported(&mut world), [format!("-{name}")]);
 }

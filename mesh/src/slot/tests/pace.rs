@@ -85,7 +85,7 @@ fn hot_rooms_of_one_lane_take_turns() {
 }
 
 #[test]
-fn a_node_that_takes_nothing_holds_a_hot_room_up_for_a_second() {
+fn a_stalled_subscriber_delays_a_hot_room_for_one_second() {
     let mut scene = Scene::of(1);
     let last = *scene.flood(0, 0).last().unwrap();
     let took = (0..2_000).find(|_| {
@@ -107,7 +107,7 @@ fn a_flood_of_publishes_waits_at_its_origin_and_arrives_in_order() {
 }
 
 #[test]
-fn a_node_that_trickles_holds_a_hot_room_up_for_three_seconds() {
+fn a_slow_subscriber_delays_a_hot_room_for_three_seconds() {
     let mut scene = Scene::of(1);
     let last = *scene.flood(0, 0).last().unwrap();
     let took = (0..4_000).find(|ms| {
@@ -136,7 +136,7 @@ fn a_room_that_never_pauses_is_handed_over_all_the_same() {
 }
 
 #[test]
-fn an_owner_that_was_followed_does_not_say_of_what_it_stamped_that_it_had_no_effect() {
+fn a_deposed_owner_reports_a_timeout_for_publishes_that_may_have_committed() {
     let mut scene = Scene::of(1);
     let tokens: Vec<u64> = (0..1_200).map(|n| scene.world.publish(0, &scene.rooms[0], &n.to_string())).collect();
     // The replica receives all frames, and its ack is lost with the links.

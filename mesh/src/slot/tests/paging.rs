@@ -1,7 +1,7 @@
 //! Tests of `room:history` paging when one reply cannot hold the whole history.
 
 use super::*;
-use crate::{slot::log::Reply, wire::request::Request};
+use crate::{slot::log::HistoryReply, wire::request::Request};
 
 fn texts(range: std::ops::Range<u32>) -> Vec<String> {
     range.map(|n| n.to_string()).collect()
@@ -56,7 +56,7 @@ fn read_through(
 }
 
 #[test]
-fn pages_lead_from_a_position_to_the_present_whatever_one_answer_holds() {
+fn paging_forward_reaches_the_newest_message_whatever_the_reply_size() {
     let (mut world, room) = world_with(little_memory(), 3);
     let stamps = publish_all(&mut world, &room, 0..23);
     for node in 0..2 {
@@ -91,7 +91,7 @@ fn memory_alone_pages_as_the_store_does() {
 }
 
 #[test]
-fn a_page_begins_where_what_is_too_old_ends() {
+fn a_page_skips_expired_messages() {
     let (mut world, room) = world_with(Limits { history_ttl: Duration::from_secs(60), ..little_memory() }, 3);
     let stamps = publish_all(&mut world, &room, 0..20);
     world.pass(Duration::from_secs(70));
@@ -105,7 +105,7 @@ fn a_page_begins_where_what_is_too_old_ends() {
 }
 
 #[test]
-fn pages_show_the_newest_so_many_from_memory_and_from_the_store() {
+fn pages_respect_the_history_size_in_memory_and_in_the_store() {
     for limits in [Limits::default(), little_memory()] {
         let (mut world, room) = world_with(Limits { history_size: 7, ..limits }, 3);
         let stamps = publish_all(&mut world, &room, 0..20);
@@ -132,7 +132,7 @@ fn a_position_of_another_epoch_is_a_gap_and_bounds_nothing() {
 }
 
 #[test]
-fn the_cursor_of_an_answer_is_not_ahead_of_its_items() {
+fn the_cursor_of_a_reply_is_not_ahead_of_its_items() {
     let (mut world, room) = world_with(little_memory(), usize::MAX);
     publish_all(&mut world, &room, 0..4);
     let (after, upto, of, count) = (0, u64::MAX, 0, 10);
@@ -148,9 +148,9 @@ fn the_cursor_of_an_answer_is_not_ahead_of_its_items() {
     publish_all(&mut world, &room, 4..5);
     world.nodes[0].slots.handle_read(read, Some(found), now_ms);
     let Some(Output::Respond { request: 7, body }) = world.nodes[0].slots.poll_output() else { panic!("no answer") };
-    let Ok(Reply::Found(facts, found)) = Reply::decode(body) else { panic!("no history") };
-    assert_eq!(found.frames.last().map(|frame| frame.n), Some(facts.head));
-    assert_eq!(facts.last, facts.head);
+    let Ok(HistoryReply::Found(room_state, found)) = HistoryReply::decode(body) else { panic!("no history") };
+    assert_eq!(found.frames.last().map(|frame| frame.n), Some(room_state.head));
+    assert_eq!(room_state.last, room_state.head);
 }
 
 /// Retention by room name. Rooms that start with "short" retain three frames for a minute, those with "none" nothing,
@@ -199,7 +199,7 @@ fn rooms_may_keep_more_or_less_than_others() {
 }
 
 #[test]
-fn what_is_kept_but_not_shown_is_for_sessions_that_come_back() {
+fn only_session_recovery_reads_beyond_the_visible_history() {
     let limits = Limits { retention: Some(Arc::new(ByName)), ..Limits::default() };
     for limits in [limits.clone(), Limits { log_items: 2, ..limits }] {
         let mut world = World::new(2);
@@ -238,10 +238,10 @@ fn what_is_kept_but_not_shown_is_for_sessions_that_come_back() {
 }
 
 #[test]
-fn whoever_was_acked_elsewhere_finds_the_message_on_every_node_that_reaches_the_owner() {
+fn an_acked_message_is_readable_on_every_node_that_reaches_the_owner() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
-    let [_, replica, watches] = Table::build(&[0, 1, 2].map(NodeId)).triple(room.slot()).map(|node| node.unwrap().0);
-    world.join(watches, &room, Want::Nothing);
+    let [_, replica, witness] = Table::build(&[0, 1, 2].map(NodeId)).triple(room.slot()).map(|node| node.unwrap().0);
+    world.join(witness, &room, Want::Nothing);
     world.settle();
     publish_all(&mut world, &room, 0..2);
     let token = world.publish(0, &room, "2");
@@ -256,5 +256,5 @@ fn whoever_was_acked_elsewhere_finds_the_message_on_every_node_that_reaches_the_
     );
     // That node's memory holds enough frames for the page, but not the newest one.
     let page = Want::Page { limit: 2, since: None, reverse: false };
-    assert_eq!(payloads(&world.history(watches, &room, page)), texts(1..3));
+    assert_eq!(payloads(&world.history(witness, &room, page)), texts(1..3));
 }

@@ -6,18 +6,18 @@ use proptest::{prelude::*, test_runner::RngSeed};
 use super::{super::presence::Member, *};
 
 /// The grace period for members of an unreachable node.
-const GHOST: Duration = Duration::from_secs(10);
+const GRACE: Duration = Duration::from_secs(10);
 
 /// The presence list that each local member has built from its events, by room and member.
 #[derive(Debug, Default)]
-pub(super) struct Onlookers {
+pub(super) struct Observers {
     joining: BTreeMap<u64, (RoomKey, ByteString)>,
     views: BTreeMap<(RoomKey, ByteString), BTreeSet<ByteString>>,
     /// The presence events in order, as "+id" and "-id".
-    told: Vec<String>,
+    events: Vec<String>,
 }
 
-impl Onlookers {
+impl Observers {
     pub(super) fn answer(&mut self, token: u64, answer: &Answer) {
         let Some(who) = self.joining.remove(&token) else { return };
         if let Answer::Joined(Ok(History { members: Some(members), .. })) = answer {
@@ -30,7 +30,7 @@ impl Onlookers {
 
     pub(super) fn see(&mut self, room: &RoomKey, change: &Change) {
         let Change { member: Member { id, body }, joined } = change;
-        self.told.push(format!("{}{id}", if *joined { '+' } else { '-' }));
+        self.events.push(format!("{}{id}", if *joined { '+' } else { '-' }));
         for ((_, onlooker), view) in self.views.iter_mut().filter(|((of, _), _)| of == room) {
             let new = if *joined { view.insert(body.clone()) } else { view.remove(body) };
             assert!(new, "{onlooker} received {change:?} twice");
@@ -44,34 +44,34 @@ fn body(id: &ByteString) -> ByteString {
 
 impl World {
     /// Joins the member `id` on `node` with presence.
-    fn show(&mut self, node: u16, room: &RoomKey, id: &str) -> u64 {
+    fn join_present(&mut self, node: u16, room: &RoomKey, id: &str) -> u64 {
         let (token, now, now_ms) = (self.token(), self.now, self.now_ms);
         let at = &mut self.nodes[usize::from(node)];
         let id = ByteString::from(id);
-        at.onlookers.joining.insert(token, (room.clone(), id.clone()));
+        at.observers.joining.insert(token, (room.clone(), id.clone()));
         let member = Member { body: body(&id), id };
         at.slots.handle_join_present(room, Want::Nothing, member, Ask { shard: 0, token }, now, now_ms);
         token
     }
 
-    fn hide(&mut self, node: u16, room: &RoomKey, id: &str) {
+    fn leave_present(&mut self, node: u16, room: &RoomKey, id: &str) {
         let (now, now_ms) = (self.now, self.now_ms);
         let at = &mut self.nodes[usize::from(node)];
         let who = (room.clone(), ByteString::from(id));
-        at.onlookers.views.remove(&who);
+        at.observers.views.remove(&who);
         // A pending join of this member no longer creates a view.
-        at.onlookers.joining.retain(|_, joining| *joining != who);
+        at.observers.joining.retain(|_, joining| *joining != who);
         at.slots.handle_depart(room, &id.into(), 0, now, now_ms);
     }
 
     /// The presence list that the member `id` on `node` sees.
     fn sees(&self, node: u16, room: &RoomKey, id: &str) -> Vec<String> {
-        let view = &self.nodes[usize::from(node)].onlookers.views[&(room.clone(), ByteString::from(id))];
+        let view = &self.nodes[usize::from(node)].observers.views[&(room.clone(), ByteString::from(id))];
         view.iter().map(|body| body.trim_start_matches("body of ").to_owned()).collect()
     }
 
-    fn told(&mut self, node: u16) -> Vec<String> {
-        std::mem::take(&mut self.nodes[usize::from(node)].onlookers.told)
+    fn take_events(&mut self, node: u16) -> Vec<String> {
+        std::mem::take(&mut self.nodes[usize::from(node)].observers.events)
     }
 
     /// Announces the generation of `node` to the other nodes, as before a new link.
@@ -103,21 +103,21 @@ impl World {
 }
 
 #[test]
-fn members_on_all_nodes_see_each_other_and_are_told_once() {
+fn members_on_all_nodes_see_each_other_and_get_each_event_once() {
     let (mut world, room) = (World::settled(), room_of(1, 3));
     for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.show(node, &room, id);
+        world.join_present(node, &room, id);
         world.settle();
     }
     for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
         assert_eq!(world.sees(node, &room, id), ["a", "b", "c"], "{id}");
     }
-    assert_eq!(world.told(0), ["+a", "+b", "+c"]);
-    world.hide(1, &room, "b");
+    assert_eq!(world.take_events(0), ["+a", "+b", "+c"]);
+    world.leave_present(1, &room, "b");
     world.settle();
     assert_eq!(world.sees(0, &room, "a"), ["a", "c"]);
     assert_eq!(world.sees(2, &room, "c"), ["a", "c"]);
-    assert_eq!(world.told(0), ["-b"]);
+    assert_eq!(world.take_events(0), ["-b"]);
 }
 
 #[test]
@@ -126,43 +126,43 @@ fn who_came_back_elsewhere_stays_when_its_old_socket_goes() {
     for ((node, shard), back) in [((0, 1), 0), ((1, 1), 1), ((0, 0), 1), ((1, 0), 0), ((1, 0), 2)] {
         let mut world = World::settled();
         let (now, now_ms) = (world.now, world.now_ms);
-        world.show(2, &room, "b");
+        world.join_present(2, &room, "b");
         let (old, ask) = (Member { body: body(&id), id: id.clone() }, Ask { shard, token: world.token() });
         world.nodes[node].slots.handle_join_present(&room, Want::Nothing, old, ask, now, now_ms);
         world.settle();
-        world.show(back, &room, "a");
+        world.join_present(back, &room, "a");
         world.settle();
         world.nodes[node].slots.handle_depart(&room, &id, shard, now, now_ms);
         world.settle();
         assert_eq!(world.sees(2, &room, "b"), ["a", "b"], "from shard {shard} of node {node} to node {back}");
-        world.hide(back, &room, "a");
+        world.leave_present(back, &room, "a");
         world.settle();
         assert_eq!(world.sees(2, &room, "b"), ["b"]);
     }
 }
 
 #[test]
-fn joining_again_tells_nobody_and_gets_the_list() {
+fn joining_again_returns_the_list_and_causes_no_event() {
     for node in [0, 1] {
         let (mut world, room) = (World::settled(), room_of(0, 3));
-        world.show(node, &room, "a");
+        world.join_present(node, &room, "a");
         world.settle();
-        world.told(node);
-        let token = world.show(node, &room, "a");
+        world.take_events(node);
+        let token = world.join_present(node, &room, "a");
         world.settle();
         assert!(matches!(world.nodes[usize::from(node)].answers.get(&token), Some(Answer::Joined(Ok(_)))));
-        assert_eq!(world.told(node), Vec::<String>::new());
+        assert_eq!(world.take_events(node), Vec::<String>::new());
         assert_eq!(world.sees(node, &room, "a"), ["a"]);
     }
 }
 
 #[test]
-fn a_member_that_leaves_before_it_is_listed_is_answered_and_seen_by_nobody() {
+fn a_member_that_leaves_before_it_is_listed_gets_a_reply_and_stays_unlisted() {
     let (mut world, room) = (World::settled(), room_of(0, 3));
-    world.show(0, &room, "a");
+    world.join_present(0, &room, "a");
     world.settle();
-    let token = world.show(1, &room, "b");
-    world.hide(1, &room, "b");
+    let token = world.join_present(1, &room, "b");
+    world.leave_present(1, &room, "b");
     world.settle();
     assert!(matches!(world.nodes[1].answers.get(&token), Some(Answer::Joined(Ok(History { members: None, .. })))));
     assert_eq!(world.sees(0, &room, "a"), ["a"]);
@@ -170,11 +170,11 @@ fn a_member_that_leaves_before_it_is_listed_is_answered_and_seen_by_nobody() {
 }
 
 #[test]
-fn anybody_may_ask_who_is_there_and_hears_whether_that_is_all() {
+fn any_node_can_query_presence_and_reports_whether_it_is_partial() {
     let (mut world, room) = (World::settled(), room_of(0, 3));
     assert_eq!(world.roster(2, &room), (vec![], false));
-    world.show(0, &room, "a");
-    world.show(1, &room, "b");
+    world.join_present(0, &room, "a");
+    world.join_present(1, &room, "b");
     world.settle();
     let all = vec!["a".to_owned(), "b".to_owned()];
     for node in 0..3 {
@@ -194,12 +194,12 @@ fn anybody_may_ask_who_is_there_and_hears_whether_that_is_all() {
 fn members_of_a_node_that_is_gone_leave() {
     let (mut world, room) = (World::settled(), room_of(0, 3));
     for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.show(node, &room, id);
+        world.join_present(node, &room, id);
     }
     world.settle();
     world.cut(0, 2);
     world.cut(1, 2);
-    world.pass(GHOST - Duration::from_millis(100));
+    world.pass(GRACE - Duration::from_millis(100));
     assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"], "the member is in its grace period");
     assert_eq!(world.roster(0, &room), (["a", "b", "c"].map(String::from).to_vec(), true), "some may be gone");
     world.pass(Duration::from_millis(200));
@@ -212,40 +212,44 @@ fn members_of_a_node_that_is_gone_leave() {
 }
 
 #[test]
-fn who_comes_back_on_another_node_in_time_has_neither_left_nor_come() {
+fn recovering_on_another_node_within_the_grace_period_causes_no_event() {
     // Observe the events on the owner and on a subscriber, once through a full list and once as a single change.
     for owner in [0, 1] {
         let (mut world, room) = (World::settled(), room_of(owner, 3));
         for (node, id) in [(0, "a"), (1, "b"), (2, "c"), (2, "d")] {
-            world.show(node, &room, id);
+            world.join_present(node, &room, id);
         }
         world.settle();
-        (0..3).for_each(|node| drop(world.told(node)));
+        (0..3).for_each(|node| drop(world.take_events(node)));
         world.cut(0, 2);
         world.cut(1, 2);
         world.pass(Duration::from_secs(2));
-        world.show(1, &room, "c");
-        world.pass(GHOST - Duration::from_secs(3));
-        assert_eq!((world.told(0), world.told(1)), (Vec::new(), Vec::new()), "owner {owner}");
+        world.join_present(1, &room, "c");
+        world.pass(GRACE - Duration::from_secs(3));
+        assert_eq!((world.take_events(0), world.take_events(1)), (Vec::new(), Vec::new()), "owner {owner}");
         assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c", "d"]);
         world.pass(Duration::from_secs(3));
-        assert_eq!((world.told(0), world.told(1)), (vec!["-d".to_owned()], vec!["-d".to_owned()]), "owner {owner}");
+        assert_eq!(
+            (world.take_events(0), world.take_events(1)),
+            (vec!["-d".to_owned()], vec!["-d".to_owned()]),
+            "owner {owner}"
+        );
         assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"]);
-        world.hide(1, &room, "c");
+        world.leave_present(1, &room, "c");
         world.settle();
-        assert_eq!(world.told(0), ["-c"], "owner {owner}: the member belongs to its new node");
+        assert_eq!(world.take_events(0), ["-c"], "owner {owner}: the member belongs to its new node");
     }
 }
 
 #[test]
-fn a_cut_that_heals_in_time_is_seen_by_nobody_and_who_left_meanwhile_has_left() {
+fn a_short_partition_causes_events_only_for_members_that_left() {
     for (a, b) in [(0, 1), (0, 2), (1, 2)] {
         let (mut world, room) = (World::settled(), room_of(0, 3));
         for (node, id) in [(0, "a"), (1, "b"), (2, "c"), (1, "goes"), (2, "goes too")] {
-            world.show(node, &room, id);
+            world.join_present(node, &room, id);
         }
         world.settle();
-        (0..3).for_each(|node| drop(world.told(node)));
+        (0..3).for_each(|node| drop(world.take_events(node)));
         for seconds in [1, 5, 8, 9] {
             world.cut(a, b);
             world.pass(Duration::from_secs(seconds));
@@ -253,11 +257,11 @@ fn a_cut_that_heals_in_time_is_seen_by_nobody_and_who_left_meanwhile_has_left() 
             world.pass(Duration::from_secs(2));
         }
         for node in 0..3 {
-            assert_eq!(world.told(node), Vec::<String>::new(), "node {node}, cut {a}-{b}");
+            assert_eq!(world.take_events(node), Vec::<String>::new(), "node {node}, cut {a}-{b}");
         }
         world.cut(a, b);
-        world.hide(1, &room, "goes");
-        world.hide(2, &room, "goes too");
+        world.leave_present(1, &room, "goes");
+        world.leave_present(2, &room, "goes too");
         world.connect(a, b);
         world.pass(Duration::from_secs(2));
         for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
@@ -267,13 +271,13 @@ fn a_cut_that_heals_in_time_is_seen_by_nobody_and_who_left_meanwhile_has_left() 
 }
 
 #[test]
-fn the_last_member_of_a_node_that_left_during_a_cut_leaves_when_it_is_back() {
+fn a_nodes_last_member_that_left_during_a_partition_is_removed_on_reconnect() {
     let (mut world, room) = (World::settled(), room_of(0, 3));
-    world.show(0, &room, "a");
-    world.show(2, &room, "c");
+    world.join_present(0, &room, "a");
+    world.join_present(2, &room, "c");
     world.settle();
     world.cut(0, 2);
-    world.hide(2, &room, "c");
+    world.leave_present(2, &room, "c");
     world.pass(Duration::from_secs(1));
     assert_eq!(world.sees(0, &room, "a"), ["a", "c"]);
     world.connect(0, 2);
@@ -282,13 +286,13 @@ fn the_last_member_of_a_node_that_left_during_a_cut_leaves_when_it_is_back() {
 }
 
 #[test]
-fn a_node_that_is_back_before_it_knows_its_owner_has_made_nobody_leave() {
+fn a_node_that_reconnects_before_it_knows_the_owner_causes_no_leave() {
     let (mut world, room) = (World::settled(), room_of(2, 3));
     for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.show(node, &room, id);
+        world.join_present(node, &room, id);
     }
     world.settle();
-    (0..3).for_each(|node| drop(world.told(node)));
+    (0..3).for_each(|node| drop(world.take_events(node)));
     // The owner is paused. The others continue without it, and it has noticed nothing when it resumes. Their messages
     // reach it then.
     world.view(&[0, 1]);
@@ -305,19 +309,19 @@ fn a_node_that_is_back_before_it_knows_its_owner_has_made_nobody_leave() {
     }
     world.pass(Duration::from_secs(12));
     for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        assert_eq!(world.told(node), Vec::<String>::new(), "node {node}");
+        assert_eq!(world.take_events(node), Vec::<String>::new(), "node {node}");
         assert_eq!(world.sees(node, &room, id), ["a", "b", "c"]);
     }
 }
 
 #[test]
-fn another_process_of_a_node_has_none_of_its_members() {
+fn a_restart_removes_the_nodes_members() {
     let (mut world, room) = (World::settled(), room_of(0, 3));
     for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.show(node, &room, id);
+        world.join_present(node, &room, id);
     }
     world.settle();
-    (0..2).for_each(|node| drop(world.told(node)));
+    (0..2).for_each(|node| drop(world.take_events(node)));
     world.cut(0, 2);
     world.cut(1, 2);
     world.nodes[2] = Node::new(2, Limits::default(), BTreeMap::new());
@@ -326,86 +330,86 @@ fn another_process_of_a_node_has_none_of_its_members() {
     world.connect(0, 2);
     world.connect(1, 2);
     world.settle();
-    assert_eq!([world.told(0), world.told(1)], [["-c"], ["-c"]]);
+    assert_eq!([world.take_events(0), world.take_events(1)], [["-c"], ["-c"]]);
     world.generation(2, 2);
-    world.show(2, &room, "d");
+    world.join_present(2, &room, "d");
     world.pass(Duration::from_secs(2));
     assert_eq!(world.sees(0, &room, "a"), ["a", "b", "d"], "announcing the same generation again changes nothing");
 }
 
 #[test]
-fn a_dead_owners_members_are_ghosts_at_the_next_one_whatever_it_knew() {
+fn a_dead_owners_members_get_a_grace_period_at_its_successor() {
     for (first, shown) in [(true, [0, 1]), (false, [0, 1])] {
         // With `first`, the next owner has a member of its own.
         let (mut world, room) = (World::settled(), room_of(2, 3));
         let next = Table::build(&[NodeId(0), NodeId(1)]).owner(room.slot()).unwrap().0;
         let members: Vec<u16> = shown.into_iter().filter(|node| first || *node != next).chain([2]).collect();
         for node in &members {
-            world.show(*node, &room, &node.to_string());
+            world.join_present(*node, &room, &node.to_string());
         }
         world.settle();
         let watcher = members[0];
-        world.told(watcher);
+        world.take_events(watcher);
         // The view changes before the links to the dead node go down.
         world.view(&[0, 1]);
         world.pass(Duration::from_secs(3));
         world.cut(0, 2);
         world.cut(1, 2);
         world.pass(Duration::from_secs(6));
-        assert_eq!(world.told(watcher), Vec::<String>::new());
+        assert_eq!(world.take_events(watcher), Vec::<String>::new());
         assert_eq!(world.sees(watcher, &room, &watcher.to_string()).len(), members.len());
         // Failover takes a second, and the new owner first waits for the nodes to resend their members.
         world.pass(Duration::from_secs(7));
-        assert_eq!(world.told(watcher), ["-2"]);
+        assert_eq!(world.take_events(watcher), ["-2"]);
     }
 }
 
 #[test]
-fn a_room_that_changes_hands_keeps_no_ghost_longer() {
+fn a_handover_does_not_extend_the_grace_period() {
     let (mut world, room) = (World::new(4), room_of(3, 4));
     (0..4).for_each(|node| world.generation(node, 1));
     world.pass(Duration::from_secs(2));
     for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.show(node, &room, id);
+        world.join_present(node, &room, id);
     }
     world.settle();
-    (0..2).for_each(|node| drop(world.told(node)));
+    (0..2).for_each(|node| drop(world.take_events(node)));
     world.view(&[0, 1, 3]);
     for other in [0, 1, 3] {
         world.cut(other, 2);
     }
-    world.pass(GHOST - Duration::from_secs(2));
+    world.pass(GRACE - Duration::from_secs(2));
     world.drain_of(3, &[0, 1, 3]);
     world.pass(Duration::from_secs(1));
     let leads = world.nodes[3].slots.slots.get(room.slot());
-    assert!(matches!(leads, Some(Slot::Follower(_))), "the room was not handed over");
-    assert!((0..2).all(|node| world.told(node).is_empty()));
+    assert!(matches!(leads, Some(Slot::Subscriber(_))), "the room was not handed over");
+    assert!((0..2).all(|node| world.take_events(node).is_empty()));
     world.pass(Duration::from_secs(3));
-    assert!((0..2).all(|node| world.told(node) == ["-c"]), "the handover extended the grace period");
+    assert!((0..2).all(|node| world.take_events(node) == ["-c"]), "the handover extended the grace period");
 }
 
 #[test]
-fn another_owner_hears_everybody_before_it_says_who_is_there() {
+fn a_new_owner_collects_all_members_before_it_sends_the_list() {
     let (mut world, room) = (World::settled(), room_of(2, 3));
     let next = Table::build(&[NodeId(0), NodeId(1)]).owner(room.slot()).unwrap();
     for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.show(node, &room, id);
+        world.join_present(node, &room, id);
     }
     world.settle();
-    world.told(0);
-    world.told(1);
+    world.take_events(0);
+    world.take_events(1);
     world.cut(0, 2);
     world.cut(1, 2);
     world.view(&[0, 1]);
-    world.pass(GHOST + Duration::from_secs(1));
+    world.pass(GRACE + Duration::from_secs(1));
     for (node, id) in [(0, "a"), (1, "b")] {
         assert_eq!(world.sees(node, &room, id), ["a", "b"], "owner {next}");
-        assert_eq!(world.told(node), ["-c"], "the remaining members must cause no leave events");
+        assert_eq!(world.take_events(node), ["-c"], "the remaining members must cause no leave events");
     }
 }
 
 #[test]
-fn an_owner_that_knew_nobody_makes_nobody_seem_to_leave() {
+fn a_new_owner_without_a_list_causes_no_false_leave() {
     let all = [0, 1, 2, 3].map(NodeId);
     let room = room_of(3, 4);
     let next = Table::build(&all[..3]).owner(room.slot()).unwrap();
@@ -413,23 +417,23 @@ fn an_owner_that_knew_nobody_makes_nobody_seem_to_leave() {
     world.pass(Duration::from_secs(2));
     let members: Vec<u16> = (0..3).filter(|node| *node != next.0).collect();
     for node in &members {
-        world.show(*node, &room, &node.to_string());
+        world.join_present(*node, &room, &node.to_string());
         world.settle();
     }
     for node in 0..3 {
-        world.told(node);
+        world.take_events(node);
         world.cut(node, 3);
     }
     world.view(&[0, 1, 2]);
     world.pass(Duration::from_secs(3));
     for node in &members {
-        assert_eq!(world.told(*node), Vec::<String>::new(), "node {node}");
+        assert_eq!(world.take_events(*node), Vec::<String>::new(), "node {node}");
         assert_eq!(world.sees(*node, &room, &node.to_string()).len(), 2);
     }
 }
 
 #[test]
-fn a_node_that_is_slow_to_see_the_new_owner_makes_nobody_leave_and_who_left_meanwhile_is_found_out() {
+fn a_node_that_is_slow_to_see_the_new_owner_causes_only_real_leaves() {
     let all = [0, 1, 2, 3].map(NodeId);
     let room = room_of(3, 4);
     let next = Table::build(&all[..3]).owner(room.slot()).unwrap().0;
@@ -437,34 +441,34 @@ fn a_node_that_is_slow_to_see_the_new_owner_makes_nobody_leave_and_who_left_mean
     let mut world = World::new(4);
     world.pass(Duration::from_secs(2));
     for (node, id) in [(next, "next"), (slow, "slow"), (other, "goes")] {
-        world.show(node, &room, id);
+        world.join_present(node, &room, id);
         world.settle();
     }
     (0..3).for_each(|node| world.cut(node, 3));
     // This node's only member leaves while the room has no owner, so the node drops the room.
-    world.hide(other, &room, "goes");
-    (0..3).for_each(|node| drop(world.told(node)));
+    world.leave_present(other, &room, "goes");
+    (0..3).for_each(|node| drop(world.take_events(node)));
     for (node, wait) in [(next, 0), (other, 2), (slow, 2)] {
         world.pass(Duration::from_secs(wait));
         world.view_of(node, &[0, 1, 2]);
     }
     world.pass(Duration::from_secs(2));
-    assert_eq!(world.told(next), ["-goes"]);
-    assert_eq!(world.told(slow), ["-goes"]);
+    assert_eq!(world.take_events(next), ["-goes"]);
+    assert_eq!(world.take_events(slow), ["-goes"]);
     assert_eq!(world.sees(slow, &room, "slow"), ["next", "slow"]);
     assert_eq!(world.roster(next, &room), (vec!["next".to_owned(), "slow".to_owned()], false));
 }
 
 #[test]
-fn a_change_that_is_missed_is_made_good_with_the_next_one() {
+fn a_missed_change_is_repaired_with_the_next_one() {
     let (mut world, room) = (World::settled(), room_of(0, 3));
-    world.show(0, &room, "a");
-    world.show(1, &room, "b");
+    world.join_present(0, &room, "a");
+    world.join_present(1, &room, "b");
     world.settle();
     world.nodes[1].refuses_control = 1;
-    world.show(0, &room, "missed");
+    world.join_present(0, &room, "missed");
     world.settle();
-    world.show(0, &room, "next");
+    world.join_present(0, &room, "next");
     world.settle();
     assert_eq!(world.sees(1, &room, "b"), ["a", "b", "missed", "next"]);
 }
@@ -472,13 +476,13 @@ fn a_change_that_is_missed_is_made_good_with_the_next_one() {
 #[test]
 fn a_full_lane_loses_no_change_for_good() {
     let (mut world, room) = (World::settled(), room_of(0, 3));
-    world.show(0, &room, "a");
-    world.show(1, &room, "b");
+    world.join_present(0, &room, "a");
+    world.join_present(1, &room, "b");
     world.settle();
     // First the owner's change for node 1 finds the lane full, then node 1's new member on its way to the owner.
     for (to, node, id) in [(1, 0, "x"), (0, 1, "y")] {
         world.nodes[to].refuses_control = 1;
-        world.show(node, &room, id);
+        world.join_present(node, &room, id);
         world.settle();
         world.pass(Duration::from_secs(3));
     }
@@ -487,15 +491,15 @@ fn a_full_lane_loses_no_change_for_good() {
 }
 
 #[test]
-fn a_member_whose_word_was_lost_is_listed_though_the_others_of_its_node_have_left() {
+fn a_member_whose_join_was_dropped_is_listed_after_its_nodes_other_members_leave() {
     let (mut world, room) = (World::settled(), room_of(2, 3));
-    world.show(2, &room, "c");
-    world.show(0, &room, "a");
+    world.join_present(2, &room, "c");
+    world.join_present(0, &room, "a");
     world.settle();
     world.nodes[2].refuses_control = 1;
-    world.show(0, &room, "lost");
+    world.join_present(0, &room, "lost");
     world.settle();
-    world.hide(0, &room, "a");
+    world.leave_present(0, &room, "a");
     world.pass(Duration::from_secs(3));
     assert_eq!(world.sees(2, &room, "c"), ["c", "lost"]);
 }
@@ -514,13 +518,13 @@ fn assert_bound(members: usize, body_bytes: usize) {
                 assert!(!matches!(output, Output::Answer { answer: Answer::Joined(Err(_)), .. }), "member {n}");
             }
         }
-        let token = world.show(node, &room, "one more");
+        let token = world.join_present(node, &room, "one more");
         world.settle();
         let answer = world.nodes[usize::from(node)].answers.get(&token);
         assert!(matches!(answer, Some(Answer::Joined(Err(Refusal::LimitReached)))), "node {node}");
-        world.hide(node, &room, "one more");
-        world.hide(0, &room, "0007");
-        world.show(node, &room, "one more");
+        world.leave_present(node, &room, "one more");
+        world.leave_present(0, &room, "0007");
+        world.join_present(node, &room, "one more");
         world.settle();
         assert_eq!(world.sees(node, &room, "one more").len(), members);
     }
@@ -537,10 +541,10 @@ fn a_list_is_bounded_in_bytes_and_the_next_member_is_refused() {
 }
 
 #[test]
-fn a_join_that_shows_itself_gives_up_with_its_patience() {
+fn a_join_with_presence_times_out_if_the_owner_is_unreachable() {
     let (mut world, room) = (World::settled(), room_of(0, 3));
     world.cut(0, 1);
-    let token = world.show(1, &room, "b");
+    let token = world.join_present(1, &room, "b");
     world.pass(Duration::from_secs(6));
     let answer = world.nodes[1].answers.get(&token);
     assert!(matches!(answer, Some(Answer::Joined(Err(Refusal::Overloaded { .. })))), "{answer:?}");
@@ -548,10 +552,10 @@ fn a_join_that_shows_itself_gives_up_with_its_patience() {
 
 #[derive(Clone, Debug)]
 enum Step {
-    Show(u16, u8),
-    Hide(u16, u8),
+    Join(u16, u8),
+    Leave(u16, u8),
     Cut(u16),
-    Mend(u16),
+    Reconnect(u16),
     Refuse(u16, usize),
     View(bool),
     Carry(u16, u16),
@@ -562,10 +566,10 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => (0..3u16, 0..4u8).prop_map(|(node, who)| Step::Show(node, who)),
-        4 => (0..3u16, 0..4u8).prop_map(|(node, who)| Step::Hide(node, who)),
+        6 => (0..3u16, 0..4u8).prop_map(|(node, who)| Step::Join(node, who)),
+        4 => (0..3u16, 0..4u8).prop_map(|(node, who)| Step::Leave(node, who)),
         1 => (0..3u16).prop_map(Step::Cut),
-        2 => (0..3u16).prop_map(Step::Mend),
+        2 => (0..3u16).prop_map(Step::Reconnect),
         1 => (0..3u16, 1..4usize).prop_map(|(node, frames)| Step::Refuse(node, frames)),
         1 => any::<bool>().prop_map(Step::View),
         6 => (0..3u16, 0..3u16).prop_map(|(a, b)| Step::Carry(a, b)),
@@ -580,21 +584,21 @@ fn run(steps: Vec<Step>) {
     let mut there: BTreeSet<(u16, String)> = BTreeSet::new();
     for step in steps {
         match step {
-            Step::Show(node, who) => {
+            Step::Join(node, who) => {
                 let id = format!("{node}-{who}");
-                world.show(node, &room, &id);
+                world.join_present(node, &room, &id);
                 there.insert((node, id));
             }
-            Step::Hide(node, who) => {
+            Step::Leave(node, who) => {
                 let id = format!("{node}-{who}");
-                world.hide(node, &room, &id);
+                world.leave_present(node, &room, &id);
                 there.remove(&(node, id));
             }
             Step::Cut(of) => world.cut((of + 1) % 3, (of + 2) % 3),
-            Step::Mend(of) if !world.up.contains(&((of + 1) % 3, (of + 2) % 3)) => {
+            Step::Reconnect(of) if !world.up.contains(&((of + 1) % 3, (of + 2) % 3)) => {
                 world.connect((of + 1) % 3, (of + 2) % 3);
             }
-            Step::Mend(_) => {}
+            Step::Reconnect(_) => {}
             Step::Refuse(node, frames) => world.nodes[usize::from(node)].refuses_control = frames,
             // The third node, which owns the room while it is in the view, leaves or rejoins the view.
             Step::View(whole) => world.view(if whole { &[0, 1, 2] } else { &[0, 1] }),
@@ -619,17 +623,17 @@ fn run(steps: Vec<Step>) {
     // Retry the joins that were refused while a link was down, as a client would. For the other members this changes
     // nothing.
     for (node, id) in &there {
-        world.show(*node, &room, id);
+        world.join_present(*node, &room, id);
     }
     world.pass(Duration::from_secs(2));
-    let everybody: BTreeSet<&str> = there.iter().map(|(_, id)| id.as_str()).collect();
+    let expected: BTreeSet<&str> = there.iter().map(|(_, id)| id.as_str()).collect();
     for (node, id) in &there {
         let seen = world.sees(*node, &room, id);
-        assert_eq!(seen.iter().map(String::as_str).collect::<BTreeSet<_>>(), everybody, "as {id} sees it");
+        assert_eq!(seen.iter().map(String::as_str).collect::<BTreeSet<_>>(), expected, "as {id} sees it");
     }
     for node in 0..3 {
         let (members, partial) = world.roster(node, &room);
-        assert_eq!(members.iter().map(String::as_str).collect::<BTreeSet<_>>(), everybody, "as node {node} reports it");
+        assert_eq!(members.iter().map(String::as_str).collect::<BTreeSet<_>>(), expected, "as node {node} reports it");
         assert!(!partial);
     }
 }
@@ -645,7 +649,7 @@ proptest! {
     #![proptest_config(exploration())]
 
     #[test]
-    fn after_any_schedule_everybody_sees_the_same(steps in proptest::collection::vec(step(), 1..80)) {
+    fn all_members_converge_after_any_schedule(steps in proptest::collection::vec(step(), 1..80)) {
         run(steps);
     }
 }

@@ -11,7 +11,7 @@ enum Step {
     Publish(u16),
     Volatile(u16),
     Cut(u16),
-    Mend(u16),
+    Reconnect(u16),
     Refuse(u16, usize),
     Settle,
     Carry(u16, u16),
@@ -26,7 +26,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => (0..3u16).prop_map(Step::Publish),
         4 => (0..3u16).prop_map(Step::Volatile),
         1 => (0..3u16).prop_map(Step::Cut),
-        2 => (0..3u16).prop_map(Step::Mend),
+        2 => (0..3u16).prop_map(Step::Reconnect),
         1 => (0..3u16, 1..4usize).prop_map(|(n, frames)| Step::Refuse(n, frames)),
         2 => Just(Step::Settle),
         6 => (0..3u16, 0..3u16).prop_map(|(a, b)| Step::Carry(a, b)),
@@ -64,8 +64,8 @@ fn run(steps: Vec<Step>) {
                 world.publish_with(node, &room, &format!("v{published}"), FLAG_VOLATILE, "");
             }
             Step::Cut(of) => world.cut(link(of).0, link(of).1),
-            Step::Mend(of) if !world.up.contains(&link(of)) => world.connect(link(of).0, link(of).1),
-            Step::Mend(_) => {}
+            Step::Reconnect(of) if !world.up.contains(&link(of)) => world.connect(link(of).0, link(of).1),
+            Step::Reconnect(_) => {}
             Step::Refuse(node, frames) => world.nodes[usize::from(node)].refuses = frames,
             Step::Settle => world.settle(),
             Step::Carry(a, b) => {
@@ -116,7 +116,7 @@ fn complete(world: &World, owner: usize, room: &RoomKey) {
     unique.dedup();
     assert_eq!(unique.len(), stamped.len(), "a message got two offsets");
     for (number, node) in world.nodes.iter().enumerate() {
-        let Some(Member { fence: Some((fence, past)), seen }) = node.members.get(room) else { continue };
+        let Some(Member { joined_at: Some((fence, past)), seen }) = node.members.get(room) else { continue };
         if seen.iter().any(|seen| matches!(seen, Seen::Gap(_))) {
             continue;
         }
@@ -165,8 +165,8 @@ proptest! {
 
 /// A full lane directly after two links reconnect must not reorder publishes.
 #[test]
-fn a_full_lane_behind_mended_links_keeps_the_order() {
-    use Step::{Cut, Join, Mend, Publish, Refuse, Settle};
+fn a_full_lane_after_reconnects_keeps_the_order() {
+    use Step::{Cut, Join, Publish, Reconnect, Refuse, Settle};
     run(vec![
         Cut(2),
         Publish(1),
@@ -176,8 +176,8 @@ fn a_full_lane_behind_mended_links_keeps_the_order() {
         Cut(1),
         Publish(1),
         Refuse(2, 2),
-        Mend(2),
-        Mend(1),
+        Reconnect(2),
+        Reconnect(1),
         Publish(2),
         Settle,
     ]);

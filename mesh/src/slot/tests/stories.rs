@@ -44,7 +44,7 @@ fn a_node_without_members_receives_no_frame() {
 }
 
 #[test]
-fn interest_ends_after_the_last_member_and_a_linger() {
+fn a_subscription_ends_after_the_last_member_and_the_linger_time() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(1, &room, Want::Nothing);
     world.settle();
@@ -57,7 +57,7 @@ fn interest_ends_after_the_last_member_and_a_linger() {
 }
 
 #[test]
-fn a_late_join_gets_the_past_and_then_exactly_what_follows() {
+fn a_late_join_gets_history_and_live_frames_without_a_gap() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     for n in 0..200 {
         world.publish(1, &room, &n.to_string());
@@ -77,7 +77,7 @@ fn a_late_join_gets_the_past_and_then_exactly_what_follows() {
     world.settle();
     world.check();
     let member = &world.nodes[2].members[&room];
-    let past = &member.fence.as_ref().unwrap().1;
+    let past = &member.joined_at.as_ref().unwrap().1;
     let mut all: Vec<String> = past.iter().map(|payload| String::from_utf8_lossy(payload).into_owned()).collect();
     assert_eq!(all.len(), 120);
     all.extend(world.live(2, &room));
@@ -105,7 +105,7 @@ fn a_broken_link_costs_no_message() {
 }
 
 #[test]
-fn a_publish_that_is_resent_is_stamped_once() {
+fn a_resent_publish_gets_one_offset() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(0, &room, Want::Nothing);
     let token = world.publish(1, &room, "once");
@@ -122,7 +122,7 @@ fn a_publish_that_is_resent_is_stamped_once() {
 }
 
 #[test]
-fn a_publish_to_an_owner_out_of_reach_is_refused_after_patience() {
+fn a_publish_to_an_unreachable_owner_is_refused_after_the_timeout() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.cut(0, 1);
     let token = world.publish(1, &room, "x");
@@ -166,7 +166,7 @@ fn gaps(world: &World, node: u16, room: &RoomKey) -> usize {
 }
 
 #[test]
-fn a_dead_owner_is_followed_by_its_replica_and_nobody_is_told_of_a_gap() {
+fn the_replica_takes_over_from_a_dead_owner_without_a_gap() {
     let (mut world, room) = three(2);
     world.cut(2, 0);
     world.cut(2, 1);
@@ -184,7 +184,7 @@ fn a_dead_owner_is_followed_by_its_replica_and_nobody_is_told_of_a_gap() {
 }
 
 #[test]
-fn a_slot_that_begins_could_be_taken_over_from_its_first_message_on() {
+fn a_new_slot_has_an_in_sync_replica_from_its_first_message() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     world.publish(0, &room, "first");
     world.settle();
@@ -194,7 +194,7 @@ fn a_slot_that_begins_could_be_taken_over_from_its_first_message_on() {
 }
 
 #[test]
-fn nothing_is_shown_before_the_replica_has_it() {
+fn nothing_is_delivered_before_the_replica_has_it() {
     let (mut world, room) = three(0);
     let token = world.publish(0, &room, "x");
     world.perform(0);
@@ -208,7 +208,7 @@ fn nothing_is_shown_before_the_replica_has_it() {
 }
 
 #[test]
-fn a_window_of_frames_is_on_its_way_to_the_replica_and_all_follow_its_acks_when_the_first_is_lost() {
+fn replication_is_windowed_and_recovers_from_a_lost_frame() {
     let (mut world, room) = three(0);
     let tokens: Vec<u64> = (0..3_000).map(|n| world.publish(0, &room, &n.to_string())).collect();
     world.perform(0);
@@ -221,7 +221,7 @@ fn a_window_of_frames_is_on_its_way_to_the_replica_and_all_follow_its_acks_when_
 }
 
 #[test]
-fn a_drained_owner_hands_over_and_the_lineage_goes_on() {
+fn a_draining_owner_hands_over_and_the_epoch_continues() {
     let (mut world, room) = three(0);
     world.drain(0);
     for n in 0..40 {
@@ -240,7 +240,7 @@ fn a_drained_owner_hands_over_and_the_lineage_goes_on() {
 }
 
 #[test]
-fn a_slot_goes_where_the_ring_wants_it_when_a_node_comes() {
+fn a_slot_moves_to_its_ring_owner_when_that_node_joins() {
     let (mut world, room) = (World::new(3), room_of(2, 3));
     world.cut(2, 0);
     world.cut(2, 1);
@@ -270,9 +270,9 @@ fn a_slot_goes_where_the_ring_wants_it_when_a_node_comes() {
 }
 
 #[test]
-fn what_both_sides_of_a_cut_stamped_is_in_one_history_after_the_heal() {
+fn both_sides_of_a_partition_are_in_one_history_after_the_merge() {
     let (mut world, room) = three(0);
-    world.cut_first_off();
+    world.isolate_first();
     for n in 0..200 {
         world.publish(n % 3, &room, &format!("{}-{n}", n % 3));
         world.pass(Duration::from_millis(50));
@@ -295,12 +295,12 @@ fn what_both_sides_of_a_cut_stamped_is_in_one_history_after_the_heal() {
 }
 
 #[test]
-fn what_the_other_side_never_got_is_news_there_after_the_heal() {
+fn a_publish_that_the_other_side_never_received_is_delivered_after_the_merge() {
     let (mut world, room) = three(1);
     let token = world.publish(0, &room, "on its way");
     world.perform(0);
     // The publish is lost in flight, which its origin cannot know.
-    world.cut_first_off();
+    world.isolate_first();
     world.pass(Duration::from_secs(10));
     assert!(matches!(world.published(0, token), Some(Ok(_))), "the minority side must accept the publish");
     world.heal();
@@ -314,7 +314,7 @@ fn what_the_other_side_never_got_is_news_there_after_the_heal() {
 }
 
 #[test]
-fn what_an_owner_shows_alone_is_news_to_the_others_also_if_its_links_end_later() {
+fn an_isolated_owners_frames_are_delivered_after_the_merge_even_if_its_links_fail_late() {
     let (mut world, room) = three(0);
     // All traffic of node 0 is dropped, and the views change before the links go down.
     world.wires.retain(|(from, to), _| ![from, to].contains(&&0));
@@ -338,7 +338,7 @@ fn what_an_owner_shows_alone_is_news_to_the_others_also_if_its_links_end_later()
 }
 
 #[test]
-fn an_owner_that_was_followed_does_not_say_that_nothing_is_missing_to_who_was_shown_more() {
+fn a_deposed_owner_does_not_report_recovered_for_a_position_beyond_its_log() {
     let (mut world, room) = three(0);
     // All traffic of node 0 is dropped, and it has not noticed.
     world.wires.retain(|(from, to), _| ![from, to].contains(&&0));
@@ -355,7 +355,7 @@ fn an_owner_that_was_followed_does_not_say_that_nothing_is_missing_to_who_was_sh
 }
 
 #[test]
-fn who_took_over_and_gives_way_brings_what_it_inherited_and_has_not_shown_yet() {
+fn a_new_owner_that_yields_merges_its_uncommitted_inherited_frames() {
     let (mut world, room) = three(0);
     let token = world.publish(0, &room, "acked");
     for (from, to) in [(0, 1), (1, 0)] {
@@ -365,7 +365,7 @@ fn who_took_over_and_gives_way_brings_what_it_inherited_and_has_not_shown_yet() 
     world.perform(0);
     assert!(matches!(world.published(0, token), Some(Ok(_))));
     // The replica never learns that the frame was committed, and takes over with the witness's vote.
-    world.cut_first_off();
+    world.isolate_first();
     let (now, now_ms) = (world.now + Duration::from_millis(200), world.now_ms + 200);
     world.nodes[1].slots.handle_timeout(now, now_ms);
     for (from, to) in [(1, 2), (2, 1)] {
@@ -374,25 +374,25 @@ fn who_took_over_and_gives_way_brings_what_it_inherited_and_has_not_shown_yet() 
     }
     assert!(matches!(world.nodes[1].slots.slots.get(room.slot()), Some(Slot::Owner(_))));
     let owner = Life { node: NodeId(2), generation: 1 };
-    let triple = Triple { owner, replica: Some(Life { node: NodeId(0), ..owner }), witness: None };
-    let into = Term::first(TermId { number: 99, lineage: 99 }, triple);
+    let replica_set = Triple { owner, replica: Some(Life { node: NodeId(0), ..owner }), witness: None };
+    let into = Term::first(TermId { number: 99, lineage: 99 }, replica_set);
     let welcome = crate::wire::triple::Say::Welcome { term: into, known: Known::default() };
-    world.nodes[1].slots.handle_say(owner.node, room.slot(), welcome, now, now_ms);
+    world.nodes[1].slots.handle_term_message(owner.node, room.slot(), welcome, now, now_ms);
     world.perform(1);
-    let brings = |bytes: &Bytes| match LaneMessage::decode(bytes) {
+    let is_merged = |bytes: &Bytes| match LaneMessage::decode(bytes) {
         Ok(LaneMessage::Frame(frame)) => frame.term == 0 && frame.is_history_only() && frame.payload == "acked",
         _ => false,
     };
-    assert_eq!(world.wires[&(1, 2)].iter().filter(|bytes| brings(bytes)).count(), 1);
+    assert_eq!(world.wires[&(1, 2)].iter().filter(|bytes| is_merged(bytes)).count(), 1);
 }
 
 #[test]
-fn nobody_is_told_of_a_room_that_ends_before_what_a_heal_is_bringing_to_it() {
+fn a_join_waits_until_merged_frames_are_committed() {
     let (mut world, room) = three(0);
     let (me, now, now_ms) = (Life { node: NodeId(2), generation: 1 }, world.now, world.now_ms);
     let mut frame = (*world.stored(0)[0]).clone();
     (frame.lineage, frame.origin.oseq, frame.payload) = (99, 99, Bytes::from_static(b"brought"));
-    let frame = log::brought(&frame, me, 1, false);
+    let frame = log::to_merged_frame(&frame, me, 1, false);
     world.nodes[0].slots.handle_remote_publish(me.node, frame, now, now_ms);
     // A client from the other epoch already received the frame there, and would receive it again.
     let token = world.join(0, &room, Want::Nothing);
@@ -404,7 +404,7 @@ fn nobody_is_told_of_a_room_that_ends_before_what_a_heal_is_bringing_to_it() {
 }
 
 #[test]
-fn a_repeated_id_gets_the_first_answer_and_delivers_nothing() {
+fn a_repeated_id_gets_the_first_reply_and_delivers_nothing() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(0, &room, Want::Nothing);
     let first = world.publish_with(1, &room, "a", 0, "id");
@@ -432,7 +432,7 @@ fn a_volatile_message_has_no_offset_and_is_in_no_history() {
 }
 
 #[test]
-fn a_clean_stop_keeps_lineage_offsets_and_proof_of_completeness() {
+fn a_graceful_shutdown_keeps_the_epoch_the_offsets_and_recovery() {
     let (mut world, room) = (World::new(1), RoomKey::new("/", "a"));
     world.join(0, &room, Want::Nothing);
     world.settle();
@@ -455,7 +455,7 @@ fn a_clean_stop_keeps_lineage_offsets_and_proof_of_completeness() {
 }
 
 #[test]
-fn what_cannot_be_proved_complete_is_not_called_recovered() {
+fn recovered_is_false_unless_the_history_is_provably_complete() {
     let (mut world, room) = (World::new(1), RoomKey::new("/", "a"));
     world.nodes[0] = Node::new(0, Limits { history_size: 5, log_items: 3, ..Limits::default() }, BTreeMap::new());
     let first = world.publish(0, &room, "0");
@@ -485,7 +485,7 @@ fn what_cannot_be_proved_complete_is_not_called_recovered() {
 }
 
 #[test]
-fn history_past_its_age_is_not_shown_and_counts_as_missing() {
+fn expired_history_is_omitted_and_reported_as_a_gap() {
     let (mut world, room) = (World::new(1), RoomKey::new("/", "a"));
     let first = world.publish(0, &room, "old");
     world.publish(0, &room, "older than the window");
@@ -501,27 +501,27 @@ fn history_past_its_age_is_not_shown_and_counts_as_missing() {
 #[test]
 fn a_join_while_the_link_is_broken_waits_for_the_owner() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
-    let watches = world.nodes[0].slots.cx.liveness.table().unwrap().triple(room.slot())[2].unwrap().0;
-    world.join(watches, &room, Want::Nothing);
+    let third = world.nodes[0].slots.cx.liveness.table().unwrap().triple(room.slot())[2].unwrap().0;
+    world.join(third, &room, Want::Nothing);
     world.settle();
-    world.cut(0, watches);
+    world.cut(0, third);
     world.publish(0, &room, "unseen");
-    let token = world.join(watches, &room, Want::Last(10));
+    let token = world.join(third, &room, Want::Last(10));
     world.settle();
-    let at = usize::from(watches);
+    let at = usize::from(third);
     assert!(!world.nodes[at].answers.contains_key(&token), "replied from a copy that is known to be stale");
-    world.connect(0, watches);
+    world.connect(0, third);
     world.pass(Duration::from_millis(500));
     let Some(Answer::Joined(Ok(history))) = world.nodes[at].answers.remove(&token) else { panic!("not joined") };
     assert_eq!(payloads(&history), ["unseen"]);
 }
 
 #[test]
-fn who_joins_at_an_owner_that_cannot_show_what_it_inherited_hears_so_in_time() {
+fn a_join_times_out_if_the_owner_cannot_commit_its_inherited_frames() {
     let (mut world, room) = three(0);
     // Simulate a takeover whose new replica does not ack.
-    let seat = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
-    seat.lead_mut().unwrap().base = u64::MAX;
+    let state = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
+    state.as_owner_mut().unwrap().base = u64::MAX;
     let token = world.join(0, &room, Want::Nothing);
     world.pass(Duration::from_secs(6));
     let answer = world.nodes[0].answers.get(&token);
@@ -529,7 +529,7 @@ fn who_joins_at_an_owner_that_cannot_show_what_it_inherited_hears_so_in_time() {
 }
 
 #[test]
-fn a_peer_that_comes_back_without_members_receives_no_frame() {
+fn a_peer_that_restarts_without_members_receives_no_frame() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(1, &room, Want::Nothing);
     world.settle();
@@ -543,7 +543,7 @@ fn a_peer_that_comes_back_without_members_receives_no_frame() {
 }
 
 #[test]
-fn a_frame_that_does_not_follow_the_last_is_not_shown_before_what_is_missing() {
+fn a_frame_after_a_gap_is_delivered_after_the_missing_frames() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(1, &room, Want::Nothing);
     world.settle();
@@ -561,7 +561,7 @@ fn a_frame_that_does_not_follow_the_last_is_not_shown_before_what_is_missing() {
 }
 
 #[test]
-fn a_frame_that_comes_twice_is_shown_once() {
+fn a_duplicate_frame_is_delivered_once() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(1, &room, Want::Nothing);
     world.settle();
@@ -577,7 +577,7 @@ fn a_frame_that_comes_twice_is_shown_once() {
 }
 
 #[test]
-fn an_owner_that_cannot_keep_a_message_refuses_it_whoever_publishes() {
+fn an_owner_with_a_full_store_refuses_local_and_remote_publishes() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     // The replica's disk has old frames to reconcile, so it is not in sync yet.
     world.nodes[1].slots.cx.disk = context::Disk::new(&[(room.slot(), 5)].into());
@@ -602,7 +602,7 @@ fn an_owner_that_cannot_keep_a_message_refuses_it_whoever_publishes() {
 }
 
 #[test]
-fn what_was_refused_is_not_stamped_when_it_is_sent_again() {
+fn a_refused_publish_is_refused_again_when_it_is_resent() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(0, &room, Want::Nothing);
     world.nodes[0].slots.set_storage(Err(Refusal::StorageFull));
@@ -620,7 +620,7 @@ fn what_was_refused_is_not_stamped_when_it_is_sent_again() {
 }
 
 #[test]
-fn rooms_stay_provable_after_a_clean_restart_for_as_long_as_their_history() {
+fn rooms_stay_recoverable_after_a_clean_restart_while_their_history_is_retained() {
     let (mut world, room) = (World::new(1), RoomKey::new("/", "a"));
     let mut of_slot = (0..200_000).map(|name| RoomKey::new("/", &format!("b{name}")));
     let mut twin = || of_slot.find(|twin| twin.slot() == room.slot()).unwrap();
@@ -679,11 +679,11 @@ fn nothing_overtakes_a_publish_that_found_the_lane_full() {
 }
 
 #[test]
-fn a_publish_that_is_held_while_its_owner_gives_way_is_given_up_in_time() {
+fn a_publish_held_by_a_suspended_owner_times_out() {
     let (mut world, room) = three(0);
     // Simulate an owner that is scanning its disk or merging into another epoch.
-    let seat = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
-    seat.lead_mut().unwrap().recalls = true;
+    let state = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
+    state.as_owner_mut().unwrap().scanning_disk = true;
     let token = world.publish(0, &room, "x");
     world.pass(Duration::from_secs(6));
     let answer = world.published(0, token);
@@ -691,7 +691,7 @@ fn a_publish_that_is_held_while_its_owner_gives_way_is_given_up_in_time() {
 }
 
 #[test]
-fn a_publish_given_up_does_not_stop_the_ones_after_it() {
+fn a_timed_out_publish_does_not_block_later_ones() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(0, &room, Want::Nothing);
     world.nodes[0].refuses = usize::MAX;
@@ -707,7 +707,7 @@ fn a_publish_given_up_does_not_stop_the_ones_after_it() {
 }
 
 #[test]
-fn whatever_was_sent_before_the_link_broke_gets_its_answer_after_it() {
+fn publishes_sent_before_a_link_failure_get_their_replies_after_it() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(0, &room, Want::Nothing);
     let tokens: Vec<u64> = (0..3_000).map(|n| world.publish(1, &room, &n.to_string())).collect();
@@ -725,7 +725,7 @@ fn whatever_was_sent_before_the_link_broke_gets_its_answer_after_it() {
 }
 
 #[test]
-fn a_publish_that_was_sent_and_never_answered_may_have_had_an_effect() {
+fn a_publish_that_was_sent_and_got_no_reply_fails_with_timeout() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     let token = world.publish(1, &room, "x");
     world.perform(1);
@@ -743,7 +743,7 @@ fn sends(node: &mut Node) -> Vec<Bytes> {
 }
 
 #[test]
-fn what_is_unanswered_is_sent_again_after_a_second_and_not_with_every_tick() {
+fn pending_requests_are_resent_once_per_second() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.settle();
     world.publish(1, &room, "x");
@@ -762,7 +762,7 @@ fn what_is_unanswered_is_sent_again_after_a_second_and_not_with_every_tick() {
 }
 
 #[test]
-fn a_full_lane_is_told_of_in_that_lane_alone_and_concerns_its_slots_alone() {
+fn a_full_lane_resyncs_only_the_slots_of_that_lane() {
     let mut world = World::new(2);
     let rooms: Vec<RoomKey> = (0..40).map(|name| RoomKey::new("/", &name.to_string())).collect();
     for room in &rooms {
@@ -778,14 +778,14 @@ fn a_full_lane_is_told_of_in_that_lane_alone_and_concerns_its_slots_alone() {
     let before = world.now;
     world.nodes[0].slots.handle_send_failed(NodeId(1), 2, before);
     world.nodes[0].slots.handle_timeout(now, now_ms);
-    let told = sends(&mut world.nodes[0]);
-    assert_eq!(told[0], Control::Resync { shard: 0, of: 1, lane: 2 }.encode());
+    let sent = sends(&mut world.nodes[0]);
+    assert_eq!(sent[0], Control::Resync { shard: 0, of: 1, lane: 2 }.encode());
     let is_term = |frame: &Bytes| {
         let message = LaneMessage::decode(frame);
         matches!(message, Ok(LaneMessage::Control(Control::Slot { slot, .. })) if lane_of(slot) == 2)
     };
-    assert!(told[1..].iter().all(is_term), "terms may have been lost, too");
-    world.nodes[1].slots.handle_frame(NodeId(0), &told[0], now, now_ms).unwrap();
+    assert!(sent[1..].iter().all(is_term), "terms may have been lost, too");
+    world.nodes[1].slots.handle_frame(NodeId(0), &sent[0], now, now_ms).unwrap();
     let asked = sends(&mut world.nodes[1]).len();
     assert!(asked == owned(Some(2)) && asked < owned(None), "{asked} rooms were resubscribed");
 }
@@ -805,7 +805,7 @@ fn all_that_waits_for_a_lane_goes_out_with_the_next_retry() {
 }
 
 #[test]
-fn a_settled_join_is_given_up_before_whoever_gave_the_order_gives_up() {
+fn a_settled_join_times_out_before_the_command_that_caused_it() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     world.cut(0, 1);
     let (ordered, plain) = (world.join(1, &room, Want::Settled), world.join(1, &room, Want::Nothing));
@@ -817,7 +817,7 @@ fn a_settled_join_is_given_up_before_whoever_gave_the_order_gives_up() {
 }
 
 #[test]
-fn a_settled_answer_comes_behind_what_had_been_shown_and_a_plain_one_need_not() {
+fn only_a_settled_join_is_ordered_after_all_committed_frames() {
     for (want, later) in [(Want::Settled, vec![]), (Want::Nothing, vec!["x"])] {
         let (mut world, room) = (World::new(3), room_of(0, 3));
         for node in [1, 2] {
@@ -842,35 +842,35 @@ fn a_settled_answer_comes_behind_what_had_been_shown_and_a_plain_one_need_not() 
 }
 
 #[test]
-fn a_question_without_an_answer_does_not_stop_a_stream_that_was_filled_since() {
+fn a_stale_failed_fetch_does_not_break_a_subscription_that_has_caught_up() {
     let (mut world, room) = three(0);
     let replica = world.nodes[0].slots.seats(room.slot()).term.unwrap().triple.replica.unwrap().node.0;
-    let follower = 3 - replica;
-    let before = world.live(follower, &room).len();
-    world.cut(0, follower);
+    let subscriber = 3 - replica;
+    let before = world.live(subscriber, &room).len();
+    world.cut(0, subscriber);
     world.publish(0, &room, "missed");
     world.settle();
-    world.connect(0, follower);
+    world.connect(0, subscriber);
     // The owner's subscription reply reveals a gap, and the request for the missing frames is lost.
     let lost = loop {
         world.perform(0);
-        world.carry((0, follower));
-        if let Some(read) = world.nodes[usize::from(follower)].slots.cx.outputs.remove_fetch() {
+        world.carry((0, subscriber));
+        if let Some(read) = world.nodes[usize::from(subscriber)].slots.cx.outputs.remove_fetch() {
             break read;
         }
-        world.perform(follower);
-        world.carry((follower, 0));
+        world.perform(subscriber);
+        world.carry((subscriber, 0));
     };
     // Resubscribe as after a full lane. This time the request gets a reply.
     let (now, now_ms) = (world.now, world.now_ms);
-    let Slots { slots, terms, cx, .. } = &mut world.nodes[usize::from(follower)].slots;
+    let Slots { slots, terms, cx, .. } = &mut world.nodes[usize::from(subscriber)].slots;
     slots.resubscribe(NodeId(0), |slot| slot == room.slot(), terms, now, cx);
     world.pass(Duration::from_secs(4));
-    assert_eq!(world.live(follower, &room).len(), before + 1);
-    world.nodes[usize::from(follower)].slots.handle_fetched(lost, None, now_ms);
+    assert_eq!(world.live(subscriber, &room).len(), before + 1);
+    world.nodes[usize::from(subscriber)].slots.handle_fetched(lost, None, now_ms);
     world.pass(Duration::from_secs(2));
     world.publish(0, &room, "next");
     world.pass(Duration::from_secs(2));
     world.check();
-    assert_eq!(world.live(follower, &room)[before..], ["missed", "next"]);
+    assert_eq!(world.live(subscriber, &room)[before..], ["missed", "next"]);
 }

@@ -4,7 +4,7 @@
 //! Time is virtual, and the plan and the seed fully determine a run: `cargo xtask sim slot --first SEED --seeds 1`
 //! replays it. `network` and `links` simulate the network, `node` a process with its driver, `store` its disk, and
 //! `detector` its failure detector. `faults` injects faults, `clients` publishes and subscribes, `operations` acts as
-//! an operator, `Judge` checks the guarantees, and `runs` defines the scenarios.
+//! an operator, `Checker` checks the guarantees, and `runs` defines the scenarios.
 //!
 //! Invariants:
 //! - No result depends on a real clock, an unseeded random source or the order of a hash map.
@@ -47,10 +47,10 @@ mod runs;
 mod store;
 mod trace;
 
-use clients::{Asked, Member, Publisher};
+use clients::{ClientRequest, Member, Publisher};
 use faults::Fault;
-use judge::{Judge, Key, Place, Rules};
-use network::{Network, Told};
+use judge::{Checker, Guarantees, Key, LogPosition};
+use network::{LinkState, Network};
 use node::{Input, Node};
 use trace::Trace;
 
@@ -68,23 +68,23 @@ enum Event {
     Alarm { at: usize, set: Ms },
     Arrive { from: usize, to: usize, link: u64, lane: u8 },
     Dial((usize, usize)),
-    Tell { at: usize, peer: usize, link: u64, what: Told },
+    NotifyLink { at: usize, peer: usize, link: u64, what: LinkState },
     Idle { pair: (usize, usize), link: u64 },
     Later { at: usize, life: u64, input: Input },
-    Answered { name: u64, body: Option<Bytes> },
-    Unanswered(u64),
-    Look,
-    Strike,
+    Reply { name: u64, body: Option<Bytes> },
+    RequestTimeout(u64),
+    Detect,
+    InjectFault,
     WakeUp(usize),
     Stall { at: usize, lasts: Ms },
-    Mend((usize, usize), Ms),
+    Reconnect((usize, usize), Ms),
     Storage(usize),
     Confirm { at: usize, life: u64, slot: u16, id: u64, writes: u64 },
     Drained { at: usize, since: Ms, away: Ms },
     Depart { at: usize, since: Ms },
     Publish(usize),
-    Chat,
-    GiveUp { who: usize, seq: u32, token: u64 },
+    PublishVolatile,
+    PublishTimeout { who: usize, seq: u32, token: u64 },
     Resend(usize),
     Attach(usize),
     Join(usize),
@@ -105,21 +105,21 @@ struct Plan {
     /// The mean interval between a publisher's messages.
     every: Ms,
     /// The mean interval between volatile messages; 0 for none.
-    chatter: Ms,
+    volatile_every: Ms,
     /// The maximum network delay.
     delay: Ms,
     /// The number of requests to peers that are lost, per 1,000.
-    questions_lost: u64,
+    requests_lost: u64,
     faults: &'static [Fault],
     /// The mean interval between faults.
-    calm: Ms,
-    storm_until: Ms,
+    fault_every: Ms,
+    faults_until: Ms,
     volumes_lost: bool,
-    rules: Rules,
+    rules: Guarantees,
 }
 
 /// The state of one simulator run: the nodes, the network, the clients and the checker.
-struct Storm {
+struct Simulation {
     plan: Plan,
     rng: SplitMix,
     now: Ms,
@@ -130,19 +130,19 @@ struct Storm {
     network: Network,
     detector: detector::Detector,
     /// Requests to peers in flight: the requesting node, its generation and its id for the request.
-    questions: BTreeMap<u64, (usize, u64, u64)>,
+    peer_requests: BTreeMap<u64, (usize, u64, u64)>,
     rooms: Vec<RoomKey>,
     numbers: HashMap<RoomKey, usize>,
     publishers: Vec<Publisher>,
     members: Vec<Member>,
-    asked: BTreeMap<u64, Asked>,
+    client_requests: BTreeMap<u64, ClientRequest>,
     readings: BTreeMap<(usize, u64), Result<History, Refusal>>,
     tokens: u64,
     publishing: bool,
-    chatter: chatter::Chatter,
+    volatile: chatter::VolatileTraffic,
     /// Every slot has had a full replica set, so from now on a committed frame needs two copies.
     full: bool,
-    judge: Judge,
+    checker: Checker,
     archive: operations::Archive,
     trace: Trace,
     counts: BTreeMap<&'static str, u64>,
@@ -194,18 +194,18 @@ fn describe(bytes: &Bytes) -> String {
         Ok(LaneMessage::Control(Control::Slot { slot, say })) => {
             let words = match say {
                 Say::Ask { term, next } => {
-                    format!("vote request in {} for {}", probe::in_short(&term), probe::in_short(&next))
+                    format!("vote request in {} for {}", probe::describe_term(&term), probe::describe_term(&next))
                 }
-                Say::Exists(term) => format!("exists {}", probe::in_short(&term)),
+                Say::Exists(term) => format!("exists {}", probe::describe_term(&term)),
                 Say::Began { term, from, stamped, base } => {
-                    format!("began {} from {from} in {} base {base}", probe::in_short(&term), id(&stamped))
+                    format!("began {} from {from} in {} base {base}", probe::describe_term(&term), id(&stamped))
                 }
                 Say::Ack { term, n, whole } => {
                     format!("ack {n:?} in {}{}", id(&term), if whole { " whole" } else { "" })
                 }
                 Say::Shown { term, n } => format!("commit {n} in {}", id(&term)),
-                Say::Yield { term } => format!("yield {}", probe::in_short(&term)),
-                Say::Welcome { term, known: _ } => format!("welcome {}", probe::in_short(&term)),
+                Say::Yield { term } => format!("yield {}", probe::describe_term(&term)),
+                Say::Welcome { term, known: _ } => format!("welcome {}", probe::describe_term(&term)),
             };
             format!("[{slot}] {words}")
         }
@@ -214,12 +214,12 @@ fn describe(bytes: &Bytes) -> String {
     }
 }
 
-impl Storm {
+impl Simulation {
     #[expect(
         clippy::disallowed_methods,
         reason = "an Instant can only come from the clock; the test advances it manually from here"
     )]
-    fn new(seed: u64, plan: Plan, written: bool) -> Storm {
+    fn new(seed: u64, plan: Plan, written: bool) -> Simulation {
         let mut rng = SplitMix::new(seed);
         let mut slots: Vec<u16> = Vec::new();
         while slots.len() < plan.slots {
@@ -233,12 +233,12 @@ impl Storm {
             let of_slot = rooms_of(slots[number % slots.len()]);
             rooms.extend(of_slot.get(number / slots.len()).cloned());
         }
-        let judge = Judge::new(plan.rules, rooms.len());
-        let mut storm = Storm {
+        let checker = Checker::new(plan.rules, rooms.len());
+        let mut sim = Simulation {
             nodes: (0..plan.nodes).map(|_| Node::default()).collect(),
             numbers: rooms.iter().cloned().enumerate().map(|(number, room)| (room, number)).collect(),
             rooms,
-            judge,
+            checker,
             archive: operations::Archive::default(),
             rng,
             now: 0,
@@ -247,41 +247,41 @@ impl Storm {
             planned: 0,
             network: Network::default(),
             detector: detector::Detector::default(),
-            questions: BTreeMap::new(),
+            peer_requests: BTreeMap::new(),
             publishers: Vec::new(),
             members: Vec::new(),
-            asked: BTreeMap::new(),
+            client_requests: BTreeMap::new(),
             readings: BTreeMap::new(),
             tokens: 0,
             publishing: true,
-            chatter: chatter::Chatter::default(),
+            volatile: chatter::VolatileTraffic::default(),
             full: false,
             trace: Trace::new(written),
             counts: BTreeMap::new(),
             terms: BTreeMap::new(),
             plan,
         };
-        storm.populate();
-        storm
+        sim.populate();
+        sim
     }
 
     /// Schedules the start of the nodes and the clients.
     fn populate(&mut self) {
         for at in 0..self.plan.begins_with {
             let wait = self.rng.below(500);
-            self.at(wait, Event::Start(at));
+            self.schedule(wait, Event::Start(at));
         }
-        self.at(0, Event::Look);
-        if self.plan.chatter > 0 {
-            self.at(5_000, Event::Chat);
+        self.schedule(0, Event::Detect);
+        if self.plan.volatile_every > 0 {
+            self.schedule(5_000, Event::PublishVolatile);
         }
         for who in 0..self.plan.publishers {
             let (ids, window) = (self.rng.below(5) > 0, 1 + usize::try_from(self.rng.below(4)).unwrap());
             let (room, every) = (who % self.rooms.len(), self.plan.every);
             self.publishers.push(Publisher { room, at: None, ids, window, every, next: 0, open: BTreeMap::new() });
             let wait = 1_000 + self.rng.below(4_000);
-            self.at(wait, Event::Attach(who));
-            self.at(wait + 500, Event::Publish(who));
+            self.schedule(wait, Event::Attach(who));
+            self.schedule(wait + 500, Event::Publish(who));
         }
         for who in 0..self.plan.members {
             let (shard, restless) = (u8::try_from(self.rng.below(2)).unwrap(), self.rng.below(2) == 0);
@@ -290,17 +290,17 @@ impl Storm {
                 shard,
                 at: None,
                 joining: None,
-                stretch: None,
+                segment: None,
                 cursor: None,
                 known: BTreeSet::new(),
-                restless,
+                rejoins: restless,
             });
             let wait = 1_000 + self.rng.below(4_000);
-            self.at(wait, Event::Join(who));
+            self.schedule(wait, Event::Join(who));
         }
     }
 
-    fn at(&mut self, wait: Ms, event: Event) {
+    fn schedule(&mut self, wait: Ms, event: Event) {
         self.planned += 1;
         let at = (self.now + wait).div_ceil(TICK) * TICK;
         self.agenda.insert((at, self.planned), event);
@@ -326,12 +326,12 @@ impl Storm {
     /// Runs the simulation for `time`. Returns `false` if a guarantee was violated.
     fn pass(&mut self, time: Ms) -> bool {
         let end = self.now + time;
-        while self.judge.broken.is_empty() {
+        while self.checker.violations.is_empty() {
             match self.agenda.first_key_value() {
                 Some(((at, _), _)) if *at <= end => {
                     let ((at, _), event) = self.agenda.pop_first().unwrap();
                     self.now = at;
-                    self.happen(event);
+                    self.dispatch(event);
                 }
                 Some(_) | None => {
                     self.now = end;
@@ -342,30 +342,34 @@ impl Storm {
         false
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
             Event::Start(at) => self.start(at),
             Event::Alarm { at, set } => self.alarm(at, set),
             Event::Arrive { from, to, link, lane } => self.arrive(from, to, link, lane),
             Event::Dial(pair) => self.dialled(pair),
-            Event::Tell { at, peer, link, what } => self.tell(at, peer, link, what),
+            Event::NotifyLink { at, peer, link, what } => self.notify_link(at, peer, link, what),
             Event::Idle { pair, link } => self.idle(pair, link),
-            Event::Later { at, life, input } if self.nodes[at].generation == life => self.input(at, input),
+            Event::Later { at, life: incarnation, input } if self.nodes[at].generation == incarnation => {
+                self.input(at, input)
+            }
             Event::Later { .. } => {}
-            Event::Answered { name, body } => self.answer_question(name, body),
-            Event::Unanswered(name) => self.answer_question(name, None),
-            Event::Look => self.look(),
-            Event::Strike => self.strike(),
+            Event::Reply { name, body } => self.complete_request(name, body),
+            Event::RequestTimeout(name) => self.complete_request(name, None),
+            Event::Detect => self.run_detectors(),
+            Event::InjectFault => self.inject_random_fault(),
             Event::WakeUp(at) => self.wake(at),
             Event::Stall { at, lasts } => self.stall(at, lasts),
-            Event::Mend(pair, since) => self.mend(pair, since),
+            Event::Reconnect(pair, since) => self.unblock_direction(pair, since),
             Event::Storage(at) => self.set_storage(at, true),
-            Event::Confirm { at, life, slot, id, writes } => self.confirm(at, life, (slot, id), writes),
+            Event::Confirm { at, life: incarnation, slot, id, writes } => {
+                self.confirm(at, incarnation, (slot, id), writes)
+            }
             Event::Drained { at, since, away } => self.drained(at, since, away),
             Event::Depart { at, since } => self.depart(at, since),
             Event::Publish(who) => self.publish(who),
-            Event::Chat => self.chat(),
-            Event::GiveUp { who, seq, token } => self.give_up(who, seq, token),
+            Event::PublishVolatile => self.publish_random_volatile(),
+            Event::PublishTimeout { who, seq, token } => self.time_out_publish(who, seq, token),
             Event::Resend(who) => self.resend(who),
             Event::Attach(who) => self.attach(who),
             Event::Join(who) => self.join(who),
@@ -375,48 +379,49 @@ impl Storm {
 
     /// Records that a client received a frame or its position, and checks that two nodes hold the frame where that is
     /// required.
-    fn shown(&mut self, at: Option<usize>, room: usize, place: Place, key: Key) {
+    fn record_delivery(&mut self, at: Option<usize>, room: usize, place: LogPosition, key: Key) {
         let slot = self.rooms[room].slot();
         let leader = at.and_then(|at| self.nodes[at].slots.as_ref());
         let needs_two = self.full
             && (self.plan.rules.strict || leader.is_some_and(|slots| probe::needs_replica(slots, slot, place.1)));
-        if self.judge.show(room, slot, place, key) && needs_two {
-            let mut lives = self.judge.fates.get(&key).map(|fate| fate.held.clone()).unwrap_or_default();
+        if self.checker.record_delivery(room, slot, place, key) && needs_two {
+            let mut lives = self.checker.messages.get(&key).map(|record| record.held.clone()).unwrap_or_default();
             for (at, node) in self.nodes.iter().enumerate() {
                 if node.slots.as_ref().is_some_and(|slots| probe::is_in_tail(slots, slot, place)) {
                     lives.insert((at, node.generation));
                 }
             }
             if lives.len() < 2 {
-                self.judge
-                    .blame(format!("{key:?} at {place:x?} of room {room} was delivered while only {lives:?} hold it"));
+                self.checker
+                    .report(format!("{key:?} at {place:x?} of room {room} was delivered while only {lives:?} hold it"));
             }
         }
     }
 
     /// Records a stopping process as a holder of the uncommitted frames in its memory.
     fn note_tails(&mut self, at: usize, slots: &Slots) {
-        let life = (at, self.nodes[at].generation);
-        for key in probe::tailed(slots).iter().filter_map(|payload| Key::decode(payload)) {
-            if let Some(fate) = self.judge.fates.get_mut(&key) {
-                fate.held.insert(life);
+        let incarnation = (at, self.nodes[at].generation);
+        for key in probe::uncommitted(slots).iter().filter_map(|payload| Key::decode(payload)) {
+            if let Some(record) = self.checker.messages.get_mut(&key) {
+                record.held.insert(incarnation);
             }
         }
     }
 
     /// Classifies and counts the terms that started since the last call.
-    fn look_at_terms(&mut self) {
-        let mut news = Vec::new();
-        for (slot, term) in self.nodes.iter().filter_map(|node| node.slots.as_ref()).flat_map(probe::led) {
+    fn count_new_terms(&mut self) {
+        let mut changes = Vec::new();
+        for (slot, term) in self.nodes.iter().filter_map(|node| node.slots.as_ref()).flat_map(probe::owned_terms) {
             let name = (slot, term.id.lineage, term.id.number);
             if self.terms.contains_key(&name) {
                 continue;
             }
             let parent = self.terms.get(&(slot, term.parent.lineage, term.parent.number));
             let owner = term.triple.owner.node;
-            let there =
-                |at: usize| self.nodes[at].is_up() && self.nodes[at].paused.is_none() && !self.network.is_cut_off(at);
-            news.push(match parent.map(|parent| parent.triple.owner.node) {
+            let there = |at: usize| {
+                self.nodes[at].is_up() && self.nodes[at].paused.is_none() && !self.network.is_partitioned(at)
+            };
+            changes.push(match parent.map(|parent| parent.triple.owner.node) {
                 None if term.parent == term.id => "lineages",
                 None => "terms whose parent was not seen",
                 Some(old) if old == owner => "replica set changes",
@@ -425,27 +430,29 @@ impl Storm {
             });
             self.terms.insert(name, term);
         }
-        news.into_iter().for_each(|what| self.count(what));
+        changes.into_iter().for_each(|what| self.count(what));
     }
 
     /// Records that a node deletes a slot, and checks that it does not delete the last copy of an acked message.
     fn forget_holder(&mut self, at: usize, slot: u16) {
-        let (life, alive) = ((at, self.nodes[at].generation), self.alive());
+        let (incarnation, alive) = ((at, self.nodes[at].generation), self.alive());
         let mut last = Vec::new();
-        for (key, fate) in self.judge.fates.iter_mut().filter(|(_, fate)| self.rooms[fate.room].slot() == slot) {
-            let held = fate.holders.remove(&life);
-            if held && fate.ok.is_some() && fate.holders.is_disjoint(&alive) {
+        for (key, record) in
+            self.checker.messages.iter_mut().filter(|(_, record)| self.rooms[record.room].slot() == slot)
+        {
+            let held = record.holders.remove(&incarnation);
+            if held && record.ack.is_some() && record.holders.is_disjoint(&alive) {
                 last.push(*key);
             }
         }
         // A frame also survives if it is on another node's disk from before a crash, or in another node's tail.
         let others = || self.nodes.iter().enumerate().filter(|(other, node)| *other != at && node.is_up());
         let stored = others().flat_map(|(_, node)| node.store.of(slot)).map(|frame| frame.payload.clone());
-        let tailed = others().filter_map(|(_, node)| node.slots.as_ref()).flat_map(probe::tailed);
-        let stored: BTreeSet<Key> = stored.chain(tailed).filter_map(|payload| Key::decode(&payload)).collect();
+        let entry = others().filter_map(|(_, node)| node.slots.as_ref()).flat_map(probe::uncommitted);
+        let stored: BTreeSet<Key> = stored.chain(entry).filter_map(|payload| Key::decode(&payload)).collect();
         last.retain(|key| !stored.contains(key));
         if !last.is_empty() {
-            self.judge.blame(format!("node {at} deletes slot {slot}, and with it the last copy of {last:?}"));
+            self.checker.report(format!("node {at} deletes slot {slot}, and with it the last copy of {last:?}"));
         }
     }
 

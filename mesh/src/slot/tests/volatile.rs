@@ -25,7 +25,7 @@ fn populated(nodes: u16) -> (World, RoomKey) {
 }
 
 #[test]
-fn the_first_goes_by_the_owner_and_what_follows_goes_straight() {
+fn the_first_message_goes_through_the_owner_and_later_ones_go_directly() {
     let (mut world, room) = (World::new(3), room_of(1, 3));
     world.join(2, &room, Want::Nothing);
     world.settle();
@@ -38,7 +38,7 @@ fn the_first_goes_by_the_owner_and_what_follows_goes_straight() {
 }
 
 #[test]
-fn members_beside_the_publisher_have_it_before_anything_is_sent() {
+fn local_members_receive_a_volatile_message_without_a_round_trip() {
     let (mut world, room) = populated(3);
     let before = frames(&world, 0);
     for text in ["by the owner", "straight"] {
@@ -75,7 +75,7 @@ fn with_a_lease_the_owner_is_not_needed_and_without_one_it_is() {
 }
 
 #[test]
-fn what_has_no_link_to_go_by_is_counted_and_never_comes() {
+fn a_message_without_a_link_is_dropped_and_counted() {
     let (mut world, room) = (World::new(2), room_of(1, 2));
     world.join(0, &room, Want::Nothing);
     world.join(1, &room, Want::Nothing);
@@ -95,7 +95,7 @@ fn what_has_no_link_to_go_by_is_counted_and_never_comes() {
 }
 
 #[test]
-fn lessees_hear_who_comes_and_who_goes() {
+fn lease_holders_are_updated_when_subscribers_change() {
     let (mut world, room) = (World::new(4), room_of(1, 4));
     world.join(2, &room, Want::Nothing);
     world.settle();
@@ -164,7 +164,7 @@ fn nothing_volatile_waits_for_a_copy_or_moves_an_offset() {
 }
 
 #[test]
-fn what_meets_a_full_lane_is_gone_and_nobody_says_anything_again() {
+fn a_full_lane_drops_a_volatile_message_without_a_resync() {
     let (mut world, room) = populated(3);
     volatile(&mut world, 0, &room, "a");
     world.nodes[2].refuses = 1;
@@ -178,7 +178,7 @@ fn what_meets_a_full_lane_is_gone_and_nobody_says_anything_again() {
 }
 
 #[test]
-fn a_lease_does_not_begin_while_something_is_on_its_way_to_the_owner() {
+fn a_lease_does_not_start_while_a_message_is_in_flight_to_the_owner() {
     let (mut world, room) = populated(3);
     let publish = |world: &mut World, text| {
         world.publish_with(0, &room, text, FLAG_VOLATILE, "");
@@ -210,21 +210,21 @@ fn leases_are_bounded_and_rooms_without_one_go_by_the_owner() {
         rooms.iter().for_each(|room| volatile(&mut world, 0, room, "x"));
     }
     assert!(rooms.iter().all(|room| world.live(2, room) == ["x", "x"]));
-    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else {
+    let Some(Slot::Subscriber(subscriber)) = world.nodes[0].slots.slots.get(room.slot()) else {
         panic!("not a subscriber")
     };
-    assert_eq!(follower.leases().len(), 256);
+    assert_eq!(subscriber.leases().len(), 256);
     world.pass(Duration::from_secs(40));
-    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else {
+    let Some(Slot::Subscriber(subscriber)) = world.nodes[0].slots.slots.get(room.slot()) else {
         panic!("not a subscriber")
     };
-    assert_eq!(follower.leases().len(), 0, "expired leases were not removed");
-    let Some(Slot::Owner(book)) = world.nodes[1].slots.slots.get(room.slot()) else { panic!("not the owner") };
-    assert!(book.leases.is_empty(), "the owner did not remove expired lease holders");
+    assert_eq!(subscriber.leases().len(), 0, "expired leases were not removed");
+    let Some(Slot::Owner(slot_log)) = world.nodes[1].slots.slots.get(room.slot()) else { panic!("not the owner") };
+    assert!(slot_log.leases.is_empty(), "the owner did not remove expired lease holders");
 }
 
 #[test]
-fn a_message_of_another_node_for_an_owner_that_is_none_goes_nowhere() {
+fn a_non_owner_drops_a_message_meant_for_the_owner() {
     let (mut world, room) = populated(3);
     let frame = Frame {
         slot: room.slot(),

@@ -9,12 +9,12 @@ use crate::wire::triple::{Life, Say, Term, TermId, Triple};
 fn a_restarted_member_has_no_vote() {
     for (seated, votes) in [(1, true), (0, false)] {
         let (mut world, number) = (World::new(3), room_of(0, 3).slot());
-        let life = |node, generation| Life { node: NodeId(node), generation };
-        let (owner, replica, witness) = (life(0, 1), life(1, 1), life(2, seated));
+        let incarnation = |node, generation| Life { node: NodeId(node), generation };
+        let (owner, replica, witness) = (incarnation(0, 1), incarnation(1, 1), incarnation(2, seated));
         let id = TermId { number: 1, lineage: 7 };
         let term = Term::first(id, Triple { owner, replica: Some(replica), witness: Some(witness) });
-        let triple = Triple { owner: replica, replica: Some(witness), witness: None };
-        let next = Term { id: TermId { number: 2, ..id }, parent: id, triple };
+        let replica_set = Triple { owner: replica, replica: Some(witness), witness: None };
+        let next = Term { id: TermId { number: 2, ..id }, parent: id, triple: replica_set };
         let ask = Control::Slot { slot: number, say: Say::Ask { term, next } }.encode();
         world.nodes[2].slots.handle_frame(replica.node, &ask, world.now, world.now_ms).unwrap();
         let entered = world.nodes[2].slots.seats(number).term;

@@ -11,11 +11,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{Call, Given};
+use super::{Call, RawParams};
 use crate::api::{
     access::Caller,
-    refusal::{Refusal, RefusalBody},
-    response::Written,
+    refusal::{ApiError, RefusalBody},
+    response::ResponseBody,
 };
 
 /// The maximum number of calls in one batch.
@@ -40,33 +40,35 @@ pub(super) enum OneAnswer {
 }
 
 /// `POST /api/batch`
-pub(super) async fn batch(caller: Caller, calls: Vec<One>) -> Result<Vec<OneAnswer>, Refusal> {
+pub(super) async fn batch(caller: Caller, calls: Vec<One>) -> Result<Vec<OneAnswer>, ApiError> {
     if calls.len() > CALLS_MAX {
-        return Err(Refusal::bad_request(format!("a batch has at most {CALLS_MAX} calls")));
+        return Err(ApiError::bad_request(format!("a batch has at most {CALLS_MAX} calls")));
     }
-    let mut answers = Vec::with_capacity(calls.len());
+    let mut results = Vec::with_capacity(calls.len());
     let publishes = |one: &One| one.method == "publish";
     for together in calls.chunk_by(|one, next| publishes(one) && publishes(next)) {
-        answers.extend(join_all(together.iter().map(|one| answer(&caller, one))).await);
+        results.extend(join_all(together.iter().map(|one| run_call(&caller, one))).await);
     }
-    Ok(answers)
+    Ok(results)
 }
 
-async fn answer(caller: &Caller, one: &One) -> OneAnswer {
-    match make(caller, one).await {
-        Ok(answer) => OneAnswer::Answered(answer),
+async fn run_call(caller: &Caller, one: &One) -> OneAnswer {
+    match try_call(caller, one).await {
+        Ok(run_call) => OneAnswer::Answered(run_call),
         Err(refusal) => OneAnswer::Refused(refusal.body()),
     }
 }
 
-async fn make(caller: &Caller, One { method, params }: &One) -> Result<Box<RawValue>, Refusal> {
+async fn try_call(caller: &Caller, One { method, params }: &One) -> Result<Box<RawValue>, ApiError> {
     let call = Call::named(method).filter(|call| call.name != "batch");
-    let call = call.ok_or_else(|| Refusal::not_found(format!("a batch has no method {method:?}")))?;
+    let call = call.ok_or_else(|| ApiError::not_found(format!("a batch has no method {method:?}")))?;
     let params = params.as_ref().map_or_else(Bytes::new, |params| Bytes::copy_from_slice(params.get().as_bytes()));
-    match call.make(caller.clone(), Given::Json(params)).await? {
-        Written::Json(json) => serde_json::from_slice(&json).map_err(|error| Refusal::bad_request(error.to_string())),
-        Written::Lines(_) => {
-            Err(Refusal::bad_request(format!("{method} streams its response and cannot be part of a batch")))
+    match call.invoke(caller.clone(), RawParams::Json(params)).await? {
+        ResponseBody::Json(json) => {
+            serde_json::from_slice(&json).map_err(|error| ApiError::bad_request(error.to_string()))
+        }
+        ResponseBody::Lines(_) => {
+            Err(ApiError::bad_request(format!("{method} streams its response and cannot be part of a batch")))
         }
     }
 }

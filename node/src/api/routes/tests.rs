@@ -19,7 +19,7 @@ use crate::{
     util::clock,
 };
 
-async fn ask(state: &State, method: &Method, path: &str, key: &str, body: String) -> (StatusCode, Value) {
+async fn send(state: &State, method: &Method, path: &str, key: &str, body: String) -> (StatusCode, Value) {
     let request = Request::builder().method(method).uri(path).header(header::AUTHORIZATION, format!("Bearer {key}"));
     let answer = router(state.clone()).oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();
     let (head, body) = answer.into_parts();
@@ -39,7 +39,7 @@ async fn published(body: Value) -> (StatusCode, Value) {
         }
     };
     tokio::select! {
-        answer = ask(&state, &Method::POST, "/api/publish", "", body.to_string()) => answer,
+        answer = send(&state, &Method::POST, "/api/publish", "", body.to_string()) => answer,
         () = work => unreachable!("the gateway loop never ends"),
     }
 }
@@ -57,32 +57,36 @@ async fn every_call_is_for_its_role_and_those_above_it() {
     let state = State { keys: Keys::read(&files).unwrap().into(), ..state(false) };
     for call in CALLS {
         let path = call.path.replace("{room}", "a");
-        assert_eq!(ask(&state, &call.method, &path, "none", String::new()).await.0, StatusCode::UNAUTHORIZED, "{path}");
+        assert_eq!(
+            send(&state, &call.method, &path, "none", String::new()).await.0,
+            StatusCode::UNAUTHORIZED,
+            "{path}"
+        );
         // Use the order of `roles` instead of `Role::includes`, which is under test.
         for role in roles.into_iter().take_while(|role| *role != call.role) {
-            let (status, body) = ask(&state, &call.method, &path, &key(role), String::new()).await;
+            let (status, body) = send(&state, &call.method, &path, &key(role), String::new()).await;
             assert_eq!((status, &body["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")), "{path}");
         }
         // An authorized caller with invalid parameters gets an error before the call has any effect.
         let (method, path) = (&call.method, if call.has_body() { path } else { format!("{path}?nonsense=1") });
-        let (status, body) = ask(&state, method, &path, &key(call.role), "{\"nonsense\":1}".to_owned()).await;
+        let (status, body) = send(&state, method, &path, &key(call.role), "{\"nonsense\":1}".to_owned()).await;
         assert_eq!((status, &body["code"]), (StatusCode::BAD_REQUEST, &json!("bad_request")), "{path}");
     }
 }
 
 #[tokio::test]
-async fn a_publish_is_answered_with_its_place_in_each_room() {
-    let (status, place) = published(json!({"room": "a", "event": "x", "args": [1]})).await;
-    assert_eq!(status, StatusCode::OK, "{place}");
-    assert!(place["epoch"].is_string() && place["offset"].as_u64() > Some(0), "{place}");
-    let (_, places) = published(json!({"rooms": ["a", "b"], "event": "x"})).await;
-    let rooms: Vec<&Value> = places["results"].as_array().unwrap().iter().map(|result| &result["room"]).collect();
+async fn a_publish_returns_its_position_in_each_room() {
+    let (status, position) = published(json!({"room": "a", "event": "x", "args": [1]})).await;
+    assert_eq!(status, StatusCode::OK, "{position}");
+    assert!(position["epoch"].is_string() && position["offset"].as_u64() > Some(0), "{position}");
+    let (_, positions) = published(json!({"rooms": ["a", "b"], "event": "x"})).await;
+    let rooms: Vec<&Value> = positions["results"].as_array().unwrap().iter().map(|result| &result["room"]).collect();
     assert_eq!(rooms, ["a", "b"]);
     assert_eq!(published(json!({"event": "x"})).await, (StatusCode::OK, json!({})));
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_call_is_said() {
+async fn invalid_parameters_get_a_specific_error() {
     for (body, message) in [
         (json!({"rom": "a", "event": "x"}), "unknown field `rom`: did you mean `room`?"),
         (json!({"rooms": [], "event": "x"}), "rooms: must not be empty; omit it to publish to the whole namespace"),
@@ -96,7 +100,7 @@ async fn what_is_wrong_with_a_call_is_said() {
 }
 
 #[test]
-fn the_description_has_every_call_and_refers_to_nothing_that_it_lacks() {
+fn the_openapi_document_has_every_call_and_no_dangling_reference() {
     let document = openapi::document();
     for call in CALLS {
         let operation = &document["paths"][call.path][call.method.as_str().to_ascii_lowercase()];

@@ -35,26 +35,26 @@ static ALLOCATOR: cap::Cap<tikv_jemallocator::Jemalloc> = cap::Cap::new(tikv_jem
 
 /// Counters summed over all clients.
 #[derive(Debug, Default)]
-struct Seen {
+struct Counters {
     acks: AtomicUsize,
     pings: AtomicUsize,
     events: AtomicUsize,
     /// How often a reader task polled its client for input.
-    looks: AtomicUsize,
+    polls: AtomicUsize,
 }
 
 /// A client that replies to heartbeats. It runs in the same process, so its cost is included in the server's.
 #[derive(Debug)]
 struct Client {
-    seen: Arc<Seen>,
+    counters: Arc<Counters>,
     /// The bytes that the server has not read yet, and the waker of the reader task.
-    said: Mutex<(Vec<u8>, Option<Waker>)>,
+    unread: Mutex<(Vec<u8>, Option<Waker>)>,
 }
 
 impl Client {
-    fn say(&self, frames: &[u8]) {
-        let (said, waker) = &mut *self.said.lock().unwrap();
-        said.extend_from_slice(frames);
+    fn send(&self, frames: &[u8]) {
+        let (unread, waker) = &mut *self.unread.lock().unwrap();
+        unread.extend_from_slice(frames);
         waker.take().into_iter().for_each(Waker::wake);
     }
 }
@@ -64,12 +64,12 @@ impl Stream for Client {
         while let Some((_, payload, length)) = next_frame(bytes).unwrap() {
             match &bytes[payload] {
                 b"2" => {
-                    self.seen.pings.fetch_add(1, Ordering::Relaxed);
-                    self.say(PONG);
+                    self.counters.pings.fetch_add(1, Ordering::Relaxed);
+                    self.send(PONG);
                 }
-                [b'4', b'2', ..] => _ = self.seen.events.fetch_add(1, Ordering::Relaxed),
+                [b'4', b'2', ..] => _ = self.counters.events.fetch_add(1, Ordering::Relaxed),
                 ack @ [b'4', b'3', ..] if ack.windows(9).any(|bytes| bytes == b"\"ok\":true") => {
-                    self.seen.acks.fetch_add(1, Ordering::Relaxed);
+                    self.counters.acks.fetch_add(1, Ordering::Relaxed);
                 }
                 [b'0', ..] | [b'4', b'0', ..] => {}
                 other => panic!("a client received an unexpected packet: {}", String::from_utf8_lossy(other)),
@@ -79,14 +79,14 @@ impl Stream for Client {
     }
 
     fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        let said = std::mem::take(&mut self.said.lock().unwrap().0);
-        if said.is_empty() { Err(io::ErrorKind::WouldBlock.into()) } else { said.as_slice().read(buffer) }
+        let unread = std::mem::take(&mut self.unread.lock().unwrap().0);
+        if unread.is_empty() { Err(io::ErrorKind::WouldBlock.into()) } else { unread.as_slice().read(buffer) }
     }
 
     fn poll_read_ready(&self, cx: &mut task::Context<'_>) -> Poll<()> {
-        self.seen.looks.fetch_add(1, Ordering::Relaxed);
-        let (said, waker) = &mut *self.said.lock().unwrap();
-        if said.is_empty() {
+        self.counters.polls.fetch_add(1, Ordering::Relaxed);
+        let (unread, waker) = &mut *self.unread.lock().unwrap();
+        if unread.is_empty() {
             *waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
@@ -95,32 +95,34 @@ impl Stream for Client {
 }
 
 /// A shard and its clients.
-struct Crowd {
+struct ScaleTest {
     shard: Rc<Shard>,
-    seen: Arc<Seen>,
+    counters: Arc<Counters>,
 }
 
-impl Crowd {
+impl ScaleTest {
     /// Runs a shard with these settings until `scenario` completes.
-    fn run(settings: &str, story: impl AsyncFnOnce(&Crowd)) {
+    fn run(settings: &str, scenario: impl AsyncFnOnce(&ScaleTest)) {
         let runtime = runtime::single_threaded().unwrap();
         LocalSet::new().block_on(&runtime, async {
             let (context, slots, _inbox) = parts_alone(&format!("{UNLIMITED}\n{settings}"), NoHandler).unwrap();
-            let crowd = Crowd { shard: Shard::new(0, context, slots, CancellationToken::new()), seen: Arc::default() };
+            let crowd =
+                ScaleTest { shard: Shard::new(0, context, slots, CancellationToken::new()), counters: Arc::default() };
             tokio::select! {
                 () = turns(&crowd.shard) => unreachable!("the shard is never cancelled"),
-                () = story(&crowd) => {}
+                () = scenario(&crowd) => {}
             }
         });
     }
 
     /// Connects another client, which joins this room.
     fn enter(&self, room: usize) -> Arc<Client> {
-        let client = Arc::new(Client { seen: self.seen.clone(), said: Mutex::default() });
-        client.say(&frames(&["40", &format!(r#"420["room:join",{{"room":"r{room}"}}]"#)]));
+        let client = Arc::new(Client { counters: self.counters.clone(), unread: Mutex::default() });
+        client.send(&frames(&["40", &format!(r#"420["room:join",{{"room":"r{room}"}}]"#)]));
         let now = clock::now();
-        let newcomer = self.shard.context().admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
-        self.shard.with(|gateway| gateway.open_websocket(newcomer, Tcp::in_memory(client.clone()), Bytes::new(), now));
+        let new_session = self.shard.context().admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
+        self.shard
+            .with(|gateway| gateway.open_websocket(new_session, Tcp::in_memory(client.clone()), Bytes::new(), now));
         client
     }
 }
@@ -145,7 +147,7 @@ fn thread_time() -> Duration {
 }
 
 #[test]
-fn a_crowd_that_says_nothing_stays() {
+fn a_crowd_of_idle_websockets_stays_connected() {
     const ROOM_MEMBERS: usize = 10;
     /// Clients connect in this many groups over one ping interval, so that their heartbeats are spread out as in
     /// production.
@@ -154,19 +156,19 @@ fn a_crowd_that_says_nothing_stays() {
         Ok(count) => (count.parse().unwrap(), Duration::from_secs(25)),
         Err(_) => (1_000, Duration::from_millis(500)),
     };
-    Crowd::run(&format!("socketio.ping_interval = \"{}ms\"", interval.as_millis()), async |crowd| {
+    ScaleTest::run(&format!("socketio.ping_interval = \"{}ms\"", interval.as_millis()), async |crowd| {
         let (before, start) = (crate::state::memory::resident().unwrap(), Deadline::from_std(clock::now()));
         let (mut numbers, group) = (0..count, usize::div_ceil(count, GROUPS as usize));
         for turn in 1..=GROUPS {
             numbers.by_ref().take(group).for_each(|number| drop(crowd.enter(number / ROOM_MEMBERS)));
             sleep_until(start + interval * turn / GROUPS).await;
         }
-        until(&crowd.seen.acks, count).await;
-        let (pings, time) = (crowd.seen.pings.load(Ordering::Relaxed), thread_time());
+        until(&crowd.counters.acks, count).await;
+        let (pings, time) = (crowd.counters.pings.load(Ordering::Relaxed), thread_time());
         sleep(2 * interval).await;
         // A client is pinged again only after it has replied.
-        until(&crowd.seen.pings, pings + 2 * count).await;
-        let (pings, time) = (crowd.seen.pings.load(Ordering::Relaxed) - pings, thread_time() - time);
+        until(&crowd.counters.pings, pings + 2 * count).await;
+        let (pings, time) = (crowd.counters.pings.load(Ordering::Relaxed) - pings, thread_time() - time);
         let bytes = crate::state::memory::resident().unwrap().saturating_sub(before);
         assert_eq!(
             crowd.shard.context().metrics.connections.of(crate::metrics::Transport::WebSocket).get(),
@@ -183,24 +185,24 @@ fn a_crowd_that_says_nothing_stays() {
 
 #[test]
 #[cfg(feature = "jemalloc")]
-fn a_delivery_allocates_nothing_and_wakes_nobody() {
+fn a_delivery_allocates_nothing_and_wakes_no_task() {
     const MEMBERS: usize = 5_000;
     let allocated = || ALLOCATOR.total_allocated();
-    Crowd::run("", async |crowd| {
-        let (seen, publisher) = (&crowd.seen, crowd.enter(1));
+    ScaleTest::run("", async |crowd| {
+        let (counters, publisher) = (&crowd.counters, crowd.enter(1));
         (0..MEMBERS).for_each(|_| drop(crowd.enter(0)));
-        until(&seen.acks, MEMBERS + 1).await;
+        until(&counters.acks, MEMBERS + 1).await;
         let mut costs = Vec::new();
         for round in 1..=5 {
-            let before = (allocated(), seen.looks.load(Ordering::Relaxed));
-            publisher.say(&frames(&[r#"42["room:publish",{"room":"r0","event":"e","args":["hello"]}]"#]));
-            until(&seen.events, round * MEMBERS).await;
-            costs.push((allocated() - before.0, seen.looks.load(Ordering::Relaxed) - before.1));
+            let before = (allocated(), counters.polls.load(Ordering::Relaxed));
+            publisher.send(&frames(&[r#"42["room:publish",{"room":"r0","event":"e","args":["hello"]}]"#]));
+            until(&counters.events, round * MEMBERS).await;
+            costs.push((allocated() - before.0, counters.polls.load(Ordering::Relaxed) - before.1));
         }
         // Take the minimum: the first round fills long-lived buffers, and other threads may allocate meanwhile. The
         // smallest allocation is eight bytes.
-        let (bytes, looks) = costs.iter().min().unwrap();
+        let (bytes, polls) = costs.iter().min().unwrap();
         println!("bytes allocated and reader polls for {MEMBERS} deliveries: {costs:?}");
-        assert!(*bytes < 2 * MEMBERS && *looks <= 2, "{costs:?}");
+        assert!(*bytes < 2 * MEMBERS && *polls <= 2, "{costs:?}");
     });
 }

@@ -13,8 +13,8 @@ use crate::{
     cluster::rebalance::Rebalancer,
     config::{Config, Store, StoreKind, TlsFiles},
     extensions::{
-        admin_ui::Visits,
-        backend::{self, Behind, Webhooks},
+        admin_ui::AdminUiClients,
+        backend::{self, BackendParts, Webhooks},
     },
     metrics::Metrics,
     server::{
@@ -24,19 +24,19 @@ use crate::{
     },
     shard::{
         context::Context,
-        export::{Outward, WebhookSink},
+        export::{Outbound, WebhookSink},
         handler::Handler,
         message::Message,
     },
     state::{
         NodeState,
         admission::Permits,
-        auth::Gate,
+        auth::Authenticator,
         health::Health,
-        settings::{Live, Settings},
-        shutdown::Departure,
+        settings::{Settings, SharedSettings},
+        shutdown::Shutdown,
         threads::Threads,
-        tombstones::Forgotten,
+        tombstones::Tombstones,
     },
     util::{
         clock,
@@ -57,7 +57,7 @@ pub(in crate::app) struct Services {
     /// The keys that authorize HTTP API calls.
     pub(in crate::app) api_keys: Arc<Keys>,
     /// The connected Admin UI clients.
-    pub(in crate::app) visits: Arc<Visits>,
+    pub(in crate::app) visits: Arc<AdminUiClients>,
     pub(in crate::app) webhooks: Option<Arc<Webhooks>>,
     /// Moves connections to other nodes.
     pub(in crate::app) rebalancer: Arc<Rebalancer>,
@@ -68,7 +68,7 @@ pub(super) fn assemble(
     config: Config,
     handler: Arc<dyn Handler>,
     opened: &Opened,
-    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Outward>>),
+    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Outbound>>),
     keys: Option<&ClusterKeys>,
 ) -> anyhow::Result<(Arc<Context>, Services, Inboxes)> {
     let shards = config.server.shards;
@@ -89,27 +89,28 @@ pub(super) fn assemble(
     });
     let metrics = Arc::new(Metrics::new(&threads.names()));
     let tls = tls(&config, &metrics)?;
-    let forgotten = forgotten(&config.store);
+    let forgotten = load_tombstones(&config.store);
     let names = Names::new(config.limits.name_bytes, &config.socketio.builtin_prefix);
-    let gate = Gate::new(&config, names.clone(), metrics.clone());
-    let gate = gate.map_err(|error| anyhow::anyhow!("auth.jwt: {error}"))?;
+    let authenticator = Authenticator::new(&config, names.clone(), metrics.clone());
+    let authenticator = authenticator.map_err(|error| anyhow::anyhow!("auth.jwt: {error}"))?;
     let behind = backend::start(&config, opened.generation, &metrics);
-    let Behind { asked, told: webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
+    let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
-    let live = Live::new(ArcSwap::from_pointee(Settings::new(config)));
-    let Layers { handler, headers, api_keys, visits } = Layers::around(handler, asked, &gate, (&names, &live))?;
+    let live = SharedSettings::new(ArcSwap::from_pointee(Settings::new(config)));
+    let Layers { handler, headers, api_keys, visits } =
+        Layers::around(handler, hooks, &authenticator, (&names, &live))?;
     let state = NodeState {
         node,
         generation: opened.generation,
         sid_keys,
         names,
-        gate,
+        authenticator,
         permits: Permits::new(live.clone(), headers),
         live,
         pressure: Pressure::default(),
-        departure: Departure::default(),
+        shutdown: Shutdown::default(),
         store: opened.store.clone(),
-        forgotten: Arc::new(forgotten),
+        tombstones: Arc::new(forgotten),
         mesh,
         metrics,
         health: Arc::new(Health::new(&threads.names(), clock::now())),
@@ -117,7 +118,8 @@ pub(super) fn assemble(
     };
     let (shards, inboxes) = (0..shards).map(|_| mailbox()).unzip();
     let sink = webhooks.clone().map(|webhooks| webhooks as Arc<dyn WebhookSink>);
-    let context = Arc::new(Context { state, layer: handler.layer(), handler, shards, webhooks: sink, outward });
+    let context =
+        Arc::new(Context { state, layer: handler.layer(), handler, shards, webhooks: sink, outbound: outward });
     let (port, rebalancer) = (Arc::new(ClientPort { assets, tls }), Arc::new(Rebalancer::new(context.clone())));
     Ok((context, Services { port, api_keys, visits, webhooks, rebalancer }, inboxes))
 }
@@ -129,9 +131,9 @@ fn tls(config: &Config, metrics: &Metrics) -> anyhow::Result<Option<Tls>> {
 }
 
 /// Loads the tombstones of deleted histories.
-fn forgotten(store: &Store) -> Forgotten {
+fn load_tombstones(store: &Store) -> Tombstones {
     match store.kind {
-        StoreKind::Sled => Forgotten::read(&store.dir),
-        StoreKind::Memory => Forgotten::default(),
+        StoreKind::Sled => Tombstones::read(&store.dir),
+        StoreKind::Memory => Tombstones::default(),
     }
 }

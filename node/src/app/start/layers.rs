@@ -9,13 +9,13 @@ use http::HeaderName;
 use crate::{
     api::Keys,
     extensions::{
-        admin_ui::{AdminUi, Visits},
+        admin_ui::{AdminUi, AdminUiClients},
         backend::Backend,
         builtin::Builtin,
         hooks::Hooks,
     },
     shard::handler::Handler,
-    state::{auth::Gate, settings::Live},
+    state::{auth::Authenticator, settings::SharedSettings},
     util::names::Names,
 };
 
@@ -28,21 +28,21 @@ pub(super) struct Layers {
     /// The keys for the HTTP API and the Admin UI.
     pub(super) api_keys: Arc<Keys>,
     /// The connected Admin UI clients.
-    pub(super) visits: Arc<Visits>,
+    pub(super) visits: Arc<AdminUiClients>,
 }
 
 impl Layers {
     /// Wraps the program's handler in the other layers. `hooks` is the backend, if any hook is configured.
     pub(super) fn around(
         program: Arc<dyn Handler>,
-        asked: Option<Arc<Backend>>,
-        gate: &Gate,
-        (names, live): (&Names, &Live),
+        hooks: Option<Arc<Backend>>,
+        authenticator: &Authenticator,
+        (names, live): (&Names, &SharedSettings),
     ) -> anyhow::Result<Layers> {
         let config = &live.load().config;
         let api_keys = Keys::read(&config.admin.keys).map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
-        let (api_keys, visits) = (Arc::new(api_keys), Arc::new(Visits::default()));
-        let handler = match asked {
+        let (api_keys, visits) = (Arc::new(api_keys), Arc::new(AdminUiClients::default()));
+        let handler = match hooks {
             Some(backend) => Arc::new(Hooks::new(backend, live.clone(), program)),
             None => program,
         };
@@ -53,7 +53,7 @@ impl Layers {
         let headers = handler.headers().iter().copied().chain(config.backend.headers.iter().map(String::as_str));
         let headers: Result<HashSet<HeaderName>, _> = headers.map(str::parse).collect();
         let mut headers = headers.context("invalid header name in `Handler::headers` or `backend.headers`")?;
-        headers.extend(gate.headers());
+        headers.extend(authenticator.headers());
         Ok(Layers { handler, headers: headers.into_iter().collect(), api_keys, visits })
     }
 }

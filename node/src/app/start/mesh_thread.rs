@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How often the thread sends a heartbeat.
-const BEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A mesh thread that is bound and waits for the node's context.
 pub(super) struct MeshThread {
@@ -84,15 +84,15 @@ pub(super) fn bind(
 }
 
 async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: CancellationToken) -> anyhow::Result<()> {
-    context.threads.join(context.threads.mesh());
-    let beats = async {
+    context.threads.register(context.threads.mesh());
+    let heartbeats = async {
         loop {
             context.health.beat(context.threads.mesh(), clock::now());
-            sleep(BEAT).await;
+            sleep(HEARTBEAT_INTERVAL).await;
         }
     };
     tokio::select! {
         result = driver.run(peers, end) => result.context("the mesh gave up"),
-        () = beats => Ok(()),
+        () = heartbeats => Ok(()),
     }
 }

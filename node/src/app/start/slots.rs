@@ -9,7 +9,7 @@ use mesh::{
 };
 use persistence::Opened;
 
-use crate::{config::Minority, shard::context::Context, state::tombstones::Past, util::clock};
+use crate::{config::Minority, shard::context::Context, state::tombstones::RoomRetention, util::clock};
 
 /// The slots of `shard`, with the store attached.
 pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::Result<Slots> {
@@ -42,7 +42,7 @@ fn config(context: &Context, shard: u8) -> anyhow::Result<slot::Config> {
     let limits = slot::Limits {
         history_size: u32::try_from(history.size).unwrap_or(u32::MAX),
         history_ttl: history.ttl,
-        retention: Some(Arc::new(Past { live: context.live.clone(), forgotten: context.forgotten.clone() })),
+        retention: Some(Arc::new(RoomRetention { live: context.live.clone(), tombstones: context.tombstones.clone() })),
         cold: if cluster.seeds.is_empty() { Duration::ZERO } else { slot::Limits::default().cold },
         ghost: cluster.presence_ghost,
         needs_quorum: cluster.minority == Minority::ReadOnly,

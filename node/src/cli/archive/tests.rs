@@ -40,18 +40,18 @@ fn text(line: &Line) -> String {
 }
 
 #[test]
-fn a_message_is_told_in_words_and_kept_in_bytes() {
+fn a_message_line_has_readable_fields_and_the_exact_frame() {
     let text = text(&lobby(7));
     let epoch = envelope::epoch(7);
-    let words = format!(
+    let readable = format!(
         r#"{{"namespace":"/","room":"lobby","offset":7,"epoch":"{epoch}","event":"chat","args":["hi"],"time_ms":1790000000000,"from":"ann}}","frame":""#
     );
-    assert!(text.starts_with(&words), "{text}");
+    assert!(text.starts_with(&readable), "{text}");
     assert_eq!(Line::read(&text), Ok(lobby(7)));
 }
 
 #[test]
-fn arguments_that_no_parser_takes_apart_survive() {
+fn unusual_json_arguments_survive_a_round_trip() {
     for args in [r#""\ud83d""#, "1e999", "123456789012345678901234567890", "0.1000000000000000055", r#"{"a":{"b":[]}}"#]
     {
         let line = Line::Message(record(&frame(&RoomKey::new("/x", "a\"}{"), 1, args, &[])));
@@ -84,7 +84,7 @@ fn end(slots: u64, messages: u64) -> String {
 
 /// Validates the lines. An error holds the number of the first refused line and the reason.
 fn read(lines: &[String]) -> Result<(usize, Totals), (usize, String)> {
-    let mut reading = Reading::default();
+    let mut reading = FileValidator::default();
     for (at, line) in lines.iter().enumerate() {
         reading.handle_line(line).map_err(|reason| (at + 1, reason))?;
     }
@@ -92,13 +92,13 @@ fn read(lines: &[String]) -> Result<(usize, Totals), (usize, String)> {
 }
 
 #[test]
-fn a_whole_file_is_counted() {
+fn a_complete_file_is_counted() {
     let lines = [header(), text(&state()), text(&lobby(1)), text(&lobby(9)), end(1, 2)];
     assert_eq!(read(&lines), Ok((1, Totals { slots: 1, messages: 2 })));
 }
 
 #[test]
-fn what_is_no_whole_file_is_refused_with_its_line_and_reason() {
+fn an_invalid_file_is_refused_with_its_line_and_reason() {
     let broken = |line: &Line, from: &str, to: &str| text(line).replacen(from, to, 1);
     let cases: Vec<(Vec<String>, usize, &str)> = vec![
         (vec![], 1, "no end line"),
@@ -133,7 +133,7 @@ fn what_is_no_whole_file_is_refused_with_its_line_and_reason() {
 }
 
 #[test]
-fn a_message_of_a_room_in_the_wrong_slot_or_without_place_is_refused() {
+fn a_message_in_the_wrong_slot_or_without_an_offset_is_refused() {
     let room = RoomKey::new("/", "lobby");
     let good = frame(&room, 1, "1", &[]);
     let wrong =

@@ -20,16 +20,16 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use super::nodes::{Nodes, Refusal};
+use super::nodes::{KillError, Nodes};
 use super::plan::{Plan, secret};
-use super::view::{self, Heard};
-use crate::{cli::complain, util::clock};
+use super::view::{self, Reports};
+use crate::{cli::print_error, util::clock};
 
 /// The header that carries the CSRF token of a kill request.
 const TOKEN: &str = "x-starling-demo";
 
 /// The placeholder for the token in the page.
-const TOKEN_PLACE: &str = "data-token=\"\"";
+const TOKEN_PLACEHOLDER: &str = "data-token=\"\"";
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
@@ -58,8 +58,8 @@ struct Demo {
     token: String,
     hosts: [String; 2],
     policy: HeaderValue,
-    wanted: Arc<Notify>,
-    heard: watch::Receiver<Heard>,
+    refresh: Arc<Notify>,
+    reports: watch::Receiver<Reports>,
 }
 
 /// Starts the demo server in `services`, and returns whether it started. The nodes run either way.
@@ -68,7 +68,7 @@ pub(super) async fn serve(plan: &Arc<Plan>, nodes: &Arc<Nodes>, services: &mut J
     match start(plan, nodes, port, services).await {
         Ok(()) => true,
         Err(error) => {
-            complain(format_args!("no demo page: {error:#}"));
+            print_error(format_args!("no demo page: {error:#}"));
             false
         }
     }
@@ -78,9 +78,9 @@ async fn start(plan: &Arc<Plan>, nodes: &Arc<Nodes>, port: u16, services: &mut J
     let listener = TcpListener::bind(("127.0.0.1", port)).await.with_context(|| format!("port {port}"))?;
     // Each run uses a new room, so that it does not show the history of earlier runs.
     let room = format!("demo-{}", secret::<3>()?);
-    let (sender, heard) = watch::channel(Heard::default());
-    let wanted = Arc::new(Notify::new());
-    services.spawn(view::listen(plan.clone(), nodes.clone(), room.clone(), wanted.clone(), sender));
+    let (sender, reports) = watch::channel(Reports::default());
+    let refresh = Arc::new(Notify::new());
+    services.spawn(view::poll_on_demand(plan.clone(), nodes.clone(), room.clone(), refresh.clone(), sender));
     let demo = Demo {
         plan: plan.clone(),
         nodes: nodes.clone(),
@@ -88,12 +88,12 @@ async fn start(plan: &Arc<Plan>, nodes: &Arc<Nodes>, port: u16, services: &mut J
         token: secret::<16>()?,
         hosts: [format!("127.0.0.1:{port}"), format!("localhost:{port}")],
         policy: policy(plan)?,
-        wanted,
-        heard,
+        refresh,
+        reports,
     };
     services.spawn(async move {
         if let Err(error) = axum::serve(listener, router(Arc::new(demo))).await {
-            complain(format_args!("the demo page ended: {error}"));
+            print_error(format_args!("the demo page ended: {error}"));
         }
     });
     Ok(())
@@ -125,15 +125,15 @@ fn refuse(status: StatusCode, code: &'static str, message: &str) -> Response {
 
 /// Refuses requests with a foreign `Host`, and state-changing requests that do not come from the demo page.
 async fn guard(Extract(demo): Extract<Arc<Demo>>, request: Request, next: Next) -> Response {
-    let named = one(request.headers(), header::HOST).filter(|host| demo.hosts.iter().any(|own| own == host));
+    let named = single_header(request.headers(), header::HOST).filter(|host| demo.hosts.iter().any(|own| own == host));
     let Some(host) = named.map(str::to_owned) else {
         return refuse(StatusCode::FORBIDDEN, "forbidden", "the Host header must name this port on loopback");
     };
     let reading = request.method().is_safe();
-    if !reading && one(request.headers(), header::ORIGIN) != Some(&format!("http://{host}")) {
+    if !reading && single_header(request.headers(), header::ORIGIN) != Some(&format!("http://{host}")) {
         return refuse(StatusCode::FORBIDDEN, "forbidden", "only the demo page may send this request: wrong Origin");
     }
-    if !reading && one(request.headers(), HeaderName::from_static(TOKEN)) != Some(&demo.token) {
+    if !reading && single_header(request.headers(), HeaderName::from_static(TOKEN)) != Some(&demo.token) {
         return refuse(StatusCode::FORBIDDEN, "forbidden", "only the demo page may send this request: wrong token");
     }
     let mut response = next.run(request).await;
@@ -147,7 +147,7 @@ async fn guard(Extract(demo): Extract<Arc<Demo>>, request: Request, next: Next) 
 }
 
 /// The value of a header that occurs exactly once.
-fn one(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
+fn single_header(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     let mut values = headers.get_all(name).iter();
     let value = values.next().filter(|_| values.next().is_none())?;
     value.to_str().ok()
@@ -155,21 +155,21 @@ fn one(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
 
 async fn page(Extract(demo): Extract<Arc<Demo>>) -> Response {
     let page = include_str!("../../../assets/dev/index.html");
-    let page = page.replacen(TOKEN_PLACE, &format!("data-token=\"{}\"", demo.token), 1);
+    let page = page.replacen(TOKEN_PLACEHOLDER, &format!("data-token=\"{}\"", demo.token), 1);
     ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], page).into_response()
 }
 
 async fn status(Extract(demo): Extract<Arc<Demo>>) -> Response {
-    demo.wanted.notify_one();
-    let heard = demo.heard.borrow().clone();
-    Json(view::compose(&demo.plan, &demo.room, &demo.nodes.all(), &heard, clock::now())).into_response()
+    demo.refresh.notify_one();
+    let reports = demo.reports.borrow().clone();
+    Json(view::compose(&demo.plan, &demo.room, &demo.nodes.all(), &reports, clock::now())).into_response()
 }
 
 async fn kill(Extract(demo): Extract<Arc<Demo>>, Path(name): Path<String>) -> Response {
     match demo.nodes.kill(&name, clock::now()) {
         Ok(process) => (StatusCode::ACCEPTED, Json(json!({ "node": name, "pid": process.pid }))).into_response(),
-        Err(refusal @ Refusal::Unknown(_)) => refuse(StatusCode::NOT_FOUND, "not_found", &refusal.to_string()),
-        Err(refusal @ Refusal::Busy(_)) => refuse(StatusCode::CONFLICT, "busy", &refusal.to_string()),
+        Err(refusal @ KillError::Unknown(_)) => refuse(StatusCode::NOT_FOUND, "not_found", &refusal.to_string()),
+        Err(refusal @ KillError::Busy(_)) => refuse(StatusCode::CONFLICT, "busy", &refusal.to_string()),
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::plan::Plan;
 
 /// How long a killed node stays down: long enough for its clients and the cluster to settle without it.
-pub(super) const ABSENCE: Duration = Duration::from_secs(4);
+pub(super) const RESTART_DELAY: Duration = Duration::from_secs(4);
 
 /// The lifecycle state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -39,12 +39,12 @@ pub(super) struct Process {
     /// How many times the demo has killed this node.
     pub(super) kills: u32,
     /// When a killed node is restarted.
-    pub(super) back_at: Option<Instant>,
+    pub(super) restart_at: Option<Instant>,
 }
 
 /// Why a kill request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum KillError {
     #[error("there is no node {0:?}")]
     Unknown(String),
     #[error("one at a time: {0} does not serve")]
@@ -63,7 +63,7 @@ pub(super) struct Nodes {
 
 impl Nodes {
     pub(super) fn new(count: u16) -> Nodes {
-        let process = Process { state: State::Starting, pid: None, kills: 0, back_at: None };
+        let process = Process { state: State::Starting, pid: None, kills: 0, restart_at: None };
         Nodes {
             processes: Mutex::new(vec![process; usize::from(count)]),
             kills: (0..count).map(|_| watch::Sender::new(0)).collect(),
@@ -72,17 +72,18 @@ impl Nodes {
     }
 
     /// Requests that the named node be killed, if all nodes are serving. Returns the previous state of its process.
-    pub(super) fn kill(&self, name: &str, now: Instant) -> Result<Process, Refusal> {
+    pub(super) fn kill(&self, name: &str, now: Instant) -> Result<Process, KillError> {
         let index = (0..).zip(&self.kills).map(|(index, _)| index).find(|index| Plan::name(*index) == name);
-        let unknown = || Refusal::Unknown(name.chars().take(64).collect());
+        let unknown = || KillError::Unknown(name.chars().take(64).collect());
         let index = index.ok_or_else(unknown)?;
         let mut processes = self.lock();
         if let Some(absent) = (0..).zip(processes.iter()).find(|(_, process)| process.state != State::Serving) {
-            return Err(Refusal::Busy(Plan::name(absent.0)));
+            return Err(KillError::Busy(Plan::name(absent.0)));
         }
         let process = processes.get_mut(usize::from(index)).ok_or_else(unknown)?;
         let before = *process;
-        *process = Process { state: State::Killed, kills: before.kills + 1, back_at: Some(now + ABSENCE), ..before };
+        *process =
+            Process { state: State::Killed, kills: before.kills + 1, restart_at: Some(now + RESTART_DELAY), ..before };
         drop(processes);
         self.kills[usize::from(index)].send_modify(|kills| *kills += 1);
         self.changes.send_modify(|changes| *changes += 1);
@@ -90,11 +91,11 @@ impl Nodes {
     }
 
     /// Records the state of a node's process.
-    pub(super) fn note(&self, index: u16, state: State, pid: Option<u32>) {
+    pub(super) fn set_state(&self, index: u16, state: State, pid: Option<u32>) {
         let mut processes = self.lock();
         if let Some(process) = processes.get_mut(usize::from(index)) {
-            let back_at = process.back_at.filter(|_| state == State::Killed);
-            *process = Process { state, pid, back_at, ..*process };
+            let back_at = process.restart_at.filter(|_| state == State::Killed);
+            *process = Process { state, pid, restart_at: back_at, ..*process };
         }
         drop(processes);
         self.changes.send_modify(|changes| *changes += 1);
@@ -135,39 +136,39 @@ mod tests {
 
     fn serving(count: u16) -> Nodes {
         let nodes = Nodes::new(count);
-        (0..count).for_each(|index| nodes.note(index, State::Serving, Some(100 + u32::from(index))));
+        (0..count).for_each(|index| nodes.set_state(index, State::Serving, Some(100 + u32::from(index))));
         nodes
     }
 
     #[test]
-    fn who_attends_a_killed_node_is_told_and_nobody_else() {
+    fn only_the_killed_nodes_supervisor_is_notified() {
         let nodes = serving(3);
-        let (told, other) = (nodes.kills(1), nodes.kills(0));
+        let (killed, other) = (nodes.kills(1), nodes.kills(0));
         let before = nodes.kill("node-1", clock::now()).unwrap();
         assert_eq!((before.pid, before.state), (Some(101), State::Serving));
-        assert!(told.has_changed().unwrap() && !other.has_changed().unwrap());
+        assert!(killed.has_changed().unwrap() && !other.has_changed().unwrap());
         assert_eq!((nodes.all()[1].state, nodes.all()[1].kills), (State::Killed, 1));
     }
 
     #[test]
-    fn a_second_one_is_refused_until_the_first_serves_again() {
+    fn a_second_kill_is_refused_until_the_first_node_serves_again() {
         let nodes = serving(3);
         nodes.kill("node-1", clock::now()).unwrap();
         for (state, pid) in [(State::Killed, None), (State::Starting, Some(7)), (State::Ended, None)] {
-            nodes.note(1, state, pid);
+            nodes.set_state(1, state, pid);
             for name in ["node-0", "node-1"] {
-                assert_eq!(nodes.kill(name, clock::now()).unwrap_err(), Refusal::Busy("node-1".to_owned()));
+                assert_eq!(nodes.kill(name, clock::now()).unwrap_err(), KillError::Busy("node-1".to_owned()));
             }
         }
-        nodes.note(1, State::Serving, Some(7));
-        assert_eq!(nodes.all()[1].back_at, None);
+        nodes.set_state(1, State::Serving, Some(7));
+        assert_eq!(nodes.all()[1].restart_at, None);
         assert!(nodes.kill("node-0", clock::now()).is_ok());
     }
 
     #[test]
-    fn names_that_are_no_node_are_refused_and_not_repeated_at_length() {
+    fn unknown_node_names_are_refused_and_truncated_in_the_error() {
         for name in ["", "node-3", "node-", "node-01", "NODE-0", "1"] {
-            assert_eq!(serving(3).kill(name, clock::now()).unwrap_err(), Refusal::Unknown(name.to_owned()));
+            assert_eq!(serving(3).kill(name, clock::now()).unwrap_err(), KillError::Unknown(name.to_owned()));
         }
         let long = serving(3).kill(&"x".repeat(10_000), clock::now()).unwrap_err().to_string();
         assert!(long.len() < 100, "{long}");

@@ -15,9 +15,9 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::nodes::{ABSENCE, Nodes, State};
+use super::nodes::{Nodes, RESTART_DELAY, State};
 use super::plan::Plan;
-use crate::cli::{admin_client, complain};
+use crate::cli::{admin_client, print_error};
 
 /// Interval between readiness checks of a starting node.
 const READY_POLL: Duration = Duration::from_millis(100);
@@ -31,33 +31,38 @@ pub(super) enum Phase {
 }
 
 /// A node's index and exit status. The status is `None` if the command stopped while the node was not running.
-pub(super) type End = (u16, Option<io::Result<ExitStatus>>);
+pub(super) type NodeExit = (u16, Option<io::Result<ExitStatus>>);
 
 /// Runs a node until it exits, and restarts it whenever the demo kills it.
-pub(super) async fn attend(plan: Arc<Plan>, nodes: Arc<Nodes>, index: u16, mut phase: watch::Receiver<Phase>) -> End {
+pub(super) async fn supervise_node(
+    plan: Arc<Plan>,
+    nodes: Arc<Nodes>,
+    index: u16,
+    mut phase: watch::Receiver<Phase>,
+) -> NodeExit {
     let mut lines = JoinSet::new();
     loop {
         let outcome = match start(&plan, index) {
             Ok(mut child) => {
-                nodes.note(index, State::Starting, child.id());
+                nodes.set_state(index, State::Starting, child.id());
                 lines.spawn(copy(Plan::name(index), child.stdout.take()));
                 lines.spawn(copy(Plan::name(index), child.stderr.take()));
-                live(&plan, &nodes, index, child, &mut phase).await
+                wait_for_exit(&plan, &nodes, index, child, &mut phase).await
             }
             Err(error) => Err(error),
         };
         // The process's pipes are closed now. Print the remaining output.
         while lines.join_next().await.is_some() {}
         if nodes.state(index) != Some(State::Killed) {
-            nodes.note(index, State::Ended, None);
+            nodes.set_state(index, State::Ended, None);
             return (index, Some(outcome));
         }
-        nodes.note(index, State::Killed, None);
-        let (name, seconds) = (Plan::name(index), ABSENCE.as_secs());
+        nodes.set_state(index, State::Killed, None);
+        let (name, seconds) = (Plan::name(index), RESTART_DELAY.as_secs());
         let how = outcome.map_or_else(|error| error.to_string(), |status| status.to_string());
-        complain(format_args!("{name} was killed for the demo ({how}), it starts again in {seconds} s"));
-        if stopped_within(ABSENCE, &mut phase).await {
-            nodes.note(index, State::Ended, None);
+        print_error(format_args!("{name} was killed for the demo ({how}), it starts again in {seconds} s"));
+        if stopped_within(RESTART_DELAY, &mut phase).await {
+            nodes.set_state(index, State::Ended, None);
             return (index, None);
         }
     }
@@ -71,7 +76,7 @@ fn start(plan: &Plan, index: u16) -> io::Result<Child> {
 
 /// Waits for the process to exit. Meanwhile records when it becomes ready, and forwards stop and kill requests as
 /// signals.
-async fn live(
+async fn wait_for_exit(
     plan: &Plan,
     nodes: &Nodes,
     index: u16,
@@ -88,7 +93,7 @@ async fn live(
             status = child.wait() => return status,
             () = &mut ready, if starting => {
                 starting = false;
-                nodes.note(index, State::Serving, child.id());
+                nodes.set_state(index, State::Serving, child.id());
             }
             Ok(()) = kills.changed() => send(&child, Signal::KILL),
             Ok(()) = phase.changed() => {
@@ -124,7 +129,7 @@ async fn copy(name: String, pipe: Option<impl AsyncRead + Unpin>) {
     let mut reader = BufReader::new(pipe);
     let mut line = Vec::new();
     while reader.read_until(b'\n', &mut line).await.is_ok_and(|read| read > 0) {
-        complain(format_args!("{name} | {}", String::from_utf8_lossy(&line).trim_end()));
+        print_error(format_args!("{name} | {}", String::from_utf8_lossy(&line).trim_end()));
         line.clear();
     }
 }

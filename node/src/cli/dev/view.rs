@@ -25,7 +25,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 
 /// The result of the last poll: each node's cluster report (`None` if it did not reply) and the room's placement.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct Reports {
     pub(super) reports: Vec<Option<ClusterReport>>,
     pub(super) placement: Option<PlacementReport>,
 }
@@ -76,23 +76,23 @@ struct LinkView {
 }
 
 /// Polls the nodes whenever a page requests the status, and publishes their reports.
-pub(super) async fn listen(
+pub(super) async fn poll_on_demand(
     plan: Arc<Plan>,
     nodes: Arc<Nodes>,
     room: String,
-    wanted: Arc<Notify>,
-    heard: watch::Sender<Heard>,
+    refresh: Arc<Notify>,
+    latest: watch::Sender<Reports>,
 ) {
     loop {
-        wanted.notified().await;
+        refresh.notified().await;
         let processes = nodes.all();
-        heard.send_replace(ask_all(&plan, &processes, &room).await);
+        latest.send_replace(poll_all(&plan, &processes, &room).await);
         tokio::time::sleep(PERIOD).await;
     }
 }
 
-async fn ask_all(plan: &Plan, processes: &[Process], room: &str) -> Heard {
-    let mut questions = JoinSet::new();
+async fn poll_all(plan: &Plan, processes: &[Process], room: &str) -> Reports {
+    let mut requests = JoinSet::new();
     let serving = (0..).zip(processes).filter(|(_, process)| process.state == State::Serving).map(|(index, _)| index);
     let mut placement = None;
     for index in serving {
@@ -100,62 +100,62 @@ async fn ask_all(plan: &Plan, processes: &[Process], room: &str) -> Heard {
         if placement.is_none() {
             placement = Some((url.clone(), format!("/api/rooms/{room}")));
         }
-        questions.spawn_blocking(move || (usize::from(index), ask(&url, "/api/cluster")));
+        requests.spawn_blocking(move || (usize::from(index), get_json(&url, "/api/cluster")));
     }
     // Any node can report the placement, because it queries all the others.
-    let placement = placement.map(|(url, path)| tokio::task::spawn_blocking(move || ask(&url, &path)));
+    let placement = placement.map(|(url, path)| tokio::task::spawn_blocking(move || get_json(&url, &path)));
     let mut reports = vec![None; processes.len()];
-    while let Some(answer) = questions.join_next().await {
-        if let Ok((index, report)) = answer {
+    while let Some(response) = requests.join_next().await {
+        if let Ok((index, report)) = response {
             reports[index] = report;
         }
     }
     let placement = match placement {
-        Some(answer) => answer.await.ok().flatten(),
+        Some(response) => response.await.ok().flatten(),
         None => None,
     };
-    Heard { reports, placement }
+    Reports { reports, placement }
 }
 
-fn ask<T: DeserializeOwned>(url: &str, path: &str) -> Option<T> {
-    let answer = admin_client::get_without_key(url, path).ok().filter(|answer| answer.status == 200)?;
-    serde_json::from_slice(&answer.body).ok()
+fn get_json<T: DeserializeOwned>(url: &str, path: &str) -> Option<T> {
+    let response = admin_client::get_without_key(url, path).ok().filter(|response| response.status == 200)?;
+    serde_json::from_slice(&response.body).ok()
 }
 
 /// Builds the view from the process states and the latest reports.
-pub(super) fn compose(plan: &Plan, room: &str, processes: &[Process], heard: &Heard, now: Instant) -> View {
-    let reports = || heard.reports.iter().flatten();
+pub(super) fn compose(plan: &Plan, room: &str, processes: &[Process], latest: &Reports, now: Instant) -> View {
+    let reports = || latest.reports.iter().flatten();
     let alive = |name: &str| {
         let process = (0..).zip(processes).find(|(index, _)| Plan::name(*index) == name);
         process.is_some_and(|(_, process)| process.state == State::Serving)
     };
     let node = |(index, process): (u16, &Process)| {
         let name = Plan::name(index);
-        let others = heard.reports.iter().enumerate().filter(|(other, _)| *other != usize::from(index));
+        let others = latest.reports.iter().enumerate().filter(|(other, _)| *other != usize::from(index));
         let row = |report: &ClusterReport| report.members.iter().find(|member| member.node == name).cloned();
-        let own = heard.reports.get(usize::from(index)).and_then(Option::as_ref).and_then(row);
+        let own = latest.reports.get(usize::from(index)).and_then(Option::as_ref).and_then(row);
         NodeView {
             url: plan.url(index),
             process: process.state,
             pid: process.pid,
             kills: process.kills,
-            back_in_ms: process.back_at.map(|at| millis(at.saturating_duration_since(now))),
+            back_in_ms: process.restart_at.map(|at| millis(at.saturating_duration_since(now))),
             member: others.filter_map(|(_, report)| report.as_ref()).find_map(row).map(|member| member.state),
             clients: own.filter(|_| process.state == State::Serving).and_then(|member| member.connections),
             name,
         }
     };
     let may_kill = processes.iter().all(|process| process.state == State::Serving);
-    let missing = heard.reports.len() < processes.len() || heard.reports.iter().any(Option::is_none);
+    let missing = latest.reports.len() < processes.len() || latest.reports.iter().any(Option::is_none);
     let reason = reports().find_map(|report| report.unsafe_because.clone());
     let silent = || missing.then(|| "not every node answers".to_owned());
     let unsafe_because = reason.or_else(silent);
-    let placement = heard.placement.clone().unwrap_or_default();
+    let placement = latest.placement.clone().unwrap_or_default();
     let seat = |name: Option<String>| name.filter(|name| alive(name));
     View {
         room: room.to_owned(),
         nodes: (0..).zip(processes).map(node).collect(),
-        links: links(&heard.reports, alive),
+        links: links(&latest.reports, alive),
         seats: SeatsReport {
             owner: seat(placement.owner),
             replica: seat(placement.replica),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     fn process(state: State) -> Process {
-        Process { state, pid: Some(7), kills: 0, back_at: None }
+        Process { state, pid: Some(7), kills: 0, restart_at: None }
     }
 
     fn report(own: u16) -> ClusterReport {
@@ -223,7 +223,7 @@ mod tests {
         ClusterReport { members: (0..3).map(member).collect(), links, ..ClusterReport::default() }
     }
 
-    fn heard() -> Heard {
+    fn healthy_reports() -> Reports {
         let placement = PlacementReport {
             owner: Some("node-2".to_owned()),
             replica: Some("node-0".to_owned()),
@@ -231,12 +231,12 @@ mod tests {
             epoch: Some("e".to_owned()),
             ..PlacementReport::default()
         };
-        Heard { reports: (0..3).map(|index| Some(report(index))).collect(), placement: Some(placement) }
+        Reports { reports: (0..3).map(|index| Some(report(index))).collect(), placement: Some(placement) }
     }
 
     #[test]
-    fn a_healthy_cluster_has_each_link_once_and_its_seats() {
-        let view = compose(&plan(), "demo", &[process(State::Serving); 3], &heard(), clock::now());
+    fn a_healthy_cluster_shows_each_link_once_and_the_replica_set() {
+        let view = compose(&plan(), "demo", &[process(State::Serving); 3], &healthy_reports(), clock::now());
         let ends: Vec<_> = view.links.iter().map(|link| format!("{} {}", link.from, link.to)).collect();
         assert_eq!(ends, ["node-0 node-1", "node-0 node-2", "node-1 node-2"]);
         assert_eq!(view.seats.owner.as_deref(), Some("node-2"));
@@ -245,23 +245,24 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_gone_has_no_link_no_seat_and_no_clients_whatever_was_heard_before() {
+    fn a_dead_process_has_no_links_role_or_clients_despite_stale_reports() {
         let now = clock::now();
-        let killed = Process { state: State::Killed, pid: None, kills: 1, back_at: Some(now + Duration::from_secs(3)) };
+        let killed =
+            Process { state: State::Killed, pid: None, kills: 1, restart_at: Some(now + Duration::from_secs(3)) };
         let processes = [process(State::Serving), process(State::Serving), killed];
-        let view = compose(&plan(), "demo", &processes, &heard(), now);
+        let view = compose(&plan(), "demo", &processes, &healthy_reports(), now);
         assert_eq!(view.links.len(), 1);
         assert_eq!((&view.seats.owner, view.seats.replica.as_deref()), (&None, Some("node-0")));
         assert_eq!((view.nodes[2].clients, view.nodes[2].back_in_ms, view.may_kill), (None, Some(3_000), false));
     }
 
     #[test]
-    fn what_nobody_told_is_not_shown_as_safe() {
-        let view = compose(&plan(), "demo", &[process(State::Serving); 3], &Heard::default(), clock::now());
+    fn missing_reports_are_not_shown_as_safe() {
+        let view = compose(&plan(), "demo", &[process(State::Serving); 3], &Reports::default(), clock::now());
         assert_eq!((view.safe, view.unsafe_because.as_deref()), (false, Some("not every node answers")));
-        let mut heard = heard();
-        heard.reports[1] = None;
-        let view = compose(&plan(), "demo", &[process(State::Serving); 3], &heard, clock::now());
+        let mut latest = healthy_reports();
+        latest.reports[1] = None;
+        let view = compose(&plan(), "demo", &[process(State::Serving); 3], &latest, clock::now());
         assert!(!view.safe);
         assert_eq!(view.nodes[1].clients, None);
     }

@@ -11,34 +11,34 @@ use super::Finding;
 use crate::{
     config::{
         Config, Origin,
-        preflight::{self, Obstacle},
+        preflight::{self, PreflightError},
     },
     util::clock,
 };
 
 const MIB: u64 = 1 << 20;
 /// File descriptors that a node needs in addition to its connections.
-const DESCRIPTORS_BESIDES: u64 = 128;
+const BASE_DESCRIPTORS: u64 = 128;
 /// The listen backlog that the node requests.
 const BACKLOG: u64 = 4_096;
 /// With a smaller UDP buffer, the kernel drops bursts of frames between nodes.
 const UDP_BUFFER: u64 = 2 * MIB;
 /// Estimated memory of a node without connections.
-const MEMORY_BESIDES: u64 = 96 * MIB;
+const BASE_MEMORY: u64 = 96 * MIB;
 const MEMORY_PER_CONNECTION: u64 = 8 << 10;
 /// A time before this version was released, in Unix milliseconds. A clock that is earlier is wrong.
-const MADE_MS: u64 = 1_767_225_600_000;
+const EARLIEST_PLAUSIBLE_MS: u64 = 1_767_225_600_000;
 /// How far a file's modification time may be ahead of the clock.
 const AHEAD: Duration = Duration::from_secs(60);
 
 /// Checks that the open file limit covers `limits.connections`.
 pub(super) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -> Option<Finding> {
     const ABOUT: &str = "descriptors";
-    if let Err(Obstacle { found, to_do }) = preflight::descriptors(config, origins) {
+    if let Err(PreflightError { found, remedy: to_do }) = preflight::descriptors(config, origins) {
         return Some(Finding::fail(ABOUT, found, to_do));
     }
     let (_, hard) = rlimit::getrlimit(rlimit::Resource::NOFILE).ok()?;
-    let wanted = config.limits.connections as u64 + DESCRIPTORS_BESIDES;
+    let wanted = config.limits.connections as u64 + BASE_DESCRIPTORS;
     if hard >= wanted {
         return Some(Finding::ok(ABOUT, format!("{hard} files may be open, {wanted} are needed")));
     }
@@ -60,8 +60,8 @@ pub(super) fn kernel(config: &Config) -> Vec<Finding> {
         let path = Path::new("/proc/sys").join(name.replace('.', "/"));
         fs::read_to_string(path).ok()?.trim().parse().ok()
     };
-    let look = |(name, wanted, otherwise)| Some(setting(name, read(name)?, wanted, otherwise));
-    wanted.into_iter().filter_map(look).collect()
+    let check = |(name, wanted, otherwise)| Some(setting(name, read(name)?, wanted, otherwise));
+    wanted.into_iter().filter_map(check).collect()
 }
 
 fn setting(name: &str, found: u64, wanted: u64, otherwise: &str) -> Finding {
@@ -80,15 +80,15 @@ pub(super) fn clock(config: &Config) -> Finding {
         let since = modified.max()?.duration_since(UNIX_EPOCH).ok()?;
         u64::try_from(since.as_millis()).ok()
     };
-    judge_clock(clock::wall_ms(), newest(&config.store.dir).unwrap_or(0))
+    check_clock(clock::wall_ms(), newest(&config.store.dir).unwrap_or(0))
 }
 
-fn judge_clock(now_ms: u64, newest_file_ms: u64) -> Finding {
+fn check_clock(now_ms: u64, newest_file_ms: u64) -> Finding {
     const ABOUT: &str = "clock";
     const TO_DO: &str = "set the clock, and let NTP keep it (timedatectl, chronyc tracking)";
     let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(now_ms)).to_string();
     let ahead = Duration::from_millis(newest_file_ms.saturating_sub(now_ms));
-    if now_ms < MADE_MS {
+    if now_ms < EARLIEST_PLAUSIBLE_MS {
         Finding::fail(ABOUT, format!("it is {text}, which is before this version was made"), TO_DO)
     } else if ahead > AHEAD {
         let ahead = humantime::format_duration(Duration::from_secs(ahead.as_secs()));
@@ -124,7 +124,7 @@ fn procfs_total() -> Option<u64> {
 fn memory(config: &Config, available: u64) -> Finding {
     const ABOUT: &str = "memory";
     let connections = config.limits.connections;
-    let wanted = MEMORY_BESIDES + MEMORY_PER_CONNECTION * connections as u64;
+    let wanted = BASE_MEMORY + MEMORY_PER_CONNECTION * connections as u64;
     let (available, wanted) = (available / MIB, wanted.div_ceil(MIB));
     if available >= wanted {
         return Finding::ok(ABOUT, format!("{available} MiB may be used, {connections} connections want {wanted} MiB"));
@@ -155,7 +155,7 @@ fn cores(shards: usize, quota: u64) -> Finding {
 mod tests {
     use super::super::State;
     use super::*;
-    use crate::config::{Facts, Sources, load};
+    use crate::config::{HostInfo, Sources, load};
 
     #[test]
     fn a_quota_of_cores_is_read_in_hundredths() {
@@ -167,17 +167,17 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_judged_by_what_must_have_been_before() {
+    fn the_clock_is_checked_against_the_release_date_and_file_times() {
         let hour = 3_600_000;
-        assert_eq!(judge_clock(1_000_000_000_000, 0).state, State::Fail);
-        assert_eq!(judge_clock(MADE_MS + hour, MADE_MS).state, State::Ok);
-        let behind = judge_clock(MADE_MS + hour, MADE_MS + 3 * hour);
+        assert_eq!(check_clock(1_000_000_000_000, 0).state, State::Fail);
+        assert_eq!(check_clock(EARLIEST_PLAUSIBLE_MS + hour, EARLIEST_PLAUSIBLE_MS).state, State::Ok);
+        let behind = check_clock(EARLIEST_PLAUSIBLE_MS + hour, EARLIEST_PLAUSIBLE_MS + 3 * hour);
         assert_eq!((behind.state, behind.found.ends_with("written 2h later")), (State::Warn, true), "{}", behind.found);
     }
 
     #[test]
-    fn memory_is_reckoned_from_the_connections_that_are_allowed() {
-        let facts = Facts { host_name: "a".to_owned(), cores: 1 };
+    fn required_memory_is_estimated_from_the_connection_limit() {
+        let facts = HostInfo { host_name: "a".to_owned(), cores: 1 };
         let sources = Sources { file: None, environment: Vec::new(), flags: Vec::new(), facts };
         let config = load(&sources).unwrap().config;
         assert_eq!(memory(&config, 128 * MIB).state, State::Warn);
@@ -185,10 +185,10 @@ mod tests {
     }
 
     #[test]
-    fn a_kernel_setting_that_is_too_small_is_told_with_the_command_that_mends_it() {
+    fn a_low_kernel_setting_is_reported_with_the_command_that_fixes_it() {
         let finding = setting("net.core.somaxconn", 128, 4096, "x");
         assert_eq!(finding.state, State::Warn);
-        assert!(finding.to_do.starts_with("sysctl -w net.core.somaxconn=4096"), "{}", finding.to_do);
+        assert!(finding.remedy.starts_with("sysctl -w net.core.somaxconn=4096"), "{}", finding.remedy);
         assert_eq!(setting("net.core.somaxconn", 4096, 4096, "x").state, State::Ok);
     }
 }

@@ -13,11 +13,11 @@ use crate::{
     cli::admin_client,
     config::Config,
     extensions::redis,
-    util::{clock, tls_pair::Pair},
+    util::{clock, tls_pair::CertificatePair},
 };
 
 /// How long to wait for a seed's reply.
-const SEED_PATIENCE: Duration = Duration::from_secs(1);
+const SEED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a node already runs on the admin port of this configuration.
 pub(super) fn is_running(config: &Config) -> bool {
@@ -48,8 +48,8 @@ fn port(about: &'static str, address: SocketAddr, bound: std::io::Result<()>, ru
     if kind == ErrorKind::AddrInUse && running {
         Finding::ok(about, format!("{address} is held by the node that runs here"))
     } else if kind == ErrorKind::AddrInUse {
-        let who = format!("find the process with ss -lntup 'sport = :{}', or set another port", address.port());
-        Finding::fail(about, format!("{address} is taken by another process"), who)
+        let remedy = format!("find the process with ss -lntup 'sport = :{}', or set another port", address.port());
+        Finding::fail(about, format!("{address} is taken by another process"), remedy)
     } else if kind == ErrorKind::AddrNotAvailable {
         let found = format!("{address} is not an address of this machine");
         Finding::fail(about, found, "set one that ip addr lists, or 0.0.0.0 for all")
@@ -64,7 +64,7 @@ fn port(about: &'static str, address: SocketAddr, bound: std::io::Result<()>, ru
 /// Checks when the client port's certificate expires. Loading the configuration already checked that it is readable.
 pub(super) fn certificate(config: &Config) -> Option<Finding> {
     let (cert, key) = (config.server.tls.cert.as_ref()?, config.server.tls.key.as_ref()?);
-    let pair = Pair::read(cert, key).ok()?;
+    let pair = CertificatePair::read(cert, key).ok()?;
     Some(expiry(&cert.display().to_string(), pair.expires, clock::wall_ms() / 1000))
 }
 
@@ -114,10 +114,10 @@ fn seed(name: &str, own: &[Option<SocketAddr>]) -> Finding {
     };
     let mut reasons = Vec::new();
     for address in &addresses {
-        let asked = clock::now();
-        match ask(*address) {
+        let started = clock::now();
+        match probe_quic(*address) {
             Ok(()) => {
-                let ms = asked.elapsed().as_millis();
+                let ms = started.elapsed().as_millis();
                 return Finding::ok(ABOUT, format!("{name} answers from {address} in {ms} ms"));
             }
             Err(reason) => reasons.push(format!("{address} {reason}")),
@@ -136,23 +136,23 @@ fn seed(name: &str, own: &[Option<SocketAddr>]) -> Finding {
 
 /// Sends a long-header packet with a reserved version. Every QUIC server replies with Version Negotiation (RFC 9000,
 /// 6.1).
-fn ask(address: SocketAddr) -> Result<(), String> {
+fn probe_quic(address: SocketAddr) -> Result<(), String> {
     const OURS: [u8; 8] = *b"starling";
     const DATAGRAM_BYTES: usize = 1200;
-    let mut question = vec![0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 8];
-    question.extend(OURS);
-    question.push(8);
-    question.extend(OURS);
-    question.resize(DATAGRAM_BYTES, 0);
-    let mut answer = [0; DATAGRAM_BYTES];
+    let mut probe = vec![0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 8];
+    probe.extend(OURS);
+    probe.push(8);
+    probe.extend(OURS);
+    probe.resize(DATAGRAM_BYTES, 0);
+    let mut reply = [0; DATAGRAM_BYTES];
     let received = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).and_then(|socket| {
         socket.connect(address)?;
-        socket.set_read_timeout(Some(SEED_PATIENCE))?;
-        socket.send(&question)?;
-        socket.recv(&mut answer)
+        socket.set_read_timeout(Some(SEED_TIMEOUT))?;
+        socket.send(&probe)?;
+        socket.recv(&mut reply)
     });
     match received {
-        Ok(bytes) if bytes >= 7 && answer[0] & 0x80 != 0 && answer[1..5] == [0; 4] => Ok(()),
+        Ok(bytes) if bytes >= 7 && reply[0] & 0x80 != 0 && reply[1..5] == [0; 4] => Ok(()),
         Ok(_) => Err("does not speak QUIC".to_owned()),
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => Err("refuses: nobody listens there".to_owned()),
         Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
@@ -168,33 +168,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_why_a_port_cannot_be_had_has_its_own_advice() {
+    fn each_bind_error_has_its_own_advice() {
         let address: SocketAddr = "127.0.0.1:80".parse().unwrap();
         let find = |kind: ErrorKind, running| port("client port", address, Err(kind.into()), running);
         assert_eq!(find(ErrorKind::AddrInUse, true).state, State::Ok);
         let advice = [ErrorKind::AddrInUse, ErrorKind::AddrNotAvailable, ErrorKind::PermissionDenied, ErrorKind::Other]
-            .map(|kind| find(kind, false).to_do);
+            .map(|kind| find(kind, false).remedy);
         for (at, to_do) in advice.iter().enumerate() {
             assert!(!to_do.is_empty() && !advice[..at].contains(to_do), "{to_do}");
         }
     }
 
     #[test]
-    fn a_certificate_is_told_of_two_weeks_before_it_ends() {
+    fn a_certificate_is_reported_two_weeks_before_it_expires() {
         let now = 1_800_000_000;
         let state = |days: i64| expiry("c", 1_800_000_000 + days * 24 * 3600, now).state;
         assert_eq!([-1, 0, 13, 14].map(state), [State::Fail, State::Warn, State::Warn, State::Ok]);
     }
 
     #[test]
-    fn a_node_that_does_not_run_is_not_missed_as_its_own_seed() {
+    fn a_stopped_node_that_is_its_own_seed_is_no_warning() {
         let free = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         assert_eq!(seed(&free.to_string(), &[None]).state, State::Warn);
         assert_eq!(seed(&free.to_string(), &[Some(free), None]).state, State::Ok);
     }
 
     #[test]
-    fn a_seed_that_speaks_something_else_is_told_from_one_that_is_silent_or_gone() {
+    fn the_probe_distinguishes_another_protocol_a_timeout_and_a_closed_port() {
         let server = UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = server.local_addr().unwrap();
         let echo = std::thread::spawn(move || {
@@ -203,10 +203,10 @@ mod tests {
             server.send_to(b"hello", from).unwrap();
             bytes
         });
-        assert_eq!(ask(address).unwrap_err(), "does not speak QUIC");
+        assert_eq!(probe_quic(address).unwrap_err(), "does not speak QUIC");
         assert_eq!(echo.join().unwrap(), 1200);
         let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
-        assert_eq!(ask(silent.local_addr().unwrap()).unwrap_err(), "did not reply");
-        assert_eq!(ask(address).unwrap_err(), "refuses: nobody listens there");
+        assert_eq!(probe_quic(silent.local_addr().unwrap()).unwrap_err(), "did not reply");
+        assert_eq!(probe_quic(address).unwrap_err(), "refuses: nobody listens there");
     }
 }

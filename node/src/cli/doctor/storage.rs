@@ -13,7 +13,7 @@ use super::Finding;
 use crate::{
     config::{
         Config, StoreKind,
-        preflight::{self, Obstacle},
+        preflight::{self, PreflightError},
     },
     util::clock,
 };
@@ -34,12 +34,12 @@ pub(super) fn directory(config: &Config) -> Vec<Finding> {
     if config.store.kind == StoreKind::Memory {
         return vec![Finding::ok(STORE, "in memory: history ends with the process")];
     }
-    let Some(existing) = dir.ancestors().map(or_here).find(|path| path.exists()) else {
+    let Some(existing) = dir.ancestors().map(or_current_dir).find(|path| path.exists()) else {
         return vec![Finding::fail(DIRECTORY, format!("{} cannot be reached", dir.display()), "set store.dir")];
     };
     let mut findings = vec![writable(dir, &existing)];
-    findings.extend(room(&existing, config.store.max_bytes.0));
-    if let Err(Obstacle { found, to_do }) = preflight::volume(config) {
+    findings.extend(free_space(&existing, config.store.max_bytes.0));
+    if let Err(PreflightError { found, remedy: to_do }) = preflight::volume(config) {
         findings.push(Finding::fail(DIRECTORY, found, to_do));
     }
     findings.push(store(dir));
@@ -47,7 +47,7 @@ pub(super) fn directory(config: &Config) -> Vec<Finding> {
 }
 
 /// Maps the empty path to the current directory.
-fn or_here(path: &Path) -> PathBuf {
+fn or_current_dir(path: &Path) -> PathBuf {
     if path.as_os_str().is_empty() { PathBuf::from(".") } else { path.to_path_buf() }
 }
 
@@ -86,7 +86,7 @@ fn sync_time(dir: &Path) -> io::Result<Duration> {
     written.and(removed).map(|()| took)
 }
 
-fn room(existing: &Path, max_bytes: u64) -> Option<Finding> {
+fn free_space(existing: &Path, max_bytes: u64) -> Option<Finding> {
     const ABOUT: &str = "disk";
     let disk = rustix::fs::statvfs(existing).ok()?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -114,7 +114,7 @@ fn store(dir: &Path) -> Finding {
         Ok(bytes) if bytes > COPIED_MAX => {
             Finding::ok(STORE, format!("{} MiB, too large to be copied and checked", bytes / MIB))
         }
-        Ok(bytes) => opened(dir, bytes).unwrap_or_else(|error| unreadable(&error.to_string())),
+        Ok(bytes) => check_copy(dir, bytes).unwrap_or_else(|error| unreadable(&error.to_string())),
         Err(error) => unreadable(&error.to_string()),
     }
 }
@@ -128,42 +128,42 @@ fn unreadable(error: &str) -> Finding {
 }
 
 /// Opens a copy of the store and reports its state.
-fn opened(dir: &Path, bytes: u64) -> io::Result<Finding> {
-    let copy = Copy::of(dir)?;
+fn check_copy(dir: &Path, bytes: u64) -> io::Result<Finding> {
+    let copy = StoreCopy::of(dir)?;
     // Without limits the copy is neither compacted nor evicted while it is examined.
     let config =
         persistence::Config { retention: Duration::MAX, max_bytes: u64::MAX, ..persistence::Config::new(&copy.0) };
-    let opened = match persistence::open(Kind::Sled(config), clock::wall_ms()) {
-        Ok(opened) => opened,
+    let opened_copy = match persistence::open(Kind::Sled(config), clock::wall_ms()) {
+        Ok(opened_copy) => opened_copy,
         Err(error) => return Ok(Finding::fail(STORE, error.to_string(), "run the version that wrote it")),
     };
-    let status = opened.store.status();
+    let status = opened_copy.store.status();
     // The copy is discarded, so an error on close does not matter.
-    let _ = opened.store.close();
-    if opened.quarantined.is_some() {
+    let _ = opened_copy.store.close();
+    if opened_copy.quarantined.is_some() {
         let to_do = "the node moves it aside and starts with no history; look at the disk (dmesg), copy the directory if it matters";
         return Ok(Finding::fail(STORE, "it is damaged", to_do));
     }
     Ok(match status {
-        Status::Ok if opened.clean => Finding::ok(STORE, format!("{} MiB, closed cleanly", bytes / MIB)),
+        Status::Ok if opened_copy.clean => Finding::ok(STORE, format!("{} MiB, closed cleanly", bytes / MIB)),
         Status::Ok => Finding::ok(STORE, format!("{} MiB, not closed cleanly: its rooms get a new epoch", bytes / MIB)),
         Status::Degraded(reason) => unreadable(&reason),
     })
 }
 
 /// A temporary copy of a store, deleted on drop.
-struct Copy(PathBuf);
+struct StoreCopy(PathBuf);
 
-impl Copy {
-    fn of(dir: &Path) -> io::Result<Copy> {
-        let copy = Copy(std::env::temp_dir().join(format!("starling-doctor-{}", std::process::id())));
+impl StoreCopy {
+    fn of(dir: &Path) -> io::Result<StoreCopy> {
+        let copy = StoreCopy(std::env::temp_dir().join(format!("starling-doctor-{}", std::process::id())));
         fs::create_dir(&copy.0)?;
         persistence::copy_store(dir, &copy.0)?;
         Ok(copy)
     }
 }
 
-impl Drop for Copy {
+impl Drop for StoreCopy {
     fn drop(&mut self) {
         // If removal fails, the copy only stays in the temporary directory.
         let _ = fs::remove_dir_all(&self.0);

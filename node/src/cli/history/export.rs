@@ -11,44 +11,44 @@ use bytes::Bytes;
 use mesh::{room::RoomKey, slot::Resume};
 use persistence::Record;
 
-use super::Carried;
-use super::offline::Offline;
+use super::Summary;
+use super::offline::OfflineStore;
 use crate::{
     cli::archive::{Header, Line, Totals},
-    state::tombstones::Forgotten,
+    state::tombstones::Tombstones,
     util::clock,
 };
 
-pub(super) fn run(dir: &Path, file: Option<&Path>) -> anyhow::Result<Carried> {
+pub(super) fn run(dir: &Path, file: Option<&Path>) -> anyhow::Result<Summary> {
     anyhow::ensure!(persistence::holds_store(dir), "there is no store in {}", dir.display());
-    let Some(file) = file else { return give_back(dir, &mut std::io::stdout().lock()) };
+    let Some(file) = file else { return write_and_close(dir, &mut std::io::stdout().lock()) };
     anyhow::ensure!(!file.exists(), "{} exists: it is left alone", file.display());
     let part = file.with_extension("part");
     // Only the file's owner may read it, because it holds users' messages.
     let made = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
     let made = made.with_context(|| format!("cannot create {}", part.display()))?;
     let mut out = BufWriter::new(made);
-    let carried = give_back(dir, &mut out).and_then(|carried| {
+    let summary = write_and_close(dir, &mut out).and_then(|summary| {
         out.into_inner().map_err(|error| error.into_error())?.sync_all()?;
         fs::rename(&part, file)?;
-        Ok(carried)
+        Ok(summary)
     });
-    if carried.is_err() {
+    if summary.is_err() {
         // Report the original error, not a failed cleanup.
         let _ = fs::remove_file(&part);
     }
-    carried
+    summary
 }
 
 /// Writes the export, and closes the store even if writing fails.
-fn give_back(dir: &Path, out: &mut dyn Write) -> anyhow::Result<Carried> {
-    let offline = Offline::open(dir)?;
+fn write_and_close(dir: &Path, out: &mut dyn Write) -> anyhow::Result<Summary> {
+    let offline = OfflineStore::open(dir)?;
     let written = write(&offline, dir, out);
     offline.close()?;
     written
 }
 
-fn write(offline: &Offline, dir: &Path, out: &mut dyn Write) -> anyhow::Result<Carried> {
+fn write(offline: &OfflineStore, dir: &Path, out: &mut dyn Write) -> anyhow::Result<Summary> {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let mut put = |line: &Line| -> anyhow::Result<()> {
         let text = line.text().context("a message is of another version: export with the version that wrote it")?;
@@ -61,9 +61,9 @@ fn write(offline: &Offline, dir: &Path, out: &mut dyn Write) -> anyhow::Result<C
         put(&Line::Slot { slot, state: state.encode() })?;
         totals.slots += 1;
     }
-    let forgotten = Forgotten::read(dir);
+    let tombstones = Tombstones::read(dir);
     let is_deleted = |record: &Record| {
-        RoomKey::from_bytes(record.room.clone()).is_some_and(|room| record.time_ms < forgotten.until(&room))
+        RoomKey::from_bytes(record.room.clone()).is_some_and(|room| record.time_ms < tombstones.deleted_before(&room))
     };
     let mut rooms: HashSet<Bytes> = HashSet::new();
     let damaged = offline.scan(|record| {
@@ -80,5 +80,5 @@ fn write(offline: &Offline, dir: &Path, out: &mut dyn Write) -> anyhow::Result<C
     );
     put(&Line::End(totals))?;
     out.flush().context("cannot write the file")?;
-    Ok(Carried { rooms: rooms.len(), totals, clean: offline.clean })
+    Ok(Summary { rooms: rooms.len(), totals, clean: offline.clean })
 }

@@ -12,17 +12,17 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use persistence::Record;
 
-use super::offline::Offline;
-use super::{Carried, refuse_if_in_use};
+use super::offline::OfflineStore;
+use super::{Summary, refuse_if_in_use};
 use crate::{
-    cli::archive::{Line, Reading, Records, Totals},
+    cli::archive::{FileValidator, Line, Records, Totals},
     util::terminal::printable,
 };
 
 /// Messages are appended to the store in batches of about this size.
 const GROUP_BYTES: usize = 256 << 10;
 
-pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Carried> {
+pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Summary> {
     refuse_if_in_use(dir)?;
     let mut slots = BTreeSet::new();
     let (rooms, totals) = each_line(file, |line| {
@@ -33,17 +33,17 @@ pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Carried> {
         }
         Ok(())
     })?;
-    let mut offline = Offline::open(dir)?;
-    let filled = match strangers(&offline, &slots) {
+    let mut offline = OfflineStore::open(dir)?;
+    let filled = match ensure_slots_unused(&offline, &slots) {
         Ok(()) => fill(&mut offline, file),
         Err(error) => Err(error),
     };
     offline.close()?;
-    filled.map(|clean| Carried { rooms, totals, clean })
+    filled.map(|clean| Summary { rooms, totals, clean })
 }
 
 /// Fails if the store has, or once had, messages in any of these slots.
-fn strangers(offline: &Offline, slots: &BTreeSet<u16>) -> anyhow::Result<()> {
+fn ensure_slots_unused(offline: &OfflineStore, slots: &BTreeSet<u16>) -> anyhow::Result<()> {
     let known: Vec<&u16> = slots.iter().filter(|slot| offline.heads.contains_key(slot)).collect();
     let (count, first) = (known.len(), known.first());
     if let Some(first) = first {
@@ -57,7 +57,7 @@ fn strangers(offline: &Offline, slots: &BTreeSet<u16>) -> anyhow::Result<()> {
 }
 
 /// Appends the file's messages to the store. Returns whether the exported store was closed cleanly.
-fn fill(offline: &mut Offline, file: &Path) -> anyhow::Result<bool> {
+fn fill(offline: &mut OfflineStore, file: &Path) -> anyhow::Result<bool> {
     let mut clean = false;
     let mut group: Vec<Record> = Vec::new();
     let mut bytes = 0;
@@ -98,10 +98,10 @@ fn each_line(file: &Path, mut visit: impl FnMut(Line) -> anyhow::Result<()>) -> 
     let in_file = |error| anyhow::anyhow!("{}, {error}", file.display());
     let mut records =
         Records::new(BufReader::new(opened)).map_err(|error| anyhow::anyhow!("{} {error}", file.display()))?;
-    let mut reading = Reading::default();
+    let mut validator = FileValidator::default();
     while let Some((number, text)) = records.read().map_err(in_file)? {
-        let line = reading.handle_line(&text);
+        let line = validator.handle_line(&text);
         visit(line.map_err(|reason| anyhow::anyhow!("{}, line {number} {}", file.display(), printable(reason)))?)?;
     }
-    reading.finish().map_err(|reason| anyhow::anyhow!("{}: {reason}", file.display()))
+    validator.finish().map_err(|reason| anyhow::anyhow!("{}: {reason}", file.display()))
 }

@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRIES: u32 = 3_000;
 
 /// A store that is opened for export or import.
-pub(super) struct Offline {
+pub(super) struct OfflineStore {
     store: Store,
     /// The highest offset that each slot has ever held.
     pub(super) heads: BTreeMap<u16, u64>,
@@ -35,8 +35,8 @@ pub(super) struct Offline {
     pub(super) clean: bool,
 }
 
-impl Offline {
-    pub(super) fn open(dir: &Path) -> anyhow::Result<Offline> {
+impl OfflineStore {
+    pub(super) fn open(dir: &Path) -> anyhow::Result<OfflineStore> {
         refuse_if_in_use(dir)?;
         let config = Config { retention: FOREVER, max_bytes: u64::MAX, ..Config::new(dir) };
         let opened = persistence::open(Kind::Sled(config), clock::wall_ms())?;
@@ -48,7 +48,7 @@ impl Offline {
         }
         let clean = opened.clean;
         let states = if clean { opened.meta } else { BTreeMap::new() };
-        Ok(Offline { store: opened.store, heads: opened.heads.unwrap_or_default(), states, clean })
+        Ok(OfflineStore { store: opened.store, heads: opened.heads.unwrap_or_default(), states, clean })
     }
 
     /// Visits every message once, by slot and offset, and returns the number of damaged ones.
@@ -73,7 +73,7 @@ impl Offline {
 
     pub(super) fn append(&self, records: &[Record]) -> anyhow::Result<()> {
         // The queue of the store would refuse a message that is larger than it, so the backpressure is applied here.
-        patiently(|| {
+        retry_while_full(|| {
             if self.store.queued_bytes() > QUEUED_BYTES_MAX {
                 return Err(AppendError::QueueFull);
             }
@@ -82,7 +82,7 @@ impl Offline {
     }
 
     pub(super) fn forget(&self, slot: u16, room: &Bytes) -> anyhow::Result<()> {
-        patiently(|| self.store.forget(slot, room.clone()))
+        retry_while_full(|| self.store.forget(slot, room.clone()))
     }
 
     /// Saves the resume states and closes the store.
@@ -95,7 +95,7 @@ impl Offline {
 }
 
 /// Retries `attempt` while the store's queue is full.
-fn patiently(attempt: impl Fn() -> Result<(), AppendError>) -> anyhow::Result<()> {
+fn retry_while_full(attempt: impl Fn() -> Result<(), AppendError>) -> anyhow::Result<()> {
     for _ in 0..RETRIES {
         match attempt() {
             Ok(()) => return Ok(()),

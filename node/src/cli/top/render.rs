@@ -11,13 +11,13 @@ use ratatui::{
     widgets::{Paragraph, Row as Cells, Table, Widget},
 };
 
-use super::snapshot::{Order, Row, Sight, whole};
+use super::snapshot::{Dashboard, Row, SortOrder, rounded};
 use crate::api::LinkState;
 
 /// The widget that draws the whole screen.
 #[derive(Clone, Copy)]
-pub(super) struct Picture<'a> {
-    pub(super) sight: &'a Sight,
+pub(super) struct Screen<'a> {
+    pub(super) dashboard: &'a Dashboard,
     /// Shows the key help, and holds whether the display is paused; `None` if there is no keyboard.
     pub(super) keys: Option<bool>,
 }
@@ -27,33 +27,33 @@ const QUIET: Style = Style::new().add_modifier(Modifier::DIM);
 const GOOD: Style = Style::new().fg(Color::Green).add_modifier(Modifier::BOLD);
 const BAD: Style = Style::new().fg(Color::Red).add_modifier(Modifier::BOLD);
 /// Maximum number of lines for problems.
-const COMPLAINTS_MAX: usize = 4;
+const PROBLEMS_MAX: usize = 4;
 /// Maximum width of the room table, which keeps counts close to their names in a wide window.
 const ROOMS_MAX: u16 = 56;
 
-impl Widget for Picture<'_> {
+impl Widget for Screen<'_> {
     fn render(self, area: Rect, buffer: &mut Buffer) {
-        let verdict = verdict(self.sight);
+        let verdict = verdict(self.dashboard);
         let height = |lines: usize| u16::try_from(lines).unwrap_or(u16::MAX);
         let parts = [
             Constraint::Length(1),
             Constraint::Length(height(verdict.len())),
             Constraint::Length(1),
-            Constraint::Length(height(self.sight.nodes.len() + 1)),
+            Constraint::Length(height(self.dashboard.nodes.len() + 1)),
             Constraint::Length(1),
             Constraint::Min(0),
             Constraint::Length(u16::from(self.keys.is_some())),
         ];
         let [summary, state, _, nodes, _, rest, keys] = Layout::vertical(parts).areas(area);
-        Paragraph::new(total(self.sight)).render(summary, buffer);
+        Paragraph::new(total(self.dashboard)).render(summary, buffer);
         Paragraph::new(verdict).render(state, buffer);
-        node_table(&self.sight.nodes, area.width).render(nodes, buffer);
+        node_table(&self.dashboard.nodes, area.width).render(nodes, buffer);
         let [rooms, _, slots] =
             Layout::horizontal([Constraint::Max(ROOMS_MAX), Constraint::Length(2), Constraint::Length(42)]).areas(rest);
-        room_table(self.sight).render(rooms, buffer);
-        slot_table(&self.sight.nodes).render(slots, buffer);
+        room_table(self.dashboard).render(rooms, buffer);
+        slot_table(&self.dashboard.nodes).render(slots, buffer);
         if let Some(held) = self.keys {
-            Paragraph::new(key_line(self.sight.order, held)).render(keys, buffer);
+            Paragraph::new(key_line(self.dashboard.order, held)).render(keys, buffer);
         }
     }
 }
@@ -68,29 +68,29 @@ pub(super) fn text(buffer: &Buffer) -> String {
     buffer.content.chunks(width).map(line).collect()
 }
 
-fn total(sight: &Sight) -> Line<'static> {
-    let total = &sight.total;
-    let nodes = u64::try_from(sight.nodes.len()).unwrap_or(u64::MAX);
-    let mut figures = format!(
+fn total(dashboard: &Dashboard) -> Line<'static> {
+    let total = &dashboard.total;
+    let nodes = u64::try_from(dashboard.nodes.len()).unwrap_or(u64::MAX);
+    let mut summary = format!(
         "   {}   in {}/s   out {}/s",
         counted(total.connections, "connection"),
         rate(total.published_per_second),
         rate(total.delivered_per_second),
     );
     if total.delivered_within_ms.is_some() {
-        figures.push_str(&format!("   99 % delivered within {}", time(total.delivered_within_ms)));
+        summary.push_str(&format!("   99 % delivered within {}", time(total.delivered_within_ms)));
     }
-    Line::from(vec![Span::styled(counted(nodes, "node"), TITLE), figures.into()])
+    Line::from(vec![Span::styled(counted(nodes, "node"), TITLE), summary.into()])
 }
 
-fn verdict(sight: &Sight) -> Vec<Line<'static>> {
-    if sight.complaints.is_empty() {
-        let safe = if sight.safe_to_lose_one { "safe to lose a node" } else { "not safe to lose a node" };
+fn verdict(dashboard: &Dashboard) -> Vec<Line<'static>> {
+    if dashboard.complaints.is_empty() {
+        let safe = if dashboard.safe_to_lose_one { "safe to lose a node" } else { "not safe to lose a node" };
         return vec![Line::from(vec![Span::styled("HEALTHY", GOOD), format!("   {safe}").into()])];
     }
-    let more = sight.complaints.len().saturating_sub(COMPLAINTS_MAX);
+    let more = dashboard.complaints.len().saturating_sub(PROBLEMS_MAX);
     let mut lines: Vec<Line<'_>> = Vec::new();
-    for complaint in sight.complaints.iter().take(COMPLAINTS_MAX) {
+    for complaint in dashboard.complaints.iter().take(PROBLEMS_MAX) {
         let word = if lines.is_empty() { "DEGRADED" } else { "        " };
         lines.push(Line::from(vec![Span::styled(word, BAD), format!("   {complaint}").into()]));
     }
@@ -149,12 +149,13 @@ fn cells(row: &Row) -> Vec<Line<'static>> {
     ]
 }
 
-fn room_table(sight: &Sight) -> Table<'static> {
-    let rows = sight
+fn room_table(dashboard: &Dashboard) -> Table<'static> {
+    let rows = dashboard
         .rooms
         .iter()
         .map(|(room, members)| Cells::new([Line::from(room.clone()), Line::from(short(*members)).right_aligned()]));
-    let title = [Line::from(format!("LARGEST ROOMS OF {}", sight.namespace)), Line::from("MEMBERS").right_aligned()];
+    let title =
+        [Line::from(format!("LARGEST ROOMS OF {}", dashboard.namespace)), Line::from("MEMBERS").right_aligned()];
     Table::new(rows, [Constraint::Fill(1), Constraint::Length(7)]).header(Cells::new(title).style(TITLE))
 }
 
@@ -173,11 +174,11 @@ fn slot_table(nodes: &[Row]) -> Table<'static> {
     Table::new(rows, widths).header(Cells::new(header).style(TITLE))
 }
 
-fn key_line(order: Order, held: bool) -> Line<'static> {
+fn key_line(order: SortOrder, held: bool) -> Line<'static> {
     let order = match order {
-        Order::Node => "name",
-        Order::Connections => "connections",
-        Order::Deliveries => "deliveries",
+        SortOrder::Node => "name",
+        SortOrder::Connections => "connections",
+        SortOrder::Deliveries => "deliveries",
     };
     let held = if held { "resume" } else { "pause" };
     Line::styled(format!("q quit   s sorted by {order}   space {held}"), QUIET)
@@ -203,7 +204,7 @@ fn short(number: u64) -> String {
 }
 
 fn rate(rate: Option<f64>) -> String {
-    rate.map_or_else(unknown, |rate| short(whole(rate)))
+    rate.map_or_else(unknown, |rate| short(rounded(rate)))
 }
 
 fn time(bound_ms: Option<u64>) -> String {
@@ -244,20 +245,20 @@ mod tests {
     use ratatui::{Terminal, backend::TestBackend};
 
     use super::*;
-    use crate::{api::MemberState, cli::top::snapshot::tests::answer, util::clock};
+    use crate::{api::MemberState, cli::top::snapshot::tests::sample, util::clock};
 
-    fn drawn(sight: &Sight, keys: Option<bool>, (width, height): (u16, u16)) -> String {
+    fn drawn(dashboard: &Dashboard, keys: Option<bool>, (width, height): (u16, u16)) -> String {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-        terminal.draw(|frame| frame.render_widget(Picture { sight, keys }, frame.area())).unwrap();
+        terminal.draw(|frame| frame.render_widget(Screen { dashboard, keys }, frame.area())).unwrap();
         text(terminal.backend().buffer())
     }
 
     #[test]
     fn a_healthy_cluster_fits_an_old_terminal() {
         let start = clock::now();
-        let sight = Sight::new(Some(&answer(start, 1)), &answer(start, 2), Order::Node);
-        let picture = drawn(&sight, Some(false), (80, 16));
-        let lines: Vec<&str> = picture.lines().collect();
+        let dashboard = Dashboard::new(Some(&sample(start, 1)), &sample(start, 2), SortOrder::Node);
+        let screen = drawn(&dashboard, Some(false), (80, 16));
+        let lines: Vec<&str> = screen.lines().collect();
         assert_eq!(lines[0], "3 nodes   38k connections   in 120/s   out 264k/s   99 % delivered within 1ms");
         assert_eq!(lines[1], "HEALTHY   safe to lose a node");
         let row: Vec<&str> = lines[4].split_whitespace().collect();
@@ -268,15 +269,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_first_and_what_is_unknown_is_no_number() {
+    fn problems_come_first_and_unknown_values_are_question_marks() {
         let start = clock::now();
-        let mut now = answer(start, 2);
+        let mut now = sample(start, 2);
         now.report.members[2].state = MemberState::Suspect;
         (now.report.members[2].load, now.report.members[2].connections) = (None, None);
         now.report.links[1].state = LinkState::Down;
-        let sight = Sight::new(Some(&answer(start, 1)), &now, Order::Node);
-        let picture = drawn(&sight, None, (80, 24));
-        let lines: Vec<&str> = picture.lines().collect();
+        let dashboard = Dashboard::new(Some(&sample(start, 1)), &now, SortOrder::Node);
+        let screen = drawn(&dashboard, None, (80, 24));
+        let lines: Vec<&str> = screen.lines().collect();
         assert_eq!(lines[1], "DEGRADED   starling-2 is suspect");
         assert_eq!(lines[2], "           the link to starling-2 is down");
         let row = lines.iter().find(|line| line.starts_with("starling-2")).unwrap();
@@ -287,30 +288,30 @@ mod tests {
     }
 
     #[test]
-    fn in_a_wide_window_figures_stay_beside_what_they_belong_to() {
-        let sight = Sight::new(None, &answer(clock::now(), 0), Order::Node);
-        let picture = drawn(&sight, Some(false), (200, 30));
-        let lines: Vec<&str> = picture.lines().collect();
+    fn in_a_wide_window_values_stay_close_to_their_names() {
+        let dashboard = Dashboard::new(None, &sample(clock::now(), 0), SortOrder::Node);
+        let screen = drawn(&dashboard, Some(false), (200, 30));
+        let lines: Vec<&str> = screen.lines().collect();
         assert!(lines[3].starts_with("NODE       STATE     CONNS"), "{}", lines[3]);
-        assert!(lines.iter().all(|line| line.len() <= 100), "{picture}");
+        assert!(lines.iter().all(|line| line.len() <= 100), "{screen}");
         // Nothing was delivered yet.
         assert_eq!(lines[0], "3 nodes   38k connections   in ?/s   out ?/s");
     }
 
     #[test]
     fn in_a_narrow_window_names_stay_and_the_last_columns_go() {
-        let sight = Sight::new(None, &answer(clock::now(), 0), Order::Node);
-        let picture = drawn(&sight, Some(false), (40, 30));
-        let lines: Vec<&str> = picture.lines().collect();
+        let dashboard = Dashboard::new(None, &sample(clock::now(), 0), SortOrder::Node);
+        let screen = drawn(&dashboard, Some(false), (40, 30));
+        let lines: Vec<&str> = screen.lines().collect();
         assert_eq!(lines[3], "NODE       STATE     CONNS  IN/s OUT/s");
         assert_eq!(lines[4].split_whitespace().collect::<Vec<_>>(), ["starling-0", "alive", "6412", "?", "?"]);
     }
 
     #[test]
     fn a_window_of_any_size_is_drawn() {
-        let sight = Sight::new(None, &answer(clock::now(), 0), Order::Node);
+        let dashboard = Dashboard::new(None, &sample(clock::now(), 0), SortOrder::Node);
         for size in [(1, 1), (10, 3), (80, 5), (300, 100)] {
-            drawn(&sight, Some(true), size);
+            drawn(&dashboard, Some(true), size);
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{
 
 /// One poll of the contacted node.
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
+pub(super) struct Sample {
     pub(super) at: Instant,
     /// Whether the node is ready to serve clients.
     pub(super) ready: bool,
@@ -29,7 +29,7 @@ pub(super) struct Answer {
 /// The sort order of the nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Order {
+pub(super) enum SortOrder {
     /// By ordinal.
     #[default]
     Node,
@@ -41,7 +41,7 @@ pub(super) enum Order {
 
 /// Everything that `top` displays for one refresh.
 #[derive(Debug, Serialize)]
-pub(super) struct Sight {
+pub(super) struct Dashboard {
     pub(super) nodes: Vec<Row>,
     pub(super) total: Total,
     /// Rooms with their member counts, largest first.
@@ -49,7 +49,7 @@ pub(super) struct Sight {
     pub(super) namespace: String,
     pub(super) safe_to_lose_one: bool,
     pub(super) complaints: Vec<String>,
-    pub(super) order: Order,
+    pub(super) order: SortOrder,
 }
 
 /// Totals over all nodes that replied.
@@ -90,33 +90,33 @@ pub(super) struct Link {
     pub(super) rtt_us: u64,
 }
 
-impl Order {
-    pub(super) fn next(self) -> Order {
+impl SortOrder {
+    pub(super) fn next(self) -> SortOrder {
         match self {
-            Order::Node => Order::Connections,
-            Order::Connections => Order::Deliveries,
-            Order::Deliveries => Order::Node,
+            SortOrder::Node => SortOrder::Connections,
+            SortOrder::Connections => SortOrder::Deliveries,
+            SortOrder::Deliveries => SortOrder::Node,
         }
     }
 }
 
 /// The change in a node's counters between two samples.
-struct Change {
+struct Delta {
     seconds: f64,
     load: LoadReport,
 }
 
-impl Sight {
+impl Dashboard {
     /// Computes the values for the sample `now`. Rates need the previous sample, `before`.
-    pub(super) fn new(before: Option<&Answer>, now: &Answer, order: Order) -> Sight {
+    pub(super) fn new(before: Option<&Sample>, now: &Sample, order: SortOrder) -> Dashboard {
         let report = &now.report;
         let changes: Vec<_> = report.members.iter().map(|member| change(before, now, member)).collect();
         let mut nodes: Vec<Row> =
             report.members.iter().zip(&changes).map(|(member, change)| row(report, member, change.as_ref())).collect();
         match order {
-            Order::Node => {}
-            Order::Connections => nodes.sort_by_key(|row| std::cmp::Reverse(row.connections)),
-            Order::Deliveries => {
+            SortOrder::Node => {}
+            SortOrder::Connections => nodes.sort_by_key(|row| std::cmp::Reverse(row.connections)),
+            SortOrder::Deliveries => {
                 let rate = |row: &Row| row.delivered_per_second.unwrap_or(-1.0);
                 nodes.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
             }
@@ -133,23 +133,23 @@ impl Sight {
             connections: nodes.iter().filter_map(|row| row.connections).sum(),
             published_per_second: sum(|row| row.published_per_second),
             delivered_per_second: sum(|row| row.delivered_per_second),
-            delivered_within_ms: within(&times),
+            delivered_within_ms: p99_bound(&times),
         };
         let mut rooms = now.rooms.clone();
         rooms.sort_by(|(a, small), (b, large)| large.cmp(small).then_with(|| a.cmp(b)));
-        Sight {
+        Dashboard {
             nodes,
             total,
             rooms,
             namespace: now.namespace.clone(),
             safe_to_lose_one: report.safe_to_lose_one,
-            complaints: status::complaints(now.ready, report),
+            complaints: status::problems(now.ready, report),
             order,
         }
     }
 }
 
-fn change(before: Option<&Answer>, now: &Answer, member: &MemberReport) -> Option<Change> {
+fn change(before: Option<&Sample>, now: &Sample, member: &MemberReport) -> Option<Delta> {
     let (load, before) = (member.load?, before?);
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
     let same = before.report.members.iter().find(|old| old.node == member.node)?;
@@ -165,23 +165,23 @@ fn change(before: Option<&Answer>, now: &Answer, member: &MemberReport) -> Optio
         delivery_times,
         ..load
     };
-    (seconds > 0.0).then_some(Change { seconds, load })
+    (seconds > 0.0).then_some(Delta { seconds, load })
 }
 
-fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Change>) -> Row {
+fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Delta>) -> Row {
     let load = member.load;
     let rate = |count: fn(&LoadReport) -> u64| change.map(|change| float(count(&change.load)) / change.seconds);
     let link = report.links.iter().find(|link| link.node == member.node);
     Row {
         node: member.node.clone(),
         state: member.condition(),
-        is_well: member.is_well(),
+        is_well: member.is_healthy(),
         connections: member.connections,
         published_per_second: rate(|load| load.published),
         delivered_per_second: rate(|load| load.delivered),
-        delivered_within_ms: change.and_then(|change| within(&change.load.delivery_times)),
+        delivered_within_ms: change.and_then(|change| p99_bound(&change.load.delivery_times)),
         lagging: load.map(|load| load.lagging),
-        cpu_percent: rate(|load| load.cpu_ms / 10).map(whole),
+        cpu_percent: rate(|load| load.cpu_ms / 10).map(rounded),
         memory_bytes: load.map(|load| load.memory_bytes),
         files_percent: load.and_then(|load| load.files.saturating_mul(100).checked_div(load.files_max)),
         uptime_s: load.map(|load| load.uptime_s),
@@ -191,7 +191,7 @@ fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Change>) -
 }
 
 /// The bucket bound of the 99th percentile; `u64::MAX` beyond the last bound, and `None` without observations.
-fn within(counts: &[u64]) -> Option<u64> {
+fn p99_bound(counts: &[u64]) -> Option<u64> {
     let all: u64 = counts.iter().sum();
     let mut seen = 0;
     let bucket = counts.iter().position(|count| {
@@ -208,7 +208,7 @@ fn float(number: u64) -> f64 {
 
 /// Rounds a rate, which is never negative.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
-pub(super) fn whole(number: f64) -> u64 {
+pub(super) fn rounded(number: f64) -> u64 {
     number.round() as u64
 }
 
@@ -223,7 +223,7 @@ pub(super) mod tests {
     };
 
     /// A sample of three nodes, taken `seconds` after `start`.
-    pub(in crate::cli::top) fn answer(start: Instant, seconds: u64) -> Answer {
+    pub(in crate::cli::top) fn sample(start: Instant, seconds: u64) -> Sample {
         let member = |ordinal: u16| {
             let (number, mut delivery_times) = (u64::from(ordinal), [0; 13]);
             (delivery_times[0], delivery_times[4]) = (100 * seconds, seconds);
@@ -261,53 +261,54 @@ pub(super) mod tests {
         };
         let rooms = [("b", 3), ("lobby", 1_204), ("a", 3)].map(|(room, members)| (room.to_owned(), members)).to_vec();
         let at = start + Duration::from_secs(seconds);
-        Answer { at, ready: true, report: report.judge(), namespace: "/".to_owned(), rooms, rooms_at: at }
+        Sample { at, ready: true, report: report.summarize(), namespace: "/".to_owned(), rooms, rooms_at: at }
     }
 
     #[test]
-    fn rates_come_from_two_answers_and_are_unknown_after_one() {
+    fn rates_need_two_samples() {
         let start = clock::now();
-        let (first, second) = (answer(start, 0), answer(start, 2));
-        let alone = Sight::new(None, &first, Order::Node);
+        let (first, second) = (sample(start, 0), sample(start, 2));
+        let alone = Dashboard::new(None, &first, SortOrder::Node);
         assert_eq!((alone.total.connections, alone.total.delivered_per_second), (38_472, None));
         assert_eq!(alone.nodes[0].cpu_percent, None);
-        let sight = Sight::new(Some(&first), &second, Order::Deliveries);
-        let rates: Vec<_> = sight.nodes.iter().map(|row| (&*row.node, row.delivered_per_second.map(whole))).collect();
+        let dashboard = Dashboard::new(Some(&first), &second, SortOrder::Deliveries);
+        let rates: Vec<_> =
+            dashboard.nodes.iter().map(|row| (&*row.node, row.delivered_per_second.map(rounded))).collect();
         assert_eq!(rates, [("starling-2", Some(132_000)), ("starling-1", Some(88_000)), ("starling-0", Some(44_000))]);
         assert_eq!(
-            (sight.total.delivered_per_second.map(whole), sight.total.delivered_within_ms),
+            (dashboard.total.delivered_per_second.map(rounded), dashboard.total.delivered_within_ms),
             (Some(264_000), Some(1))
         );
-        assert_eq!((sight.nodes[0].cpu_percent, sight.nodes[0].files_percent), (Some(41), Some(32)));
-        assert_eq!(sight.rooms.iter().map(|(room, _)| &**room).collect::<Vec<_>>(), ["lobby", "a", "b"]);
-        assert_eq!(sight.complaints, Vec::<String>::new());
+        assert_eq!((dashboard.nodes[0].cpu_percent, dashboard.nodes[0].files_percent), (Some(41), Some(32)));
+        assert_eq!(dashboard.rooms.iter().map(|(room, _)| &**room).collect::<Vec<_>>(), ["lobby", "a", "b"]);
+        assert_eq!(dashboard.complaints, Vec::<String>::new());
     }
 
     #[test]
-    fn a_node_that_started_anew_counts_from_there_and_a_silent_one_says_nothing() {
+    fn a_restarted_node_counts_from_zero_and_an_unreachable_one_has_no_values() {
         let start = clock::now();
-        let (first, mut second) = (answer(start, 10), answer(start, 11));
+        let (first, mut second) = (sample(start, 10), sample(start, 11));
         second.report.members[1].generation = 2;
         second.report.members[1].load = Some(LoadReport { delivered: 7, ..LoadReport::default() });
         (second.report.members[2].load, second.report.members[2].connections) = (None, None);
-        let sight = Sight::new(Some(&first), &second, Order::Connections);
+        let dashboard = Dashboard::new(Some(&first), &second, SortOrder::Connections);
         assert_eq!(
-            sight.nodes.iter().map(|row| &*row.node).collect::<Vec<_>>(),
+            dashboard.nodes.iter().map(|row| &*row.node).collect::<Vec<_>>(),
             ["starling-1", "starling-0", "starling-2"]
         );
-        assert_eq!(sight.nodes[0].delivered_per_second.map(whole), Some(7));
-        assert_eq!((sight.nodes[2].delivered_per_second, sight.nodes[2].lagging), (None, None));
+        assert_eq!(dashboard.nodes[0].delivered_per_second.map(rounded), Some(7));
+        assert_eq!((dashboard.nodes[2].delivered_per_second, dashboard.nodes[2].lagging), (None, None));
     }
 
     #[test]
-    fn ninety_nine_of_a_hundred_are_within_the_bound() {
-        assert_eq!(within(&[0; 13]), None);
+    fn the_99th_percentile_is_a_bucket_bound() {
+        assert_eq!(p99_bound(&[0; 13]), None);
         let mut counts = [0; 13];
         (counts[0], counts[3]) = (99, 1);
-        assert_eq!(within(&counts), Some(1));
+        assert_eq!(p99_bound(&counts), Some(1));
         counts[3] = 2;
-        assert_eq!(within(&counts), Some(8));
+        assert_eq!(p99_bound(&counts), Some(8));
         counts[12] = 10;
-        assert_eq!(within(&counts), Some(u64::MAX));
+        assert_eq!(p99_bound(&counts), Some(u64::MAX));
     }
 }

@@ -12,7 +12,7 @@ const BAND_PERCENT: u64 = 110;
 
 /// The state and connection count of a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Has {
+pub(crate) struct MemberLoad {
     pub(crate) name: String,
     pub(crate) state: MemberState,
     /// Open connections, or `None` if the member did not report them.
@@ -35,27 +35,27 @@ pub(crate) struct Plan {
 ///
 /// # Errors
 /// The reason why no plan can be made.
-pub(crate) fn plan(members: &[Has], limit: Option<u64>) -> Result<Plan, String> {
+pub(crate) fn plan(members: &[MemberLoad], limit: Option<u64>) -> Result<Plan, String> {
     if members.len() < 2 {
         return Err("there is no other node to move connections to".to_owned());
     }
-    if let Some(Has { name, state, .. }) = members.iter().find(|member| member.state != MemberState::Alive) {
+    if let Some(MemberLoad { name, state, .. }) = members.iter().find(|member| member.state != MemberState::Alive) {
         return Err(format!(
             "{name} is {}: its clients will move anyway; try again when it has left or recovered",
             state.as_str()
         ));
     }
     let mut total = 0;
-    for Has { name, connections, .. } in members {
+    for MemberLoad { name, connections, .. } in members {
         total += connections.ok_or_else(|| format!("{name} did not say how many connections it has"))?;
     }
     let count = members.len() as u64;
     let mean = total.div_ceil(count);
     let target = mean.max(total.saturating_mul(BAND_PERCENT) / (100 * count));
-    let has = |member: &Has| member.connections.unwrap_or(0);
-    let above = |member: &Has| if has(member) > target { has(member) - mean } else { 0 };
+    let has = |member: &MemberLoad| member.connections.unwrap_or(0);
+    let above = |member: &MemberLoad| if has(member) > target { has(member) - mean } else { 0 };
     let excess: u64 = members.iter().map(above).sum();
-    let share = |member: &Has| match limit {
+    let share = |member: &MemberLoad| match limit {
         // A limit above the excess helps when clients reconnect to the same node. A node at or below the target
         // disconnects no clients, whatever its limit.
         Some(limit) if excess > 0 => u128::from(limit) * u128::from(above(member)) / u128::from(excess),
@@ -69,8 +69,8 @@ pub(crate) fn plan(members: &[Has], limit: Option<u64>) -> Result<Plan, String> 
 mod tests {
     use super::*;
 
-    fn members(connections: &[u64]) -> Vec<Has> {
-        let member = |(n, connections): (usize, &u64)| Has {
+    fn members(connections: &[u64]) -> Vec<MemberLoad> {
+        let member = |(n, connections): (usize, &u64)| MemberLoad {
             name: format!("gw-{n}"),
             state: MemberState::Alive,
             connections: Some(*connections),
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_the_mean_moves_and_nobody_else_gives_anything() {
+    fn only_overloaded_nodes_shed_their_excess_over_the_mean() {
         let plan = plan(&members(&[400, 400, 400, 0]), None).unwrap();
         assert_eq!(plan, Plan { mean: 300, target: 330, limits: vec![100, 100, 100, 0] });
         let plan = super::plan(&members(&[320, 500, 80]), None).unwrap();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_moves_than_was_asked_for() {
+    fn the_plan_stays_within_the_limit() {
         for limit in [1, 7, 60, 299, 300, 500] {
             let plan = plan(&members(&[500, 400, 300, 0]), Some(limit)).unwrap();
             assert!(plan.limits.iter().sum::<u64>() <= limit, "{limit}: {plan:?}");
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_moves_where_it_would_not_help() {
+    fn a_balanced_cluster_sheds_nothing() {
         for even in [&[300, 301, 299][..], &[330, 270, 300], &[1, 0], &[1, 1, 0], &[0, 0, 0]] {
             let plan = plan(&members(even), Some(1_000)).unwrap();
             assert!(plan.limits.iter().all(|limit| *limit == 0), "{even:?}: {plan:?}");
@@ -104,8 +104,8 @@ mod tests {
     }
 
     #[test]
-    fn without_anybody_to_take_them_or_without_knowing_nothing_is_planned() {
-        let why = |members: &[Has]| plan(members, None).unwrap_err();
+    fn planning_needs_two_live_nodes_and_all_connection_counts() {
+        let why = |members: &[MemberLoad]| plan(members, None).unwrap_err();
         assert_eq!(why(&members(&[9])), "there is no other node to move connections to");
         let mut some = members(&[9, 0, 0]);
         some[2].state = MemberState::Draining;

@@ -32,12 +32,12 @@ use crate::{
 const STEP: Duration = Duration::from_millis(50);
 const LOG_PAUSE: Duration = Duration::from_secs(1);
 /// Time allowed for disconnected clients to reconnect, possibly to this node.
-const RETURN: Duration = Duration::from_secs(3);
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// How long a rebalance may run beyond its requested duration.
-const LONGER: Duration = Duration::from_secs(60);
+const OVERRUN_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
-struct Order {
+struct RebalanceCommand {
     target: u64,
     limit: u64,
     over: Duration,
@@ -45,26 +45,26 @@ struct Order {
 
 #[derive(Debug, Default)]
 struct State {
-    order: Option<Order>,
+    command: Option<RebalanceCommand>,
     stop: bool,
-    moving: Moving,
+    progress: Moving,
 }
 
 /// The pending command and the progress of this node's rebalance.
 pub(crate) struct Rebalancer {
     context: Arc<Context>,
     state: Mutex<State>,
-    ordered: Notify,
+    wake: Notify,
 }
 
 impl Rebalancer {
     /// An idle rebalancer for the node of `context`.
     pub(crate) fn new(context: Arc<Context>) -> Rebalancer {
-        Rebalancer { context, state: Mutex::default(), ordered: Notify::new() }
+        Rebalancer { context, state: Mutex::default(), wake: Notify::new() }
     }
 
-    fn with<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
-        look(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
+        access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Handles a rebalance request from this node or a peer, and returns the progress.
@@ -74,62 +74,62 @@ impl Rebalancer {
             Balance::Stop => self.with(|state| state.stop = true),
             Balance::Begin { target, limit, over_ms } => {
                 let refusal = |why: &str| Moving { why: why.to_owned(), ..Moving::default() };
-                if self.context.departure.urgency() > Urgency::None {
+                if self.context.shutdown.urgency() > Urgency::None {
                     return refusal("it is stopping");
                 }
-                let order = Order { target, limit, over: Duration::from_millis(over_ms.into()) };
+                let order = RebalanceCommand { target, limit, over: Duration::from_millis(over_ms.into()) };
                 let begun = self.with(|state| {
-                    if state.moving.goes_on {
+                    if state.progress.goes_on {
                         return false;
                     }
                     let moving = Moving { goes_on: true, limit, ..Moving::default() };
-                    *state = State { order: Some(order), stop: false, moving };
+                    *state = State { command: Some(order), stop: false, progress: moving };
                     true
                 });
                 if !begun {
                     return refusal("it moves connections already");
                 }
-                self.ordered.notify_one();
+                self.wake.notify_one();
             }
         }
-        self.with(|state| state.moving.clone())
+        self.with(|state| state.progress.clone())
     }
 
     /// Runs rebalance commands one at a time. Never returns.
     pub(crate) async fn run(&self) {
         let context = &*self.context;
         loop {
-            self.ordered.notified().await;
-            let Some(order) = self.with(|state| state.order.take()) else { continue };
+            self.wake.notified().await;
+            let Some(order) = self.with(|state| state.command.take()) else { continue };
             let connections = context.open_connections();
             tracing::info!(connections, target = order.target, limit = order.limit, over = ?order.over, "rebalancing begins");
             context.metrics.rebalancing.set(1);
-            let why = self.carry_out(order).await;
+            let why = self.execute(order).await;
             context.metrics.rebalancing.set(0);
             let told = self.with(|state| {
-                (state.moving.goes_on, state.moving.why) = (false, why.to_owned());
-                state.moving.told
+                (state.progress.goes_on, state.progress.why) = (false, why.to_owned());
+                state.progress.told
             });
             tracing::info!(why, told, connections = context.open_connections(), "rebalancing ended");
         }
     }
 
     /// Disconnects clients at the planned pace. Returns the reason why it stopped.
-    async fn carry_out(&self, Order { target, limit, over }: Order) -> &'static str {
+    async fn execute(&self, RebalanceCommand { target, limit, over }: RebalanceCommand) -> &'static str {
         let context = &*self.context;
         let (begun, members) = (Instant::now(), members(context));
         let mut shedder = Shedder::new(context, CloseReason::Rebalanced).await;
         let mut pace = Pace::new(usize::try_from(limit).unwrap_or(usize::MAX), over, clock::now());
-        let (mut told, mut said, mut even_since) = (0, Instant::now(), None);
+        let (mut told, mut last_log, mut balanced_since) = (0, Instant::now(), None);
         loop {
             let (now, open) = (Instant::now(), context.open_connections() as u64);
             let above = open.saturating_sub(target);
-            even_since = if above == 0 { even_since.or(Some(now)) } else { None };
+            balanced_since = if above == 0 { balanced_since.or(Some(now)) } else { None };
             let stopped = self.with(|state| {
-                state.moving.told = told;
+                state.progress.told = told;
                 state.stop
             });
-            if context.departure.urgency() > Urgency::None {
+            if context.shutdown.urgency() > Urgency::None {
                 return "this node stops";
             } else if stopped {
                 return "it was stopped";
@@ -137,21 +137,21 @@ impl Rebalancer {
                 return "the cluster changed";
             } else if told >= limit {
                 return "as many as were asked for were told to leave";
-            } else if even_since.is_some_and(|since| now >= since + RETURN) {
+            } else if balanced_since.is_some_and(|since| now >= since + RECONNECT_TIME) {
                 return "it has not too many any more";
-            } else if now >= begun + over + LONGER {
+            } else if now >= begun + over + OVERRUN_MAX {
                 return "it took too long";
             }
-            if now >= said + LOG_PAUSE {
-                said = now;
+            if now >= last_log + LOG_PAUSE {
+                last_log = now;
                 tracing::info!(told, limit, connections = open, target, rate = pace.rate(), "rebalancing");
             }
             let due = pace.due(clock::now());
             let most = usize::try_from(above.min(limit - told)).unwrap_or(usize::MAX);
-            let some = shedder.shed(context, due.min(most)).await;
-            pace.give_back(due.saturating_sub(some));
-            told += some as u64;
-            context.metrics.rebalance_told.inc_by(some as u64);
+            let disconnected = shedder.shed(context, due.min(most)).await;
+            pace.give_back(due.saturating_sub(disconnected));
+            told += disconnected as u64;
+            context.metrics.rebalance_told.inc_by(disconnected as u64);
             sleep(STEP).await;
         }
     }

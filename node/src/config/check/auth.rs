@@ -13,7 +13,7 @@ use crate::{
 
 const LIFETIME_MIN: Duration = Duration::from_secs(60);
 const LIFETIME_MAX: Duration = Duration::from_secs(400 * 24 * 3600);
-const WAYS: &str = "set auth.jwt.key_file or auth.jwt.jwks";
+const SET_KEYS_HINT: &str = "set auth.jwt.key_file or auth.jwt.jwks";
 
 /// Appends every rule that `[auth]` breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
@@ -28,7 +28,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         // The backend's `connect` hook decides which clients may connect.
     } else if !auth.anonymous {
         let message = "\"auth.anonymous\" = false would let nobody in: no token keys are configured";
-        checker.refuse(Code::Conflict, "auth.anonymous", message, WAYS);
+        checker.refuse(Code::Conflict, "auth.anonymous", message, SET_KEYS_HINT);
     } else if !listen.ip().is_loopback() && !checker.origins.contains_key("auth.anonymous") {
         let message = format!("\"server.listen\" = \"{listen}\" is public and would let everybody in");
         let hint = "set auth.jwt to ask for tokens, auth.anonymous = true to allow that, or listen on 127.0.0.1";
@@ -44,7 +44,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     ];
     for (path, _) in useless.into_iter().filter(|(_, is_set)| *is_set) {
         let message = format!("\"{path}\" has no effect: no token keys are configured");
-        checker.refuse(Code::Conflict, path, message, WAYS);
+        checker.refuse(Code::Conflict, path, message, SET_KEYS_HINT);
     }
 }
 
@@ -65,9 +65,9 @@ fn tokens(checker: &mut Checker<'_>) {
             "HS256 needs a secret, made with head -c 32 /dev/urandom | base64; RS256, ES256 and EdDSA need public keys";
         checker.refuse(Code::Key, path, format!("\"{path}\": {reason}"), hint);
     } else if auth.jwt.algorithm.is_symmetric() {
-        checker.secret_of_all(path, file);
+        checker.warn_if_world_readable(path, file);
         if let Some(previous) = previous_of(file) {
-            checker.secret_of_all(path, &previous);
+            checker.warn_if_world_readable(path, &previous);
         }
     }
 }
@@ -75,8 +75,8 @@ fn tokens(checker: &mut Checker<'_>) {
 /// Checks a JWKS URL. An attacker who can alter its response can impersonate any user.
 fn issuer(checker: &mut Checker<'_>, url: &Url) {
     let host = url.uri().host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_here = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    if !url.is_secure() && !is_here {
+    let is_local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+    if !url.is_secure() && !is_local {
         let message = format!(
             "\"auth.jwt.jwks\" = {} is not encrypted: an attacker on the network could sign in as any user",
             url.literal()

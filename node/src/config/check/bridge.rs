@@ -19,7 +19,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     let Some(url) = &redis.url else { return };
     if let Some(file) = &redis.password_file {
         match secret::read_password_file(file) {
-            Ok(_) => checker.secret_of_all("bridge.redis.password_file", file),
+            Ok(_) => checker.warn_if_world_readable("bridge.redis.password_file", file),
             Err(reason) => {
                 let message = format!("\"bridge.redis.password_file\": {reason}");
                 checker.refuse(Code::Value, "bridge.redis.password_file", message, "");

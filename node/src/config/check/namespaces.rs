@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{Checker, Code, HISTORY_SIZE_MAX, HISTORY_TTL_MAX, HISTORY_TTL_MIN, quote};
-use crate::config::{Class, HistoryRule, Namespace, Recovery, RoomRule, Who, namespace::MAX_NAMES};
+use crate::config::{Access, Class, HistoryRule, Namespace, Recovery, RoomRule, namespace::MAX_NAMES};
 
 const RECOVERY_WINDOW_MIN: Duration = Duration::from_secs(1);
 /// The longest recovery window. Recovery records are retained for twice this time.
@@ -24,7 +24,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         let at = format!("namespace[{number}]");
         name(checker, &at, namespace, &mut names);
         max_names(checker, &at, namespace);
-        useless(checker, &at, namespace);
+        check_permissions(checker, &at, namespace);
         history(checker, &at, namespace.class, &namespace.history);
         recovery(checker, &at, namespace);
         let mut patterns = BTreeSet::new();
@@ -32,7 +32,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
             let at = format!("{at}.rooms[{number}]");
             pattern(checker, &at, rule, &mut patterns);
             let allow = [rule.allow_join, rule.allow_history, rule.allow_presence];
-            useless_in_rooms(checker, &at, namespace, allow);
+            check_room_permissions(checker, &at, namespace, allow);
             history(checker, &at, namespace.class, &rule.history);
         }
     }
@@ -79,25 +79,25 @@ fn pattern<'a>(checker: &mut Checker<'_>, at: &str, rule: &'a RoomRule, patterns
 }
 
 /// Refuses namespace permissions that no client could use.
-fn useless(checker: &mut Checker<'_>, at: &str, namespace: &Namespace) {
-    if namespace.allow_broadcast == Who::Member {
+fn check_permissions(checker: &mut Checker<'_>, at: &str, namespace: &Namespace) {
+    if namespace.allow_broadcast == Access::Member {
         let message = "\"allow_broadcast\" = \"member\" means nothing: a broadcast has no room to be a member of";
         let hint = "use \"anonymous\" or \"authenticated\"";
         checker.refuse(Code::Conflict, &format!("{at}.allow_broadcast"), message, hint);
     }
     let Namespace { allow_join, allow_history, allow_presence, .. } = *namespace;
-    useless_in_rooms(checker, at, namespace, [Some(allow_join), Some(allow_history), Some(allow_presence)]);
+    check_room_permissions(checker, at, namespace, [Some(allow_join), Some(allow_history), Some(allow_presence)]);
 }
 
 /// Refuses room permissions that no client could use, in a namespace or in a room rule.
-fn useless_in_rooms(checker: &mut Checker<'_>, at: &str, namespace: &Namespace, allow: [Option<Who>; 3]) {
+fn check_room_permissions(checker: &mut Checker<'_>, at: &str, namespace: &Namespace, allow: [Option<Access>; 3]) {
     let [join, history, presence] = allow;
-    if join == Some(Who::Member) {
+    if join == Some(Access::Member) {
         let message = "\"allow_join\" = \"member\" would let nobody in: joining is how one becomes a member";
         let hint = "use \"anonymous\" or \"authenticated\"";
         checker.refuse(Code::Conflict, &format!("{at}.allow_join"), message, hint);
     }
-    let is_allowed = |who: Option<Who>| who.is_some_and(|who| who != Who::Nobody);
+    let is_allowed = |who: Option<Access>| who.is_some_and(|who| who != Access::Nobody);
     if namespace.class == Class::Ephemeral && is_allowed(history) {
         no_effect(checker, at, "allow_history", EPHEMERAL);
     }

@@ -18,12 +18,12 @@ pub(in crate::config) struct Entry {
 
 /// The origins and problems collected while reading.
 #[derive(Default)]
-pub(in crate::config) struct Notes {
+pub(in crate::config) struct Diagnostics {
     pub(in crate::config) origins: BTreeMap<String, Origin>,
     pub(in crate::config) problems: Vec<Problem>,
 }
 
-impl Notes {
+impl Diagnostics {
     /// Parses an entry into `value`, or records a problem.
     pub(in crate::config) fn set<V: Setting>(&mut self, value: &mut V, entry: &Entry) {
         match V::read(&entry.raw) {

@@ -33,7 +33,7 @@ fn other_spellings_of_a_value_mean_the_same() {
 }
 
 #[test]
-fn what_would_be_misread_is_refused_with_its_cause() {
+fn a_value_that_would_be_misread_is_refused_with_its_cause() {
     for (text, cause) in [
         (r#"store.dir = "~/starling""#, "not expanded"),
         (r#"store.dir = "$HOME/starling""#, "not expanded"),

@@ -10,8 +10,8 @@ use std::{mem, sync::Arc, sync::PoisonError, time::Duration};
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{
-    PATIENCE, Visits, role,
-    view::{Board, Seen, Sight, Telling},
+    AdminUiClients, NODE_TIMEOUT, role,
+    view::{NamespaceSnapshot, PageEvent, PageState, Snapshot},
 };
 use crate::{
     api::{ClusterInfo as _, Keys},
@@ -25,69 +25,72 @@ use crate::{
 };
 
 /// How often the cluster is polled. The page shows a server as unhealthy after ten seconds without statistics.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The most pages that one node serves at once.
-const GUESTS_MAX: usize = 32;
+const PAGES_MAX: usize = 32;
 /// The most namespaces shown of those that exist through a pattern. Each costs one request to every node per poll.
 const MATCHED_NAMESPACES_MAX: usize = 100;
 
 /// Serves the Admin UI pages connected to this node. Never returns.
-pub(crate) async fn attend(context: &Arc<Context>, visits: &Visits, keys: &Arc<Keys>) {
+pub(crate) async fn serve_pages(context: &Arc<Context>, visits: &AdminUiClients, keys: &Arc<Keys>) {
     let (node, cluster) = (Node::new(context.clone()), Cluster::new(context.clone()));
-    let mut guests: Vec<(String, Board)> = Vec::new();
+    let mut pages: Vec<(String, PageState)> = Vec::new();
     loop {
-        if guests.is_empty() {
-            visits.look.notified().await;
+        if pages.is_empty() {
+            visits.refresh.notified().await;
         } else {
             // Poll after the interval, or earlier if a refresh was requested.
-            let _ = timeout(LOOK_EVERY, visits.look.notified()).await;
+            let _ = timeout(POLL_INTERVAL, visits.refresh.notified()).await;
         }
-        let newcomers = mem::take(&mut *visits.newcomers.lock().unwrap_or_else(PoisonError::into_inner));
-        guests.extend(newcomers.into_iter().map(|socket| (socket, Board::default())));
-        if guests.is_empty() {
+        let new_sockets = mem::take(&mut *visits.new_sockets.lock().unwrap_or_else(PoisonError::into_inner));
+        pages.extend(new_sockets.into_iter().map(|socket| (socket, PageState::default())));
+        if pages.is_empty() {
             continue;
         }
-        for (socket, _) in guests.drain(GUESTS_MAX.min(guests.len())..) {
-            tracing::warn!("Admin UI connection limit ({GUESTS_MAX}) reached; disconnecting the newest");
+        for (socket, _) in pages.drain(PAGES_MAX.min(pages.len())..) {
+            tracing::warn!("Admin UI connection limit ({PAGES_MAX}) reached; disconnecting the newest");
             // The call fails only if the socket has already disconnected.
             let _ = node.call(&socket, |socket| socket.disconnect());
         }
-        let sight = look(context, &node, &cluster).await;
-        for (socket, mut board) in mem::take(&mut guests) {
-            let telling = board.turn(&sight);
-            if tell(keys.clone(), &node, &socket, telling).await {
-                guests.push((socket, board));
+        let snapshot = take_snapshot(context, &node, &cluster).await;
+        for (socket, mut page) in mem::take(&mut pages) {
+            let events = page.update(&snapshot);
+            if send_events(keys.clone(), &node, &socket, events).await {
+                pages.push((socket, page));
             }
         }
     }
 }
 
-async fn look(context: &Context, node: &Node, cluster: &Cluster) -> Sight {
+async fn take_snapshot(context: &Context, node: &Node, cluster: &Cluster) -> Snapshot {
     // Send all requests before awaiting the first reply.
     let settings = context.settings().clone();
     let written = || settings.config.namespaces.iter().filter(|entry| !entry.is_pattern()).map(|entry| &entry.name);
     let matched = settings.policy.matched_namespaces(MATCHED_NAMESPACES_MAX);
     // A reload can give an occupied namespace an entry of its own.
     let names = written().chain(matched.iter().filter(|name| !written().any(|written| written == *name)));
-    let asked: Vec<_> = names.map(|name| (name, node.of(name).fetch_sockets(Listing::default(), PATIENCE))).collect();
+    let requests: Vec<_> =
+        names.map(|name| (name, node.of(name).fetch_sockets(Listing::default(), NODE_TIMEOUT))).collect();
     let members = cluster.cluster().await.members;
-    let mut namespaces = Vec::with_capacity(asked.len());
-    for (name, answer) in asked {
-        let seen = match answer.await {
-            Ok(listed) => Seen { name: name.clone(), whole: listed.unheard.is_empty(), sockets: listed.sockets },
+    let mut namespaces = Vec::with_capacity(requests.len());
+    for (name, reply) in requests {
+        let seen = match reply.await {
+            Ok(listed) => {
+                NamespaceSnapshot { name: name.clone(), complete: listed.unheard.is_empty(), sockets: listed.sockets }
+            }
             Err(why) => {
                 tracing::debug!(%why, namespace = name, "could not list the sockets of a namespace for the Admin UI");
-                Seen { name: name.clone(), whole: false, sockets: Vec::new() }
+                NamespaceSnapshot { name: name.clone(), complete: false, sockets: Vec::new() }
             }
         };
         namespaces.push(seen);
     }
-    Sight { now_ms: clock::wall_ms(), members, namespaces }
+    Snapshot { now_ms: clock::wall_ms(), members, namespaces }
 }
 
 /// Sends events to one page. Returns whether the page is still connected and authorized.
-async fn tell(keys: Arc<Keys>, node: &Node, socket: &str, telling: Vec<Telling>) -> bool {
-    let (told, heard) = oneshot::channel();
+async fn send_events(keys: Arc<Keys>, node: &Node, socket: &str, events: Vec<PageEvent>) -> bool {
+    let (sent, confirmed) = oneshot::channel();
     let called = node.call(socket, move |socket| {
         if role(&keys, socket).is_none() {
             tracing::info!(
@@ -96,13 +99,13 @@ async fn tell(keys: Arc<Keys>, node: &Node, socket: &str, telling: Vec<Telling>)
             );
             return socket.disconnect();
         }
-        for Telling { event, args } in telling {
+        for PageEvent { event, args } in events {
             if let Err(error) = socket.emit(event, &Args::text(args)) {
                 tracing::error!(%error, event, "could not send an event to the Admin UI");
             }
         }
         // The receiver is dropped only when the node shuts down.
-        let _ = told.send(());
+        let _ = sent.send(());
     });
-    called.is_ok() && heard.await.is_ok()
+    called.is_ok() && confirmed.await.is_ok()
 }

@@ -12,147 +12,147 @@ use serde_json::{Value, json};
 use crate::{api::MemberReport, shard::handler::SocketInfo};
 
 /// The size limit of one update: half of a connection's default send queue (`limits.queue_bytes`).
-const TURN_BYTES_MAX: usize = 128 * 1024;
+const UPDATE_BYTES_MAX: usize = 128 * 1024;
 
 /// A snapshot of the cluster's nodes and sockets.
-pub(super) struct Sight {
+pub(super) struct Snapshot {
     /// The time of the snapshot in Unix milliseconds.
     pub(super) now_ms: u64,
     pub(super) members: Vec<MemberReport>,
-    pub(super) namespaces: Vec<Seen>,
+    pub(super) namespaces: Vec<NamespaceSnapshot>,
 }
 
 /// The sockets of one namespace in a snapshot.
-pub(super) struct Seen {
+pub(super) struct NamespaceSnapshot {
     pub(super) name: String,
     pub(super) sockets: Vec<SocketInfo>,
     /// Whether all nodes replied.
-    pub(super) whole: bool,
+    pub(super) complete: bool,
 }
 
 /// An event for the page, with its arguments as a JSON array.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Telling {
+pub(super) struct PageEvent {
     pub(super) event: &'static str,
     pub(super) args: String,
 }
 
 /// The state that has been sent to one page.
 #[derive(Default)]
-pub(super) struct Board {
+pub(super) struct PageState {
     begun: bool,
     /// The sockets that the page shows, by namespace and id.
-    known: BTreeMap<(String, String), Known>,
+    known: BTreeMap<(String, String), KnownSocket>,
 }
 
 /// The mutable properties of a socket, as last sent to the page.
-struct Known {
+struct KnownSocket {
     rooms: BTreeSet<String>,
     transport: Option<String>,
 }
 
 /// The events of one update.
 #[derive(Default)]
-struct Turn {
-    told: Vec<Telling>,
+struct Update {
+    events: Vec<PageEvent>,
     bytes: usize,
 }
 
-impl Turn {
-    fn tell(&mut self, event: &'static str, args: String) {
+impl Update {
+    fn push(&mut self, event: &'static str, args: String) {
         self.bytes += args.len();
-        self.told.push(Telling { event, args });
+        self.events.push(PageEvent { event, args });
     }
 
     fn is_full(&self) -> bool {
-        self.bytes >= TURN_BYTES_MAX
+        self.bytes >= UPDATE_BYTES_MAX
     }
 }
 
-impl Known {
-    fn of(socket: &SocketInfo) -> Known {
+impl KnownSocket {
+    fn of(socket: &SocketInfo) -> KnownSocket {
         let transport = socket.connection.as_ref().map(|connection| connection.transport.clone());
-        Known { rooms: socket.rooms.iter().cloned().collect(), transport }
+        KnownSocket { rooms: socket.rooms.iter().cloned().collect(), transport }
     }
 }
 
-impl Board {
+impl PageState {
     /// Returns the events that update the page to `snapshot`.
-    pub(super) fn turn(&mut self, sight: &Sight) -> Vec<Telling> {
-        let mut turn = Turn::default();
-        for member in &sight.members {
+    pub(super) fn update(&mut self, snapshot: &Snapshot) -> Vec<PageEvent> {
+        let mut update = Update::default();
+        for member in &snapshot.members {
             // Send no statistics for a node that did not reply, so that the page shows it as unhealthy.
             if let Some(connections) = member.connections {
-                turn.tell("server_stats", json!([stats(member, connections, sight.now_ms)]).to_string());
+                update.push("server_stats", json!([stats(member, connections, snapshot.now_ms)]).to_string());
             }
         }
         if !self.begun {
-            self.begin(sight, &mut turn);
+            self.begin(snapshot, &mut update);
         }
-        for seen in &sight.namespaces {
-            self.take_leave(seen, &mut turn);
+        for seen in &snapshot.namespaces {
+            self.diff_disconnected(seen, &mut update);
             for socket in &seen.sockets {
-                if turn.is_full() {
-                    return turn.told;
+                if update.is_full() {
+                    return update.events;
                 }
-                self.meet(&seen.name, socket, sight.now_ms, &mut turn);
+                self.diff_socket(&seen.name, socket, snapshot.now_ms, &mut update);
             }
         }
-        turn.told
+        update.events
     }
 
     /// Sends the initial socket list, which replaces what the page showed before it reconnected. The page opens the
     /// first namespace with a socket, so the list is resent until it has one.
-    fn begin(&mut self, sight: &Sight, turn: &mut Turn) {
+    fn begin(&mut self, snapshot: &Snapshot, update: &mut Update) {
         let (mut sockets, mut bytes) = (Vec::new(), 0);
-        let all = sight.namespaces.iter().flat_map(|seen| seen.sockets.iter().map(|socket| (&*seen.name, socket)));
+        let all = snapshot.namespaces.iter().flat_map(|seen| seen.sockets.iter().map(|socket| (&*seen.name, socket)));
         for (namespace, socket) in all {
-            if bytes >= TURN_BYTES_MAX {
+            if bytes >= UPDATE_BYTES_MAX {
                 break;
             }
-            let text = shown(namespace, socket, sight.now_ms).to_string();
+            let text = socket_json(namespace, socket, snapshot.now_ms).to_string();
             bytes += text.len();
             sockets.push(text);
-            self.known.insert((namespace.to_owned(), socket.id.clone()), Known::of(socket));
+            self.known.insert((namespace.to_owned(), socket.id.clone()), KnownSocket::of(socket));
         }
         self.begun = !sockets.is_empty();
-        turn.tell("all_sockets", format!("[[{}]]", sockets.join(",")));
+        update.push("all_sockets", format!("[[{}]]", sockets.join(",")));
     }
 
     /// Adds the events for sockets that have disconnected.
-    fn take_leave(&mut self, seen: &Seen, turn: &mut Turn) {
-        if !seen.whole {
+    fn diff_disconnected(&mut self, seen: &NamespaceSnapshot, update: &mut Update) {
+        if !seen.complete {
             return;
         }
         let there: BTreeSet<&str> = seen.sockets.iter().map(|socket| &*socket.id).collect();
         self.known.retain(|(namespace, id), known| {
-            if *namespace != seen.name || there.contains(&**id) || turn.is_full() {
+            if *namespace != seen.name || there.contains(&**id) || update.is_full() {
                 return true;
             }
             for room in &known.rooms {
-                turn.tell("room_left", json!([namespace, room, id]).to_string());
+                update.push("room_left", json!([namespace, room, id]).to_string());
             }
-            turn.tell("socket_disconnected", json!([namespace, id, "not listed any more"]).to_string());
+            update.push("socket_disconnected", json!([namespace, id, "not listed any more"]).to_string());
             false
         });
     }
 
     /// Adds the events for a new or changed socket.
-    fn meet(&mut self, namespace: &str, socket: &SocketInfo, now_ms: u64, turn: &mut Turn) {
-        let (id, now) = (&socket.id, Known::of(socket));
+    fn diff_socket(&mut self, namespace: &str, socket: &SocketInfo, now_ms: u64, turn: &mut Update) {
+        let (id, now) = (&socket.id, KnownSocket::of(socket));
         let Some(before) = self.known.get(&(namespace.to_owned(), id.clone())) else {
             self.known.insert((namespace.to_owned(), id.clone()), now);
-            return turn.tell("socket_connected", json!([shown(namespace, socket, now_ms)]).to_string());
+            return turn.push("socket_connected", json!([socket_json(namespace, socket, now_ms)]).to_string());
         };
         for room in now.rooms.difference(&before.rooms) {
-            turn.tell("room_joined", json!([namespace, room, id]).to_string());
+            turn.push("room_joined", json!([namespace, room, id]).to_string());
         }
         for room in before.rooms.difference(&now.rooms) {
-            turn.tell("room_left", json!([namespace, room, id]).to_string());
+            turn.push("room_left", json!([namespace, room, id]).to_string());
         }
         if now.transport != before.transport {
             let update = json!([{"nsp": namespace, "id": id, "transport": now.transport}]);
-            turn.tell("socket_updated", update.to_string());
+            turn.push("socket_updated", update.to_string());
         }
         self.known.insert((namespace.to_owned(), id.clone()), now);
     }
@@ -167,7 +167,7 @@ fn stats(member: &MemberReport, clients: u64, now_ms: u64) -> Value {
 }
 
 /// Serializes a socket for the page. The handshake's headers and query are withheld.
-fn shown(namespace: &str, socket: &SocketInfo, now_ms: u64) -> Value {
+fn socket_json(namespace: &str, socket: &SocketInfo, now_ms: u64) -> Value {
     let SocketInfo { id, user, info, rooms, connection } = socket;
     let connection = connection.as_ref();
     let issued = connection.map(|connection| now_ms.saturating_sub(u64::from(connection.age_s) * 1_000));
@@ -204,33 +204,37 @@ mod tests {
         SocketInfo { id: id.to_owned(), user: None, info: None, rooms, connection: Some(connection) }
     }
 
-    fn sight(whole: bool, sockets: Vec<SocketInfo>) -> Sight {
-        Sight { now_ms: 9_000, members: Vec::new(), namespaces: vec![Seen { name: "/".to_owned(), sockets, whole }] }
+    fn snapshot(complete: bool, sockets: Vec<SocketInfo>) -> Snapshot {
+        Snapshot {
+            now_ms: 9_000,
+            members: Vec::new(),
+            namespaces: vec![NamespaceSnapshot { name: "/".to_owned(), sockets, complete }],
+        }
     }
 
     /// Runs one update and formats each event with its arguments.
-    fn told(board: &mut Board, sight: &Sight) -> Vec<String> {
-        board.turn(sight).into_iter().map(|Telling { event, args }| format!("{event} {args}")).collect()
+    fn update_text(page: &mut PageState, snapshot: &Snapshot) -> Vec<String> {
+        page.update(snapshot).into_iter().map(|PageEvent { event, args }| format!("{event} {args}")).collect()
     }
 
     #[test]
-    fn a_page_is_told_everything_once_and_then_what_changes() {
-        let mut board = Board::default();
-        assert_eq!(told(&mut board, &sight(true, vec![])), ["all_sockets [[]]"]);
-        let first = told(&mut board, &sight(true, vec![socket("a", &["red"], "polling")]));
+    fn a_page_gets_the_full_list_once_and_then_changes() {
+        let mut page = PageState::default();
+        assert_eq!(update_text(&mut page, &snapshot(true, vec![])), ["all_sockets [[]]"]);
+        let first = update_text(&mut page, &snapshot(true, vec![socket("a", &["red"], "polling")]));
         assert_eq!(first.len(), 1);
-        let shown: Value = serde_json::from_str(first[0].strip_prefix("all_sockets ").unwrap()).unwrap();
-        assert_eq!((&shown[0][0]["id"], &shown[0][0]["handshake"]["issued"]), (&json!("a"), &json!(4_000)));
-        assert!(told(&mut board, &sight(true, vec![socket("a", &["red"], "polling")])).is_empty());
+        let socket_json: Value = serde_json::from_str(first[0].strip_prefix("all_sockets ").unwrap()).unwrap();
+        assert_eq!((&socket_json[0][0]["id"], &socket_json[0][0]["handshake"]["issued"]), (&json!("a"), &json!(4_000)));
+        assert!(update_text(&mut page, &snapshot(true, vec![socket("a", &["red"], "polling")])).is_empty());
         assert_eq!(
-            told(&mut board, &sight(true, vec![socket("a", &["blue"], "websocket")])),
+            update_text(&mut page, &snapshot(true, vec![socket("a", &["blue"], "websocket")])),
             [
                 r#"room_joined ["/","blue","a"]"#,
                 r#"room_left ["/","red","a"]"#,
                 r#"socket_updated [{"id":"a","nsp":"/","transport":"websocket"}]"#
             ]
         );
-        let next = told(&mut board, &sight(true, vec![socket("b", &[], "polling")]));
+        let next = update_text(&mut page, &snapshot(true, vec![socket("b", &[], "polling")]));
         assert_eq!(
             next[..2],
             [r#"room_left ["/","blue","a"]"#, r#"socket_disconnected ["/","a","not listed any more"]"#]
@@ -239,23 +243,23 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_of_a_node_that_was_not_heard_stays() {
-        let mut board = Board::default();
-        let _ = board.turn(&sight(true, vec![socket("a", &[], "polling"), socket("b", &[], "polling")]));
-        assert!(told(&mut board, &sight(false, vec![socket("b", &[], "polling")])).is_empty());
-        assert_eq!(told(&mut board, &sight(true, vec![socket("b", &[], "polling")])).len(), 1);
+    fn a_socket_of_an_unreachable_node_stays_listed() {
+        let mut page = PageState::default();
+        let _ = page.update(&snapshot(true, vec![socket("a", &[], "polling"), socket("b", &[], "polling")]));
+        assert!(update_text(&mut page, &snapshot(false, vec![socket("b", &[], "polling")])).is_empty());
+        assert_eq!(update_text(&mut page, &snapshot(true, vec![socket("b", &[], "polling")])).len(), 1);
     }
 
     #[test]
-    fn many_sockets_are_told_of_in_several_turns_and_each_once() {
+    fn many_sockets_are_sent_over_several_updates_and_each_once() {
         let all: Vec<SocketInfo> = (0..1_000).map(|n| socket(&format!("{n:04}"), &["red"], "polling")).collect();
-        let (mut board, mut ids) = (Board::default(), 0);
+        let (mut page, mut ids) = (PageState::default(), 0);
         for turns in 1.. {
-            let told = board.turn(&sight(true, all.clone()));
-            let bytes: usize = told.iter().map(|telling| telling.args.len()).sum();
-            assert!(bytes < TURN_BYTES_MAX + 1_024, "{bytes} bytes");
-            ids += told.iter().map(|telling| telling.args.matches("\"id\"").count()).sum::<usize>();
-            if told.is_empty() {
+            let update_text = page.update(&snapshot(true, all.clone()));
+            let bytes: usize = update_text.iter().map(|event| event.args.len()).sum();
+            assert!(bytes < UPDATE_BYTES_MAX + 1_024, "{bytes} bytes");
+            ids += update_text.iter().map(|event| event.args.matches("\"id\"").count()).sum::<usize>();
+            if update_text.is_empty() {
                 assert!(turns > 2);
                 break;
             }

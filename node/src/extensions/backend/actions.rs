@@ -12,7 +12,7 @@ use protocol::socketio::Args;
 use tokio::sync::oneshot;
 
 use crate::{
-    shard::handler::{Ack, Broadcast, Code, Later, Refused, SayError, Socket},
+    shard::handler::{Ack, Broadcast, Code, Deferred, EmitError, Refused, Socket},
     util::{
         envelope::Name,
         log_limit::{excerpt, warn_limited},
@@ -45,11 +45,15 @@ pub(super) enum Action {
 }
 
 /// Starts the actions. If some have to wait, the result completes with `outcome` when all but a final disconnect are done.
-pub(super) fn run<T: 'static>(socket: &mut Socket<'_>, actions: VecDeque<Action>, outcome: T) -> Result<T, Later<T>> {
+pub(super) fn run<T: 'static>(
+    socket: &mut Socket<'_>,
+    actions: VecDeque<Action>,
+    outcome: T,
+) -> Result<T, Deferred<T>> {
     let (running, mut finished) = oneshot::channel();
     Sequence { actions, published: IndexSet::new(), flushed: false, _running: running }.resume(socket);
     match finished.try_recv() {
-        Err(oneshot::error::TryRecvError::Empty) => Err(Later::new(finished, move |_, _| outcome)),
+        Err(oneshot::error::TryRecvError::Empty) => Err(Deferred::new(finished, move |_, _| outcome)),
         Ok(()) | Err(oneshot::error::TryRecvError::Closed) => Ok(outcome),
     }
 }
@@ -152,10 +156,10 @@ fn join_failed(room: &str, why: &Refused) {
     }
 }
 
-fn failed(action: &str, name: &str, error: SayError) {
-    if error == SayError::Name {
+fn failed(action: &str, name: &str, error: EmitError) {
+    if error == EmitError::Name {
         log(action, name, &format_args!("{error} (limits.name_bytes)"));
-    } else if error != SayError::Gone {
+    } else if error != EmitError::Gone {
         log(action, name, &error);
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Breaker {
 
 /// Permission to make one call.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Leave {
+pub(super) struct CallPermit {
     round: u32,
 }
 
@@ -51,26 +51,26 @@ impl Breaker {
     }
 
     /// Returns a permit if a call is allowed now. The caller must report the call's outcome.
-    pub(super) fn ask(&mut self, now: Instant) -> Option<Leave> {
-        let leave = Leave { round: self.round };
+    pub(super) fn try_acquire(&mut self, now: Instant) -> Option<CallPermit> {
+        let permit = CallPermit { round: self.round };
         match self.state {
-            State::Closed => Some(leave),
+            State::Closed => Some(permit),
             State::Open { until } if until <= now => {
                 self.state = State::HalfOpen;
-                Some(leave)
+                Some(permit)
             }
             State::Open { .. } | State::HalfOpen => None,
         }
     }
 
     /// Records that the backend replied, with any content, and closes the breaker.
-    pub(super) fn handle_answer(&mut self) {
+    pub(super) fn handle_reply(&mut self) {
         *self = Breaker { round: self.round, ..Breaker::new() };
     }
 
     /// Records that a call found the backend unavailable.
-    pub(super) fn handle_failure(&mut self, leave: Leave, now: Instant) {
-        if leave.round != self.round {
+    pub(super) fn handle_failure(&mut self, permit: CallPermit, now: Instant) {
+        if permit.round != self.round {
             return;
         }
         self.failures += 1;
@@ -91,52 +91,52 @@ mod tests {
     use super::*;
 
     fn fail(breaker: &mut Breaker, now: Instant) {
-        let leave = breaker.ask(now).unwrap();
-        breaker.handle_failure(leave, now);
+        let permit = breaker.try_acquire(now).unwrap();
+        breaker.handle_failure(permit, now);
     }
 
     fn open(now: Instant) -> Breaker {
         let mut breaker = Breaker::new();
         (0..FAILURES_MAX).for_each(|_| fail(&mut breaker, now));
-        assert!(breaker.ask(now).is_none());
+        assert!(breaker.try_acquire(now).is_none());
         breaker
     }
 
     #[test]
-    fn it_stays_closed_while_some_are_answered() {
+    fn it_stays_closed_while_some_calls_succeed() {
         let now = crate::util::clock::now();
         let mut breaker = Breaker::new();
         for _ in 0..100 {
             (1..FAILURES_MAX).for_each(|_| fail(&mut breaker, now));
-            breaker.handle_answer();
+            breaker.handle_reply();
         }
         assert_eq!(breaker.state(), State::Closed);
     }
 
     #[test]
-    fn half_open_it_lets_one_ask_whose_answer_lets_in_all() {
+    fn half_open_allows_one_probe_whose_success_closes_it() {
         let now = crate::util::clock::now();
         let mut breaker = open(now);
         let later = now + FIRST_PAUSE;
-        assert!(breaker.ask(later).is_some() && breaker.ask(later).is_none());
-        breaker.handle_answer();
-        assert!(breaker.ask(later).is_some() && breaker.ask(later).is_some());
+        assert!(breaker.try_acquire(later).is_some() && breaker.try_acquire(later).is_none());
+        breaker.handle_reply();
+        assert!(breaker.try_acquire(later).is_some() && breaker.try_acquire(later).is_some());
     }
 
     #[test]
-    fn what_was_asked_before_it_opened_does_not_keep_it_open() {
+    fn calls_started_before_it_opened_do_not_keep_it_open() {
         let now = crate::util::clock::now();
         let mut breaker = Breaker::new();
-        let old: Vec<Leave> = (0..100).filter_map(|_| breaker.ask(now)).collect();
+        let old: Vec<CallPermit> = (0..100).filter_map(|_| breaker.try_acquire(now)).collect();
         let later = now + FIRST_PAUSE;
-        old[..10].iter().for_each(|leave| breaker.handle_failure(*leave, now));
-        assert!(breaker.ask(later).is_some());
-        old[10..].iter().for_each(|leave| breaker.handle_failure(*leave, later));
+        old[..10].iter().for_each(|permit| breaker.handle_failure(*permit, now));
+        assert!(breaker.try_acquire(later).is_some());
+        old[10..].iter().for_each(|permit| breaker.handle_failure(*permit, later));
         assert_eq!(breaker.state(), State::HalfOpen);
     }
 
     #[test]
-    fn each_vain_question_makes_the_pause_longer_up_to_its_bound() {
+    fn each_failed_probe_doubles_the_pause_up_to_its_bound() {
         let mut now = crate::util::clock::now();
         let mut breaker = open(now);
         let mut pauses = Vec::new();

@@ -17,24 +17,24 @@ use crate::{
     metrics::Metrics,
     util::{
         clock, file_watch,
-        http_client::{Answer, Client, HttpError},
+        http_client::{Client, HttpError, HttpResponse},
         runtime,
     },
 };
 
 /// The signing secret and the runtime that hook calls and webhooks share.
-pub(super) struct Courier {
+pub(super) struct BackendClient {
     secret: Secret,
     pub(super) node: String,
     generation: u64,
     /// The number of ids generated so far.
-    named: AtomicU64,
+    id_counter: AtomicU64,
     runtime: Handle,
     tasks: TaskTracker,
     pub(super) metrics: Arc<Metrics>,
 }
 
-impl Courier {
+impl BackendClient {
     /// Starts the backend thread. `None` if no secret is configured, in which case there is no backend.
     ///
     /// # Errors
@@ -43,23 +43,23 @@ impl Courier {
         config: &Config,
         generation: u64,
         metrics: &Arc<Metrics>,
-    ) -> Result<Option<Arc<Courier>>, String> {
+    ) -> Result<Option<Arc<BackendClient>>, String> {
         let Some(file) = &config.backend.secret_file else { return Ok(None) };
         let runtime = runtime::single_threaded();
         let runtime = runtime.map_err(|error| error.to_string())?;
-        let courier = Arc::new(Courier {
+        let sender = Arc::new(BackendClient {
             secret: Secret::read(file.clone())?,
             node: config.cluster.node.clone(),
             generation,
-            named: AtomicU64::new(0),
+            id_counter: AtomicU64::new(0),
             runtime: runtime.handle().clone(),
             tasks: TaskTracker::new(),
             metrics: metrics.clone(),
         });
-        let watcher = courier.clone();
+        let watcher = sender.clone();
         let thread = std::thread::Builder::new().name("backend".to_owned());
         thread.spawn(move || runtime.block_on(watcher.watch_secret())).map_err(|error| error.to_string())?;
-        Ok(Some(courier))
+        Ok(Some(sender))
     }
 
     /// Runs a task on the backend thread. The task continues even if its handle is dropped.
@@ -68,19 +68,19 @@ impl Courier {
     }
 
     /// Generates a cluster-wide unique id, by which the backend can detect duplicates.
-    pub(super) fn name(&self) -> String {
-        format!("{}-{}-{}", self.node, self.generation, self.named.fetch_add(1, Ordering::Relaxed))
+    pub(super) fn next_id(&self) -> String {
+        format!("{}-{}-{}", self.node, self.generation, self.id_counter.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Signs a body and posts it.
-    pub(super) async fn post(&self, to: &Client, body: String) -> Result<Answer, HttpError> {
-        let proof = self.secret.sign(clock::wall_ms() / 1_000, body.as_bytes());
-        to.post(proof, Bytes::from(body)).await
+    pub(super) async fn post(&self, to: &Client, body: String) -> Result<HttpResponse, HttpError> {
+        let signature = self.secret.sign(clock::wall_ms() / 1_000, body.as_bytes());
+        to.post(signature, Bytes::from(body)).await
     }
 
     /// Reloads the secret whenever its files change. Never returns.
     async fn watch_secret(&self) {
         let reloads = &self.metrics.backend_secret_reloads;
-        file_watch::watch("the secret of the backend", reloads, async || self.secret.look()).await;
+        file_watch::watch("the secret of the backend", reloads, async || self.secret.reload()).await;
     }
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::actions::{self, Action};
 use crate::{
-    shard::handler::{Ack, Admission, Code, Decision, Greeting, Handled, Identity, Refused, Socket},
+    shard::handler::{Ack, Admission, Code, Decision, Handled, Identity, OnConnect, Refused, Socket},
     util::{
         clock,
         envelope::{self, Name},
@@ -24,7 +24,7 @@ use crate::{
 /// handled.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Answer {
+pub(crate) struct HookReply {
     /// The arguments of the client's acknowledgement.
     #[serde(deserialize_with = "args")]
     ack: Option<Args>,
@@ -62,15 +62,15 @@ struct Emit {
     args: Option<Args>,
 }
 
-impl Answer {
+impl HookReply {
     /// Parses the body of a 2xx response.
     ///
     /// Frameworks send no content as an empty body, `null` (FastAPI), `[]` (PHP) or the reason phrase (Express's `sendStatus`).
-    pub(super) fn parse(status: StatusCode, body: &[u8]) -> Result<Answer, serde_json::Error> {
+    pub(super) fn parse(status: StatusCode, body: &[u8]) -> Result<HookReply, serde_json::Error> {
         let body = body.strip_prefix(BOM).unwrap_or(body).trim_ascii();
         let is_reason = status.canonical_reason().is_some_and(|reason| reason.as_bytes() == body);
         if is_reason || matches!(body, b"" | b"null" | b"[]") {
-            Ok(Answer::default())
+            Ok(HookReply::default())
         } else if body.starts_with(b"{") {
             serde_json::from_slice(body)
         } else {
@@ -85,7 +85,7 @@ impl Answer {
 
     /// Applies the reply to a `connect` call. `so_far` is the identity from the token or the program; `anonymous`
     /// admits clients without a user.
-    pub(crate) fn admission(self, so_far: Identity, greeting: Greeting, anonymous: bool) -> Admission {
+    pub(crate) fn admission(self, so_far: Identity, on_connect: OnConnect, anonymous: bool) -> Admission {
         if let Some(why) = self.error {
             return Admission::Refuse(why);
         }
@@ -96,19 +96,19 @@ impl Answer {
         if identity.until.is_some_and(|until| until.saturating_mul(1_000) <= clock::wall_ms()) {
             return Admission::Refuse(Refused::new(Code::Unauthorized, "the session has ended"));
         }
-        let greeting = move |socket: &mut Socket<'_>| {
-            greeting(socket);
+        let on_connect = move |socket: &mut Socket<'_>| {
+            on_connect(socket);
             if let Err(running) = actions::run(socket, self.into_actions(None), Handled::Yes) {
                 socket.hold_events(running);
             }
         };
-        Admission::Welcome(identity, Box::new(greeting))
+        Admission::Welcome(identity, Box::new(on_connect))
     }
 
     /// Applies the reply to a `join` or `publish` call. The decision takes effect after the reply's actions.
     pub(crate) fn decision(self, socket: &mut Socket<'_>) -> Decision {
         if let Some(why) = &self.error {
-            self.dismiss(socket);
+            self.disconnect_if_requested(socket);
             return Decision::Refuse(why.clone());
         }
         let decision = if self.allow == Some(true) { Decision::Allow } else { Decision::Default };
@@ -117,7 +117,7 @@ impl Answer {
     }
 
     /// Applies the reply to an event. `default` builds the acknowledgement if the reply has none.
-    pub(crate) fn answer(
+    pub(crate) fn apply_to_event(
         self,
         socket: &mut Socket<'_>,
         ack: Option<Ack>,
@@ -125,7 +125,7 @@ impl Answer {
     ) -> Handled {
         if let Some(why) = &self.error {
             socket.refuse(ack, why);
-            self.dismiss(socket);
+            self.disconnect_if_requested(socket);
             return Handled::Yes;
         }
         self.set_identity(socket);
@@ -164,7 +164,7 @@ impl Answer {
         leave.chain(join).chain(emit).chain(ack).chain(disconnect).collect()
     }
 
-    fn dismiss(&self, socket: &mut Socket<'_>) {
+    fn disconnect_if_requested(&self, socket: &mut Socket<'_>) {
         if self.disconnect == Some(true) {
             actions::disconnect(socket);
         }
@@ -229,8 +229,8 @@ fn refusal<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Refused>, D::Err
 mod tests {
     use super::*;
 
-    fn parse(body: &str) -> Result<Answer, serde_json::Error> {
-        Answer::parse(StatusCode::CREATED, body.as_bytes())
+    fn parse(body: &str) -> Result<HookReply, serde_json::Error> {
+        HookReply::parse(StatusCode::CREATED, body.as_bytes())
     }
 
     #[test]
@@ -238,7 +238,7 @@ mod tests {
         let nulls = r#"{"ack":null,"emit":null,"join":null,"leave":null,"user":null,"info":null,"expires_at":null,
             "data":null,"allow":null,"error":null,"disconnect":null}"#;
         for body in ["", " \r\n", "null", "[]", "{}", "\u{feff}{}", "Created", nulls] {
-            assert_eq!(format!("{:?}", parse(body).unwrap()), format!("{:?}", Answer::default()), "{body}");
+            assert_eq!(format!("{:?}", parse(body).unwrap()), format!("{:?}", HookReply::default()), "{body}");
         }
     }
 

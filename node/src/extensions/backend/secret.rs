@@ -44,7 +44,7 @@ impl Secret {
     ///
     /// # Errors
     /// As for [`Secret::read`]. The old secrets stay in use.
-    pub(super) fn look(&self) -> Result<bool, String> {
+    pub(super) fn reload(&self) -> Result<bool, String> {
         let found = read(&self.file)?;
         let new = **self.keys.load() != found;
         if new {
@@ -121,7 +121,7 @@ mod tests {
     /// The expected value comes from `printf '1700000000.{}' | openssl dgst -sha256 -hmac 'an old shared secret, 32
     /// bytes or longer'`.
     #[test]
-    fn a_signature_is_what_other_programs_make_of_the_same_secret() {
+    fn a_signature_matches_the_output_of_openssl() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("secret");
         fs::write(&file, OLD).unwrap();
@@ -139,12 +139,12 @@ mod tests {
         let old = signature(&secret.sign(1, b"{}")).to_owned();
         fs::write(dir.path().join("secret.previous"), OLD).unwrap();
         fs::write(&file, NEW).unwrap();
-        assert_eq!(secret.look(), Ok(true));
-        assert_eq!(secret.look(), Ok(false));
+        assert_eq!(secret.reload(), Ok(true));
+        assert_eq!(secret.reload(), Ok(false));
         let both = signature(&secret.sign(1, b"{}")).to_owned();
         assert!(both.starts_with("v1=") && both.ends_with(&format!(",{old}")), "{both}");
         fs::write(&file, "short").unwrap();
-        assert!(secret.look().unwrap_err().contains("holds 5 bytes"));
+        assert!(secret.reload().unwrap_err().contains("holds 5 bytes"));
         assert_eq!(signature(&secret.sign(1, b"{}")), both, "the old secrets stay in use");
     }
 }

@@ -29,126 +29,126 @@ use crate::state::NodeState;
 /// The `kind` that identifies backup updates in mesh requests.
 pub(crate) const KIND: &str = "will";
 /// How often the backup node is reselected and sent an update, even an empty one.
-const ROUND: Duration = Duration::from_secs(1);
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before retrying an update that got no reply.
 const RETRY: Duration = Duration::from_millis(100);
 /// How long the backup node has to reply, and how long webhooks wait for it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most changes in one update, about 32 KiB.
-const PART: usize = 256;
+const UPDATE_CHANGES_MAX: usize = 256;
 
 /// This node's socket list and the state of its replication to the backup node.
-pub(crate) struct Will {
-    kept: Mutex<Kept>,
+pub(crate) struct SocketBackup {
+    state: Mutex<BackupState>,
     changed: Notify,
     /// The number of changes that the backup node has acknowledged.
-    known: watch::Sender<u64>,
+    acked: watch::Sender<u64>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct BackupState {
     sockets: HashMap<ByteString, Entry>,
     /// The sockets whose changes have not been sent to the backup node yet.
     changes: BTreeSet<ByteString>,
     /// The total number of changes so far.
-    noted: u64,
+    change_count: u64,
 }
 
 struct Entry {
     namespace: ByteString,
     user: Option<ByteString>,
     /// A reference count: a client can recover its socket id before the earlier disconnect has been delivered.
-    lives: u32,
+    references: u32,
 }
 
 /// One update sent to the backup node.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Part {
+pub(super) struct BackupUpdate {
     /// The generation of the sending node.
     pub(super) generation: u64,
     /// Whether this update starts a full list, which replaces all earlier updates.
     pub(super) first: bool,
-    pub(super) here: Vec<Left>,
+    pub(super) here: Vec<SocketRecord>,
     pub(super) gone: Vec<String>,
 }
 
 /// The details of a socket that its disconnect webhook needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Left {
+pub(super) struct SocketRecord {
     pub(super) id: String,
     pub(super) namespace: String,
     pub(super) user: Option<String>,
 }
 
-impl Will {
-    pub(super) fn new() -> Will {
-        Will { kept: Mutex::default(), changed: Notify::new(), known: watch::Sender::new(0) }
+impl SocketBackup {
+    pub(super) fn new() -> SocketBackup {
+        SocketBackup { state: Mutex::default(), changed: Notify::new(), acked: watch::Sender::new(0) }
     }
 
     /// Adds a socket whose connect is about to be reported.
     pub(super) fn add(&self, id: &ByteString, namespace: &ByteString, user: Option<&str>) {
-        if self.is_idle() {
+        if self.is_disabled() {
             return;
         }
-        let mut kept = self.kept();
-        let entry = Entry { namespace: namespace.clone(), user: user.map(ByteString::from), lives: 0 };
-        kept.sockets.entry(id.clone()).or_insert(entry).lives += 1;
-        kept.changes.insert(id.clone());
-        kept.noted += 1;
-        drop(kept);
+        let mut state = self.state();
+        let entry = Entry { namespace: namespace.clone(), user: user.map(ByteString::from), references: 0 };
+        state.sockets.entry(id.clone()).or_insert(entry).references += 1;
+        state.changes.insert(id.clone());
+        state.change_count += 1;
+        drop(state);
         self.changed.notify_one();
     }
 
     /// Removes sockets whose disconnect events were delivered or dropped.
-    pub(super) fn strike<'a>(&self, gone: impl Iterator<Item = &'a ByteString>) {
-        let mut kept = self.kept();
-        let before = kept.noted;
+    pub(super) fn remove<'a>(&self, gone: impl Iterator<Item = &'a ByteString>) {
+        let mut state = self.state();
+        let before = state.change_count;
         for id in gone {
-            let Some(entry) = kept.sockets.get_mut(id) else { continue };
-            entry.lives -= 1;
-            if entry.lives == 0 {
-                kept.sockets.remove(id);
-                kept.changes.insert(id.clone());
-                kept.noted += 1;
+            let Some(entry) = state.sockets.get_mut(id) else { continue };
+            entry.references -= 1;
+            if entry.references == 0 {
+                state.sockets.remove(id);
+                state.changes.insert(id.clone());
+                state.change_count += 1;
             }
         }
-        if kept.noted > before {
+        if state.change_count > before {
             self.changed.notify_one();
         }
     }
 
     /// Waits until the backup node has acknowledged all changes so far, for at most `BACKUP_TIMEOUT`.
-    pub(super) async fn settled(&self) {
-        let noted = self.kept().noted;
-        let mut known = self.known.subscribe();
-        let _ = timeout(PATIENCE, known.wait_for(|known| *known >= noted)).await;
+    pub(super) async fn wait_replicated(&self) {
+        let change_count = self.state().change_count;
+        let mut acked = self.acked.subscribe();
+        let _ = timeout(BACKUP_TIMEOUT, acked.wait_for(|acked| *acked >= change_count)).await;
     }
 
     /// Whether backups are disabled because this node has no mesh.
-    fn is_idle(&self) -> bool {
-        *self.known.borrow() == u64::MAX
+    fn is_disabled(&self) -> bool {
+        *self.acked.borrow() == u64::MAX
     }
 
     /// Marks all changes as acknowledged while there is no backup node. The next backup node receives the full list.
-    fn know_nobody(&self) {
-        let mut kept = self.kept();
-        kept.changes.clear();
-        self.known.send_replace(kept.noted);
+    fn skip_pending(&self) {
+        let mut state = self.state();
+        state.changes.clear();
+        self.acked.send_replace(state.change_count);
     }
 
-    fn begin_again(&self) {
-        let mut kept = self.kept();
-        kept.changes = kept.sockets.keys().cloned().collect();
+    fn resend_all(&self) {
+        let mut state = self.state();
+        state.changes = state.sockets.keys().cloned().collect();
     }
 
     /// Takes the next batch of changes. If no more remain, also returns the total number of changes.
-    fn next_part(&self, generation: u64, first: bool) -> (Part, Option<u64>) {
-        let mut kept = self.kept();
-        let mut part = Part { generation, first, ..Part::default() };
-        for _ in 0..PART {
-            let Some(id) = kept.changes.pop_first() else { break };
-            match kept.sockets.get(&id) {
-                Some(Entry { namespace, user, .. }) => part.here.push(Left {
+    fn next_update(&self, generation: u64, first: bool) -> (BackupUpdate, Option<u64>) {
+        let mut state = self.state();
+        let mut part = BackupUpdate { generation, first, ..BackupUpdate::default() };
+        for _ in 0..UPDATE_CHANGES_MAX {
+            let Some(id) = state.changes.pop_first() else { break };
+            match state.sockets.get(&id) {
+                Some(Entry { namespace, user, .. }) => part.here.push(SocketRecord {
                     id: id.to_string(),
                     namespace: namespace.to_string(),
                     user: user.as_ref().map(ToString::to_string),
@@ -156,63 +156,63 @@ impl Will {
                 None => part.gone.push(id.to_string()),
             }
         }
-        let last = kept.changes.is_empty().then_some(kept.noted);
+        let last = state.changes.is_empty().then_some(state.change_count);
         (part, last)
     }
 
     /// Sends all pending changes to the backup node. Returns `false` if it did not reply.
-    async fn tell(&self, mesh: &Mesh, heir: NodeId, generation: u64, mut first: bool) -> bool {
+    async fn send_changes(&self, mesh: &Mesh, backup_node: NodeId, generation: u64, mut first: bool) -> bool {
         loop {
-            let (part, last) = self.next_part(generation, first);
+            let (part, last) = self.next_update(generation, first);
             // Serializing cannot fail, because all map keys are strings.
-            let said = serde_json::to_vec(&part).unwrap_or_default();
-            let body = Request::Facts { kind: KIND, said: &said }.encode();
-            if mesh.request(heir, body, PATIENCE).await.is_err() {
+            let json = serde_json::to_vec(&part).unwrap_or_default();
+            let body = Request::Facts { kind: KIND, said: &json }.encode();
+            if mesh.request(backup_node, body, BACKUP_TIMEOUT).await.is_err() {
                 return false;
             }
             first = false;
-            if let Some(noted) = last {
-                self.known.send_replace(noted);
+            if let Some(change_count) = last {
+                self.acked.send_replace(change_count);
                 return true;
             }
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, BackupState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Keeps the backup node up to date. Never returns.
-pub(crate) async fn follow(context: &NodeState, webhooks: Option<&Webhooks>) {
+pub(crate) async fn replicate(context: &NodeState, webhooks: Option<&Webhooks>) {
     let Some(webhooks) = webhooks else { return std::future::pending().await };
-    let will = webhooks.will();
+    let backup = webhooks.backup();
     let Some(mesh) = &context.mesh else {
-        will.known.send_replace(u64::MAX);
+        backup.acked.send_replace(u64::MAX);
         return std::future::pending().await;
     };
     // The backup node that acknowledged the last update.
-    let mut told = None;
+    let mut synced = None;
     loop {
-        let heir = heir(&mesh.view(), context.node);
-        let knows = match heir {
+        let heir = backup_node(&mesh.view(), context.node);
+        let in_sync = match heir {
             Some((node, _)) => {
-                let first = heir != told;
+                let first = heir != synced;
                 if first {
-                    will.begin_again();
+                    backup.resend_all();
                 }
-                will.tell(mesh, node, context.generation, first).await
+                backup.send_changes(mesh, node, context.generation, first).await
             }
             None => {
-                will.know_nobody();
+                backup.skip_pending();
                 true
             }
         };
-        told = heir.filter(|_| knows);
-        if knows {
+        synced = heir.filter(|_| in_sync);
+        if in_sync {
             tokio::select! {
-                () = will.changed.notified() => {}
-                () = sleep(ROUND) => {}
+                () = backup.changed.notified() => {}
+                () = sleep(SYNC_INTERVAL) => {}
             }
         } else {
             sleep(RETRY).await;
@@ -221,7 +221,7 @@ pub(crate) async fn follow(context: &NodeState, webhooks: Option<&Webhooks>) {
 }
 
 /// The id and generation of the next live member after this node, wrapping around.
-fn heir(view: &View, me: NodeId) -> Option<(NodeId, u64)> {
+fn backup_node(view: &View, me: NodeId) -> Option<(NodeId, u64)> {
     let alive = view.members.iter().filter(|member| member.node != me && member.state == MemberState::Alive);
     let next = alive.min_by_key(|member| (member.node < me, member.node));
     next.map(|member| (member.node, member.generation))
@@ -231,37 +231,37 @@ fn heir(view: &View, me: NodeId) -> Option<(NodeId, u64)> {
 mod tests {
     use super::*;
 
-    fn part(will: &Will) -> (Vec<String>, Vec<String>, Option<u64>) {
-        let (Part { here, gone, .. }, last) = will.next_part(1, false);
-        (here.into_iter().map(|left| left.id).collect(), gone, last)
+    fn part(backup: &SocketBackup) -> (Vec<String>, Vec<String>, Option<u64>) {
+        let (BackupUpdate { here, gone, .. }, last) = backup.next_update(1, false);
+        (here.into_iter().map(|record| record.id).collect(), gone, last)
     }
 
     #[test]
-    fn the_heir_hears_of_each_socket_until_the_application_knows_that_it_went() {
-        let (will, [a, b]) = (Will::new(), ["a", "b"].map(ByteString::from_static));
+    fn a_socket_is_backed_up_until_its_disconnect_is_delivered() {
+        let (backup, [a, b]) = (SocketBackup::new(), ["a", "b"].map(ByteString::from_static));
         let root = ByteString::from_static("/");
-        will.add(&a, &root, None);
-        will.add(&b, &root, Some("ann"));
-        assert_eq!(part(&will), (vec!["a".to_owned(), "b".to_owned()], vec![], Some(2)));
+        backup.add(&a, &root, None);
+        backup.add(&b, &root, Some("ann"));
+        assert_eq!(part(&backup), (vec!["a".to_owned(), "b".to_owned()], vec![], Some(2)));
         // The client recovers the same socket id before the earlier disconnect is delivered.
-        will.add(&a, &root, None);
-        will.strike([&a].into_iter());
-        assert_eq!(part(&will), (vec!["a".to_owned()], vec![], Some(3)));
-        will.strike([&a, &b, &a].into_iter());
-        assert_eq!(part(&will), (vec![], vec!["a".to_owned(), "b".to_owned()], Some(5)));
-        assert!(will.kept().sockets.is_empty());
+        backup.add(&a, &root, None);
+        backup.remove([&a].into_iter());
+        assert_eq!(part(&backup), (vec!["a".to_owned()], vec![], Some(3)));
+        backup.remove([&a, &b, &a].into_iter());
+        assert_eq!(part(&backup), (vec![], vec!["a".to_owned(), "b".to_owned()], Some(5)));
+        assert!(backup.state().sockets.is_empty());
     }
 
     #[test]
-    fn another_heir_is_told_everything_in_parts() {
-        let (will, root) = (Will::new(), ByteString::from_static("/"));
-        for n in 0..PART + 1 {
-            will.add(&n.to_string().into(), &root, None);
+    fn a_new_backup_node_gets_the_full_list_in_batches() {
+        let (backup, root) = (SocketBackup::new(), ByteString::from_static("/"));
+        for n in 0..UPDATE_CHANGES_MAX + 1 {
+            backup.add(&n.to_string().into(), &root, None);
         }
-        while will.next_part(1, false).1.is_none() {}
-        will.begin_again();
-        let (first, last) = will.next_part(1, true);
-        assert_eq!((first.here.len(), last), (PART, None));
-        assert_eq!(will.next_part(1, false).0.here.len(), 1);
+        while backup.next_update(1, false).1.is_none() {}
+        backup.resend_all();
+        let (first, last) = backup.next_update(1, true);
+        assert_eq!((first.here.len(), last), (UPDATE_CHANGES_MAX, None));
+        assert_eq!(backup.next_update(1, false).0.here.len(), 1);
     }
 }

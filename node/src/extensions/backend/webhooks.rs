@@ -26,9 +26,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Courier, backup_node::Wills, budget::Budget, socket_backup::Will};
+use super::{BackendClient, backup_node::PeerBackups, budget::Budget, socket_backup::SocketBackup};
 use crate::{
-    config::{Config, Words},
+    config::{Config, EnumSet},
     metrics::{Webhook, WebhookResult},
     shard::export::{Call, Event, WebhookSink},
     util::{
@@ -40,17 +40,17 @@ use crate::{
 use delivery::Delivery;
 
 /// How long the backend has to respond to a webhook request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of a webhook response. The body is ignored.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// The queue of a node's webhook events.
 pub(crate) struct Webhooks {
-    wanted: Words<Webhook>,
-    courier: Arc<Courier>,
+    wanted: EnumSet<Webhook>,
+    sender: Arc<BackendClient>,
     queue: mpsc::UnboundedSender<Event>,
-    will: Will,
-    pub(super) wills: Wills,
+    backup: SocketBackup,
+    pub(super) peer_backups: PeerBackups,
     /// The bytes of the events that are not yet delivered.
     budget: Budget,
     /// Dropped events that no accepted request has reported yet.
@@ -58,29 +58,29 @@ pub(crate) struct Webhooks {
 }
 
 impl Webhooks {
-    pub(super) fn start(config: &Config, courier: &Arc<Courier>) -> Result<Option<Arc<Webhooks>>, String> {
+    pub(super) fn start(config: &Config, sender: &Arc<BackendClient>) -> Result<Option<Arc<Webhooks>>, String> {
         let (backend, webhooks) = (&config.backend, &config.backend.webhooks);
         let Some(url) = &webhooks.url else { return Ok(None) };
-        let limits = Limits { timeout: PATIENCE, answer_bytes: ANSWER_BYTES_MAX, concurrency: 1 };
+        let limits = Limits { timeout: REQUEST_TIMEOUT, response_bytes: RESPONSE_BYTES_MAX, concurrency: 1 };
         let client =
             Client::new(url, backend.ca_file.as_deref(), limits).map_err(|why| format!("backend.ca_file: {why}"))?;
         let (queue, events) = mpsc::unbounded_channel();
         let webhooks = Arc::new(Webhooks {
             wanted: webhooks.events.clone(),
-            courier: courier.clone(),
+            sender: sender.clone(),
             queue,
-            will: Will::new(),
-            wills: Wills::default(),
+            backup: SocketBackup::new(),
+            peer_backups: PeerBackups::default(),
             budget: Budget::default(),
             lost: AtomicU64::new(0),
         });
         let deliverer = webhooks.clone();
-        courier.spawn(async move { Delivery::new(&deliverer, client).run(events).await });
+        sender.spawn(async move { Delivery::new(&deliverer, client).run(events).await });
         Ok(Some(webhooks))
     }
 
-    pub(super) fn will(&self) -> &Will {
-        &self.will
+    pub(super) fn backup(&self) -> &SocketBackup {
+        &self.backup
     }
 
     /// Queues events, dropping those that exceed the budget.
@@ -93,15 +93,15 @@ impl Webhooks {
             }
             warn_limited!("the webhook queue is full because backend.webhooks.url is not keeping up; dropping events");
             self.lost.fetch_add(1, Ordering::Relaxed);
-            self.courier.metrics.webhook_events.of(WebhookResult::Lost).inc();
-            self.will.strike(event.end_of.iter());
+            self.sender.metrics.webhook_events.of(WebhookResult::Lost).inc();
+            self.backup.remove(event.disconnect_of.iter());
         }
-        self.show_waiting();
+        self.update_gauge();
     }
 
     /// Waits until all queued events are delivered, for at most `time_limit`.
-    pub(crate) async fn finish(&self, patience: Duration) {
-        let until = Instant::now() + patience;
+    pub(crate) async fn finish(&self, time_limit: Duration) {
+        let until = Instant::now() + time_limit;
         while self.budget.used() > 0 && Instant::now() < until {
             sleep(Duration::from_millis(20)).await;
         }
@@ -112,22 +112,22 @@ impl Webhooks {
             );
         }
         // Update the backup node, so that it does not report the delivered disconnects again.
-        self.will.settled().await;
+        self.backup.wait_replicated().await;
     }
 
     /// Accounts for a queued event that was delivered or dropped.
     fn retire(&self, event: &Event, result: WebhookResult) {
-        if event.end_of.is_some() {
-            self.will.strike(event.end_of.iter());
+        if event.disconnect_of.is_some() {
+            self.backup.remove(event.disconnect_of.iter());
         }
-        self.courier.metrics.webhook_events.of(result).inc();
+        self.sender.metrics.webhook_events.of(result).inc();
         self.budget.release(event.call.weight());
-        self.show_waiting();
+        self.update_gauge();
     }
 
-    fn show_waiting(&self) {
+    fn update_gauge(&self) {
         let waiting = i64::try_from(self.budget.used()).unwrap_or(i64::MAX);
-        self.courier.metrics.webhook_waiting_bytes.set(waiting);
+        self.sender.metrics.webhook_waiting_bytes.set(waiting);
     }
 }
 
@@ -138,13 +138,13 @@ impl WebhookSink for Webhooks {
 
     fn expect_end(&self, socket: &ByteString, namespace: &ByteString, user: Option<&str>) {
         if self.wants(Webhook::Disconnected) {
-            self.will.add(socket, namespace, user);
+            self.backup.add(socket, namespace, user);
         }
     }
 
     fn event(&self, kind: Webhook, namespace: &str, id: Option<&str>) -> Call<Webhook> {
-        let id = id.map_or_else(|| self.courier.name(), str::to_owned);
-        let event = Call::new(kind, namespace).text("id", &id).text("node", &self.courier.node);
+        let id = id.map_or_else(|| self.sender.next_id(), str::to_owned);
+        let event = Call::new(kind, namespace).text("id", &id).text("node", &self.sender.node);
         event.json("time_ms", &clock::wall_ms().to_string())
     }
 

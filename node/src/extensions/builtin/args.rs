@@ -40,7 +40,7 @@ const ROOM: Field = Field::guarded(
 /// The arguments of `room:join`.
 pub(super) struct JoinArgs {
     pub(super) room: Name,
-    pub(super) history: Option<Past>,
+    pub(super) history: Option<HistoryOption>,
     pub(super) replay: Option<Replay>,
     pub(super) presence: bool,
     pub(super) positions: bool,
@@ -68,7 +68,7 @@ impl JoinArgs {
 
 /// The `history` option of `room:join`.
 #[derive(Deserialize)]
-pub(super) struct Past {
+pub(super) struct HistoryOption {
     last: Option<u32>,
     since: Option<u64>,
     epoch: Option<String>,
@@ -193,17 +193,17 @@ pub(super) fn relayed(event: &Event<'_>) -> Result<Args, Refused> {
 }
 
 /// Applies the client's `history` option to a join.
-pub(super) fn with_past(join: Join<'_>, past: Option<Past>) -> Result<Join<'_>, Refused> {
-    let Some(past) = past else { return Ok(join) };
-    match past {
-        Past { last: Some(last), since: None, epoch: None, .. } => Ok(join.last(last)),
-        Past { last: None, since: Some(after), epoch: Some(epoch), .. } => Ok(join.since(after, &epoch)),
-        Past { since: Some(_), epoch: None, .. } => {
+pub(super) fn with_history(join: Join<'_>, option: Option<HistoryOption>) -> Result<Join<'_>, Refused> {
+    let Some(option) = option else { return Ok(join) };
+    match option {
+        HistoryOption { last: Some(last), since: None, epoch: None, .. } => Ok(join.last(last)),
+        HistoryOption { last: None, since: Some(after), epoch: Some(epoch), .. } => Ok(join.since(after, &epoch)),
+        HistoryOption { since: Some(_), epoch: None, .. } => {
             Err(Refused::bad_request("history.since: needs the epoch it belongs to"))
         }
-        Past { last: None, limit: Some(_), .. } => {
+        HistoryOption { last: None, limit: Some(_), .. } => {
             Err(Refused::bad_request("history: unknown field \"limit\": did you mean \"last\"?"))
         }
-        Past { .. } => Err(Refused::bad_request("history: either {last} or {since, epoch}")),
+        HistoryOption { .. } => Err(Refused::bad_request("history: either {last} or {since, epoch}")),
     }
 }

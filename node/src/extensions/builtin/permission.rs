@@ -7,38 +7,38 @@ use super::Builtin;
 use crate::{
     config::Class,
     policy::{Action, Denied, Subject, USER_ROOM},
-    shard::handler::{Code, Decision, Later, Refused, SayError, Socket},
+    shard::handler::{Code, Decision, Deferred, EmitError, Refused, Socket},
 };
 
 /// Why a built-in event was not executed.
-pub(super) enum Unmet {
+pub(super) enum NotExecuted {
     /// The event was refused.
     Refused(Refused),
     /// The application's decision is deferred.
-    Undecided(Later<Decision>),
+    Undecided(Deferred<Decision>),
 }
 
-impl Unmet {
+impl NotExecuted {
     /// Whether the application allows the action. `false` leaves the decision to the configuration.
-    fn of(decision: Decision) -> Result<bool, Unmet> {
+    fn of(decision: Decision) -> Result<bool, NotExecuted> {
         match decision {
             Decision::Allow => Ok(true),
             Decision::Default => Ok(false),
-            Decision::Refuse(why) => Err(Unmet::Refused(why)),
-            Decision::Later(later) => Err(Unmet::Undecided(later)),
+            Decision::Refuse(why) => Err(NotExecuted::Refused(why)),
+            Decision::Later(deferred) => Err(NotExecuted::Undecided(deferred)),
         }
     }
 }
 
-impl From<Refused> for Unmet {
-    fn from(why: Refused) -> Unmet {
-        Unmet::Refused(why)
+impl From<Refused> for NotExecuted {
+    fn from(why: Refused) -> NotExecuted {
+        NotExecuted::Refused(why)
     }
 }
 
-impl From<SayError> for Unmet {
-    fn from(error: SayError) -> Unmet {
-        Unmet::Refused(error.into())
+impl From<EmitError> for NotExecuted {
+    fn from(error: EmitError) -> NotExecuted {
+        NotExecuted::Refused(error.into())
     }
 }
 
@@ -71,8 +71,8 @@ impl Builtin {
         room: &str,
         history: bool,
         presence: bool,
-    ) -> Result<(), Unmet> {
-        if Unmet::of(decision)? {
+    ) -> Result<(), NotExecuted> {
+        if NotExecuted::of(decision)? {
             return Ok(());
         }
         self.may(socket, room, Action::Join)?;
@@ -88,8 +88,13 @@ impl Builtin {
     }
 
     /// Authorizes a publish, given the application's decision.
-    pub(super) fn may_publish(&self, socket: &Socket<'_>, decision: Decision, room: Option<&str>) -> Result<(), Unmet> {
-        if Unmet::of(decision)? {
+    pub(super) fn may_publish(
+        &self,
+        socket: &Socket<'_>,
+        decision: Decision,
+        room: Option<&str>,
+    ) -> Result<(), NotExecuted> {
+        if NotExecuted::of(decision)? {
             return Ok(());
         }
         match room {
@@ -101,14 +106,16 @@ impl Builtin {
     }
 
     /// Resolves `Decision::Default` for a join to allow or refuse, using the configuration.
-    pub(super) fn settled(&self, decision: Decision, socket: &Socket<'_>, room: &str) -> Decision {
+    pub(super) fn resolve_join_decision(&self, decision: Decision, socket: &Socket<'_>, room: &str) -> Decision {
         match decision {
             Decision::Default => {
                 self.may(socket, room, Action::Join).map_or_else(Decision::Refuse, |()| Decision::Allow)
             }
-            Decision::Later(later) => {
+            Decision::Later(deferred) => {
                 let (this, room) = (self.clone(), room.to_owned());
-                Decision::Later(later.map(move |socket, decision| this.settled(decision, socket, &room)))
+                Decision::Later(
+                    deferred.map(move |socket, decision| this.resolve_join_decision(decision, socket, &room)),
+                )
             }
             decided @ (Decision::Allow | Decision::Refuse(_)) => decided,
         }

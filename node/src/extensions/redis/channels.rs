@@ -8,18 +8,18 @@
 #[derive(Clone, Debug)]
 pub(crate) struct Channels {
     prefix: String,
-    words: String,
+    election: String,
 }
 
 impl Channels {
     /// Creates the names used by servers whose adapter option `key` is `prefix`.
     pub(crate) fn new(prefix: &str) -> Channels {
-        Channels { prefix: prefix.to_owned(), words: format!("{prefix}-starling#") }
+        Channels { prefix: prefix.to_owned(), election: format!("{prefix}-starling#") }
     }
 
     /// The channel of the bridge's leader election. Socket.IO servers do not subscribe to it.
-    pub(crate) fn words(&self) -> &str {
-        &self.words
+    pub(crate) fn election(&self) -> &str {
+        &self.election
     }
 
     /// The channel for broadcasts to a single room, or with `None` for all other broadcasts of a namespace.
@@ -56,7 +56,7 @@ impl Channels {
 
     /// A key that is never set. Writing to it shows whether Redis is a replica.
     pub(crate) fn probe(&self) -> String {
-        format!("{}probe", self.words)
+        format!("{}probe", self.election)
     }
 
     /// The key that records the id of a message sent to Redis, for deduplication.
@@ -65,7 +65,7 @@ impl Channels {
     }
 
     /// The namespace of a request channel. `None` for any other channel.
-    pub(crate) fn asked<'a>(&self, channel: &'a str) -> Option<&'a str> {
+    pub(crate) fn request_namespace<'a>(&self, channel: &'a str) -> Option<&'a str> {
         channel.strip_prefix(&self.prefix)?.strip_prefix("-request#")?.strip_suffix('#')
     }
 }
@@ -82,7 +82,7 @@ mod tests {
 
     /// The expected names are those of `@socket.io/redis-adapter` 8.3.0.
     #[test]
-    fn channels_are_called_as_the_adapter_calls_them() {
+    fn channel_names_match_the_adapter() {
         let channels = Channels::new("socket.io");
         assert_eq!(channels.broadcast("/", None), "socket.io#/#");
         assert_eq!(channels.broadcast("/chat", Some("red")), "socket.io#/chat#red#");
@@ -93,12 +93,12 @@ mod tests {
         }
         assert_eq!(channels.request("/chat"), "socket.io-request#/chat#");
         assert_eq!(channels.response("/"), "socket.io-response#/#");
-        assert_eq!(channels.asked("socket.io-request#/chat#"), Some("/chat"));
-        assert_eq!(channels.asked("socket.io#/chat#"), None);
+        assert_eq!(channels.request_namespace("socket.io-request#/chat#"), Some("/chat"));
+        assert_eq!(channels.request_namespace("socket.io#/chat#"), None);
     }
 
     #[test]
-    fn a_prefix_is_no_pattern() {
+    fn glob_characters_in_the_prefix_are_escaped() {
         assert_eq!(Channels::new("app[1]*").broadcasts(), r"app\[1\]\*#*");
     }
 }

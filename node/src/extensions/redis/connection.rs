@@ -27,10 +27,10 @@ use crate::{
 };
 
 /// How long Redis may stay unresponsive. It is pinged every second.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the final read before a timeout waits for a reply that may already have arrived.
-const SIGN_MAX: Duration = Duration::from_millis(100);
+const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(100);
 /// The size of one read.
 const READ_BYTES: usize = 16 * 1024;
 /// The bytes that Redis must accept within `IDLE_TIMEOUT`.
@@ -46,8 +46,8 @@ pub(crate) enum LinkError {
     #[error(transparent)]
     NotRedis(#[from] NotRedis),
     /// Redis did not respond in time.
-    #[error("no answer for {} s", SILENCE_MAX.as_secs())]
-    Silent,
+    #[error("no answer for {} s", IDLE_TIMEOUT.as_secs())]
+    TimedOut,
     /// Redis rejected a command that the bridge needs.
     #[error("Redis refuses: {0}")]
     Refused(String),
@@ -83,37 +83,37 @@ impl Link {
     /// # Errors
     /// Redis is unreachable or rejects the credentials.
     pub(crate) async fn open(settings: &Redis, url: &RedisUrl, name: &str, limit: usize) -> Result<Link, LinkError> {
-        let opened = timeout(SILENCE_MAX, async {
+        let opened = timeout(IDLE_TIMEOUT, async {
             let stream = connect(url, settings.ca_file.as_deref()).await?;
             let mut link = Link { stream, replies: Replies::new(limit), pinged: None };
-            link.sign_in(settings, url, name).await?;
+            link.authenticate(settings, url, name).await?;
             Ok(link)
         });
-        opened.await.unwrap_or(Err(LinkError::Silent))
+        opened.await.unwrap_or(Err(LinkError::TimedOut))
     }
 
-    async fn sign_in(&mut self, settings: &Redis, url: &RedisUrl, name: &str) -> Result<(), LinkError> {
+    async fn authenticate(&mut self, settings: &Redis, url: &RedisUrl, name: &str) -> Result<(), LinkError> {
         if let Some(file) = &settings.password_file {
             let password = read_password_file(file).map_err(LinkError::File)?;
-            let mut words: Vec<&[u8]> = vec![b"AUTH"];
-            words.extend(url.user.as_deref().map(str::as_bytes));
-            words.push(password.as_bytes());
-            self.ask(&words).await?;
+            let mut args: Vec<&[u8]> = vec![b"AUTH"];
+            args.extend(url.user.as_deref().map(str::as_bytes));
+            args.push(password.as_bytes());
+            self.request(&args).await?;
         }
         // The user's ACL may forbid `CLIENT SETNAME`. The connection then has no name.
-        match self.ask(&[b"CLIENT", b"SETNAME", name.replace(char::is_whitespace, "-").as_bytes()]).await {
+        match self.request(&[b"CLIENT", b"SETNAME", name.replace(char::is_whitespace, "-").as_bytes()]).await {
             Err(LinkError::Refused(_)) | Ok(()) => {}
             Err(error) => return Err(error),
         }
-        self.ask(&[b"PING"]).await
+        self.request(&[b"PING"]).await
     }
 
     /// Sends one command and waits for its reply, which is discarded unless it is an error.
-    pub(crate) async fn ask(&mut self, words: &[&[u8]]) -> Result<(), LinkError> {
+    pub(crate) async fn request(&mut self, args: &[&[u8]]) -> Result<(), LinkError> {
         let mut command = Vec::new();
-        put_command(&mut command, words);
-        self.say(&command).await?;
-        match timeout(SILENCE_MAX, self.next()).await.map_err(|_| LinkError::Silent)??.first() {
+        put_command(&mut command, args);
+        self.send(&command).await?;
+        match timeout(IDLE_TIMEOUT, self.next()).await.map_err(|_| LinkError::TimedOut)??.first() {
             Some(Part::Error(why)) => Err(LinkError::Refused(excerpt(&String::from_utf8_lossy(why)))),
             Some(_) | None => Ok(()),
         }
@@ -122,7 +122,7 @@ impl Link {
     /// Waits for the next reply. Cancel safe: partial input stays buffered.
     pub(crate) async fn next(&mut self) -> Result<Reply, LinkError> {
         loop {
-            if let Some(reply) = self.next_here()? {
+            if let Some(reply) = self.next_buffered()? {
                 return Ok(reply);
             }
             self.fill().await?;
@@ -135,7 +135,7 @@ impl Link {
     }
 
     /// Returns the next reply if it is already buffered.
-    pub(crate) fn next_here(&mut self) -> Result<Option<Reply>, LinkError> {
+    pub(crate) fn next_buffered(&mut self) -> Result<Option<Reply>, LinkError> {
         Ok(self.replies.poll()?)
     }
 
@@ -153,26 +153,26 @@ impl Link {
     }
 
     /// Sends encoded commands. Not cancel safe: after a cancellation the connection is unusable.
-    pub(crate) async fn say(&mut self, commands: &[u8]) -> Result<(), LinkError> {
+    pub(crate) async fn send(&mut self, commands: &[u8]) -> Result<(), LinkError> {
         for chunk in commands.chunks(WRITE_BYTES) {
-            timeout(SILENCE_MAX, self.stream.write_all(chunk)).await.map_err(|_| LinkError::Silent)??;
+            timeout(IDLE_TIMEOUT, self.stream.write_all(chunk)).await.map_err(|_| LinkError::TimedOut)??;
             if chunk.len() == WRITE_BYTES {
                 // Redis cannot reply in the middle of a large command, but it is evidently reading.
                 self.pinged = None;
             }
         }
-        Ok(timeout(SILENCE_MAX, self.stream.flush()).await.map_err(|_| LinkError::Silent)??)
+        Ok(timeout(IDLE_TIMEOUT, self.stream.flush()).await.map_err(|_| LinkError::TimedOut)??)
     }
 
     /// Sends a ping, or fails if earlier pings have gone unanswered for too long.
     pub(crate) async fn ping(&mut self) -> Result<(), LinkError> {
         // Time in which this node was too busy to ping does not count. The first ping follows up to a second of silence.
         let pinged = *self.pinged.get_or_insert_with(clock::now);
-        if clock::now().saturating_duration_since(pinged) + Duration::from_secs(1) > SILENCE_MAX {
+        if clock::now().saturating_duration_since(pinged) + Duration::from_secs(1) > IDLE_TIMEOUT {
             // The reply may be waiting unread, because this node paused reading.
-            timeout(SIGN_MAX, self.fill()).await.map_err(|_| LinkError::Silent)??;
+            timeout(FINAL_READ_TIMEOUT, self.fill()).await.map_err(|_| LinkError::TimedOut)??;
         }
-        self.say(b"*1\r\n$4\r\nPING\r\n").await
+        self.send(b"*1\r\n$4\r\nPING\r\n").await
     }
 }
 

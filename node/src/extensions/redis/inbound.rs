@@ -23,7 +23,7 @@ const OPEN_COPIES_MAX: usize = 1_024;
 /// The most bytes of unacknowledged publishes.
 const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The most bytes that have been read from Redis but not yet published.
-const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
+const BUFFERED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes that a message may have besides its event, mostly for the names of rooms.
 const ENVELOPE_BYTES_MAX: usize = 1024 * 1024;
 
@@ -31,8 +31,8 @@ const ENVELOPE_BYTES_MAX: usize = 1024 * 1024;
 pub(super) struct Inbound<'b> {
     pub(super) bridge: &'b Bridge,
     /// Buffered messages and requests with their channels, in order of arrival.
-    kept: VecDeque<(ByteString, Bytes)>,
-    kept_bytes: usize,
+    buffered: VecDeque<(ByteString, Bytes)>,
+    buffered_bytes: usize,
     /// Published but unacknowledged messages, in order of arrival.
     open: VecDeque<Open>,
     open_copies: usize,
@@ -47,32 +47,39 @@ struct Open {
 
 impl<'b> Inbound<'b> {
     pub(super) fn new(bridge: &'b Bridge) -> Inbound<'b> {
-        Inbound { bridge, kept: VecDeque::new(), kept_bytes: 0, open: VecDeque::new(), open_copies: 0, open_bytes: 0 }
+        Inbound {
+            bridge,
+            buffered: VecDeque::new(),
+            buffered_bytes: 0,
+            open: VecDeque::new(),
+            open_copies: 0,
+            open_bytes: 0,
+        }
     }
 
     /// Whether the bridge should stop reading from Redis, as backpressure.
     pub(super) fn is_full(&self) -> bool {
-        self.open_copies >= OPEN_COPIES_MAX || self.kept_bytes >= KEPT_BYTES_MAX
+        self.open_copies >= OPEN_COPIES_MAX || self.buffered_bytes >= BUFFERED_BYTES_MAX
     }
 
     /// Whether all messages so far are acknowledged.
     pub(super) fn is_idle(&self) -> bool {
-        self.kept.is_empty() && self.open.is_empty()
+        self.buffered.is_empty() && self.open.is_empty()
     }
 
     /// Buffers a message until `process_buffered`.
-    pub(super) fn keep(&mut self, channel: ByteString, payload: Bytes) {
-        self.kept_bytes += payload.len();
-        self.kept.push_back((channel, payload));
+    pub(super) fn buffer(&mut self, channel: ByteString, payload: Bytes) {
+        self.buffered_bytes += payload.len();
+        self.buffered.push_back((channel, payload));
     }
 
     /// Processes all buffered messages.
-    pub(super) async fn take_kept(&mut self) {
-        while let Some((channel, payload)) = self.kept.pop_front() {
-            self.kept_bytes -= payload.len();
-            match self.bridge.channels.asked(&channel) {
+    pub(super) async fn process_buffered(&mut self) {
+        while let Some((channel, payload)) = self.buffered.pop_front() {
+            self.buffered_bytes -= payload.len();
+            match self.bridge.channels.request_namespace(&channel) {
                 Some(namespace) => self.request(namespace, &payload, true).await,
-                None => self.take(&channel, &payload).await,
+                None => self.process(&channel, &payload).await,
             }
         }
     }
@@ -94,7 +101,7 @@ impl<'b> Inbound<'b> {
         }
     }
 
-    async fn take(&mut self, channel: &str, payload: &Bytes) {
+    async fn process(&mut self, channel: &str, payload: &Bytes) {
         let bridge = self.bridge;
         let plain = bridge.settings().channels.iter().find(|plain| plain.name == channel);
         let read = match plain {
@@ -107,7 +114,7 @@ impl<'b> Inbound<'b> {
             // A Redis user may be restricted to the channels of one namespace.
             Ok(broadcast) if plain.is_none() && !bridge.channels.is_of(channel, &broadcast.nsp) => {
                 warn_limited!(channel = %excerpt(channel), "dropping a message from Redis that is for another channel's namespace");
-                bridge.give_up(BridgeDrop::Forbidden, 1);
+                bridge.count_dropped(BridgeDrop::Forbidden, 1);
             }
             Ok(broadcast) if admits(bridge, &broadcast.nsp) => self.publish(&broadcast).await,
             Ok(_) => {}
@@ -122,7 +129,7 @@ impl<'b> Inbound<'b> {
         };
         let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
         let args = event.args();
-        for (speech, rooms) in recipients.parts(args.weight()) {
+        for (emitter, rooms) in recipients.parts(args.weight()) {
             let copies = rooms.len().max(1);
             let bytes = copies * args.weight();
             while !self.open.is_empty()
@@ -130,9 +137,9 @@ impl<'b> Inbound<'b> {
             {
                 self.settle().await;
             }
-            speech.ready(&self.bridge.context).await;
-            let speech = if broadcast.volatile { speech.volatile() } else { speech };
-            let outcome = speech.numeric_event(event.has_numeric_name()).publish(&name, &args);
+            emitter.ready(&self.bridge.context).await;
+            let emitter = if broadcast.volatile { emitter.volatile() } else { emitter };
+            let outcome = emitter.numeric_event(event.has_numeric_name()).publish(&name, &args);
             self.open.push_back(Open { outcome, copies, bytes });
             self.open_copies += copies;
             self.open_bytes += bytes;
@@ -150,7 +157,7 @@ pub(super) fn decoder_limits(bridge: &Bridge) -> DecoderLimits {
 pub(super) fn admits(bridge: &Bridge, namespace: &str) -> bool {
     let bridged = bridge.has(namespace);
     if !bridged {
-        bridge.give_up(BridgeDrop::Forbidden, 1);
+        bridge.count_dropped(BridgeDrop::Forbidden, 1);
         warn_limited!(
             namespace = %excerpt(namespace),
             "dropping a message from Redis for a namespace without a [[namespace]] or outside bridge.redis.namespaces"
@@ -164,7 +171,7 @@ pub(super) fn event_name<'a>(bridge: &Bridge, broadcast: &'a Broadcast) -> Optio
     // A decoded broadcast always has an event name.
     let name = broadcast.args.event_name().unwrap_or_default();
     let Err(why) = bridge.context.names.event(&name) else { return Some(name) };
-    bridge.give_up(BridgeDrop::Forbidden, 1);
+    bridge.count_dropped(BridgeDrop::Forbidden, 1);
     warn_limited!(%why, "dropping an event from Redis because of its name (socketio.builtin_prefix, limits.name_bytes)");
     None
 }
@@ -173,10 +180,10 @@ pub(super) fn event_name<'a>(bridge: &Bridge, broadcast: &'a Broadcast) -> Optio
 pub(super) fn drop_undecodable(bridge: &Bridge, channel: &str, error: &DecodeError) {
     let (channel, why) = (excerpt(channel), excerpt(error));
     if matches!(error, DecodeError::TooLarge { .. }) {
-        bridge.give_up(BridgeDrop::TooLarge, 1);
+        bridge.count_dropped(BridgeDrop::TooLarge, 1);
         warn_limited!(%channel, "dropping a message from Redis that exceeds socketio.max_payload");
     } else {
-        bridge.give_up(BridgeDrop::Malformed, 1);
+        bridge.count_dropped(BridgeDrop::Malformed, 1);
         warn_limited!(%channel, %why, "dropping a message from Redis that is malformed or exceeds limits.json_depth, limits.attachments or limits.name_bytes");
     }
 }

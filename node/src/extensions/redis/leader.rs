@@ -24,13 +24,13 @@ use std::{
 };
 
 /// How often the leader sends a heartbeat.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long followers wait for a heartbeat, and how long a new leader waits for its predecessor to finish.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A message that a node publishes on the election channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Word {
+pub(crate) enum ElectionMessage {
     /// The sender is the leader from this position on.
     Claims,
     /// The heartbeat: the sender is still the leader.
@@ -41,22 +41,23 @@ pub(crate) enum Word {
     Rests,
 }
 
-impl Word {
-    const ALL: [Word; 4] = [Word::Claims, Word::Leads, Word::Leaves, Word::Rests];
+impl ElectionMessage {
+    const ALL: [ElectionMessage; 4] =
+        [ElectionMessage::Claims, ElectionMessage::Leads, ElectionMessage::Leaves, ElectionMessage::Rests];
 
     /// The message's text on the election channel.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
-            Word::Claims => "claims",
-            Word::Leads => "leads",
-            Word::Leaves => "leaves",
-            Word::Rests => "rests",
+            ElectionMessage::Claims => "claims",
+            ElectionMessage::Leads => "leads",
+            ElectionMessage::Leaves => "leaves",
+            ElectionMessage::Rests => "rests",
         }
     }
 
     /// Parses the text of an election message.
-    pub(crate) fn read(text: &str) -> Option<Word> {
-        Word::ALL.into_iter().find(|word| word.as_str() == text)
+    pub(crate) fn parse(text: &str) -> Option<ElectionMessage> {
+        ElectionMessage::ALL.into_iter().find(|message| message.as_str() == text)
     }
 }
 
@@ -66,59 +67,66 @@ pub(crate) enum Output {
     /// Subscribe to messages, then call `handle_listening`.
     Listen,
     /// Unsubscribe from messages. Once those already received are acknowledged, publish `rests`.
-    Rest,
+    StepDown,
     /// Publish an election message.
-    Say(Word),
+    Publish(ElectionMessage),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Not connected to Redis.
-    Away,
+    Disconnected,
     /// Another node leads, or none does. This node claims if no heartbeat arrives by the given time.
-    Follows(Instant),
+    Follower(Instant),
     /// There is no leader, and this node is subscribing to messages in order to claim.
-    Prepares,
+    Subscribing,
     /// Subscribed and waiting to receive its own claim, which is repeated at the given time.
-    Claims(Instant),
+    Candidate(Instant),
     /// This node leads. The next heartbeat is due at the given time.
-    Leads(Instant),
+    Leader(Instant),
 }
 
 /// Another node, and the time until which it is assumed to be alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Other {
+struct Peer {
     name: String,
     until: Instant,
 }
 
 /// One node's state in the leader election.
 #[derive(Debug)]
-pub(crate) struct Lead {
+pub(crate) struct Election {
     /// This node's name in election messages.
     name: String,
     state: State,
     /// The other node that leads, or that led most recently.
-    last: Option<Other>,
+    last: Option<Peer>,
     /// The previous leader, while its messages, which precede this node's, are not all acknowledged.
-    awaited: Option<Other>,
+    awaited: Option<Peer>,
     leaving: bool,
     outputs: VecDeque<Output>,
 }
 
-impl Lead {
+impl Election {
     /// Creates the state of a disconnected node.
-    pub(crate) fn new(name: String) -> Lead {
-        Lead { name, state: State::Away, last: None, awaited: None, leaving: false, outputs: VecDeque::new() }
+    pub(crate) fn new(name: String) -> Election {
+        Election {
+            name,
+            state: State::Disconnected,
+            last: None,
+            awaited: None,
+            leaving: false,
+            outputs: VecDeque::new(),
+        }
     }
 
     /// Whether this node is the leader, and so publishes the messages that arrive now.
     pub(crate) fn leads(&self) -> bool {
-        matches!(self.state, State::Leads(_))
+        matches!(self.state, State::Leader(_))
     }
 
     /// Whether this node must buffer messages until the previous leader has finished.
-    pub(crate) fn awaits(&self) -> bool {
+    pub(crate) fn awaits_predecessor(&self) -> bool {
         self.awaited.is_some()
     }
 
@@ -135,9 +143,9 @@ impl Lead {
     /// When `handle_timeout` is due.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let due = match self.state {
-            State::Follows(until) => (!self.leaving).then_some(until),
-            State::Claims(at) | State::Leads(at) => Some(at),
-            State::Away | State::Prepares => None,
+            State::Follower(until) => (!self.leaving).then_some(until),
+            State::Candidate(at) | State::Leader(at) => Some(at),
+            State::Disconnected | State::Subscribing => None,
         };
         due.into_iter().chain(self.awaited.as_ref().map(|other| other.until)).min()
     }
@@ -145,19 +153,19 @@ impl Lead {
     /// Handles a new subscription to the election channel. A node that `led` when its connection broke claims
     /// immediately, because the other nodes probably lost theirs too.
     pub(crate) fn handle_connected(&mut self, led: bool, now: Instant) {
-        self.state = State::Follows(if led { now } else { now + PATIENCE });
+        self.state = State::Follower(if led { now } else { now + LEADER_TIMEOUT });
     }
 
     /// Handles the loss of the connection. Returns whether this node was the leader.
     pub(crate) fn handle_disconnected(&mut self) -> bool {
         (self.last, self.awaited) = (None, None);
         self.outputs.clear();
-        matches!(std::mem::replace(&mut self.state, State::Away), State::Leads(_))
+        matches!(std::mem::replace(&mut self.state, State::Disconnected), State::Leader(_))
     }
 
     /// Handles the confirmation that the message subscriptions are active.
     pub(crate) fn handle_listening(&mut self, now: Instant) {
-        if self.state == State::Prepares {
+        if self.state == State::Subscribing {
             self.claim(now);
         }
     }
@@ -166,56 +174,57 @@ impl Lead {
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.awaited.take_if(|other| other.until <= now);
         match self.state {
-            State::Follows(until) if until <= now && !self.leaving => self.prepare(),
-            State::Claims(at) if at <= now => self.claim(now),
-            State::Leads(at) if at <= now => self.beat(now),
-            State::Away | State::Follows(_) | State::Prepares | State::Claims(_) | State::Leads(_) => {}
+            State::Follower(until) if until <= now && !self.leaving => self.prepare(),
+            State::Candidate(at) if at <= now => self.claim(now),
+            State::Leader(at) if at <= now => self.heartbeat(now),
+            State::Disconnected | State::Follower(_) | State::Subscribing | State::Candidate(_) | State::Leader(_) => {}
         }
     }
 
     /// Handles an election message from a node of this cluster, which may be this node.
-    pub(crate) fn handle_word(&mut self, word: Word, by: &str, now: Instant) {
-        if by == self.name {
+    pub(crate) fn handle_message(&mut self, message: ElectionMessage, sender: &str, now: Instant) {
+        if sender == self.name {
             // Ignore a stale claim of this node: another node's claim has superseded it.
-            if let (Word::Claims, State::Claims(_)) = (word, self.state) {
+            if let (ElectionMessage::Claims, State::Candidate(_)) = (message, self.state) {
                 let last = self.last.take().filter(|other| other.until > now);
-                self.awaited = last.map(|other| Other { until: now + PATIENCE, ..other });
-                self.state = State::Leads(now);
+                self.awaited = last.map(|other| Peer { until: now + LEADER_TIMEOUT, ..other });
+                self.state = State::Leader(now);
                 self.handle_timeout(now);
             }
             return;
         }
-        self.note(word, by, now);
-        match (self.state, word) {
-            (State::Away, _) | (_, Word::Rests) => {}
+        self.track_leader(message, sender, now);
+        match (self.state, message) {
+            (State::Disconnected, _) | (_, ElectionMessage::Rests) => {}
             // This node's own claim is later in the order and will win.
-            (State::Claims(_), _) => {}
+            (State::Candidate(_), _) => {}
             // Either a partition left two leaders, or the other node has not read this node's claim yet. The node with
             // the lower name claims again.
-            (State::Leads(_), Word::Leads | Word::Leaves) => {
-                if self.name.as_str() < by && !self.leaving {
-                    self.outputs.push_back(Output::Say(Word::Claims));
+            (State::Leader(_), ElectionMessage::Leads | ElectionMessage::Leaves) => {
+                if self.name.as_str() < sender && !self.leaving {
+                    self.outputs.push_back(Output::Publish(ElectionMessage::Claims));
                 }
             }
-            (State::Follows(_), Word::Leaves) if !self.leaving => self.prepare(),
-            (State::Prepares, Word::Leaves) => {}
-            (State::Follows(_), _) => self.state = State::Follows(now + PATIENCE),
-            (State::Prepares | State::Leads(_), _) => {
-                self.state = State::Follows(now + PATIENCE);
-                self.outputs.push_back(Output::Rest);
+            (State::Follower(_), ElectionMessage::Leaves) if !self.leaving => self.prepare(),
+            (State::Subscribing, ElectionMessage::Leaves) => {}
+            (State::Follower(_), _) => self.state = State::Follower(now + LEADER_TIMEOUT),
+            (State::Subscribing | State::Leader(_), _) => {
+                self.state = State::Follower(now + LEADER_TIMEOUT);
+                self.outputs.push_back(Output::StepDown);
             }
         }
     }
 
     /// Tracks the other leader. Only a claim replaces a live one, because a replaced leader keeps sending heartbeats
     /// until it reads the claim.
-    fn note(&mut self, word: Word, by: &str, now: Instant) {
-        if word == Word::Rests {
-            self.last.take_if(|other| other.name == by);
-            self.awaited.take_if(|other| other.name == by);
-        } else if word == Word::Claims || self.last.as_ref().is_none_or(|other| other.name == by || other.until <= now)
+    fn track_leader(&mut self, message: ElectionMessage, sender: &str, now: Instant) {
+        if message == ElectionMessage::Rests {
+            self.last.take_if(|other| other.name == sender);
+            self.awaited.take_if(|other| other.name == sender);
+        } else if message == ElectionMessage::Claims
+            || self.last.as_ref().is_none_or(|other| other.name == sender || other.until <= now)
         {
-            self.last = Some(Other { name: by.to_owned(), until: now + PATIENCE });
+            self.last = Some(Peer { name: sender.to_owned(), until: now + LEADER_TIMEOUT });
         }
     }
 
@@ -223,23 +232,27 @@ impl Lead {
     pub(crate) fn leave(&mut self, now: Instant) {
         self.leaving = true;
         if self.leads() {
-            self.beat(now);
+            self.heartbeat(now);
         }
     }
 
     fn prepare(&mut self) {
-        self.state = State::Prepares;
+        self.state = State::Subscribing;
         self.outputs.push_back(Output::Listen);
     }
 
     fn claim(&mut self, now: Instant) {
-        self.state = State::Claims(now + PATIENCE);
-        self.outputs.push_back(Output::Say(Word::Claims));
+        self.state = State::Candidate(now + LEADER_TIMEOUT);
+        self.outputs.push_back(Output::Publish(ElectionMessage::Claims));
     }
 
-    fn beat(&mut self, now: Instant) {
-        self.state = State::Leads(now + BEAT);
-        self.outputs.push_back(Output::Say(if self.leaving { Word::Leaves } else { Word::Leads }));
+    fn heartbeat(&mut self, now: Instant) {
+        self.state = State::Leader(now + HEARTBEAT_INTERVAL);
+        self.outputs.push_back(Output::Publish(if self.leaving {
+            ElectionMessage::Leaves
+        } else {
+            ElectionMessage::Leads
+        }));
     }
 }
 

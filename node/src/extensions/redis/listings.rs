@@ -13,7 +13,7 @@ use super::{
     responses::Responder,
 };
 use crate::{
-    shard::handler::{Code, Listing, Refused, SocketInfo, Speech},
+    shard::handler::{Code, Emitter, Listing, Refused, SocketInfo},
     util::mailbox::{self, Weigh},
 };
 
@@ -27,7 +27,7 @@ const SOCKETS_MAX: usize = 100_000;
 /// A queued listing request.
 pub(super) struct Job {
     pub(super) command: Command,
-    pub(super) sockets: Speech,
+    pub(super) sockets: Emitter,
     pub(super) responder: Responder,
     /// The size of the request in bytes.
     pub(super) bytes: usize,
@@ -43,17 +43,17 @@ impl Weigh for Job {
 pub(super) async fn run(bridge: &Bridge, jobs: mailbox::Receiver<Job>) {
     let batches = stream::unfold(jobs, |mut jobs| async move { Some((stream::iter(jobs.recv().await), jobs)) });
     let answer = |job: Job| async move {
-        let response = fetch(bridge, &job.sockets).await.map(|sockets| requests::answer(&job.command, &sockets));
+        let response = fetch(bridge, &job.sockets).await.map(|sockets| requests::response(&job.command, &sockets));
         bridge.count(response.map(|response| response.into_iter().for_each(|body| job.responder.send(body))));
     };
     batches.flatten().for_each_concurrent(CONCURRENCY, answer).await;
 }
 
-async fn fetch(bridge: &Bridge, speech: &Speech) -> Result<Vec<SocketInfo>, Refused> {
+async fn fetch(bridge: &Bridge, emitter: &Emitter) -> Result<Vec<SocketInfo>, Refused> {
     let (mut sockets, mut after) = (Vec::new(), String::new());
     loop {
-        speech.ready(&bridge.context).await;
-        let page = speech.clone().fetch_sockets(Listing { after: &after, ..Listing::default() }, PAGE_TIMEOUT).await?;
+        emitter.ready(&bridge.context).await;
+        let page = emitter.clone().fetch_sockets(Listing { after: &after, ..Listing::default() }, PAGE_TIMEOUT).await?;
         if !page.unheard.is_empty() {
             let nodes = page.unheard.join(", ");
             return Err(Refused::new(Code::Timeout, format!("these nodes did not list their sockets: {nodes}")));

@@ -12,14 +12,14 @@ use protocol::socketio::Broadcast;
 use super::{Bridge, plain};
 use crate::{
     metrics::BridgeDrop,
-    shard::export::{Outward, queue_bytes_max},
+    shard::export::{Outbound, queue_bytes_max},
     util::{envelope, log_limit::warn_limited, mailbox},
 };
 
 /// A Lua script that publishes the channel and message pairs after the first argument, unless the key was set less than
 /// that many milliseconds ago. If the key cannot be stored, as at `maxmemory`, it publishes anyway and returns the
 /// reason as text.
-const ONCE: &[u8] = b"local new = redis.pcall('SET',KEYS[1],'','NX','PX',ARGV[1]) \
+const PUBLISH_ONCE_SCRIPT: &[u8] = b"local new = redis.pcall('SET',KEYS[1],'','NX','PX',ARGV[1]) \
 if not new then return 0 end \
 if new.err and string.find(new.err,'READONLY') then return new end \
 for i=2,#ARGV,2 do redis.call('PUBLISH',ARGV[i],ARGV[i+1]) end return new.err or 0";
@@ -27,16 +27,16 @@ for i=2,#ARGV,2 do redis.call('PUBLISH',ARGV[i],ARGV[i+1]) end return new.err or
 const ID_WINDOW: &[u8] = b"120000";
 
 /// Moves the shards' outgoing messages to the outbox. Never returns.
-pub(super) async fn collect(bridge: &Bridge, outward: Option<mailbox::Receiver<Outward>>) {
+pub(super) async fn collect(bridge: &Bridge, outward: Option<mailbox::Receiver<Outbound>>) {
     let Some(mut outward) = outward else { return std::future::pending().await };
     loop {
         for message in outward.recv().await {
-            tell(bridge, &message);
+            enqueue(bridge, &message);
         }
     }
 }
 
-fn tell(bridge: &Bridge, message: &Outward) {
+fn enqueue(bridge: &Bridge, message: &Outbound) {
     let namespace = message.room.namespace();
     if !bridge.has(namespace) {
         return;
@@ -52,7 +52,7 @@ fn tell(bridge: &Bridge, message: &Outward) {
         except: message.except.clone(),
         volatile: message.volatile && room.is_some(),
     };
-    let said = (bridge.channels.broadcast(namespace, room.filter(|_| !is_merged)), broadcast.encode());
+    let adapter_message = (bridge.channels.broadcast(namespace, room.filter(|_| !is_merged)), broadcast.encode());
     let channels = bridge.settings().channels.iter().filter(|channel| channel.namespace == namespace);
     let plain = channels.flat_map(|channel| {
         let per_room = broadcast.rooms.iter().filter_map(|room| {
@@ -62,24 +62,24 @@ fn tell(bridge: &Bridge, message: &Outward) {
         per_room.map(|body| (channel.name.clone(), Bytes::from(body)))
     });
     let limit = queue_bytes_max(bridge.context.settings().session.max_payload);
-    let all: Vec<(String, Bytes)> = std::iter::once(said).chain(plain).collect();
+    let all: Vec<(String, Bytes)> = std::iter::once(adapter_message).chain(plain).collect();
     let mut outbox = bridge.outbox.borrow_mut();
-    let given_up = if message.id.is_empty() {
+    let dropped = if message.id.is_empty() {
         all.iter().map(|(channel, body)| outbox.push(&[b"PUBLISH", channel.as_bytes(), body], limit)).sum()
     } else {
         let key = bridge.channels.id(namespace, message.room.room(), &message.id);
-        let mut words: Vec<&[u8]> = vec![b"EVAL", ONCE, b"1", key.as_bytes(), ID_WINDOW];
-        words.extend(all.iter().flat_map(|(channel, body)| [channel.as_bytes(), body]));
-        outbox.push(&words, limit)
+        let mut command: Vec<&[u8]> = vec![b"EVAL", PUBLISH_ONCE_SCRIPT, b"1", key.as_bytes(), ID_WINDOW];
+        command.extend(all.iter().flat_map(|(channel, body)| [channel.as_bytes(), body]));
+        outbox.push(&command, limit)
     };
     drop(outbox);
-    if given_up > 0 {
+    if dropped > 0 {
         warn_limited!(
-            messages = given_up,
+            messages = dropped,
             limit,
             "the queue for bridge.redis.url is full; dropping its oldest messages"
         );
     }
-    bridge.give_up(BridgeDrop::Queue, given_up);
+    bridge.count_dropped(BridgeDrop::Queue, dropped);
     bridge.filled.notify_one();
 }

@@ -43,24 +43,24 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// Adds a message; returns how many older ones were dropped to stay within `bytes_max`.
-    pub(crate) fn push(&mut self, words: &[&[u8]], bytes_max: usize) -> u64 {
-        let command = command(words);
+    pub(crate) fn push(&mut self, args: &[&[u8]], bytes_max: usize) -> u64 {
+        let command = command(args);
         self.bytes += command.len();
         self.messages.push_back(command);
-        let mut given_up = 0;
+        let mut dropped = 0;
         while self.bytes > bytes_max
             && self.messages.len() > 1
             && let Some(oldest) = self.messages.pop_front()
         {
             self.bytes -= oldest.len();
-            given_up += 1;
+            dropped += 1;
         }
-        given_up
+        dropped
     }
 
     /// Adds a time-sensitive command, which is sent before all messages.
-    pub(crate) fn push_urgent(&mut self, words: &[&[u8]]) {
-        let command = command(words);
+    pub(crate) fn push_urgent(&mut self, args: &[&[u8]]) {
+        let command = command(args);
         self.urgent_bytes += command.len();
         self.urgent.push_back(command);
     }
@@ -93,7 +93,7 @@ impl Outbox {
     }
 
     /// Discards the urgent commands after the connection has broken.
-    pub(crate) fn forget_urgent(&mut self) {
+    pub(crate) fn clear_urgent(&mut self) {
         self.urgent.clear();
         self.urgent_bytes = 0;
     }
@@ -114,9 +114,9 @@ impl Outbox {
     }
 }
 
-fn command(words: &[&[u8]]) -> Bytes {
-    let mut command = BytesMut::with_capacity(words.iter().map(|word| word.len() + 16).sum::<usize>() + 16);
-    put_command(&mut command, words);
+fn command(args: &[&[u8]]) -> Bytes {
+    let mut command = BytesMut::with_capacity(args.iter().map(|word| word.len() + 16).sum::<usize>() + 16);
+    put_command(&mut command, args);
     command.freeze()
 }
 
@@ -127,18 +127,18 @@ mod tests {
     const BYTES_MAX: usize = 1 << 20;
 
     #[test]
-    fn the_oldest_is_given_up_when_too_much_waits_and_what_is_urgent_goes_first() {
+    fn a_full_queue_drops_the_oldest_and_urgent_commands_go_first() {
         let mut outbox = Outbox::default();
         let large = vec![b'x'; BYTES_MAX / 4];
-        let given_up: u64 = (b'0'..b'6').map(|name| outbox.push(&[&[name], &large], BYTES_MAX)).sum();
-        assert_eq!(given_up, 3);
+        let dropped: u64 = (b'0'..b'6').map(|name| outbox.push(&[&[name], &large], BYTES_MAX)).sum();
+        assert_eq!(dropped, 3);
         assert!(outbox.bytes() <= BYTES_MAX);
         outbox.push_urgent(&[b"now"]);
         let (batch, kinds) = outbox.take();
         assert!(matches!(kinds[..], [Kind::Urgent, Kind::Message(_)]));
         assert!(batch.starts_with(b"*1\r\n$3\r\nnow\r\n*2\r\n$1\r\n3\r\n"), "{:?}", &batch[..40]);
         outbox.push_urgent(&[b"late"]);
-        outbox.forget_urgent();
+        outbox.clear_urgent();
         assert!(matches!(outbox.take().1[..], [Kind::Message(_)]));
         assert_eq!((outbox.push(&[&large], 1), outbox.is_empty()), (1, false), "the newest message is always kept");
     }

@@ -59,7 +59,7 @@ mod tests {
 
     const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 100, name_bytes: 16, json_depth: 4 };
 
-    fn said(json: &str) -> Result<Broadcast, DecodeError> {
+    fn parse(json: &str) -> Result<Broadcast, DecodeError> {
         read(&Bytes::copy_from_slice(json.as_bytes()), "/chat", &LIMITS)
     }
 
@@ -71,14 +71,14 @@ mod tests {
     #[test]
     fn a_message_is_an_event_with_one_argument() {
         let json = r#"{"channel":"red","event":"say \"hi\"","data":{"a":[1, 2]}}"#;
-        assert_eq!(said(json), Ok(broadcast("", r#"["say \"hi\"",{"a":[1, 2]}]"#)));
-        assert_eq!(said(r#"{"event":"e","x":0,"channel":"red"}"#), Ok(broadcast("", r#"["e",null]"#)));
-        let numeric = said(r#"{"channel":7,"event":8}"#).unwrap();
+        assert_eq!(parse(json), Ok(broadcast("", r#"["say \"hi\"",{"a":[1, 2]}]"#)));
+        assert_eq!(parse(r#"{"event":"e","x":0,"channel":"red"}"#), Ok(broadcast("", r#"["e",null]"#)));
+        let numeric = parse(r#"{"channel":7,"event":8}"#).unwrap();
         assert_eq!((&*numeric.rooms[0], &*numeric.args.json), ("7", "[8,null]"));
     }
 
     #[test]
-    fn what_breaks_a_rule_of_clients_is_refused() {
+    fn a_message_that_breaks_a_client_limit_is_refused() {
         for json in [
             "",
             "[]",
@@ -89,17 +89,17 @@ mod tests {
             r#"{"channel":"red","event":"longer than is allowed","data":1}"#,
             r#"{"channel":"red","event":"e","data":[[[[1]]]]}"#,
         ] {
-            assert!(said(json).is_err(), "{json}");
+            assert!(parse(json).is_err(), "{json}");
         }
-        assert!(said(&format!(r#"{{"channel":"red","event":"e","data":"{}"}}"#, "x".repeat(100))).is_err());
+        assert!(parse(&format!(r#"{{"channel":"red","event":"e","data":"{}"}}"#, "x".repeat(100))).is_err());
     }
 
     #[test]
-    fn what_goes_out_reads_back_and_says_whose_it_is() {
+    fn an_outgoing_message_round_trips_with_its_uid() {
         let mine = broadcast("me", r#"["e",{"a":1}]"#);
         let json = write(&mine).unwrap();
         assert_eq!(json, r#"{"channel":"red","event":"e","data":{"a":1},"uid":"me"}"#);
-        assert_eq!(said(&json), Ok(mine));
+        assert_eq!(parse(&json), Ok(mine));
         for args in [r#"["e"]"#, r#"["e",1,2]"#] {
             assert_eq!(write(&broadcast("me", args)), None, "{args}");
         }

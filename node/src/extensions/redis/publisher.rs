@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{
-    Bridge, Half, Pauses,
+    Backoff, Bridge, Side,
     connection::{Link, LinkError},
     outbox::Kind,
     resp::{Part, put_command},
@@ -26,11 +26,11 @@ const REPLY_BYTES_MAX: usize = 4_096;
 
 /// Runs the publishing connection and reconnects after errors. Never returns.
 pub(super) async fn run(bridge: &Bridge) {
-    let (mut pauses, mut failed_over) = (Pauses::new(), false);
+    let (mut backoff, mut failed_over) = (Backoff::new(), false);
     loop {
         let error = match Publisher::open(bridge).await {
             Ok(mut publisher) => {
-                bridge.note(Half::Speaks, None);
+                bridge.set_status(Side::Publisher, None);
                 if std::mem::take(&mut failed_over) {
                     bridge.failed_over.notify_one();
                 }
@@ -41,9 +41,9 @@ pub(super) async fn run(bridge: &Bridge) {
             Err(error) => error,
         };
         failed_over |= matches!(error, LinkError::Replica);
-        bridge.outbox.borrow_mut().forget_urgent();
-        bridge.note(Half::Speaks, Some(&error));
-        pauses.pause().await;
+        bridge.outbox.borrow_mut().clear_urgent();
+        bridge.set_status(Side::Publisher, Some(&error));
+        backoff.pause().await;
     }
 }
 
@@ -62,8 +62,8 @@ impl<'b> Publisher<'b> {
         let mut link = Link::open(bridge.settings(), &bridge.url, &name, REPLY_BYTES_MAX).await?;
         // XX sets a key only if it exists, and this one never does.
         let key = bridge.channels.probe();
-        let words: [&[u8]; 4] = [b"SET", key.as_bytes(), b"", b"XX"];
-        let can_probe = match link.ask(&words).await {
+        let args: [&[u8]; 4] = [b"SET", key.as_bytes(), b"", b"XX"];
+        let can_probe = match link.request(&args).await {
             Ok(()) => true,
             // A bridge that only receives works on a replica too.
             Err(LinkError::Refused(why)) if is_read_only(&why) && bridge.settings().mode.tells() => {
@@ -73,7 +73,7 @@ impl<'b> Publisher<'b> {
             Err(error) => return Err(error),
         };
         let mut probe = BytesMut::new();
-        put_command(&mut probe, &words);
+        put_command(&mut probe, &args);
         Ok(Publisher { bridge, link, probe: can_probe.then_some(probe), in_flight: VecDeque::new() })
     }
 
@@ -87,8 +87,8 @@ impl<'b> Publisher<'b> {
             bridge.context.metrics.bridge_queue_bytes.set(queued);
             if !batch.is_empty() {
                 self.in_flight.extend(kinds);
-                bridge.unanswered.set(self.in_flight.len());
-                self.link.say(&batch).await?;
+                bridge.pending_replies.set(self.in_flight.len());
+                self.link.send(&batch).await?;
             }
             drop(batch);
             let idle = bridge.outbox.borrow().is_empty();
@@ -97,9 +97,9 @@ impl<'b> Publisher<'b> {
                     let mut reply = Some(reply?);
                     while let Some(next) = reply {
                         self.handle_reply(next.first())?;
-                        reply = self.link.next_here()?;
+                        reply = self.link.next_buffered()?;
                     }
-                    bridge.unanswered.set(self.in_flight.len());
+                    bridge.pending_replies.set(self.in_flight.len());
                 }
                 () = bridge.filled.notified() => {}
                 () = std::future::ready(()), if !idle => {}
@@ -113,7 +113,7 @@ impl<'b> Publisher<'b> {
         self.link.ping().await?;
         let Some(probe) = &self.probe else { return Ok(()) };
         self.in_flight.push_back(Kind::Check);
-        self.link.say(probe).await
+        self.link.send(probe).await
     }
 
     fn handle_reply(&mut self, reply: Option<&Part>) -> Result<(), LinkError> {
@@ -124,7 +124,7 @@ impl<'b> Publisher<'b> {
             (Some(Kind::Message(_) | Kind::Urgent), Some(Part::Error(why))) => {
                 let why = excerpt(&String::from_utf8_lossy(why));
                 warn_limited!(%why, "Redis rejected a message; check the ACL of the user in bridge.redis.url");
-                self.bridge.give_up(BridgeDrop::Refused, 1);
+                self.bridge.count_dropped(BridgeDrop::Refused, 1);
             }
             (Some(Kind::Message(_)), reply) => {
                 // The script for messages with an id replies with text if it could not record the id.
@@ -142,7 +142,7 @@ impl<'b> Publisher<'b> {
     /// Queues the messages in flight again if they went to a replica, and otherwise counts them as lost.
     fn close(self, error: &LinkError) {
         let messages: Vec<_> = self.in_flight.into_iter().filter_map(Kind::into_message).collect();
-        self.bridge.unanswered.set(0);
+        self.bridge.pending_replies.set(0);
         if matches!(error, LinkError::Replica) {
             self.bridge.outbox.borrow_mut().put_back(messages);
         } else if !messages.is_empty() {
@@ -150,7 +150,7 @@ impl<'b> Publisher<'b> {
                 messages = messages.len(),
                 "the connection to bridge.redis.url broke; messages in flight may be lost"
             );
-            self.bridge.give_up(BridgeDrop::Unanswered, messages.len() as u64);
+            self.bridge.count_dropped(BridgeDrop::Unanswered, messages.len() as u64);
         }
     }
 }

@@ -8,14 +8,14 @@ use indexmap::IndexSet;
 
 use super::Bridge;
 use crate::{
-    shard::handler::{Audience, Speech},
+    shard::handler::{Audience, Emitter},
     util::log_limit::{excerpt, warn_limited},
 };
 
 /// The distinct, valid target rooms of a message. An empty list means the whole namespace.
 pub(super) struct Recipients {
     /// The namespace without the excluded rooms.
-    everyone: Speech,
+    everyone: Emitter,
     rooms: Vec<ByteString>,
 }
 
@@ -28,18 +28,18 @@ impl Recipients {
         except: &[ByteString],
     ) -> Option<Recipients> {
         let everyone = bridge.node.of(namespace).bridged();
-        let everyone = valid_rooms(bridge, except).iter().fold(everyone, |speech, room| speech.except(room));
+        let everyone = valid_rooms(bridge, except).iter().fold(everyone, |emitter, room| emitter.except(room));
         let valid = valid_rooms(bridge, rooms);
         (rooms.is_empty() || !valid.is_empty()).then_some(Recipients { everyone, rooms: valid })
     }
 
     /// All recipients as one broadcast.
-    pub(super) fn all(&self) -> Speech {
+    pub(super) fn all(&self) -> Emitter {
         self.to(&self.rooms)
     }
 
     /// The recipients in as few broadcasts as the limits allow for `bytes` of arguments, each with its rooms.
-    pub(super) fn parts(&self, bytes: usize) -> impl Iterator<Item = (Speech, &[ByteString])> {
+    pub(super) fn parts(&self, bytes: usize) -> impl Iterator<Item = (Emitter, &[ByteString])> {
         let whole_namespace = self.rooms.is_empty().then_some(&self.rooms[..]);
         whole_namespace
             .into_iter()
@@ -47,8 +47,8 @@ impl Recipients {
             .map(|rooms| (self.to(rooms), rooms))
     }
 
-    fn to(&self, rooms: &[ByteString]) -> Speech {
-        rooms.iter().fold(self.everyone.clone(), |speech, room| speech.to(room))
+    fn to(&self, rooms: &[ByteString]) -> Emitter {
+        rooms.iter().fold(self.everyone.clone(), |emitter, room| emitter.to(room))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::{
     metrics::BridgeDrop,
     shard::{
         gateway::Progress,
-        handler::{Code, Event, Reached, Refused},
+        handler::{BulkResult, Code, Event, Refused},
     },
     util::log_limit::{excerpt, warn_limited},
 };
@@ -42,7 +42,7 @@ impl Inbound<'_> {
             Ok(request) => request,
             Err(error) if leads => {
                 warn_limited!(namespace = %excerpt(namespace), why = %excerpt(&error), "dropping a malformed request from Redis");
-                return bridge.give_up(BridgeDrop::Malformed, 1);
+                return bridge.count_dropped(BridgeDrop::Malformed, 1);
             }
             Err(_) => return,
         };
@@ -61,7 +61,7 @@ impl Inbound<'_> {
                 bridge.listings.send(Job { command, sockets: recipients.all(), responder, bytes: payload.len() });
             }
             (_, _, Some(responder)) => {
-                requests::answer(&command, &[]).into_iter().for_each(|body| responder.send(body));
+                requests::response(&command, &[]).into_iter().for_each(|body| responder.send(body));
             }
             (_, _, None) => {}
         }
@@ -78,7 +78,7 @@ impl Inbound<'_> {
         };
         if !allowed {
             warn_limited!(command = name, "dropping a command from Redis that bridge.redis.commands does not list");
-            return bridge.give_up(BridgeDrop::Forbidden, 1);
+            return bridge.count_dropped(BridgeDrop::Forbidden, 1);
         }
         let rooms: Vec<&str> = rooms.iter().map(|room| &**room).collect();
         self.settle_open().await;
@@ -126,8 +126,8 @@ impl Inbound<'_> {
 }
 
 /// Fails if a command did not take effect for all of its sockets.
-fn completed(reached: &Reached) -> Result<(), Refused> {
-    let Reached { refused, unheard, .. } = reached;
+fn completed(reached: &BulkResult) -> Result<(), Refused> {
+    let BulkResult { refused, unheard, .. } = reached;
     if !unheard.is_empty() {
         Err(Refused::new(Code::Timeout, format!("these nodes did not confirm a command: {}", unheard.join(", "))))
     } else if *refused > 0 {

@@ -119,8 +119,8 @@ pub(crate) fn read(payload: &[u8]) -> Result<Request, serde_json::Error> {
 }
 
 /// Builds the response to a request from these sockets. `None` if the request has no response.
-pub(crate) fn answer(command: &Command, sockets: &[SocketInfo]) -> Option<String> {
-    let answer = match command {
+pub(crate) fn response(command: &Command, sockets: &[SocketInfo]) -> Option<String> {
+    let response = match command {
         Command::Ids(id) => {
             let ids: Vec<&str> = sockets.iter().map(|socket| socket.id.as_str()).collect();
             json!({"requestId": id, "sockets": ids})
@@ -138,7 +138,7 @@ pub(crate) fn answer(command: &Command, sockets: &[SocketInfo]) -> Option<String
         Command::Emit(id) => json!({"type": kind::SERVER_SIDE_EMIT, "requestId": id, "data": null}),
         Command::Join(_) | Command::Leave(_) | Command::Disconnect { .. } | Command::Unknown => return None,
     };
-    Some(answer.to_string())
+    Some(response.to_string())
 }
 
 /// The response that reports how many clients a broadcast with acknowledgements went to.
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_what_servers_wait_for() {
+    fn responses_have_the_format_that_servers_expect() {
         let socket = SocketInfo {
             id: "s".into(),
             user: Some("ann".into()),
@@ -215,7 +215,7 @@ mod tests {
             rooms: vec!["a".into()],
             connection: None,
         };
-        let answers = [
+        let cases = [
             (Command::Ids("r".into()), Some(r#"{"requestId":"r","sockets":["s"]}"#)),
             (Command::Rooms("r".into()), Some(r#"{"requestId":"r","rooms":["a","s"]}"#)),
             (
@@ -227,8 +227,8 @@ mod tests {
             (Command::Emit("r".into()), Some(r#"{"data":null,"requestId":"r","type":6}"#)),
             (Command::Unknown, None),
         ];
-        for (command, expected) in answers {
-            assert_eq!(answer(&command, std::slice::from_ref(&socket)).as_deref(), expected, "{command:?}");
+        for (command, expected) in cases {
+            assert_eq!(response(&command, std::slice::from_ref(&socket)).as_deref(), expected, "{command:?}");
         }
     }
 }

@@ -28,7 +28,7 @@ pub(crate) enum Part {
     /// An error reply and its message.
     Error(Bytes),
     /// A null bulk string.
-    Nothing,
+    Null,
     /// A bulk string that exceeded the limit and was skipped, with its size.
     TooLarge(usize),
 }
@@ -42,9 +42,9 @@ pub(crate) type Reply = Vec<Part>;
 pub(crate) struct NotRedis;
 
 /// Encodes a command and appends it to `out`.
-pub(crate) fn put_command(out: &mut impl BufMut, words: &[&[u8]]) {
-    out.put_slice(format!("*{}\r\n", words.len()).as_bytes());
-    for word in words {
+pub(crate) fn put_command(out: &mut impl BufMut, args: &[&[u8]]) {
+    out.put_slice(format!("*{}\r\n", args.len()).as_bytes());
+    for word in args {
         out.put_slice(format!("${}\r\n", word.len()).as_bytes());
         out.put_slice(word);
         out.put_slice(b"\r\n");
@@ -116,7 +116,7 @@ impl Replies {
                     self.list = Some((Vec::new(), usize::try_from(number).map_err(|_| NotRedis)?));
                 }
                 b'$' if number >= 0 => return self.bytes(end + 2, usize::try_from(number).map_err(|_| NotRedis)?),
-                b'$' => return Ok(Some(self.line(end, |_| Part::Nothing))),
+                b'$' => return Ok(Some(self.line(end, |_| Part::Null))),
                 b':' => return Ok(Some(self.line(end, |_| Part::Integer(number)))),
                 b'+' => return Ok(Some(self.line(end, Part::Bytes))),
                 b'-' => return Ok(Some(self.line(end, Part::Error))),
@@ -181,11 +181,11 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_the_same_however_they_are_cut() {
+    fn replies_do_not_depend_on_how_the_input_is_split() {
         let wire = b"+OK\r\n:-3\r\n-ERR no\r\n$-1\r\n$0\r\n\r\n*3\r\n$7\r\nmessage\r\n$4\r\nne\r\n\r\n:1\r\n+PONG\r\n";
         let list = vec![bytes("message"), bytes("ne\r\n"), Part::Integer(1)];
         let error = Part::Error(Bytes::from_static(b"ERR no"));
-        let single = [bytes("OK"), Part::Integer(-3), error, Part::Nothing, bytes("")].map(|part| vec![part]);
+        let single = [bytes("OK"), Part::Integer(-3), error, Part::Null, bytes("")].map(|part| vec![part]);
         let expected: Vec<Reply> = single.into_iter().chain([list, vec![bytes("PONG")]]).collect();
         for piece in 1..=wire.len() {
             assert_eq!(read(wire, piece), Ok(expected.clone()), "{piece} bytes at once");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_is_passed_and_never_held() {
+    fn an_oversized_part_is_skipped_without_buffering() {
         let wire = [b"*2\r\n$6\r\nbefore\r\n$100000\r\n", vec![b'x'; 100_000].as_slice(), b"\r\n+next\r\n"].concat();
         let expected = vec![vec![bytes("before"), Part::TooLarge(100_000)], vec![bytes("next")]];
         for piece in [1, 1_000] {
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_redis_is_refused() {
+    fn invalid_resp_is_refused() {
         for wire in
             ["HTTP/1.1 400 Bad Request\r\n", "*1\r\n*1\r\n", "*99\r\n", "$x\r\n", "\r\n", "$2\r\nabcd", "*0\r\n"]
         {
@@ -213,10 +213,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_command_reads_back_as_a_list(words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..16), 1..9)) {
+        fn a_command_reads_back_as_a_list(args in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..16), 1..9)) {
             let mut wire = Vec::new();
-            put_command(&mut wire, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
-            let list = words.into_iter().map(|word| Part::Bytes(word.into())).collect();
+            put_command(&mut wire, &args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            let list = args.into_iter().map(|word| Part::Bytes(word.into())).collect();
             prop_assert_eq!(read(&wire, 7), Ok(vec![list]));
         }
     }

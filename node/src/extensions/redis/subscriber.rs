@@ -13,10 +13,10 @@ use bytestring::ByteString;
 use tokio::time::{Instant as Deadline, MissedTickBehavior, interval, sleep_until};
 
 use super::{
-    Bridge, Half, Pauses,
+    Backoff, Bridge, Side,
     connection::{Link, LinkError},
     inbound::{Inbound, decoder_limits},
-    leader::{Lead, Output, Word},
+    leader::{Election, ElectionMessage, Output},
     resp::{Part, Reply, put_command},
 };
 use crate::{
@@ -34,59 +34,60 @@ const LISTENING: &str = "listening";
 
 /// Runs the subscribing connection and reconnects after errors. Never returns.
 pub(super) async fn run(bridge: &Bridge) {
-    let mut lead = Lead::new(bridge.uid.clone());
+    let mut election = Election::new(bridge.uid.clone());
     let mut inbound = Inbound::new(bridge);
-    let (mut pauses, mut led) = (Pauses::new(), false);
+    let (mut backoff, mut led) = (Backoff::new(), false);
     loop {
         let name = format!("starling-{}-hears", bridge.context.settings().config.cluster.node);
         let error = match Link::open(bridge.settings(), &bridge.url, &name, decoder_limits(bridge).bytes).await {
             Ok(link) => {
-                let mut ear = Ear { bridge, link, lead: &mut lead, inbound: &mut inbound, owes: false };
-                let Err(error) = ear.hear(led).await;
-                led = lead.handle_disconnected();
+                let mut subscriber =
+                    Subscriber { bridge, link, election: &mut election, inbound: &mut inbound, owes_rests: false };
+                let Err(error) = subscriber.run(led).await;
+                led = election.handle_disconnected();
                 bridge.context.metrics.bridge_leads.set(0);
                 error
             }
             Err(error) => error,
         };
-        bridge.note(Half::Listens, Some(&error));
-        pauses.pause().await;
+        bridge.set_status(Side::Subscriber, Some(&error));
+        backoff.pause().await;
     }
 }
 
-struct Ear<'a, 'b> {
+struct Subscriber<'a, 'b> {
     bridge: &'b Bridge,
     link: Link,
-    lead: &'a mut Lead,
+    election: &'a mut Election,
     inbound: &'a mut Inbound<'b>,
     /// Whether the next leader is waiting for this node's `rests`, which is due once all its messages are acknowledged.
-    owes: bool,
+    owes_rests: bool,
 }
 
-impl Ear<'_, '_> {
-    async fn hear(&mut self, led: bool) -> Result<Infallible, LinkError> {
-        self.say(&[&[b"SUBSCRIBE", self.bridge.channels.words().as_bytes()]]).await?;
-        self.bridge.note(Half::Listens, None);
-        self.lead.handle_connected(led, clock::now());
+impl Subscriber<'_, '_> {
+    async fn run(&mut self, led: bool) -> Result<Infallible, LinkError> {
+        self.say(&[&[b"SUBSCRIBE", self.bridge.channels.election().as_bytes()]]).await?;
+        self.bridge.set_status(Side::Subscriber, None);
+        self.election.handle_connected(led, clock::now());
         let mut second = interval(Duration::from_secs(1));
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut leaving = pin!(self.bridge.context.departure.reaches(Urgency::Paced));
+        let mut leaving = pin!(self.bridge.context.shutdown.reaches(Urgency::Paced));
         loop {
-            self.lead.handle_timeout(clock::now());
+            self.election.handle_timeout(clock::now());
             self.perform().await?;
-            if !self.lead.awaits() {
-                self.inbound.take_kept().await;
-                if self.inbound.is_idle() && std::mem::take(&mut self.owes) {
-                    self.say_word(Word::Rests);
+            if !self.election.awaits_predecessor() {
+                self.inbound.process_buffered().await;
+                if self.inbound.is_idle() && std::mem::take(&mut self.owes_rests) {
+                    self.publish_election_message(ElectionMessage::Rests);
                 }
             }
-            let due = self.lead.poll_timeout().map(Deadline::from_std);
+            let due = self.election.poll_timeout().map(Deadline::from_std);
             tokio::select! {
                 reply = self.link.next(), if !self.inbound.is_full() => {
                     let mut reply = Some(reply?);
                     while let Some(next) = reply {
                         self.handle(next).await?;
-                        reply = self.link.next_here()?;
+                        reply = self.link.next_buffered()?;
                     }
                 }
                 () = self.inbound.settle() => {}
@@ -97,33 +98,33 @@ impl Ear<'_, '_> {
                     self.link.ping().await?;
                 }
                 () = self.bridge.failed_over.notified() => return Err(LinkError::Replica),
-                () = &mut leaving, if !self.lead.is_leaving() => self.lead.leave(clock::now()),
+                () = &mut leaving, if !self.election.is_leaving() => self.election.leave(clock::now()),
             }
         }
     }
 
     async fn perform(&mut self) -> Result<(), LinkError> {
-        while let Some(output) = self.lead.poll_output() {
+        while let Some(output) = self.election.poll_output() {
             match output {
                 Output::Listen => self.subscribe().await?,
-                Output::Rest => {
+                Output::StepDown => {
                     self.unsubscribe().await?;
-                    self.owes = true;
+                    self.owes_rests = true;
                 }
-                Output::Say(word) => self.say_word(word),
+                Output::Publish(word) => self.publish_election_message(word),
             }
         }
-        self.bridge.context.metrics.bridge_leads.set(i64::from(self.lead.leads()));
+        self.bridge.context.metrics.bridge_leads.set(i64::from(self.election.leads()));
         Ok(())
     }
 
-    fn say_word(&self, word: Word) {
-        let said = format!("{} {}", word.as_str(), self.bridge.uid);
-        self.bridge.publish_now(self.bridge.channels.words(), said.as_bytes());
+    fn publish_election_message(&self, word: ElectionMessage) {
+        let text = format!("{} {}", word.as_str(), self.bridge.uid);
+        self.bridge.publish_now(self.bridge.channels.election(), text.as_bytes());
     }
 
     async fn subscribe(&mut self) -> Result<(), LinkError> {
-        let (patterns, channels) = self.subjects();
+        let (patterns, channels) = self.subscriptions();
         self.change(b"PSUBSCRIBE", &patterns).await?;
         self.change(b"SUBSCRIBE", &channels).await?;
         // Redis replies in order, so the reply to this ping confirms all subscriptions.
@@ -131,7 +132,7 @@ impl Ear<'_, '_> {
     }
 
     async fn unsubscribe(&mut self) -> Result<(), LinkError> {
-        let (patterns, channels) = self.subjects();
+        let (patterns, channels) = self.subscriptions();
         self.change(b"PUNSUBSCRIBE", &patterns).await?;
         self.change(b"UNSUBSCRIBE", &channels).await
     }
@@ -140,7 +141,7 @@ impl Ear<'_, '_> {
     ///
     /// Socket.IO servers expect one response per subscriber of a request channel, not counting pattern subscribers. So
     /// the node subscribes to the channel where it responds, and by pattern where it does not.
-    fn subjects(&self) -> (Vec<String>, Vec<String>) {
+    fn subscriptions(&self) -> (Vec<String>, Vec<String>) {
         let (names, settings) = (&self.bridge.channels, self.bridge.settings());
         let mut patterns = vec![names.broadcasts()];
         let mut channels: Vec<String> = settings.channels.iter().map(|channel| channel.name.clone()).collect();
@@ -155,32 +156,33 @@ impl Ear<'_, '_> {
         (patterns, channels)
     }
 
-    async fn change(&mut self, verb: &[u8], subjects: &[String]) -> Result<(), LinkError> {
-        if subjects.is_empty() {
+    async fn change(&mut self, verb: &[u8], subscriptions: &[String]) -> Result<(), LinkError> {
+        if subscriptions.is_empty() {
             return Ok(());
         }
-        let words: Vec<&[u8]> = std::iter::once(verb).chain(subjects.iter().map(String::as_bytes)).collect();
-        self.say(&[&words]).await
+        let args: Vec<&[u8]> = std::iter::once(verb).chain(subscriptions.iter().map(String::as_bytes)).collect();
+        self.say(&[&args]).await
     }
 
     async fn say(&mut self, commands: &[&[&[u8]]]) -> Result<(), LinkError> {
         let mut out = BytesMut::new();
-        commands.iter().for_each(|words| put_command(&mut out, words));
-        self.link.say(&out).await
+        commands.iter().for_each(|args| put_command(&mut out, args));
+        self.link.send(&out).await
     }
 
     /// Handles one reply or pushed message from Redis.
     async fn handle(&mut self, reply: Reply) -> Result<(), LinkError> {
         match reply.as_slice() {
-            [Part::Bytes(kind), Part::Bytes(said)] if kind == "pong" && said == LISTENING => {
-                self.lead.handle_listening(clock::now());
+            [Part::Bytes(kind), Part::Bytes(text)] if kind == "pong" && text == LISTENING => {
+                self.election.handle_listening(clock::now());
             }
             [Part::Bytes(kind), Part::Bytes(channel), payload] if kind == "message" => {
                 self.message(channel, payload).await;
             }
             [Part::Bytes(kind), _, Part::Bytes(channel), payload] if kind == "pmessage" => {
                 // A request for a namespace with a subscription of its own also comes as a `message`.
-                let requested = std::str::from_utf8(channel).ok().and_then(|name| self.bridge.channels.asked(name));
+                let requested =
+                    std::str::from_utf8(channel).ok().and_then(|name| self.bridge.channels.request_namespace(name));
                 if !requested.is_some_and(|namespace| self.bridge.responds_in(namespace)) {
                     self.message(channel, payload).await;
                 }
@@ -198,31 +200,31 @@ impl Ear<'_, '_> {
             (Ok(channel), Part::Bytes(payload)) => (channel, payload),
             (Ok(channel), Part::TooLarge(bytes)) => {
                 warn_limited!(channel = %excerpt(&channel), bytes, "dropping a message from Redis that exceeds socketio.max_payload");
-                return self.bridge.give_up(BridgeDrop::TooLarge, 1);
+                return self.bridge.count_dropped(BridgeDrop::TooLarge, 1);
             }
             (Ok(_) | Err(_), _) => {
                 warn_limited!("dropping a message from Redis whose channel name is not UTF-8");
-                return self.bridge.give_up(BridgeDrop::Malformed, 1);
+                return self.bridge.count_dropped(BridgeDrop::Malformed, 1);
             }
         };
-        if channel == self.bridge.channels.words() {
-            self.word(payload);
-        } else if self.lead.leads() {
-            self.inbound.keep(channel, payload.clone());
-        } else if let Some(namespace) = self.bridge.channels.asked(&channel) {
+        if channel == self.bridge.channels.election() {
+            self.handle_election_message(payload);
+        } else if self.election.leads() {
+            self.inbound.buffer(channel, payload.clone());
+        } else if let Some(namespace) = self.bridge.channels.request_namespace(&channel) {
             self.inbound.request(namespace, payload, false).await;
         }
     }
 
     /// Handles an election message. Those from other clusters and from unreachable nodes are ignored.
-    fn word(&mut self, payload: &[u8]) {
-        let said = std::str::from_utf8(payload).ok().and_then(|said| said.split_once(' '));
-        let Some((word, by)) = said.and_then(|(word, by)| Some((Word::read(word)?, by))) else {
+    fn handle_election_message(&mut self, payload: &[u8]) {
+        let text = std::str::from_utf8(payload).ok().and_then(|text| text.split_once(' '));
+        let Some((word, by)) = text.and_then(|(word, by)| Some((ElectionMessage::parse(word)?, by))) else {
             warn_limited!("ignoring a malformed message on the Redis channel in which nodes elect their leader");
-            return self.bridge.give_up(BridgeDrop::Malformed, 1);
+            return self.bridge.count_dropped(BridgeDrop::Malformed, 1);
         };
         if self.bridge.is_peer(by) {
-            self.lead.handle_word(word, by, clock::now());
+            self.election.handle_message(word, by, clock::now());
         }
     }
 }

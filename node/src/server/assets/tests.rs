@@ -115,7 +115,7 @@ fn the_page_follows_the_configured_path_and_prefix() {
 }
 
 #[test]
-fn what_is_switched_off_is_not_there() {
+fn disabled_files_are_not_served() {
     let none = Assets::new(&Options { path: "/socket.io/", builtin_prefix: "room:", serve_client: false, demo: false });
     for path in assets().files.keys() {
         assert!(none.respond(path, &HeaderMap::new()).is_none(), "{path}");

@@ -24,7 +24,7 @@ use tokio::{
 use super::{PATIENCE, relay};
 use crate::{
     metrics::{ForwardKind, ForwardResult},
-    server::transport::polling::{NoBody, Paced, Source},
+    server::transport::polling::{BodyError, BodySource, LimitedBody},
     shard::{
         Shard,
         context::{Context, low_generation},
@@ -34,7 +34,7 @@ use crate::{
 
 /// Bounds the size of a poll reply, as a multiple of the maximum packet size. Base64 makes a binary packet a third
 /// larger.
-const ANSWER_PACKETS: usize = 32;
+const REPLY_PACKETS: usize = 32;
 /// The minimum packet size assumed for that bound, because a history reply may be larger than a small `max_payload`.
 const PACKET_BYTES_MIN: usize = 1 << 20;
 /// How long the session's node may delay its reply to a POST as backpressure.
@@ -42,39 +42,41 @@ const POST_DELAY_MAX: Duration = Duration::from_secs(600);
 
 /// The minimum time that a forwarded poll is held during shutdown. Without it, a load balancer that still routes to
 /// this node would cause a tight polling loop.
-const POLL_LEAST: Duration = Duration::from_secs(1);
+const POLL_HOLD_MIN: Duration = Duration::from_secs(1);
 
 /// Why a forwarded request got no reply from the session's node.
 #[derive(Debug)]
-enum Failed {
+enum ForwardError {
     /// The node is unreachable or has restarted.
     Gone,
     /// Too many requests are already being forwarded to the node.
     Busy,
     /// The node did not respond in time.
-    Late,
+    TimedOut,
     /// The link failed, or the reply was malformed.
     Lost,
     /// The client's request body was rejected.
     Body(PollReply),
 }
 
-impl From<PipeError> for Failed {
-    fn from(error: PipeError) -> Failed {
+impl From<PipeError> for ForwardError {
+    fn from(error: PipeError) -> ForwardError {
         match error {
-            PipeError::NoLink => Failed::Gone,
-            PipeError::Full => Failed::Busy,
-            PipeError::TooLarge | PipeError::Lost | PipeError::Malformed => Failed::Lost,
+            PipeError::NoLink => ForwardError::Gone,
+            PipeError::Full => ForwardError::Busy,
+            PipeError::TooLarge | PipeError::Lost | PipeError::Malformed => ForwardError::Lost,
         }
     }
 }
 
-impl From<Failed> for PollReply {
-    fn from(failed: Failed) -> PollReply {
+impl From<ForwardError> for PollReply {
+    fn from(failed: ForwardError) -> PollReply {
         match failed {
-            Failed::Gone | Failed::Late | Failed::Lost => Refusal::UNKNOWN_SID.into(),
-            Failed::Busy => PollReply::busy("too many requests are being forwarded to the node of this session\n"),
-            Failed::Body(reply) => reply,
+            ForwardError::Gone | ForwardError::TimedOut | ForwardError::Lost => Refusal::UNKNOWN_SID.into(),
+            ForwardError::Busy => {
+                PollReply::busy("too many requests are being forwarded to the node of this session\n")
+            }
+            ForwardError::Body(reply) => reply,
         }
     }
 }
@@ -87,7 +89,7 @@ pub(crate) async fn poll(shard: &Rc<Shard>, sid: Sid) -> PollReply {
         // A session sends a packet at least once per ping interval.
         let session = context.settings().session.clone();
         let longest = session.ping_interval + session.ping_timeout + PATIENCE;
-        let mut answer = pin!(answer(context, &pipe, None, longest));
+        let mut answer = pin!(receive_reply(context, &pipe, None, longest));
         tokio::select! {
             biased;
             answer = &mut answer => {
@@ -95,53 +97,53 @@ pub(crate) async fn poll(shard: &Rc<Shard>, sid: Sid) -> PollReply {
                 pipe.finish().await;
                 Ok(answer)
             }
-            () = last_call(context) => Ok(hand_back(&pipe, answer, sid.revision()).await),
+            () = shutdown_release(context) => Ok(release_poll(&pipe, answer, sid.revision()).await),
         }
     };
-    let _carrying = shard.context().departure.carried().request();
+    let _carrying = shard.context().shutdown.carried().request();
     counted(shard, ForwardKind::Poll, polled).await.unwrap_or_else(PollReply::from)
 }
 
 /// Completes when shutdown releases the forwarded polls, but no earlier than `POLL_HOLD_MIN` from now.
-async fn last_call(context: &Context) {
-    sleep_until(Instant::now() + POLL_LEAST).await;
-    context.departure.last_call().cancelled().await;
+async fn shutdown_release(context: &Context) {
+    sleep_until(Instant::now() + POLL_HOLD_MIN).await;
+    context.shutdown.last_call().cancelled().await;
 }
 
 /// Releases a waiting poll. The session replies immediately, with a noop if it has no packets, and the client polls
 /// again through another node.
-async fn hand_back(
+async fn release_poll(
     pipe: &Pipe,
-    answer: impl Future<Output = Result<PollReply, Failed>>,
+    receive_reply: impl Future<Output = Result<PollReply, ForwardError>>,
     revision: Revision,
 ) -> PollReply {
     pipe.finish().await;
-    match timeout(PATIENCE, answer).await {
-        Ok(Ok(answer)) => answer,
+    match timeout(PATIENCE, receive_reply).await {
+        Ok(Ok(receive_reply)) => receive_reply,
         // The owner is gone or unresponsive. The client finds out with its next poll.
         Ok(Err(_)) | Err(_) => PollReply::noop(revision),
     }
 }
 
 /// Serves a POST to a session on another node.
-pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl Source) -> PollReply {
+pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl BodySource) -> PollReply {
     let posted = async {
         let context = shard.context();
-        let (max, patience) = {
+        let (max, time_limit) = {
             let settings = context.settings();
             (settings.session.max_payload, settings.config.limits.body_timeout)
         };
-        let mut body = Paced::new(body, max, patience).map_err(blame(context))?;
+        let mut body = LimitedBody::new(body, max, time_limit).map_err(body_error(context))?;
         let pipe = open(context, What::Post, sid).await?;
         let early = tokio::select! {
             biased;
             // The owner can refuse the request before the whole body is sent.
-            early = pipe.recv() => Some(early?.ok_or(Failed::Lost)?),
-            sent = pass_on(context, &pipe, &mut body) => { sent?; None }
+            early = pipe.recv() => Some(early?.ok_or(ForwardError::Lost)?),
+            sent = send_body(context, &pipe, &mut body) => { sent?; None }
         };
-        answer(context, &pipe, early, POST_DELAY_MAX).await
+        receive_reply(context, &pipe, early, POST_DELAY_MAX).await
     };
-    let _carrying = shard.context().departure.carried().request();
+    let _carrying = shard.context().shutdown.carried().request();
     counted(shard, ForwardKind::Post, posted).await.unwrap_or_else(PollReply::from)
 }
 
@@ -150,17 +152,17 @@ pub(crate) async fn upgrade(shard: &Rc<Shard>, sid: Sid) -> Result<Box<Pipe>, Po
     let opened = async {
         let context = shard.context();
         let pipe = open(context, What::Upgrade, sid).await?;
-        let first = next(&pipe, PATIENCE).await?;
+        let first = next_chunk(&pipe, PATIENCE).await?;
         if Word::decode(&first) == Ok(Word::Heard) {
             return Ok(Ok(Box::new(pipe)));
         }
-        answer(context, &pipe, Some(first), PATIENCE).await.map(Err)
+        receive_reply(context, &pipe, Some(first), PATIENCE).await.map(Err)
     };
     counted(shard, ForwardKind::Upgrade, opened).await?
 }
 
 /// Relays the bytes of a WebSocket until it closes.
-pub(crate) async fn carry(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>, client: impl AsyncRead + AsyncWrite) {
+pub(crate) async fn relay_websocket(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>, client: impl AsyncRead + AsyncWrite) {
     struct Open<'a>(&'a Rc<Shard>, usize);
     impl Drop for Open<'_> {
         fn drop(&mut self) {
@@ -169,14 +171,14 @@ pub(crate) async fn carry(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>, client: i
         }
     }
     shard.context().metrics.forwarded_upgrades.inc();
-    let _carrying = shard.context().departure.carried().websocket();
+    let _carrying = shard.context().shutdown.carried().websocket();
     let _open = Open(&shard, shard.with(|gateway| gateway.overload_mut().add_forwarded(sid)));
     relay::run(&pipe, client).await;
 }
 
 /// Requests that the session's node disconnect a client whose WebSocket this node relays. If the request fails, the
 /// WebSocket closes when this node exits.
-pub(crate) async fn send_away(shard: Rc<Shard>, sid: Sid) {
+pub(crate) async fn request_disconnect(shard: Rc<Shard>, sid: Sid) {
     match open(shard.context(), What::Leave, sid).await {
         // Dropping the pipe early would cancel the request. The owner closes it after disconnecting the client.
         Ok(pipe) => drop(timeout(PATIENCE, pipe.recv()).await),
@@ -187,24 +189,28 @@ pub(crate) async fn send_away(shard: Rc<Shard>, sid: Sid) {
 }
 
 /// Opens a pipe to the session's node.
-async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, Failed> {
-    let mesh = context.mesh.as_ref().ok_or(Failed::Gone)?;
+async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, ForwardError> {
+    let mesh = context.mesh.as_ref().ok_or(ForwardError::Gone)?;
     let node = NodeId(sid.node());
     if mesh.generation(node).map(low_generation) != Some(sid.generation()) {
-        return Err(Failed::Gone);
+        return Err(ForwardError::Gone);
     }
     let lasts = match what {
         What::Poll | What::Post | What::Leave => PipeUse::Brief,
         What::Upgrade => PipeUse::Lasting,
     };
     let head = Errand { what, sid: &sid.to_string() }.encode();
-    Ok(timeout(PATIENCE, mesh.open_pipe(node, lasts, head)).await.map_err(|_| Failed::Late)??)
+    Ok(timeout(PATIENCE, mesh.open_pipe(node, lasts, head)).await.map_err(|_| ForwardError::TimedOut)??)
 }
 
 /// Sends the request body. If the owner stops reading, it has already replied, so that is not an error.
-async fn pass_on(context: &Context, pipe: &Pipe, body: &mut Paced<impl Source>) -> Result<(), Failed> {
-    while let Some(piece) = body.next().await.map_err(blame(context))? {
-        if timeout(PATIENCE, pipe.send(piece)).await.map_err(|_| Failed::Busy)?.is_err() {
+async fn send_body(
+    context: &Context,
+    pipe: &Pipe,
+    body: &mut LimitedBody<impl BodySource>,
+) -> Result<(), ForwardError> {
+    while let Some(chunk) = body.next().await.map_err(body_error(context))? {
+        if timeout(PATIENCE, pipe.send(chunk)).await.map_err(|_| ForwardError::Busy)?.is_err() {
             return Ok(());
         }
     }
@@ -212,44 +218,50 @@ async fn pass_on(context: &Context, pipe: &Pipe, body: &mut Paced<impl Source>) 
     Ok(())
 }
 
-fn blame(context: &Context) -> impl Fn(NoBody) -> Failed {
-    |why| Failed::Body(why.answer(context))
+fn body_error(context: &Context) -> impl Fn(BodyError) -> ForwardError {
+    |why| ForwardError::Body(why.into_reply(context))
 }
 
 /// Receives the owner's reply. `first` is its first chunk, if already received. After a keep-alive, the reply must
 /// start within `longest`.
-async fn answer(context: &Context, pipe: &Pipe, first: Option<Bytes>, longest: Duration) -> Result<PollReply, Failed> {
-    let mut word = match first {
+async fn receive_reply(
+    context: &Context,
+    pipe: &Pipe,
+    first: Option<Bytes>,
+    longest: Duration,
+) -> Result<PollReply, ForwardError> {
+    let mut header = match first {
         Some(first) => first,
-        None => next(pipe, PATIENCE).await?,
+        None => next_chunk(pipe, PATIENCE).await?,
     };
-    if Word::decode(&word) == Ok(Word::Heard) {
-        word = next(pipe, longest).await?;
+    if Word::decode(&header) == Ok(Word::Heard) {
+        header = next_chunk(pipe, longest).await?;
     }
-    let Ok(Word::Answer { status, content, code }) = Word::decode(&word) else { return Err(Failed::Lost) };
-    let max = ANSWER_PACKETS.saturating_mul(context.settings().session.max_payload.max(PACKET_BYTES_MIN));
+    let Ok(Word::Answer { status, content, code }) = Word::decode(&header) else { return Err(ForwardError::Lost) };
+    let max = REPLY_PACKETS.saturating_mul(context.settings().session.max_payload.max(PACKET_BYTES_MIN));
     let mut body = BytesMut::new();
-    while let Some(piece) = timeout(PATIENCE, pipe.recv()).await.map_err(|_| Failed::Late)?? {
-        pipe.took(piece.len()).await?;
-        if body.len() + piece.len() > max {
-            return Err(Failed::Lost);
+    while let Some(chunk) = timeout(PATIENCE, pipe.recv()).await.map_err(|_| ForwardError::TimedOut)?? {
+        pipe.took(chunk.len()).await?;
+        if body.len() + chunk.len() > max {
+            return Err(ForwardError::Lost);
         }
-        body.extend_from_slice(&piece);
+        body.extend_from_slice(&chunk);
     }
-    PollReply::of_peer(status, content, code, body.freeze()).ok_or(Failed::Lost)
+    PollReply::from_peer(status, content, code, body.freeze()).ok_or(ForwardError::Lost)
 }
 
-async fn next(pipe: &Pipe, patience: Duration) -> Result<Bytes, Failed> {
-    let piece = timeout(patience, pipe.recv()).await.map_err(|_| Failed::Late)??.ok_or(Failed::Lost)?;
-    pipe.took(piece.len()).await?;
-    Ok(piece)
+async fn next_chunk(pipe: &Pipe, time_limit: Duration) -> Result<Bytes, ForwardError> {
+    let chunk =
+        timeout(time_limit, pipe.recv()).await.map_err(|_| ForwardError::TimedOut)??.ok_or(ForwardError::Lost)?;
+    pipe.took(chunk.len()).await?;
+    Ok(chunk)
 }
 
 /// Runs a request and counts its outcome. A request that is dropped early counts as abandoned.
 async fn counted<T>(
     shard: &Rc<Shard>,
     kind: ForwardKind,
-    request: impl Future<Output = Result<T, Failed>>,
+    request: impl Future<Output = Result<T, ForwardError>>,
 ) -> Result<T, PollReply> {
     struct Count<'a>(&'a Context, ForwardKind, ForwardResult);
     impl Drop for Count<'_> {
@@ -261,11 +273,11 @@ async fn counted<T>(
     let ended = request.await;
     count.2 = match &ended {
         Ok(_) => ForwardResult::Answered,
-        Err(Failed::Gone) => ForwardResult::Gone,
-        Err(Failed::Busy) => ForwardResult::Busy,
-        Err(Failed::Late) => ForwardResult::Late,
-        Err(Failed::Lost) => ForwardResult::Lost,
-        Err(Failed::Body(_)) => ForwardResult::Abandoned,
+        Err(ForwardError::Gone) => ForwardResult::Gone,
+        Err(ForwardError::Busy) => ForwardResult::Busy,
+        Err(ForwardError::TimedOut) => ForwardResult::Late,
+        Err(ForwardError::Lost) => ForwardResult::Lost,
+        Err(ForwardError::Body(_)) => ForwardResult::Abandoned,
     };
     ended.map_err(PollReply::from)
 }

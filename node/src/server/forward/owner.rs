@@ -22,7 +22,7 @@ use tokio::{
 
 use super::{PATIENCE, relay};
 use crate::{
-    server::transport::polling::{self, Broken, OpenPoll, Source},
+    server::transport::polling::{self, BodySource, Broken, OpenPoll},
     shard::{
         Shard,
         forwarded::Forwarded,
@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// If a request has no reply after this time, a keep-alive shows the edge that the session exists.
-const HEARD_AFTER: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(1);
 
 /// The edge must accept this much of a reply within `PATIENCE`, however long the reply is.
 const REPLY_STEP_BYTES: usize = 256 * 1024;
@@ -54,10 +54,10 @@ pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, pipe }: Forwa
 
 async fn post(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     let complete = Notify::new();
-    let mut posted = pin!(polling::post(shard, shard.number(), sid, Sent { pipe, complete: &complete }));
+    let mut posted = pin!(polling::post(shard, shard.number(), sid, ForwardedBody { pipe, complete: &complete }));
     let delayed = async {
         complete.notified().await;
-        sleep(HEARD_AFTER).await;
+        sleep(KEEP_ALIVE_AFTER).await;
     };
     let reply = tokio::select! {
         reply = &mut posted => reply,
@@ -67,27 +67,27 @@ async fn post(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
             posted.await
         }
     };
-    let _ = say(pipe, reply).await;
+    let _ = send_reply(pipe, reply).await;
 }
 
 async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     let mut poll = OpenPoll::begin(shard, shard.number(), sid);
-    let (mut heard, mut given_back) = (false, false);
+    let (mut keep_alive_sent, mut released) = (false, false);
     let reply = loop {
         tokio::select! {
             biased;
-            reply = poll.answered() => break reply,
-            said = pipe.recv(), if !given_back => match said {
+            reply = poll.wait_reply() => break reply,
+            received = pipe.recv(), if !released => match received {
                 // The edge is shutting down and needs the reply now.
                 Ok(None) => {
-                    given_back = true;
-                    shard.tell(shard.number(), Message::Http(HttpMessage::GetReleased { sid }));
+                    released = true;
+                    shard.send_to_shard(shard.number(), Message::Http(HttpMessage::GetReleased { sid }));
                 }
                 // The client disconnected or the link failed. Dropping the poll notifies the session.
                 Ok(Some(_)) | Err(_) => return,
             },
-            () = sleep(HEARD_AFTER), if !heard => {
-                heard = true;
+            () = sleep(KEEP_ALIVE_AFTER), if !keep_alive_sent => {
+                keep_alive_sent = true;
                 if pipe.send(Word::Heard.encode()).await.is_err() {
                     return;
                 }
@@ -95,25 +95,25 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
         }
     };
     drop(poll);
-    let matters = reply.matters();
+    let has_data = reply.has_data();
     // The edge confirms a complete reply by finishing the pipe. An edge that released the poll has already finished it.
-    let mut confirmed = pin!(async { given_back || matches!(pipe.recv().await, Ok(None)) });
-    let mut sent = pin!(say(pipe, reply));
+    let mut confirmed = pin!(async { released || matches!(pipe.recv().await, Ok(None)) });
+    let mut sent = pin!(send_reply(pipe, reply));
     let arrived = tokio::select! {
         sent = &mut sent => sent.is_ok() && timeout(PATIENCE, confirmed).await.unwrap_or(false),
         confirmed = &mut confirmed => confirmed && sent.await.is_ok(),
     };
-    if matters && !arrived {
-        shard.tell(shard.number(), Message::Http(HttpMessage::GetAborted { sid, lost: true }));
+    if has_data && !arrived {
+        shard.send_to_shard(shard.number(), Message::Http(HttpMessage::GetAborted { sid, lost: true }));
     }
 }
 
 async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     let (reply, found) = oneshot::channel();
-    shard.tell(shard.number(), Message::Http(HttpMessage::Find { sid, reply }));
+    shard.send_to_shard(shard.number(), Message::Http(HttpMessage::Find { sid, reply }));
     let ends = if found.await.unwrap_or(false) { Tcp::pair() } else { Err(std::io::ErrorKind::NotFound.into()) };
     let Ok((ours, theirs)) = ends else {
-        let _ = say(pipe, Refusal::UNKNOWN_SID.into()).await;
+        let _ = send_reply(pipe, Refusal::UNKNOWN_SID.into()).await;
         return;
     };
     if pipe.send(Word::Heard.encode()).await.is_ok() {
@@ -123,10 +123,10 @@ async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
 }
 
 /// Sends a complete reply to the edge.
-async fn say(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
-    let (word, mut body) = reply.into_word();
+async fn send_reply(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
+    let (header, mut body) = reply.into_forwarded();
     let send = async |bytes| timeout(PATIENCE, pipe.send(bytes)).await.unwrap_or(Err(PipeError::Lost));
-    send(word.encode()).await?;
+    send(header.encode()).await?;
     while !body.is_empty() {
         send(body.split_to(body.len().min(REPLY_STEP_BYTES))).await?;
     }
@@ -135,26 +135,26 @@ async fn say(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
 }
 
 /// The body of a forwarded POST, read from the pipe.
-struct Sent<'a> {
+struct ForwardedBody<'a> {
     pipe: &'a Pipe,
     /// Notified when the whole body has arrived.
     complete: &'a Notify,
 }
 
-impl Source for Sent<'_> {
-    fn least(&self) -> u64 {
+impl BodySource for ForwardedBody<'_> {
+    fn min_size(&self) -> u64 {
         0
     }
 
     async fn next(&mut self) -> Option<Result<Bytes, Broken>> {
-        let piece = match self.pipe.recv().await {
-            Ok(Some(piece)) => piece,
+        let chunk = match self.pipe.recv().await {
+            Ok(Some(chunk)) => chunk,
             Ok(None) => {
                 self.complete.notify_one();
                 return None;
             }
             Err(_) => return Some(Err(Broken)),
         };
-        Some(self.pipe.took(piece.len()).await.map(|()| piece).map_err(|_| Broken))
+        Some(self.pipe.took(chunk.len()).await.map(|()| chunk).map_err(|_| Broken))
     }
 }

@@ -17,13 +17,13 @@ use tokio::{
 };
 
 /// How long one direction may outlive the other. It is longer than a session waits for a client to close its side.
-const GOODBYE: Duration = Duration::from_secs(10);
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of one read from the socket.
 const READ_BYTES: usize = 4 * 1024;
 
 /// An error that ends a relay early. It is only logged.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum RelayError {
     #[error(transparent)]
     Socket(#[from] io::Error),
     #[error(transparent)]
@@ -36,17 +36,17 @@ pub(super) async fn run(pipe: &Pipe, socket: impl AsyncRead + AsyncWrite) {
     // The pipe's flow control window bounds this channel.
     let (queue, mut queued) = mpsc::unbounded_channel();
     let one_ended = Notify::new();
-    let arrive = async move {
-        while let Some(piece) = pipe.recv().await? {
+    let receive = async move {
+        while let Some(chunk) = pipe.recv().await? {
             // The receiver is gone only if the socket failed, which also ends this future.
-            let _ = queue.send(piece);
+            let _ = queue.send(chunk);
         }
-        Ok::<_, Ended>(())
+        Ok::<_, RelayError>(())
     };
-    let hand_on = async {
-        while let Some(piece) = queued.recv().await {
-            write.write_all(&piece).await?;
-            pipe.took(piece.len()).await?;
+    let write_out = async {
+        while let Some(chunk) = queued.recv().await {
+            write.write_all(&chunk).await?;
+            pipe.took(chunk.len()).await?;
         }
         write.shutdown().await?;
         one_ended.notify_one();
@@ -65,16 +65,16 @@ pub(super) async fn run(pipe: &Pipe, socket: impl AsyncRead + AsyncWrite) {
         one_ended.notify_one();
         Ok(())
     };
-    let goodbye = async {
+    let half_closed = async {
         one_ended.notified().await;
-        sleep(GOODBYE).await;
+        sleep(HALF_CLOSE_TIMEOUT).await;
     };
     tokio::select! {
-        ended = async { tokio::try_join!(arrive, hand_on, send) } => {
+        ended = async { tokio::try_join!(receive, write_out, send) } => {
             if let Err(error) = ended {
                 tracing::debug!(%error, "a forwarded WebSocket failed");
             }
         }
-        () = goodbye => {}
+        () = half_closed => {}
     }
 }

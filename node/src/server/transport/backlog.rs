@@ -31,7 +31,7 @@ struct Standing {
 impl Backlog {
     /// Records a read, where `left` means that more data is waiting. Returns whether the data just read has waited too
     /// long. The clock is read only while there is a backlog.
-    pub(super) fn note(&mut self, left: bool, now: impl FnOnce() -> Instant) -> bool {
+    pub(super) fn record_read(&mut self, left: bool, now: impl FnOnce() -> Instant) -> bool {
         if !left && self.standing.as_ref().is_none_or(|standing| standing.emptied) {
             self.clear();
             return false;
@@ -51,7 +51,7 @@ impl Backlog {
     }
 
     /// Whether the reader should yield to other clients. If so, resets the count of late reads.
-    pub(super) fn gives_way(&mut self) -> bool {
+    pub(super) fn should_yield(&mut self) -> bool {
         let due = self.standing.as_mut().filter(|standing| standing.late_reads >= LATE_READS);
         due.map(|standing| standing.late_reads = 0).is_some()
     }
@@ -69,20 +69,23 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_behind_all_the_time_is_late_until_nothing_waits() {
+    fn a_continuous_backlog_is_late_until_it_is_drained() {
         let mut backlog = Backlog::default();
-        let mut note = |left, ms| backlog.note(left, at(ms));
-        assert!(!note(true, 0) && !note(false, 499) && !note(false, 501), "the client caught up in time");
-        assert!(!note(true, 600) && !note(true, 1_100));
-        assert!(note(true, 1_101) && note(false, 9_000));
-        assert!(!note(false, 9_001) && !note(true, 9_002), "a new backlog restarts the timer");
+        let mut record_read = |left, ms| backlog.record_read(left, at(ms));
+        assert!(
+            !record_read(true, 0) && !record_read(false, 499) && !record_read(false, 501),
+            "the client caught up in time"
+        );
+        assert!(!record_read(true, 600) && !record_read(true, 1_100));
+        assert!(record_read(true, 1_101) && record_read(false, 9_000));
+        assert!(!record_read(false, 9_001) && !record_read(true, 9_002), "a new backlog restarts the timer");
     }
 
     #[test]
     fn the_end_of_a_receive_window_is_not_the_end_of_a_flood() {
         let mut backlog = Backlog::default();
         for read in 0..100 {
-            assert_eq!(backlog.note(read % 4 != 3, at(read * 100)), read > 5, "read {read}");
+            assert_eq!(backlog.record_read(read % 4 != 3, at(read * 100)), read > 5, "read {read}");
         }
     }
 
@@ -90,18 +93,18 @@ mod tests {
     fn bursts_with_silence_between_them_are_never_late() {
         let mut backlog = Backlog::default();
         for burst in 0..100 {
-            assert!(!backlog.note(true, at(burst * 100)));
+            assert!(!backlog.record_read(true, at(burst * 100)));
             backlog.clear();
         }
     }
 
     #[test]
-    fn whoever_is_refused_gives_way_now_and_then() {
+    fn a_late_reader_yields_periodically() {
         let mut backlog = Backlog::default();
         let mut pauses = |ms| {
             let reads = (0..3 * LATE_READS).filter(|_| {
-                backlog.note(true, at(ms));
-                backlog.gives_way()
+                backlog.record_read(true, at(ms));
+                backlog.should_yield()
             });
             reads.count()
         };

@@ -9,24 +9,24 @@ const MASK: u64 = 4;
 
 /// The position within a stream of WebSocket frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Frames {
+pub(super) struct FrameTracker {
     /// The bytes of the next frame header received so far.
     header: [u8; 10],
-    have: usize,
+    header_len: usize,
     /// The number of bytes still missing from the current frame.
     missing: u64,
     /// The number of frames of the incomplete message.
     fragments: usize,
     /// The highest number of frames in any one message.
-    most: usize,
+    max_fragments: usize,
     /// Whether the current frame is a data frame. `last` is its FIN bit.
     data: bool,
     last: bool,
 }
 
-impl Frames {
+impl FrameTracker {
     /// Advances over the next bytes of the stream.
-    pub(super) fn pass(&mut self, mut bytes: &[u8]) {
+    pub(super) fn advance(&mut self, mut bytes: &[u8]) {
         while let Some((first, rest)) = bytes.split_first() {
             if self.missing > 0 {
                 let skipped = self.missing.min(bytes.len() as u64);
@@ -36,17 +36,17 @@ impl Frames {
                 self.settle();
                 continue;
             }
-            self.header[self.have] = *first;
-            self.have += 1;
+            self.header[self.header_len] = *first;
+            self.header_len += 1;
             bytes = rest;
             if let Some(length) = self.length() {
                 self.data = self.header[0] & 0x08 == 0;
                 self.last = self.header[0] & 0x80 != 0;
                 self.fragments += usize::from(self.data);
-                self.most = self.most.max(self.fragments);
+                self.max_fragments = self.max_fragments.max(self.fragments);
                 let masked = self.header[1] & 0x80 != 0;
                 self.missing = length.saturating_add(if masked { MASK } else { 0 });
-                self.have = 0;
+                self.header_len = 0;
                 self.settle();
             }
         }
@@ -54,18 +54,18 @@ impl Frames {
 
     /// The highest number of frames in any one message, complete or not.
     pub(super) fn most_fragments(&self) -> usize {
-        self.most
+        self.max_fragments
     }
 
     /// Whether the stream is between messages, with no partial frame or message.
-    pub(super) fn is_at_rest(&self) -> bool {
-        self.have == 0 && self.missing == 0 && self.fragments == 0
+    pub(super) fn is_at_boundary(&self) -> bool {
+        self.header_len == 0 && self.missing == 0 && self.fragments == 0
     }
 
     /// The payload length, or `None` while the header is incomplete.
     fn length(&self) -> Option<u64> {
         let [_, short, long @ ..] = self.header;
-        match (short & 0x7f, self.have) {
+        match (short & 0x7f, self.header_len) {
             (126, 4..) => Some(u64::from(u16::from_be_bytes([long[0], long[1]]))),
             (127, 10) => Some(u64::from_be_bytes(long)),
             (126 | 127, _) | (_, 0..2) => None,
@@ -103,48 +103,48 @@ mod tests {
         bytes
     }
 
-    fn after(bytes: &[u8]) -> Frames {
-        let mut frames = Frames::default();
-        frames.pass(bytes);
+    fn after(bytes: &[u8]) -> FrameTracker {
+        let mut frames = FrameTracker::default();
+        frames.advance(bytes);
         frames
     }
 
     #[test]
-    fn whole_messages_of_every_length_leave_nothing_and_all_but_their_last_byte_something() {
+    fn a_message_of_any_length_ends_exactly_at_its_last_byte() {
         for length in [0, 1, 125, 126, 65_535, 65_536, 100_000] {
             let whole = frame(0x81, length);
-            assert!(after(&whole).is_at_rest(), "{length}");
-            assert!(!after(&whole[..whole.len() - 1]).is_at_rest(), "{length}");
+            assert!(after(&whole).is_at_boundary(), "{length}");
+            assert!(!after(&whole[..whole.len() - 1]).is_at_boundary(), "{length}");
         }
     }
 
     #[test]
-    fn fragments_are_counted_until_the_last_and_a_ping_between_them_is_none() {
+    fn fragments_are_counted_but_interleaved_pings_are_not() {
         let stream = [frame(0x01, 3), frame(0x89, 5), frame(0x00, 0), frame(0x00, 200)].concat();
         assert_eq!(after(&stream).most_fragments(), 3);
         let ended = after(&[stream, frame(0x80, 1), frame(0x81, 1)].concat());
-        assert_eq!((ended.most_fragments(), ended.is_at_rest()), (4, true));
+        assert_eq!((ended.most_fragments(), ended.is_at_boundary()), (4, true));
     }
 
     proptest! {
         #[test]
-        fn the_answer_does_not_depend_on_how_the_stream_is_cut(
+        fn the_result_does_not_depend_on_how_the_stream_is_split(
             lengths in prop::collection::vec((prop::sample::select(vec![0x81, 0x01, 0x00, 0x80, 0x89]), 0..300_usize), 1..8),
             cuts in prop::collection::vec(1..400_usize, 1..30),
         ) {
             let stream: Vec<u8> = lengths.into_iter().flat_map(|(first, length)| frame(first, length)).collect();
-            let (mut frames, mut rest) = (Frames::default(), stream.as_slice());
+            let (mut frames, mut rest) = (FrameTracker::default(), stream.as_slice());
             for cut in cuts.into_iter().cycle() {
                 if rest.is_empty() {
                     break;
                 }
                 let (piece, left) = rest.split_at(cut.min(rest.len()));
-                frames.pass(piece);
+                frames.advance(piece);
                 rest = left;
             }
             // Compare results instead of the structs, because the buffer holds stale bytes of earlier headers.
             let whole = after(&stream);
-            prop_assert_eq!((frames.most_fragments(), frames.is_at_rest()), (whole.most_fragments(), whole.is_at_rest()));
+            prop_assert_eq!((frames.most_fragments(), frames.is_at_boundary()), (whole.most_fragments(), whole.is_at_boundary()));
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{RATE_MIN, beyond, must_shed_upload};
+use super::{RATE_MIN, must_shed_upload, size_limit_reason};
 use crate::{
     metrics::RejectReason,
     shard::{
@@ -36,29 +36,31 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
 /// Serves a POST to the session `sid` on the local shard `at`. The body comes from the client or from a forwarding
 /// node.
-pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl Source) -> PollReply {
+pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl BodySource) -> PollReply {
     let (reply, started) = oneshot::channel();
-    shard.tell(at, Message::Http(HttpMessage::PostStarted { sid, reply }));
+    shard.send_to_shard(at, Message::Http(HttpMessage::PostStarted { sid, reply }));
     // From here on the session may have an open POST, even if this future is dropped before the reply arrives.
-    let mut open = OpenPost { shard, at, sid, over: false };
+    let mut open = OpenPost { shard, at, sid, finished: false };
     let max = match started.await {
         Ok(Ok(max)) => max,
         Ok(Err(refusal)) => {
-            open.over = true;
+            open.finished = true;
             return refusal;
         }
         Err(_) => return Refusal::UNKNOWN_SID.into(),
     };
     let context = shard.context();
-    let body = match read_body(body, max, context, || shard.tell(at, Message::Http(HttpMessage::PostProgress { sid })))
-        .await
+    let body = match read_body(body, max, context, || {
+        shard.send_to_shard(at, Message::Http(HttpMessage::PostProgress { sid }))
+    })
+    .await
     {
         Ok(body) => body,
-        Err(why) => return why.answer(context),
+        Err(why) => return why.into_reply(context),
     };
-    open.over = true;
+    open.finished = true;
     let (reply, answer) = oneshot::channel();
-    shard.tell(at, Message::Http(HttpMessage::Post { sid, body, reply }));
+    shard.send_to_shard(at, Message::Http(HttpMessage::Post { sid, body, reply }));
     answer.await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into())
 }
 
@@ -67,39 +69,39 @@ pub(crate) struct OpenPoll<'a> {
     shard: &'a Rc<Shard>,
     at: u8,
     sid: Sid,
-    answer: oneshot::Receiver<PollReply>,
+    receiver: oneshot::Receiver<PollReply>,
 }
 
 impl<'a> OpenPoll<'a> {
     /// Requests the pending packets of the session `sid` from the local shard `at`.
     pub(crate) fn begin(shard: &'a Rc<Shard>, at: u8, sid: Sid) -> OpenPoll<'a> {
         let (reply, answer) = oneshot::channel();
-        shard.tell(at, Message::Http(HttpMessage::Get { sid, reply }));
-        OpenPoll { shard, at, sid, answer }
+        shard.send_to_shard(at, Message::Http(HttpMessage::Get { sid, reply }));
+        OpenPoll { shard, at, sid, receiver: answer }
     }
 
     /// Waits for the reply. Cancel safe. Must not be called again after it has returned.
-    pub(crate) async fn answered(&mut self) -> PollReply {
-        (&mut self.answer).await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into())
+    pub(crate) async fn wait_reply(&mut self) -> PollReply {
+        (&mut self.receiver).await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into())
     }
 }
 
 impl Drop for OpenPoll<'_> {
     fn drop(&mut self) {
-        if let Some(lost) = given_up(&mut self.answer) {
-            self.shard.tell(self.at, Message::Http(HttpMessage::GetAborted { sid: self.sid, lost }));
+        if let Some(lost) = close_receiver(&mut self.receiver) {
+            self.shard.send_to_shard(self.at, Message::Http(HttpMessage::GetAborted { sid: self.sid, lost }));
         }
     }
 }
 
 /// Closes the reply channel. Returns `None` if the reply was already received, otherwise whether a reply with data was
 /// lost. A reply that is sent later is returned to its sender.
-fn given_up(answer: &mut oneshot::Receiver<PollReply>) -> Option<bool> {
+fn close_receiver(answer: &mut oneshot::Receiver<PollReply>) -> Option<bool> {
     if answer.is_terminated() {
         return None;
     }
     answer.close();
-    Some(answer.try_recv().is_ok_and(|lost| lost.matters()))
+    Some(answer.try_recv().is_ok_and(|lost| lost.has_data()))
 }
 
 /// A POST whose body is still arriving. Dropping this value before the body is complete notifies the session.
@@ -107,21 +109,21 @@ struct OpenPost<'a> {
     shard: &'a Rc<Shard>,
     at: u8,
     sid: Sid,
-    over: bool,
+    finished: bool,
 }
 
 impl Drop for OpenPost<'_> {
     fn drop(&mut self) {
-        if !self.over {
-            self.shard.tell(self.at, Message::Http(HttpMessage::PostAborted { sid: self.sid }));
+        if !self.finished {
+            self.shard.send_to_shard(self.at, Message::Http(HttpMessage::PostAborted { sid: self.sid }));
         }
     }
 }
 
 /// A request body that arrives in chunks.
-pub(crate) trait Source {
+pub(crate) trait BodySource {
     /// The known lower bound of the body's size in bytes.
-    fn least(&self) -> u64;
+    fn min_size(&self) -> u64;
 
     /// Returns the next chunk, or `None` at the end.
     async fn next(&mut self) -> Option<Result<Bytes, Broken>>;
@@ -131,8 +133,8 @@ pub(crate) trait Source {
 #[derive(Debug)]
 pub(crate) struct Broken;
 
-impl Source for Incoming {
-    fn least(&self) -> u64 {
+impl BodySource for Incoming {
+    fn min_size(&self) -> u64 {
         self.size_hint().lower()
     }
 
@@ -144,31 +146,31 @@ impl Source for Incoming {
 }
 
 /// Why a request body could not be read.
-pub(crate) enum NoBody {
+pub(crate) enum BodyError {
     /// The body was interrupted.
     Broken,
     /// The body exceeds this limit in bytes.
-    Beyond(usize),
+    TooLarge(usize),
     /// The body arrived too slowly.
-    Late,
+    TimedOut,
     /// The body is large and the node is under memory pressure.
     Memory,
 }
 
-impl NoBody {
+impl BodyError {
     /// Counts the rejection and builds the reply for the client.
-    pub(crate) fn answer(self, context: &Context) -> PollReply {
+    pub(crate) fn into_reply(self, context: &Context) -> PollReply {
         match self {
-            NoBody::Broken => Refusal::EMPTY.into(),
-            NoBody::Beyond(max) => {
-                context.metrics.rejected.of(beyond(max, context)).inc();
+            BodyError::Broken => Refusal::EMPTY.into(),
+            BodyError::TooLarge(max) => {
+                context.metrics.rejected.of(size_limit_reason(max, context)).inc();
                 Refusal::TOO_LARGE.into()
             }
-            NoBody::Late => {
+            BodyError::TimedOut => {
                 context.metrics.rejected.of(RejectReason::Body).inc();
                 PollReply::timed_out()
             }
-            NoBody::Memory => {
+            BodyError::Memory => {
                 context.metrics.rejected.of(RejectReason::Memory).inc();
                 PollReply::busy("this node is short of memory\n")
             }
@@ -177,51 +179,51 @@ impl NoBody {
 }
 
 /// A body reader that enforces size and time limits, and fails as soon as one is exceeded.
-pub(crate) struct Paced<S> {
+pub(crate) struct LimitedBody<S> {
     source: S,
     max: usize,
-    patience: Duration,
+    idle_timeout: Duration,
     start: Instant,
-    came: usize,
+    received: usize,
 }
 
-impl<S: Source> Paced<S> {
+impl<S: BodySource> LimitedBody<S> {
     /// Wraps a body of at most `max` bytes that never pauses for longer than `idle_timeout`.
     ///
     /// # Errors
     /// The body's declared size exceeds `max`.
-    pub(crate) fn new(source: S, max: usize, patience: Duration) -> Result<Paced<S>, NoBody> {
-        if source.least() > max as u64 {
-            return Err(NoBody::Beyond(max));
+    pub(crate) fn new(source: S, max: usize, idle_timeout: Duration) -> Result<LimitedBody<S>, BodyError> {
+        if source.min_size() > max as u64 {
+            return Err(BodyError::TooLarge(max));
         }
-        Ok(Paced { source, max, patience, start: Instant::from_std(clock::now()), came: 0 })
+        Ok(LimitedBody { source, max, idle_timeout, start: Instant::from_std(clock::now()), received: 0 })
     }
 
     /// Returns the next chunk, or `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, NoBody> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         #[expect(clippy::cast_precision_loss, reason = "a body has far fewer than 2^52 bytes")]
-        let earned = BODY_GRACE + Duration::from_secs_f64(self.came as f64 / RATE_MIN);
-        let by = (self.start + earned).min(Instant::from_std(clock::now()) + self.patience);
-        let piece = timeout_at(by, self.source.next()).await.map_err(|_| NoBody::Late)?;
-        let piece = piece.transpose().map_err(|Broken| NoBody::Broken)?;
-        self.came += piece.as_ref().map_or(0, Bytes::len);
-        if self.came > self.max { Err(NoBody::Beyond(self.max)) } else { Ok(piece) }
+        let earned = BODY_GRACE + Duration::from_secs_f64(self.received as f64 / RATE_MIN);
+        let by = (self.start + earned).min(Instant::from_std(clock::now()) + self.idle_timeout);
+        let chunk = timeout_at(by, self.source.next()).await.map_err(|_| BodyError::TimedOut)?;
+        let chunk = chunk.transpose().map_err(|Broken| BodyError::Broken)?;
+        self.received += chunk.as_ref().map_or(0, Bytes::len);
+        if self.received > self.max { Err(BodyError::TooLarge(self.max)) } else { Ok(chunk) }
     }
 }
 
 /// Reads a whole body and calls `on_progress` periodically while it arrives.
 async fn read_body(
-    source: impl Source,
+    source: impl BodySource,
     max: usize,
     context: &Context,
     on_progress: impl Fn(),
-) -> Result<Bytes, NoBody> {
-    let mut body = Paced::new(source, max, context.settings().config.limits.body_timeout)?;
+) -> Result<Bytes, BodyError> {
+    let mut body = LimitedBody::new(source, max, context.settings().config.limits.body_timeout)?;
     let (mut whole, mut reported) = (BytesMut::new(), clock::now());
-    while let Some(piece) = body.next().await? {
-        whole.extend_from_slice(&piece);
+    while let Some(chunk) = body.next().await? {
+        whole.extend_from_slice(&chunk);
         if must_shed_upload(whole.len(), context) {
-            return Err(NoBody::Memory);
+            return Err(BodyError::Memory);
         }
         let now = clock::now();
         if now.saturating_duration_since(reported) >= PROGRESS_EVERY {
@@ -243,26 +245,26 @@ mod tests {
     }
 
     #[test]
-    fn a_poll_given_up_before_its_answer_sends_it_back() {
+    fn an_aborted_poll_returns_the_reply_to_its_sender() {
         let (reply, mut answer) = oneshot::channel();
-        assert_eq!(given_up(&mut answer), Some(false));
+        assert_eq!(close_receiver(&mut answer), Some(false));
         assert!(reply.send(packets("4a")).is_err());
     }
 
     #[test]
-    fn an_answer_nobody_took_is_lost_unless_it_said_nothing() {
-        for (said, lost) in [(packets("4a"), true), (packets("6"), false), (Refusal::UNKNOWN_SID.into(), false)] {
+    fn an_unreceived_reply_is_lost_only_if_it_has_data() {
+        for (sent, lost) in [(packets("4a"), true), (packets("6"), false), (Refusal::UNKNOWN_SID.into(), false)] {
             let (reply, mut answer) = oneshot::channel();
-            reply.send(said).unwrap();
-            assert_eq!(given_up(&mut answer), Some(lost));
+            reply.send(sent).unwrap();
+            assert_eq!(close_receiver(&mut answer), Some(lost));
         }
     }
 
     #[tokio::test]
-    async fn an_answer_that_was_taken_is_not_lost() {
+    async fn a_received_reply_is_not_lost() {
         let (reply, mut answer) = oneshot::channel();
         reply.send(packets("4a")).unwrap();
         (&mut answer).await.unwrap();
-        assert_eq!(given_up(&mut answer), None);
+        assert_eq!(close_receiver(&mut answer), None);
     }
 }

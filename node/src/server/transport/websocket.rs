@@ -33,10 +33,10 @@ use tokio_tungstenite::tungstenite::{
     protocol::{Role, WebSocketConfig, WebSocketContext},
 };
 
-use super::{RATE_MIN, backlog::Backlog, beyond, frames::Frames, must_shed_upload};
+use super::{RATE_MIN, backlog::Backlog, frames::FrameTracker, must_shed_upload, size_limit_reason};
 use crate::{
     metrics::RejectReason,
-    shard::{Shard, ws_writer::Line},
+    shard::{Shard, ws_writer::WireHandle},
     util::{clock, conn_key::ConnKey},
 };
 
@@ -49,18 +49,18 @@ const BYTES_PER_FRAGMENT: usize = 4_096;
 
 /// How long a client has to close its side after the node has closed its own. Closing the socket at once, with input
 /// still in flight, would make the client's kernel discard the node's final frames.
-const GOODBYE_TIMEOUT: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts reading a connection's WebSocket. `rest` holds the bytes that arrived together with the upgrade request.
-pub(crate) fn start(shard: &Rc<Shard>, key: ConnKey, line: Rc<Line>, rest: &[u8]) {
+pub(crate) fn start(shard: &Rc<Shard>, key: ConnKey, line: Rc<WireHandle>, rest: &[u8]) {
     let mut inbound = Inbound { shard: shard.clone(), key, incomplete: None, backlog: Backlog::default() };
-    let heard = inbound.parse(&line, rest, false);
-    shard.attend(inbound.run(line, heard));
+    let flow = inbound.parse(&line, rest, false);
+    shard.spawn_untracked(inbound.run(line, flow));
 }
 
 /// Whether reading continues. `Break(None)` means that the node ended the connection. Otherwise the client ended it,
 /// and the pair holds whether the close was clean and the close code to send after a protocol violation.
-type Heard = ControlFlow<Option<(bool, Option<u16>)>>;
+type ReadFlow = ControlFlow<Option<(bool, Option<u16>)>>;
 
 /// The read state of one WebSocket. There is one per client, so keep it small.
 struct Inbound {
@@ -75,28 +75,33 @@ impl Inbound {
     /// Reads until the connection ends. Cancel safe: dropping the future leaves the connection without a reader, which
     /// the shard does only when it stops.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` keeps its arguments twice")]
-    fn run(mut self, line: Rc<Line>, mut heard: Heard) -> impl Future<Output = ()> {
+    fn run(mut self, line: Rc<WireHandle>, mut flow: ReadFlow) -> impl Future<Output = ()> {
         async move {
             {
                 let mut end = pin!(line.end());
-                while heard.is_continue() {
-                    if self.backlog.gives_way() || self.shard.has_heard_enough() {
+                while flow.is_continue() {
+                    if self.backlog.should_yield() || self.shard.needs_turn() {
                         yield_now().await;
                     }
-                    heard = poll_fn(|cx| self.poll_read(&line, end.as_mut(), cx)).await;
+                    flow = poll_fn(|cx| self.poll_read(&line, end.as_mut(), cx)).await;
                 }
             }
-            if let ControlFlow::Break(Some((clean, code))) = heard {
+            if let ControlFlow::Break(Some((clean, code))) = flow {
                 self.shard.with(|gateway| gateway.handle_websocket_closed(self.key, &line, clean, code, clock::now()));
             }
             self.shard.spawn(async move {
-                let _ = timeout(GOODBYE_TIMEOUT, line.discard()).await;
+                let _ = timeout(CLOSE_TIMEOUT, line.discard()).await;
             });
         }
     }
 
     /// Performs one read, unless the connection ends or an incomplete message times out first.
-    fn poll_read(&mut self, line: &Rc<Line>, end: Pin<&mut Notified<'_>>, cx: &mut Context<'_>) -> Poll<Heard> {
+    fn poll_read(
+        &mut self,
+        line: &Rc<WireHandle>,
+        end: Pin<&mut Notified<'_>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<ReadFlow> {
         if line.has_ended() {
             return Poll::Ready(ControlFlow::Break(None));
         }
@@ -112,26 +117,27 @@ impl Inbound {
             Poll::Ready(Ok(())) => Poll::Ready(self.read(line)),
             Poll::Ready(Err(_)) => Poll::Ready(ControlFlow::Break(Some((false, None)))),
             Poll::Pending if self.incomplete.as_mut().is_some_and(|parser| parser.poll_overdue(cx).is_ready()) => {
-                Poll::Ready(self.give_up(RejectReason::Assembly))
+                Poll::Ready(self.reject(RejectReason::Assembly))
             }
             Poll::Pending => end.poll(cx).map(|()| ControlFlow::Break(None)),
         }
     }
 
     /// Reads and parses the available bytes, if any.
-    fn read(&mut self, line: &Rc<Line>) -> Heard {
+    fn read(&mut self, line: &Rc<WireHandle>) -> ReadFlow {
         let shard = self.shard.clone();
         shard.with_scratch(|scratch| match line.tcp().try_read(scratch) {
             Ok(0) => ControlFlow::Break(Some((false, None))),
             Ok(read) => {
                 let left = read == scratch.len() || line.tcp().has_ciphertext();
-                let late = self.backlog.note(left, clock::now) && !shard.context().settings().conduct.paces_messages();
-                let heard = self.parse(line, &scratch[..read], late);
+                let late = self.backlog.record_read(left, clock::now)
+                    && !shard.context().settings().client_limits.paces_messages();
+                let flow = self.parse(line, &scratch[..read], late);
                 // The time that one large message takes to arrive does not count as a backlog.
                 if self.incomplete.as_ref().is_some_and(|parser| parser.pending > scratch.len()) {
                     self.backlog.clear();
                 }
-                heard
+                flow
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 self.backlog.clear();
@@ -147,13 +153,13 @@ impl Inbound {
     }
 
     /// Counts the rejection and closes the connection with code 1008 (policy violation).
-    fn give_up(&self, why: RejectReason) -> Heard {
+    fn reject(&self, why: RejectReason) -> ReadFlow {
         self.shard.context().metrics.rejected.of(why).inc();
         ControlFlow::Break(Some((false, Some(1008))))
     }
 
     /// Parses `bytes` and passes each complete message to the shard. `late` means that the bytes waited too long.
-    fn parse(&mut self, line: &Rc<Line>, bytes: &[u8], late: bool) -> Heard {
+    fn parse(&mut self, line: &Rc<WireHandle>, bytes: &[u8], late: bool) -> ReadFlow {
         if bytes.is_empty() {
             return ControlFlow::Continue(());
         }
@@ -162,7 +168,7 @@ impl Inbound {
             shard.note_progress(*key, clock::now());
         }
         let mut parser = incomplete.take().unwrap_or_else(|| Box::new(Parser::new(bytes.len())));
-        parser.frames.pass(bytes);
+        parser.frames.advance(bytes);
         parser.received = parser.received.saturating_add(bytes.len());
         parser.pending += bytes.len();
         if must_shed_upload(parser.pending, shard.context()) {
@@ -171,32 +177,32 @@ impl Inbound {
         }
         let fragments = parser.frames.most_fragments().saturating_sub(parser.received / BYTES_PER_FRAGMENT);
         if fragments > 1 && fragments > shard.context().settings().config.limits.fragments {
-            return self.give_up(RejectReason::Fragments);
+            return self.reject(RejectReason::Fragments);
         }
-        parser.allow(shard.message_max(*key));
+        parser.set_max_size(shard.message_max(*key));
         let mut stream = Stream { bytes, shard, key: *key, line };
         while !line.has_ended() {
             match parser.next(&mut stream) {
                 Ok(Some(message)) => {
                     let bytes = message.len();
                     let Some(message) = message_of(message) else { continue };
-                    shard.hear(bytes, late, |gateway| {
+                    shard.receive(bytes, late, |gateway| {
                         gateway.handle_websocket_message(*key, line, message, clock::now());
                     });
                     (parser.deadline, parser.pending) = (None, 0);
-                    parser.allow(shard.message_max(*key));
+                    parser.set_max_size(shard.message_max(*key));
                 }
-                Ok(None) if parser.frames.is_at_rest() => return ControlFlow::Continue(()),
+                Ok(None) if parser.frames.is_at_boundary() => return ControlFlow::Continue(()),
                 Ok(None) => {
-                    parser.expect_more(bytes.len(), shard.context().settings().config.limits.assembly_timeout);
+                    parser.extend_deadline(bytes.len(), shard.context().settings().config.limits.assembly_timeout);
                     *incomplete = Some(parser);
                     return ControlFlow::Continue(());
                 }
                 Err(error) => {
                     if matches!(error, tungstenite::Error::Capacity(_)) {
-                        shard.context().metrics.rejected.of(beyond(parser.max, shard.context())).inc();
+                        shard.context().metrics.rejected.of(size_limit_reason(parser.max, shard.context())).inc();
                     }
-                    return ControlFlow::Break(Some(end_of(&error)));
+                    return ControlFlow::Break(Some(close_status(&error)));
                 }
             }
         }
@@ -207,7 +213,7 @@ impl Inbound {
 /// A WebSocket frame parser (RFC 6455) with the limits of the current message.
 struct Parser {
     context: WebSocketContext,
-    frames: Frames,
+    frames: FrameTracker,
     /// The maximum message size in bytes.
     max: usize,
     /// Bytes passed to this parser.
@@ -227,11 +233,11 @@ impl Parser {
         // Only pongs and the echo of a close are written, each at once.
         config.max_write_buffer_size = 4 * 1024;
         let context = WebSocketContext::new(Role::Server, Some(config));
-        Parser { context, frames: Frames::default(), max: 0, received: 0, pending: 0, deadline: None }
+        Parser { context, frames: FrameTracker::default(), max: 0, received: 0, pending: 0, deadline: None }
     }
 
     /// Sets the maximum message size in bytes.
-    fn allow(&mut self, max: usize) {
+    fn set_max_size(&mut self, max: usize) {
         if std::mem::replace(&mut self.max, max) != max {
             self.context.set_config(|config| {
                 config.max_message_size = Some(max);
@@ -242,10 +248,10 @@ impl Parser {
 
     /// Extends the deadline of an incomplete message by the time that `bytes` take at `RATE_MIN`, to at most
     /// `assembly_timeout` from now.
-    fn expect_more(&mut self, bytes: usize, patience: Duration) {
+    fn extend_deadline(&mut self, bytes: usize, assembly_timeout: Duration) {
         #[expect(clippy::cast_precision_loss, reason = "a read has some kilobytes")]
         let earned = Duration::from_secs_f64(bytes as f64 / RATE_MIN);
-        let latest = Instant::from_std(clock::now()) + patience;
+        let latest = Instant::from_std(clock::now()) + assembly_timeout;
         match &mut self.deadline {
             Some(deadline) => {
                 let later = (deadline.deadline() + earned).min(latest);
@@ -283,7 +289,7 @@ fn message_of(message: tungstenite::Message) -> Option<Message> {
 }
 
 /// Maps an error to whether the close was clean, and to the close code (RFC 6455, 7.4.1) for a protocol violation.
-fn end_of(error: &tungstenite::Error) -> (bool, Option<u16>) {
+fn close_status(error: &tungstenite::Error) -> (bool, Option<u16>) {
     match error {
         tungstenite::Error::ConnectionClosed | tungstenite::Error::AlreadyClosed => (true, None),
         tungstenite::Error::Capacity(CapacityError::MessageTooLong { .. } | CapacityError::TooManyHeaders) => {
@@ -307,7 +313,7 @@ struct Stream<'a> {
     bytes: &'a [u8],
     shard: &'a Shard,
     key: ConnKey,
-    line: &'a Rc<Line>,
+    line: &'a Rc<WireHandle>,
 }
 
 impl Read for Stream<'_> {
@@ -334,15 +340,15 @@ mod tests {
     use super::*;
 
     /// A stream that returns the given bytes and discards writes.
-    struct Given<'a>(&'a [u8]);
+    struct InputOnly<'a>(&'a [u8]);
 
-    impl Read for Given<'_> {
+    impl Read for InputOnly<'_> {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             if self.0.is_empty() { Err(io::ErrorKind::WouldBlock.into()) } else { self.0.read(buffer) }
         }
     }
 
-    impl Write for Given<'_> {
+    impl Write for InputOnly<'_> {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             Ok(bytes.len())
         }
@@ -355,16 +361,16 @@ mod tests {
     /// Parses like `Inbound`, which keeps a parser only while a message is incomplete.
     fn read(kept: &mut Option<Parser>, bytes: &[u8]) -> Vec<tungstenite::Message> {
         let mut parser = kept.take().unwrap_or_else(|| Parser::new(bytes.len()));
-        parser.frames.pass(bytes);
-        parser.allow(1_000_000);
-        let mut given = Given(bytes);
+        parser.frames.advance(bytes);
+        parser.set_max_size(1_000_000);
+        let mut given = InputOnly(bytes);
         let messages = std::iter::from_fn(|| parser.next(&mut given).unwrap()).collect();
-        *kept = Some(parser).filter(|parser| !parser.frames.is_at_rest());
+        *kept = Some(parser).filter(|parser| !parser.frames.is_at_boundary());
         messages
     }
 
     #[test]
-    fn wherever_the_bytes_are_cut_the_same_messages_come_out_and_nothing_is_kept_between_them() {
+    fn any_split_yields_the_same_messages_and_no_parser_remains_between_them() {
         let payloads = [0, 126, 125, 4_000, 70_000, 1, 2];
         let (mut bytes, mut borders) = (Vec::new(), vec![0]);
         for (payload, opcode) in payloads.iter().zip([Opcode::Text, Opcode::Binary, Opcode::Ping].iter().cycle()) {
@@ -383,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_in_fragments_comes_out_whole_and_nothing_is_kept_of_it() {
+    fn a_fragmented_message_is_reassembled_and_no_parser_remains() {
         let (mut kept, mut messages) = (None, Vec::new());
         for frame in [&b"\x01\x82\0\0\0\0he"[..], b"\x89\x80\0\0\0\0", b"\x80\x83\0\0\0\0llo"] {
             assert!(messages.len() < 2);
@@ -396,7 +402,7 @@ mod tests {
 
     /// Every idle client pays for each field of these types. `cargo xtask idle` measures the total memory per client.
     #[test]
-    fn what_is_kept_of_an_idle_client_is_small() {
+    fn the_state_of_an_idle_client_is_small() {
         fn size_of_future<A, B, C, F: Future>(_: impl Fn(A, B, C) -> F) -> usize {
             size_of::<F>()
         }

@@ -35,7 +35,7 @@ impl<K: Label> Call<K> {
     }
 
     /// Adds a string field if `text` is present.
-    pub(crate) fn maybe(self, name: &str, text: Option<&str>) -> Self {
+    pub(crate) fn optional_text(self, name: &str, text: Option<&str>) -> Self {
         match text {
             Some(text) => self.text(name, text),
             None => self,

@@ -15,15 +15,15 @@ use mesh::NodeId;
 use protocol::socketio::Args;
 
 use super::{
-    broadcast_acks::{Back, Report, Survey},
-    clients::Asker,
+    broadcast_acks::{AckReport, BroadcastAck, ReturnAddress},
+    clients::SocketRef,
     env::Env,
     members::Members,
     unicast::Unicast,
 };
 use crate::{
     metrics::Sent,
-    shard::handler::{SayError, Socket},
+    shard::handler::{EmitError, Socket},
     util::{conn_key::ConnKey, log_limit::warn_limited},
 };
 
@@ -48,21 +48,21 @@ pub enum AskError {
 }
 
 /// A callback that receives a client's ack, or the reason why there is none.
-type Listener = Box<dyn FnOnce(&mut Socket<'_>, Result<Args, AskError>)>;
+type AckCallback = Box<dyn FnOnce(&mut Socket<'_>, Result<Args, AskError>)>;
 
 /// The recipient of a client's ack.
 pub(crate) enum Waiter {
     /// A callback of the handler.
-    Call(Listener),
+    Call(AckCallback),
     /// A broadcast ack; the result is reported to the shard that started it.
-    Survey(Back),
+    Broadcast(ReturnAddress),
 }
 
 /// An ack that a client has not sent yet.
 pub(super) struct ExpectedAck {
     id: u64,
     due: Instant,
-    pub(super) asker: Asker,
+    pub(super) socket_ref: SocketRef,
     pub(super) waiter: Waiter,
 }
 
@@ -100,29 +100,36 @@ impl ClientAcks {
     ///
     /// # Errors
     /// The socket's connection has too many unacknowledged events.
-    pub(crate) fn expect(&mut self, asker: &Asker, id: u64, due: Instant, waiter: Waiter) -> Result<(), SayError> {
-        let of_connection = self.open.entry(asker.key).or_default();
-        let may_burst = matches!(waiter, Waiter::Survey(_)) && self.due.len() < SHARD_OPEN_MAX;
+    pub(crate) fn expect_ack(
+        &mut self,
+        socket_ref: &SocketRef,
+        id: u64,
+        due: Instant,
+        waiter: Waiter,
+    ) -> Result<(), EmitError> {
+        let of_connection = self.open.entry(socket_ref.key).or_default();
+        let may_burst = matches!(waiter, Waiter::Broadcast(_)) && self.due.len() < SHARD_OPEN_MAX;
         let limit = if may_burst { BURST_OPEN_MAX } else { OPEN_MAX };
         if of_connection.len() >= limit {
             warn_limited!(limit, "a client has too many unacknowledged events; not sending it another (fixed limit)");
-            return Err(SayError::TooManyAsks);
+            return Err(EmitError::TooManyAsks);
         }
-        self.due.insert((due, asker.key, id));
-        of_connection.push(ExpectedAck { id, due, asker: asker.clone(), waiter });
+        self.due.insert((due, socket_ref.key, id));
+        of_connection.push(ExpectedAck { id, due, socket_ref: socket_ref.clone(), waiter });
         Ok(())
     }
 
     /// Sends a broadcast to its recipients on this shard, expects their acks, and reports their number to its origin.
-    pub(super) fn send_broadcast(&mut self, survey: &Survey, unicast: &mut Unicast<'_>) {
+    pub(super) fn send_broadcast(&mut self, survey: &BroadcastAck, unicast: &mut Unicast<'_>) {
         let Unicast { env, clients, rooms, outgoing, tally } = unicast;
         let recipients = Members::new(clients, rooms).select(&survey.audience);
         let shards = u8::try_from(self.shards).unwrap_or(u8::MAX);
-        survey.back.report(Report::Asked { clients: recipients.len(), shards }, env, outgoing);
+        survey.reply_to.send_ack_report(AckReport::Sent { clients: recipients.len(), shards }, env, outgoing);
         for key in recipients {
             let socket = clients.socket_in(key, &survey.audience.namespace);
-            let expected = socket
-                .is_some_and(|socket| self.expect(&socket, survey.id, survey.due, Waiter::Survey(survey.back)).is_ok());
+            let expected = socket.is_some_and(|socket| {
+                self.expect_ack(&socket, survey.id, survey.due, Waiter::Broadcast(survey.reply_to)).is_ok()
+            });
             match clients.get_mut(key).filter(|_| expected).map(|connection| connection.send_payload(&survey.payload)) {
                 Some(Ok(())) => {
                     tally.note_sent(Sent::Event);
@@ -130,19 +137,19 @@ impl ClientAcks {
                 }
                 // A node encoded the payload, so this should not happen. If it does, the ack times out.
                 Some(Err(error)) => tracing::error!(%error, "failed to decode the payload of a broadcast with acks"),
-                None => survey.back.report(Report::Silence, env, outgoing),
+                None => survey.reply_to.send_ack_report(AckReport::NoAck, env, outgoing),
             }
         }
     }
 
     /// Removes the entry for an ack that has arrived.
     pub(super) fn take(&mut self, key: ConnKey, namespace: &str, id: u64) -> Option<ExpectedAck> {
-        self.remove(key, |open| open.id == id && open.asker.namespace == namespace)
+        self.remove(key, |open| open.id == id && open.socket_ref.namespace == namespace)
     }
 
     /// Removes the oldest entry of a socket.
-    pub(super) fn take_any_of(&mut self, asker: &Asker) -> Option<ExpectedAck> {
-        self.remove(asker.key, |open| open.asker.socket == asker.socket)
+    pub(super) fn take_any_of(&mut self, socket_ref: &SocketRef) -> Option<ExpectedAck> {
+        self.remove(socket_ref.key, |open| open.socket_ref.socket == socket_ref.socket)
     }
 
     /// Removes the next entry that has timed out.

@@ -21,8 +21,8 @@ use bytes::Bytes;
 use mesh::{LANES, NodeId, wire::survey};
 use protocol::socketio::{Args, ROOT_NAMESPACE};
 
-use self::tally::{Observer, Tally};
-use super::{clients::Asker, env::Env, outgoing::Outgoing, overlap::Overlap};
+use self::tally::{AckTally, Observer};
+use super::{clients::SocketRef, env::Env, outgoing::Outgoing, overlap::Overlap};
 use crate::shard::{
     handler::{Audience, Socket},
     message::{HandlerMessage, Message},
@@ -34,7 +34,7 @@ mod tally;
 const PART_ROOMS: usize = 255;
 
 /// A room that is always empty, because valid names cannot contain NUL.
-const NOBODY: &str = "\0";
+const EMPTY_ROOM: &str = "\0";
 
 /// Extra time after the timeout for other nodes to report which clients timed out.
 const GRACE: Duration = Duration::from_millis(250);
@@ -67,127 +67,128 @@ pub(crate) type Collector = Box<dyn FnOnce(&mut Socket<'_>, Answers)>;
 /// The receiver of a broadcast's acks.
 pub(crate) enum AckSink {
     /// Is called with this socket and all acks when the broadcast ends.
-    Collect(Asker, Collector),
+    Collect(SocketRef, Collector),
     /// Receives the progress as it happens.
     Stream(Observer),
 }
 
 /// A broadcast that expects acks, as each shard receives it.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct BroadcastAck {
     pub(crate) audience: Audience,
     /// The ack id.
     pub(crate) id: u64,
     pub(crate) payload: Bytes,
     pub(crate) due: Instant,
-    pub(crate) back: Back,
+    pub(crate) reply_to: ReturnAddress,
 }
 
 /// Identifies the originating shard and the broadcast that reports belong to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Back {
+pub(crate) struct ReturnAddress {
     pub(crate) node: NodeId,
     pub(crate) shard: u8,
-    pub(crate) survey: u64,
+    pub(crate) broadcast_id: u64,
 }
 
 /// A shard's report on a broadcast ack.
 #[derive(Debug)]
-pub(crate) enum Report {
+pub(crate) enum AckReport {
     /// The event is sent to this many clients. Each of the node's `shards` reports this once.
-    Asked { clients: usize, shards: u8 },
+    Sent { clients: usize, shards: u8 },
     /// One client's ack.
-    Answer(Args),
+    Ack(Args),
     /// One client timed out or disconnected.
-    Silence,
+    NoAck,
 }
 
-impl Back {
+impl ReturnAddress {
     /// Sends a report to the shard that started the broadcast.
-    pub(super) fn report(self, report: Report, env: &Env, outgoing: &mut Outgoing) {
-        let Back { node, shard, survey } = self;
+    pub(super) fn send_ack_report(self, report: AckReport, env: &Env, outgoing: &mut Outgoing) {
+        let ReturnAddress { node, shard, broadcast_id: broadcast } = self;
         if node == env.context.node {
             return outgoing
-                .send_to_shard(shard, Message::Handler(HandlerMessage::Report { from: node, survey, report }));
+                .send_to_shard(shard, Message::Handler(HandlerMessage::AckReport { from: node, broadcast, report }));
         }
         let what = match report {
-            Report::Asked { clients, shards } => {
+            AckReport::Sent { clients, shards } => {
                 survey::What::Asked { clients: u32::try_from(clients).unwrap_or(u32::MAX), shards }
             }
-            Report::Answer(Args { json, attachments }) => survey::What::Answer { json, attachments },
-            Report::Silence => survey::What::Silence,
+            AckReport::Ack(Args { json, attachments }) => survey::What::Answer { json, attachments },
+            AckReport::NoAck => survey::What::Silence,
         };
-        outgoing.send_to_peer(node, shard % LANES, survey::Report { shard, survey, what }.encode());
+        outgoing.send_to_peer(node, shard % LANES, survey::Report { shard, survey: broadcast, what }.encode());
     }
 }
 
 /// The action when a broadcast ends.
 pub(super) enum Purpose {
     /// Calls the collector with this socket.
-    Ask(Asker, Collector),
+    Collect(SocketRef, Collector),
     /// None: the observer already has every ack.
     Stream,
     /// Counts an arrival at this command barrier.
-    Settle(u64),
+    Barrier(u64),
 }
 
-struct Open {
+struct Running {
     purpose: Purpose,
-    give_up_at: Instant,
-    tally: Tally,
+    deadline: Instant,
+    tally: AckTally,
 }
 
 /// The unfinished broadcasts with acks that this shard started.
 #[derive(Default)]
 pub(super) struct BroadcastAcks {
     next: u64,
-    open: HashMap<u64, Open>,
+    open: HashMap<u64, Running>,
     due: BTreeSet<(Instant, u64)>,
 }
 
 impl BroadcastAcks {
     /// Returns the address for the reports on a new broadcast.
-    pub(super) fn next_address(&mut self, env: &Env) -> Back {
+    pub(super) fn next_address(&mut self, env: &Env) -> ReturnAddress {
         self.next += 1;
-        Back { node: env.context.node, shard: env.shard, survey: self.next }
+        ReturnAddress { node: env.context.node, shard: env.shard, broadcast_id: self.next }
     }
 
     /// Sends a broadcast to every peer and to every shard of this node.
     pub(super) fn start(
         &mut self,
         env: &Env,
-        survey: Survey,
+        broadcast: BroadcastAck,
         sink: AckSink,
         timeout: Duration,
         outgoing: &mut Outgoing,
     ) {
         let (purpose, observer) = match sink {
-            AckSink::Collect(asker, collector) => (Purpose::Ask(asker, collector), None),
+            AckSink::Collect(socket_ref, collector) => (Purpose::Collect(socket_ref, collector), None),
             AckSink::Stream(observer) => (Purpose::Stream, Some(observer)),
         };
-        let (back, give_up_at, peers) = (survey.back, survey.due + GRACE, env.live_peers());
-        let parts = split(survey);
-        let nodes = peers.iter().copied().chain([back.node]);
-        let tally = Tally::new(nodes, parts.len(), env.settings.session.max_payload).observed_by(observer);
-        self.insert(back.survey, Open { purpose, give_up_at, tally });
+        let (reply_to, deadline, peers) = (broadcast.reply_to, broadcast.due + GRACE, env.live_peers());
+        let parts = split(broadcast);
+        let nodes = peers.iter().copied().chain([reply_to.node]);
+        let tally = AckTally::new(nodes, parts.len(), env.settings.session.max_payload).observed_by(observer);
+        self.insert(reply_to.broadcast_id, Running { purpose, deadline, tally });
         for part in parts.into_iter().map(Arc::new) {
             if !peers.is_empty() {
                 let bytes = to_wire(&part, timeout).encode();
                 peers.iter().for_each(|node| outgoing.send_to_peer(*node, env.shard % LANES, bytes.clone()));
             }
-            outgoing.send_to_shards(None, || Message::Handler(HandlerMessage::Survey(part.clone())));
+            outgoing.send_to_shards(None, || Message::Handler(HandlerMessage::BroadcastAck(part.clone())));
         }
     }
 
     /// Sends one peer a broadcast without recipients, for a command barrier. The reports of the peer's shards arrive
     /// behind everything that they have sent to sockets of this shard.
     pub(super) fn probe(&mut self, env: &Env, node: NodeId, barrier: u64, due: Instant, outgoing: &mut Outgoing) {
-        let back = self.next_address(env);
-        let tally = Tally::new([node].into_iter(), 1, 0);
-        self.insert(back.survey, Open { purpose: Purpose::Settle(barrier), give_up_at: due, tally });
-        let audience = Audience::of_room(ROOT_NAMESPACE.into(), NOBODY.into());
-        let survey = to_wire(&Survey { audience, id: 0, payload: Bytes::new(), due, back }, Duration::ZERO);
-        outgoing.send_to_peer(node, env.shard % LANES, survey.encode());
+        let reply_to = self.next_address(env);
+        let tally = AckTally::new([node].into_iter(), 1, 0);
+        self.insert(reply_to.broadcast_id, Running { purpose: Purpose::Barrier(barrier), deadline: due, tally });
+        let audience = Audience::of_room(ROOT_NAMESPACE.into(), EMPTY_ROOM.into());
+        let broadcast =
+            to_wire(&BroadcastAck { audience, id: 0, payload: Bytes::new(), due, reply_to }, Duration::ZERO);
+        outgoing.send_to_peer(node, env.shard % LANES, broadcast.encode());
     }
 
     /// Adds the report of a shard of any node. Returns the broadcast's result if that was the last report.
@@ -196,7 +197,7 @@ impl BroadcastAcks {
         env: &Env,
         id: u64,
         from: NodeId,
-        report: Report,
+        report: AckReport,
     ) -> Option<(Purpose, Answers)> {
         let tally = &mut self.open.get_mut(&id)?.tally;
         tally.add(from, report);
@@ -226,14 +227,14 @@ impl BroadcastAcks {
         self.due.first().map(|(due, _)| *due)
     }
 
-    fn insert(&mut self, id: u64, open: Open) {
-        self.due.insert((open.give_up_at, id));
+    fn insert(&mut self, id: u64, open: Running) {
+        self.due.insert((open.deadline, id));
         self.open.insert(id, open);
     }
 
     fn finish(&mut self, env: &Env, id: u64) -> Option<(Purpose, Answers)> {
-        let Open { purpose, give_up_at, mut tally } = self.open.remove(&id)?;
-        self.due.remove(&(give_up_at, id));
+        let Running { purpose, deadline, mut tally } = self.open.remove(&id)?;
+        self.due.remove(&(deadline, id));
         for node in tally.awaited().collect::<Vec<_>>() {
             tally.give_up(node, env.node_name(node));
         }
@@ -242,26 +243,26 @@ impl BroadcastAcks {
 }
 
 /// Splits a broadcast ack into parts that fit in a mesh message. Each part excludes the rooms of the parts before it.
-fn split(survey: Survey) -> Vec<Survey> {
-    let Audience { namespace, rooms, except } = &survey.audience;
+fn split(broadcast: BroadcastAck) -> Vec<BroadcastAck> {
+    let Audience { namespace, rooms, except } = &broadcast.audience;
     if rooms.len() <= PART_ROOMS {
-        return vec![survey];
+        return vec![broadcast];
     }
     let overlap = Overlap::new(rooms, except.len());
     let parts = rooms.chunks(PART_ROOMS).enumerate().map(|(at, rooms)| {
         let except = [except.clone(), overlap.excluding(at * PART_ROOMS)].concat();
         let audience = Audience { namespace: namespace.clone(), rooms: rooms.into(), except };
-        Survey { audience, payload: survey.payload.clone(), ..survey }
+        BroadcastAck { audience, payload: broadcast.payload.clone(), ..broadcast }
     });
     parts.collect()
 }
 
 /// Converts a broadcast ack to its mesh message.
-fn to_wire(survey: &Survey, timeout: Duration) -> survey::Survey {
-    let Survey { audience, id, payload, back, .. } = survey;
+fn to_wire(broadcast: &BroadcastAck, timeout: Duration) -> survey::Survey {
+    let BroadcastAck { audience, id, payload, reply_to, .. } = broadcast;
     survey::Survey {
-        shard: back.shard,
-        survey: back.survey,
+        shard: reply_to.shard,
+        survey: reply_to.broadcast_id,
         id: *id,
         timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
         namespace: audience.namespace.clone(),

@@ -22,21 +22,21 @@ use protocol::{engine::session::CloseReason, socketio::Args};
 use super::{
     Gateway,
     acks::{AskError, ExpectedAck, Waiter},
-    broadcast_acks::{Answers, Purpose, Report},
-    clients::Asker,
+    broadcast_acks::{AckReport, Answers, Purpose},
+    clients::SocketRef,
     outgoing::Task,
-    pending::Pending,
+    pending::PendingRequest,
 };
 use crate::{
     shard::{
-        commands::Leaving,
-        handler::{Ack, Code, Event, Handled, Handler, Later, Outcome, Refused, Socket, Then, Word},
+        commands::DisconnectScope,
+        handler::{Ack, Code, Completion, Deferred, Event, Handled, Handler, Outcome, Refused, Socket, Then},
     },
     util::{clock, conn_key::ConnKey},
 };
 
 /// A closure that runs with a socket on that socket's shard.
-pub(crate) type Errand = Box<dyn FnOnce(&mut Socket<'_>) + Send>;
+pub(crate) type SocketTask = Box<dyn FnOnce(&mut Socket<'_>) + Send>;
 
 /// The continuation that runs on the gateway when a future has completed.
 pub(crate) type Resume = Box<dyn FnOnce(&mut Gateway, Instant)>;
@@ -52,35 +52,42 @@ impl fmt::Debug for Awaited {
 
 impl Gateway {
     /// Calls the handler with an event. Returns whether the result is deferred.
-    pub(super) fn call_on_event(&mut self, asker: Asker, event: &Event<'_>, ack: Option<Ack>, now: Instant) -> bool {
-        let later = self.call(asker, now, |handler, socket| match handler.on_event(socket, event, ack) {
-            Handled::Yes => None,
-            Handled::No(ack) => {
-                socket.refuse(ack, &unhandled(event.name()));
-                None
-            }
-            Handled::Later(later) => Some((socket.who().clone(), later)),
-        });
-        let Some((asker, later)) = later.flatten() else { return false };
-        self.await_handled(asker, event.name().to_owned(), later);
+    pub(super) fn call_on_event(
+        &mut self,
+        socket_ref: SocketRef,
+        event: &Event<'_>,
+        ack: Option<Ack>,
+        now: Instant,
+    ) -> bool {
+        let deferred =
+            self.call_handler(socket_ref, now, |handler, socket| match handler.on_event(socket, event, ack) {
+                Handled::Yes => None,
+                Handled::No(ack) => {
+                    socket.refuse(ack, &unhandled(event.name()));
+                    None
+                }
+                Handled::Later(deferred) => Some((socket.socket_ref().clone(), deferred)),
+            });
+        let Some((socket_ref, deferred)) = deferred.flatten() else { return false };
+        self.await_handled(socket_ref, event.name().to_owned(), deferred);
         true
     }
 
     /// Queues a socket's events until a deferred result has completed, then handles them up to the next deferred one.
-    pub(crate) fn await_handled(&mut self, asker: Asker, event: String, later: Later<Handled>) {
-        if self.clients.socket(&asker).is_some() {
-            self.queues.block(&asker.socket);
+    pub(crate) fn await_handled(&mut self, socket_ref: SocketRef, event: String, deferred: Deferred<Handled>) {
+        if self.clients.socket(&socket_ref).is_some() {
+            self.queues.block(&socket_ref.socket);
         }
-        self.await_deferred(asker, later, move |gateway, asker, handled, now| {
+        self.await_deferred(socket_ref, deferred, move |gateway, socket_ref, handled, now| {
             match handled {
                 Handled::Yes => {}
                 Handled::No(ack) => gateway.unicast().refuse(ack, &unhandled(&event)),
-                Handled::Later(later) => return gateway.await_handled(asker, event, later),
+                Handled::Later(deferred) => return gateway.await_handled(socket_ref, event, deferred),
             }
-            while let Some((args, ack)) = gateway.queues.pop_event(&asker.socket) {
+            while let Some((args, ack)) = gateway.queues.pop_event(&socket_ref.socket) {
                 // The name was validated before the event was queued.
                 let Ok(name) = args.event_name() else { continue };
-                if gateway.call_on_event(asker.clone(), &Event::new(name, &args), ack, now) {
+                if gateway.call_on_event(socket_ref.clone(), &Event::new(name, &args), ack, now) {
                     return;
                 }
             }
@@ -90,16 +97,16 @@ impl Gateway {
     /// Has the shard run a future of the handler, and calls `then` with its result.
     pub(super) fn await_deferred<T: 'static>(
         &mut self,
-        asker: Asker,
-        later: Later<T>,
-        then: impl FnOnce(&mut Gateway, Asker, T, Instant) + 'static,
+        socket_ref: SocketRef,
+        deferred: Deferred<T>,
+        then: impl FnOnce(&mut Gateway, SocketRef, T, Instant) + 'static,
     ) {
-        let future = contained(later.into_future());
+        let future = catch_future_panic(deferred.into_future());
         self.outgoing.spawn(Task::Await(Awaited(Box::pin(async move {
             let finish = future.await;
             let resume: Resume = Box::new(move |gateway, now| {
-                if let Some(result) = gateway.call(asker.clone(), now, |_, socket| finish(socket)) {
-                    then(gateway, asker, result, now);
+                if let Some(result) = gateway.call_handler(socket_ref.clone(), now, |_, socket| finish(socket)) {
+                    then(gateway, socket_ref, result, now);
                 }
             });
             resume
@@ -107,24 +114,26 @@ impl Gateway {
     }
 
     /// Delivers the outcome of a request to the destination that its requester chose.
-    pub(super) fn resolve(&mut self, asker: Asker, then: Then, outcome: Result<Outcome, Refused>) {
-        if let (Err(refused), false) = (&outcome, matches!(then, Then::Part(_) | Then::Settled(_))) {
+    pub(super) fn resolve(&mut self, socket_ref: SocketRef, then: Then, outcome: Result<Outcome, Refused>) {
+        if let (Err(refused), false) = (&outcome, matches!(then, Then::Part(_) | Then::Barrier(_))) {
             self.tally.rejected.push(refused.code.reason());
         }
         match then {
             Then::Nothing => {}
             Then::Ack(ack) => self.unicast().ack_outcome(ack, outcome),
             Then::Call(call) => {
-                self.call(asker, clock::now(), |_, socket| call(socket, outcome));
+                self.call_handler(socket_ref, clock::now(), |_, socket| call(socket, outcome));
             }
             Then::Part(union) => {
-                if let Some((Pending { asker, then, .. }, outcome)) = self.pending.complete_part(union, outcome.err()) {
-                    self.resolve(asker, then, outcome.map(Outcome::Published));
+                if let Some((PendingRequest { socket_ref, then, .. }, outcome)) =
+                    self.pending.complete_part(union, outcome.err())
+                {
+                    self.resolve(socket_ref, then, outcome.map(Outcome::Published));
                 }
             }
-            Then::Order(command) => self.commands.complete_join(command, outcome.is_err()),
-            Then::Settled(barrier) => self.arrive_at_barrier(barrier, clock::now()),
-            Then::Return => self.handle_rejoined(&asker, outcome),
+            Then::Command(command) => self.commands.complete_join(command, outcome.is_err()),
+            Then::Barrier(barrier) => self.arrive_at_barrier(barrier, clock::now()),
+            Then::Rejoin => self.handle_rejoined(&socket_ref, outcome),
         }
     }
 
@@ -132,10 +141,10 @@ impl Gateway {
     pub(super) fn complete_ack(&mut self, expected: ExpectedAck, ack: Result<Args, AskError>, now: Instant) {
         match expected.waiter {
             Waiter::Call(call) => {
-                self.call(expected.asker, now, |_, socket| call(socket, ack));
+                self.call_handler(expected.socket_ref, now, |_, socket| call(socket, ack));
             }
-            Waiter::Survey(back) => {
-                back.report(ack.map_or(Report::Silence, Report::Answer), &self.env, &mut self.outgoing);
+            Waiter::Broadcast(back) => {
+                back.send_ack_report(ack.map_or(AckReport::NoAck, AckReport::Ack), &self.env, &mut self.outgoing);
             }
         }
     }
@@ -143,33 +152,38 @@ impl Gateway {
     /// Delivers the result of a broadcast with acks.
     pub(super) fn complete_broadcast(&mut self, (sink, answers): (Purpose, Answers), now: Instant) {
         match sink {
-            Purpose::Ask(asker, collector) => {
-                self.call(asker, now, |_, socket| collector(socket, answers));
+            Purpose::Collect(socket_ref, collector) => {
+                self.call_handler(socket_ref, now, |_, socket| collector(socket, answers));
             }
             Purpose::Stream => {}
-            Purpose::Settle(barrier) => self.arrive_at_barrier(barrier, now),
+            Purpose::Barrier(barrier) => self.arrive_at_barrier(barrier, now),
         }
     }
 
     /// Disconnects a socket when the current call has returned.
-    pub(crate) fn disconnect_after_call(&mut self, asker: Asker, leaving: Leaving) {
-        self.queues.push_disconnect(asker, leaving);
+    pub(crate) fn disconnect_after_call(&mut self, socket_ref: SocketRef, leaving: DisconnectScope) {
+        self.queues.push_disconnect(socket_ref, leaving);
     }
 
     /// Calls the handler with a socket. Returns `None` if it panicked.
-    pub(super) fn call<T>(
+    pub(super) fn call_handler<T>(
         &mut self,
-        asker: Asker,
+        socket_ref: SocketRef,
         now: Instant,
         call: impl FnOnce(&dyn Handler, &mut Socket<'_>) -> T,
     ) -> Option<T> {
-        let (context, key) = (self.env.context.clone(), asker.key);
-        let result = self.catch_panic(|gateway| call(&*context.handler, &mut Socket::new(gateway, asker, now)));
+        let (context, key) = (self.env.context.clone(), socket_ref.key);
+        let result = self.catch_panic(|gateway| call(&*context.handler, &mut Socket::new(gateway, socket_ref, now)));
         self.finish_call(key, result, now)
     }
 
     /// Calls the handler about a connection, without a socket. Returns `None` if it panicked.
-    pub(super) fn consult<T>(&mut self, key: ConnKey, now: Instant, call: impl FnOnce(&dyn Handler) -> T) -> Option<T> {
+    pub(super) fn query_handler<T>(
+        &mut self,
+        key: ConnKey,
+        now: Instant,
+        call: impl FnOnce(&dyn Handler) -> T,
+    ) -> Option<T> {
         let result = self.catch_panic(|gateway| call(&*gateway.env.context.handler));
         self.finish_call(key, result, now)
     }
@@ -179,8 +193,8 @@ impl Gateway {
         if result.is_none() {
             self.close(key, CloseReason::ServerClose, now);
         }
-        for (asker, leaving) in self.queues.take_disconnects() {
-            self.disconnect(&asker, leaving, now);
+        for (socket_ref, leaving) in self.queues.take_disconnects() {
+            self.disconnect(&socket_ref, leaving, now);
         }
         result
     }
@@ -204,12 +218,12 @@ fn unhandled(event: &str) -> Refused {
 
 /// Catches a panic in the future and raises it again in its callback, where it closes the connection like any other
 /// handler panic.
-async fn contained<T: 'static>(mut future: Pin<Box<dyn Future<Output = Word<T>>>>) -> Word<T> {
+async fn catch_future_panic<T: 'static>(mut future: Pin<Box<dyn Future<Output = Completion<T>>>>) -> Completion<T> {
     poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
         Ok(polled) => polled,
         Err(panic) => {
-            let word: Word<T> = Box::new(|_| resume_unwind(panic));
-            Poll::Ready(word)
+            let callback: Completion<T> = Box::new(|_| resume_unwind(panic));
+            Poll::Ready(callback)
         }
     })
     .await

@@ -28,8 +28,8 @@ use crate::{
         connection::{Connection, Socket},
         counters::Tally,
         handler::Identity,
-        recovery::{Phase, Return, Session},
-        ws_writer::{Line, Next},
+        recovery::{Phase, RecoveryAttempt, Session},
+        ws_writer::{Next, WireHandle},
     },
     util::conn_key::{ConnKey, OwnMap},
 };
@@ -37,7 +37,7 @@ use crate::{
 /// Refers to a socket. The socket may be gone, or replaced by another in the same namespace, when the reference is
 /// used.
 #[derive(Clone, Debug)]
-pub(crate) struct Asker {
+pub(crate) struct SocketRef {
     pub(crate) key: ConnKey,
     pub(crate) namespace: ByteString,
     /// The socket id that the client sees.
@@ -88,7 +88,7 @@ impl Clients {
     }
 
     /// Returns the connection only while `line` is its WebSocket. Input from a replaced or closed one must be ignored.
-    pub(super) fn get_by_websocket(&mut self, key: ConnKey, line: &Rc<Line>) -> Option<&mut Connection> {
+    pub(super) fn get_by_websocket(&mut self, key: ConnKey, line: &Rc<WireHandle>) -> Option<&mut Connection> {
         let connection = self.get_mut(key)?;
         connection.wire.as_ref().is_some_and(|wire| wire.is(line)).then_some(connection)
     }
@@ -112,7 +112,7 @@ impl Clients {
 /// Sockets.
 impl Clients {
     /// Adds a socket that its client does not know of yet. Returns `false` if the connection is gone.
-    pub(super) fn insert_socket(&mut self, asker: &Asker) -> bool {
+    pub(super) fn insert_socket(&mut self, asker: &SocketRef) -> bool {
         let Some(connection) = self.get_mut(asker.key) else { return false };
         connection.sockets.push(Socket {
             namespace: asker.namespace.clone(),
@@ -126,7 +126,7 @@ impl Clients {
         true
     }
 
-    pub(super) fn remove_socket(&mut self, asker: &Asker) -> Option<Socket> {
+    pub(super) fn remove_socket(&mut self, asker: &SocketRef) -> Option<Socket> {
         let sockets = &mut self.get_mut(asker.key)?.sockets;
         let socket = sockets.swap_remove(sockets.iter().position(|socket| socket.id == asker.socket)?);
         self.by_socket_id.remove(&socket.id);
@@ -134,38 +134,38 @@ impl Clients {
     }
 
     /// Gives a socket another id. Fails if the socket is gone, or if another socket of this shard has that id.
-    pub(super) fn rename_socket(&mut self, asker: &Asker, id: ByteString) -> Option<Asker> {
+    pub(super) fn rename_socket(&mut self, asker: &SocketRef, id: ByteString) -> Option<SocketRef> {
         if *id != *asker.socket && self.by_socket_id.contains_key(&id) {
             return None;
         }
         self.socket_mut(asker)?.id = id.clone();
         self.by_socket_id.remove(&asker.socket);
         self.by_socket_id.insert(id.clone(), asker.key);
-        Some(Asker { socket: id, ..asker.clone() })
+        Some(SocketRef { socket: id, ..asker.clone() })
     }
 
     /// Returns the socket, unless it is gone or another one has replaced it.
-    pub(crate) fn socket(&self, asker: &Asker) -> Option<&Socket> {
+    pub(crate) fn socket(&self, asker: &SocketRef) -> Option<&Socket> {
         let socket = self.get(asker.key)?.socket(&asker.namespace)?;
         (socket.id == asker.socket).then_some(socket)
     }
 
-    pub(super) fn socket_mut(&mut self, asker: &Asker) -> Option<&mut Socket> {
+    pub(super) fn socket_mut(&mut self, asker: &SocketRef) -> Option<&mut Socket> {
         let socket = self.get_mut(asker.key)?.socket_mut(&asker.namespace)?;
         (socket.id == asker.socket).then_some(socket)
     }
 
     /// Finds the socket that a connection has in a namespace.
-    pub(super) fn socket_in(&self, key: ConnKey, namespace: &str) -> Option<Asker> {
+    pub(super) fn socket_in(&self, key: ConnKey, namespace: &str) -> Option<SocketRef> {
         let socket = self.get(key)?.socket(namespace)?;
-        Some(Asker { key, namespace: socket.namespace.clone(), socket: socket.id.clone() })
+        Some(SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() })
     }
 
     /// Finds a socket by its id.
-    pub(super) fn find_socket(&self, id: &str) -> Option<Asker> {
+    pub(super) fn find_socket(&self, id: &str) -> Option<SocketRef> {
         let key = self.connection_of_socket(id)?;
         let socket = self.get(key)?.sockets.iter().find(|socket| socket.id == id)?;
-        Some(Asker { key, namespace: socket.namespace.clone(), socket: socket.id.clone() })
+        Some(SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() })
     }
 
     pub(super) fn connection_of_socket(&self, id: &str) -> Option<ConnKey> {
@@ -173,37 +173,37 @@ impl Clients {
     }
 
     /// The identity of a socket, or `None` if it is anonymous or gone.
-    pub(crate) fn identity(&self, asker: &Asker) -> Option<&Identity> {
+    pub(crate) fn identity(&self, asker: &SocketRef) -> Option<&Identity> {
         self.socket(asker)?.identity.as_deref()
     }
 
     /// Replaces the data that the handler keeps with a socket.
-    pub(crate) fn set_data(&mut self, asker: &Asker, data: Option<Box<RawValue>>) {
+    pub(crate) fn set_data(&mut self, asker: &SocketRef, data: Option<Box<RawValue>>) {
         let Some(socket) = self.socket_mut(asker) else { return };
         let identity = Identity { data, ..socket.identity.take().map(|identity| *identity).unwrap_or_default() };
         socket.identity = (!identity.is_anonymous()).then(|| Box::new(identity));
     }
 
     /// The recovery state of a socket, if it is recoverable.
-    pub(super) fn recovery_mut(&mut self, asker: &Asker) -> Option<&mut Session> {
+    pub(super) fn recovery_mut(&mut self, asker: &SocketRef) -> Option<&mut Session> {
         self.socket_mut(asker)?.recovery.as_deref_mut()
     }
 
     /// The state of a socket's recovery, while that is in progress.
-    pub(super) fn recovering_mut(&mut self, asker: &Asker) -> Option<&mut Return> {
+    pub(super) fn recovering_mut(&mut self, asker: &SocketRef) -> Option<&mut RecoveryAttempt> {
         match &mut self.recovery_mut(asker)?.phase {
-            Phase::Returning(recovering) => Some(recovering),
+            Phase::Recovering(recovering) => Some(recovering),
             Phase::Opening(_) | Phase::Live => None,
         }
     }
 
     /// Whether the socket continues a recovered session.
-    pub(crate) fn was_recovered(&self, asker: &Asker) -> bool {
-        self.socket(asker).and_then(|socket| socket.recovery.as_deref()).is_some_and(|session| session.recovered)
+    pub(crate) fn was_recovered(&self, socket_ref: &SocketRef) -> bool {
+        self.socket(socket_ref).and_then(|socket| socket.recovery.as_deref()).is_some_and(|session| session.recovered)
     }
 
     /// Whether the socket's client still waits for the reply to its CONNECT.
-    pub(super) fn is_connecting(&self, asker: &Asker) -> bool {
+    pub(super) fn is_connecting(&self, asker: &SocketRef) -> bool {
         self.socket(asker).and_then(|socket| socket.recovery.as_deref()).is_some_and(|session| !session.is_live())
     }
 
@@ -220,8 +220,8 @@ impl Clients {
         let timeout = env.settings.config.socketio.connect_timeout;
         let Some(connection) = self.get_mut(key) else { return };
         let connect_by = connection.connecting_since.map(|since| since + timeout);
-        let (assembly, resume) = (connection.conduct.assemble_by(), connection.conduct.resume_at());
-        let due = [connection.session.poll_timeout(), connect_by, connection.known_until, assembly, resume];
+        let (assembly, resume) = (connection.limiter.assemble_by(), connection.limiter.resume_at());
+        let due = [connection.session.poll_timeout(), connect_by, connection.auth_deadline, assembly, resume];
         let Some(due) = due.into_iter().flatten().min() else { return };
         if connection.timer_at.is_none_or(|at| due < at) {
             connection.timer_at = Some(due);
@@ -304,8 +304,8 @@ impl Clients {
     }
 
     /// Queues bytes from the WebSocket layer itself: a pong, or the echo of a close frame.
-    pub(crate) fn write_control(&mut self, key: ConnKey, line: &Rc<Line>, bytes: &[u8]) {
-        if let Some(wire) = self.get_by_websocket(key, line).and_then(|connection| connection.wire.as_mut()) {
+    pub(crate) fn write_control(&mut self, key: ConnKey, handle: &Rc<WireHandle>, bytes: &[u8]) {
+        if let Some(wire) = self.get_by_websocket(key, handle).and_then(|connection| connection.wire.as_mut()) {
             wire.own().extend_from_slice(bytes);
             self.mark_dirty(key);
         }
@@ -320,7 +320,7 @@ impl Clients {
         }
         for (index, (serial, connection)) in &mut self.connections {
             let Some(wire) = connection.wire.as_mut().filter(|wire| wire.lags()) else { continue };
-            metrics.send_queue_bytes.observe(wire.behind());
+            metrics.send_queue_bytes.observe(wire.backlog_bytes());
             if wire.stays_behind(env.queue_bytes()) {
                 self.broken.push((key(index, *serial), CloseReason::SlowConsumer));
             }

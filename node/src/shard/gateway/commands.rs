@@ -26,12 +26,12 @@ use slab::Slab;
 use tokio::sync::oneshot;
 
 use super::{
-    clients::{Asker, Clients},
+    clients::{Clients, SocketRef},
     members::Members,
     reply,
 };
 use crate::shard::{
-    commands::{Deed, Order, merged},
+    commands::{Command, CommandAction, merged},
     room::{RoomId, Rooms},
 };
 
@@ -42,51 +42,51 @@ const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// A command to execute, and the recipient of its result.
 #[derive(Debug)]
-pub(crate) struct Carry {
-    pub(crate) order: Order,
-    pub(crate) back: Giver,
+pub(crate) struct CommandTask {
+    pub(crate) command: Command,
+    pub(crate) reply_to: ReplyTo,
 }
 
 /// The recipient of a command's result.
 #[derive(Debug)]
-pub(crate) enum Giver {
+pub(crate) enum ReplyTo {
     /// Another node, which gets this node's part of the result.
     Peer(Responder),
     /// A pending request of this shard. The command is executed on all nodes.
-    Question { token: u64, patience: Duration },
+    Request { token: u64, timeout: Duration },
 }
 
 /// A command with the sockets that it selected on this shard.
 pub(super) struct LocalCommand {
-    pub(super) order: Arc<Order>,
-    pub(super) sockets: Vec<Asker>,
+    pub(super) order: Arc<Command>,
+    pub(super) sockets: Vec<SocketRef>,
     pub(super) reply: oneshot::Sender<Done>,
 }
 
 impl LocalCommand {
     pub(super) fn new(
-        order: Arc<Order>,
+        command: Arc<Command>,
         reply: oneshot::Sender<Done>,
         clients: &Clients,
         rooms: &Rooms,
     ) -> LocalCommand {
-        let selected = Members::new(clients, rooms).select(&order.audience);
+        let selected = Members::new(clients, rooms).select(&command.audience);
         let sockets =
-            selected.into_iter().filter_map(|key| clients.socket_in(key, &order.audience.namespace)).collect();
-        LocalCommand { order, sockets, reply }
+            selected.into_iter().filter_map(|key| clients.socket_in(key, &command.audience.namespace)).collect();
+        LocalCommand { order: command, sockets, reply }
     }
 
     /// The rooms of this shard that the command removes its sockets from, or flushes.
     pub(super) fn affected_rooms(&self, clients: &Clients, rooms: &Rooms) -> BTreeSet<RoomId> {
         let find = |room: &ByteString| rooms.find(&RoomKey::new(&self.order.audience.namespace, room));
-        match &self.order.deed {
+        match &self.order.action {
             _ if self.sockets.is_empty() => BTreeSet::new(),
-            Deed::Leave(names) | Deed::Flush(names) => names.iter().filter_map(find).collect(),
-            Deed::Disconnect(leaving) => {
+            CommandAction::Leave(names) | CommandAction::Flush(names) => names.iter().filter_map(find).collect(),
+            CommandAction::Disconnect(leaving) => {
                 let members = Members::new(clients, rooms);
                 self.sockets.iter().flat_map(|socket| members.rooms_left_by(socket, *leaving)).collect()
             }
-            Deed::List { .. } | Deed::Join(_) | Deed::Rooms { .. } => BTreeSet::new(),
+            CommandAction::List { .. } | CommandAction::Join(_) | CommandAction::Rooms { .. } => BTreeSet::new(),
         }
     }
 

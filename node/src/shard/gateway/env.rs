@@ -9,7 +9,7 @@ use protocol::{
 };
 
 use crate::{
-    shard::{context::Context, handler::SayError},
+    shard::{context::Context, handler::EmitError},
     state::settings::Settings,
     util::clock,
 };
@@ -50,11 +50,11 @@ impl Env {
     }
 
     /// Applies the limits on a client's messages to arguments from any other source.
-    pub(crate) fn check_size(&self, args: &Args) -> Result<(), SayError> {
+    pub(crate) fn check_size(&self, args: &Args) -> Result<(), EmitError> {
         if args.weight() > self.settings.session.max_payload {
-            return Err(SayError::TooLarge);
+            return Err(EmitError::TooLarge);
         }
-        args.check_depth(self.settings.decoder.json_depth).map_err(|_| SayError::TooDeep)
+        args.check_depth(self.settings.decoder.json_depth).map_err(|_| EmitError::TooDeep)
     }
 
     /// Returns the node and shard that issued a socket id, or `None` if `name` is not a socket id.

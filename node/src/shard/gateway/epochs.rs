@@ -20,7 +20,7 @@ use crate::util::envelope;
 
 /// Converts the public epochs in a history request to lineages.
 pub(super) fn internal_range(env: &Env, room: &RoomKey, want: Want) -> Want {
-    let mark = env.context.forgotten.mark(room);
+    let mark = env.context.tombstones.epoch_mask(room);
     let lineage = |epoch: Option<u64>| epoch.map(|epoch| epoch ^ mark);
     match want {
         Want::Since { after, lineage: epoch } => Want::Since { after, lineage: lineage(epoch) },
@@ -33,7 +33,7 @@ pub(super) fn internal_range(env: &Env, room: &RoomKey, want: Want) -> Want {
 }
 
 pub(super) fn public_history(env: &Env, room: &RoomKey, history: History) -> History {
-    let mark = env.context.forgotten.mark(room);
+    let mark = env.context.tombstones.epoch_mask(room);
     if mark == 0 {
         return history;
     }
@@ -42,11 +42,11 @@ pub(super) fn public_history(env: &Env, room: &RoomKey, history: History) -> His
 }
 
 pub(super) fn public_position(env: &Env, room: &RoomKey, stamp: Stamp) -> Stamp {
-    Stamp { lineage: stamp.lineage ^ env.context.forgotten.mark(room), ..stamp }
+    Stamp { lineage: stamp.lineage ^ env.context.tombstones.epoch_mask(room), ..stamp }
 }
 
 pub(super) fn public_frame(env: &Env, frame: &Arc<Frame>) -> Arc<Frame> {
-    match env.context.forgotten.mark(&frame.room) {
+    match env.context.tombstones.epoch_mask(&frame.room) {
         0 => frame.clone(),
         mark => with_mark(frame, mark),
     }

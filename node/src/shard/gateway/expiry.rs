@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::{
-    clients::{Asker, Clients},
+    clients::{Clients, SocketRef},
     env::Env,
     unicast::Unicast,
 };
@@ -34,35 +34,35 @@ pub(super) fn schedule(clients: &mut Clients, env: &Env, key: ConnKey, now: Inst
     let Some(connection) = clients.get_mut(key) else { return };
     let first = connection.sockets.iter().filter_map(|socket| socket.identity.as_deref()?.expires_at()).min();
     let left = first.map(|at| Duration::from_millis(at.saturating_mul(1_000).saturating_sub(clock::wall_ms())));
-    if connection.told_expired && left == Some(Duration::ZERO) {
+    if connection.expiry_notified && left == Some(Duration::ZERO) {
         return;
     }
-    connection.told_expired = false;
-    connection.known_until = left.and_then(|left| now.checked_add(left));
+    connection.expiry_notified = false;
+    connection.auth_deadline = left.and_then(|left| now.checked_add(left));
     clients.arm_timer(env, key);
 }
 
 /// Notifies the client of each token that has expired. Fails if the client was notified a grace period ago.
 pub(super) fn check(unicast: &mut Unicast<'_>, key: ConnKey, now: Instant) -> Result<(), Expired> {
-    let is_due = |connection: &&mut Connection| connection.known_until.is_some_and(|until| until <= now);
+    let is_due = |connection: &&mut Connection| connection.auth_deadline.is_some_and(|until| until <= now);
     let Some(connection) = unicast.clients.get_mut(key).filter(is_due) else { return Ok(()) };
-    if connection.told_expired {
+    if connection.expiry_notified {
         return Err(Expired);
     }
     let expired = connection.sockets.iter().filter_map(|socket| {
         let at = socket.identity.as_deref()?.expires_at().filter(|at| at.saturating_mul(1_000) <= clock::wall_ms())?;
-        Some((Asker { key, namespace: socket.namespace.clone(), socket: socket.id.clone() }, at))
+        Some((SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() }, at))
     });
-    let expired: Vec<(Asker, u64)> = expired.collect();
+    let expired: Vec<(SocketRef, u64)> = expired.collect();
     if expired.is_empty() {
         // The socket has disconnected, or the clock was set back.
         schedule(unicast.clients, unicast.env, key, now);
         return Ok(());
     }
-    (connection.told_expired, connection.known_until) = (true, Some(now + GRACE));
-    for (asker, expires_at) in expired {
-        let notice = envelope::notice(&asker.namespace, EXPIRED, &json!({ "expires_at": expires_at }));
-        unicast.send_payload(&asker, &notice);
+    (connection.expiry_notified, connection.auth_deadline) = (true, Some(now + GRACE));
+    for (socket_ref, expires_at) in expired {
+        let notice = envelope::notice(&socket_ref.namespace, EXPIRED, &json!({ "expires_at": expires_at }));
+        unicast.send_payload(&socket_ref, &notice);
     }
     Ok(())
 }
@@ -70,9 +70,9 @@ pub(super) fn check(unicast: &mut Unicast<'_>, key: ConnKey, now: Instant) -> Re
 /// The connections that have a socket with a revoked token.
 pub(super) fn revoked(clients: &Clients, env: &Env) -> Vec<ConnKey> {
     let is_revoked = |connection: &Connection| {
-        let revoked = env.context.gate.revoked();
+        let revoked = env.context.authenticator.revoked();
         let mut identities = connection.sockets.iter().filter_map(|socket| socket.identity.as_deref());
-        identities.any(|identity| revoked.judge(identity).is_err())
+        identities.any(|identity| revoked.check(identity).is_err())
     };
     clients.iter().filter(|(_, connection)| is_revoked(connection)).map(|(key, _)| key).collect()
 }

@@ -19,7 +19,7 @@ use serde_json::json;
 use smallvec::SmallVec;
 
 use super::{
-    clients::{Asker, Clients},
+    clients::{Clients, SocketRef},
     env::Env,
     epochs,
     members::{EVERYONE, Members},
@@ -29,11 +29,11 @@ use super::{
 use crate::{
     metrics::{DropReason, Path},
     shard::{
-        commands::Leaving,
+        commands::DisconnectScope,
         connection::Connection,
         counters::Tally,
-        room::{Log, Room, RoomId, Rooms, Saying, Skip, StreamId},
-        ws_writer::{Line, Next, Wire},
+        room::{DeliveryOptions, Log, Room, RoomId, Rooms, Skip, StreamId},
+        ws_writer::{Next, Wire, WireHandle},
     },
     util::{
         conn_key::{ConnKey, OwnMap},
@@ -78,9 +78,9 @@ impl Fanout<'_> {
     /// Passes a frame from a slot to the room's listeners, and queues it for the room's members.
     pub(super) fn append_frame(&mut self, frame: &Arc<Frame>) {
         let Some(id) = self.rooms.find(&frame.room) else { return };
-        if let Some(room) = self.rooms.get(id).filter(|room| !room.ears.is_empty()) {
+        if let Some(room) = self.rooms.get(id).filter(|room| !room.listeners.is_empty()) {
             let frame = epochs::public_frame(self.env, frame);
-            room.ears.iter().for_each(|ear| ear.send_frame(&frame));
+            room.listeners.iter().for_each(|ear| ear.send_frame(&frame));
         }
         // Earlier presence notices must not be overtaken.
         if let Some(notices) = self.rooms.notices_of(id) {
@@ -89,13 +89,13 @@ impl Fanout<'_> {
         let at = (frame.n > 0).then_some(Stamp { lineage: frame.lineage, n: frame.n });
         if at.is_some() {
             let path = if frame.origin.node == self.env.context.node { Path::Local } else { Path::Remote };
-            self.tally.note_stamp(path, frame.time_ms);
+            self.tally.note_delivery(path, frame.time_ms);
         }
         // Messages to a namespace or a socket id always travel as volatile, so there the flag does not permit a drop.
         let to_room = |name: &str| name != EVERYONE && self.env.locate_socket(name).is_none();
         let volatile = frame.is_volatile() && to_room(frame.room.room());
         let except = Members::new(self.clients, self.rooms).expand_digests(id, &frame.except);
-        self.append(id, &frame.payload, Saying { at, except: &except, volatile });
+        self.append(id, &frame.payload, DeliveryOptions { at, except: &except, volatile });
     }
 
     /// Notifies a room's members with `room:gap`, and its listeners, that they may have missed messages.
@@ -103,17 +103,17 @@ impl Fanout<'_> {
         let at = epochs::public_position(self.env, room, stamp);
         let body = json!({"room": room.room(), "epoch": envelope::epoch(at.lineage), "offset": at.n});
         let notice = envelope::notice(room.namespace(), &self.env.context.names.notice("gap"), &body);
-        self.append(id, &notice, Saying::default());
+        self.append(id, &notice, DeliveryOptions::default());
         let Some(room) = self.rooms.get(id) else { return };
-        room.ears.iter().for_each(|ear| ear.send_gap(at));
+        room.listeners.iter().for_each(|ear| ear.send_gap(at));
         // The positions of recoverable members restart at the gap, so they must receive the earlier frames first.
-        if room.marked().next().is_some() {
+        if room.recoverable().next().is_some() {
             self.deliver_room(id);
         }
     }
 
     /// Queues a payload for the members of a room.
-    pub(super) fn append(&mut self, id: RoomId, payload: &Bytes, saying: Saying<'_>) {
+    pub(super) fn append(&mut self, id: RoomId, payload: &Bytes, saying: DeliveryOptions<'_>) {
         let position = |room: &RoomKey| epochs::position_notice(self.env, room, saying.at);
         if let Err(error) = self.rooms.append(id, payload, saying, position) {
             tracing::warn!(%error, "skipped a message that cannot be encoded for msgpack members");
@@ -123,14 +123,14 @@ impl Fanout<'_> {
 
     /// Delivers pending room messages, up to the turn's allowance.
     pub(super) fn deliver_rooms(&mut self, allowance: &mut Allowance) {
-        while let Some(most) = allowance.members()
+        while let Some(limit) = allowance.members()
             && let Some(stream) = self.rooms.next_behind()
         {
-            let most = if self.rooms.waits_with(stream) > ROUND_BYTES { usize::MAX } else { most };
-            allowance.spend(self.serve_members(stream, most).unwrap_or(0));
+            let limit = if self.rooms.pending_bytes(stream) > ROUND_BYTES { usize::MAX } else { limit };
+            allowance.spend(self.serve_members(stream, limit).unwrap_or(0));
             self.rooms.served(stream);
         }
-        for room in self.rooms.take_dirty_marked() {
+        for room in self.rooms.take_dirty_recoverable() {
             recoverable::deliver(self, room);
         }
     }
@@ -157,16 +157,16 @@ impl Fanout<'_> {
     }
 
     /// Delivers the queued frames of a socket's rooms to it now, so that the next packet to it cannot overtake them.
-    /// With `Leaving::Connection`, does so for all sockets of its connection.
-    pub(crate) fn deliver_socket(&mut self, asker: &Asker, scope: Leaving) {
+    /// With `DisconnectScope::Connection`, does so for all sockets of its connection.
+    pub(crate) fn deliver_socket(&mut self, asker: &SocketRef, scope: DisconnectScope) {
         for room in Members::new(self.clients, self.rooms).rooms_left_by(asker, scope) {
             self.deliver_member(room, asker.key);
         }
     }
 
     /// Resumes writing to a lagging WebSocket that has become writable. Returns whether it still lags.
-    pub(crate) fn handle_writable(&mut self, key: ConnKey, line: &Rc<Line>) -> bool {
-        let Some(wire) = self.clients.get_by_websocket(key, line).and_then(|connection| connection.wire.as_mut())
+    pub(crate) fn handle_writable(&mut self, key: ConnKey, handle: &Rc<WireHandle>) -> bool {
+        let Some(wire) = self.clients.get_by_websocket(key, handle).and_then(|connection| connection.wire.as_mut())
         else {
             return false;
         };
@@ -177,41 +177,41 @@ impl Fanout<'_> {
     }
 
     fn streams_of(&self, room: RoomId) -> impl Iterator<Item = StreamId> + use<> {
-        let forms = self.rooms.get(room).map(Room::forms).unwrap_or_default();
-        forms.into_iter().map(move |form| StreamId { room, form })
+        let forms = self.rooms.get(room).map(Room::encodings).unwrap_or_default();
+        forms.into_iter().map(move |form| StreamId { room, encoding: form })
     }
 
     /// Serves up to `most` members of a stream. Returns how many were served, or `None` if all members are up to date.
-    fn serve_members(&mut self, id: StreamId, most: usize) -> Option<usize> {
+    fn serve_members(&mut self, id: StreamId, limit: usize) -> Option<usize> {
         let mut serving = self.begin_serving(id)?;
         let mut served = 0;
         let mut batch = SmallVec::<[_; BATCH_MEMBERS]>::new();
         loop {
             let members = std::iter::from_fn(|| self.rooms.next_member(id, serving.log.end()));
-            batch.extend(members.take(BATCH_MEMBERS.min(most - served)));
+            batch.extend(members.take(BATCH_MEMBERS.min(limit - served)));
             if batch.is_empty() {
                 break;
             }
             served += batch.len();
-            self.warm(&batch);
+            self.prefetch(&batch);
             for (member, given) in batch.drain(..) {
                 self.serve(member, given, &mut serving);
             }
         }
-        self.rooms.give_back(id, serving.log, serving.new_cursors, served < most);
+        self.rooms.give_back(id, serving.log, serving.new_cursors, served < limit);
         Some(served)
     }
 
     /// Prefetches the state that writing to these members needs. Kernel work has evicted it from the CPU cache since
     /// the last message. Here the cache misses overlap; between system calls each would stall separately.
-    fn warm(&self, members: &[(ConnKey, u64)]) {
-        members.iter().filter_map(|(member, _)| self.clients.get(*member)?.wire.as_ref()).for_each(Wire::warm);
+    fn prefetch(&self, members: &[(ConnKey, u64)]) {
+        members.iter().filter_map(|(member, _)| self.clients.get(*member)?.wire.as_ref()).for_each(Wire::prefetch);
     }
 
     /// Borrows a stream's log, which the caller must return. Returns `None` if all members are up to date.
     fn begin_serving(&mut self, id: StreamId) -> Option<Serving> {
         let (log, deliveries) = self.rooms.lend(id)?;
-        let skips = self.who_skips(id);
+        let skips = self.skips_by_member(id);
         self.tally.deliveries += deliveries;
         let has_volatile = self.rooms.stream(id).is_some_and(|stream| !stream.volatile().is_empty());
         Some(Serving { id, log, skips, has_volatile, polled: None, new_cursors: 0 })
@@ -224,7 +224,7 @@ impl Fanout<'_> {
     fn serve(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
         let Serving { id, log, skips, has_volatile, new_cursors, .. } = serving;
         if (skips.is_empty() || !skips.contains_key(&member))
-            && let Some(wire) = self.clients.get_mut(member).and_then(Connection::direct)
+            && let Some(wire) = self.clients.get_mut(member).and_then(Connection::websocket)
             && !(*has_volatile && wire.lags())
             && let Some(bytes) = log.get(given..log.end())
         {
@@ -233,18 +233,18 @@ impl Fanout<'_> {
             *new_cursors += usize::from(cursor);
             return self.clients.after_write(member, next, self.outgoing);
         }
-        self.serve_apart(member, given, serving);
+        self.serve_slow(member, given, serving);
     }
 
     /// As `serve`, for a member that polls or skips some frames.
-    fn serve_apart(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
+    fn serve_slow(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
         let skipped = self.skipped_by(member, given, serving);
         let Serving { id, log, polled, new_cursors, .. } = serving;
         let Some(connection) = self.clients.get_mut(member) else { return };
         let Some(bytes) = log.get(given..log.end()) else { return };
         let queue_bytes = self.env.queue_bytes();
         self.tally.skipped += skipped.len() as u64;
-        match connection.direct() {
+        match connection.websocket() {
             Some(wire) if wire.lags() => {
                 for (from, piece) in pieces(log, given, &skipped) {
                     let (next, cursor) = wire.write_turn((*id, from, piece), queue_bytes, self.tally);
@@ -258,7 +258,7 @@ impl Fanout<'_> {
             Some(wire) => pieces(log, given, &skipped).for_each(|(_, piece)| wire.own().extend_from_slice(piece)),
             None => {
                 if polled.as_ref().is_none_or(|(from, _)| *from != given) {
-                    *polled = Some((given, split(bytes, given, id.form.parser)));
+                    *polled = Some((given, split(bytes, given, id.encoding.parser)));
                 }
                 let messages = polled.iter().flat_map(|(_, messages)| messages);
                 for (_, message) in messages.filter(|(at, _)| !is_skipped(&skipped, *at)) {
@@ -292,10 +292,10 @@ impl Fanout<'_> {
     }
 
     /// Maps each excluded member to the parts of a stream's log that it must not receive.
-    fn who_skips(&self, id: StreamId) -> OwnMap<ConnKey, Skipped> {
+    fn skips_by_member(&self, id: StreamId) -> OwnMap<ConnKey, Skipped> {
         let mut skips: OwnMap<ConnKey, Skipped> = OwnMap::default();
         let Some(room) = self.rooms.get(id.room) else { return skips };
-        let Some(stream) = room.stream(id.form) else { return skips };
+        let Some(stream) = room.stream(id.encoding) else { return skips };
         let members = Members::new(self.clients, self.rooms);
         for Skip { except, bytes } in stream.skips() {
             let mut skip = |key: &ConnKey| {

@@ -13,9 +13,9 @@ use std::collections::{HashMap, VecDeque};
 use bytestring::ByteString;
 use protocol::socketio::Args;
 
-use super::clients::Asker;
+use super::clients::SocketRef;
 use crate::{
-    shard::{commands::Leaving, handler::Ack},
+    shard::{commands::DisconnectScope, handler::Ack},
     util::conn_key::ConnKey,
 };
 
@@ -34,8 +34,8 @@ pub(super) struct HandlerQueues {
     /// The size of all queued events.
     bytes: usize,
     /// The sockets that will exist if their CONNECT is admitted.
-    connects: HashMap<ConnKey, Vec<Asker>>,
-    disconnects: Vec<(Asker, Leaving)>,
+    connects: HashMap<ConnKey, Vec<SocketRef>>,
+    disconnects: Vec<(SocketRef, DisconnectScope)>,
 }
 
 #[derive(Default)]
@@ -97,7 +97,7 @@ impl HandlerQueues {
     }
 
     /// Registers a CONNECT whose admission is deferred.
-    pub(super) fn begin_connect(&mut self, asker: &Asker) {
+    pub(super) fn begin_connect(&mut self, asker: &SocketRef) {
         self.connects.entry(asker.key).or_default().push(asker.clone());
     }
 
@@ -114,7 +114,7 @@ impl HandlerQueues {
     }
 
     /// Removes a CONNECT that the handler has decided. Returns `false` if it was cancelled in the meantime.
-    pub(super) fn end_connect(&mut self, asker: &Asker) -> bool {
+    pub(super) fn end_connect(&mut self, asker: &SocketRef) -> bool {
         let Some(connects) = self.connects.get_mut(&asker.key) else { return false };
         let removed = connects.iter().position(|other| other.socket == asker.socket).map(|at| connects.swap_remove(at));
         if connects.is_empty() {
@@ -127,11 +127,11 @@ impl HandlerQueues {
         self.connects.remove(&key);
     }
 
-    pub(super) fn push_disconnect(&mut self, asker: Asker, leaving: Leaving) {
+    pub(super) fn push_disconnect(&mut self, asker: SocketRef, leaving: DisconnectScope) {
         self.disconnects.push((asker, leaving));
     }
 
-    pub(super) fn take_disconnects(&mut self) -> Vec<(Asker, Leaving)> {
+    pub(super) fn take_disconnects(&mut self) -> Vec<(SocketRef, DisconnectScope)> {
         std::mem::take(&mut self.disconnects)
     }
 }

@@ -14,16 +14,16 @@ use tokio::sync::oneshot;
 
 use super::{
     Gateway,
-    clients::Asker,
-    commands::{Carry, Giver, LocalCommand, listing},
+    clients::SocketRef,
+    commands::{CommandTask, LocalCommand, ReplyTo, listing},
     expiry, input_limits,
     outgoing::Task,
-    pending::{Entry, JoinQuestion, Pending, Question, Speaker},
+    pending::{JoinParams, JoinRequest, PendingRequest, Request, Requester},
     reply,
     unicast::Unicast,
 };
 use crate::shard::{
-    commands::{Carried, Deed, Order},
+    commands::{Command, CommandAction, CommandResult},
     handler::{Audience, Outcome, Then},
     message::{AdminMessage, HandlerMessage, HttpMessage, Message, PeerMessage},
     poll_reply::PollReply,
@@ -83,24 +83,24 @@ impl Gateway {
     fn handle_handler_message(&mut self, message: HandlerMessage, now: Instant) {
         match message {
             HandlerMessage::Direct(direct) => self.deliver_direct(&direct),
-            HandlerMessage::Answered { ack, args } => self.unicast().ack(ack, args),
-            HandlerMessage::Survey(survey) => {
+            HandlerMessage::Ack { ack, args } => self.unicast().ack(ack, args),
+            HandlerMessage::BroadcastAck(survey) => {
                 let Gateway { env, clients, rooms, outgoing, tally, acks, .. } = self;
                 acks.send_broadcast(&survey, &mut Unicast { env, clients, rooms, outgoing, tally });
             }
-            HandlerMessage::Report { from, survey, report } => {
+            HandlerMessage::AckReport { from, broadcast: survey, report } => {
                 if let Some(finished) = self.broadcasts.add_report(&self.env, survey, from, report) {
                     self.complete_broadcast(finished, now);
                 }
             }
-            HandlerMessage::Order { order, reply: to } => self.handle_command(&order, to, now),
-            HandlerMessage::Errand { socket, errand } => {
+            HandlerMessage::Command { command, reply: to } => self.handle_command(&command, to, now),
+            HandlerMessage::SocketTask { socket, task } => {
                 if let Some(asker) = self.clients.find_socket(&socket) {
-                    self.call(asker, now, |_, socket| errand(socket));
+                    self.call_handler(asker, now, |_, socket| task(socket));
                 }
             }
-            HandlerMessage::Speak { speaker, errand } => {
-                self.call(speaker.asker(), now, |_, socket| errand(socket));
+            HandlerMessage::SocketlessTask { requester, task } => {
+                self.call_handler(requester.socket_ref(), now, |_, socket| task(socket));
             }
         }
     }
@@ -115,8 +115,8 @@ impl Gateway {
             }
             PeerMessage::Frame { from, frame } => self.slots.handle_peer_frame(from, &frame, &mut self.tally, now),
             PeerMessage::Request { body, responder } => self.slots.handle_peer_request(&body, responder),
-            PeerMessage::Order { order, responder } => {
-                self.outgoing.spawn(Task::Carry(Carry { order, back: Giver::Peer(responder) }));
+            PeerMessage::Command { command, responder } => {
+                self.outgoing.spawn(Task::Execute(CommandTask { command, reply_to: ReplyTo::Peer(responder) }));
             }
             PeerMessage::Forwarded(forwarded) => self.outgoing.spawn(Task::Serve(forwarded)),
         }
@@ -157,53 +157,64 @@ impl Gateway {
     }
 
     /// Starts a command on all nodes and returns the token of the request. It counts against the caller's budget.
-    pub(crate) fn submit_command(&mut self, asker: &Asker, audience: Audience, deed: Deed, patience: Duration) -> u64 {
-        let is_listing = matches!(deed, Deed::List { limit: 1.., .. } | Deed::Rooms { .. });
-        let question = if is_listing { Question::Sockets } else { Question::Reach };
+    pub(crate) fn submit_command(
+        &mut self,
+        asker: &SocketRef,
+        audience: Audience,
+        deed: CommandAction,
+        patience: Duration,
+    ) -> u64 {
+        let is_listing = matches!(deed, CommandAction::List { limit: 1.., .. } | CommandAction::Rooms { .. });
+        let question = if is_listing { Request::List } else { Request::Bulk };
         if let Err(why) = self.pending.admit(asker.key, question.weight()) {
             return self.pending.insert_ready(asker, Err(why));
         }
         let token = self.pending.insert(asker, question).token;
-        let order = Order { giver: self.env.context.node, audience, deed };
-        self.outgoing.spawn(Task::Carry(Carry { order, back: Giver::Question { token, patience } }));
+        let command = Command { issuer: self.env.context.node, audience, action: deed };
+        self.outgoing
+            .spawn(Task::Execute(CommandTask { command, reply_to: ReplyTo::Request { token, timeout: patience } }));
         token
     }
 
     /// Delivers the merged result of a command that `submit_command` started.
-    pub(crate) fn complete_command(&mut self, token: u64, carried: Carried) {
-        let Some(Pending { asker, then, question }) = self.pending.take(token) else { return };
-        let is_listing = matches!(question, Question::Sockets);
-        self.resolve(asker, then, Ok(if is_listing { Outcome::Listed(carried) } else { Outcome::Reached(carried) }));
+    pub(crate) fn complete_command(&mut self, token: u64, carried: CommandResult) {
+        let Some(PendingRequest { socket_ref: asker, then, request: question }) = self.pending.take(token) else {
+            return;
+        };
+        let is_listing = matches!(question, Request::List);
+        self.resolve(asker, then, Ok(if is_listing { Outcome::Listed(carried) } else { Outcome::Bulk(carried) }));
     }
 
     /// Starts this shard's part of a command.
-    fn handle_command(&mut self, order: &Arc<Order>, to: oneshot::Sender<Done>, now: Instant) {
+    fn handle_command(&mut self, order: &Arc<Command>, to: oneshot::Sender<Done>, now: Instant) {
         let Gateway { env, clients, rooms, .. } = &*self;
         let command = LocalCommand::new(order.clone(), to, clients, rooms);
-        match &order.deed {
-            Deed::List { after, limit } => {
+        match &order.action {
+            CommandAction::List { after, limit } => {
                 let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
                 let entries = listing::sockets(env, clients, rooms, &command.sockets, after, limit, now);
                 command.finish_listing(entries, limit);
             }
-            Deed::Rooms { after, limit } => {
+            CommandAction::Rooms { after, limit } => {
                 let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
                 let entries = listing::rooms(env, clients, rooms, &command.sockets, after, limit);
                 command.finish_listing(entries, limit);
             }
-            Deed::Join(names) => {
+            CommandAction::Join(names) => {
                 let Some(id) = self.commands.begin_joins(command.sockets.len(), names.len(), command.reply) else {
                     return;
                 };
-                let entry = Entry { want: Want::Settled, ..Entry::PLAIN };
+                let entry = JoinParams { want: Want::Settled, ..JoinParams::PLAIN };
                 for socket in &command.sockets {
                     for name in names {
                         let token = self.join(socket, &RoomKey::new(&socket.namespace, name), entry, now);
-                        self.pending.set_then(token, Then::Order(id));
+                        self.pending.set_then(token, Then::Command(id));
                     }
                 }
             }
-            Deed::Leave(_) | Deed::Disconnect(_) | Deed::Flush(_) => self.hold_at_barrier(command, now),
+            CommandAction::Leave(_) | CommandAction::Disconnect(_) | CommandAction::Flush(_) => {
+                self.hold_at_barrier(command, now)
+            }
         }
     }
 
@@ -211,7 +222,7 @@ impl Gateway {
     fn hold_at_barrier(&mut self, command: LocalCommand, now: Instant) {
         let rooms = command.affected_rooms(&self.clients, &self.rooms);
         let peer =
-            Some(command.order.giver).filter(|node| *node != self.env.context.node && !command.sockets.is_empty());
+            Some(command.order.issuer).filter(|node| *node != self.env.context.node && !command.sockets.is_empty());
         let arrivals = rooms.len() + usize::from(peer.is_some());
         if arrivals == 0 {
             return self.execute_command(command, now);
@@ -221,15 +232,15 @@ impl Gateway {
             self.broadcasts.probe(&self.env, peer, barrier, deadline, &mut self.outgoing);
         }
         // Each room gets a cancelled join. It adds no member, and its reply follows all that the owner has committed.
-        let (asker, entry) = (Speaker::Order.asker(), Entry { want: Want::Settled, ..Entry::PLAIN });
+        let (asker, entry) = (Requester::Barrier.socket_ref(), JoinParams { want: Want::Settled, ..JoinParams::PLAIN });
         for id in rooms {
             let Some(room) = self.rooms.get(id).map(|room| room.key.clone()) else {
                 self.arrive_at_barrier(barrier, now);
                 continue;
             };
-            let join = JoinQuestion { room: id, history: false, replay: false, manner: entry.manner, cancelled: true };
+            let join = JoinRequest { room: id, history: false, replay: false, options: entry.options, cancelled: true };
             let ask = self.register_join(&asker, join);
-            self.pending.set_then(ask.token, Then::Settled(barrier));
+            self.pending.set_then(ask.token, Then::Barrier(barrier));
             self.send_join(&asker, &room, entry, ask, now);
         }
     }
@@ -243,22 +254,22 @@ impl Gateway {
 
     /// Executes a command that has passed its barrier.
     pub(super) fn execute_command(&mut self, command: LocalCommand, now: Instant) {
-        match &command.order.deed {
-            Deed::Leave(rooms) => {
+        match &command.order.action {
+            CommandAction::Leave(rooms) => {
                 for socket in &command.sockets {
                     rooms.iter().for_each(|room| self.leave(socket, room, now));
                 }
             }
-            Deed::Disconnect(leaving) => {
+            CommandAction::Disconnect(leaving) => {
                 command.sockets.iter().for_each(|socket| self.disconnect(socket, *leaving, now));
             }
-            Deed::Flush(_) => {
+            CommandAction::Flush(_) => {
                 for room in command.affected_rooms(&self.clients, &self.rooms) {
                     self.fanout().deliver_room(room);
                 }
             }
             // These never wait at a barrier.
-            Deed::List { .. } | Deed::Join(_) | Deed::Rooms { .. } => {}
+            CommandAction::List { .. } | CommandAction::Join(_) | CommandAction::Rooms { .. } => {}
         }
         command.finish();
     }

@@ -31,9 +31,9 @@ pub(super) fn decode(
     tally: &mut Tally,
     now: Instant,
 ) -> Result<Option<Input>, CloseReason> {
-    let limits = &env.settings.conduct;
-    connection.heard = env.uptime_seconds(now);
-    if connection.connecting_since.is_some() && !connection.conduct.count_unconnected(limits, message.len()) {
+    let limits = &env.settings.client_limits;
+    connection.last_input = env.uptime_seconds(now);
+    if connection.connecting_since.is_some() && !connection.limiter.count_unconnected(limits, message.len()) {
         tally.rejected.push(RejectReason::ConnectBytes);
         return Err(CloseReason::RateLimited);
     }
@@ -43,15 +43,15 @@ pub(super) fn decode(
     match connection.decoder.decode(message) {
         Ok(packet) => {
             if connection.decoder.is_assembling() {
-                connection.conduct.expect_attachment(limits, now);
+                connection.limiter.expect_attachment(limits, now);
             } else {
-                connection.conduct.end_assembly();
+                connection.limiter.end_assembly();
             }
             Ok(packet.map(Input::Packet))
         }
         Err(error) => {
             tracing::debug!(%error, "closing a connection that sent an invalid Socket.IO packet");
-            tally.rejected.extend(broken_limit(error));
+            tally.rejected.extend(exceeded_limit(error));
             env.context.metrics.packets_received.of(PacketType::Invalid).inc();
             Err(CloseReason::ParseError)
         }
@@ -60,7 +60,7 @@ pub(super) fn decode(
 
 /// The limit that a packet exceeds, if that caused the decode error.
 #[expect(clippy::wildcard_enum_match_arm, reason = "all other errors are malformed packets, not exceeded limits")]
-fn broken_limit(error: DecodeError) -> Option<RejectReason> {
+fn exceeded_limit(error: DecodeError) -> Option<RejectReason> {
     match error {
         DecodeError::TooManyAttachments { .. } => Some(RejectReason::Attachments),
         DecodeError::Json(JsonError::TooDeep { .. }) => Some(RejectReason::JsonDepth),
@@ -80,7 +80,7 @@ pub(super) fn charge(
     env: &Env,
     now: Instant,
 ) -> Result<(), Instant> {
-    let limits = &env.settings.conduct;
+    let limits = &env.settings.client_limits;
     if !many_reads && !limits.has_rates() {
         return Ok(());
     }
@@ -95,21 +95,21 @@ pub(super) fn charge(
             return Err(now + RETRY);
         }
     }
-    connection.conduct.charge(limits, input, is_join, now)
+    connection.limiter.charge(limits, input, is_join, now)
 }
 
 /// More of a long message has arrived, or the node is delaying the client's input: extends the deadlines of everything
 /// that the client can only send afterwards.
 pub(super) fn extend_deadlines(connection: &mut Connection, env: &Env, now: Instant) {
     connection.session.handle_upload_progress(now);
-    if connection.conduct.assemble_by().is_some() {
-        connection.conduct.expect_attachment(&env.settings.conduct, now);
+    if connection.limiter.assemble_by().is_some() {
+        connection.limiter.expect_attachment(&env.settings.client_limits, now);
     }
 }
 
 /// Clears a connection's backlog, and counts the discarded input as refused.
 pub(super) fn end_backlog(connection: &mut Connection, tally: &mut Tally) {
-    let left = connection.conduct.clear_backlog();
+    let left = connection.limiter.clear_backlog();
     connection.apply_backpressure();
     tally.rejected.extend(std::iter::repeat_n(RejectReason::RateLimited, left));
 }

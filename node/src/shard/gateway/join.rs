@@ -20,10 +20,10 @@ use mesh::{
 
 use super::{
     Gateway,
-    clients::Asker,
+    clients::SocketRef,
     epochs,
     members::EVERYONE,
-    pending::{Entry, HISTORY_WEIGHT, JoinQuestion, Question, Speaker},
+    pending::{HISTORY_WEIGHT, JoinParams, JoinRequest, Request, Requester},
     presence,
     unicast::Unicast,
 };
@@ -31,41 +31,42 @@ use crate::{
     metrics::{Replay, Webhook},
     shard::{
         connection::Connection,
-        handler::{Code, Identity, Joined, Outcome, Refused, Shows, Then},
-        listeners::Ear,
+        handler::{Code, HistoryMode, Identity, Joined, Outcome, Refused, Then},
+        listeners::ListenerTx,
         recovery::Fence,
-        room::{Form, RoomId},
+        room::{Encoding, RoomId},
     },
     util::clock,
 };
 
 impl Gateway {
     /// Starts a join and returns the token of the request.
-    pub(crate) fn join(&mut self, asker: &Asker, room: &RoomKey, entry: Entry, now: Instant) -> u64 {
-        let Entry { want, replay, manner } = entry;
+    pub(crate) fn join(&mut self, socket_ref: &SocketRef, room: &RoomKey, params: JoinParams, now: Instant) -> u64 {
+        let JoinParams { want, replay, options } = params;
         let history = !matches!(want, Want::Nothing | Want::Settled);
-        let entry = Entry { want: epochs::internal_range(&self.env, room, want), ..entry };
-        let weight = if history || manner.present { HISTORY_WEIGHT } else { 1 };
+        let params = JoinParams { want: epochs::internal_range(&self.env, room, want), ..params };
+        let weight = if history || options.present { HISTORY_WEIGHT } else { 1 };
         if room.room() != EVERYONE
-            && let Err(why) = self.pending.admit(asker.key, weight).and_then(|()| self.check_room_limit(asker, room))
+            && let Err(why) =
+                self.pending.admit(socket_ref.key, weight).and_then(|()| self.check_room_limit(socket_ref, room))
         {
-            return self.pending.insert_ready(asker, Err(why));
+            return self.pending.insert_ready(socket_ref, Err(why));
         }
         let id = self.rooms.find_or_create(room);
-        let ask = self.register_join(asker, JoinQuestion { room: id, history, replay, manner, cancelled: false });
-        match self.clients.socket_mut(asker) {
+        let ask = self.register_join(socket_ref, JoinRequest { room: id, history, replay, options, cancelled: false });
+        match self.clients.socket_mut(socket_ref) {
             Some(socket) => socket.joining.push((id, ask.token)),
             None => self.cancel_join(ask.token),
         }
-        if !self.records().defer_join(asker, id, room, entry, ask, now) {
-            self.send_join(asker, room, entry, ask, now);
+        if !self.records().defer_join(socket_ref, id, room, params, ask, now) {
+            self.send_join(socket_ref, room, params, ask, now);
         }
         ask.token
     }
 
-    fn check_room_limit(&self, asker: &Asker, room: &RoomKey) -> Result<(), Refused> {
+    fn check_room_limit(&self, socket_ref: &SocketRef, room: &RoomKey) -> Result<(), Refused> {
         let limit = self.env.settings.config.limits.rooms_per_socket;
-        let Some(socket) = self.clients.socket(asker) else { return Ok(()) };
+        let Some(socket) = self.clients.socket(socket_ref) else { return Ok(()) };
         let is_member = self.rooms.find(room).is_some_and(|id| socket.rooms.contains(&id));
         // The namespace's room and the user's room do not count.
         let implicit = 1 + usize::from(socket.identity.as_deref().and_then(Identity::room).is_some());
@@ -76,124 +77,135 @@ impl Gateway {
     }
 
     /// Adds a pending join, which keeps its room alive until the reply.
-    pub(super) fn register_join(&mut self, asker: &Asker, join: JoinQuestion) -> Ask {
+    pub(super) fn register_join(&mut self, socket_ref: &SocketRef, join: JoinRequest) -> Ask {
         if let Some(room) = self.rooms.get_mut(join.room) {
             room.joining += 1;
         }
-        self.pending.insert(asker, Question::Join(join))
+        self.pending.insert(socket_ref, Request::Join(join))
     }
 
     /// Sends a registered join to the room's slot.
-    pub(super) fn send_join(&mut self, asker: &Asker, room: &RoomKey, entry: Entry, ask: Ask, now: Instant) {
-        let member = entry.manner.present.then(|| presence::describe(&self.clients, asker));
+    pub(super) fn send_join(
+        &mut self,
+        socket_ref: &SocketRef,
+        room: &RoomKey,
+        entry: JoinParams,
+        ask: Ask,
+        now: Instant,
+    ) {
+        let member = entry.options.present.then(|| presence::describe(&self.clients, socket_ref));
         self.slots.subscribe(room, entry.want, member, ask, &mut self.outgoing, now);
     }
 
     /// Handles the slot's reply to the join `token`.
     pub(super) fn complete_join(
         &mut self,
-        asker: Asker,
+        socket_ref: SocketRef,
         then: Then,
         token: u64,
-        join: JoinQuestion,
+        join: JoinRequest,
         result: Result<History, Refusal>,
     ) {
-        let JoinQuestion { room: id, manner, cancelled, .. } = join;
+        let JoinRequest { room: id, options: manner, cancelled, .. } = join;
         // If the socket is a member already, frames that preceded the reply must reach it before the reply.
-        self.fanout().deliver_member(id, asker.key);
+        self.fanout().deliver_member(id, socket_ref.key);
         if let Some(room) = self.rooms.get_mut(id) {
             room.joining = room.joining.saturating_sub(1);
         }
-        if let Some(socket) = self.clients.socket_mut(&asker) {
+        if let Some(socket) = self.clients.socket_mut(&socket_ref) {
             socket.joining.retain(|(_, pending)| *pending != token);
         }
         match result {
             Ok(history) => {
                 if !cancelled {
-                    self.add_member(&asker, id, manner.positions);
+                    self.add_member(&socket_ref, id, manner.positions);
                     let fence = Fence { lineage: history.lineage, n: history.head };
-                    self.records().record_join(&asker, id, Some(fence), clock::now());
+                    self.records().record_join(&socket_ref, id, Some(fence), clock::now());
                     if manner.present {
-                        self.presence().subscribe(&asker, id);
+                        self.presence().subscribe(&socket_ref, id);
                     }
                 }
-                self.reply_joined(&asker, then, join, history);
+                self.reply_joined(&socket_ref, then, join, history);
             }
-            Err(why) => self.fail_join(asker, then, join, why),
+            Err(why) => self.fail_join(socket_ref, then, join, why),
         }
         self.release_room(id, clock::now());
     }
 
-    fn add_member(&mut self, asker: &Asker, id: RoomId, positions: bool) {
-        let Some(parser) = self.clients.get(asker.key).map(Connection::parser) else { return };
-        let (Some(socket), Some(room)) = (self.clients.socket_mut(asker), self.rooms.get_mut(id)) else { return };
+    fn add_member(&mut self, socket_ref: &SocketRef, id: RoomId, positions: bool) {
+        let Some(parser) = self.clients.get(socket_ref.key).map(Connection::parser) else { return };
+        let (Some(socket), Some(room)) = (self.clients.socket_mut(socket_ref), self.rooms.get_mut(id)) else { return };
         if !socket.rooms.contains(&id) {
             socket.rooms.push(id);
         }
         let is_new = if socket.recovery.is_some() {
-            room.insert_marked(asker.key, positions)
+            room.insert_recoverable(socket_ref.key, positions)
         } else {
-            room.insert(asker.key, Form { parser, positions })
+            room.insert(socket_ref.key, Encoding { parser, positions })
         };
         if is_new && !room.is_namespace() {
             self.tally.memberships += 1;
-            self.webhooks.membership(Webhook::Joined, &room.key, &asker.socket);
+            self.webhooks.membership(Webhook::Joined, &room.key, &socket_ref.socket);
         }
     }
 
     /// Replies to the requester, then sends the history as events if the join requested a replay.
-    fn reply_joined(&mut self, asker: &Asker, then: Then, join: JoinQuestion, mut history: History) {
+    fn reply_joined(&mut self, socket_ref: &SocketRef, then: Then, join: JoinRequest, mut history: History) {
         let Some(room) = self.rooms.get(join.room).map(|room| room.key.clone()) else { return };
         let frames = if join.replay && !join.cancelled { history.frames.clone() } else { Vec::new() };
         let shows = match join {
-            JoinQuestion { replay: true, .. } => Shows::Replay(frames.len()),
-            JoinQuestion { history: true, .. } => Shows::History,
-            JoinQuestion { .. } => Shows::Nothing,
+            JoinRequest { replay: true, .. } => HistoryMode::Replay(frames.len()),
+            JoinRequest { history: true, .. } => HistoryMode::History,
+            JoinRequest { .. } => HistoryMode::Nothing,
         };
         // Session recovery has its own metric, and compares lineages rather than public epochs.
-        if !matches!(then, Then::Return) {
+        if !matches!(then, Then::Rejoin) {
             if join.history {
                 self.env.context.metrics.history_replays.of(Replay::of(&history)).inc();
             }
             history = epochs::public_history(&self.env, &room, history);
         }
-        self.resolve(asker.clone(), then, Ok(Outcome::Joined(Joined { room: room.clone(), history, shows })));
-        replay(&mut self.unicast(), asker, &room, &frames, join.manner.positions);
+        self.resolve(
+            socket_ref.clone(),
+            then,
+            Ok(Outcome::Joined(Joined { room: room.clone(), history, history_mode: shows })),
+        );
+        replay(&mut self.unicast(), socket_ref, &room, &frames, join.options.positions);
     }
 
-    fn fail_join(&mut self, asker: Asker, then: Then, join: JoinQuestion, why: Refusal) {
-        let JoinQuestion { room: id, manner, cancelled, .. } = join;
+    fn fail_join(&mut self, socket_ref: SocketRef, then: Then, join: JoinRequest, why: Refusal) {
+        let JoinRequest { room: id, options: manner, cancelled, .. } = join;
         if manner.present && !cancelled {
-            let joining = self.clients.socket(&asker).map_or(&[][..], |socket| &socket.joining);
+            let joining = self.clients.socket(&socket_ref).map_or(&[][..], |socket| &socket.joining);
             let has_other_join =
                 joining.iter().any(|(room, token)| *room == id && self.pending.joins_with_presence(*token));
-            if !has_other_join && !self.presence().is_subscribed(id, asker.key) {
-                self.presence().withdraw(id, asker.socket.clone());
+            if !has_other_join && !self.presence().is_subscribed(id, socket_ref.key) {
+                self.presence().withdraw(id, socket_ref.socket.clone());
             }
         }
-        self.records().record_join(&asker, id, None, clock::now());
+        self.records().record_join(&socket_ref, id, None, clock::now());
         // The join of the namespace's or the user's room has no requester that could retry it, so it is retried here.
         if matches!(then, Then::Nothing)
             && !cancelled
             && let Some(room) = self.rooms.get(id).map(|room| room.key.clone())
         {
             if room.room() == EVERYONE {
-                self.join(&asker, &RoomKey::new(&asker.namespace, EVERYONE), Entry::PLAIN, clock::now());
+                self.join(&socket_ref, &RoomKey::new(&socket_ref.namespace, EVERYONE), JoinParams::PLAIN, clock::now());
                 return;
             }
-            if self.clients.identity(&asker).and_then(Identity::room).is_some_and(|own| own == room.room()) {
-                return self.join_user_room(&asker, clock::now());
+            if self.clients.identity(&socket_ref).and_then(Identity::room).is_some_and(|own| own == room.room()) {
+                return self.join_user_room(&socket_ref, clock::now());
             }
         }
-        self.resolve(asker, then, Err(why.into()));
+        self.resolve(socket_ref, then, Err(why.into()));
     }
 
     /// Joins the room through which messages to the socket's user reach it.
-    pub(super) fn join_user_room(&mut self, asker: &Asker, now: Instant) {
-        let Some(room) = self.clients.identity(asker).and_then(Identity::room) else { return };
+    pub(super) fn join_user_room(&mut self, socket_ref: &SocketRef, now: Instant) {
+        let Some(room) = self.clients.identity(socket_ref).and_then(Identity::room) else { return };
         match self.env.context.names.room(&room) {
             Ok(()) => {
-                self.join(asker, &RoomKey::new(&asker.namespace, &room), Entry::PLAIN, now);
+                self.join(socket_ref, &RoomKey::new(&socket_ref.namespace, &room), JoinParams::PLAIN, now);
             }
             // The user's name is not a valid room name, so the user has no room.
             Err(why) => tracing::debug!(%why, "the user name is not a valid room name; not joining a user room"),
@@ -201,16 +213,16 @@ impl Gateway {
     }
 
     /// Removes a socket from a room, and cancels its pending joins of that room.
-    pub(crate) fn leave(&mut self, asker: &Asker, room: &str, now: Instant) {
-        let Some(id) = self.rooms.find(&RoomKey::new(&asker.namespace, room)) else { return };
-        let Some(socket) = self.clients.socket_mut(asker) else { return };
+    pub(crate) fn leave(&mut self, socket_ref: &SocketRef, room: &str, now: Instant) {
+        let Some(id) = self.rooms.find(&RoomKey::new(&socket_ref.namespace, room)) else { return };
+        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         let joining: Vec<u64> =
             socket.joining.iter().filter(|(room, _)| *room == id).map(|(_, token)| *token).collect();
         let member = socket.rooms.iter().position(|room| *room == id).map(|at| socket.rooms.swap_remove(at));
         joining.into_iter().for_each(|token| self.cancel_join(token));
-        self.records().record_leave(asker, id, now);
+        self.records().record_leave(socket_ref, id, now);
         if member.is_some() {
-            self.remove_member(asker, id, now);
+            self.remove_member(socket_ref, id, now);
         }
     }
 
@@ -222,13 +234,13 @@ impl Gateway {
     }
 
     /// Removes a member from a room, after delivering the room's earlier frames to it.
-    pub(super) fn remove_member(&mut self, asker: &Asker, id: RoomId, now: Instant) {
-        self.fanout().deliver_member(id, asker.key);
-        self.presence().unsubscribe(asker, id);
+    pub(super) fn remove_member(&mut self, socket_ref: &SocketRef, id: RoomId, now: Instant) {
+        self.fanout().deliver_member(id, socket_ref.key);
+        self.presence().unsubscribe(socket_ref, id);
         let Some(room) = self.rooms.get_mut(id) else { return };
-        if room.remove(&asker.key) && !room.is_namespace() {
+        if room.remove(&socket_ref.key) && !room.is_namespace() {
             self.tally.memberships -= 1;
-            self.webhooks.membership(Webhook::Left, &room.key, &asker.socket);
+            self.webhooks.membership(Webhook::Left, &room.key, &socket_ref.socket);
         }
         self.release_room(id, now);
     }
@@ -243,14 +255,14 @@ impl Gateway {
 
     /// Subscribes this shard to a room for a listener, without adding a member. Returns the token of the request.
     pub(crate) fn join_as_listener(&mut self, room: &RoomKey, now: Instant) -> u64 {
-        self.join(&Speaker::Program.asker(), room, Entry::PLAIN, now)
+        self.join(&Requester::Program.socket_ref(), room, JoinParams::PLAIN, now)
     }
 
     /// Adds a listener. Must be called from the reply to `join_as_listener`, while that still keeps the room alive.
-    pub(crate) fn add_listener(&mut self, room: &RoomKey, ear: Ear) {
+    pub(crate) fn add_listener(&mut self, room: &RoomKey, ear: ListenerTx) {
         let id = self.rooms.find_or_create(room);
         if let Some(room) = self.rooms.get_mut(id) {
-            room.ears.push(ear);
+            room.listeners.push(ear);
         }
     }
 
@@ -258,29 +270,29 @@ impl Gateway {
     pub(crate) fn remove_closed_listeners(&mut self, room: &RoomKey, now: Instant) {
         let Some(id) = self.rooms.find(room) else { return };
         if let Some(room) = self.rooms.get_mut(id) {
-            room.ears.retain(|ear| !ear.is_closed());
+            room.listeners.retain(|ear| !ear.is_closed());
         }
         self.release_room(id, now);
     }
 }
 
 /// Sends history to a socket as the original events, each preceded by its position if `positions` is set.
-fn replay(unicast: &mut Unicast<'_>, asker: &Asker, room: &RoomKey, frames: &[Arc<Frame>], positions: bool) {
-    if frames.is_empty() || unicast.clients.socket(asker).is_none() {
+fn replay(unicast: &mut Unicast<'_>, socket_ref: &SocketRef, room: &RoomKey, frames: &[Arc<Frame>], positions: bool) {
+    if frames.is_empty() || unicast.clients.socket(socket_ref).is_none() {
         return;
     }
-    let Some(connection) = unicast.clients.get_mut(asker.key) else { return };
+    let Some(connection) = unicast.clients.get_mut(socket_ref.key) else { return };
     for frame in frames {
         let at = Some(Stamp { lineage: frame.lineage, n: frame.n });
         let notice = positions.then(|| epochs::position_notice(unicast.env, room, at));
         for payload in notice.iter().chain([&frame.payload]) {
-            if let Err(error) = connection.give(&asker.namespace, payload) {
+            if let Err(error) = connection.send_payload_with_token(&socket_ref.namespace, payload) {
                 tracing::warn!(%error, "skipped a history message that cannot be decoded");
             }
         }
     }
     unicast.tally.deliveries += frames.len() as u64;
-    unicast.clients.mark_dirty(asker.key);
+    unicast.clients.mark_dirty(socket_ref.key);
 }
 
 impl Replay {

@@ -7,12 +7,12 @@ use indexmap::IndexSet;
 use mesh::room::RoomKey;
 
 use super::{
-    clients::{Asker, Clients},
+    clients::{Clients, SocketRef},
     overlap::{Digests, is_digest},
 };
 use crate::{
     shard::{
-        commands::Leaving,
+        commands::DisconnectScope,
         connection::Socket,
         handler::Audience,
         room::{RoomId, Rooms},
@@ -40,13 +40,13 @@ impl<'a> Members<'a> {
     }
 
     /// The names of a socket's rooms, without the namespace's room and the room of its own id.
-    pub(crate) fn room_names(self, asker: &Asker) -> Vec<&'a str> {
+    pub(crate) fn room_names(self, asker: &SocketRef) -> Vec<&'a str> {
         let names = self.room_ids(asker).iter().filter_map(|id| Some(self.rooms.get(*id)?.key.room()));
         names.filter(|name| !name.is_empty() && *name != &*asker.socket).collect()
     }
 
     /// Whether a socket is in a room.
-    pub(crate) fn is_in(self, asker: &Asker, room: &str) -> bool {
+    pub(crate) fn is_in(self, asker: &SocketRef, room: &str) -> bool {
         let ids = self.room_ids(asker);
         if ids.len() <= FEW_ROOMS {
             return ids.iter().filter_map(|id| self.rooms.get(*id)).any(|own| own.key.room() == room);
@@ -55,9 +55,9 @@ impl<'a> Members<'a> {
     }
 
     /// The rooms that a disconnect leaves: those of the socket, or those of all sockets of its connection.
-    pub(super) fn rooms_left_by(self, asker: &Asker, leaving: Leaving) -> Vec<RoomId> {
+    pub(super) fn rooms_left_by(self, asker: &SocketRef, leaving: DisconnectScope) -> Vec<RoomId> {
         let sockets = self.clients.get(asker.key).map_or(&[][..], |connection| &connection.sockets);
-        let leaves = |socket: &&Socket| leaving == Leaving::Connection || socket.id == asker.socket;
+        let leaves = |socket: &&Socket| leaving == DisconnectScope::Connection || socket.id == asker.socket;
         sockets.iter().filter(leaves).flat_map(|socket| &socket.rooms).copied().collect()
     }
 
@@ -93,7 +93,7 @@ impl<'a> Members<'a> {
     }
 
     /// Whether `except` excludes this socket: by its id, by one of its rooms, or by a digest.
-    pub(super) fn is_excluded(self, socket: &Asker, except: &[ByteString]) -> bool {
+    pub(super) fn is_excluded(self, socket: &SocketRef, except: &[ByteString]) -> bool {
         except.iter().any(|name| *name == socket.socket || self.is_in(socket, name))
             || self.is_in_digests(socket, &Digests::among(except))
     }
@@ -109,12 +109,12 @@ impl<'a> Members<'a> {
         except.iter().filter(|name| !is_digest(name)).cloned().chain(excluded).collect()
     }
 
-    fn is_in_digests(self, socket: &Asker, digests: &Digests<'_>) -> bool {
+    fn is_in_digests(self, socket: &SocketRef, digests: &Digests<'_>) -> bool {
         let contains = |name: &str| digests.contains(name);
         !digests.is_empty() && (contains(&socket.socket) || self.room_names(socket).into_iter().any(contains))
     }
 
-    fn room_ids(self, asker: &Asker) -> &'a [RoomId] {
+    fn room_ids(self, asker: &SocketRef) -> &'a [RoomId] {
         self.clients.socket(asker).map_or(&[], |socket| &socket.rooms)
     }
 }

@@ -8,16 +8,16 @@ use bytes::Bytes;
 use mesh::{NodeId, SendError};
 use protocol::sid::Sid;
 
-use super::{calls::Awaited, commands::Carry, env::Env};
+use super::{calls::Awaited, commands::CommandTask, env::Env};
 use crate::{
     metrics::{BridgeDrop, DropReason},
     shard::{
-        commands::Order,
+        commands::Command,
         counters::Tally,
-        export::{Outward, queue_bytes_max},
+        export::{Outbound, queue_bytes_max},
         forwarded::Forwarded,
         message::Message,
-        ws_writer::Line,
+        ws_writer::WireHandle,
     },
     util::{conn_key::ConnKey, log_limit::warn_limited},
 };
@@ -28,19 +28,19 @@ pub(crate) enum Task {
     /// Runs a future of the handler, then resumes the gateway with its result.
     Await(Awaited),
     /// Calls `handle_writable` when the TCP socket is writable again.
-    AwaitWritable(ConnKey, Rc<Line>),
+    AwaitWritable(ConnKey, Rc<WireHandle>),
     /// Executes a command.
-    Carry(Carry),
+    Execute(CommandTask),
     /// Makes another node disconnect sockets, without waiting for the result.
-    Evict { node: NodeId, order: Order },
+    Evict { node: NodeId, command: Command },
     /// Sends a request to a peer and passes the reply to `handle_fetched`.
     Fetch { read: u64, from: NodeId, request: Bytes },
     /// Makes the session's node disconnect a client whose WebSocket this node forwards.
-    SendAway(Sid),
+    DisconnectForwarded(Sid),
     /// Serves a client request that another node forwarded.
     Serve(Forwarded),
     /// Reads frames from this WebSocket until it closes.
-    ReadWebSocket { key: ConnKey, line: Rc<Line>, rest: Bytes },
+    ReadWebSocket { key: ConnKey, handle: Rc<WireHandle>, rest: Bytes },
 }
 
 /// Output that waits for the end of the turn.
@@ -51,7 +51,7 @@ pub(super) struct Outgoing {
     frames: Vec<(NodeId, u8, Bytes)>,
     /// Frames for peers that are dropped if their lane is full.
     best_effort: Vec<(NodeId, u8, Bytes)>,
-    bridge: Vec<Outward>,
+    bridge: Vec<Outbound>,
     tasks: Vec<Task>,
 }
 
@@ -82,7 +82,7 @@ impl Outgoing {
         self.best_effort.push((node, lane, frame));
     }
 
-    pub(super) fn send_to_bridge(&mut self, message: Outward) {
+    pub(super) fn send_to_bridge(&mut self, message: Outbound) {
         self.bridge.push(message);
     }
 
@@ -121,7 +121,7 @@ impl Outgoing {
     }
 
     fn flush_bridge(&mut self, env: &Env) {
-        let (Some(bridge), false) = (&env.context.outward, self.bridge.is_empty()) else { return };
+        let (Some(bridge), false) = (&env.context.outbound, self.bridge.is_empty()) else { return };
         if bridge.is_full() && bridge.bytes() > queue_bytes_max(env.settings.session.max_payload) {
             warn_limited!(
                 messages = self.bridge.len(),

@@ -33,9 +33,9 @@ const BEHIND_MIN: usize = 16 * 1024;
 
 /// The result of a request to shed connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Shed {
+pub(crate) struct ShedResult {
     /// The number of connections closed.
-    pub(crate) told: usize,
+    pub(crate) closed: usize,
     /// The approximate number of connections that can still be closed.
     pub(crate) left: usize,
 }
@@ -85,12 +85,12 @@ impl Overload {
     ) -> Option<ConnKey> {
         while round.shed < round.wanted {
             let key = self.queue.pop()?;
-            let Some(connection) = clients.get_mut(key).filter(|connection| !connection.told) else { continue };
-            if round.wanted < usize::MAX && (pending.is_waiting(key) || connection.conduct.has_backlog()) {
+            let Some(connection) = clients.get_mut(key).filter(|connection| !connection.shed) else { continue };
+            if round.wanted < usize::MAX && (pending.is_waiting(key) || connection.limiter.has_backlog()) {
                 round.busy.push(key);
                 continue;
             }
-            connection.told = true;
+            connection.shed = true;
             round.shed += 1;
             return Some(key);
         }
@@ -104,7 +104,7 @@ impl Overload {
         reason: CloseReason,
         clients: &Clients,
         outgoing: &mut Outgoing,
-    ) -> Shed {
+    ) -> ShedResult {
         // Busy connections are tried again after all others.
         self.queue.splice(0..0, round.busy.into_iter().rev());
         if reason == CloseReason::Draining {
@@ -112,12 +112,12 @@ impl Overload {
             for (_, websocket) in open.take(round.wanted - round.shed) {
                 websocket.is_shed = true;
                 round.shed += 1;
-                outgoing.spawn(Task::SendAway(websocket.sid));
+                outgoing.spawn(Task::DisconnectForwarded(websocket.sid));
             }
         }
         let forwarded = self.forwarded.iter().filter(|(_, websocket)| !websocket.is_shed).count();
         let unqueued = if self.queue.is_empty() { not_shed(clients).count() } else { 0 };
-        Shed { told: round.shed, left: self.queue.len() + unqueued + forwarded }
+        ShedResult { closed: round.shed, left: self.queue.len() + unqueued + forwarded }
     }
 
     /// Registers a WebSocket that this node forwards to its session's node. Returns the id for `remove_forwarded`.
@@ -142,8 +142,8 @@ impl Overload {
         let (mut polling, mut lagging) = (Vec::new(), Vec::new());
         for (key, connection) in clients.iter() {
             match &connection.wire {
-                _ if connection.polls() => polling.push((connection.heard, key)),
-                Some(wire) if wire.behind() >= BEHIND_MIN => lagging.push((Reverse(wire.behind()), key)),
+                _ if connection.polls() => polling.push((connection.last_input, key)),
+                Some(wire) if wire.backlog_bytes() >= BEHIND_MIN => lagging.push((Reverse(wire.backlog_bytes()), key)),
                 Some(_) | None => {}
             }
         }
@@ -157,7 +157,7 @@ impl Overload {
 
 /// The connections that have not been shed, each with the time of its last input.
 fn not_shed(clients: &Clients) -> impl Iterator<Item = (ConnKey, u32)> {
-    clients.iter().filter(|(_, connection)| !connection.told).map(|(key, connection)| (key, connection.heard))
+    clients.iter().filter(|(_, connection)| !connection.shed).map(|(key, connection)| (key, connection.last_input))
 }
 
 /// The share of the candidates with the lowest rank.

@@ -16,13 +16,13 @@ use mesh::{
 };
 use slab::Slab;
 
-use super::{clients::Asker, overlap::is_digest, webhooks::PublishedMessage};
+use super::{clients::SocketRef, overlap::is_digest, webhooks::PublishedMessage};
 use crate::{
     metrics::Source,
     shard::{
-        export::Outward,
+        export::Outbound,
         handler::{Code, Refused, Then},
-        room::{Manner, RoomId},
+        room::{JoinOptions, RoomId},
     },
     util::conn_key::{ConnKey, OwnMap},
 };
@@ -32,7 +32,7 @@ const OPEN_MAX: usize = 4_096;
 /// The weight of a request whose reply holds history or a member list: 32 may be pending.
 pub(super) const HISTORY_WEIGHT: usize = 128;
 /// The weight of a command that all nodes execute and whose reply is a count: 256 may be pending.
-const REACH_WEIGHT: usize = 16;
+const BULK_WEIGHT: usize = 16;
 /// Joins and reads wait above this weight of open requests. The other half is left for the publishes behind them.
 const READS_WEIGHT_MAX: usize = OPEN_MAX / 2 - HISTORY_WEIGHT;
 
@@ -40,25 +40,25 @@ const READS_WEIGHT_MAX: usize = OPEN_MAX / 2 - HISTORY_WEIGHT;
 pub(super) const NO_POSITION: Stamp = Stamp { lineage: 0, n: 0 };
 
 /// A request that has no reply yet.
-pub(super) struct Pending {
-    pub(super) asker: Asker,
+pub(super) struct PendingRequest {
+    pub(super) socket_ref: SocketRef,
     /// Where the reply goes.
     pub(super) then: Then,
-    pub(super) question: Question,
+    pub(super) request: Request,
 }
 
 /// The kind of a request, with the state that its reply needs.
-pub(super) enum Question {
+pub(super) enum Request {
     Publish(PendingPublish),
-    Join(JoinQuestion),
+    Join(JoinRequest),
     History(RoomKey),
     Presence,
     /// A command that lists sockets or rooms.
-    Sockets,
+    List,
     /// A command that counts, moves or disconnects sockets.
-    Reach,
+    Bulk,
     /// Completes when `left` more parts have, with the first refusal among them.
-    Union {
+    Group {
         left: usize,
         refused: Option<Refused>,
     },
@@ -73,37 +73,40 @@ pub(super) struct PendingPublish {
     pub(super) room: RoomKey,
     pub(super) started: Instant,
     /// The copy for the Redis bridge, sent if the publish succeeds.
-    pub(super) outward: Option<Box<Outward>>,
+    pub(super) outbound: Option<Box<Outbound>>,
     /// The copy for the webhook, sent if the message gets an offset.
     pub(super) webhook: Option<Box<PublishedMessage>>,
 }
 
 /// A join that its slot has not replied to yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct JoinQuestion {
+pub(super) struct JoinRequest {
     pub(super) room: RoomId,
     /// The join requested history.
     pub(super) history: bool,
     /// The history is sent as events instead of in the reply.
     pub(super) replay: bool,
-    pub(super) manner: Manner,
+    pub(super) options: JoinOptions,
     /// The socket left the room or disconnected before the reply, and must not become a member.
     pub(super) cancelled: bool,
 }
 
 /// The parameters of a join.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct JoinParams {
     pub(crate) want: Want,
     /// The history is sent as events instead of in the reply.
     pub(crate) replay: bool,
-    pub(crate) manner: Manner,
+    pub(crate) options: JoinOptions,
 }
 
-impl Entry {
+impl JoinParams {
     /// A join that the server initiates, without history or presence.
-    pub(super) const PLAIN: Entry =
-        Entry { want: Want::Nothing, replay: false, manner: Manner { present: false, asked: false, positions: false } };
+    pub(super) const PLAIN: JoinParams = JoinParams {
+        want: Want::Nothing,
+        replay: false,
+        options: JoinOptions { present: false, asked: false, positions: false },
+    };
 }
 
 /// An operation on the record of a recoverable session.
@@ -119,24 +122,24 @@ pub(super) enum Step {
     Read,
 }
 
-impl Question {
+impl Request {
     pub(super) fn weight(&self) -> usize {
         match self {
-            Question::Publish(_) => 1,
-            Question::Join(
-                JoinQuestion { history: true, .. } | JoinQuestion { manner: Manner { present: true, .. }, .. },
+            Request::Publish(_) => 1,
+            Request::Join(
+                JoinRequest { history: true, .. } | JoinRequest { options: JoinOptions { present: true, .. }, .. },
             ) => HISTORY_WEIGHT,
-            Question::Join(JoinQuestion { .. }) => 1,
-            Question::History(_) | Question::Presence | Question::Sockets => HISTORY_WEIGHT,
-            Question::Reach => REACH_WEIGHT,
-            Question::Union { .. } | Question::Recovery(_) | Question::Decided => 0,
+            Request::Join(JoinRequest { .. }) => 1,
+            Request::History(_) | Request::Presence | Request::List => HISTORY_WEIGHT,
+            Request::Bulk => BULK_WEIGHT,
+            Request::Group { .. } | Request::Recovery(_) | Request::Decided => 0,
         }
     }
 }
 
 /// A sender that has no socket. The pending requests of each are bounded separately, like those of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speaker {
+pub(crate) enum Requester {
     /// The application that embeds this node.
     Program,
     /// Callers of the HTTP API.
@@ -144,29 +147,29 @@ pub(crate) enum Speaker {
     /// Other servers, through the Redis bridge.
     Bridge,
     /// Commands that wait at a barrier. However many there are, they do not use up the program's budget.
-    Order,
+    Barrier,
 }
 
 /// The connection index of senders without a socket. No connection table grows this large.
 const NO_CONNECTION: u32 = u32::MAX;
 
-impl Speaker {
+impl Requester {
     /// The placeholder socket in whose name this sender makes requests.
-    pub(super) fn asker(self) -> Asker {
+    pub(super) fn socket_ref(self) -> SocketRef {
         let key = ConnKey { index: NO_CONNECTION, serial: 2 * self as u32 };
-        Asker { key, namespace: ByteString::new(), socket: ByteString::new() }
+        SocketRef { key, namespace: ByteString::new(), socket: ByteString::new() }
     }
 
-    /// Whether `asker` is this sender's placeholder.
-    pub(super) fn is(self, asker: &Asker) -> bool {
-        asker.key == self.asker().key
+    /// Whether `socket_ref` is this sender's placeholder.
+    pub(super) fn is(self, socket_ref: &SocketRef) -> bool {
+        socket_ref.key == self.socket_ref().key
     }
 
     /// The metric label for the source of a publish.
-    pub(super) fn source(asker: &Asker) -> Source {
-        match asker.key.index {
-            NO_CONNECTION if Speaker::Api.is(asker) => Source::Api,
-            NO_CONNECTION if Speaker::Bridge.is(asker) => Source::Redis,
+    pub(super) fn source(socket_ref: &SocketRef) -> Source {
+        match socket_ref.key.index {
+            NO_CONNECTION if Requester::Api.is(socket_ref) => Source::Api,
+            NO_CONNECTION if Requester::Bridge.is(socket_ref) => Source::Redis,
             NO_CONNECTION => Source::Program,
             _ => Source::Client,
         }
@@ -184,7 +187,7 @@ fn budget(key: ConnKey, weight: usize) -> ConnKey {
 pub(crate) struct PendingRequests {
     shard: u8,
     /// Indexed by token.
-    requests: Slab<Pending>,
+    requests: Slab<PendingRequest>,
     /// The total weight of each connection's requests.
     weights: OwnMap<ConnKey, usize>,
     /// Requests whose outcome is known but not yet delivered.
@@ -223,23 +226,23 @@ impl PendingRequests {
     }
 
     /// Adds a request. Returns the address to which its slot replies.
-    pub(super) fn insert(&mut self, asker: &Asker, question: Question) -> Ask {
-        let weight = question.weight();
-        *self.weights.entry(budget(asker.key, weight)).or_default() += weight;
-        let pending = Pending { asker: asker.clone(), then: Then::Nothing, question };
+    pub(super) fn insert(&mut self, socket_ref: &SocketRef, request: Request) -> Ask {
+        let weight = request.weight();
+        *self.weights.entry(budget(socket_ref.key, weight)).or_default() += weight;
+        let pending = PendingRequest { socket_ref: socket_ref.clone(), then: Then::Nothing, request };
         Ask { shard: self.shard, token: self.requests.insert(pending) as u64 }
     }
 
     /// Adds a request whose outcome is already known, and returns its token.
-    pub(super) fn insert_ready(&mut self, asker: &Asker, outcome: Result<Stamp, Refused>) -> u64 {
-        let token = self.insert(asker, Question::Decided).token;
+    pub(super) fn insert_ready(&mut self, socket_ref: &SocketRef, outcome: Result<Stamp, Refused>) -> u64 {
+        let token = self.insert(socket_ref, Request::Decided).token;
         self.ready.push((token, outcome));
         token
     }
 
     /// Adds a request that completes when all `parts` have, and returns its token.
-    pub(crate) fn insert_union(&mut self, asker: &Asker, parts: &[u64]) -> u64 {
-        let union = self.insert(asker, Question::Union { left: parts.len(), refused: None }).token;
+    pub(crate) fn insert_union(&mut self, socket_ref: &SocketRef, parts: &[u64]) -> u64 {
+        let union = self.insert(socket_ref, Request::Group { left: parts.len(), refused: None }).token;
         parts.iter().for_each(|part| self.set_then(*part, Then::Part(union)));
         union
     }
@@ -265,10 +268,10 @@ impl PendingRequests {
     }
 
     /// Removes a request and releases its weight. The caller has to deliver the reply.
-    pub(super) fn take(&mut self, token: u64) -> Option<Pending> {
+    pub(super) fn take(&mut self, token: u64) -> Option<PendingRequest> {
         let pending = self.requests.try_remove(usize::try_from(token).ok()?)?;
-        let weight = pending.question.weight();
-        let key = budget(pending.asker.key, weight);
+        let weight = pending.request.weight();
+        let key = budget(pending.socket_ref.key, weight);
         if let Some(total) = self.weights.get_mut(&key) {
             *total = total.saturating_sub(weight);
             if *total == 0 {
@@ -283,8 +286,8 @@ impl PendingRequests {
         &mut self,
         union: u64,
         why: Option<Refused>,
-    ) -> Option<(Pending, Result<Stamp, Refused>)> {
-        let Question::Union { left, refused } = &mut self.get_mut(union)?.question else { return None };
+    ) -> Option<(PendingRequest, Result<Stamp, Refused>)> {
+        let Request::Group { left, refused } = &mut self.get_mut(union)?.request else { return None };
         *left = left.saturating_sub(1);
         *refused = refused.take().or(why);
         if *left > 0 {
@@ -296,28 +299,28 @@ impl PendingRequests {
 
     /// Cancels a join. If it requested presence, returns the room and socket id whose presence has to be withdrawn.
     pub(super) fn cancel_join(&mut self, token: u64) -> Option<(RoomId, ByteString)> {
-        let Pending { question: Question::Join(join), asker, .. } = self.get_mut(token)? else { return None };
+        let PendingRequest { request: Request::Join(join), socket_ref, .. } = self.get_mut(token)? else { return None };
         join.cancelled = true;
-        join.manner.present.then(|| (join.room, asker.socket.clone()))
+        join.options.present.then(|| (join.room, socket_ref.socket.clone()))
     }
 
     /// Whether `token` is a join that will add its socket to the room's presence list.
     pub(super) fn joins_with_presence(&self, token: u64) -> bool {
         let pending = usize::try_from(token).ok().and_then(|token| self.requests.get(token));
-        let Some(Pending { question: Question::Join(join), .. }) = pending else { return false };
-        join.manner.present && !join.cancelled
+        let Some(PendingRequest { request: Request::Join(join), .. }) = pending else { return false };
+        join.options.present && !join.cancelled
     }
 
     /// Makes the copies of a broadcast go out as one message to all its rooms, because other servers cannot read
     /// digests.
-    pub(crate) fn merge_outward(&mut self, parts: &[u64], rooms: &[ByteString]) {
+    pub(crate) fn merge_outbound(&mut self, parts: &[u64], rooms: &[ByteString]) {
         let mut rooms = Some(rooms);
         for part in parts {
-            let Some(Pending { question: Question::Publish(publish), .. }) = self.get_mut(*part) else { continue };
-            publish.outward = publish.outward.take().and_then(|mut outward| {
-                outward.all_rooms = rooms.take()?.to_vec();
-                outward.except.retain(|name| !is_digest(name));
-                Some(outward)
+            let Some(PendingRequest { request: Request::Publish(publish), .. }) = self.get_mut(*part) else { continue };
+            publish.outbound = publish.outbound.take().and_then(|mut outbound| {
+                outbound.all_rooms = rooms.take()?.to_vec();
+                outbound.except.retain(|name| !is_digest(name));
+                Some(outbound)
             });
         }
     }
@@ -332,7 +335,7 @@ impl PendingRequests {
         self.weights.get(&key).is_some_and(|weight| *weight > READS_WEIGHT_MAX)
     }
 
-    fn get_mut(&mut self, token: u64) -> Option<&mut Pending> {
+    fn get_mut(&mut self, token: u64) -> Option<&mut PendingRequest> {
         self.requests.get_mut(usize::try_from(token).ok()?)
     }
 

@@ -17,7 +17,7 @@ use mesh::{
 use serde_json::value::RawValue;
 
 use super::{
-    clients::{Asker, Clients},
+    clients::{Clients, SocketRef},
     fanout::Fanout,
     slots::SlotDriver,
 };
@@ -25,7 +25,7 @@ use crate::{
     shard::{
         connection::Connection,
         handler::Identity,
-        room::{RoomId, Saying},
+        room::{DeliveryOptions, RoomId},
     },
     util::{conn_key::ConnKey, envelope},
 };
@@ -41,13 +41,13 @@ struct Description<'a> {
 }
 
 /// Builds a socket's entry for a presence list.
-pub(super) fn describe(clients: &Clients, asker: &Asker) -> Member {
-    let identity = clients.identity(asker);
+pub(super) fn describe(clients: &Clients, socket_ref: &SocketRef) -> Member {
+    let identity = clients.identity(socket_ref);
     let user = identity.and_then(|identity| identity.user.as_deref());
-    let info = identity.and_then(Identity::shown_info);
+    let info = identity.and_then(Identity::public_info);
     // Serializing strings and validated JSON cannot fail.
-    let body = serde_json::to_string(&Description { id: &asker.socket, user, info }).unwrap_or_default();
-    Member { id: asker.socket.clone(), body: body.into() }
+    let body = serde_json::to_string(&Description { id: &socket_ref.socket, user, info }).unwrap_or_default();
+    Member { id: socket_ref.socket.clone(), body: body.into() }
 }
 
 /// A view for maintaining presence.
@@ -58,36 +58,36 @@ pub(super) struct Presence<'a> {
 
 impl Presence<'_> {
     /// Makes a member receive the room's presence notices from now on.
-    pub(super) fn subscribe(&mut self, asker: &Asker, id: RoomId) {
-        let Some(recoverable) = self.fanout.clients.socket(asker).map(|socket| socket.recovery.is_some()) else {
+    pub(super) fn subscribe(&mut self, socket_ref: &SocketRef, id: RoomId) {
+        let Some(recoverable) = self.fanout.clients.socket(socket_ref).map(|socket| socket.recovery.is_some()) else {
             return;
         };
-        let Some(parser) = self.fanout.clients.get(asker.key).map(Connection::parser) else { return };
+        let Some(parser) = self.fanout.clients.get(socket_ref.key).map(Connection::parser) else { return };
         let Some(notices) = self.fanout.rooms.notices_or_create(id) else { return };
         // Earlier notices are only for the earlier members.
         self.fanout.deliver_room(notices);
         if let Some(notices) = self.fanout.rooms.get_mut(notices) {
             if recoverable {
-                notices.insert_marked(asker.key, false)
+                notices.insert_recoverable(socket_ref.key, false)
             } else {
-                notices.insert(asker.key, parser.into())
+                notices.insert(socket_ref.key, parser.into())
             };
         }
     }
 
     /// Ends the presence of a member that leaves the room, if it joined with presence.
-    pub(super) fn unsubscribe(&mut self, asker: &Asker, id: RoomId) {
-        if !self.is_subscribed(id, asker.key) {
+    pub(super) fn unsubscribe(&mut self, socket_ref: &SocketRef, id: RoomId) {
+        if !self.is_subscribed(id, socket_ref.key) {
             return;
         }
         if let Some(notices) = self.fanout.rooms.notices_of(id) {
             self.fanout.deliver_room(notices);
             if let Some(notices) = self.fanout.rooms.get_mut(notices) {
-                notices.remove(&asker.key);
+                notices.remove(&socket_ref.key);
             }
             self.fanout.rooms.remove_if_unused(notices);
         }
-        self.withdraw(id, asker.socket.clone());
+        self.withdraw(id, socket_ref.socket.clone());
     }
 
     pub(super) fn is_subscribed(&self, id: RoomId, key: ConnKey) -> bool {
@@ -109,6 +109,6 @@ impl Presence<'_> {
         self.fanout.deliver_room(id);
         let event = self.fanout.env.context.names.notice(if change.joined { "joined" } else { "left" });
         let notice = envelope::member_notice(room, &event, &change.member.body);
-        self.fanout.append(notices, &notice, Saying::default());
+        self.fanout.append(notices, &notice, DeliveryOptions::default());
     }
 }

@@ -27,16 +27,16 @@ use protocol::socket_id::Place;
 
 use super::{
     Gateway,
-    broadcast_acks::{AckSink, Survey},
-    clients::Asker,
+    broadcast_acks::{AckSink, BroadcastAck},
+    clients::SocketRef,
     env::Env,
     epochs,
-    pending::{NO_POSITION, PendingPublish, Question, Speaker},
+    pending::{NO_POSITION, PendingPublish, Request, Requester},
 };
 use crate::{
     config::Recovery,
     shard::{
-        export::Outward,
+        export::Outbound,
         handler::{Audience, Outcome, Refused},
         message::{HandlerMessage, Message},
     },
@@ -45,19 +45,19 @@ use crate::{
 
 impl Gateway {
     /// Starts a publish and returns the token of the request.
-    pub(crate) fn publish(&mut self, asker: &Asker, publish: Publish, now: Instant) -> u64 {
-        if let Err(why) = self.pending.admit(asker.key, 1).and_then(|()| check_capacity(&self.env, &publish)) {
-            return self.pending.insert_ready(asker, Err(why));
+    pub(crate) fn publish(&mut self, socket_ref: &SocketRef, publish: Publish, now: Instant) -> u64 {
+        if let Err(why) = self.pending.admit(socket_ref.key, 1).and_then(|()| check_capacity(&self.env, &publish)) {
+            return self.pending.insert_ready(socket_ref, Err(why));
         }
         if let Some(place) = self.env.locate_socket(publish.room.room()) {
             let Publish { room, except, payload, .. } = publish;
             self.route_direct(place, Direct { shard: place.shard, room, except, payload });
-            return self.pending.insert_ready(asker, Ok(NO_POSITION));
+            return self.pending.insert_ready(socket_ref, Ok(NO_POSITION));
         }
-        let outward = copy_for_bridge(&self.env, asker, &publish);
+        let outbound = copy_for_bridge(&self.env, socket_ref, &publish);
         let webhook = self.webhooks.copy_message(&publish);
-        let request = PendingPublish { room: publish.room.clone(), started: now, outward, webhook };
-        let ask = self.pending.insert(asker, Question::Publish(request));
+        let request = PendingPublish { room: publish.room.clone(), started: now, outbound, webhook };
+        let ask = self.pending.insert(socket_ref, Request::Publish(request));
         self.slots.publish(publish, ask, &mut self.outgoing, now);
         ask.token
     }
@@ -65,14 +65,14 @@ impl Gateway {
     /// Handles the slot's reply and returns the outcome for the publisher.
     pub(super) fn complete_publish(
         &mut self,
-        asker: &Asker,
+        asker: &SocketRef,
         request: PendingPublish,
         result: Result<Stamp, Refusal>,
     ) -> Result<Outcome, Refused> {
-        self.tally.note_published(Speaker::source(asker), u64::from(result.is_ok()));
-        self.tally.note_answered(request.started);
+        self.tally.note_published(Requester::source(asker), u64::from(result.is_ok()));
+        self.tally.note_publish_reply(request.started);
         let position = epochs::public_position(&self.env, &request.room, result?);
-        if let Some(outward) = request.outward {
+        if let Some(outward) = request.outbound {
             self.outgoing.send_to_bridge(*outward);
         }
         if let Some(message) = request.webhook {
@@ -112,7 +112,7 @@ impl Gateway {
         if self.env.settings.policy.recovery(room.namespace()) == Recovery::Off {
             return;
         }
-        let ask = self.pending.insert(&Speaker::Program.asker(), Question::Decided);
+        let ask = self.pending.insert(&Requester::Program.socket_ref(), Request::Decided);
         let none = ByteString::new();
         let publish = Publish { flags: FLAG_VOLATILE, id: none.clone(), from: none, except, payload, room };
         self.slots.publish(publish, ask, &mut self.outgoing, clock::now());
@@ -128,7 +128,7 @@ impl Gateway {
         now: Instant,
     ) {
         let (id, back) = (self.acks.next_cluster_id(), self.broadcasts.next_address(&self.env));
-        let survey = Survey { audience, id, payload: encode(id), due: now + timeout, back };
+        let survey = BroadcastAck { audience, id, payload: encode(id), due: now + timeout, reply_to: back };
         self.broadcasts.start(&self.env, survey, sink, timeout, &mut self.outgoing);
     }
 }
@@ -137,7 +137,7 @@ impl Gateway {
 fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
     let context = &env.context;
     // A draining node accepts publishes until its last client has left, because only the clients know when they will.
-    if context.departure.last_call().is_cancelled() {
+    if context.shutdown.last_call().is_cancelled() {
         return Err(Refusal::Draining.into());
     }
     let is_full = context.shards[usize::from(context.shard_of_slot(publish.room.slot()))].is_full();
@@ -148,9 +148,9 @@ fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
     Ok(())
 }
 
-fn copy_for_bridge(env: &Env, asker: &Asker, publish: &Publish) -> Option<Box<Outward>> {
-    env.context.outward.as_ref().filter(|_| !Speaker::Bridge.is(asker))?;
+fn copy_for_bridge(env: &Env, asker: &SocketRef, publish: &Publish) -> Option<Box<Outbound>> {
+    env.context.outbound.as_ref().filter(|_| !Requester::Bridge.is(asker))?;
     let Publish { room, except, id, payload, .. } = publish.clone();
     let volatile = publish.flags & FLAG_VOLATILE != 0;
-    Some(Box::new(Outward { room, all_rooms: Vec::new(), except, id, volatile, payload }))
+    Some(Box::new(Outbound { room, all_rooms: Vec::new(), except, id, volatile, payload }))
 }

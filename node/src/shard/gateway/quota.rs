@@ -13,9 +13,9 @@ const MEMBERS_MIN: usize = 64;
 /// Maximum members per turn. Serving them is the longest that a new message waits to be read.
 const MEMBERS_MAX: usize = 512;
 /// Each such interval of input processing adds one member to the turn. It is about half the time of a write.
-const HEARING_PER_MEMBER: Duration = Duration::from_micros(4);
+const INPUT_TIME_PER_MEMBER: Duration = Duration::from_micros(4);
 /// Without input, the turn grows by one member for every this many members served.
-const SILENT_PER_MEMBER: usize = 8;
+const IDLE_GROWTH_DIVISOR: usize = 8;
 
 /// The number of members that the current turn may still serve.
 #[derive(Debug)]
@@ -40,26 +40,26 @@ impl Allowance {
 #[derive(Debug, Default)]
 pub(super) struct Quota {
     /// The sum of the per-stream allowances since the last input.
-    silent: usize,
+    served_while_idle: usize,
     /// When the first input since the last turn arrived.
-    hearing_since: Option<Instant>,
+    first_input_at: Option<Instant>,
 }
 
 impl Quota {
     /// Records an input. Only the first of a turn reads the clock.
     pub(super) fn note_input(&mut self, now: impl FnOnce() -> Instant) {
-        self.silent = 0;
-        self.hearing_since.get_or_insert_with(now);
+        self.served_while_idle = 0;
+        self.first_input_at.get_or_insert_with(now);
     }
 
     /// Computes the allowance for a new turn.
     pub(super) fn take(&mut self, now: Instant) -> Allowance {
-        let earned = self.hearing_since.take().map_or(self.silent / SILENT_PER_MEMBER, |since| {
-            let earned = now.saturating_duration_since(since).as_micros() / HEARING_PER_MEMBER.as_micros();
+        let earned = self.first_input_at.take().map_or(self.served_while_idle / IDLE_GROWTH_DIVISOR, |since| {
+            let earned = now.saturating_duration_since(since).as_micros() / INPUT_TIME_PER_MEMBER.as_micros();
             usize::try_from(earned).unwrap_or(usize::MAX)
         });
         let per_stream = earned.clamp(MEMBERS_MIN, MEMBERS_MAX);
-        self.silent = self.silent.saturating_add(per_stream);
+        self.served_while_idle = self.served_while_idle.saturating_add(per_stream);
         Allowance { left: MEMBERS_MAX, per_stream }
     }
 }
@@ -70,7 +70,7 @@ mod tests {
     use crate::util::clock;
 
     #[test]
-    fn news_shortens_turns_and_silence_lengthens_them() {
+    fn input_shortens_turns_and_idleness_lengthens_them() {
         let (mut quota, now) = (Quota::default(), clock::now());
         for _ in 0..2 {
             quota.note_input(|| now);
@@ -82,8 +82,8 @@ mod tests {
     #[test]
     fn members_get_their_share_during_a_flood() {
         let (mut quota, first) = (Quota::default(), clock::now());
-        for (hearing_us, members) in [(1_200, 300), (30_000, 512)] {
-            let last = first + Duration::from_micros(hearing_us);
+        for (input_us, members) in [(1_200, 300), (30_000, 512)] {
+            let last = first + Duration::from_micros(input_us);
             quota.note_input(|| first);
             quota.note_input(|| last);
             assert_eq!(quota.take(last).per_stream, members);

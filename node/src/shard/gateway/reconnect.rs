@@ -30,18 +30,18 @@ use tokio::sync::oneshot;
 use self::replay::replay;
 use super::{
     Gateway,
-    clients::Asker,
+    clients::SocketRef,
     outgoing::Task,
-    pending::{Entry, JoinQuestion, Step},
-    records::{Act, Due},
+    pending::{JoinParams, JoinRequest, Step},
+    records::{Operation, Timer},
 };
 use crate::{
     metrics::{Label as _, RecoveryResult},
     shard::{
-        commands::{Deed, Leaving, Order},
+        commands::{Command, CommandAction, DisconnectScope},
         handler::{Audience, Decision, Outcome, Refused, Then},
         message::{HandlerMessage, Message},
-        recovery::{self, Entered, Entrance, Fence, Phase, Plan, Record, Return, Seen},
+        recovery::{self, Fence, JoinedRoom, PendingConnect, Phase, Record, RecoveryAttempt, RejoinPlan, StoredRecord},
     },
     util::clock,
 };
@@ -55,16 +55,16 @@ const TRY_AGAIN: Duration = Duration::from_millis(250);
 
 impl Gateway {
     /// Starts a new recoverable session for a socket.
-    pub(super) fn begin_session(&mut self, asker: &Asker, entrance: Entrance, now: Instant) {
+    pub(super) fn begin_session(&mut self, socket_ref: &SocketRef, connect: PendingConnect, now: Instant) {
         let mut random = [0; 16];
         match getrandom::fill(&mut random) {
-            Ok(()) => self.records().open(asker, recovery::pid(random).into(), entrance, now),
-            Err(_) => self.accept_socket(asker, None, entrance, now),
+            Ok(()) => self.records().open(socket_ref, recovery::pid(random).into(), connect, now),
+            Err(_) => self.accept_socket(socket_ref, None, connect, now),
         }
     }
 
     /// Handles a slot's reply to an operation on a session's record.
-    pub(super) fn handle_record_reply(&mut self, asker: &Asker, step: Step, answer: Answer) {
+    pub(super) fn handle_record_reply(&mut self, asker: &SocketRef, step: Step, answer: Answer) {
         let now = clock::now();
         match (step, answer) {
             (Step::Write, Answer::Published(result)) => self.handle_written(asker, result, now),
@@ -82,56 +82,56 @@ impl Gateway {
         }
     }
 
-    pub(super) fn handle_record_timer(&mut self, asker: &Asker, due: Due, now: Instant) {
+    pub(super) fn handle_record_timer(&mut self, asker: &SocketRef, due: Timer, now: Instant) {
         match due {
-            Due::Renew => self.records().renew(asker, now),
-            Due::Retry => self.records().write(asker, now),
-            Due::ReadAgain => self.read_record(asker, now),
+            Timer::Renew => self.records().renew(asker, now),
+            Timer::Retry => self.records().write(asker, now),
+            Timer::ReadAgain => self.read_record(asker, now),
         }
     }
 
-    fn handle_written(&mut self, asker: &Asker, result: Result<Stamp, Refusal>, now: Instant) {
-        let Some(session) = self.clients.recovery_mut(asker) else { return };
+    fn handle_written(&mut self, socket_ref: &SocketRef, result: Result<Stamp, Refusal>, now: Instant) {
+        let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
         let written = session.end_write(result.is_ok());
         match (&session.phase, &result) {
-            (Phase::Opening(_), _) => return self.finish_opening(asker, result.is_ok(), now),
-            (Phase::Returning(_), Ok(_)) => return self.finish_recovery(asker, now),
-            (Phase::Returning(_), Err(_)) => return self.fail_recovery(asker, RecoveryResult::Unreachable, now),
-            (Phase::Live, Ok(_)) => self.records().write(asker, now),
+            (Phase::Opening(_), _) => return self.finish_opening(socket_ref, result.is_ok(), now),
+            (Phase::Recovering(_), Ok(_)) => return self.finish_recovery(socket_ref, now),
+            (Phase::Recovering(_), Err(_)) => return self.fail_recovery(socket_ref, RecoveryResult::Unreachable, now),
+            (Phase::Live, Ok(_)) => self.records().write(socket_ref, now),
             (Phase::Live, Err(why)) => {
                 tracing::debug!(?why, "failed to write a session's recovery record");
-                self.records().retry_later(asker, now);
+                self.records().retry_later(socket_ref, now);
             }
         }
-        self.release_waiting(asker, result.map(|_| written), now);
+        self.release_waiting(socket_ref, result.map(|_| written), now);
     }
 
     /// Continues the requests that waited for the record up to the `written` version. On an error, releases all of them
     /// and fails the joins.
-    pub(super) fn release_waiting(&mut self, asker: &Asker, written: Result<u64, Refusal>, now: Instant) {
+    pub(super) fn release_waiting(&mut self, asker: &SocketRef, written: Result<u64, Refusal>, now: Instant) {
         for act in self.schedule.take_waiting(asker, written.unwrap_or(u64::MAX)) {
             match (act, written) {
-                (Act::Enter { room, entry, ask }, Ok(_)) => self.send_join(asker, &room, entry, ask, now),
-                (Act::Enter { ask, .. }, Err(why)) => self.handle_reply(ask.token, Answer::Joined(Err(why))),
-                (Act::Tell { token }, _) => self.pending.set_ready(token),
+                (Operation::Join { room, entry, ask }, Ok(_)) => self.send_join(asker, &room, entry, ask, now),
+                (Operation::Join { ask, .. }, Err(why)) => self.handle_reply(ask.token, Answer::Joined(Err(why))),
+                (Operation::Resolve { token }, _) => self.pending.set_ready(token),
             }
         }
     }
 
-    fn finish_opening(&mut self, asker: &Asker, is_written: bool, now: Instant) {
-        let Some(socket) = self.clients.socket_mut(asker) else { return };
+    fn finish_opening(&mut self, socket_ref: &SocketRef, is_written: bool, now: Instant) {
+        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         let Some(mut session) = socket.recovery.take() else { return };
-        let Phase::Opening(entrance) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
+        let Phase::Opening(connect) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
         if !is_written {
-            return self.accept_socket(asker, None, entrance, now);
+            return self.accept_socket(socket_ref, None, connect, now);
         }
         let pid = session.pid.clone();
         socket.recovery = Some(session);
-        self.records().activate(asker, now);
-        self.accept_socket(asker, Some(&pid), entrance, now);
+        self.records().activate(socket_ref, now);
+        self.accept_socket(socket_ref, Some(&pid), connect, now);
     }
 
-    fn read_record(&mut self, asker: &Asker, now: Instant) {
+    fn read_record(&mut self, asker: &SocketRef, now: Instant) {
         let Some(recovering) = self.clients.recovering_mut(asker) else { return };
         recovering.tries += 1;
         if recovering.tries > TRIES {
@@ -141,20 +141,20 @@ impl Gateway {
     }
 
     /// Decides from the session's records whether the client can recover it.
-    fn handle_records(&mut self, asker: &Asker, result: Result<History, Refusal>, now: Instant) {
+    fn handle_records(&mut self, asker: &SocketRef, result: Result<History, Refusal>, now: Instant) {
         let window = self.env.settings.policy.recovery_window(&asker.namespace);
         let Some(recovering) = self.clients.recovering_mut(asker) else { return };
         let Some(claim) = recovering.claim else { return };
-        let Ok(history) = result else { return self.schedule.set_timer(now + TRY_AGAIN, asker, Due::ReadAgain) };
+        let Ok(history) = result else { return self.schedule.set_timer(now + TRY_AGAIN, asker, Timer::ReadAgain) };
         if history.lineage != claim.lineage {
             // Offsets are comparable only within one epoch. The record was lost with the previous epoch, or will be
             // claimed there.
             return self.fail_recovery(asker, RecoveryResult::Unknown, now);
         }
-        let seen: Vec<Seen> = history.frames.iter().filter_map(|frame| Seen::of(frame)).collect();
-        let own = recovering.entrance.identity.room();
+        let seen: Vec<StoredRecord> = history.frames.iter().filter_map(|frame| StoredRecord::of(frame)).collect();
+        let own = recovering.connect.identity.room();
         let chosen = recovery::choose(&seen, claim.n, window).and_then(|record| {
-            let (user, token) = (recovering.entrance.identity.name(), recovering.token.as_deref());
+            let (user, token) = (recovering.connect.identity.name(), recovering.token.as_deref());
             let plans = recovery::plan(&asker.namespace, &record, user, own.as_deref(), token)?;
             Ok((record, plans))
         });
@@ -165,7 +165,7 @@ impl Gateway {
     }
 
     /// Takes over a claimed session: its socket id, and then each of its rooms.
-    fn take_over(&mut self, asker: &Asker, claim: u64, record: &Record, plans: Vec<Plan>, now: Instant) {
+    fn take_over(&mut self, asker: &SocketRef, claim: u64, record: &Record, plans: Vec<RejoinPlan>, now: Instant) {
         let id = ByteString::from(record.socket.as_str());
         self.evict(&asker.namespace, &id, NodeId(record.node), now);
         let Some(asker) = self.clients.rename_socket(asker, id) else {
@@ -173,18 +173,18 @@ impl Gateway {
         };
         let Some(socket) = self.clients.socket_mut(&asker) else { return };
         let Some(session) = socket.recovery.as_deref_mut() else { return };
-        let Phase::Returning(recovering) = &mut session.phase else { return };
+        let Phase::Recovering(recovering) = &mut session.phase else { return };
         session.claim = claim;
-        let identity = recovering.entrance.identity.clone();
+        let identity = recovering.connect.identity.clone();
         socket.identity = (!identity.is_anonymous()).then(|| Box::new(identity));
         // One extra for this loop, so that the count cannot reach zero before every room has been started.
         recovering.left = plans.len() + 1;
         for plan in plans {
             // Only the rooms that the client joined itself are authorized again.
-            if !plan.manner.asked {
+            if !plan.options.asked {
                 self.rejoin(&asker, plan, now);
             } else if let Some(decision) =
-                self.call(asker.clone(), now, |handler, socket| handler.on_return(socket, plan.room.room()))
+                self.call_handler(asker.clone(), now, |handler, socket| handler.on_rejoin(socket, plan.room.room()))
             {
                 self.handle_rejoin_decision(&asker, plan, decision, now);
             }
@@ -195,20 +195,24 @@ impl Gateway {
     /// Closes the connection that holds the socket `id` on `node`.
     fn evict(&mut self, namespace: &ByteString, id: &ByteString, node: NodeId, now: Instant) {
         let audience = Audience::of_room(namespace.clone(), id.clone());
-        let order = Order { giver: self.env.context.node, audience, deed: Deed::Disconnect(Leaving::Connection) };
+        let order = Command {
+            issuer: self.env.context.node,
+            audience,
+            action: CommandAction::Disconnect(DisconnectScope::Connection),
+        };
         if node != self.env.context.node {
-            return self.outgoing.spawn(Task::Evict { node, order });
+            return self.outgoing.spawn(Task::Evict { node, command: order });
         }
         if let Some(holder) = self.clients.find_socket(id) {
-            return self.disconnect(&holder, Leaving::Connection, now);
+            return self.disconnect(&holder, DisconnectScope::Connection, now);
         }
         let order = Arc::new(order);
         self.outgoing.send_to_shards(Some(self.env.shard), || {
-            Message::Handler(HandlerMessage::Order { order: order.clone(), reply: oneshot::channel().0 })
+            Message::Handler(HandlerMessage::Command { command: order.clone(), reply: oneshot::channel().0 })
         });
     }
 
-    fn handle_rejoin_decision(&mut self, asker: &Asker, plan: Plan, decision: Decision, now: Instant) {
+    fn handle_rejoin_decision(&mut self, asker: &SocketRef, plan: RejoinPlan, decision: Decision, now: Instant) {
         let Some(recovering) = self.clients.recovering_mut(asker) else { return };
         match decision {
             Decision::Allow | Decision::Default => self.rejoin(asker, plan, now),
@@ -223,33 +227,41 @@ impl Gateway {
     }
 
     /// Joins one of the session's rooms, requesting the messages that the client has missed.
-    fn rejoin(&mut self, asker: &Asker, plan: Plan, now: Instant) {
-        let Plan { room, lineage, fence, after, manner } = plan;
+    fn rejoin(&mut self, asker: &SocketRef, plan: RejoinPlan, now: Instant) {
+        let RejoinPlan { room, lineage, fence, after, options: manner } = plan;
         let id = self.rooms.find_or_create(&room);
-        let ask = self
-            .register_join(asker, JoinQuestion { room: id, history: true, replay: false, manner, cancelled: false });
-        self.pending.set_then(ask.token, Then::Return);
+        let ask = self.register_join(
+            asker,
+            JoinRequest { room: id, history: true, replay: false, options: manner, cancelled: false },
+        );
+        self.pending.set_then(ask.token, Then::Rejoin);
         let Some(socket) = self.clients.socket_mut(asker) else { return };
         socket.joining.push((id, ask.token));
         if let Some(session) = socket.recovery.as_deref_mut() {
-            session.rooms.push(Entered { room: id, fence: Some(Fence { lineage, n: fence }), manner });
+            session.rooms.push(JoinedRoom { room: id, fence: Some(Fence { lineage, n: fence }), options: manner });
             if after > fence {
-                session.positions.advance(recovery::place(&room, lineage), after);
+                session.positions.advance(recovery::room_hash(&room, lineage), after);
             }
         }
-        self.send_join(asker, &room, Entry { want: Want::Missed { after, lineage }, replay: false, manner }, ask, now);
+        self.send_join(
+            asker,
+            &room,
+            JoinParams { want: Want::Missed { after, lineage }, replay: false, options: manner },
+            ask,
+            now,
+        );
     }
 
     /// Handles the outcome of `rejoin`.
-    pub(super) fn handle_rejoined(&mut self, asker: &Asker, outcome: Result<Outcome, Refused>) {
+    pub(super) fn handle_rejoined(&mut self, asker: &SocketRef, outcome: Result<Outcome, Refused>) {
         let now = clock::now();
         let Ok(Outcome::Joined(joined)) = outcome else {
             return self.fail_recovery(asker, RecoveryResult::Unreachable, now);
         };
         let Some(id) = self.rooms.find(&joined.room) else { return };
         let Some(session) = self.clients.recovery_mut(asker) else { return };
-        let fence = session.entered(id).and_then(|entered| entered.fence);
-        let Phase::Returning(recovering) = &mut session.phase else { return };
+        let fence = session.room_mut(id).and_then(|entered| entered.fence);
+        let Phase::Recovering(recovering) = &mut session.phase else { return };
         if joined.history.recovered != Some(true) {
             let same = fence.is_some_and(|fence| fence.lineage == joined.history.lineage);
             let why = if same { RecoveryResult::NotRetained } else { RecoveryResult::Lineage };
@@ -265,7 +277,7 @@ impl Gateway {
     }
 
     /// Counts a room that was rejoined or refused. After the last, writes the record in this node's name.
-    fn count_room_done(&mut self, asker: &Asker, now: Instant) {
+    fn count_room_done(&mut self, asker: &SocketRef, now: Instant) {
         let Some(recovering) = self.clients.recovering_mut(asker) else { return };
         recovering.left = recovering.left.saturating_sub(1);
         if recovering.left == 0 {
@@ -274,14 +286,14 @@ impl Gateway {
     }
 
     /// Replies to the CONNECT of a recovered session, and sends the messages that its client has missed.
-    fn finish_recovery(&mut self, asker: &Asker, now: Instant) {
+    fn finish_recovery(&mut self, asker: &SocketRef, now: Instant) {
         let Some(session) = self.clients.recovery_mut(asker) else { return };
-        if matches!(&session.phase, Phase::Returning(recovering) if recovering.held_bytes > recovery::MISSED_BYTES_MAX)
+        if matches!(&session.phase, Phase::Recovering(recovering) if recovering.held_bytes > recovery::MISSED_BYTES_MAX)
         {
             return self.fail_recovery(asker, RecoveryResult::TooMuch, now);
         }
-        let Phase::Returning(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
-        let Return { entrance, missed, held, removed, .. } = *recovering;
+        let Phase::Recovering(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
+        let RecoveryAttempt { connect: entrance, missed, held, removed, .. } = *recovering;
         session.recovered = true;
         let pid = session.pid.clone();
         self.env.context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
@@ -293,10 +305,10 @@ impl Gateway {
     }
 
     /// Undoes a recovery in progress, and gives the client a new session.
-    fn fail_recovery(&mut self, asker: &Asker, why: RecoveryResult, now: Instant) {
+    fn fail_recovery(&mut self, asker: &SocketRef, why: RecoveryResult, now: Instant) {
         let Some(session) = self.clients.recovery_mut(asker) else { return };
-        let Phase::Returning(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
-        let Return { entrance, fresh, .. } = *recovering;
+        let Phase::Recovering(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
+        let RecoveryAttempt { connect: entrance, fallback_id: fresh, .. } = *recovering;
         let Some(socket) = self.clients.socket_mut(asker) else { return };
         socket.recovery = None;
         let joining = socket.joining.iter().filter_map(|(id, _)| Some(self.rooms.get(*id)?.key.room().to_owned()));

@@ -25,12 +25,12 @@ use crate::{
     metrics::{DropReason, RejectReason, UpgradeResult},
     shard::{
         client_limiter::{Flood, Input},
-        handler::Departure,
+        handler::DisconnectReason,
         poll_reply::PollReply,
         tcp::Tcp,
-        ws_writer::{Line, Wire},
+        ws_writer::{Wire, WireHandle},
     },
-    state::admission::Newcomer,
+    state::admission::NewSession,
     util::conn_key::ConnKey,
 };
 
@@ -39,8 +39,8 @@ mod labels;
 
 impl Gateway {
     /// Opens a session for a polling handshake; `to` receives the open packet.
-    pub(crate) fn open_polling(&mut self, newcomer: Newcomer, to: oneshot::Sender<PollReply>, now: Instant) {
-        let (opened, implied) = connection::open(&self.env, Transport::Polling, newcomer, None, now);
+    pub(crate) fn open_polling(&mut self, new_session: NewSession, to: oneshot::Sender<PollReply>, now: Instant) {
+        let (opened, implied) = connection::open(&self.env, Transport::Polling, new_session, None, now);
         let (sid, key) = (opened.sid, self.clients.insert(opened));
         // Before the first response, so that the response includes the reply to this CONNECT.
         if let Some(connect) = implied {
@@ -51,13 +51,13 @@ impl Gateway {
     }
 
     /// Opens a session on a new WebSocket.
-    pub(crate) fn open_websocket(&mut self, newcomer: Newcomer, tcp: Tcp, rest: Bytes, now: Instant) {
+    pub(crate) fn open_websocket(&mut self, new_session: NewSession, tcp: Tcp, rest: Bytes, now: Instant) {
         let mut wire = Wire::new(tcp);
         wire.become_transport();
-        let line = wire.line().clone();
-        let (opened, implied) = connection::open(&self.env, Transport::WebSocket, newcomer, Some(wire), now);
+        let handle = wire.handle().clone();
+        let (opened, implied) = connection::open(&self.env, Transport::WebSocket, new_session, Some(wire), now);
         let key = self.clients.insert(opened);
-        self.outgoing.spawn(Task::ReadWebSocket { key, line, rest });
+        self.outgoing.spawn(Task::ReadWebSocket { key, handle, rest });
         self.drive(key, now);
         if let Some(connect) = implied {
             self.handle_packet(key, connect, now);
@@ -71,7 +71,7 @@ impl Gateway {
             && let Some(connection) = self.clients.get_mut(key)
             && connection.session.handle_websocket_opened(now).is_ok()
         {
-            self.outgoing.spawn(Task::ReadWebSocket { key, line: wire.line().clone(), rest });
+            self.outgoing.spawn(Task::ReadWebSocket { key, handle: wire.handle().clone(), rest });
             connection.upgrade_by = Some(now + self.env.settings.session.upgrade_timeout);
             connection.wire = Some(wire);
             return self.drive(key, now);
@@ -100,7 +100,7 @@ impl Gateway {
         }
         match (handled.unwrap_or(Err(Refusal::UNKNOWN_SID)), self.clients.find_session(sid)) {
             (Ok(()), Some(key)) => {
-                if self.clients.get_mut(key).is_some_and(|connection| connection.conduct.reply_to_post(to).is_err()) {
+                if self.clients.get_mut(key).is_some_and(|connection| connection.limiter.reply_to_post(to).is_err()) {
                     self.close(key, CloseReason::RateLimited, now);
                 }
             }
@@ -123,9 +123,15 @@ impl Gateway {
     }
 
     /// Handles one message from a WebSocket.
-    pub(crate) fn handle_websocket_message(&mut self, key: ConnKey, line: &Rc<Line>, message: Message, now: Instant) {
+    pub(crate) fn handle_websocket_message(
+        &mut self,
+        key: ConnKey,
+        handle: &Rc<WireHandle>,
+        message: Message,
+        now: Instant,
+    ) {
         let bytes = message.len() as u64;
-        let Some(connection) = self.clients.get_by_websocket(key, line) else { return };
+        let Some(connection) = self.clients.get_by_websocket(key, handle) else { return };
         let pinged_at = connection.session.pinged_at();
         connection.session.handle_websocket_packet(message, now);
         if let (Some(at), None) = (pinged_at, connection.session.pinged_at()) {
@@ -143,8 +149,8 @@ impl Gateway {
     }
 
     /// Closes the connection of a client that has read nothing for too long.
-    pub(crate) fn handle_stalled(&mut self, key: ConnKey, line: &Rc<Line>, now: Instant) {
-        if self.clients.get_by_websocket(key, line).is_some() {
+    pub(crate) fn handle_stalled(&mut self, key: ConnKey, handle: &Rc<WireHandle>, now: Instant) {
+        if self.clients.get_by_websocket(key, handle).is_some() {
             self.close(key, CloseReason::SlowConsumer, now);
         }
     }
@@ -153,12 +159,12 @@ impl Gateway {
     pub(crate) fn handle_websocket_closed(
         &mut self,
         key: ConnKey,
-        line: &Rc<Line>,
+        handle: &Rc<WireHandle>,
         clean: bool,
         code: Option<u16>,
         now: Instant,
     ) {
-        let Some(connection) = self.clients.get_by_websocket(key, line) else { return };
+        let Some(connection) = self.clients.get_by_websocket(key, handle) else { return };
         if let (Some(code), Some(wire)) = (code, &mut connection.wire) {
             frame::put_close(wire.own(), code, "");
         }
@@ -188,7 +194,7 @@ impl Gateway {
                 }
                 // Input that arrived before the client left is still processed.
                 Output::Closed(reason)
-                    if connection::is_caused_by_client(reason) && connection.conduct.linger(reason, now) => {}
+                    if connection::is_caused_by_client(reason) && connection.limiter.linger(reason, now) => {}
                 Output::Closed(reason) => return self.remove_connection(key, reason, now),
             }
         }
@@ -206,14 +212,14 @@ impl Gateway {
             Ok(None) => return,
             Err(reason) => return self.close(key, reason, now),
         };
-        let charged = match connection.conduct.resume_at() {
+        let charged = match connection.limiter.resume_at() {
             None => {
                 input_limits::charge(connection, &input, self.pending.has_many_reads(key), &self.queues, &self.env, now)
             }
             Some(resume_at) => Err(resume_at),
         };
         let Err(resume_at) = charged else { return self.dispatch(key, input, now) };
-        match connection.conduct.enqueue(&self.env.settings.conduct, input, resume_at) {
+        match connection.limiter.enqueue(&self.env.settings.client_limits, input, resume_at) {
             Ok(()) => connection.apply_backpressure(),
             Err(Flood) => self.close(key, CloseReason::RateLimited, now),
         }
@@ -221,13 +227,13 @@ impl Gateway {
 
     /// Processes the queued input that may pass by now. Called when the connection's timer fires.
     fn resume_input(&mut self, key: ConnKey, now: Instant) {
-        let Some(connection) = self.clients.get_mut(key).filter(|it| it.conduct.has_backlog()) else { return };
-        let lingers = connection.conduct.lingers();
-        if connection.conduct.is_full() {
+        let Some(connection) = self.clients.get_mut(key).filter(|it| it.limiter.has_backlog()) else { return };
+        let lingers = connection.limiter.lingers();
+        if connection.limiter.is_full() {
             input_limits::extend_deadlines(connection, &self.env, now);
         }
         while let Some(connection) = self.clients.get_mut(key)
-            && let Some(input) = connection.conduct.dequeue()
+            && let Some(input) = connection.limiter.dequeue()
         {
             let many_reads = self.pending.has_many_reads(key);
             let Err(resume_at) = input_limits::charge(connection, &input, many_reads, &self.queues, &self.env, now)
@@ -235,7 +241,7 @@ impl Gateway {
                 self.dispatch(key, input, now);
                 continue;
             };
-            connection.conduct.postpone(input, resume_at);
+            connection.limiter.postpone(input, resume_at);
             if lingers.is_none_or(|(_, until)| now < until) {
                 return connection.apply_backpressure();
             }
@@ -253,7 +259,7 @@ impl Gateway {
         match input {
             Input::Packet(packet) => self.handle_packet(key, packet, now),
             Input::Raw(message) => {
-                let response = self.consult(key, now, |handler| handler.on_message(message)).flatten();
+                let response = self.query_handler(key, now, |handler| handler.on_message(message)).flatten();
                 if let (Some(response), Some(connection)) = (response, self.clients.get_mut(key)) {
                     connection.send(response);
                     self.clients.mark_dirty(key);
@@ -266,7 +272,7 @@ impl Gateway {
     pub(super) fn handle_connection_timer(&mut self, key: ConnKey, now: Instant) {
         let timeout = self.env.settings.config.socketio.connect_timeout;
         let Some(connection) = self.clients.get_mut(key) else { return };
-        connection.conduct.forget(now);
+        connection.limiter.free_if_idle(now);
         if connection.connecting_since.take_if(|since| *since + timeout <= now).is_some() {
             self.tally.rejected.push(RejectReason::ConnectTimeout);
             return self.close(key, CloseReason::ConnectTimeout, now);
@@ -276,7 +282,7 @@ impl Gateway {
         }
         self.resume_input(key, now);
         let Some(connection) = self.clients.get_mut(key) else { return };
-        if connection.conduct.assemble_by().is_some_and(|by| by <= now) {
+        if connection.limiter.assemble_by().is_some_and(|by| by <= now) {
             self.tally.rejected.push(RejectReason::Assembly);
             return self.close(key, CloseReason::ParseError, now);
         }
@@ -307,12 +313,12 @@ impl Gateway {
     /// Ends a session from the server's side.
     pub(super) fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
         let Some(connection) = self.clients.get_mut(key) else { return };
-        if let Some((first_reason, _)) = connection.conduct.lingers() {
+        if let Some((first_reason, _)) = connection.limiter.lingers() {
             return self.remove_connection(key, first_reason, now);
         }
         // A polling session stays until its last poll. A deadline that has passed would fire repeatedly until then.
-        connection.known_until = None;
-        connection.conduct.end_assembly();
+        connection.auth_deadline = None;
+        connection.limiter.end_assembly();
         connection.session.close(reason, now);
         input_limits::end_backlog(connection, &mut self.tally);
         self.drive(key, now);
@@ -322,7 +328,7 @@ impl Gateway {
     fn remove_connection(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
         let Some(connection) = self.clients.get_mut(key) else { return };
         input_limits::end_backlog(connection, &mut self.tally);
-        self.remove_sockets(key, Departure::Closed(reason), now);
+        self.remove_sockets(key, DisconnectReason::Closed(reason), now);
         let Some(removed) = self.clients.remove(key) else { return };
         self.queues.remove_connection(key);
         connection::end(removed, reason, &self.env, &mut self.rooms, &mut self.tally);

@@ -263,7 +263,9 @@ impl SlotDriver {
         match output {
             Output::Deliver { shard, frame } => return Some((shard, SlotEvent::Deliver { frame })),
             Output::Gap { shard, room, stamp } => return Some((shard, SlotEvent::Gap { room, stamp })),
-            Output::Presence { shard, room, change } => return Some((shard, SlotEvent::Change { room, change })),
+            Output::Presence { shard, room, change } => {
+                return Some((shard, SlotEvent::PresenceChange { room, change }));
+            }
             Output::Answer { ask, answer } => return Some((ask.shard, SlotEvent::Answer { token: ask.token, answer })),
             Output::Send { to, lane, frame } => outgoing.send_to_peer(to, lane, frame),
             Output::Toss { to, lane, frame } => outgoing.send_best_effort(to, lane, frame),

@@ -14,14 +14,14 @@ use protocol::{
     socketio::{Args, Packet, Parser, ROOT_NAMESPACE},
 };
 
-use super::{Gateway, acks::AskError, clients::Asker, env::Env, expiry, members::EVERYONE, pending::Entry};
+use super::{Gateway, acks::AskError, clients::SocketRef, env::Env, expiry, members::EVERYONE, pending::JoinParams};
 use crate::{
     config::Recovery,
     metrics::{PacketType, RejectReason},
     shard::{
-        commands::Leaving,
-        handler::{Ack, Admission, Code, Departure, Event, Handshake, Identity, Refused, Socket},
-        recovery::{Entrance, Wish},
+        commands::DisconnectScope,
+        handler::{Ack, Admission, Code, DisconnectReason, Event, Handshake, Identity, Refused, Socket},
+        recovery::{PendingConnect, RecoveryIntent},
     },
     state::admission::BARRED,
     util::{
@@ -41,8 +41,8 @@ impl Gateway {
             }
             Packet::Disconnect { nsp } => {
                 counter.of(PacketType::Disconnect).inc();
-                let Some(asker) = self.clients.socket_in(key, &nsp) else { return self.refuse_packet(key, now) };
-                self.remove_socket(&asker, Departure::Left, now);
+                let Some(socket_ref) = self.clients.socket_in(key, &nsp) else { return self.refuse_packet(key, now) };
+                self.remove_socket(&socket_ref, DisconnectReason::Left, now);
             }
             Packet::Event { nsp, id, args } => self.handle_event(key, &nsp, id, &args, now),
             Packet::Ack { nsp, id, args } => {
@@ -67,13 +67,14 @@ impl Gateway {
     /// Passes an event to the handler, or queues it while the handler is busy with an earlier one of the same socket.
     fn handle_event(&mut self, key: ConnKey, namespace: &str, ack: Option<u64>, args: &Args, now: Instant) {
         self.tally.events += 1;
-        let asker = self.clients.socket_in(key, namespace).filter(|asker| !self.clients.is_connecting(asker));
-        let Some(asker) = asker else { return self.refuse_packet(key, now) };
+        let socket_ref =
+            self.clients.socket_in(key, namespace).filter(|socket_ref| !self.clients.is_connecting(socket_ref));
+        let Some(socket_ref) = socket_ref else { return self.refuse_packet(key, now) };
         let Ok(name) = args.event_name() else { return self.refuse_packet(key, now) };
-        let ack = ack.map(|id| Ack::new(id, asker.socket.clone()));
-        if !self.queues.is_blocked(&asker.socket) {
-            self.call_on_event(asker, &Event::new(name, args), ack, now);
-        } else if let Err(ack) = self.queues.push_event(&asker.socket, args, ack) {
+        let ack = ack.map(|id| Ack::new(id, socket_ref.socket.clone()));
+        if !self.queues.is_blocked(&socket_ref.socket) {
+            self.call_on_event(socket_ref, &Event::new(name, args), ack, now);
+        } else if let Err(ack) = self.queues.push_event(&socket_ref.socket, args, ack) {
             let why =
                 Refused::new(Code::RateLimited, "too many events are queued behind an earlier event of this socket");
             self.unicast().refuse(ack, &why);
@@ -92,12 +93,12 @@ impl Gateway {
             let why = Refused::new(Code::LimitReached, "too many namespaces on one connection");
             return self.unicast().refuse_connect(key, namespace, &why);
         }
-        if connection.place.is_barred(now) {
+        if connection.permit.is_barred(now) {
             self.tally.rejected.push(RejectReason::FailedAuth);
             let why = Refused::new(Code::RateLimited, BARRED.trim_end());
             return self.unicast().refuse_connect(key, namespace, &why);
         }
-        let Some(exists) = self.consult(key, now, |handler| handler.accepts(&namespace)) else { return };
+        let Some(exists) = self.query_handler(key, now, |handler| handler.accepts(&namespace)) else { return };
         if !exists {
             warn_limited!(
                 namespace = %excerpt(&namespace),
@@ -112,81 +113,98 @@ impl Gateway {
         // The headers are lent to the handler. Only the handler runs until they are back, or the connection is closed.
         let (headers, address) = (std::mem::take(&mut connection.headers), connection.address);
         let context = self.env.context.clone();
-        let client =
-            Handshake { namespace: &namespace, socket: &socket, auth, address, headers: &headers, gate: &context.gate };
-        let admission = self.consult(key, now, |handler| handler.admit(&client));
+        let client = Handshake {
+            namespace: &namespace,
+            socket: &socket,
+            auth,
+            address,
+            headers: &headers,
+            authenticator: &context.authenticator,
+        };
+        let admission = self.query_handler(key, now, |handler| handler.admit(&client));
         if let Some(connection) = self.clients.get_mut(key) {
             connection.headers = headers;
         }
         if let Some(admission) = admission {
-            self.handle_admission(Asker { key, namespace, socket }, auth.map(str::to_owned), admission, now);
+            self.handle_admission(SocketRef { key, namespace, socket }, auth.map(str::to_owned), admission, now);
         }
     }
 
     /// Acts on the handler's decision about a CONNECT, and creates the socket if the client is admitted.
-    fn handle_admission(&mut self, asker: Asker, auth: Option<String>, admission: Admission, now: Instant) {
+    fn handle_admission(&mut self, socket_ref: SocketRef, auth: Option<String>, admission: Admission, now: Instant) {
         let (identity, greeting) = match admission {
             Admission::Admit(identity) => (identity, None),
             Admission::Welcome(identity, greeting) => (identity, Some(greeting)),
             Admission::Refuse(why) => {
                 self.tally.rejected.push(why.code.reason());
-                self.unicast().refuse_connect(asker.key, asker.namespace, &why);
-                if let Some(connection) = self.clients.get(asker.key).filter(|_| !why.blameless) {
-                    connection.place.fail(auth.as_deref(), now);
+                self.unicast().refuse_connect(socket_ref.key, socket_ref.namespace, &why);
+                if let Some(connection) = self.clients.get(socket_ref.key).filter(|_| !why.blameless) {
+                    connection.permit.record_auth_failure(auth.as_deref(), now);
                 }
                 return;
             }
-            Admission::Later(later) => {
-                self.queues.begin_connect(&asker);
-                return self.await_deferred(asker, later, |gateway, asker, admission, now| {
-                    if gateway.queues.end_connect(&asker) {
-                        gateway.handle_admission(asker, auth, admission, now);
+            Admission::Later(deferred) => {
+                self.queues.begin_connect(&socket_ref);
+                return self.await_deferred(socket_ref, deferred, |gateway, socket_ref, admission, now| {
+                    if gateway.queues.end_connect(&socket_ref) {
+                        gateway.handle_admission(socket_ref, auth, admission, now);
                     }
                 });
             }
         };
         let policy = &self.env.settings.policy;
         // Socket.IO 2 clients do not support connection state recovery.
-        let old = self.clients.get(asker.key).is_some_and(|connection| connection.parser() == Parser::Old);
-        let wish = Wish::of(if old { Recovery::Off } else { policy.recovery(&asker.namespace) }, auth.as_deref());
-        let entrance = Entrance { identity, auth, greeting };
-        if !policy.enter_namespace(&asker.namespace) {
+        let old = self.clients.get(socket_ref.key).is_some_and(|connection| connection.parser() == Parser::Old);
+        let intent = RecoveryIntent::of(
+            if old { Recovery::Off } else { policy.recovery(&socket_ref.namespace) },
+            auth.as_deref(),
+        );
+        let connect = PendingConnect { identity, auth, on_connect: greeting };
+        if !policy.enter_namespace(&socket_ref.namespace) {
             self.tally.rejected.push(RejectReason::Namespaces);
             let why = Refused::new(Code::LimitReached, "too many namespaces of this pattern are in use (max_names)");
-            return self.unicast().refuse_connect(asker.key, asker.namespace, &why);
+            return self.unicast().refuse_connect(socket_ref.key, socket_ref.namespace, &why);
         }
-        if !self.clients.insert_socket(&asker) {
-            return policy.leave_namespace(&asker.namespace);
+        if !self.clients.insert_socket(&socket_ref) {
+            return policy.leave_namespace(&socket_ref.namespace);
         }
         self.tally.sockets += 1;
-        match wish {
-            Some(Wish::Begin) => self.begin_session(&asker, entrance, now),
-            Some(Wish::Return { pid, token }) => self.records().claim(&asker, entrance, &pid, token, now),
-            None => self.accept_socket(&asker, None, entrance, now),
+        match intent {
+            Some(RecoveryIntent::Begin) => self.begin_session(&socket_ref, connect, now),
+            Some(RecoveryIntent::Recover { pid, token }) => {
+                self.records().claim(&socket_ref, connect, &pid, token, now)
+            }
+            None => self.accept_socket(&socket_ref, None, connect, now),
         }
     }
 
     /// Replies to the client's CONNECT and activates the socket. `pid` is the private id of a recoverable session.
-    pub(super) fn accept_socket(&mut self, asker: &Asker, pid: Option<&str>, entrance: Entrance, now: Instant) {
-        self.unicast().accept_connect(asker, pid);
-        self.activate_socket(asker, entrance, now);
+    pub(super) fn accept_socket(
+        &mut self,
+        socket_ref: &SocketRef,
+        pid: Option<&str>,
+        connect: PendingConnect,
+        now: Instant,
+    ) {
+        self.unicast().accept_connect(socket_ref, pid);
+        self.activate_socket(socket_ref, connect, now);
     }
 
     /// Joins the implicit rooms of a connected socket, and notifies the webhooks and the handler.
-    pub(super) fn activate_socket(&mut self, asker: &Asker, entrance: Entrance, now: Instant) {
-        let Entrance { identity, auth, greeting } = entrance;
+    pub(super) fn activate_socket(&mut self, socket_ref: &SocketRef, connect: PendingConnect, now: Instant) {
+        let PendingConnect { identity, auth, on_connect: greeting } = connect;
         // The token may have been revoked since the client was admitted.
-        if self.env.context.gate.revoked().judge(&identity).is_err() {
-            return self.close(asker.key, CloseReason::Unauthorized, now);
+        if self.env.context.authenticator.revoked().check(&identity).is_err() {
+            return self.close(socket_ref.key, CloseReason::Unauthorized, now);
         }
-        self.join(asker, &RoomKey::new(&asker.namespace, EVERYONE), Entry::PLAIN, now);
+        self.join(socket_ref, &RoomKey::new(&socket_ref.namespace, EVERYONE), JoinParams::PLAIN, now);
         // The id of a recovered socket may point to another shard. Messages to it then arrive through this room.
-        if !self.env.issued(&asker.socket) {
-            self.join(asker, &RoomKey::new(&asker.namespace, &asker.socket), Entry::PLAIN, now);
+        if !self.env.issued(&socket_ref.socket) {
+            self.join(socket_ref, &RoomKey::new(&socket_ref.namespace, &socket_ref.socket), JoinParams::PLAIN, now);
         }
-        self.set_identity(asker, identity, now);
-        self.webhooks.connected(&self.clients, asker);
-        self.call(asker.clone(), now, |handler, socket| {
+        self.set_identity(socket_ref, identity, now);
+        self.webhooks.connected(&self.clients, socket_ref);
+        self.call_handler(socket_ref.clone(), now, |handler, socket| {
             if let Some(greeting) = greeting {
                 greeting(socket);
             }
@@ -195,70 +213,70 @@ impl Gateway {
     }
 
     /// Sets a socket's identity, and moves the socket from its previous user's room to the new user's.
-    pub(crate) fn set_identity(&mut self, asker: &Asker, identity: Identity, now: Instant) {
-        let Some(socket) = self.clients.socket_mut(asker) else { return };
+    pub(crate) fn set_identity(&mut self, socket_ref: &SocketRef, identity: Identity, now: Instant) {
+        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         let room = identity.room();
         let new = (!identity.is_anonymous()).then(|| Box::new(identity));
         let before = std::mem::replace(&mut socket.identity, new).as_deref().and_then(Identity::room);
-        expiry::schedule(&mut self.clients, &self.env, asker.key, now);
+        expiry::schedule(&mut self.clients, &self.env, socket_ref.key, now);
         if before == room {
             return;
         }
         if let Some(room) = before {
-            self.leave(asker, &room, now);
+            self.leave(socket_ref, &room, now);
         }
-        self.join_user_room(asker, now);
+        self.join_user_room(socket_ref, now);
     }
 
     /// Disconnects a socket from the server's side, after delivering the queued frames of its rooms.
-    pub(super) fn disconnect(&mut self, asker: &Asker, leaving: Leaving, now: Instant) {
-        self.fanout().deliver_socket(asker, leaving);
+    pub(super) fn disconnect(&mut self, socket_ref: &SocketRef, leaving: DisconnectScope, now: Instant) {
+        self.fanout().deliver_socket(socket_ref, leaving);
         match leaving {
-            Leaving::Connection => {
-                self.close(asker.key, CloseReason::ServerClose, now);
+            DisconnectScope::Connection => {
+                self.close(socket_ref.key, CloseReason::ServerClose, now);
                 // A polling client would otherwise keep its rooms and its id until it has fetched the close packet.
-                self.remove_sockets(asker.key, Departure::Closed(CloseReason::ServerClose), now);
+                self.remove_sockets(socket_ref.key, DisconnectReason::Closed(CloseReason::ServerClose), now);
             }
-            Leaving::Namespace if self.clients.socket(asker).is_some() => {
-                self.unicast().send(asker, &Packet::Disconnect { nsp: asker.namespace.clone() });
-                self.remove_socket(asker, Departure::Dismissed, now);
+            DisconnectScope::Namespace if self.clients.socket(socket_ref).is_some() => {
+                self.unicast().send(socket_ref, &Packet::Disconnect { nsp: socket_ref.namespace.clone() });
+                self.remove_socket(socket_ref, DisconnectReason::Dismissed, now);
             }
-            Leaving::Namespace => {}
+            DisconnectScope::Namespace => {}
         }
     }
 
     /// Removes all sockets of a connection.
-    pub(super) fn remove_sockets(&mut self, key: ConnKey, why: Departure, now: Instant) {
+    pub(super) fn remove_sockets(&mut self, key: ConnKey, why: DisconnectReason, now: Instant) {
         while let Some(socket) = self.clients.get(key).and_then(|connection| connection.sockets.first()) {
-            let asker = Asker { key, namespace: socket.namespace.clone(), socket: socket.id.clone() };
-            self.remove_socket(&asker, why, now);
+            let socket_ref = SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() };
+            self.remove_socket(&socket_ref, why, now);
         }
     }
 
     /// Notifies the webhooks and the handler, then removes a socket with its memberships, joins and expected acks.
-    fn remove_socket(&mut self, asker: &Asker, why: Departure, now: Instant) {
-        if !self.clients.is_connecting(asker) {
-            self.webhooks.disconnected(&self.clients, asker, why);
+    fn remove_socket(&mut self, socket_ref: &SocketRef, why: DisconnectReason, now: Instant) {
+        if !self.clients.is_connecting(socket_ref) {
+            self.webhooks.disconnected(&self.clients, socket_ref, why);
             let context = self.env.context.clone();
             // After a panic here there is nothing left to close.
             self.catch_panic(|gateway| {
-                context.handler.on_disconnect(&mut Socket::going(gateway, asker.clone(), now), why);
+                context.handler.on_disconnect(&mut Socket::disconnecting(gateway, socket_ref.clone(), now), why);
             });
         }
-        let Some(socket) = self.clients.remove_socket(asker) else { return };
+        let Some(socket) = self.clients.remove_socket(socket_ref) else { return };
         self.queues.remove_socket(&socket.id);
         self.tally.sockets -= 1;
-        self.env.settings.policy.leave_namespace(&asker.namespace);
+        self.env.settings.policy.leave_namespace(&socket_ref.namespace);
         for (_, token) in &socket.joining {
             self.cancel_join(*token);
         }
-        if self.records().end(asker, &socket, why, now) {
-            self.release_waiting(asker, Err(Refusal::Timeout), now);
+        if self.records().end(socket_ref, &socket, why, now) {
+            self.release_waiting(socket_ref, Err(Refusal::Timeout), now);
         }
         for room in socket.rooms {
-            self.remove_member(asker, room, now);
+            self.remove_member(socket_ref, room, now);
         }
-        while let Some(expected) = self.acks.take_any_of(asker) {
+        while let Some(expected) = self.acks.take_any_of(socket_ref) {
             self.complete_ack(expected, Err(AskError::Gone), now);
         }
     }
@@ -270,7 +288,7 @@ fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<ByteString> {
     getrandom::fill(&mut random).ok()?;
     let context = &env.context;
     let old = sid.revision() == Revision::V3;
-    let id = old.then(|| context.by_own_name(&socket_id::own_name(sid, namespace))).flatten();
+    let id = old.then(|| context.resolve_legacy_name(&socket_id::own_name(sid, namespace))).flatten();
     Some(id.unwrap_or_else(|| socket_id::mint(context.node.0, env.shard, random, &context.sid_keys.signing()).into()))
 }
 

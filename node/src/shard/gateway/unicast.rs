@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use protocol::socketio::{Args, Packet};
 
 use super::{
-    clients::{Asker, Clients},
+    clients::{Clients, SocketRef},
     env::Env,
     outgoing::Outgoing,
 };
@@ -47,10 +47,10 @@ pub(crate) struct Unicast<'a> {
 
 impl Unicast<'_> {
     /// Sends a packet to a socket.
-    pub(crate) fn send(&mut self, asker: &Asker, packet: &Packet) {
+    pub(crate) fn send(&mut self, asker: &SocketRef, packet: &Packet) {
         let Some(connection) = self.clients.get_mut(asker.key) else { return };
         if connection.socket(&asker.namespace).is_some_and(|socket| socket.id == asker.socket) {
-            if connection.say(packet) {
+            if connection.send_packet_with_token(packet) {
                 self.tally.note_sent(Sent::of(packet));
             }
             self.clients.mark_dirty(asker.key);
@@ -58,7 +58,7 @@ impl Unicast<'_> {
     }
 
     /// Sends a packet to a socket unless its connection has queued output. Returns whether it was sent.
-    pub(crate) fn send_volatile(&mut self, asker: &Asker, packet: &Packet) -> bool {
+    pub(crate) fn send_volatile(&mut self, asker: &SocketRef, packet: &Packet) -> bool {
         let busy = self.clients.get_mut(asker.key).is_none_or(|connection| connection.is_busy());
         if busy {
             self.tally.missed += 1;
@@ -69,9 +69,9 @@ impl Unicast<'_> {
     }
 
     /// Sends a socket an event that is encoded as a room's members would receive it.
-    pub(super) fn send_payload(&mut self, asker: &Asker, payload: &Bytes) {
+    pub(super) fn send_payload(&mut self, asker: &SocketRef, payload: &Bytes) {
         if let Some(connection) = self.clients.get_mut(asker.key) {
-            match connection.give(&asker.namespace, payload) {
+            match connection.send_payload_with_token(&asker.namespace, payload) {
                 Ok(()) => self.tally.deliveries += 1,
                 Err(error) => {
                     tracing::warn!(%error, "skipped a direct message that cannot be encoded for the client's parser");
@@ -89,7 +89,7 @@ impl Unicast<'_> {
             && place.node == self.env.context.node.0
             && place.shard != self.env.shard
         {
-            self.outgoing.send_to_shard(place.shard, Message::Handler(HandlerMessage::Answered { ack, args }));
+            self.outgoing.send_to_shard(place.shard, Message::Handler(HandlerMessage::Ack { ack, args }));
         }
     }
 
@@ -98,9 +98,9 @@ impl Unicast<'_> {
         let args = match outcome {
             Ok(outcome) => {
                 let connection = self.clients.connection_of_socket(&ack.of).and_then(|key| self.clients.get(key));
-                outcome.answer(connection.map(Connection::parser).unwrap_or_default())
+                outcome.to_ack(connection.map(Connection::parser).unwrap_or_default())
             }
-            Err(why) => envelope::answer(&why.answer(), Vec::new()),
+            Err(why) => envelope::ack_args(&why.to_ack_json(), Vec::new()),
         };
         self.ack(ack, args);
     }
@@ -109,18 +109,18 @@ impl Unicast<'_> {
     pub(crate) fn refuse(&mut self, ack: Option<Ack>, why: &Refused) {
         self.tally.rejected.push(why.code.reason());
         if let Some(ack) = ack {
-            self.ack(ack, envelope::answer(&why.answer(), Vec::new()));
+            self.ack(ack, envelope::ack_args(&why.to_ack_json(), Vec::new()));
         }
     }
 
     /// Accepts a CONNECT. `pid` is the private session id of a recoverable socket.
-    pub(super) fn accept_connect(&mut self, asker: &Asker, pid: Option<&str>) {
+    pub(super) fn accept_connect(&mut self, asker: &SocketRef, pid: Option<&str>) {
         let body = match pid {
             Some(pid) => format!(r#"{{"sid":"{}","pid":"{pid}"}}"#, asker.socket),
             None => format!(r#"{{"sid":"{}"}}"#, asker.socket),
         };
         let Some(connection) = self.clients.get_mut(asker.key) else { return };
-        if let Some(since) = connection.enter() {
+        if let Some(since) = connection.mark_connected() {
             self.env.context.metrics.handshake_duration_seconds.observe(clock::now().saturating_duration_since(since));
         }
         self.send_to_connection(asker.key, &Packet::Connect { nsp: asker.namespace.clone(), auth: Some(body.into()) });

@@ -19,7 +19,7 @@ use mesh::{
 };
 
 use super::{
-    clients::{Asker, Clients},
+    clients::{Clients, SocketRef},
     env::Env,
     members::EVERYONE,
     slots::SlotDriver,
@@ -28,14 +28,14 @@ use crate::{
     metrics::Webhook,
     shard::{
         export::{Call, Event, WebhookSink},
-        handler::{self, Departure, Identity},
+        handler::{self, DisconnectReason, Identity},
         recovery,
     },
     util::envelope,
 };
 
 /// How long a room must stay empty before it is reported as vacated, so that a reconnect does not count.
-const EMPTY: Duration = Duration::from_secs(3);
+const VACATED_DELAY: Duration = Duration::from_secs(3);
 
 /// The webhook events of the current turn.
 pub(super) struct WebhookEvents {
@@ -57,28 +57,29 @@ impl WebhookEvents {
     }
 
     /// Reports a socket that has connected.
-    pub(super) fn connected(&mut self, clients: &Clients, asker: &Asker) {
+    pub(super) fn connected(&mut self, clients: &Clients, socket_ref: &SocketRef) {
         let Some(sink) = &self.sink else { return };
-        let user = clients.identity(asker).and_then(Identity::name);
-        sink.expect_end(&asker.socket, &asker.namespace, user);
-        if let Some(event) = self.begin(Webhook::Connected, &asker.namespace) {
-            let event = event.text("socket", &asker.socket).maybe("user", user);
+        let user = clients.identity(socket_ref).and_then(Identity::name);
+        sink.expect_end(&socket_ref.socket, &socket_ref.namespace, user);
+        if let Some(event) = self.begin(Webhook::Connected, &socket_ref.namespace) {
+            let event = event.text("socket", &socket_ref.socket).optional_text("user", user);
             self.events
-                .push(event.json("recovered", if clients.was_recovered(asker) { "true" } else { "false" }).into());
+                .push(event.json("recovered", if clients.was_recovered(socket_ref) { "true" } else { "false" }).into());
         }
     }
 
     /// Reports a socket that is about to be removed.
-    pub(super) fn disconnected(&mut self, clients: &Clients, asker: &Asker, why: Departure) {
-        let Some(event) = self.begin(Webhook::Disconnected, &asker.namespace) else { return };
-        let user = clients.identity(asker).and_then(Identity::name);
+    pub(super) fn disconnected(&mut self, clients: &Clients, socket_ref: &SocketRef, why: DisconnectReason) {
+        let Some(event) = self.begin(Webhook::Disconnected, &socket_ref.namespace) else { return };
+        let user = clients.identity(socket_ref).and_then(Identity::name);
         let reason = match why {
-            Departure::Left => "left",
-            Departure::Dismissed => "dismissed",
-            Departure::Closed(reason) => reason.as_str(),
+            DisconnectReason::Left => "left",
+            DisconnectReason::Dismissed => "dismissed",
+            DisconnectReason::Closed(reason) => reason.as_str(),
         };
-        let event: Event = event.text("socket", &asker.socket).maybe("user", user).text("reason", reason).into();
-        self.events.push(event.ending(&asker.socket));
+        let event: Event =
+            event.text("socket", &socket_ref.socket).optional_text("user", user).text("reason", reason).into();
+        self.events.push(event.for_disconnect(&socket_ref.socket));
     }
 
     /// Reports that a socket has joined or left a room.
@@ -108,12 +109,12 @@ impl WebhookEvents {
         let Some(event) = self.begin(Webhook::Published, room.namespace()) else { return };
         let event = event.text("room", room.room()).text("epoch", &envelope::epoch(position.lineage));
         let event = event.json("offset", &position.n.to_string()).event(&handler::Event::new(name, &args));
-        self.events.push(event.maybe("from", Some(&*message.from).filter(|from| !from.is_empty())).into());
+        self.events.push(event.optional_text("from", Some(&*message.from).filter(|from| !from.is_empty())).into());
     }
 
     /// Reports the rooms that have been empty for long enough. Called about once a second.
     pub(super) fn report_vacated(&mut self, now: Instant) {
-        let vacated = self.emptied.extract_if(|_, since| now.saturating_duration_since(*since) >= EMPTY);
+        let vacated = self.emptied.extract_if(|_, since| now.saturating_duration_since(*since) >= VACATED_DELAY);
         for room in vacated.map(|(room, _)| room).collect::<Vec<_>>() {
             self.occupancy(Webhook::Vacated, &room);
         }

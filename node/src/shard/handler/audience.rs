@@ -9,7 +9,7 @@ use bytestring::ByteString;
 use mesh::wire::sockets;
 use smallvec::SmallVec;
 
-use super::SayError;
+use super::EmitError;
 use crate::util::names::Names;
 
 /// Maximum names that one audience may exclude. A mesh message carries 255, including the sender and an `Overlap`
@@ -46,12 +46,12 @@ impl Audience {
     }
 
     /// Checks that all room names are valid, and that there are not too many.
-    pub(crate) fn check(&self, names: &Names) -> Result<(), SayError> {
+    pub(crate) fn check(&self, names: &Names) -> Result<(), EmitError> {
         if self.rooms.len() > Audience::ROOMS_MAX || self.except.len() > EXCEPT_MAX {
-            return Err(SayError::TooManyRooms);
+            return Err(EmitError::TooManyRooms);
         }
         let mut all = self.rooms.iter().chain(&self.except);
-        if all.any(|room| names.room(room).is_err()) { Err(SayError::Name) } else { Ok(()) }
+        if all.any(|room| names.room(room).is_err()) { Err(EmitError::Name) } else { Ok(()) }
     }
 
     /// Converts the audience to its mesh encoding.

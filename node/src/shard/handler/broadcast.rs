@@ -18,16 +18,16 @@ use protocol::socketio::Args;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    Answers, Asked, Audience, Code, History, Listener, Listing, Page, Present, Published, Reached, Refused, RoomList,
-    SayError, Socket, Sockets,
+    Answers, Audience, BulkResult, Code, EmitError, History, Listener, Listing, Page, Pending, Present, Published,
+    Refused, RoomList, Socket, Sockets,
     socket::{check, check_event, owned},
 };
 use crate::{
     config::Class,
     shard::{
-        commands::{Deed, Leaving, PAGE_MAX},
+        commands::{CommandAction, DisconnectScope, PAGE_MAX},
         gateway::{AckSink, EVERYONE, Overlap, Progress},
-        listeners::ear,
+        listeners::listener_channel,
     },
     util::envelope,
 };
@@ -106,20 +106,20 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     ///
     /// # Errors
     /// See [`EmitError`]. Nothing was published.
-    pub fn publish(self, event: &str, args: &Args) -> Result<Asked<'s, Published>, SayError> {
+    pub fn publish(self, event: &str, args: &Args) -> Result<Pending<'s, Published>, EmitError> {
         self.check_args(args)?;
-        self.publish_read(event, args)
+        self.publish_validated(event, args)
     }
 
     /// As `publish`, for arguments from a client's packet, which are already validated.
-    pub(crate) fn publish_read(mut self, event: &str, args: &Args) -> Result<Asked<'s, Published>, SayError> {
+    pub(crate) fn publish_validated(mut self, event: &str, args: &Args) -> Result<Pending<'s, Published>, EmitError> {
         self.check(event)?;
         let parts = self.publish_parts(event, args)?;
-        let question = match parts.as_slice() {
+        let token = match parts.as_slice() {
             [part] => *part,
-            parts => self.socket.gateway.pending_mut().insert_union(&self.socket.who, parts),
+            parts => self.socket.gateway.pending_mut().insert_union(&self.socket.socket_ref, parts),
         };
-        Ok(Asked::new(self.socket.gateway, question))
+        Ok(Pending::new(self.socket.gateway, token))
     }
 
     /// As `publish`, but calls `then` with one outcome per room, in the order in which the rooms were added.
@@ -131,18 +131,18 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         event: &str,
         args: &Args,
         then: impl FnOnce(&mut Socket<'_>, Vec<Result<Published, Refused>>) + 'static,
-    ) -> Result<(), SayError> {
+    ) -> Result<(), EmitError> {
         self.check_args(args)?;
         self.check(event)?;
         let parts = self.publish_parts(event, args)?;
         let missing = Refused::new(Code::Internal, "internal error; the operation may or may not have taken effect");
-        let told = Rc::new(RefCell::new((vec![Err(missing); parts.len()], Some(then))));
+        let shared = Rc::new(RefCell::new((vec![Err(missing); parts.len()], Some(then))));
         for (at, part) in parts.into_iter().enumerate() {
-            let told = told.clone();
-            Asked::<Published>::new(self.socket.gateway, part).then(move |socket, outcome| {
-                told.borrow_mut().0[at] = outcome;
+            let shared = shared.clone();
+            Pending::<Published>::new(self.socket.gateway, part).then(move |socket, outcome| {
+                shared.borrow_mut().0[at] = outcome;
                 // Only the callback of the last part to complete gets the sole reference.
-                let all = Rc::into_inner(told).map(RefCell::into_inner);
+                let all = Rc::into_inner(shared).map(RefCell::into_inner);
                 if let Some((outcomes, Some(then))) = all {
                     then(socket, outcomes);
                 }
@@ -165,8 +165,8 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         args: &Args,
         timeout: Duration,
         then: impl FnOnce(&mut Socket<'_>, Answers) + 'static,
-    ) -> Result<(), SayError> {
-        let sink = AckSink::Collect(self.socket.who.clone(), Box::new(then));
+    ) -> Result<(), EmitError> {
+        let sink = AckSink::Collect(self.socket.socket_ref.clone(), Box::new(then));
         self.send_with_ack(event, args, timeout, sink)
     }
 
@@ -177,11 +177,11 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         args: &Args,
         timeout: Duration,
         observer: impl FnMut(Progress) + 'static,
-    ) -> Result<(), SayError> {
+    ) -> Result<(), EmitError> {
         self.send_with_ack(event, args, timeout, AckSink::Stream(Box::new(observer)))
     }
 
-    fn send_with_ack(self, event: &str, args: &Args, timeout: Duration, sink: AckSink) -> Result<(), SayError> {
+    fn send_with_ack(self, event: &str, args: &Args, timeout: Duration, sink: AckSink) -> Result<(), EmitError> {
         self.check_args(args)?;
         self.check(event)?;
         let event = envelope::EventName::new(event, self.numeric_event);
@@ -197,45 +197,45 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     ///
     /// # Errors
     /// See [`EmitError`]. No request was made.
-    pub fn history(self, page: Page<'_>) -> Result<Asked<'s, History>, SayError> {
+    pub fn history(self, page: Page<'_>) -> Result<Pending<'s, History>, EmitError> {
         let room = self.one_room()?;
         let since = page.since.map(|(offset, epoch)| (offset, envelope::lineage(epoch)));
         let want = Want::Page { limit: page.limit, since, reverse: page.reverse };
-        let question = self.socket.gateway.reader().history(&self.socket.who, &room, want);
-        Ok(Asked::new(self.socket.gateway, question))
+        let token = self.socket.gateway.reader().history(&self.socket.socket_ref, &room, want);
+        Ok(Pending::new(self.socket.gateway, token))
     }
 
     /// Lists the present members of the selected room. Exactly one room must be selected.
     ///
     /// # Errors
     /// See [`EmitError`]. No request was made.
-    pub fn presence(self) -> Result<Asked<'s, Present>, SayError> {
+    pub fn presence(self) -> Result<Pending<'s, Present>, EmitError> {
         let room = self.one_room()?;
-        let question = self.socket.gateway.reader().presence(&self.socket.who, &room);
-        Ok(Asked::new(self.socket.gateway, question))
+        let token = self.socket.gateway.reader().presence(&self.socket.socket_ref, &room);
+        Ok(Pending::new(self.socket.gateway, token))
     }
 
     /// Creates a listener for the selected room, or for the whole namespace if there is none, and passes it to `then`.
-    pub(super) fn listen(self, then: impl FnOnce(Result<Listener, Refused>) + 'static) -> Result<(), SayError> {
+    pub(super) fn listen(self, then: impl FnOnce(Result<Listener, Refused>) + 'static) -> Result<(), EmitError> {
         let everyone = self.audience.rooms.is_empty();
         let room = if everyone { RoomKey::new(&self.audience.namespace, EVERYONE) } else { self.one_room()? };
         let Broadcast { socket, .. } = self;
-        let (node, question) = (socket.node(), socket.gateway.join_as_listener(&room, socket.now));
-        Asked::<History>::new(socket.gateway, question).then(move |socket, outcome| {
+        let (node, token) = (socket.node(), socket.gateway.join_as_listener(&room, socket.now));
+        Pending::<History>::new(socket.gateway, token).then(move |socket, outcome| {
             then(outcome.map(|_| {
-                let (ear, sounds) = ear();
-                socket.gateway.add_listener(&room, ear);
-                Listener::new(node, room, sounds)
+                let (tx, rx) = listener_channel();
+                socket.gateway.add_listener(&room, tx);
+                Listener::new(node, room, rx)
             }));
         });
         Ok(())
     }
 
-    fn one_room(&self) -> Result<RoomKey, SayError> {
+    fn one_room(&self) -> Result<RoomKey, EmitError> {
         self.audience.check(self.socket.names())?;
         match self.audience.rooms.as_slice() {
             [room] => Ok(RoomKey::new(&self.audience.namespace, room)),
-            [] | [_, _, ..] => Err(SayError::OneRoom),
+            [] | [_, _, ..] => Err(EmitError::OneRoom),
         }
     }
 
@@ -244,41 +244,41 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     ///
     /// # Errors
     /// See [`EmitError`]. No request was made.
-    pub fn fetch_sockets(self, page: Listing<'_>, patience: Duration) -> Result<Asked<'s, Sockets>, SayError> {
-        let deed = Deed::List { after: owned(page.after), limit: page.limit.clamp(1, PAGE_MAX) };
-        self.order(deed, patience)
+    pub fn fetch_sockets(self, page: Listing<'_>, timeout: Duration) -> Result<Pending<'s, Sockets>, EmitError> {
+        let action = CommandAction::List { after: owned(page.after), limit: page.limit.clamp(1, PAGE_MAX) };
+        self.command(action, timeout)
     }
 
     /// Counts the selected sockets on all nodes.
     ///
     /// # Errors
     /// See [`EmitError`]. No request was made.
-    pub fn count_sockets(self, patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
-        self.order(Deed::List { after: ByteString::new(), limit: 0 }, patience)
+    pub fn count_sockets(self, timeout: Duration) -> Result<Pending<'s, BulkResult>, EmitError> {
+        self.command(CommandAction::List { after: ByteString::new(), limit: 0 }, timeout)
     }
 
     /// Lists the rooms of the selected sockets, with their member counts.
-    pub(super) fn fetch_rooms(self, page: Listing<'_>, patience: Duration) -> Result<Asked<'s, RoomList>, SayError> {
-        let deed = Deed::Rooms { after: owned(page.after), limit: page.limit.clamp(1, PAGE_MAX) };
-        self.order(deed, patience)
+    pub(super) fn fetch_rooms(self, page: Listing<'_>, timeout: Duration) -> Result<Pending<'s, RoomList>, EmitError> {
+        let action = CommandAction::Rooms { after: owned(page.after), limit: page.limit.clamp(1, PAGE_MAX) };
+        self.command(action, timeout)
     }
 
     /// Joins the selected sockets to these rooms. The outcome arrives when they have joined.
     ///
     /// # Errors
     /// See [`EmitError`]. Nothing was changed.
-    pub fn sockets_join(self, rooms: &[&str], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
+    pub fn sockets_join(self, rooms: &[&str], timeout: Duration) -> Result<Pending<'s, BulkResult>, EmitError> {
         let rooms = self.rooms_to_move(rooms)?;
-        self.order(Deed::Join(rooms), patience)
+        self.command(CommandAction::Join(rooms), timeout)
     }
 
     /// Removes the selected sockets from these rooms, after they have received all previously acknowledged messages.
     ///
     /// # Errors
     /// See [`EmitError`]. Nothing was changed.
-    pub fn sockets_leave(self, rooms: &[&str], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
+    pub fn sockets_leave(self, rooms: &[&str], timeout: Duration) -> Result<Pending<'s, BulkResult>, EmitError> {
         let rooms = self.rooms_to_move(rooms)?;
-        self.order(Deed::Leave(rooms), patience)
+        self.command(CommandAction::Leave(rooms), timeout)
     }
 
     /// Disconnects the selected sockets like [`Socket::disconnect`], or with `close` closes their connections like
@@ -286,26 +286,29 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     ///
     /// # Errors
     /// See [`EmitError`]. Nothing was changed.
-    pub fn disconnect_sockets(self, close: bool, patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
-        self.order(Deed::Disconnect(if close { Leaving::Connection } else { Leaving::Namespace }), patience)
+    pub fn disconnect_sockets(self, close: bool, timeout: Duration) -> Result<Pending<'s, BulkResult>, EmitError> {
+        self.command(
+            CommandAction::Disconnect(if close { DisconnectScope::Connection } else { DisconnectScope::Namespace }),
+            timeout,
+        )
     }
 
     /// Completes when these sockets have received what was acknowledged so far in `rooms`, or was sent to them by id.
-    pub(crate) fn flush(self, rooms: &[ByteString], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
-        self.order(Deed::Flush(rooms.to_vec()), patience)
+    pub(crate) fn flush(self, rooms: &[ByteString], timeout: Duration) -> Result<Pending<'s, BulkResult>, EmitError> {
+        self.command(CommandAction::Flush(rooms.to_vec()), timeout)
     }
 
-    fn order<T>(self, deed: Deed, patience: Duration) -> Result<Asked<'s, T>, SayError> {
+    fn command<T>(self, action: CommandAction, timeout: Duration) -> Result<Pending<'s, T>, EmitError> {
         self.audience.check(self.socket.names())?;
         let Broadcast { socket, mut audience, own, .. } = self;
         audience.except.extend(own);
-        let question = socket.gateway.submit_command(&socket.who, audience, deed, patience);
-        Ok(Asked::new(socket.gateway, question))
+        let token = socket.gateway.submit_command(&socket.socket_ref, audience, action, timeout);
+        Ok(Pending::new(socket.gateway, token))
     }
 
-    fn rooms_to_move(&self, rooms: &[&str]) -> Result<Vec<ByteString>, SayError> {
+    fn rooms_to_move(&self, rooms: &[&str]) -> Result<Vec<ByteString>, EmitError> {
         if rooms.iter().any(|room| self.socket.is_socket_id(room)) {
-            return Err(SayError::RoomOfASocket);
+            return Err(EmitError::RoomOfASocket);
         }
         let namespace = self.audience.namespace.clone();
         let moved = Audience { rooms: rooms.iter().map(|room| owned(room)).collect(), ..Audience::new(namespace) };
@@ -314,9 +317,9 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     }
 
     /// Publishes to each room, or to the whole namespace. Returns the request tokens in room order.
-    fn publish_parts(&mut self, event: &str, args: &Args) -> Result<SmallVec<[u64; 1]>, SayError> {
+    fn publish_parts(&mut self, event: &str, args: &Args) -> Result<SmallVec<[u64; 1]>, EmitError> {
         if self.audience.rooms.len() > Audience::rooms_max(args.weight()) {
-            return Err(SayError::TooManyRooms);
+            return Err(EmitError::TooManyRooms);
         }
         let event = envelope::EventName::new(event, self.numeric_event);
         let payload = envelope::payload(&self.audience.namespace, event, None, args);
@@ -342,7 +345,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         };
         let parts: SmallVec<[u64; 1]> = all.iter().zip(is_socket).map(publish).collect();
         if overlap.is_packed() {
-            self.socket.gateway.pending_mut().merge_outward(&parts, &rooms);
+            self.socket.gateway.pending_mut().merge_outbound(&parts, &rooms);
         }
         parts
     }
@@ -357,7 +360,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
             except: own.chain(&self.audience.except).chain(without).cloned().collect(),
             payload,
         };
-        self.socket.gateway.publish(&self.socket.who, publish, self.socket.now)
+        self.socket.gateway.publish(&self.socket.socket_ref, publish, self.socket.now)
     }
 
     fn is_volatile(&self, room: &str) -> bool {
@@ -367,12 +370,12 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     }
 
     /// Checks that the stock client can parse these arguments, and that they are within the size limits.
-    fn check_args(&self, args: &Args) -> Result<(), SayError> {
+    fn check_args(&self, args: &Args) -> Result<(), EmitError> {
         check(args)?;
         self.socket.gateway.env().check_size(args)
     }
 
-    fn check(&self, event: &str) -> Result<(), SayError> {
+    fn check(&self, event: &str) -> Result<(), EmitError> {
         let names = self.socket.names();
         check_event(event, names)?;
         self.audience.check(names)?;
@@ -381,6 +384,6 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         }
         let rooms = &self.audience.rooms;
         let kept = !self.volatile && !rooms.is_empty() && !rooms.iter().any(|room| self.socket.is_socket_id(room));
-        if kept && self.id.len() <= ID_BYTES_MAX { Ok(()) } else { Err(SayError::Id) }
+        if kept && self.id.len() <= ID_BYTES_MAX { Ok(()) } else { Err(EmitError::Id) }
     }
 }

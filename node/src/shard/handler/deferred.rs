@@ -9,7 +9,7 @@ use std::{fmt, pin::Pin};
 use super::Socket;
 
 /// The callback that produces the handler's result once the future has completed.
-pub(crate) type Word<T> = Box<dyn FnOnce(&mut Socket<'_>) -> T>;
+pub(crate) type Completion<T> = Box<dyn FnOnce(&mut Socket<'_>) -> T>;
 
 /// A handler result that is produced when a future completes.
 ///
@@ -17,36 +17,36 @@ pub(crate) type Word<T> = Box<dyn FnOnce(&mut Socket<'_>) -> T>;
 /// another thread, await a channel: if that thread drops the sender, `then` gets an error and can refuse. A future that
 /// never completes leaves the client waiting, so give it a timeout.
 #[must_use]
-pub struct Later<T>(Pin<Box<dyn Future<Output = Word<T>>>>);
+pub struct Deferred<T>(Pin<Box<dyn Future<Output = Completion<T>>>>);
 
-impl<T: 'static> Later<T> {
+impl<T: 'static> Deferred<T> {
     /// Awaits `future`, then calls `then` with its output to produce the result. The socket may have disconnected by
     /// then ([`Socket::is_connected`]).
     pub fn new<O: 'static>(
-        asked: impl Future<Output = O> + 'static,
+        future: impl Future<Output = O> + 'static,
         then: impl FnOnce(&mut Socket<'_>, O) -> T + 'static,
-    ) -> Later<T> {
-        Later(Box::pin(async move {
-            let outcome = asked.await;
-            let word: Word<T> = Box::new(|socket| then(socket, outcome));
-            word
+    ) -> Deferred<T> {
+        Deferred(Box::pin(async move {
+            let outcome = future.await;
+            let completion: Completion<T> = Box::new(|socket| then(socket, outcome));
+            completion
         }))
     }
 
     /// Transforms the result with `then` once it is available.
-    pub fn map<U: 'static>(self, then: impl FnOnce(&mut Socket<'_>, T) -> U + 'static) -> Later<U> {
-        Later::new(self.0, |socket, word| {
-            let answer = word(socket);
-            then(socket, answer)
+    pub fn map<U: 'static>(self, then: impl FnOnce(&mut Socket<'_>, T) -> U + 'static) -> Deferred<U> {
+        Deferred::new(self.0, |socket, completion| {
+            let result = completion(socket);
+            then(socket, result)
         })
     }
 
-    pub(crate) fn into_future(self) -> Pin<Box<dyn Future<Output = Word<T>>>> {
+    pub(crate) fn into_future(self) -> Pin<Box<dyn Future<Output = Completion<T>>>> {
         self.0
     }
 }
 
-impl<T> fmt::Debug for Later<T> {
+impl<T> fmt::Debug for Deferred<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Later")
     }

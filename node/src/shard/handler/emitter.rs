@@ -13,12 +13,12 @@ use bytestring::ByteString;
 use mesh::room::RoomKey;
 
 use super::{
-    Answers, Args, Audience, Broadcast, Code, History, Listener, Listing, Node, Page, Present, Published, Reached,
-    Refused, Reply, RoomList, SayError, Sockets, reply::Tell, socket::owned,
+    Answers, Args, Audience, Broadcast, BulkResult, Code, EmitError, History, Listener, Listing, Node, Page, Present,
+    Published, Refused, Reply, RoomList, Sockets, reply::ReplySender, socket::owned,
 };
 use crate::shard::{
     context::Context,
-    gateway::{EVERYONE, Progress, Speaker},
+    gateway::{EVERYONE, Progress, Requester},
 };
 
 /// A builder for broadcasts and bulk operations without a socket. Nothing happens until a final method such as
@@ -28,41 +28,41 @@ use crate::shard::{
 /// that socket.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Speech {
+pub struct Emitter {
     node: Node,
     audience: Audience,
     volatile: bool,
     id: ByteString,
-    speaker: Speaker,
+    requester: Requester,
     numeric_event: bool,
 }
 
-impl Speech {
-    pub(super) fn new(node: Node, namespace: &str) -> Speech {
+impl Emitter {
+    pub(super) fn new(node: Node, namespace: &str) -> Emitter {
         let audience = Audience::new(owned(namespace));
-        Speech {
+        Emitter {
             node,
             audience,
             volatile: false,
             id: ByteString::new(),
-            speaker: Speaker::Program,
+            requester: Requester::Program,
             numeric_event: false,
         }
     }
 
     /// Marks the broadcast as received from the Redis bridge, so that it is not forwarded back.
     pub(crate) fn bridged(self) -> Self {
-        Speech { speaker: Speaker::Bridge, ..self }
+        Emitter { requester: Requester::Bridge, ..self }
     }
 
     /// Marks the broadcast as requested through the HTTP API.
     pub(crate) fn over_api(self) -> Self {
-        Speech { speaker: Speaker::Api, ..self }
+        Emitter { requester: Requester::Api, ..self }
     }
 
     /// Sends the event name as a JSON number instead of a string.
     pub(crate) fn numeric_event(self, numeric_event: bool) -> Self {
-        Speech { numeric_event, ..self }
+        Emitter { numeric_event, ..self }
     }
 
     /// Adds a room, as [`Broadcast::to`].
@@ -93,21 +93,22 @@ impl Speech {
     /// Publishes an event, as [`Broadcast::publish`].
     pub fn publish(self, event: &str, args: &Args) -> Reply<Published> {
         let (event, args) = (event.to_owned(), args.clone());
-        self.speak(move |broadcast, tell| match broadcast.publish(&event, &args) {
-            Ok(asked) => asked.then(|_, outcome| tell.tell(outcome)),
-            Err(error) => tell.tell(Err(error.into())),
+        self.run(move |broadcast, sender| match broadcast.publish(&event, &args) {
+            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
+            Err(error) => sender.send(Err(error.into())),
         })
     }
 
     /// As `publish`, but returns one outcome per room, in the order in which the rooms were added.
     pub fn publish_each(self, event: &str, args: &Args) -> Reply<Vec<Result<Published, Refused>>> {
         let (event, args) = (event.to_owned(), args.clone());
-        self.speak(move |broadcast, tell| {
-            let tell = Rc::new(Cell::new(Some(tell)));
-            let told_each = tell.clone();
-            let asked = broadcast.publish_each(&event, &args, move |_, outcomes| told(&told_each, Ok(outcomes)));
-            if let Err(error) = asked {
-                told(&tell, Err(error.into()));
+        self.run(move |broadcast, sender| {
+            let sender = Rc::new(Cell::new(Some(sender)));
+            let on_success = sender.clone();
+            let pending =
+                broadcast.publish_each(&event, &args, move |_, outcomes| send_once(&on_success, Ok(outcomes)));
+            if let Err(error) = pending {
+                send_once(&sender, Err(error.into()));
             }
         })
     }
@@ -116,31 +117,31 @@ impl Speech {
     pub fn history(self, page: Page<'_>) -> Reply<History> {
         let Page { limit, since, reverse } = page;
         let since = since.map(|(offset, epoch)| (offset, epoch.to_owned()));
-        self.speak(move |broadcast, tell| {
+        self.run(move |broadcast, sender| {
             let since = since.as_ref().map(|(offset, epoch)| (*offset, &**epoch));
             match broadcast.history(Page { limit, since, reverse }) {
-                Ok(asked) => asked.then(|_, outcome| tell.tell(outcome)),
-                Err(error) => tell.tell(Err(error.into())),
+                Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
+                Err(error) => sender.send(Err(error.into())),
             }
         })
     }
 
     /// Lists a room's present members, as [`Broadcast::presence`].
     pub fn presence(self) -> Reply<Present> {
-        self.speak(move |broadcast, tell| match broadcast.presence() {
-            Ok(asked) => asked.then(|_, outcome| tell.tell(outcome)),
-            Err(error) => tell.tell(Err(error.into())),
+        self.run(move |broadcast, sender| match broadcast.presence() {
+            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
+            Err(error) => sender.send(Err(error.into())),
         })
     }
 
     /// Subscribes to a room's events or, without a room, to broadcasts to the whole namespace. The listener is not
     /// visible as a member.
     pub fn listen(self) -> Reply<Listener> {
-        self.speak(move |broadcast, tell| {
-            let tell = Rc::new(Cell::new(Some(tell)));
-            let listening = tell.clone();
-            if let Err(error) = broadcast.listen(move |outcome| told(&listening, outcome)) {
-                told(&tell, Err(error.into()));
+        self.run(move |broadcast, sender| {
+            let sender = Rc::new(Cell::new(Some(sender)));
+            let listening = sender.clone();
+            if let Err(error) = broadcast.listen(move |outcome| send_once(&listening, outcome)) {
+                send_once(&sender, Err(error.into()));
             }
         })
     }
@@ -148,13 +149,13 @@ impl Speech {
     /// Sends an event to the selected clients and collects their acks, as [`Broadcast::ask`].
     pub fn ask(self, event: &str, args: &Args, timeout: Duration) -> Reply<Answers> {
         let (event, args) = (event.to_owned(), args.clone());
-        self.speak(move |broadcast, tell| {
+        self.run(move |broadcast, sender| {
             // Either the callback or the error branch uses the sender, never both.
-            let tell = Rc::new(Cell::new(Some(tell)));
-            let answered = tell.clone();
-            let asked = broadcast.ask(&event, &args, timeout, move |_, answers| told(&answered, Ok(answers)));
-            if let Err(error) = asked {
-                told(&tell, Err(error.into()));
+            let sender = Rc::new(Cell::new(Some(sender)));
+            let on_success = sender.clone();
+            let pending = broadcast.ask(&event, &args, timeout, move |_, answers| send_once(&on_success, Ok(answers)));
+            if let Err(error) = pending {
+                send_once(&sender, Err(error.into()));
             }
         })
     }
@@ -169,59 +170,61 @@ impl Speech {
         observer: impl FnMut(Progress) + Send + 'static,
     ) -> Reply<()> {
         let (event, args) = (event.to_owned(), args.clone());
-        self.speak(move |broadcast, tell| {
-            tell.tell(broadcast.ask_streaming(&event, &args, timeout, observer).map_err(Refused::from));
+        self.run(move |broadcast, sender| {
+            sender.send(broadcast.ask_streaming(&event, &args, timeout, observer).map_err(Refused::from));
         })
     }
 
     /// Lists the selected sockets, as [`Broadcast::fetch_sockets`].
-    pub fn fetch_sockets(self, page: Listing<'_>, patience: Duration) -> Reply<Sockets> {
+    pub fn fetch_sockets(self, page: Listing<'_>, timeout: Duration) -> Reply<Sockets> {
         let (limit, after) = (page.limit, page.after.to_owned());
-        self.speak(move |broadcast, tell| match broadcast.fetch_sockets(Listing { limit, after: &after }, patience) {
-            Ok(asked) => asked.then(|_, outcome| tell.tell(outcome)),
-            Err(error) => tell.tell(Err(error.into())),
+        self.run(move |broadcast, sender| match broadcast.fetch_sockets(Listing { limit, after: &after }, timeout) {
+            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
+            Err(error) => sender.send(Err(error.into())),
         })
     }
 
     /// Counts the selected sockets, as [`Broadcast::count_sockets`].
-    pub fn count_sockets(self, patience: Duration) -> Reply<Reached> {
-        self.reach(move |broadcast| broadcast.count_sockets(patience))
+    pub fn count_sockets(self, timeout: Duration) -> Reply<BulkResult> {
+        self.run_bulk(move |broadcast| broadcast.count_sockets(timeout))
     }
 
     /// Lists the rooms of the selected sockets, each with the number of those sockets in it. Empty rooms are never
     /// listed.
-    pub fn fetch_rooms(self, page: Listing<'_>, patience: Duration) -> Reply<RoomList> {
+    pub fn fetch_rooms(self, page: Listing<'_>, timeout: Duration) -> Reply<RoomList> {
         let (limit, after) = (page.limit, page.after.to_owned());
-        self.speak(move |broadcast, tell| match broadcast.fetch_rooms(Listing { limit, after: &after }, patience) {
-            Ok(asked) => asked.then(|_, outcome| tell.tell(outcome)),
-            Err(error) => tell.tell(Err(error.into())),
+        self.run(move |broadcast, sender| match broadcast.fetch_rooms(Listing { limit, after: &after }, timeout) {
+            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
+            Err(error) => sender.send(Err(error.into())),
         })
     }
 
     /// Joins the selected sockets to these rooms, as [`Broadcast::sockets_join`].
-    pub fn sockets_join(self, rooms: &[&str], patience: Duration) -> Reply<Reached> {
+    pub fn sockets_join(self, rooms: &[&str], timeout: Duration) -> Reply<BulkResult> {
         let rooms: Vec<ByteString> = rooms.iter().map(|room| owned(room)).collect();
-        self.reach(move |broadcast| broadcast.sockets_join(&names(&rooms), patience))
+        self.run_bulk(move |broadcast| broadcast.sockets_join(&names(&rooms), timeout))
     }
 
     /// Removes the selected sockets from these rooms, as [`Broadcast::sockets_leave`].
-    pub fn sockets_leave(self, rooms: &[&str], patience: Duration) -> Reply<Reached> {
+    pub fn sockets_leave(self, rooms: &[&str], timeout: Duration) -> Reply<BulkResult> {
         let rooms: Vec<ByteString> = rooms.iter().map(|room| owned(room)).collect();
-        self.reach(move |broadcast| broadcast.sockets_leave(&names(&rooms), patience))
+        self.run_bulk(move |broadcast| broadcast.sockets_leave(&names(&rooms), timeout))
     }
 
     /// Disconnects the selected sockets, as [`Broadcast::disconnect_sockets`].
-    pub fn disconnect_sockets(self, close: bool, patience: Duration) -> Reply<Reached> {
-        self.reach(move |broadcast| broadcast.disconnect_sockets(close, patience))
+    pub fn disconnect_sockets(self, close: bool, timeout: Duration) -> Reply<BulkResult> {
+        self.run_bulk(move |broadcast| broadcast.disconnect_sockets(close, timeout))
     }
 
-    fn reach(
+    fn run_bulk(
         self,
-        order: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>) -> Result<super::Asked<'s, Reached>, SayError> + Send + 'static,
-    ) -> Reply<Reached> {
-        self.speak(move |broadcast, tell| match order(broadcast) {
-            Ok(asked) => asked.then(|_, outcome| tell.tell(outcome)),
-            Err(error) => tell.tell(Err(error.into())),
+        command: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>) -> Result<super::Pending<'s, BulkResult>, EmitError>
+        + Send
+        + 'static,
+    ) -> Reply<BulkResult> {
+        self.run(move |broadcast, sender| match command(broadcast) {
+            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
+            Err(error) => sender.send(Err(error.into())),
         })
     }
 
@@ -236,20 +239,20 @@ impl Speech {
 
     /// Runs `operation` on the shard of the first room's slot, or fails with `overloaded` if that shard's mailbox is
     /// full.
-    fn speak<T: Send + 'static>(
+    fn run<T: Send + 'static>(
         self,
-        say: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>, Tell<T>) + Send + 'static,
+        operation: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>, ReplySender<T>) + Send + 'static,
     ) -> Reply<T> {
-        let (tell, reply) = Reply::new();
+        let (sender, reply) = Reply::new();
         let slot = self.first_slot();
-        let Speech { node, audience, volatile, id, speaker, numeric_event } = self;
-        if !node.has_room(slot) {
+        let Emitter { node, audience, volatile, id, requester, numeric_event } = self;
+        if !node.has_capacity(slot) {
             let refused = Refused::new(Code::Overloaded, "the thread of this room is overloaded");
-            tell.tell(Err(Refused { retry_ms: Some(1_000), ..refused }));
+            sender.send(Err(Refused { retry_ms: Some(1_000), ..refused }));
             return reply;
         }
-        node.speak(slot, speaker, move |socket| {
-            say(Broadcast::new(socket, audience, None).with(volatile, id).numeric_event(numeric_event), tell);
+        node.run_on_slot(slot, requester, move |socket| {
+            operation(Broadcast::new(socket, audience, None).with(volatile, id).numeric_event(numeric_event), sender);
         });
         reply
     }
@@ -259,8 +262,8 @@ fn names(rooms: &[ByteString]) -> Vec<&str> {
     rooms.iter().map(|room| &**room).collect()
 }
 
-fn told<T>(tell: &Cell<Option<Tell<T>>>, outcome: Result<T, Refused>) {
-    if let Some(tell) = tell.take() {
-        tell.tell(outcome);
+fn send_once<T>(sender: &Cell<Option<ReplySender<T>>>, outcome: Result<T, Refused>) {
+    if let Some(sender) = sender.take() {
+        sender.send(outcome);
     }
 }

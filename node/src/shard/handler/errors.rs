@@ -4,16 +4,16 @@ use protocol::socketio::ArgsError;
 
 use crate::state::refusal::{Code, Refused};
 
-impl From<SayError> for Refused {
-    fn from(error: SayError) -> Refused {
-        let code = if error == SayError::TooLarge { Code::TooLarge } else { Code::BadRequest };
+impl From<EmitError> for Refused {
+    fn from(error: EmitError) -> Refused {
+        let code = if error == EmitError::TooLarge { Code::TooLarge } else { Code::BadRequest };
         Refused::new(code, error.to_string())
     }
 }
 
 /// Why a handler's emit or request was rejected. Nothing happened, and the socket is not affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SayError {
+pub enum EmitError {
     /// The arguments are not a JSON array.
     #[error(transparent)]
     Args(#[from] ArgsError),
@@ -61,8 +61,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_no_client_can_provoke_has_the_codes_of_the_contract() {
-        let rare: [Refused; 3] = [SayError::TooLarge.into(), Refusal::Timeout.into(), Refusal::Internal.into()];
+    fn errors_that_clients_cannot_provoke_have_the_documented_codes() {
+        let rare: [Refused; 3] = [EmitError::TooLarge.into(), Refusal::Timeout.into(), Refusal::Internal.into()];
         assert_eq!(rare.each_ref().map(|why| why.code.as_str()), ["too_large", "timeout", "internal"]);
     }
 }

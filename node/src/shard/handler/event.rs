@@ -71,21 +71,21 @@ impl<'a> Event<'a> {
     }
 
     /// Returns an owned copy for deferred handling. The text and attachments are shared.
-    pub(crate) fn kept(&self) -> Kept {
-        Kept { name: self.name.clone().into_owned(), all: self.all.clone() }
+    pub(crate) fn to_owned_event(&self) -> OwnedEvent {
+        OwnedEvent { name: self.name.clone().into_owned(), all: self.all.clone() }
     }
 }
 
 /// An owned event, which can outlive the handler call that received it.
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct OwnedEvent {
     name: String,
     all: Args,
 }
 
-impl Kept {
+impl OwnedEvent {
     /// Borrows the copy as an `Event`.
-    pub(crate) fn shown(&self) -> Event<'_> {
+    pub(crate) fn as_event(&self) -> Event<'_> {
         Event { name: Cow::Borrowed(&self.name), all: &self.all }
     }
 }
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_argument_is_found_behind_any_name_and_before_any_other() {
+    fn the_first_argument_is_found_after_any_kind_of_name() {
         let first = |json: &'static str| Event::new("e".into(), &Args::text(json)).first::<u32>();
         for json in [r#"["e",7]"#, r#"[ "a,\",1" , 7 , {} ]"#, "[-1.5,7,8]"] {
             assert_eq!(first(json).unwrap(), 7, "{json}");

@@ -5,7 +5,7 @@
 use mesh::slot::Want;
 
 use super::Refused;
-use crate::{shard::room::Manner, util::envelope};
+use crate::{shard::room::JoinOptions, util::envelope};
 
 /// A room to join, with options for history and presence.
 #[derive(Clone, Copy, Debug)]
@@ -13,13 +13,13 @@ pub struct Join<'a> {
     pub(super) room: &'a str,
     pub(super) want: Want,
     pub(super) replay: bool,
-    pub(super) manner: Manner,
+    pub(super) options: JoinOptions,
 }
 
 impl<'a> Join<'a> {
     /// Joins this room without history.
     pub fn new(room: &'a str) -> Join<'a> {
-        Join { room, want: Want::Nothing, replay: false, manner: Manner::default() }
+        Join { room, want: Want::Nothing, replay: false, options: JoinOptions::default() }
     }
 
     /// Also requests the room's newest `count` messages.
@@ -38,19 +38,19 @@ impl<'a> Join<'a> {
     /// members.
     #[must_use]
     pub fn present(self) -> Join<'a> {
-        Join { manner: Manner { present: true, ..self.manner }, ..self }
+        Join { options: JoinOptions { present: true, ..self.options }, ..self }
     }
 
     /// Marks the join as requested by the client, so that it is authorized again when the session is recovered.
-    pub(crate) fn asked(self) -> Join<'a> {
-        Join { manner: Manner { asked: true, ..self.manner }, ..self }
+    pub(crate) fn by_client(self) -> Join<'a> {
+        Join { options: JoinOptions { asked: true, ..self.options }, ..self }
     }
 
     /// Precedes each event of the room with a `room:position` notice, `{room, epoch, offset}`. For an unordered event
     /// the notice has no epoch and offset.
     #[must_use]
     pub fn positions(self) -> Join<'a> {
-        Join { manner: Manner { positions: true, ..self.manner }, ..self }
+        Join { options: JoinOptions { positions: true, ..self.options }, ..self }
     }
 
     /// Sends the requested history to the client as ordinary events, in order, before any new event.
@@ -83,7 +83,7 @@ impl<'a> Page<'a> {
     const LIMIT_MAX: u32 = 1_000;
 
     /// Validates the page parameters of `room:history` or the HTTP API. `since` is an offset and its epoch.
-    pub(crate) fn asked(
+    pub(crate) fn from_request(
         limit: Option<u32>,
         since: (Option<u64>, Option<&'a str>),
         reverse: bool,

@@ -10,8 +10,8 @@ use mesh::room::RoomKey;
 use super::{Item, Node};
 use crate::{
     shard::{
-        gateway::Speaker,
-        listeners::{Sound, Sounds},
+        gateway::Requester,
+        listeners::{ListenerItem, ListenerRx},
     },
     util::envelope,
 };
@@ -21,12 +21,12 @@ use crate::{
 pub struct Listener {
     node: Node,
     room: RoomKey,
-    sounds: Sounds,
+    rx: ListenerRx,
 }
 
 /// An item that a [`Listener`] receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum RoomEvent {
     /// A published event. Its offset is 0 if it is not stored in history.
     Event(Item),
     /// The listener was too slow, and this many events were dropped at this point.
@@ -41,21 +41,23 @@ pub enum Heard {
 }
 
 impl Listener {
-    pub(super) fn new(node: Node, room: RoomKey, sounds: Sounds) -> Listener {
-        Listener { node, room, sounds }
+    pub(super) fn new(node: Node, room: RoomKey, rx: ListenerRx) -> Listener {
+        Listener { node, room, rx }
     }
 
     /// Waits for the next item. Returns `None` when the node shuts down. Cancel safe.
-    pub async fn next(&mut self) -> Option<Heard> {
+    pub async fn next(&mut self) -> Option<RoomEvent> {
         loop {
-            let heard = match self.sounds.next().await? {
+            let event = match self.rx.next().await? {
                 // Frames that hold no event are skipped.
-                Sound::Frame(frame) => Item::of(&frame).map(Heard::Event),
-                Sound::Missed(missed) => Some(Heard::Missed(missed)),
-                Sound::Gap(stamp) => Some(Heard::Gap { epoch: envelope::epoch(stamp.lineage), offset: stamp.n }),
+                ListenerItem::Frame(frame) => Item::of(&frame).map(RoomEvent::Event),
+                ListenerItem::Missed(missed) => Some(RoomEvent::Missed(missed)),
+                ListenerItem::Gap(stamp) => {
+                    Some(RoomEvent::Gap { epoch: envelope::epoch(stamp.lineage), offset: stamp.n })
+                }
             };
-            if heard.is_some() {
-                return heard;
+            if event.is_some() {
+                return event;
             }
         }
     }
@@ -64,7 +66,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         let room = self.room.clone();
-        self.node.speak(self.room.slot(), Speaker::Program, move |socket| {
+        self.node.run_on_slot(self.room.slot(), Requester::Program, move |socket| {
             socket.gateway.remove_closed_listeners(&room, socket.now);
         });
     }

@@ -6,11 +6,11 @@
 
 use std::{fmt, sync::Arc};
 
-use super::{Ack, Args, Code, Refused, Socket, Speech};
+use super::{Ack, Args, Code, Emitter, Refused, Socket};
 use crate::{
     shard::{
         context::Context,
-        gateway::Speaker,
+        gateway::Requester,
         message::{HandlerMessage, Message},
     },
     state::anti_entropy,
@@ -36,20 +36,20 @@ impl Node {
     ///
     /// # Errors
     /// See [`CallError`]. The task will not be called.
-    pub fn call(&self, socket: &str, errand: impl FnOnce(&mut Socket<'_>) + Send + 'static) -> Result<(), CallError> {
-        let place = self.place_of(socket).filter(|place| place.node == self.context.node.0);
+    pub fn call(&self, socket: &str, task: impl FnOnce(&mut Socket<'_>) + Send + 'static) -> Result<(), CallError> {
+        let place = self.locate_socket(socket).filter(|place| place.node == self.context.node.0);
         let shard = place.and_then(|place| self.context.shards.get(usize::from(place.shard)));
         let shard = shard.ok_or(CallError::Elsewhere)?;
         if shard.is_full() {
             return Err(CallError::Overloaded);
         }
-        shard.send(Message::Handler(HandlerMessage::Errand { socket: socket.into(), errand: Box::new(errand) }));
+        shard.send(Message::Handler(HandlerMessage::SocketTask { socket: socket.into(), task: Box::new(task) }));
         Ok(())
     }
 
     /// Returns an emitter for a namespace, which reaches its rooms and sockets on all nodes. No socket is the sender.
-    pub fn of(&self, namespace: &str) -> Speech {
-        Speech::new(self.clone(), namespace)
+    pub fn of(&self, namespace: &str) -> Emitter {
+        Emitter::new(self.clone(), namespace)
     }
 
     /// Whether clients can connect to a namespace.
@@ -72,33 +72,38 @@ impl Node {
     ///
     /// # Errors
     /// The limit on tombstones is reached. Nothing was deleted.
-    pub(crate) async fn forget(&self, room: &RoomKey, until_ms: u64) -> Result<Vec<String>, Refused> {
+    pub(crate) async fn delete_history(&self, room: &RoomKey, until_ms: u64) -> Result<Vec<String>, Refused> {
         // Each deletion must produce a new epoch.
-        let until_ms = until_ms.max(self.context.forgotten.until(room) + 1);
-        let fact = (room.namespace().to_owned(), room.room().to_owned(), until_ms);
-        let told = anti_entropy::tell(&self.context, &*self.context.forgotten, fact).await;
-        told.ok_or_else(|| Refused::new(Code::LimitReached, "too many rooms have deleted history"))
+        let until_ms = until_ms.max(self.context.tombstones.deleted_before(room) + 1);
+        let tombstone = (room.namespace().to_owned(), room.room().to_owned(), until_ms);
+        let unconfirmed = anti_entropy::broadcast(&self.context, &*self.context.tombstones, tombstone).await;
+        unconfirmed.ok_or_else(|| Refused::new(Code::LimitReached, "too many rooms have deleted history"))
     }
 
     /// Whether a name is a socket id of this cluster, connected or not, including the form that Engine.IO 3 clients
     /// use.
     pub(crate) fn is_socket_id(&self, name: &str) -> bool {
-        self.place_of(name).is_some() || self.context.by_own_name(name).is_some()
+        self.locate_socket(name).is_some() || self.context.resolve_legacy_name(name).is_some()
     }
 
-    fn place_of(&self, socket: &str) -> Option<Place> {
+    fn locate_socket(&self, socket: &str) -> Option<Place> {
         self.context.sid_keys.find(|key| socket_id::place(socket, key))
     }
 
     /// Whether the mailbox of a slot's shard accepts more work.
-    pub(super) fn has_room(&self, slot: u16) -> bool {
+    pub(super) fn has_capacity(&self, slot: u16) -> bool {
         !self.context.shards[usize::from(self.context.shard_of_slot(slot))].is_full()
     }
 
     /// Runs a task on a slot's shard, for a caller without a socket.
-    pub(super) fn speak(&self, slot: u16, speaker: Speaker, errand: impl FnOnce(&mut Socket<'_>) + Send + 'static) {
+    pub(super) fn run_on_slot(
+        &self,
+        slot: u16,
+        requester: Requester,
+        task: impl FnOnce(&mut Socket<'_>) + Send + 'static,
+    ) {
         let shard = &self.context.shards[usize::from(self.context.shard_of_slot(slot))];
-        shard.send(Message::Handler(HandlerMessage::Speak { speaker, errand: Box::new(errand) }));
+        shard.send(Message::Handler(HandlerMessage::SocketlessTask { requester, task: Box::new(task) }));
     }
 
     /// Acknowledges an event from any thread, after its handler has returned.

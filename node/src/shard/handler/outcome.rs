@@ -14,90 +14,90 @@ use mesh::{
 };
 use protocol::socketio::{Args, Parser};
 
-use super::{Ack, Code, Reached, Refused, RoomList, Socket, Sockets, sockets};
+use super::{Ack, BulkResult, Code, Refused, RoomList, Socket, Sockets, sockets};
 use crate::{
     shard::{
-        commands::Carried,
+        commands::CommandResult,
         gateway::{Gateway, PendingRequests},
     },
     util::envelope,
 };
 
 /// A request whose outcome has not arrived yet. Dropping it ignores the outcome; the request still runs.
-pub struct Asked<'a, T> {
+pub struct Pending<'a, T> {
     pending: &'a mut PendingRequests,
-    question: u64,
+    token: u64,
     outcome: PhantomData<fn() -> T>,
 }
 
-impl<'a, T> Asked<'a, T> {
-    pub(crate) fn new(gateway: &'a mut Gateway, question: u64) -> Asked<'a, T> {
-        Asked { pending: gateway.pending_mut(), question, outcome: PhantomData }
+impl<'a, T> Pending<'a, T> {
+    pub(crate) fn new(gateway: &'a mut Gateway, token: u64) -> Pending<'a, T> {
+        Pending { pending: gateway.pending_mut(), token, outcome: PhantomData }
     }
 
     /// Sends the outcome as the reply to `ack`, in the format of the built-in events: `{ok: true, …}` or `{ok: false,
     /// code, …}`.
     pub fn answer(self, ack: impl Into<Option<Ack>>) {
         if let Some(ack) = ack.into() {
-            self.pending.set_then(self.question, Then::Ack(ack));
+            self.pending.set_then(self.token, Then::Ack(ack));
         }
     }
 
     fn call(self, call: Call) {
-        self.pending.set_then(self.question, Then::Call(call));
+        self.pending.set_then(self.token, Then::Call(call));
     }
 }
 
-impl Asked<'_, Published> {
+impl Pending<'_, Published> {
     /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
     pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<Published, Refused>) + 'static) {
         self.call(Box::new(|socket, outcome| then(socket, outcome.and_then(|outcome| Published::of(&outcome)))));
     }
 }
 
-impl Asked<'_, History> {
+impl Pending<'_, History> {
     /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
     pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<History, Refused>) + 'static) {
         self.call(Box::new(|socket, outcome| then(socket, outcome.and_then(History::of))));
     }
 }
 
-impl Asked<'_, Present> {
+impl Pending<'_, Present> {
     /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
     pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<Present, Refused>) + 'static) {
         self.call(Box::new(|socket, outcome| then(socket, outcome.and_then(Present::of))));
     }
 }
 
-impl Asked<'_, Sockets> {
+impl Pending<'_, Sockets> {
     /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
     pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<Sockets, Refused>) + 'static) {
         self.call(Box::new(|socket, outcome| {
-            then(socket, outcome.and_then(|outcome| Ok(Sockets::of(&outcome.carried()?))));
+            then(socket, outcome.and_then(|outcome| Ok(Sockets::of(&outcome.command_result()?))));
         }));
     }
 }
 
-impl Asked<'_, RoomList> {
+impl Pending<'_, RoomList> {
     pub(super) fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<RoomList, Refused>) + 'static) {
         self.call(Box::new(|socket, outcome| {
-            then(socket, outcome.and_then(|outcome| Ok(RoomList::of(&outcome.carried()?))));
+            then(socket, outcome.and_then(|outcome| Ok(RoomList::of(&outcome.command_result()?))));
         }));
     }
 }
 
-impl Asked<'_, Reached> {
+impl Pending<'_, BulkResult> {
     /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
-    pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<Reached, Refused>) + 'static) {
+    pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<BulkResult, Refused>) + 'static) {
         self.call(Box::new(|socket, outcome| {
-            then(socket, outcome.and_then(|outcome| Ok(Reached::of(&outcome.carried()?))));
+            then(socket, outcome.and_then(|outcome| Ok(BulkResult::of(&outcome.command_result()?))));
         }));
     }
 }
 
-impl<T> fmt::Debug for Asked<'_, T> {
+impl<T> fmt::Debug for Pending<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Asked").field("question", &self.question).finish_non_exhaustive()
+        f.debug_struct("Asked").field("question", &self.token).finish_non_exhaustive()
     }
 }
 
@@ -117,11 +117,9 @@ impl Published {
                 epoch: envelope::epoch(stamp.lineage),
                 offset: Some(stamp.n).filter(|offset| *offset > 0),
             }),
-            Outcome::Joined(_)
-            | Outcome::History(_)
-            | Outcome::Presence(_)
-            | Outcome::Listed(_)
-            | Outcome::Reached(_) => Err(another()),
+            Outcome::Joined(_) | Outcome::History(_) | Outcome::Presence(_) | Outcome::Listed(_) | Outcome::Bulk(_) => {
+                Err(unexpected_outcome())
+            }
         }
     }
 }
@@ -163,8 +161,8 @@ impl History {
         let history = match outcome {
             Outcome::History(history) => history,
             Outcome::Joined(joined) => joined.history,
-            Outcome::Published(_) | Outcome::Presence(_) | Outcome::Listed(_) | Outcome::Reached(_) => {
-                return Err(another());
+            Outcome::Published(_) | Outcome::Presence(_) | Outcome::Listed(_) | Outcome::Bulk(_) => {
+                return Err(unexpected_outcome());
             }
         };
         let items = history.frames.iter().filter_map(|frame| Item::of(frame)).collect();
@@ -202,13 +200,13 @@ impl Present {
             | Outcome::Joined(_)
             | Outcome::History(_)
             | Outcome::Listed(_)
-            | Outcome::Reached(_) => Err(another()),
+            | Outcome::Bulk(_) => Err(unexpected_outcome()),
         }
     }
 }
 
 /// The error for an outcome of the wrong kind, which is a bug and must not look like success.
-fn another() -> Refused {
+fn unexpected_outcome() -> Refused {
     Refused::new(Code::Internal, "internal error; the operation may or may not have taken effect")
 }
 
@@ -226,11 +224,11 @@ pub(crate) enum Then {
     /// The group request with this token, which this request is part of.
     Part(u64),
     /// The join command with this index, which this join is part of.
-    Order(usize),
+    Command(usize),
     /// The barrier with this id, which waits for the room's earlier messages.
-    Settled(u64),
+    Barrier(u64),
     /// A session recovery, which is rejoining the room.
-    Return,
+    Rejoin,
 }
 
 /// The result of a successful request.
@@ -240,21 +238,21 @@ pub(crate) enum Outcome {
     History(slot::History),
     Presence(Roster),
     /// A listing of sockets or rooms.
-    Listed(Carried),
+    Listed(CommandResult),
     /// The result of a bulk count, join, leave or disconnect.
-    Reached(Carried),
+    Bulk(CommandResult),
 }
 
 /// The result of a successful join.
 pub(crate) struct Joined {
     pub(crate) room: RoomKey,
     pub(crate) history: slot::History,
-    pub(crate) shows: Shows,
+    pub(crate) history_mode: HistoryMode,
 }
 
 /// How a join returns the room's history.
 #[derive(Clone, Copy)]
-pub(crate) enum Shows {
+pub(crate) enum HistoryMode {
     /// No history was requested.
     Nothing,
     /// The history is included in the reply.
@@ -264,36 +262,38 @@ pub(crate) enum Shows {
 }
 
 impl Outcome {
-    fn carried(self) -> Result<Carried, Refused> {
+    fn command_result(self) -> Result<CommandResult, Refused> {
         match self {
-            Outcome::Listed(carried) | Outcome::Reached(carried) => Ok(carried),
-            Outcome::Published(_) | Outcome::Joined(_) | Outcome::History(_) | Outcome::Presence(_) => Err(another()),
+            Outcome::Listed(result) | Outcome::Bulk(result) => Ok(result),
+            Outcome::Published(_) | Outcome::Joined(_) | Outcome::History(_) | Outcome::Presence(_) => {
+                Err(unexpected_outcome())
+            }
         }
     }
 
     /// Formats the outcome as the ack of a built-in event, for a client with this parser.
-    pub(crate) fn answer(&self, parser: Parser) -> Args {
+    pub(crate) fn to_ack(&self, parser: Parser) -> Args {
         match self {
-            Outcome::Published(stamp) if stamp.n == 0 => envelope::answer(r#"{"ok":true}"#, Vec::new()),
+            Outcome::Published(stamp) if stamp.n == 0 => envelope::ack_args(r#"{"ok":true}"#, Vec::new()),
             Outcome::Published(Stamp { lineage, n }) => {
                 let epoch = envelope::epoch(*lineage);
                 let object = [r#"{"ok":true,"epoch":""#, &epoch, r#"","offset":"#, &n.to_string(), "}"].concat();
-                envelope::answer(&object, Vec::new())
+                envelope::ack_args(&object, Vec::new())
             }
-            Outcome::Joined(joined) => joined.answer(parser),
+            Outcome::Joined(joined) => joined.to_ack(parser),
             Outcome::History(history) => page(history, parser),
             Outcome::Presence(Roster { members, partial }) => {
-                let members = listed(members);
-                envelope::answer(&format!(r#"{{"ok":true,"members":{members},"partial":{partial}}}"#), Vec::new())
+                let members = json_array(members);
+                envelope::ack_args(&format!(r#"{{"ok":true,"members":{members},"partial":{partial}}}"#), Vec::new())
             }
-            Outcome::Listed(carried) => envelope::answer(&sockets::listed(carried), Vec::new()),
-            Outcome::Reached(carried) => envelope::answer(&sockets::reached(carried), Vec::new()),
+            Outcome::Listed(result) => envelope::ack_args(&sockets::listing_json(result), Vec::new()),
+            Outcome::Bulk(result) => envelope::ack_args(&sockets::bulk_result_json(result), Vec::new()),
         }
     }
 }
 
 impl Joined {
-    fn answer(&self, parser: Parser) -> Args {
+    fn to_ack(&self, parser: Parser) -> Args {
         let history = &self.history;
         // Serializing a string cannot fail.
         let name = serde_json::to_string(self.room.room()).unwrap_or_default();
@@ -307,22 +307,22 @@ impl Joined {
         if !history.complete {
             body.push_str(r#","complete":false"#);
         }
-        match self.shows {
-            Shows::Nothing => {}
-            Shows::Replay(replayed) => {
+        match self.history_mode {
+            HistoryMode::Nothing => {}
+            HistoryMode::Replay(replayed) => {
                 let _ = write!(body, r#","replayed":{replayed}"#);
             }
-            Shows::History => {
+            HistoryMode::History => {
                 let items = envelope::items(frames(&history.frames), parser);
                 let _ = write!(body, r#","history":{}"#, items.json);
                 attachments = items.attachments;
             }
         }
         if let Some(members) = &history.members {
-            let _ = write!(body, r#","members":{}"#, listed(members));
+            let _ = write!(body, r#","members":{}"#, json_array(members));
         }
         body.push('}');
-        envelope::answer(&body, attachments)
+        envelope::ack_args(&body, attachments)
     }
 }
 
@@ -333,11 +333,11 @@ fn page(history: &slot::History, parser: Parser) -> Args {
     let json = items.json;
     let body =
         format!(r#"{{"ok":true,"epoch":"{epoch}","offset":{offset},"items":{json},"complete":{complete}{gap}}}"#);
-    envelope::answer(&body, items.attachments)
+    envelope::ack_args(&body, items.attachments)
 }
 
 /// Joins members, each already JSON text, into a JSON array.
-fn listed(members: &[ByteString]) -> String {
+fn json_array(members: &[ByteString]) -> String {
     let length = members.iter().map(|member| member.len() + 1).sum::<usize>() + 2;
     let mut out = String::with_capacity(length);
     out.push('[');

@@ -22,12 +22,12 @@ pub struct Reply<T>(oneshot::Receiver<Result<T, Refused>>);
 
 /// The sending end of a `Reply`.
 #[derive(Debug)]
-pub(super) struct Tell<T>(oneshot::Sender<Result<T, Refused>>);
+pub(super) struct ReplySender<T>(oneshot::Sender<Result<T, Refused>>);
 
 impl<T> Reply<T> {
-    pub(super) fn new() -> (Tell<T>, Reply<T>) {
-        let (tell, reply) = oneshot::channel();
-        (Tell(tell), Reply(reply))
+    pub(super) fn new() -> (ReplySender<T>, Reply<T>) {
+        let (sender, reply) = oneshot::channel();
+        (ReplySender(sender), Reply(reply))
     }
 
     /// Blocks this thread until the outcome arrives. Never call it in a handler or an asynchronous task: it would block
@@ -44,13 +44,13 @@ impl<T> Future for Reply<T> {
     type Output = Result<T, Refused>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map(|told| told.unwrap_or_else(|_| Err(ended())))
+        Pin::new(&mut self.0).poll(cx).map(|received| received.unwrap_or_else(|_| Err(ended())))
     }
 }
 
-impl<T> Tell<T> {
+impl<T> ReplySender<T> {
     /// Sends the outcome, ignoring a `Reply` that was dropped.
-    pub(super) fn tell(self, outcome: Result<T, Refused>) {
+    pub(super) fn send(self, outcome: Result<T, Refused>) {
         let _ = self.0.send(outcome);
     }
 }

@@ -16,43 +16,43 @@ use protocol::socketio::{Args, Packet, RESERVED_EVENTS};
 use serde_json::value::RawValue;
 
 use super::{
-    Ack, Asked, Audience, Broadcast, History, Identity, Join, Node, Page, Present, Published, Refused, SayError,
+    Ack, Audience, Broadcast, EmitError, History, Identity, Join, Node, Page, Pending, Present, Published, Refused,
 };
 use crate::{
     shard::{
-        commands::Leaving,
-        gateway::{AskError, Asker, Entry, Gateway, Waiter},
+        commands::DisconnectScope,
+        gateway::{AskError, Gateway, JoinParams, SocketRef, Waiter},
     },
-    state::auth::{Gate, identity::Grant},
+    state::auth::{Authenticator, identity::Grant},
     util::{clock, envelope, names::Names},
 };
 
 /// A client's socket during a handler call. Use it to emit, acknowledge, join rooms and broadcast.
 pub struct Socket<'a> {
     pub(super) gateway: &'a mut Gateway,
-    pub(super) who: Asker,
+    pub(super) socket_ref: SocketRef,
     pub(super) now: Instant,
     /// Whether the socket is disconnecting: it still has its rooms, but receives nothing.
-    going: bool,
+    disconnecting: bool,
 }
 
 impl<'a> Socket<'a> {
-    pub(crate) fn new(gateway: &'a mut Gateway, who: Asker, now: Instant) -> Socket<'a> {
-        Socket { gateway, who, now, going: false }
+    pub(crate) fn new(gateway: &'a mut Gateway, socket_ref: SocketRef, now: Instant) -> Socket<'a> {
+        Socket { gateway, socket_ref, now, disconnecting: false }
     }
 
-    pub(crate) fn going(gateway: &'a mut Gateway, who: Asker, now: Instant) -> Socket<'a> {
-        Socket { gateway, who, now, going: true }
+    pub(crate) fn disconnecting(gateway: &'a mut Gateway, socket_ref: SocketRef, now: Instant) -> Socket<'a> {
+        Socket { gateway, socket_ref, now, disconnecting: true }
     }
 
     /// The socket id, as the client sees it.
     pub fn id(&self) -> &str {
-        &self.who.socket
+        &self.socket_ref.socket
     }
 
     /// The socket's namespace, `/` or `/name`.
     pub fn namespace(&self) -> &str {
-        &self.who.namespace
+        &self.socket_ref.namespace
     }
 
     /// The user that the client authenticated as.
@@ -73,7 +73,7 @@ impl<'a> Socket<'a> {
     /// Stores application data for the lifetime of the socket. Recovery does not restore it: a recovered socket has the
     /// data that [`Handler::admit`](super::Handler::admit) returned on reconnect.
     pub fn set_data(&mut self, data: Option<Box<RawValue>>) {
-        self.gateway.clients_mut().set_data(&self.who, data);
+        self.gateway.clients_mut().set_data(&self.socket_ref, data);
     }
 
     /// Changes the client's identity, and moves the socket from the old user's room to the new user's. Messages already
@@ -83,7 +83,7 @@ impl<'a> Socket<'a> {
         let before = self.identity().filter(|before| before.name() == identity.name());
         let grant = identity.grant.clone().or_else(|| before?.grant.clone());
         let until = identity.until.or_else(|| before?.until);
-        self.gateway.set_identity(&self.who, Identity { grant, until, ..identity }, self.now);
+        self.gateway.set_identity(&self.socket_ref, Identity { grant, until, ..identity }, self.now);
     }
 
     /// When the client's token or session expires and its connection is closed, in Unix seconds. `None` if neither
@@ -94,7 +94,7 @@ impl<'a> Socket<'a> {
 
     /// Replaces the client's token with a newer one of the same user. The socket's rooms do not change.
     pub(crate) fn refresh(&mut self, token: &str) -> Result<(), Refused> {
-        let identity = self.gate().verify(token, clock::wall_ms())?;
+        let identity = self.authenticator().verify(token, clock::wall_ms())?;
         if identity.name() != self.user() {
             return Err(Refused::forbidden("token: belongs to another user; reconnect to change the user"));
         }
@@ -103,13 +103,13 @@ impl<'a> Socket<'a> {
     }
 
     /// The authenticator that checks clients' tokens.
-    pub(crate) fn gate(&self) -> &Gate {
-        &self.gateway.env().context.gate
+    pub(crate) fn authenticator(&self) -> &Authenticator {
+        &self.gateway.env().context.authenticator
     }
 
     /// Whether token authentication is configured.
     pub(crate) fn takes_tokens(&self) -> bool {
-        self.gate().takes_tokens()
+        self.authenticator().accepts_tokens()
     }
 
     /// The claims of the client's token.
@@ -124,32 +124,32 @@ impl<'a> Socket<'a> {
 
     /// Whether the client recovered its session: its rooms were restored, and it was sent the events it missed.
     pub fn was_recovered(&self) -> bool {
-        self.gateway.clients().was_recovered(&self.who)
+        self.gateway.clients().was_recovered(&self.socket_ref)
     }
 
     /// Whether the socket is still connected. It may not be when an outcome arrives, and is not in
     /// [`Handler::on_disconnect`](super::Handler::on_disconnect).
     pub fn is_connected(&self) -> bool {
-        !self.going && self.gateway.clients().socket(&self.who).is_some()
+        !self.disconnecting && self.gateway.clients().socket(&self.socket_ref).is_some()
     }
 
     /// The rooms that the socket is in, excluding the room of its own id.
     pub fn rooms(&self) -> Vec<&str> {
-        self.gateway.members().room_names(&self.who)
+        self.gateway.members().room_names(&self.socket_ref)
     }
 
     /// Whether the socket is in a room.
     pub fn is_in(&self, room: &str) -> bool {
-        self.gateway.members().is_in(&self.who, room)
+        self.gateway.members().is_in(&self.socket_ref, room)
     }
 
     /// Sends an event to the client. `args` are the arguments after the event name.
     ///
     /// # Errors
     /// The event is invalid or the socket has disconnected; see [`EmitError`]. Nothing was sent.
-    pub fn emit(&mut self, event: &str, args: &Args) -> Result<(), SayError> {
+    pub fn emit(&mut self, event: &str, args: &Args) -> Result<(), EmitError> {
         let packet = self.packet(event, None, args)?;
-        self.gateway.unicast().send(&self.who, &packet);
+        self.gateway.unicast().send(&self.socket_ref, &packet);
         Ok(())
     }
 
@@ -157,9 +157,9 @@ impl<'a> Socket<'a> {
     ///
     /// # Errors
     /// As [`Socket::emit`].
-    pub fn emit_volatile(&mut self, event: &str, args: &Args) -> Result<bool, SayError> {
+    pub fn emit_volatile(&mut self, event: &str, args: &Args) -> Result<bool, EmitError> {
         let packet = self.packet(event, None, args)?;
-        Ok(self.gateway.unicast().send_volatile(&self.who, &packet))
+        Ok(self.gateway.unicast().send_volatile(&self.socket_ref, &packet))
     }
 
     /// Sends an event that expects an ack. `then` is called once, with the client's reply or the reason why there is
@@ -173,11 +173,11 @@ impl<'a> Socket<'a> {
         args: &Args,
         timeout: Duration,
         then: impl FnOnce(&mut Socket<'_>, Result<Args, AskError>) + 'static,
-    ) -> Result<(), SayError> {
+    ) -> Result<(), EmitError> {
         let id = self.gateway.acks_mut().next_id();
         let packet = self.packet(event, Some(id), args)?;
-        self.gateway.acks_mut().expect(&self.who, id, self.now + timeout, Waiter::Call(Box::new(then)))?;
-        self.gateway.unicast().send(&self.who, &packet);
+        self.gateway.acks_mut().expect_ack(&self.socket_ref, id, self.now + timeout, Waiter::Call(Box::new(then)))?;
+        self.gateway.unicast().send(&self.socket_ref, &packet);
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl<'a> Socket<'a> {
     ///
     /// # Errors
     /// The arguments are invalid; see [`EmitError`]. Nothing was sent, and the event stays unacknowledged.
-    pub fn ack(&mut self, ack: Ack, args: &Args) -> Result<(), SayError> {
+    pub fn ack(&mut self, ack: Ack, args: &Args) -> Result<(), EmitError> {
         check(args)?;
         self.gateway.unicast().ack(ack, args.clone());
         Ok(())
@@ -201,57 +201,57 @@ impl<'a> Socket<'a> {
     ///
     /// # Errors
     /// See [`EmitError`]. Nothing was changed.
-    pub fn join<'j>(&mut self, join: impl Into<Join<'j>>) -> Result<Asked<'_, History>, SayError> {
-        let Join { room, want, replay, manner } = join.into();
-        self.names().room(room).map_err(|_| SayError::Name)?;
+    pub fn join<'j>(&mut self, join: impl Into<Join<'j>>) -> Result<Pending<'_, History>, EmitError> {
+        let Join { room, want, replay, options } = join.into();
+        self.names().room(room).map_err(|_| EmitError::Name)?;
         if !self.is_connected() {
-            return Err(SayError::Gone);
+            return Err(EmitError::Gone);
         }
         if self.is_socket_id(room) {
-            return Err(SayError::RoomOfASocket);
+            return Err(EmitError::RoomOfASocket);
         }
-        let room = RoomKey::new(&self.who.namespace, room);
-        let question = self.gateway.join(&self.who, &room, Entry { want, replay, manner }, self.now);
-        Ok(Asked::new(self.gateway, question))
+        let room = RoomKey::new(&self.socket_ref.namespace, room);
+        let token = self.gateway.join(&self.socket_ref, &room, JoinParams { want, replay, options }, self.now);
+        Ok(Pending::new(self.gateway, token))
     }
 
     /// Removes the socket from a room. A pending join of that room still gets its outcome, but has no effect.
     pub fn leave(&mut self, room: &str) {
-        self.gateway.leave(&self.who, room, self.now);
+        self.gateway.leave(&self.socket_ref, room, self.now);
     }
 
     /// As `emit`, for an event whose name may be a number.
-    pub(crate) fn emit_named(&mut self, event: &envelope::Name, args: &Args) -> Result<(), SayError> {
+    pub(crate) fn emit_named(&mut self, event: &envelope::Name, args: &Args) -> Result<(), EmitError> {
         let mut packet = self.packet(event, None, args)?;
         if let (Packet::Event { args: named, .. }, true) = (&mut packet, event.is_numeric()) {
             *named = envelope::named(envelope::EventName::new(event, true), args);
         }
-        self.gateway.unicast().send(&self.who, &packet);
+        self.gateway.unicast().send(&self.socket_ref, &packet);
         Ok(())
     }
 
     /// Delivers the messages that are pending in the socket's rooms, so that the next `emit` or `ack` cannot overtake
     /// them.
     pub(crate) fn flush_rooms(&mut self) {
-        self.gateway.fanout().deliver_socket(&self.who, Leaving::Namespace);
+        self.gateway.fanout().deliver_socket(&self.socket_ref, DisconnectScope::Namespace);
     }
 
     /// Queues the client's events until `later` has completed.
-    pub(crate) fn hold_events(&mut self, later: super::Later<super::Handled>) {
-        self.gateway.await_handled(self.who.clone(), String::new(), later);
+    pub(crate) fn hold_events(&mut self, later: super::Deferred<super::Handled>) {
+        self.gateway.await_handled(self.socket_ref.clone(), String::new(), later);
     }
 
     /// Completes when the socket's recovery record, if it has one, lists its current rooms.
-    pub(crate) fn settled(&mut self) -> Asked<'_, Published> {
-        let question = self.gateway.records().when_written(&self.who);
-        Asked::new(self.gateway, question)
+    pub(crate) fn await_record(&mut self) -> Pending<'_, Published> {
+        let token = self.gateway.records().when_written(&self.socket_ref);
+        Pending::new(self.gateway, token)
     }
 
     /// Reads the history of a room in the socket's namespace. The socket need not be a member.
     ///
     /// # Errors
     /// See [`EmitError`]. No request was made.
-    pub fn history(&mut self, room: &str, page: Page<'_>) -> Result<Asked<'_, History>, SayError> {
+    pub fn history(&mut self, room: &str, page: Page<'_>) -> Result<Pending<'_, History>, EmitError> {
         self.to(room).history(page)
     }
 
@@ -259,7 +259,7 @@ impl<'a> Socket<'a> {
     ///
     /// # Errors
     /// See [`EmitError`]. No request was made.
-    pub fn presence(&mut self, room: &str) -> Result<Asked<'_, Present>, SayError> {
+    pub fn presence(&mut self, room: &str) -> Result<Pending<'_, Present>, EmitError> {
         self.to(room).presence()
     }
 
@@ -270,7 +270,7 @@ impl<'a> Socket<'a> {
 
     /// Selects all other sockets in this socket's namespace.
     pub fn broadcast(&mut self) -> Broadcast<'_, 'a> {
-        let (audience, own) = (Audience::new(self.who.namespace.clone()), self.who.socket.clone());
+        let (audience, own) = (Audience::new(self.socket_ref.namespace.clone()), self.socket_ref.socket.clone());
         Broadcast::new(self, audience, Some(own))
     }
 
@@ -285,18 +285,19 @@ impl<'a> Socket<'a> {
     /// Messages that other nodes have acknowledged may not have arrived by then; [`Broadcast::disconnect_sockets`]
     /// waits for them.
     pub fn disconnect(&mut self) {
-        self.gateway.disconnect_after_call(self.who.clone(), Leaving::Namespace);
+        self.gateway.disconnect_after_call(self.socket_ref.clone(), DisconnectScope::Namespace);
     }
 
     /// Closes the whole connection when the handler returns. The client library reconnects by itself.
     pub fn close(&mut self) {
-        self.gateway.disconnect_after_call(self.who.clone(), Leaving::Connection);
+        self.gateway.disconnect_after_call(self.socket_ref.clone(), DisconnectScope::Connection);
     }
 
     /// Whether a name is a socket id of this cluster, connected or not, including the form that Engine.IO 3 clients
     /// use.
     pub fn is_socket_id(&self, name: &str) -> bool {
-        self.gateway.env().locate_socket(name).is_some() || self.gateway.env().context.by_own_name(name).is_some()
+        self.gateway.env().locate_socket(name).is_some()
+            || self.gateway.env().context.resolve_legacy_name(name).is_some()
     }
 
     /// Fails with `overloaded` if the current event has waited too long behind the client's earlier input.
@@ -306,7 +307,7 @@ impl<'a> Socket<'a> {
 
     /// Normalizes a room name: an Engine.IO 3 client's name for its socket becomes the socket id.
     pub(super) fn room_named(&self, room: &str) -> ByteString {
-        self.gateway.env().context.by_own_name(room).unwrap_or_else(|| owned(room))
+        self.gateway.env().context.resolve_legacy_name(room).unwrap_or_else(|| owned(room))
     }
 
     /// The rules for room and event names.
@@ -314,39 +315,39 @@ impl<'a> Socket<'a> {
         &self.gateway.env().context.names
     }
 
-    pub(crate) fn who(&self) -> &Asker {
-        &self.who
+    pub(crate) fn socket_ref(&self) -> &SocketRef {
+        &self.socket_ref
     }
 
     pub(crate) fn identity(&self) -> Option<&Identity> {
-        self.gateway.clients().identity(&self.who)
+        self.gateway.clients().identity(&self.socket_ref)
     }
 
-    fn packet(&self, event: &str, id: Option<u64>, args: &Args) -> Result<Packet, SayError> {
+    fn packet(&self, event: &str, id: Option<u64>, args: &Args) -> Result<Packet, EmitError> {
         check_event(event, self.names())?;
         check(args)?;
         if !self.is_connected() {
-            return Err(SayError::Gone);
+            return Err(EmitError::Gone);
         }
-        Ok(Packet::Event { nsp: self.who.namespace.clone(), id, args: envelope::named(event, args) })
+        Ok(Packet::Event { nsp: self.socket_ref.namespace.clone(), id, args: envelope::named(event, args) })
     }
 }
 
 /// Checks that the stock client can parse these arguments.
-pub(super) fn check(args: &Args) -> Result<(), SayError> {
+pub(super) fn check(args: &Args) -> Result<(), EmitError> {
     if args.attachments.len() > envelope::ATTACHMENTS_MAX {
-        return Err(SayError::TooManyAttachments);
+        return Err(EmitError::TooManyAttachments);
     }
     args.elements()?;
     Ok(())
 }
 
 /// Checks that a handler may use this event name.
-pub(super) fn check_event(event: &str, names: &Names) -> Result<(), SayError> {
+pub(super) fn check_event(event: &str, names: &Names) -> Result<(), EmitError> {
     if RESERVED_EVENTS.contains(&event) {
-        return Err(SayError::ReservedName);
+        return Err(EmitError::ReservedName);
     }
-    names.check("event", event).map_err(|_| SayError::Name)
+    names.check("event", event).map_err(|_| EmitError::Name)
 }
 
 /// Copies a name into a string that is cheap to clone.

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::shard::commands::Carried;
+use crate::shard::commands::CommandResult;
 
 /// Selects a page of a socket listing, which is sorted by id.
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +90,7 @@ pub struct RoomList {
 
 /// The result of a bulk count, join, leave or disconnect on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reached {
+pub struct BulkResult {
     /// The number of sockets that were selected.
     pub sockets: u64,
     /// The number of joins that failed, because the socket disconnected or has too many rooms, or the room was
@@ -101,64 +101,64 @@ pub struct Reached {
 }
 
 impl Sockets {
-    pub(super) fn of(carried: &Carried) -> Sockets {
+    pub(super) fn of(result: &CommandResult) -> Sockets {
         // Each body is a serialized `SocketInfo`. One from a later version that cannot be parsed is skipped.
-        let sockets = carried.done.sockets.iter().filter_map(|told| serde_json::from_str(&told.body).ok()).collect();
-        let Carried { done, unheard } = carried;
-        Sockets { sockets, count: done.count, next: next(carried).map(str::to_owned), unheard: unheard.clone() }
+        let sockets = result.done.sockets.iter().filter_map(|entry| serde_json::from_str(&entry.body).ok()).collect();
+        let CommandResult { done, unreachable_nodes: unheard } = result;
+        Sockets { sockets, count: done.count, next: next(result).map(str::to_owned), unheard: unheard.clone() }
     }
 }
 
 impl RoomList {
-    pub(super) fn of(carried: &Carried) -> RoomList {
-        let room = |told: &Told| Some((told.id.to_string(), told.body.parse().ok()?));
-        let rooms = carried.done.sockets.iter().filter_map(room).collect();
-        RoomList { rooms, next: next(carried).map(str::to_owned), unheard: carried.unheard.clone() }
+    pub(super) fn of(result: &CommandResult) -> RoomList {
+        let room = |entry: &Told| Some((entry.id.to_string(), entry.body.parse().ok()?));
+        let rooms = result.done.sockets.iter().filter_map(room).collect();
+        RoomList { rooms, next: next(result).map(str::to_owned), unheard: result.unreachable_nodes.clone() }
     }
 }
 
-impl Reached {
-    pub(super) fn of(carried: &Carried) -> Reached {
-        let Carried { done, unheard } = carried;
-        Reached { sockets: done.count, refused: done.refused, unheard: unheard.clone() }
+impl BulkResult {
+    pub(super) fn of(result: &CommandResult) -> BulkResult {
+        let CommandResult { done, unreachable_nodes: unheard } = result;
+        BulkResult { sockets: done.count, refused: done.refused, unheard: unheard.clone() }
     }
 }
 
 /// The id after which the next page begins, if there is one.
-fn next(carried: &Carried) -> Option<&str> {
-    carried.done.sockets.last().filter(|_| carried.done.more).map(|told| &*told.id)
+fn next(result: &CommandResult) -> Option<&str> {
+    result.done.sockets.last().filter(|_| result.done.more).map(|entry| &*entry.id)
 }
 
 /// Formats a listing as an ack: `{ok, sockets: […], count, next?, partial, silent?}`.
-pub(super) fn listed(carried: &Carried) -> String {
+pub(super) fn listing_json(result: &CommandResult) -> String {
     // Connection details, such as addresses, are not shown to other clients.
-    let sockets = Sockets::of(carried).sockets.into_iter().map(|socket| SocketInfo { connection: None, ..socket });
+    let sockets = Sockets::of(result).sockets.into_iter().map(|socket| SocketInfo { connection: None, ..socket });
     let sockets: Vec<SocketInfo> = sockets.collect();
     // Serializing names and validated JSON cannot fail.
     let sockets = serde_json::to_string(&sockets).unwrap_or_default();
-    let mut out = format!(r#"{{"ok":true,"sockets":{sockets},"count":{}"#, carried.done.count);
-    if let Some(next) = next(carried) {
+    let mut out = format!(r#"{{"ok":true,"sockets":{sockets},"count":{}"#, result.done.count);
+    if let Some(next) = next(result) {
         let _ = write!(out, r#","next":"{next}""#);
     }
-    put_partial(&mut out, carried);
+    put_partial(&mut out, result);
     out
 }
 
 /// Formats a bulk result as an ack: `{ok, sockets: n, refused?: n, partial, silent?}`.
-pub(super) fn reached(carried: &Carried) -> String {
-    let mut out = format!(r#"{{"ok":true,"sockets":{}"#, carried.done.count);
-    if carried.done.refused > 0 {
-        let _ = write!(out, r#","refused":{}"#, carried.done.refused);
+pub(super) fn bulk_result_json(result: &CommandResult) -> String {
+    let mut out = format!(r#"{{"ok":true,"sockets":{}"#, result.done.count);
+    if result.done.refused > 0 {
+        let _ = write!(out, r#","refused":{}"#, result.done.refused);
     }
-    put_partial(&mut out, carried);
+    put_partial(&mut out, result);
     out
 }
 
-fn put_partial(out: &mut String, carried: &Carried) {
-    let _ = write!(out, r#","partial":{}"#, !carried.unheard.is_empty());
-    if !carried.unheard.is_empty() {
+fn put_partial(out: &mut String, result: &CommandResult) {
+    let _ = write!(out, r#","partial":{}"#, !result.unreachable_nodes.is_empty());
+    if !result.unreachable_nodes.is_empty() {
         // Serializing names cannot fail.
-        let _ = write!(out, r#","silent":{}"#, serde_json::to_string(&carried.unheard).unwrap_or_default());
+        let _ = write!(out, r#","silent":{}"#, serde_json::to_string(&result.unreachable_nodes).unwrap_or_default());
     }
     out.push('}');
 }
@@ -173,11 +173,14 @@ mod tests {
     fn a_program_sees_where_sockets_are_connected_from_and_clients_do_not() {
         let connection = r#"{"id":"0-0-1","node":"gw-0","transport":"polling","address":"203.0.113.7","age_s":1}"#;
         let body = format!(r#"{{"id":"a","user":"ada","rooms":["red"],"connection":{connection}}}"#);
-        let told = Told { id: "a".into(), body: body.into() };
-        let carried = Carried { done: Done { count: 1, sockets: vec![told], ..Done::default() }, unheard: Vec::new() };
-        let seen = Sockets::of(&carried).sockets.remove(0).connection.unwrap();
+        let entry = Told { id: "a".into(), body: body.into() };
+        let result = CommandResult {
+            done: Done { count: 1, sockets: vec![entry], ..Done::default() },
+            unreachable_nodes: Vec::new(),
+        };
+        let seen = Sockets::of(&result).sockets.remove(0).connection.unwrap();
         assert_eq!((seen.address, &*seen.node), ([203, 0, 113, 7].into(), "gw-0"));
         let answer = r#"{"ok":true,"sockets":[{"id":"a","user":"ada","rooms":["red"]}],"count":1,"partial":false}"#;
-        assert_eq!(listed(&carried), answer);
+        assert_eq!(listing_json(&result), answer);
     }
 }

@@ -61,7 +61,7 @@ pub(super) struct Lag {
     /// The number of leading bytes that complete a partly written frame.
     open: usize,
     /// The size of the backlog at the last check.
-    seen: usize,
+    last_size: usize,
     strikes: u8,
 }
 
@@ -83,7 +83,7 @@ impl Lag {
 
     /// Whether the backlog exceeds its hard limits. Segments count too, because tiny messages from alternating rooms
     /// cost more in segments than in bytes.
-    pub(super) fn is_over(&self, queue_bytes: usize) -> bool {
+    pub(super) fn exceeds_limit(&self, queue_bytes: usize) -> bool {
         self.room_bytes + self.segments.len() * size_of::<Segment>()
             > behind_max(queue_bytes) + burst_allowance(self.largest_in_rooms)
             || self.own_bytes > OWN_BYTES_MAX.max(queue_bytes) + OWN_LARGE_FRAMES * self.largest_own
@@ -91,9 +91,9 @@ impl Lag {
 
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
     pub(super) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
-        let gained = self.bytes() < self.seen;
-        self.seen = self.bytes();
-        self.strikes = if gained || self.room_bytes <= queue_bytes { 0 } else { self.strikes.saturating_add(1) };
+        let shrank = self.bytes() < self.last_size;
+        self.last_size = self.bytes();
+        self.strikes = if shrank || self.room_bytes <= queue_bytes { 0 } else { self.strikes.saturating_add(1) };
         self.strikes > STRIKES_MAX
     }
 
@@ -217,14 +217,14 @@ mod tests {
     }
 
     #[test]
-    fn many_small_answers_wait_in_one_segment() {
+    fn many_small_replies_share_one_segment() {
         let mut lag = Lag::default();
         (0..1_000).for_each(|_| lag.push_own(&[0x8a, 0], 0));
         assert_eq!((lag.segments.len(), lag.bytes()), (1, 2_000));
     }
 
     #[test]
-    fn beyond_the_limit_a_connection_is_kept_while_it_gains_and_for_five_seconds_more() {
+    fn a_backlog_over_the_limit_is_allowed_while_it_shrinks_and_five_seconds_more() {
         let (mut lag, mut rooms) = (behind(10 * QUEUE), Rooms::default());
         for _ in 0..20 {
             lag.advance(1, &mut rooms);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn within_the_limit_nobody_has_to_gain_and_answers_do_not_count() {
+    fn a_backlog_within_the_limit_need_not_shrink_and_replies_do_not_count() {
         let mut lag = behind(QUEUE);
         lag.push_own(&[0; 10 * QUEUE], 0);
         assert!((0..20).all(|_| !lag.stays_behind(QUEUE)));
@@ -250,7 +250,7 @@ mod tests {
                 let mut lag = Lag::default();
                 let fits = |_: &usize| {
                     push(&mut lag);
-                    !lag.is_over(QUEUE)
+                    !lag.exceeds_limit(QUEUE)
                 };
                 (0..100).take_while(fits).count()
             };
@@ -264,10 +264,10 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_has_a_bound_in_which_its_bookkeeping_counts() {
-        assert!(!behind(BURST_BYTES).is_over(QUEUE) && behind(BURST_BYTES + QUEUE).is_over(QUEUE));
+    fn the_burst_limit_includes_segment_overhead() {
+        assert!(!behind(BURST_BYTES).exceeds_limit(QUEUE) && behind(BURST_BYTES + QUEUE).exceeds_limit(QUEUE));
         let mut lag = Lag::default();
         (0..BURST_BYTES / 16).for_each(|_| lag.push_shared(Bytes::from_static(b"x")));
-        assert!(lag.is_over(QUEUE));
+        assert!(lag.exceeds_limit(QUEUE));
     }
 }

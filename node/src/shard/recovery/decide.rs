@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use mesh::{room::RoomKey, wire::message::Frame};
 
-use super::{Kind, Positions, Record, place};
-use crate::{metrics::RecoveryResult, shard::room::Manner};
+use super::{Kind, Positions, Record, room_hash};
+use crate::{metrics::RecoveryResult, shard::room::JoinOptions};
 
 /// A record or claim read from a record room, with its offset and time.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct StoredRecord {
     pub(crate) n: u64,
     pub(crate) time_ms: u64,
     pub(crate) record: Record,
 }
 
-impl Seen {
+impl StoredRecord {
     /// Decodes a frame. Returns `None` if an incompatible version wrote it.
-    pub(crate) fn of(frame: &Frame) -> Option<Seen> {
-        Some(Seen { n: frame.n, time_ms: frame.time_ms, record: Record::decode(&frame.payload)? })
+    pub(crate) fn of(frame: &Frame) -> Option<StoredRecord> {
+        Some(StoredRecord { n: frame.n, time_ms: frame.time_ms, record: Record::decode(&frame.payload)? })
     }
 }
 
@@ -29,14 +29,15 @@ impl Seen {
 ///
 /// The newest claim wins. The room's order decides that, so all claimants agree. Records are ranked by the claim under
 /// which they were written, so late writes of an earlier holder are ignored.
-pub(crate) fn choose(seen: &[Seen], mine: u64, window: Duration) -> Result<Record, RecoveryResult> {
-    let (claims, records): (Vec<&Seen>, Vec<&Seen>) = seen.iter().partition(|seen| seen.record.kind == Kind::Claim);
+pub(crate) fn choose(stored: &[StoredRecord], mine: u64, window: Duration) -> Result<Record, RecoveryResult> {
+    let (claims, records): (Vec<&StoredRecord>, Vec<&StoredRecord>) =
+        stored.iter().partition(|stored| stored.record.kind == Kind::Claim);
     let Some(claim) = claims.iter().find(|claim| claim.n == mine) else { return Err(RecoveryResult::Unknown) };
     if claims.iter().any(|other| other.n > mine) {
         return Err(RecoveryResult::Taken);
     }
     let before = records.iter().filter(|record| record.n < mine);
-    let Some(newest) = before.max_by_key(|seen| (seen.record.claim, seen.n)) else {
+    let Some(newest) = before.max_by_key(|stored| (stored.record.claim, stored.n)) else {
         return Err(RecoveryResult::Unknown);
     };
     let away = Duration::from_millis(claim.time_ms.saturating_sub(newest.time_ms));
@@ -50,14 +51,14 @@ pub(crate) fn choose(seen: &[Seen], mine: u64, window: Duration) -> Result<Recor
 
 /// How to rejoin one room of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct RejoinPlan {
     pub(crate) room: RoomKey,
     pub(crate) lineage: u64,
     /// The offset at which the session joined the room.
     pub(crate) fence: u64,
     /// The client has missed the messages after this offset.
     pub(crate) after: u64,
-    pub(crate) manner: Manner,
+    pub(crate) options: JoinOptions,
 }
 
 /// Plans the rejoin of each room in a record, for a client with this `user` and recovery `token`. `own` is the user's
@@ -68,7 +69,7 @@ pub(crate) fn plan(
     user: Option<&str>,
     own: Option<&str>,
     token: Option<&str>,
-) -> Result<Vec<Plan>, RecoveryResult> {
+) -> Result<Vec<RejoinPlan>, RecoveryResult> {
     if record.user.as_deref() != user {
         return Err(RecoveryResult::OtherUser);
     }
@@ -77,15 +78,15 @@ pub(crate) fn plan(
     }
     // A client without a token has received no events.
     let positions = match token {
-        Some(token) => Positions::of_token(token).ok_or(RecoveryResult::BadToken)?,
+        Some(token) => Positions::from_token(token).ok_or(RecoveryResult::BadToken)?,
         None => Positions::default(),
     };
     let plan = record.rooms.iter().map(|recorded| {
         let fence = recorded.fence.ok_or(RecoveryResult::Unfenced)?;
         let room = RoomKey::new(namespace, &recorded.name);
         // A position from an earlier membership in the room may precede the fence, and is then ignored.
-        let after = positions.at(place(&room, fence.lineage)).map_or(fence.n, |n| n.max(fence.n));
-        Ok(Plan { room, lineage: fence.lineage, fence: fence.n, after, manner: recorded.manner })
+        let after = positions.at(room_hash(&room, fence.lineage)).map_or(fence.n, |n| n.max(fence.n));
+        Ok(RejoinPlan { room, lineage: fence.lineage, fence: fence.n, after, options: recorded.manner })
     });
     plan.collect()
 }

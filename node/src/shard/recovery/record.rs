@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::shard::room::Manner;
+use crate::shard::room::JoinOptions;
 
 /// The kind of a frame in a record room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub(crate) struct RecordedRoom {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fence: Option<Fence>,
     #[serde(flatten)]
-    pub(crate) manner: Manner,
+    pub(crate) manner: JoinOptions,
 }
 
 /// The stored state of a session, or a claim on it.

@@ -13,32 +13,32 @@ use mesh::wire::message::Frame;
 use super::{Fence, Kind, MISSED_BYTES_MAX, Positions, Record, RecordedRoom};
 use crate::{
     shard::{
-        handler::Greeting,
-        room::{Manner, RoomId, Rooms, Spoken},
+        handler::OnConnect,
+        room::{JoinOptions, QueuedMessage, RoomId, Rooms},
     },
     state::{auth::identity::Identity, refusal::Refused},
 };
 
 /// A room that the socket has joined or is joining.
 #[derive(Clone, Debug)]
-pub(crate) struct Entered {
+pub(crate) struct JoinedRoom {
     pub(crate) room: RoomId,
     pub(crate) fence: Option<Fence>,
-    pub(crate) manner: Manner,
+    pub(crate) options: JoinOptions,
 }
 
 /// The data of an admitted CONNECT, retained until the reply can be sent.
-pub(crate) struct Entrance {
+pub(crate) struct PendingConnect {
     pub(crate) identity: Identity,
     pub(crate) auth: Option<String>,
-    pub(crate) greeting: Option<Greeting>,
+    pub(crate) on_connect: Option<OnConnect>,
 }
 
 /// The state of a recovery in progress.
-pub(crate) struct Return {
-    pub(crate) entrance: Entrance,
+pub(crate) struct RecoveryAttempt {
+    pub(crate) connect: PendingConnect,
     /// The socket id to use if the recovery fails.
-    pub(crate) fresh: ByteString,
+    pub(crate) fallback_id: ByteString,
     pub(crate) token: Option<String>,
     /// The position of this attempt's claim in the record room.
     pub(crate) claim: Option<Fence>,
@@ -48,19 +48,19 @@ pub(crate) struct Return {
     pub(crate) left: usize,
     pub(crate) missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
     /// Messages that arrived in the session's rooms during the recovery.
-    pub(crate) held: Vec<(RoomId, Spoken)>,
+    pub(crate) held: Vec<(RoomId, QueuedMessage)>,
     pub(crate) held_bytes: usize,
     /// Rooms that the client may no longer join, each with the reason.
     pub(crate) removed: Vec<(String, Refused)>,
 }
 
-impl Return {
+impl RecoveryAttempt {
     /// Buffers a message that arrived during the recovery. Beyond `MISSED_BYTES_MAX` the recovery will fail, so the
     /// message is only counted.
-    pub(crate) fn hold(&mut self, room: RoomId, spoken: &Spoken) {
-        self.held_bytes += spoken.payload.len();
+    pub(crate) fn hold(&mut self, room: RoomId, message: &QueuedMessage) {
+        self.held_bytes += message.payload.len();
         if self.held_bytes <= MISSED_BYTES_MAX {
-            self.held.push((room, spoken.clone()));
+            self.held.push((room, message.clone()));
         }
     }
 }
@@ -68,9 +68,9 @@ impl Return {
 /// The phase of a recoverable session.
 pub(crate) enum Phase {
     /// The first record is being written; the CONNECT reply is sent afterwards.
-    Opening(Entrance),
+    Opening(PendingConnect),
     /// The session is being recovered.
-    Returning(Box<Return>),
+    Recovering(Box<RecoveryAttempt>),
     /// The client is connected.
     Live,
 }
@@ -84,7 +84,7 @@ pub(crate) struct Session {
     /// Whether the session was recovered at least once.
     pub(crate) recovered: bool,
     pub(crate) positions: Positions,
-    pub(crate) rooms: Vec<Entered>,
+    pub(crate) rooms: Vec<JoinedRoom>,
     /// Whether the session has, or once had, too many rooms to be recovered.
     pub(crate) crowded: bool,
     /// The newest version of the record.
@@ -117,7 +117,7 @@ impl Session {
     }
 
     /// Marks the record as changed, and returns the new version.
-    pub(crate) fn touch(&mut self) -> u64 {
+    pub(crate) fn mark_changed(&mut self) -> u64 {
         self.version += 1;
         self.version
     }
@@ -150,21 +150,21 @@ impl Session {
     }
 
     /// The entry for a room that the socket has joined or is joining.
-    pub(crate) fn entered(&mut self, room: RoomId) -> Option<&mut Entered> {
-        self.rooms.iter_mut().find(|entered| entered.room == room)
+    pub(crate) fn room_mut(&mut self, room: RoomId) -> Option<&mut JoinedRoom> {
+        self.rooms.iter_mut().find(|joined| joined.room == room)
     }
 
     /// Removes and returns the entry for a room.
-    pub(crate) fn forget(&mut self, room: RoomId) -> Option<Entered> {
-        let at = self.rooms.iter().position(|entered| entered.room == room)?;
+    pub(crate) fn remove_room(&mut self, room: RoomId) -> Option<JoinedRoom> {
+        let at = self.rooms.iter().position(|joined| joined.room == room)?;
         Some(self.rooms.swap_remove(at))
     }
 
     /// Builds the record of the session's current state.
     pub(crate) fn record(&self, kind: Kind, socket: &str, node: u16, user: Option<&str>, rooms: &Rooms) -> Record {
-        let recorded = self.rooms.iter().filter_map(|entered| {
-            let name = rooms.get(entered.room)?.key.room().to_owned();
-            Some(RecordedRoom { name, fence: entered.fence, manner: entered.manner })
+        let recorded = self.rooms.iter().filter_map(|joined| {
+            let name = rooms.get(joined.room)?.key.room().to_owned();
+            Some(RecordedRoom { name, fence: joined.fence, manner: joined.options })
         });
         Record {
             kind,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mesh::room::RoomKey;
 
 use super::*;
-use crate::{metrics::RecoveryResult, shard::room::Manner};
+use crate::{metrics::RecoveryResult, shard::room::JoinOptions};
 
 const WINDOW: Duration = Duration::from_secs(120);
 
@@ -16,7 +16,7 @@ fn fenced(name: &str, n: u64) -> RecordedRoom {
     RecordedRoom {
         name: name.to_owned(),
         fence: Some(Fence { lineage: 7, n }),
-        manner: Manner { asked: true, ..Manner::default() },
+        manner: JoinOptions { asked: true, ..JoinOptions::default() },
     }
 }
 
@@ -24,38 +24,38 @@ fn record(kind: Kind, claim: u64, rooms: Vec<RecordedRoom>) -> Record {
     Record { kind, claim, socket: "s".to_owned(), node: 1, user: Some("ada".to_owned()), rooms, crowded: false }
 }
 
-fn seen(n: u64, record: Record) -> Seen {
-    Seen { n, time_ms: n * 1_000, record }
+fn stored(n: u64, record: Record) -> StoredRecord {
+    StoredRecord { n, time_ms: n * 1_000, record }
 }
 
 fn token(positions: &[(&str, u64, u64)]) -> String {
     let mut all = Positions::default();
     for (room, lineage, n) in positions {
-        all.advance(place(&RoomKey::new("/", room), *lineage), *n);
+        all.advance(room_hash(&RoomKey::new("/", room), *lineage), *n);
     }
     all.to_token()
 }
 
 #[test]
-fn a_token_reads_back_and_equal_positions_are_equal_tokens() {
+fn a_token_round_trips_and_equal_positions_give_equal_tokens() {
     let there = token(&[("a", 1, 5), ("b", 1, 1 << 50)]);
     assert_eq!(there, token(&[("b", 1, 1 << 50), ("a", 1, 5)]), "the order of insertion does not matter");
-    let back = Positions::of_token(&there).unwrap();
-    assert_eq!(back.at(place(&RoomKey::new("/", "b"), 1)), Some(1 << 50));
-    assert_eq!(back.at(place(&RoomKey::new("/", "b"), 2)), None, "a position applies to one lineage only");
-    assert_eq!(Positions::of_token(&token(&[])), Some(Positions::default()));
+    let back = Positions::from_token(&there).unwrap();
+    assert_eq!(back.at(room_hash(&RoomKey::new("/", "b"), 1)), Some(1 << 50));
+    assert_eq!(back.at(room_hash(&RoomKey::new("/", "b"), 2)), None, "a position applies to one lineage only");
+    assert_eq!(Positions::from_token(&token(&[])), Some(Positions::default()));
     assert!(there.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)), "needs no escapes");
 }
 
 #[test]
-fn what_is_no_token_is_told_from_one() {
+fn malformed_tokens_are_rejected() {
     let good = token(&[("a", 1, 5)]);
     for bad in ["", "hello", "AQ", &good[1..], &good[..good.len() - 1], &"A".repeat(4_000)] {
-        assert_eq!(Positions::of_token(bad), None, "{bad}");
+        assert_eq!(Positions::from_token(bad), None, "{bad}");
     }
     let mut other = good.into_bytes();
     other[4] ^= 1;
-    assert_eq!(Positions::of_token(std::str::from_utf8(&other).unwrap()), None);
+    assert_eq!(Positions::from_token(std::str::from_utf8(&other).unwrap()), None);
 }
 
 #[test]
@@ -71,53 +71,56 @@ fn a_position_never_goes_back() {
 #[test]
 fn the_newest_claim_wins_and_the_newest_record_counts() {
     let all = [
-        seen(1, record(Kind::Live, 0, vec![])),
-        seen(2, record(Kind::Live, 0, vec![fenced("a", 1)])),
-        seen(3, Record::claim(2)),
+        stored(1, record(Kind::Live, 0, vec![])),
+        stored(2, record(Kind::Live, 0, vec![fenced("a", 1)])),
+        stored(3, Record::claim(2)),
     ];
     assert_eq!(choose(&all, 3, WINDOW), Ok(record(Kind::Live, 0, vec![fenced("a", 1)])));
-    let later = [&all[..], &[seen(4, Record::claim(3))]].concat();
+    let later = [&all[..], &[stored(4, Record::claim(3))]].concat();
     assert_eq!(choose(&later, 3, WINDOW), Err(RecoveryResult::Taken));
     assert!(choose(&later, 4, WINDOW).is_ok());
 }
 
 #[test]
-fn what_an_earlier_holder_still_wrote_does_not_count() {
+fn late_writes_of_an_earlier_holder_are_ignored() {
     let all = [
-        seen(1, record(Kind::Live, 0, vec![])),
-        seen(2, Record::claim(2)),
-        seen(3, record(Kind::Live, 2, vec![fenced("a", 1)])),
+        stored(1, record(Kind::Live, 0, vec![])),
+        stored(2, Record::claim(2)),
+        stored(3, record(Kind::Live, 2, vec![fenced("a", 1)])),
         // Written by the socket that the claim disconnected.
-        seen(4, record(Kind::Away, 0, vec![])),
-        seen(5, Record::claim(3)),
+        stored(4, record(Kind::Away, 0, vec![])),
+        stored(5, Record::claim(3)),
     ];
     assert_eq!(choose(&all, 5, WINDOW), Ok(record(Kind::Live, 2, vec![fenced("a", 1)])));
 }
 
 #[test]
 fn a_claim_without_a_record_leaves_the_session_as_it_was() {
-    let all = [seen(1, record(Kind::Live, 0, vec![])), seen(2, Record::claim(2)), seen(3, Record::claim(3))];
+    let all = [stored(1, record(Kind::Live, 0, vec![])), stored(2, Record::claim(2)), stored(3, Record::claim(3))];
     assert!(choose(&all, 3, WINDOW).is_ok(), "the first claimant failed before its client got a reply");
     assert_eq!(choose(&all[1..], 3, WINDOW), Err(RecoveryResult::Unknown));
 }
 
 #[test]
-fn a_session_that_was_ended_or_is_too_old_is_over() {
-    let ended = [seen(1, record(Kind::Ended, 0, vec![])), seen(2, Record::claim(2))];
+fn an_ended_or_expired_session_is_not_recovered() {
+    let ended = [stored(1, record(Kind::Ended, 0, vec![])), stored(2, Record::claim(2))];
     assert_eq!(choose(&ended, 2, WINDOW), Err(RecoveryResult::Ended));
-    let away = |n| [seen(1, record(Kind::Away, 0, vec![])), seen(n, Record::claim(2))];
+    let away = |n| [stored(1, record(Kind::Away, 0, vec![])), stored(n, Record::claim(2))];
     assert!(choose(&away(121), 121, WINDOW).is_ok());
     assert_eq!(choose(&away(122), 122, WINDOW), Err(RecoveryResult::Expired));
 }
 
 #[test]
-fn a_crowded_session_does_not_come_back() {
+fn a_session_with_too_many_rooms_is_not_recovered() {
     let crowded = Record { crowded: true, ..record(Kind::Live, 0, vec![]) };
-    assert_eq!(choose(&[seen(1, crowded), seen(2, Record::claim(2))], 2, WINDOW), Err(RecoveryResult::TooManyRooms));
+    assert_eq!(
+        choose(&[stored(1, crowded), stored(2, Record::claim(2))], 2, WINDOW),
+        Err(RecoveryResult::TooManyRooms)
+    );
 }
 
 #[test]
-fn a_room_goes_on_from_the_token_and_never_from_before_the_fence() {
+fn a_room_resumes_from_the_token_and_never_before_the_fence() {
     let record = record(Kind::Live, 0, vec![fenced("a", 10), fenced("b", 10), fenced("c", 10)]);
     // The position in b is from an earlier membership, and the one in c from another lineage.
     let token = token(&[("a", 7, 15), ("b", 7, 4), ("c", 6, 99), ("left", 7, 3)]);
@@ -129,7 +132,7 @@ fn a_room_goes_on_from_the_token_and_never_from_before_the_fence() {
 }
 
 #[test]
-fn a_plan_is_refused_for_another_user_a_foreign_token_and_a_room_on_the_way() {
+fn a_plan_is_refused_for_another_user_a_bad_token_or_a_pending_join() {
     let good = record(Kind::Live, 0, vec![fenced("user:ada", 1)]);
     let tried = |record: &Record, user, own, token| plan("/", record, user, own, token).map(|_| ());
     assert_eq!(tried(&good, Some("ada"), Some("user:ada"), None), Ok(()));
@@ -144,7 +147,7 @@ fn a_plan_is_refused_for_another_user_a_foreign_token_and_a_room_on_the_way() {
 }
 
 #[test]
-fn a_record_reads_back_and_a_later_ones_fields_are_passed_over() {
+fn a_record_round_trips_and_unknown_fields_are_ignored() {
     let record = record(Kind::Away, 3, vec![fenced("a", 1)]);
     assert_eq!(Record::decode(&record.encode()), Some(record));
     let later = br#"{"kind":"live","claim":0,"socket":"s","node":1,"later":[1]}"#;
@@ -153,18 +156,22 @@ fn a_record_reads_back_and_a_later_ones_fields_are_passed_over() {
 }
 
 #[test]
-fn a_client_asks_in_its_auth_where_the_namespace_lets_it() {
+fn a_client_requests_recovery_in_its_auth_if_the_namespace_allows_it() {
     let pid = pid([7; 16]);
     let auth = format!(r#"{{"recovery":true,"pid":"{pid}","offset":"o","token":{{"deep":[1]}}}}"#);
-    let back = Some(Wish::Return { pid: pid.clone(), token: Some("o".to_owned()) });
-    assert_eq!(Wish::of(Recovery::Asked, Some(&auth)), back);
-    assert_eq!(Wish::of(Recovery::Off, Some(&auth)), None);
-    assert_eq!(Wish::of(Recovery::Asked, Some(&format!(r#"{{"pid":"{pid}"}}"#))), None);
-    assert_eq!(Wish::of(Recovery::Asked, Some(r#"{"recovery":true}"#)), Some(Wish::Begin));
-    assert_eq!(Wish::of(Recovery::Always, None), Some(Wish::Begin));
-    assert_eq!(Wish::of(Recovery::Always, Some(r#"{"pid":7}"#)), Some(Wish::Begin));
-    assert_eq!(Wish::of(Recovery::Always, Some(r#"{"pid":"short"}"#)), Some(Wish::Begin));
+    let back = Some(RecoveryIntent::Recover { pid: pid.clone(), token: Some("o".to_owned()) });
+    assert_eq!(RecoveryIntent::of(Recovery::Asked, Some(&auth)), back);
+    assert_eq!(RecoveryIntent::of(Recovery::Off, Some(&auth)), None);
+    assert_eq!(RecoveryIntent::of(Recovery::Asked, Some(&format!(r#"{{"pid":"{pid}"}}"#))), None);
+    assert_eq!(RecoveryIntent::of(Recovery::Asked, Some(r#"{"recovery":true}"#)), Some(RecoveryIntent::Begin));
+    assert_eq!(RecoveryIntent::of(Recovery::Always, None), Some(RecoveryIntent::Begin));
+    assert_eq!(RecoveryIntent::of(Recovery::Always, Some(r#"{"pid":7}"#)), Some(RecoveryIntent::Begin));
+    assert_eq!(RecoveryIntent::of(Recovery::Always, Some(r#"{"pid":"short"}"#)), Some(RecoveryIntent::Begin));
     let odd = format!(r#"{{"pid":"{pid}","offset":7}}"#);
-    let unreadable = Some(Wish::Return { pid, token: Some(String::new()) });
-    assert_eq!(Wish::of(Recovery::Always, Some(&odd)), unreadable, "an invalid token differs from a missing one");
+    let unreadable = Some(RecoveryIntent::Recover { pid, token: Some(String::new()) });
+    assert_eq!(
+        RecoveryIntent::of(Recovery::Always, Some(&odd)),
+        unreadable,
+        "an invalid token differs from a missing one"
+    );
 }

@@ -24,7 +24,7 @@ const VERSION: u8 = 1;
 const TEXT_MAX: usize = (3 + ROOMS_MAX * (8 + 10)) * 4 / 3 + 4;
 
 /// Hashes a room with a lineage, to identify it in a token.
-pub(crate) fn place(room: &RoomKey, lineage: u64) -> u64 {
+pub(crate) fn room_hash(room: &RoomKey, lineage: u64) -> u64 {
     xxh3_64_with_seed(room.as_bytes(), lineage)
 }
 
@@ -34,34 +34,34 @@ pub(crate) struct Positions(SmallVec<[(u64, u64); 2]>);
 
 impl Positions {
     /// Records that everything up to offset `n` was sent in a room.
-    pub(crate) fn advance(&mut self, place: u64, n: u64) {
-        match self.0.binary_search_by_key(&place, |(place, _)| *place) {
+    pub(crate) fn advance(&mut self, room_hash: u64, n: u64) {
+        match self.0.binary_search_by_key(&room_hash, |(room_hash, _)| *room_hash) {
             Ok(at) => self.0[at].1 = self.0[at].1.max(n),
-            Err(at) => self.0.insert(at, (place, n)),
+            Err(at) => self.0.insert(at, (room_hash, n)),
         }
     }
 
     /// Replaces these positions with those of `other`.
-    pub(crate) fn go_to(&mut self, other: &Positions) {
+    pub(crate) fn copy_from(&mut self, other: &Positions) {
         self.0.clone_from(&other.0);
     }
 
     /// Removes the position in a room.
-    pub(crate) fn forget(&mut self, place: u64) {
-        self.0.retain(|(other, _)| *other != place);
+    pub(crate) fn forget(&mut self, room_hash: u64) {
+        self.0.retain(|(other, _)| *other != room_hash);
     }
 
     /// The offset in a room, or `None` if nothing was sent there since the session joined.
-    pub(crate) fn at(&self, place: u64) -> Option<u64> {
-        self.0.binary_search_by_key(&place, |(place, _)| *place).ok().map(|at| self.0[at].1)
+    pub(crate) fn at(&self, room_hash: u64) -> Option<u64> {
+        self.0.binary_search_by_key(&room_hash, |(room_hash, _)| *room_hash).ok().map(|at| self.0[at].1)
     }
 
     /// Encodes the positions as a token, which needs no JSON escapes.
     pub(crate) fn to_token(&self) -> String {
         let mut bytes: SmallVec<[u8; 64]> = SmallVec::new();
         bytes.push(VERSION);
-        for (place, n) in &self.0 {
-            bytes.extend_from_slice(&place.to_be_bytes());
+        for (room_hash, n) in &self.0 {
+            bytes.extend_from_slice(&room_hash.to_be_bytes());
             let mut rest = *n;
             while rest >= 0x80 {
                 // The lowest seven bits, with the continuation bit set.
@@ -76,22 +76,22 @@ impl Positions {
     }
 
     /// Parses a token. Returns `None` if it is malformed.
-    pub(crate) fn of_token(token: &str) -> Option<Positions> {
+    pub(crate) fn from_token(token: &str) -> Option<Positions> {
         if token.len() > TEXT_MAX {
             return None;
         }
         let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
-        let (body, said) = bytes.split_last_chunk::<2>()?;
-        if *said != check(body) {
+        let (body, checksum) = bytes.split_last_chunk::<2>()?;
+        if *checksum != check(body) {
             return None;
         }
         let (VERSION, mut rest) = body.split_first().map(|(version, rest)| (*version, rest))? else { return None };
         let mut positions = Positions::default();
         while !rest.is_empty() {
-            let (place, behind) = rest.split_first_chunk::<8>()?;
-            let (n, behind) = varint(behind)?;
-            positions.advance(u64::from_be_bytes(*place), n);
-            rest = behind;
+            let (room_hash, tail) = rest.split_first_chunk::<8>()?;
+            let (n, tail) = varint(tail)?;
+            positions.advance(u64::from_be_bytes(*room_hash), n);
+            rest = tail;
         }
         Some(positions)
     }

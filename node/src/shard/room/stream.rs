@@ -30,7 +30,7 @@ const FEW_MEMBERS: usize = 16;
 /// The options with which a socket joined a room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Manner {
+pub(crate) struct JoinOptions {
     /// The socket is listed in the room's presence, and receives presence notices.
     pub(crate) present: bool,
     /// The client requested the join, rather than the handler.
@@ -41,15 +41,15 @@ pub(crate) struct Manner {
 
 /// The wire format of a member. Members with the same encoding receive identical bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Form {
+pub(crate) struct Encoding {
     pub(crate) parser: Parser,
     /// Each event is preceded by a `room:position` notice.
     pub(crate) positions: bool,
 }
 
-impl From<Parser> for Form {
-    fn from(parser: Parser) -> Form {
-        Form { parser, positions: false }
+impl From<Parser> for Encoding {
+    fn from(parser: Parser) -> Encoding {
+        Encoding { parser, positions: false }
     }
 }
 
@@ -57,7 +57,7 @@ impl From<Parser> for Form {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StreamId {
     pub(crate) room: RoomId,
-    pub(crate) form: Form,
+    pub(crate) encoding: Encoding,
 }
 
 /// A byte range of a log that the sockets and rooms in `except` must not receive.
@@ -69,15 +69,15 @@ pub(crate) struct Skip {
 
 /// A room's recoverable members, and their messages for this turn.
 #[derive(Debug, Default)]
-pub(super) struct Marked {
+pub(super) struct RecoverableMembers {
     /// Each member, with whether it gets position notices.
     pub(super) members: IndexMap<ConnKey, bool>,
-    pub(super) turn: Vec<Spoken>,
+    pub(super) turn: Vec<QueuedMessage>,
 }
 
 /// How a frame is delivered to a room's members.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Saying<'a> {
+pub(crate) struct DeliveryOptions<'a> {
     /// The message's position in the room, or `None` if it is unordered.
     pub(crate) at: Option<Stamp>,
     /// The socket ids and rooms that must not receive the frame.
@@ -88,7 +88,7 @@ pub(crate) struct Saying<'a> {
 
 /// A message queued for recoverable members until the end of the turn.
 #[derive(Clone, Debug)]
-pub(crate) struct Spoken {
+pub(crate) struct QueuedMessage {
     /// The message's position in the room, or `None` if it is unordered.
     pub(crate) at: Option<Stamp>,
     pub(crate) payload: Bytes,
@@ -112,12 +112,12 @@ impl Log {
     }
 
     /// The bytes in this range, or `None` if they were already discarded.
-    pub(crate) fn get(&self, stretch: Range<u64>) -> Option<&[u8]> {
+    pub(crate) fn get(&self, range: Range<u64>) -> Option<&[u8]> {
         let at = |position: u64| usize::try_from(position.checked_sub(self.start)?).ok();
-        self.bytes.get(at(stretch.start)?..at(stretch.end)?)
+        self.bytes.get(at(range.start)?..at(range.end)?)
     }
 
-    fn forget_before(&mut self, position: u64) {
+    fn discard_before(&mut self, position: u64) {
         let gone = usize::try_from(position.saturating_sub(self.start)).unwrap_or(usize::MAX).min(self.bytes.len());
         self.bytes.drain(..gone);
         self.start += gone as u64;
@@ -134,7 +134,7 @@ pub(crate) struct Stream {
     members: IndexMap<ConnKey, u64>,
     /// The round's index into `members`. Members from here on are still to be served, or those before it if
     /// `backwards`.
-    hand: usize,
+    round_index: usize,
     backwards: bool,
     /// All members have been served up to this position.
     given: u64,
@@ -183,7 +183,11 @@ impl Stream {
     }
 
     /// Appends a frame if there are members. Returns whether the caller must queue the stream to be served.
-    pub(super) fn say(&mut self, payload: &[u8], Saying { except, volatile, .. }: Saying<'_>) -> bool {
+    pub(super) fn append(
+        &mut self,
+        payload: &[u8],
+        DeliveryOptions { except, volatile, .. }: DeliveryOptions<'_>,
+    ) -> bool {
         if self.members.is_empty() {
             return false;
         }
@@ -201,7 +205,7 @@ impl Stream {
     }
 
     /// The number of bytes that at least one member has not been sent.
-    pub(super) fn waits_with(&self) -> u64 {
+    pub(super) fn pending_bytes(&self) -> u64 {
         self.log.end() - self.given
     }
 
@@ -216,8 +220,8 @@ impl Stream {
     }
 
     /// The bytes in this range, for a cursor.
-    pub(super) fn read(&self, stretch: Range<u64>) -> Option<&[u8]> {
-        self.log.get(stretch)
+    pub(super) fn read(&self, range: Range<u64>) -> Option<&[u8]> {
+        self.log.get(range)
     }
 
     /// Lends the log for serving members, with the number of deliveries not counted yet.
@@ -229,9 +233,13 @@ impl Stream {
     /// ends the round.
     pub(super) fn next(&mut self, end: u64) -> Option<(ConnKey, u64)> {
         loop {
-            let at = if self.backwards { self.hand.min(self.members.len()).checked_sub(1)? } else { self.hand };
+            let at = if self.backwards {
+                self.round_index.min(self.members.len()).checked_sub(1)?
+            } else {
+                self.round_index
+            };
             let (member, given) = self.members.get_index_mut(at)?;
-            self.hand = if self.backwards { at } else { at + 1 };
+            self.round_index = if self.backwards { at } else { at + 1 };
             let from = std::mem::replace(given, end);
             if from < end {
                 return Some((*member, from));
@@ -259,14 +267,14 @@ impl Stream {
         let end = self.log.end();
         self.given = self.members.values().copied().min().unwrap_or(end);
         self.backwards ^= self.given == end;
-        self.hand = if self.backwards { usize::MAX } else { 0 };
+        self.round_index = if self.backwards { usize::MAX } else { 0 };
         self.skips.retain(|skip| skip.bytes.start >= self.given);
         self.volatile.retain(|bytes| bytes.start >= self.given);
         if self.cursors == 0 {
-            self.log.forget_before(self.given);
+            self.log.discard_before(self.given);
         } else if self.log.bytes.len() > 2 * log_bytes_max {
             // Discard in large chunks, because the remaining bytes have to be moved each time.
-            self.log.forget_before(self.given.min(end - log_bytes_max as u64));
+            self.log.discard_before(self.given.min(end - log_bytes_max as u64));
         }
     }
 
@@ -274,13 +282,13 @@ impl Stream {
     pub(super) fn release(&mut self) {
         self.cursors = self.cursors.saturating_sub(1);
         if self.cursors == 0 {
-            self.log.forget_before(self.given);
+            self.log.discard_before(self.given);
         }
     }
 
     /// Called after the stream was dequeued. Returns whether it must be queued again.
     pub(super) fn requeue(&mut self) -> bool {
-        self.queued = self.waits_with() > 0;
+        self.queued = self.pending_bytes() > 0;
         self.queued
     }
 }

@@ -23,31 +23,31 @@ fn room(rooms: &mut Rooms, parsers: &[Parser]) -> RoomId {
 }
 
 fn json(room: RoomId) -> StreamId {
-    StreamId { room, form: Parser::Json.into() }
+    StreamId { room, encoding: Parser::Json.into() }
 }
 
 fn msgpack(room: RoomId) -> StreamId {
-    StreamId { room, form: Parser::MsgPack.into() }
+    StreamId { room, encoding: Parser::MsgPack.into() }
 }
 
-fn but(except: &[ByteString]) -> Saying<'_> {
-    Saying { except, ..Saying::default() }
+fn excluding(except: &[ByteString]) -> DeliveryOptions<'_> {
+    DeliveryOptions { except, ..DeliveryOptions::default() }
 }
 
 fn append(rooms: &mut Rooms, id: RoomId, payload: &'static [u8], except: &[ByteString]) {
-    rooms.append(id, &Bytes::from_static(payload), but(except), nowhere).unwrap();
+    rooms.append(id, &Bytes::from_static(payload), excluding(except), position_notice).unwrap();
 }
 
 /// Serves up to `most` members, and returns each with the bytes that it gets.
-fn serve(rooms: &mut Rooms, id: StreamId, most: usize) -> Vec<(u32, String)> {
+fn serve(rooms: &mut Rooms, id: StreamId, limit: usize) -> Vec<(u32, String)> {
     let Some((log, _)) = rooms.lend(id) else { return Vec::new() };
     let mut served = Vec::new();
-    while served.len() < most
+    while served.len() < limit
         && let Some((member, given)) = rooms.next_member(id, log.end())
     {
         served.push((member.index, String::from_utf8_lossy(log.get(given..log.end()).unwrap()).into_owned()));
     }
-    rooms.give_back(id, log, 0, served.len() < most);
+    rooms.give_back(id, log, 0, served.len() < limit);
     served
 }
 
@@ -59,7 +59,7 @@ fn end(rooms: &mut Rooms, id: StreamId, cursors: usize) {
 }
 
 /// A stream's pending bytes, and the number of deliveries that they count as.
-fn said(rooms: &mut Rooms, id: StreamId) -> Option<(Vec<u8>, u64)> {
+fn pending(rooms: &mut Rooms, id: StreamId) -> Option<(Vec<u8>, u64)> {
     let (log, deliveries) = rooms.lend(id)?;
     let bytes = log.get(0..log.end()).unwrap().to_vec();
     rooms.give_back(id, log, 0, false);
@@ -70,13 +70,13 @@ fn skips(rooms: &Rooms, id: StreamId) -> Vec<(u64, u64)> {
     rooms.stream(id).unwrap().skips().iter().map(|skip| (skip.bytes.start, skip.bytes.end)).collect()
 }
 
-fn forget(rooms: &mut Rooms, id: RoomId, index: u32) {
+fn remove_member(rooms: &mut Rooms, id: RoomId, index: u32) {
     assert!(rooms.get_mut(id).unwrap().remove(&member(index)));
     rooms.remove_if_unused(id);
 }
 
 /// Builds a stand-in for a position notice.
-fn nowhere(room: &RoomKey) -> Bytes {
+fn position_notice(room: &RoomKey) -> Bytes {
     frames(&[event(&format!("[\"at\",{:?}]", room.room()))], Parser::Json).into()
 }
 
@@ -97,13 +97,13 @@ fn a_log_is_kept_only_while_a_cursor_needs_it() {
     append(&mut rooms, id, b"one", &[]);
     end(&mut rooms, json(id), 1);
     assert_eq!(rooms.log(json(id), 1, 3), Some(&b"ne"[..]));
-    forget(&mut rooms, id, 0);
+    remove_member(&mut rooms, id, 0);
     rooms.release(json(id));
     assert!(rooms.find(&RoomKey::new("/", "a")).is_none(), "a room without members and cursors is forgotten");
 }
 
 #[test]
-fn a_cursor_that_fell_out_of_the_log_is_told_so() {
+fn a_cursor_behind_the_start_of_the_log_reads_nothing() {
     let mut rooms = Rooms::new(8);
     let id = room(&mut rooms, &[Parser::Json]);
     for _ in 0..10 {
@@ -115,19 +115,19 @@ fn a_cursor_that_fell_out_of_the_log_is_told_so() {
 }
 
 #[test]
-fn a_frame_is_kept_once_and_remembers_whom_it_skips_until_all_have_the_rest() {
+fn a_frame_is_stored_once_and_keeps_its_exclusions_until_delivered() {
     let mut rooms = Rooms::new(8);
     let id = room(&mut rooms, &[Parser::Json, Parser::Json]);
     append(&mut rooms, id, b"a", &[]);
     append(&mut rooms, id, b"bc", &["me".into()]);
-    assert_eq!(said(&mut rooms, json(id)), Some((b"abc".to_vec(), 4)));
+    assert_eq!(pending(&mut rooms, json(id)), Some((b"abc".to_vec(), 4)));
     assert_eq!(skips(&rooms, json(id)), [(1, 3)]);
     end(&mut rooms, json(id), 0);
-    assert!(skips(&rooms, json(id)).is_empty() && said(&mut rooms, json(id)).is_none());
+    assert!(skips(&rooms, json(id)).is_empty() && pending(&mut rooms, json(id)).is_none());
 }
 
 #[test]
-fn what_is_said_during_a_round_reaches_those_still_to_come_at_once_and_the_others_in_the_next() {
+fn a_frame_appended_during_a_round_reaches_served_members_in_the_next() {
     let mut rooms = Rooms::new(8);
     let id = room(&mut rooms, &[Parser::Json; 4]);
     let served = |all: &[(u32, &str)]| all.iter().map(|(n, text)| (*n, (*text).to_owned())).collect::<Vec<_>>();
@@ -137,13 +137,13 @@ fn what_is_said_during_a_round_reaches_those_still_to_come_at_once_and_the_other
     append(&mut rooms, id, b"b", &[]);
     rooms.served(json(id));
     assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), None), "the stream is queued once");
-    assert!(rooms.get_mut(id).unwrap().insert(member(9), Form::default()), "a new member gets no earlier frames");
+    assert!(rooms.get_mut(id).unwrap().insert(member(9), Encoding::default()), "a new member gets no earlier frames");
     assert_eq!(serve(&mut rooms, json(id), 9), served(&[(2, "ab"), (3, "ab")]));
     append(&mut rooms, id, b"c", &[]);
     // The last member moves into the index of the removed one.
-    forget(&mut rooms, id, 0);
+    remove_member(&mut rooms, id, 0);
     assert_eq!(serve(&mut rooms, json(id), 2), served(&[(9, "c"), (1, "bc")]));
-    forget(&mut rooms, id, 9);
+    remove_member(&mut rooms, id, 9);
     assert_eq!(serve(&mut rooms, json(id), 9), served(&[(2, "c")]));
     assert_eq!(
         serve(&mut rooms, json(id), 9),
@@ -151,29 +151,29 @@ fn what_is_said_during_a_round_reaches_those_still_to_come_at_once_and_the_other
         "the member moved to an index that was already served"
     );
     rooms.served(json(id));
-    assert!(!rooms.are_behind() && serve(&mut rooms, json(id), 9).is_empty());
+    assert!(!rooms.has_pending() && serve(&mut rooms, json(id), 9).is_empty());
 }
 
 #[test]
-fn a_round_begins_where_the_last_one_ended_unless_somebody_still_waits() {
+fn rounds_reverse_direction_unless_a_member_is_behind() {
     let mut rooms = Rooms::new(8);
     let id = room(&mut rooms, &[Parser::Json; 4]);
-    let say = |rooms: &mut Rooms, most| {
+    let publish = |rooms: &mut Rooms, limit| {
         append(rooms, id, b"a", &[]);
-        serve(rooms, json(id), most).into_iter().map(|(member, _)| member).collect::<Vec<_>>()
+        serve(rooms, json(id), limit).into_iter().map(|(member, _)| member).collect::<Vec<_>>()
     };
-    assert_eq!(say(&mut rooms, 9), [0, 1, 2, 3]);
-    assert_eq!(say(&mut rooms, 2), [3, 2]);
-    assert_eq!(say(&mut rooms, 9), [1, 0]);
-    assert_eq!(say(&mut rooms, 1), [3], "this member has waited longest");
-    forget(&mut rooms, id, 3);
-    forget(&mut rooms, id, 2);
-    assert_eq!(say(&mut rooms, 9), [1, 0], "removing members does not skip the others");
-    assert_eq!(say(&mut rooms, 9), [0, 1]);
+    assert_eq!(publish(&mut rooms, 9), [0, 1, 2, 3]);
+    assert_eq!(publish(&mut rooms, 2), [3, 2]);
+    assert_eq!(publish(&mut rooms, 9), [1, 0]);
+    assert_eq!(publish(&mut rooms, 1), [3], "this member has waited longest");
+    remove_member(&mut rooms, id, 3);
+    remove_member(&mut rooms, id, 2);
+    assert_eq!(publish(&mut rooms, 9), [1, 0], "removing members does not skip the others");
+    assert_eq!(publish(&mut rooms, 9), [0, 1]);
 }
 
 #[test]
-fn one_member_can_be_served_before_its_time_and_gets_nothing_twice() {
+fn one_member_can_be_served_early_and_gets_nothing_twice() {
     let mut rooms = Rooms::new(8);
     let id = room(&mut rooms, &[Parser::Json; 2]);
     append(&mut rooms, id, b"a", &[]);
@@ -186,19 +186,21 @@ fn one_member_can_be_served_before_its_time_and_gets_nothing_twice() {
 }
 
 #[test]
-fn every_parser_in_use_has_the_turn_in_its_own_bytes() {
+fn every_parser_in_use_has_its_own_stream() {
     let mut rooms = Rooms::new(1024);
     let id = room(&mut rooms, &[Parser::MsgPack, Parser::Json, Parser::MsgPack]);
     let packets = [event(r#"["first",1]"#), event(r#"["second",{"x":[null,"é"]}]"#)];
     for (packet, except) in packets.iter().zip([vec![], vec!["me".into()]]) {
-        rooms.append(id, &frames(std::slice::from_ref(packet), Parser::Json).into(), but(&except), nowhere).unwrap();
+        rooms
+            .append(id, &frames(std::slice::from_ref(packet), Parser::Json).into(), excluding(&except), position_notice)
+            .unwrap();
     }
     assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), Some(msgpack(id))));
     for stream in [json(id), msgpack(id)] {
-        let (bytes, deliveries) = said(&mut rooms, stream).unwrap();
+        let (bytes, deliveries) = pending(&mut rooms, stream).unwrap();
         let members = if stream == json(id) { 1 } else { 2 };
-        assert_eq!((deliveries, &bytes), (2 * members, &frames(&packets, stream.form.parser)), "{stream:?}");
-        let first = frames(&packets[..1], stream.form.parser).len() as u64;
+        assert_eq!((deliveries, &bytes), (2 * members, &frames(&packets, stream.encoding.parser)), "{stream:?}");
+        let first = frames(&packets[..1], stream.encoding.parser).len() as u64;
         assert_eq!(skips(&rooms, stream), [(first, bytes.len() as u64)], "{stream:?}");
     }
 }
@@ -208,48 +210,59 @@ fn a_stream_without_members_costs_nothing() {
     let mut rooms = Rooms::new(1024);
     let id = room(&mut rooms, &[Parser::MsgPack]);
     let payload: Bytes = frames(&[event(r#"["e"]"#)], Parser::Json).into();
-    rooms.append(id, &payload, Saying::default(), nowhere).unwrap();
-    assert!(said(&mut rooms, json(id)).is_none(), "no member uses JSON");
+    rooms.append(id, &payload, DeliveryOptions::default(), position_notice).unwrap();
+    assert!(pending(&mut rooms, json(id)).is_none(), "no member uses JSON");
     end(&mut rooms, msgpack(id), 1);
-    assert!(rooms.get_mut(id).unwrap().insert(member(7), Form::default()));
-    forget(&mut rooms, id, 0);
+    assert!(rooms.get_mut(id).unwrap().insert(member(7), Encoding::default()));
+    remove_member(&mut rooms, id, 0);
     assert!(rooms.log(msgpack(id), 0, 4).is_some(), "a cursor still needs the log");
-    rooms.append(id, &payload, Saying::default(), nowhere).unwrap();
-    assert!(said(&mut rooms, msgpack(id)).is_none(), "no member is left");
+    rooms.append(id, &payload, DeliveryOptions::default(), position_notice).unwrap();
+    assert!(pending(&mut rooms, msgpack(id)).is_none(), "no member is left");
     rooms.release(msgpack(id));
     assert!(rooms.get(id).unwrap().stream(Parser::MsgPack.into()).is_none());
     assert!(rooms.get(id).unwrap().members().eq([&member(7)]));
 }
 
 #[test]
-fn a_payload_that_is_none_of_ours_is_left_out_of_msgpack_alone() {
+fn a_malformed_payload_is_skipped_only_for_msgpack() {
     let mut rooms = Rooms::new(1024);
     let id = room(&mut rooms, &[Parser::Json, Parser::MsgPack]);
-    rooms.append(id, &Bytes::from_static(b"\x81\x024?"), Saying::default(), nowhere).unwrap_err();
-    rooms.append(id, &frames(&[event(r#"["e"]"#)], Parser::Json).into(), Saying::default(), nowhere).unwrap();
+    rooms.append(id, &Bytes::from_static(b"\x81\x024?"), DeliveryOptions::default(), position_notice).unwrap_err();
+    rooms
+        .append(id, &frames(&[event(r#"["e"]"#)], Parser::Json).into(), DeliveryOptions::default(), position_notice)
+        .unwrap();
     assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), Some(msgpack(id))));
-    assert_eq!(said(&mut rooms, msgpack(id)).unwrap().0, frames(&[event(r#"["e"]"#)], Parser::MsgPack));
+    assert_eq!(pending(&mut rooms, msgpack(id)).unwrap().0, frames(&[event(r#"["e"]"#)], Parser::MsgPack));
 }
 
 #[test]
-fn events_follow_their_position_for_those_who_asked_until_they_leave() {
+fn members_that_requested_positions_get_them_until_they_leave() {
     let mut rooms = Rooms::new(1_000);
     let id = rooms.find_or_create(&RoomKey::new("/", "a"));
-    let positions = Form { positions: true, ..Form::default() };
+    let positions = Encoding { positions: true, ..Encoding::default() };
     let room = rooms.get_mut(id).unwrap();
-    assert!(room.insert(member(1), Form::default()) && room.insert(member(2), Form::default()));
+    assert!(room.insert(member(1), Encoding::default()) && room.insert(member(2), Encoding::default()));
     assert!(!room.insert(member(2), positions), "it was already a member");
-    assert!(!room.insert(member(2), Form::default()), "a second join keeps the positions");
-    assert_eq!((room.members().count(), room.forms().len()), (2, 2));
+    assert!(!room.insert(member(2), Encoding::default()), "a second join keeps the positions");
+    assert_eq!((room.members().count(), room.encodings().len()), (2, 2));
     let payload = frames(&[event(r#"["e",1]"#)], Parser::Json).into();
-    rooms.append(id, &payload, Saying { at: Some(Stamp { lineage: 10, n: 7 }), ..Saying::default() }, nowhere).unwrap();
-    rooms.append(id, &payload, Saying { volatile: true, ..but(&["me".into()]) }, nowhere).unwrap();
-    rooms.append(id, &payload, Saying::default(), nowhere).unwrap();
-    let positioned = StreamId { room: id, form: positions };
-    assert_eq!(said(&mut rooms, json(id)).unwrap().0, payload.repeat(3));
-    let placed = [nowhere(&RoomKey::new("/", "a")), payload.clone()].concat();
+    rooms
+        .append(
+            id,
+            &payload,
+            DeliveryOptions { at: Some(Stamp { lineage: 10, n: 7 }), ..DeliveryOptions::default() },
+            position_notice,
+        )
+        .unwrap();
+    rooms
+        .append(id, &payload, DeliveryOptions { volatile: true, ..excluding(&["me".into()]) }, position_notice)
+        .unwrap();
+    rooms.append(id, &payload, DeliveryOptions::default(), position_notice).unwrap();
+    let positioned = StreamId { room: id, encoding: positions };
+    assert_eq!(pending(&mut rooms, json(id)).unwrap().0, payload.repeat(3));
+    let placed = [position_notice(&RoomKey::new("/", "a")), payload.clone()].concat();
     assert_eq!(
-        said(&mut rooms, positioned).unwrap().0,
+        pending(&mut rooms, positioned).unwrap().0,
         [&placed.repeat(2), &payload[..]].concat(),
         "a notice has no position"
     );
@@ -260,6 +273,6 @@ fn events_follow_their_position_for_those_who_asked_until_they_leave() {
         "an excluded member does not get the position notice either"
     );
     let room = rooms.get_mut(id).unwrap();
-    assert!(room.remove(&member(2)) && room.insert(member(2), Form::default()));
-    assert_eq!(room.forms().len(), 1);
+    assert!(room.remove(&member(2)) && room.insert(member(2), Encoding::default()));
+    assert_eq!(room.encodings().len(), 1);
 }

@@ -117,7 +117,7 @@ impl Claims {
 
     /// Validates the claims at the time `now_ms`. Expiry is reported only if nothing else is wrong, because only then
     /// would a new token help.
-    pub(super) fn judge(&self, wanted: &Jwt, now_ms: u64) -> Result<(), BadToken> {
+    pub(super) fn validate(&self, wanted: &Jwt, now_ms: u64) -> Result<(), BadToken> {
         let now = now_ms / 1_000;
         let for_us = match &self.aud {
             Some(aud) => wanted.audiences().any(|audience| aud.names().iter().any(|name| name == audience)),

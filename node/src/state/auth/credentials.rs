@@ -16,7 +16,7 @@ use crate::{
 /// # Errors
 /// `auth.token` is not a string.
 pub(super) fn token_of(client: &Handshake<'_>, settings: &Auth) -> Result<Option<String>, Refused> {
-    let present = |text: &str| Some(bare(text)).filter(|token| !token.is_empty()).map(str::to_owned);
+    let present = |text: &str| Some(trim_token(text)).filter(|token| !token.is_empty()).map(str::to_owned);
     let in_header = || present(client.header(header::AUTHORIZATION.as_str()).and_then(after_bearer)?);
     let in_query = || {
         let wanted = settings.query.as_deref()?;
@@ -28,7 +28,7 @@ pub(super) fn token_of(client: &Handshake<'_>, settings: &Auth) -> Result<Option
 }
 
 /// Strips surrounding white space, a cookie's quotes and a `Bearer` prefix from a token.
-pub(crate) fn bare(text: &str) -> &str {
+pub(crate) fn trim_token(text: &str) -> &str {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '"' || c == '\u{feff}');
     after_bearer(text).unwrap_or(text)
 }

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, Request, header};
 
 use crate::{
     state::{
-        auth::{Gate, identity::Identity},
+        auth::{Authenticator, identity::Identity},
         refusal::Refused,
     },
     util::query::ENGINE_PARAMETERS,
@@ -28,7 +28,7 @@ pub struct Handshake<'a> {
     /// (`server.trusted_proxies`).
     pub address: IpAddr,
     pub(crate) headers: &'a Headers,
-    pub(crate) gate: &'a Gate,
+    pub(crate) authenticator: &'a Authenticator,
 }
 
 impl<'a> Handshake<'a> {
@@ -38,7 +38,7 @@ impl<'a> Handshake<'a> {
     /// # Errors
     /// `unauthorized`, with the reason, if the token is invalid or a required token is missing.
     pub fn identity(&self) -> Result<Identity, Refused> {
-        self.gate.identify(self)?.map_or_else(|| self.gate.without_token(), Ok)
+        self.authenticator.identify(self)?.map_or_else(|| self.authenticator.without_token(), Ok)
     }
 
     /// A header of the request that opened the connection. If it has several lines, this is the first, except that
@@ -90,9 +90,9 @@ impl SavedHandshake {
     }
 
     /// Borrows the copy as a `Handshake`.
-    pub(crate) fn restore<'a>(&'a self, gate: &'a Gate) -> Handshake<'a> {
+    pub(crate) fn restore<'a>(&'a self, authenticator: &'a Authenticator) -> Handshake<'a> {
         let SavedHandshake { namespace, socket, auth, address, headers } = self;
-        Handshake { namespace, socket, auth: auth.as_deref(), address: *address, headers, gate }
+        Handshake { namespace, socket, auth: auth.as_deref(), address: *address, headers, authenticator }
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
             auth: Some("secret"),
             address: [127, 0, 0, 1].into(),
             headers: &headers,
-            gate: &Gate::open(),
+            authenticator: &Authenticator::open(),
         };
         assert_eq!((client.header("Authorization"), client.header("user-agent")), (Some("Bearer t"), None));
         assert_eq!(client.header("origin"), None);

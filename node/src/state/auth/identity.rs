@@ -65,7 +65,7 @@ impl Identity {
     }
 
     /// The public metadata, if it is within `INFO_BYTES_MAX`.
-    pub(crate) fn shown_info(&self) -> Option<&RawValue> {
+    pub(crate) fn public_info(&self) -> Option<&RawValue> {
         self.info.as_deref().filter(|info| info.get().len() <= INFO_BYTES_MAX)
     }
 
@@ -89,13 +89,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_are_shown_a_kilobyte_of_info_and_nothing_of_more() {
+    fn info_is_public_only_up_to_a_kilobyte() {
         let with = |bytes: usize| {
             let text = format!("\"{}\"", "x".repeat(bytes - 2));
             Identity::user("ada").with_info(RawValue::from_string(text).unwrap())
         };
-        assert_eq!(with(1_024).shown_info().map(|info| info.get().len()), Some(1_024));
+        assert_eq!(with(1_024).public_info().map(|info| info.get().len()), Some(1_024));
         let long = with(1_025);
-        assert!(long.shown_info().is_none() && long.info.is_some(), "oversized info is stored but not shown");
+        assert!(long.public_info().is_none() && long.info.is_some(), "oversized info is stored but not shown");
     }
 }

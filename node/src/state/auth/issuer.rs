@@ -13,11 +13,11 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{BadToken, Gate};
+use super::{Authenticator, BadToken};
 use crate::{
     config::{
         Algorithm, Url,
-        token_keys::{Found, Keys},
+        token_keys::{Keys, LoadedKeys},
     },
     metrics::ReloadResult,
     util::http_client::{Client, Limits},
@@ -30,8 +30,8 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// The first wait after a failure. It doubles up to `REFRESH`.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long startup waits for the first key set before serving clients without it.
-const FIRST: Duration = Duration::from_secs(10);
-const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), answer_bytes: 1 << 20, concurrency: 1 };
+const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), response_bytes: 1 << 20, concurrency: 1 };
 /// How long a client waits for a fetch. The one in progress, the pause and the next one take at most 15 seconds.
 const WAIT_MAX: Duration = Duration::from_secs(16);
 /// The memory that waiting clients may hold.
@@ -77,12 +77,12 @@ impl Issuer {
         self.fetch(algorithm).await?.complete()
     }
 
-    async fn fetch(&self, algorithm: Algorithm) -> Result<Found, String> {
-        let answer = self.client.get(HeaderMap::new()).await.map_err(|error| format!("auth.jwt.jwks: {error}"))?;
-        if answer.status != StatusCode::OK {
-            return Err(format!("auth.jwt.jwks returned HTTP status {}", answer.status));
+    async fn fetch(&self, algorithm: Algorithm) -> Result<LoadedKeys, String> {
+        let response = self.client.get(HeaderMap::new()).await.map_err(|error| format!("auth.jwt.jwks: {error}"))?;
+        if response.status != StatusCode::OK {
+            return Err(format!("auth.jwt.jwks returned HTTP status {}", response.status));
         }
-        Found::in_set(&answer.body, algorithm, "auth.jwt.jwks")
+        LoadedKeys::in_set(&response.body, algorithm, "auth.jwt.jwks")
     }
 
     /// Requests a fetch at once and returns a future for its end. The caller holds `bytes` of memory while it waits.
@@ -104,16 +104,16 @@ impl Issuer {
 }
 
 /// Keeps the node's keys equal to the issuer's. Never returns.
-pub(super) async fn follow(gate: &Gate, issuer: &Issuer) {
-    let reloads = &gate.metrics.token_key_reloads;
+pub(super) async fn refresh_keys(authenticator: &Authenticator, issuer: &Issuer) {
+    let reloads = &authenticator.metrics.token_key_reloads;
     let mut wait = RETRY;
     loop {
-        let algorithm = gate.auth.load().jwt.algorithm;
+        let algorithm = authenticator.auth.load().jwt.algorithm;
         issuer.progress.send_modify(|progress| progress.started += 1);
         match issuer.fetch(algorithm).await {
             Ok(found) => {
                 wait = REFRESH;
-                if gate.take_keys(found) {
+                if authenticator.replace_keys(found) {
                     reloads.of(ReloadResult::Replaced).inc();
                     tracing::info!("the token issuer's keys have changed");
                 }
@@ -133,13 +133,13 @@ pub(super) async fn follow(gate: &Gate, issuer: &Issuer) {
 }
 
 /// Waits until the issuer's keys have been fetched, for at most `FIRST_FETCH_TIMEOUT`.
-pub(crate) async fn first_keys(gate: &Gate) {
-    let there = timeout(FIRST, async {
-        while gate.lacks_keys() {
+pub(crate) async fn wait_for_first_keys(authenticator: &Authenticator) {
+    let fetched = timeout(FIRST_FETCH_TIMEOUT, async {
+        while authenticator.lacks_keys() {
             sleep(Duration::from_millis(20)).await;
         }
     });
-    if there.await.is_err() {
+    if fetched.await.is_err() {
         tracing::error!(
             "serving without the token issuer's keys: clients with a token are refused until they are fetched"
         );

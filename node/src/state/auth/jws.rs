@@ -26,7 +26,7 @@ struct Header {
 }
 
 /// Verifies a token's signature and returns the raw bytes of its claims.
-pub(super) fn open(token: &str, keys: &Keys) -> Result<Vec<u8>, BadToken> {
+pub(super) fn verify_signature(token: &str, keys: &Keys) -> Result<Vec<u8>, BadToken> {
     let (signed, signature) = token.rsplit_once('.').ok_or(BadToken::Malformed)?;
     let (header, claims) = signed.split_once('.').ok_or(BadToken::Malformed)?;
     let header = decode(header)?;
@@ -48,7 +48,7 @@ pub(super) fn lacks_key(token: &str, keys: &Keys) -> bool {
 }
 
 /// Signs a token with these claims. `None` if only public keys are configured.
-pub(crate) fn seal(claims: &Value, keys: &Keys) -> Option<String> {
+pub(crate) fn sign_token(claims: &Value, keys: &Keys) -> Option<String> {
     let header = json!({"alg": keys.algorithm().as_str(), "typ": "JWT"});
     let [header, claims] = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
     let signed = format!("{header}.{claims}");
@@ -57,7 +57,7 @@ pub(crate) fn seal(claims: &Value, keys: &Keys) -> Option<String> {
 }
 
 /// Decodes a token's header and claims without verifying them. Use the result only for display.
-pub(crate) fn unproven(token: &str) -> Option<(Value, Value)> {
+pub(crate) fn decode_unverified(token: &str) -> Option<(Value, Value)> {
     let mut parts = token.split('.').map(|part| serde_json::from_slice(&decode(part).ok()?).ok());
     parts.next().flatten().zip(parts.next().flatten())
 }

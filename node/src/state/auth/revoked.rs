@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 4 << 20;
 /// The tokens that a revocation applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Whose {
+pub(crate) enum RevocationScope {
     /// The token with this id (`jti`).
     Token(String),
     /// All tokens of this user (`sub`).
@@ -37,12 +37,12 @@ pub(crate) struct Span {
 }
 
 /// One revocation, in the form that is replicated and saved to disk.
-pub(crate) type Entry = (Whose, Span);
+pub(crate) type Entry = (RevocationScope, Span);
 
 /// The set of active revocations.
 #[derive(Debug, Default)]
 pub(crate) struct Revoked {
-    entries: HashMap<Whose, Span>,
+    entries: HashMap<RevocationScope, Span>,
     bytes: usize,
     digest: u64,
 }
@@ -52,51 +52,51 @@ impl Revoked {
     pub(crate) const KIND: &str = "revoked";
 
     /// Merges an entry and returns whether that changed the list. `None` if the list is full.
-    pub(crate) fn add(&mut self, (whose, span): Entry) -> Option<bool> {
-        let known = self.entries.get(&whose).copied();
+    pub(crate) fn add(&mut self, (scope, span): Entry) -> Option<bool> {
+        let known = self.entries.get(&scope).copied();
         let before = known.unwrap_or_default();
         let after =
             Span { issued_before: before.issued_before.max(span.issued_before), until: before.until.max(span.until) };
         if known == Some(after) {
             return Some(false);
         }
-        let size = json(&whose, after).len();
+        let size = json(&scope, after).len();
         if known.is_none() && self.bytes + size > BYTES_MAX {
             return None;
         }
-        self.note(&whose, known, Some(after));
-        self.entries.insert(whose, after);
+        self.update_totals(&scope, known, Some(after));
+        self.entries.insert(scope, after);
         Some(true)
     }
 
     /// Removes the entries whose tokens have all expired. Returns whether there were any.
-    pub(crate) fn forget(&mut self, now: u64) -> bool {
-        let ended = self.entries.iter().filter(|(_, span)| span.until <= now);
-        let ended: Vec<Entry> = ended.map(|(whose, span)| (whose.clone(), *span)).collect();
-        for (whose, span) in &ended {
-            self.note(whose, Some(*span), None);
-            self.entries.remove(whose);
+    pub(crate) fn remove_expired(&mut self, now: u64) -> bool {
+        let expired = self.entries.iter().filter(|(_, span)| span.until <= now);
+        let expired: Vec<Entry> = expired.map(|(scope, span)| (scope.clone(), *span)).collect();
+        for (scope, span) in &expired {
+            self.update_totals(scope, Some(*span), None);
+            self.entries.remove(scope);
         }
-        !ended.is_empty()
+        !expired.is_empty()
     }
 
-    fn note(&mut self, whose: &Whose, before: Option<Span>, after: Option<Span>) {
+    fn update_totals(&mut self, scope: &RevocationScope, before: Option<Span>, after: Option<Span>) {
         for (span, is_new) in [(before, false), (after, true)] {
-            let Some(json) = span.map(|span| json(whose, span)) else { continue };
+            let Some(json) = span.map(|span| json(scope, span)) else { continue };
             self.digest ^= xxh3_64(json.as_bytes());
             self.bytes = if is_new { self.bytes + json.len() } else { self.bytes.saturating_sub(json.len()) };
         }
     }
 
     /// Fails if the identity's token was revoked.
-    pub(crate) fn judge(&self, identity: &Identity) -> Result<(), BadToken> {
+    pub(crate) fn check(&self, identity: &Identity) -> Result<(), BadToken> {
         let Some(grant) = identity.grant.as_deref().filter(|_| !self.entries.is_empty()) else { return Ok(()) };
-        let token = grant.token.as_ref().map(|token| Whose::Token(token.clone()));
+        let token = grant.token.as_ref().map(|token| RevocationScope::Token(token.clone()));
         if token.is_some_and(|token| self.entries.contains_key(&token)) {
             return Err(BadToken::Revoked);
         }
-        let user = identity.name().map(|user| Whose::User(user.to_owned()));
-        let spans = user.iter().chain([&Whose::Everybody]).filter_map(|whose| self.entries.get(whose));
+        let user = identity.name().map(|user| RevocationScope::User(user.to_owned()));
+        let spans = user.iter().chain([&RevocationScope::Everybody]).filter_map(|scope| self.entries.get(scope));
         match (spans.map(|span| span.issued_before).max(), grant.issued_at) {
             (None, _) => Ok(()),
             (Some(before), Some(at)) if at >= before => Ok(()),
@@ -106,7 +106,7 @@ impl Revoked {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Entry> {
-        self.entries.iter().map(|(whose, span)| (whose.clone(), *span))
+        self.entries.iter().map(|(scope, span)| (scope.clone(), *span))
     }
 
     /// An order-independent hash of the entries, which nodes compare to detect differences.
@@ -115,9 +115,9 @@ impl Revoked {
     }
 }
 
-fn json(whose: &Whose, span: Span) -> String {
+fn json(scope: &RevocationScope, span: Span) -> String {
     // Serializing strings and numbers cannot fail.
-    serde_json::to_string(&(whose, span)).unwrap_or_default()
+    serde_json::to_string(&(scope, span)).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -147,41 +147,41 @@ mod tests {
     #[test]
     fn a_token_is_revoked_by_its_name_its_user_or_its_age() {
         let mut revoked = Revoked::default();
-        let judged = |revoked: &Revoked, user, token, at| revoked.judge(&client(user, token, at));
-        assert_eq!(judged(&revoked, "ann", "a", Some(1)), Ok(()));
-        revoked.add((Whose::Token("a".into()), span(0, 50))).unwrap();
-        revoked.add((Whose::User("bob".into()), span(10, 50))).unwrap();
-        assert_eq!(judged(&revoked, "ann", "a", Some(1)), Err(BadToken::Revoked));
-        assert_eq!(judged(&revoked, "ann", "b", None), Ok(()));
-        assert_eq!(judged(&revoked, "bob", "b", Some(9)), Err(BadToken::Revoked));
-        assert_eq!(judged(&revoked, "bob", "b", Some(10)), Ok(()), "issued after the revocation");
-        assert_eq!(judged(&revoked, "bob", "b", None), Err(BadToken::Undated));
-        revoked.add((Whose::Everybody, span(20, 60))).unwrap();
-        assert_eq!(judged(&revoked, "ann", "b", Some(19)), Err(BadToken::Revoked));
-        assert_eq!(revoked.judge(&Identity::user("bob")), Ok(()), "an identity without a token cannot be revoked");
-        assert!(revoked.forget(50) && !revoked.forget(50));
-        assert_eq!(judged(&revoked, "ann", "a", Some(20)), Ok(()));
-        assert!(revoked.forget(60) && (revoked.bytes, revoked.digest()) == (0, 0));
+        let checked = |revoked: &Revoked, user, token, at| revoked.check(&client(user, token, at));
+        assert_eq!(checked(&revoked, "ann", "a", Some(1)), Ok(()));
+        revoked.add((RevocationScope::Token("a".into()), span(0, 50))).unwrap();
+        revoked.add((RevocationScope::User("bob".into()), span(10, 50))).unwrap();
+        assert_eq!(checked(&revoked, "ann", "a", Some(1)), Err(BadToken::Revoked));
+        assert_eq!(checked(&revoked, "ann", "b", None), Ok(()));
+        assert_eq!(checked(&revoked, "bob", "b", Some(9)), Err(BadToken::Revoked));
+        assert_eq!(checked(&revoked, "bob", "b", Some(10)), Ok(()), "issued after the revocation");
+        assert_eq!(checked(&revoked, "bob", "b", None), Err(BadToken::Undated));
+        revoked.add((RevocationScope::Everybody, span(20, 60))).unwrap();
+        assert_eq!(checked(&revoked, "ann", "b", Some(19)), Err(BadToken::Revoked));
+        assert_eq!(revoked.check(&Identity::user("bob")), Ok(()), "an identity without a token cannot be revoked");
+        assert!(revoked.remove_expired(50) && !revoked.remove_expired(50));
+        assert_eq!(checked(&revoked, "ann", "a", Some(20)), Ok(()));
+        assert!(revoked.remove_expired(60) && (revoked.bytes, revoked.digest()) == (0, 0));
     }
 
     #[test]
-    fn what_is_remembered_is_bounded_and_nothing_of_it_is_given_up() {
+    fn the_list_is_bounded_and_never_evicts() {
         let mut revoked = Revoked::default();
-        let name = |n: usize| Whose::Token(format!("{n:01000}"));
+        let name = |n: usize| RevocationScope::Token(format!("{n:01000}"));
         let added = (0..).take_while(|n| revoked.add((name(*n), span(0, 9))).is_some()).count();
         assert!((3_500..=BYTES_MAX / 1_000).contains(&added), "{added}");
         assert_eq!(revoked.add((name(0), span(0, 9))), Some(false));
-        assert_eq!(revoked.add((Whose::Everybody, span(1, 9))), Some(true), "a small entry still fits");
+        assert_eq!(revoked.add((RevocationScope::Everybody, span(1, 9))), Some(true), "a small entry still fits");
     }
 
     proptest! {
         #[test]
-        fn whoever_heard_the_same_knows_the_same(
+        fn lists_converge_regardless_of_order_and_repeats(
             said in proptest::collection::vec((0..4_u8, 0..9_u64, 0..9_u64), 0..12), seed in any::<usize>(),
         ) {
-            let entry = |&(whose, issued_before, until): &(u8, u64, u64)| {
-                let whose = if whose == 0 { Whose::Everybody } else { Whose::User(whose.to_string()) };
-                (whose, span(issued_before, until))
+            let entry = |&(scope, issued_before, until): &(u8, u64, u64)| {
+                let scope = if scope == 0 { RevocationScope::Everybody } else { RevocationScope::User(scope.to_string()) };
+                (scope, span(issued_before, until))
             };
             let [mut one, mut other] = [Revoked::default(), Revoked::default()];
             for said in &said {

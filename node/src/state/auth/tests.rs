@@ -57,13 +57,13 @@ fn ours() -> Keys {
     set(Algorithm::Hs256, &json!([{"kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET)}]))
 }
 
-fn judged(token: &str) -> Result<Claims, BadToken> {
-    judge(token, &ours(), &jwt(Algorithm::Hs256), NOW_MS)
+fn verified(token: &str) -> Result<Claims, BadToken> {
+    verify_token(token, &ours(), &jwt(Algorithm::Hs256), NOW_MS)
 }
 
 /// Signs these claims correctly and returns the error that verification gives.
 fn wrong(claims: &Value) -> BadToken {
-    judged(&signed(claims)).unwrap_err()
+    verified(&signed(claims)).unwrap_err()
 }
 
 fn ann() -> Value {
@@ -78,7 +78,7 @@ fn with(more: &Value) -> Value {
 
 #[test]
 fn a_token_names_its_user() {
-    let claims = judged(&signed(&with(&json!({"iat": NOW, "info": {"name": "Ann"}, "other": [1]})))).unwrap();
+    let claims = verified(&signed(&with(&json!({"iat": NOW, "info": {"name": "Ann"}, "other": [1]})))).unwrap();
     assert_eq!((&*claims.sub, claims.exp.0), ("ann", NOW + 60));
     assert_eq!(claims.info.unwrap().get(), r#"{"name":"Ann"}"#);
 }
@@ -87,11 +87,11 @@ fn a_token_names_its_user() {
 fn attack_no_algorithm() {
     for alg in ["none", "None", "NONE", ""] {
         let bare = token(&json!({ "alg": alg }), &ann(), |_| Vec::new());
-        assert_eq!(judged(&bare).unwrap_err(), BadToken::Algorithm(Algorithm::Hs256), "{alg}");
+        assert_eq!(verified(&bare).unwrap_err(), BadToken::Algorithm(Algorithm::Hs256), "{alg}");
     }
     let unsigned = token(&json!({"alg": "HS256"}), &ann(), |_| Vec::new());
-    assert_eq!(judged(&unsigned).unwrap_err(), BadToken::Signature);
-    assert_eq!(judged(&token(&json!({}), &ann(), with_secret(SECRET))).unwrap_err(), BadToken::Malformed);
+    assert_eq!(verified(&unsigned).unwrap_err(), BadToken::Signature);
+    assert_eq!(verified(&token(&json!({}), &ann(), with_secret(SECRET))).unwrap_err(), BadToken::Malformed);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn attack_algorithm_confusion() {
     let public = URL_SAFE_NO_PAD.decode(RSA).unwrap();
     for alg in ["HS256", "RS256"] {
         let forged = token(&json!({ "alg": alg }), &ann(), with_secret(&public));
-        assert!(judge(&forged, &rsa, &jwt(Algorithm::Rs256), NOW_MS).is_err(), "{alg}");
+        assert!(verify_token(&forged, &rsa, &jwt(Algorithm::Rs256), NOW_MS).is_err(), "{alg}");
     }
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("key.pem");
@@ -111,23 +111,23 @@ fn attack_algorithm_confusion() {
 }
 
 #[test]
-fn attack_keys_that_the_token_brings_along() {
+fn attack_keys_embedded_in_the_token() {
     let mine = b"the attacker's own secret, long enough";
     let header = json!({
         "alg": "HS256", "jku": "https://evil.example/jwks.json", "x5u": "https://evil.example/cert",
         "jwk": {"kty": "oct", "k": URL_SAFE_NO_PAD.encode(mine)}, "x5c": ["AAAA"],
     });
-    assert_eq!(judged(&token(&header, &ann(), with_secret(mine))).unwrap_err(), BadToken::Signature);
-    assert!(judged(&token(&header, &ann(), with_secret(SECRET))).is_ok(), "embedded keys are ignored");
+    assert_eq!(verified(&token(&header, &ann(), with_secret(mine))).unwrap_err(), BadToken::Signature);
+    assert!(verified(&token(&header, &ann(), with_secret(SECRET))).is_ok(), "embedded keys are ignored");
 }
 
 #[test]
-fn attack_a_key_under_anothers_name() {
+fn attack_a_key_under_another_key_id() {
     let (a, b) = (b"the secret of tenant a, long enough!!", b"the secret of tenant b, long enough!!");
     let keys = set(Algorithm::Hs256, &json!([oct("a", a), oct("b", b)]));
     let try_as = |kid: &Value, secret: &[u8]| {
         let token = token(&json!({"alg": "HS256", "kid": kid}), &ann(), with_secret(secret));
-        judge(&token, &keys, &jwt(Algorithm::Hs256), NOW_MS).map(|claims| claims.sub)
+        verify_token(&token, &keys, &jwt(Algorithm::Hs256), NOW_MS).map(|claims| claims.sub)
     };
     assert_eq!(try_as(&json!("a"), a), Ok("ann".to_owned()));
     assert_eq!(try_as(&json!("a"), b), Err(BadToken::Signature));
@@ -141,7 +141,7 @@ fn attack_expired_and_not_yet_valid() {
     assert_eq!(wrong(&with(&json!({"exp": NOW}))), BadToken::Expired);
     assert_eq!(wrong(&with(&json!({"exp": NOW - 1}))), BadToken::Expired);
     assert_eq!(wrong(&with(&json!({"nbf": NOW + 31}))), BadToken::Early);
-    assert!(judged(&signed(&with(&json!({"nbf": NOW + 30, "exp": NOW as f64 + 1.5})))).is_ok());
+    assert!(verified(&signed(&with(&json!({"nbf": NOW + 30, "exp": NOW as f64 + 1.5})))).is_ok());
     assert_eq!(wrong(&with(&json!({"exp": u64::MAX}))), BadToken::Lifetime);
     let long = json!({"iat": NOW - 40 * 86_400, "exp": NOW + 60});
     assert_eq!(wrong(&with(&long)), BadToken::Lifetime, "the lifetime counts from iat");
@@ -153,30 +153,30 @@ fn attack_an_issue_time_in_the_future() {
     assert_eq!(wrong(&with(&json!({"iat": later, "exp": later + 60}))), BadToken::IssuedInFuture);
     assert_eq!(wrong(&with(&json!({"iat": NOW_MS, "exp": NOW_MS + 900}))), BadToken::Milliseconds("iat"));
     assert_eq!(wrong(&with(&json!({"exp": NOW_MS + 900_000}))), BadToken::Milliseconds("exp"));
-    let gate = gate(&Auth::default());
+    let gate = authenticator(&Auth::default());
     let ahead = gate.verify(&signed(&with(&json!({"iat": NOW + 30}))), NOW_MS).unwrap();
-    gate.revoked_mut().add((Whose::User("ann".into()), Span { issued_before: NOW + 1, until: NOW + 90 }));
-    assert_eq!(gate.revoked().judge(&ahead), Err(BadToken::Revoked));
+    gate.revoked_mut().add((RevocationScope::User("ann".into()), Span { issued_before: NOW + 1, until: NOW + 90 }));
+    assert_eq!(gate.revoked().check(&ahead), Err(BadToken::Revoked));
 }
 
 #[test]
 fn a_set_without_a_usable_key_replaces_the_previous_one() {
-    let gate = gate(&Auth::default());
+    let gate = authenticator(&Auth::default());
     let set = br#"{"keys":[{"kid":7},{"kty":"oct","k":"c2hvcnQ"},{"kty":"EC"}]}"#;
-    assert!(gate.take_keys(Found::in_set(set, Algorithm::Hs256, "the set").unwrap()));
+    assert!(gate.replace_keys(LoadedKeys::in_set(set, Algorithm::Hs256, "the set").unwrap()));
     assert_eq!(gate.verify(&signed(&ann()), NOW_MS).unwrap_err(), BadToken::UnknownKey.into());
 }
 
 #[test]
 fn attack_wrong_audience_and_issuer() {
     let wanted = Jwt { audience: Some("chat".into()), issuer: Some("us".into()), ..jwt(Algorithm::Hs256) };
-    let judged = |more: Value| judge(&signed(&with(&more)), &ours(), &wanted, NOW_MS).map(|_| ());
-    assert_eq!(judged(json!({"aud": "chat", "iss": "us"})), Ok(()));
-    assert_eq!(judged(json!({"aud": ["mail", "chat"], "iss": "us"})), Ok(()));
-    assert_eq!(judged(json!({"iss": "us"})), Err(BadToken::Audience));
-    assert_eq!(judged(json!({"aud": "mail", "iss": "us"})), Err(BadToken::Audience));
-    assert_eq!(judged(json!({"aud": "chat"})), Err(BadToken::Issuer));
-    assert_eq!(judged(json!({"aud": "chat", "iss": "them"})), Err(BadToken::Issuer));
+    let verified = |more: Value| verify_token(&signed(&with(&more)), &ours(), &wanted, NOW_MS).map(|_| ());
+    assert_eq!(verified(json!({"aud": "chat", "iss": "us"})), Ok(()));
+    assert_eq!(verified(json!({"aud": ["mail", "chat"], "iss": "us"})), Ok(()));
+    assert_eq!(verified(json!({"iss": "us"})), Err(BadToken::Audience));
+    assert_eq!(verified(json!({"aud": "mail", "iss": "us"})), Err(BadToken::Audience));
+    assert_eq!(verified(json!({"aud": "chat"})), Err(BadToken::Issuer));
+    assert_eq!(verified(json!({"aud": "chat", "iss": "them"})), Err(BadToken::Issuer));
     assert_eq!(
         wrong(&with(&json!({"aud": "mail"}))),
         BadToken::Audience,
@@ -186,7 +186,8 @@ fn attack_wrong_audience_and_issuer() {
 
 #[test]
 fn attack_oversized_and_malformed() {
-    let padded = |bytes| gate(&Auth::default()).verify(&signed(&with(&json!({"pad": "x".repeat(bytes)}))), NOW_MS);
+    let padded =
+        |bytes| authenticator(&Auth::default()).verify(&signed(&with(&json!({"pad": "x".repeat(bytes)}))), NOW_MS);
     assert!(padded(11_000).is_ok());
     assert!(padded(13_000).unwrap_err().message.contains("limits.connect_bytes"));
     let good = signed(&ann());
@@ -201,16 +202,16 @@ fn attack_oversized_and_malformed() {
         format!("{header}.{claims}={}.{signature}", ""),
         format!("{header}=.{claims}.{signature}"),
     ] {
-        assert!(judged(&bad).is_err(), "{bad}");
+        assert!(verified(&bad).is_err(), "{bad}");
     }
 }
 
 #[test]
-fn attack_claims_that_stand_there_twice_or_are_of_another_type() {
+fn attack_duplicate_or_mistyped_claims() {
     let raw = |claims: &str| {
         let text = format!("{}.{}", encoded(&json!({"alg": "HS256"})), URL_SAFE_NO_PAD.encode(claims));
         let signature = URL_SAFE_NO_PAD.encode(with_secret(SECRET)(text.as_bytes()));
-        judged(&format!("{text}.{signature}")).map(|claims| claims.sub)
+        verified(&format!("{text}.{signature}")).map(|claims| claims.sub)
     };
     let exp = NOW + 60;
     assert_eq!(raw(&format!(r#"{{"sub":"ann","exp":{exp}}}"#)), Ok("ann".to_owned()));
@@ -232,14 +233,14 @@ fn attack_claims_that_stand_there_twice_or_are_of_another_type() {
 }
 
 #[test]
-fn attack_a_header_with_demands() {
+fn attack_a_critical_header() {
     let header = json!({"alg": "HS256", "crit": ["exp"], "exp": 1});
-    assert_eq!(judged(&token(&header, &ann(), with_secret(SECRET))).unwrap_err(), BadToken::Critical);
+    assert_eq!(verified(&token(&header, &ann(), with_secret(SECRET))).unwrap_err(), BadToken::Critical);
 }
 
 /// The examples of the specifications: RFC 7515, A.1 to A.3; RFC 8037, A.4.
 #[test]
-fn what_the_specifications_sign_is_signed() {
+fn the_examples_of_the_specifications_verify() {
     const CLAIMS: &str =
         "eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ";
     let examples = [
@@ -268,13 +269,13 @@ fn what_the_specifications_sign_is_signed() {
     ];
     for (algorithm, key, token) in examples {
         let keys = set(algorithm, &json!([key]));
-        let claims = jws::open(&token, &keys).unwrap();
+        let claims = jws::verify_signature(&token, &keys).unwrap();
         assert!(claims.starts_with(b"{\"iss\":\"joe\"") || claims == b"Example of Ed25519 signing", "{algorithm:?}");
         let (signed, signature) = token.rsplit_once('.').unwrap();
         let mut changed = URL_SAFE_NO_PAD.decode(signature).unwrap();
         changed[9] ^= 1;
         let changed = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(changed));
-        assert_eq!(jws::open(&changed, &keys), Err(BadToken::Signature), "{algorithm:?}");
+        assert_eq!(jws::verify_signature(&changed, &keys), Err(BadToken::Signature), "{algorithm:?}");
     }
 }
 
@@ -325,7 +326,7 @@ fn keys_rotate_with_an_overlap() {
     let keys = Keys::read(&wanted).unwrap();
     for pair in &made {
         let token = token(&json!({"alg": "ES256"}), &ann(), |text| pair.sign(&random, text).unwrap().as_ref().to_vec());
-        assert!(judge(&token, &keys, &wanted, NOW_MS).is_ok());
+        assert!(verify_token(&token, &keys, &wanted, NOW_MS).is_ok());
     }
     assert!(keys == Keys::read(&wanted).unwrap(), "nothing changed");
     fs::remove_file(dir.path().join("keys.pem.previous")).unwrap();
@@ -335,21 +336,21 @@ fn keys_rotate_with_an_overlap() {
 }
 
 #[test]
-fn a_key_file_with_ed25519_serves() {
+fn an_ed25519_key_file_is_usable() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("key.pem");
     let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
     let x = URL_SAFE_NO_PAD.encode(pair.public_key());
     let keys = set(Algorithm::EdDsa, &json!([{"kty": "OKP", "crv": "Ed25519", "x": x}]));
     let token = token(&json!({"alg": "EdDSA"}), &ann(), |text| pair.sign(text).as_ref().to_vec());
-    assert!(judge(&token, &keys, &jwt(Algorithm::EdDsa), NOW_MS).is_ok());
+    assert!(verify_token(&token, &keys, &jwt(Algorithm::EdDsa), NOW_MS).is_ok());
     fs::write(&path, pem(&KeyOf::Ed.info())).unwrap();
     let wanted = Jwt { key_file: Some(path), ..jwt(Algorithm::EdDsa) };
     assert!(Keys::read(&wanted).unwrap() == set(Algorithm::EdDsa, &json!([{"kty": "OKP", "crv": "Ed25519", "x": ED}])));
 }
 
 #[test]
-fn a_file_without_a_key_that_serves_says_what_it_lacks() {
+fn a_file_without_a_usable_key_gets_a_specific_error() {
     let dir = tempfile::tempdir().unwrap();
     let read = |name: &str, text: &str, wanted: fn(PathBuf) -> Jwt| {
         let path = dir.path().join(name);
@@ -374,9 +375,9 @@ fn a_file_without_a_key_that_serves_says_what_it_lacks() {
     }
 }
 
-fn gate(settings: &Auth) -> Gate {
+fn authenticator(settings: &Auth) -> Authenticator {
     let keys = Some(ArcSwap::from_pointee(ours()));
-    Gate { auth: ArcSwap::from_pointee(settings.clone()), keys, rooms_max: 3.into(), ..Gate::open() }
+    Authenticator { auth: ArcSwap::from_pointee(settings.clone()), keys, rooms_max: 3.into(), ..Authenticator::open() }
 }
 
 /// Signs a token that is valid now by the system clock.
@@ -388,15 +389,21 @@ fn fresh(more: &Value) -> String {
 
 #[test]
 fn a_token_is_taken_from_auth_then_from_the_header_then_from_the_cookie() {
-    let gate = gate(&Auth { anonymous: false, cookie: Some("session".into()), ..Auth::default() });
+    let gate = authenticator(&Auth { anonymous: false, cookie: Some("session".into()), ..Auth::default() });
     let wanted: Vec<HeaderName> = gate.headers().collect();
     let user = |auth: Option<Value>, lines: &[(&'static str, String)]| {
         let lines = lines.iter().map(|(name, line)| (HeaderName::from_static(name), line.parse().unwrap()));
         let headers = handshake::Headers::of(&wanted, &lines.collect());
         let auth = auth.map(|auth| auth.to_string());
         let address = [127, 0, 0, 1].into();
-        let client =
-            Handshake { namespace: "/", socket: "x", auth: auth.as_deref(), address, headers: &headers, gate: &gate };
+        let client = Handshake {
+            namespace: "/",
+            socket: "x",
+            auth: auth.as_deref(),
+            address,
+            headers: &headers,
+            authenticator: &gate,
+        };
         client.identity().map(|identity| identity.user.unwrap().to_string()).map_err(|why| why.message.into_owned())
     };
     let of = |name: &str| fresh(&json!({ "sub": name }));
@@ -412,8 +419,8 @@ fn a_token_is_taken_from_auth_then_from_the_header_then_from_the_cookie() {
 }
 
 #[test]
-fn who_guesses_is_blamed_and_who_was_good_once_is_not() {
-    let gate = gate(&Auth::default());
+fn a_forged_token_counts_against_the_client_but_an_expired_one_does_not() {
+    let gate = authenticator(&Auth::default());
     let refused = |token: &str| gate.verify(token, NOW_MS).unwrap_err();
     assert!(refused(&signed(&with(&json!({"exp": 1})))).blameless);
     assert!(!refused(&token(&json!({"alg": "HS256"}), &ann(), with_secret(b"guessed"))).blameless);
@@ -422,7 +429,7 @@ fn who_guesses_is_blamed_and_who_was_good_once_is_not() {
 
 #[test]
 fn a_token_grants_rooms_that_can_be_joined_and_no_more_than_a_socket_may_have() {
-    let gate = gate(&Auth::default());
+    let gate = authenticator(&Auth::default());
     let verify = |more: Value| gate.verify(&signed(&with(&more)), NOW_MS);
     let grant =
         verify(json!({"rooms": ["a*", "b"], "caps": [{"rooms": "c:*", "allow": ["publish"]}]})).unwrap().grant.unwrap();
@@ -442,7 +449,7 @@ fn a_token_grants_rooms_that_can_be_joined_and_no_more_than_a_socket_may_have() 
 proptest! {
     /// Mirrors the token fuzz target, so that the property is also checked without the fuzzer.
     #[test]
-    fn any_text_is_refused_and_any_claims_that_are_signed_mean_what_they_say(
+    fn arbitrary_text_is_refused_and_signed_claims_are_read_faithfully(
         text in "[ -~]{0,40}(\\.[A-Za-z0-9_-]{0,20}){0,3}",
         claims in proptest::collection::btree_map(
             prop_oneof![Just("sub"), Just("exp"), Just("nbf"), Just("iat"), Just("aud"), Just("rooms"), Just("caps")],
@@ -453,12 +460,12 @@ proptest! {
             0..7,
         ),
     ) {
-        prop_assert!(judged(&text).is_err());
-        let _ = unproven(&text);
-        let said = json!(claims);
-        if let Ok(claims) = judged(&signed(&said)) {
-            prop_assert_eq!(said["sub"].to_string().replace('"', ""), claims.sub);
-            prop_assert!(said["exp"].as_f64() > Some(NOW as f64) && said["aud"].is_null());
+        prop_assert!(verified(&text).is_err());
+        let _ = decode_unverified(&text);
+        let sent = json!(claims);
+        if let Ok(claims) = verified(&signed(&sent)) {
+            prop_assert_eq!(sent["sub"].to_string().replace('"', ""), claims.sub);
+            prop_assert!(sent["exp"].as_f64() > Some(NOW as f64) && sent["aud"].is_null());
         }
     }
 }

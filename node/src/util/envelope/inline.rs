@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn binary_values_go_there_and_back_wherever_they_are() {
+    fn binary_values_round_trip_at_any_depth() {
         let text = r#"[1.50,{"$base64":"aGk="},{"deep":[{"$base64":""},"\ud83d"]}]"#;
         let args = read(text).unwrap();
         let json = r#"[1.50,{"_placeholder":true,"num":0},{"deep":[{"_placeholder":true,"num":1},"\ud83d"]}]"#;
@@ -100,14 +100,14 @@ mod tests {
     }
 
     #[test]
-    fn white_space_and_escaped_slashes_are_nothing_special() {
+    fn white_space_and_escaped_slashes_are_accepted() {
         let args = read(r#"[ { "$base64" : "\/\/8=" } ]"#).unwrap();
         assert_eq!(args.attachments, [Bytes::from_static(b"\xff\xff")]);
         assert_eq!(args.json, r#"[ {"_placeholder":true,"num":0} ]"#);
     }
 
     #[test]
-    fn what_only_looks_like_a_binary_value_stays_what_it_is() {
+    fn lookalikes_of_binary_values_are_unchanged() {
         for text in [
             r#"["{\"$base64\":\"aGk=\"}"]"#,
             r#"[{"$base64":1},{"$base64":"aGk=","x":1},{"x":1,"$base64":"aGk="},"$base64"]"#,
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_could_not_read_is_refused() {
+    fn invalid_base64_and_forged_placeholders_are_refused() {
         assert_eq!(read(r#"[{"$base64":"a b"}]"#), Err(InlineError::Base64));
         let forged = r#"[{"$base64":"aGk="},{"_placeholder":true,"num":0}]"#;
         assert_eq!(read(forged), Err(InlineError::Placeholder));

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_almost_a_placeholder_stays() {
+    fn lookalikes_of_placeholders_are_unchanged() {
         for text in
             [r#"{"_placeholder":false,"num":0}"#, r#"{"_placeholder":1,"num":0}"#, r#"{"placeholder":true,"num":0}"#]
         {
@@ -71,7 +71,7 @@ mod tests {
 
     /// Clients check only two keys and ignore all others. Of a duplicate key they use the last value.
     #[test]
-    fn what_clients_take_for_a_placeholder_is_one() {
+    fn placeholders_are_recognized_as_clients_do() {
         let texts = [
             r#"{"_placeholder":true,"num":1,"x":{"_placeholder":true,"num":0}}"#,
             r#"{"_placeholder":true,"num":0,"num":1}"#,

@@ -15,11 +15,11 @@ use tokio_util::task::TaskTracker;
 
 use super::*;
 
-const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), answer_bytes: 1_000, concurrency: 2 };
+const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), response_bytes: 1_000, concurrency: 2 };
 const HELLO: &str = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
 
 /// Starts a server that replies to every request with `response`. Returns its URL and a connection counter.
-async fn server(answer: String) -> (Url, Arc<AtomicUsize>) {
+async fn server(response: String) -> (Url, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let connections = Arc::new(AtomicUsize::new(0));
@@ -27,19 +27,19 @@ async fn server(answer: String) -> (Url, Arc<AtomicUsize>) {
     TaskTracker::new().spawn_local(async move {
         while let Ok((stream, _)) = listener.accept().await {
             count.fetch_add(1, Ordering::Relaxed);
-            TaskTracker::new().spawn_local(serve(stream, answer.clone()));
+            TaskTracker::new().spawn_local(serve(stream, response.clone()));
         }
     });
     (url(&format!("http://{address}/hooks")), connections)
 }
 
-async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: String) {
-    let mut heard = Vec::new();
-    while stream.read_buf(&mut heard).await.is_ok_and(|read| read > 0) {
+async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, response: String) {
+    let mut received = Vec::new();
+    while stream.read_buf(&mut received).await.is_ok_and(|read| read > 0) {
         // In these tests, a request ends with its headers or with a JSON body.
-        if heard.ends_with(b"\r\n\r\n") || heard.ends_with(b"}") {
-            heard.clear();
-            let _ = stream.write_all(answer.as_bytes()).await;
+        if received.ends_with(b"\r\n\r\n") || received.ends_with(b"}") {
+            received.clear();
+            let _ = stream.write_all(response.as_bytes()).await;
         }
     }
 }
@@ -70,7 +70,7 @@ fn requests_that_follow_each_other_share_a_connection() {
 }
 
 #[test]
-fn a_redirect_is_an_answer_like_any_other() {
+fn a_redirect_is_not_followed() {
     run(async {
         let moved = "HTTP/1.1 302 Found\r\nLocation: http://169.254.169.254/\r\nContent-Length: 0\r\n\r\n";
         let (url, _) = server(moved.to_owned()).await;
@@ -79,7 +79,7 @@ fn a_redirect_is_an_answer_like_any_other() {
 }
 
 #[test]
-fn an_answer_that_is_too_long_is_not_read_to_its_end() {
+fn an_oversized_response_is_not_read_to_its_end() {
     run(async {
         let endless = format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n7d0\r\n{}\r\n", "x".repeat(2_000));
         let (url, _) = server(endless).await;
@@ -88,7 +88,7 @@ fn an_answer_that_is_too_long_is_not_read_to_its_end() {
 }
 
 #[test]
-fn who_waits_for_a_turn_waits_within_his_own_time() {
+fn waiting_for_a_permit_counts_towards_the_timeout() {
     run(async {
         let (url, _) = server(String::new()).await;
         let limits = Limits { timeout: Duration::from_millis(500), concurrency: 1, ..LIMITS };
@@ -105,7 +105,7 @@ fn who_waits_for_a_turn_waits_within_his_own_time() {
 }
 
 #[test]
-fn who_is_not_there_is_told_apart_from_who_talks_nonsense() {
+fn an_unreachable_server_is_distinguished_from_an_invalid_response() {
     run(async {
         let gone = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let error = client(&url(&format!("http://{gone}/")), LIMITS).get(HeaderMap::new()).await.unwrap_err();
@@ -117,7 +117,7 @@ fn who_is_not_there_is_told_apart_from_who_talks_nonsense() {
 }
 
 #[test]
-fn a_certificate_is_believed_only_if_its_authority_is() {
+fn a_certificate_is_trusted_only_if_its_authority_is() {
     run(async {
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();

@@ -10,7 +10,7 @@ use std::{collections::HashSet, time::Instant};
 
 use super::{Terms, Transition};
 use crate::{
-    slot::{context::Context, election::term_state::Lead, partition::Merge, pubsub::OpenSlots},
+    slot::{context::Context, election::term_state::OwnerState, partition::Merge, pubsub::OpenSlots},
     wire::triple::{Known, Life, Say, Term},
 };
 
@@ -27,7 +27,7 @@ impl Terms {
         let term = seat.term;
         if cx.liveness.is_gone(foreign.triple.owner) {
             self.rivals.remove(&number);
-        } else if seat.lead().is_some_and(|lead| lead.merge.is_none()) {
+        } else if seat.as_owner().is_some_and(|lead| lead.merge.is_none()) {
             let owner = foreign.triple.owner;
             let say = if foreign.outranks(&term) { Say::Yield { term } } else { Say::Exists(term) };
             cx.send_term_message(number, owner, say);
@@ -44,24 +44,24 @@ impl Terms {
         now: Instant,
         cx: &mut Context,
     ) -> Transition {
-        let Some(seat) = self.states.get(&number) else { return Transition::Stay };
-        let (term, leads) = (seat.term, seat.lead().is_some_and(|lead| lead.merge.is_none()));
-        if !leads || seat.is_handing_over() || theirs.id.lineage == term.id.lineage {
+        let Some(state) = self.states.get(&number) else { return Transition::Stay };
+        let (term, leads) = (state.term, state.as_owner().is_some_and(|owner_state| owner_state.merge.is_none()));
+        if !leads || state.is_handing_over() || theirs.id.lineage == term.id.lineage {
             cx.send_term_message(number, from, Say::Exists(term));
             return Transition::Stay;
         }
         self.rivals.insert(number, *theirs);
-        if !term.outranks(theirs) || seat.lead().is_some_and(|lead| lead.recalls) {
+        if !term.outranks(theirs) || state.as_owner().is_some_and(|owner_state| owner_state.scanning_disk) {
             // The other owner repeats its offer.
             return Transition::Stay;
         }
         if term.id.number > theirs.id.number {
-            if let Some(lead) = self.as_owner_mut(number) {
+            if let Some(owner_state) = self.as_owner_mut(number) {
                 // The other epoch accepts no more writes, so this one no longer needs a quorum.
-                lead.unasked = None;
+                owner_state.missing_quorum = None;
             }
-            let Some(book) = slots.log(number) else { return Transition::Stay };
-            let known = book.starts.known(book.n);
+            let Some(slot_log) = slots.log(number) else { return Transition::Stay };
+            let known = slot_log.starts.known(slot_log.last_offset);
             cx.send_term_message(number, from, Say::Welcome { term, known });
             Transition::Stay
         } else {
@@ -79,25 +79,27 @@ impl Terms {
         now: Instant,
         cx: &mut Context,
     ) -> bool {
-        let Some(seat) = self.get(number) else { return false };
-        let term = seat.term;
-        let free = |lead: &&Lead| lead.merge.is_none() && !lead.recalls && seat.voted.is_none();
-        let Some(lead) = seat.lead().filter(free) else { return false };
+        let Some(state) = self.get(number) else { return false };
+        let term = state.term;
+        let free = |owner_state: &&OwnerState| {
+            owner_state.merge.is_none() && !owner_state.scanning_disk && state.voted.is_none()
+        };
+        let Some(owner_state) = state.as_owner().filter(free) else { return false };
         let other = into.triple.owner == from && into.id.lineage != term.id.lineage;
         if !other || into.id.number <= term.id.number || !into.outranks(&term) {
             return false;
         }
         // A frame keeps its `oseq` if the merge restarts with another target.
-        let (named, fresh) = (lead.merge_base, cx.scans.merge_base(number));
-        if let Some(lead) = self.as_owner_mut(number) {
-            lead.merge_base = if named == 0 { fresh } else { named };
-            lead.merge = Some(Merge::new(into, known, HashSet::new(), lead.merge_base));
+        let (named, fresh) = (owner_state.merge_base, cx.scans.merge_base(number));
+        if let Some(owner_state) = self.as_owner_mut(number) {
+            owner_state.merge_base = if named == 0 { fresh } else { named };
+            owner_state.merge = Some(Merge::new(into, known, HashSet::new(), owner_state.merge_base));
         }
         // A silent subscriber may already be in the other epoch, with clients that received frames of this one.
-        if let Some(book) = slots.log_mut(number)
-            && book.is_followed_by(|node| !cx.liveness.is_responsive(node, now))
+        if let Some(slot_log) = slots.log_mut(number)
+            && slot_log.has_subscriber(|node| !cx.liveness.is_responsive(node, now))
         {
-            book.part();
+            slot_log.mark_exposed();
         }
         true
     }

@@ -1,6 +1,6 @@
 //! Votes: a node proposes the next term, a second member votes for it, and the others enter it when they learn of it.
 //!
-//! These steps maintain the invariants of [`Seat`]. Each has a counterpart in the model that `mesh/model` checks.
+//! These steps maintain the invariants of [`TermState`]. Each has a counterpart in the model that `mesh/model` checks.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use super::{Terms, Transition};
 use crate::{
     slot::{
         context::Context,
-        election::term_state::{Lead, Role, Seat},
+        election::term_state::{OwnerState, Role, TermState},
         pubsub::OpenSlots,
     },
     wire::triple::{Life, Say, Term, TermId, Triple},
@@ -69,7 +69,7 @@ impl Terms {
         let me = cx.me();
         let Some(seat) = self.get_mut(number) else { return false };
         let (term, voted) = (seat.term, seat.voted);
-        if let (true, Some(lead)) = (next.parent == term.id, seat.lead_mut()) {
+        if let (true, Some(lead)) = (next.parent == term.id, seat.as_owner_mut()) {
             lead.deserted |= term.triple.replica == Some(from) && next.triple.owner != from;
         }
         if next.parent != term.id {
@@ -77,7 +77,7 @@ impl Terms {
             cx.send_term_message(number, from, Say::Exists(term));
             return false;
         }
-        let kept = seat.kept().is_some();
+        let kept = seat.contiguous_copy().is_some();
         let owner = next.triple.owner;
         // The owner may propose any replica set, and other members only themselves as owner. A replica may also propose
         // this node if it holds a copy.
@@ -120,18 +120,18 @@ impl Terms {
                 let gave_way = mine.triple.owner == from;
                 let orphaned = gone && mine.triple.replica == Some(from);
                 match seat.role {
-                    Role::Leads(Lead { merge: Some(ref merge), .. }) if merge.is_led_elsewhere(&term) => {
+                    Role::Owner(OwnerState { merge: Some(ref merge), .. }) if merge.has_new_target_owner(&term) => {
                         // The merge starts again, from its first frame, with the new owner of that epoch.
                         self.rivals.insert(number, term);
                         return Transition::AbortMerge;
                     }
-                    Role::Leads(_) => {
+                    Role::Owner(_) => {
                         if let Some(book) = slots.log_mut(number)
-                            && book.is_followed_by(|node| node == from.node)
+                            && book.has_subscriber(|node| node == from.node)
                         {
                             // That subscriber's members continue in another epoch with the frames that they received
                             // here.
-                            book.part();
+                            book.mark_exposed();
                         }
                         if term.triple.owner == from {
                             self.rivals.insert(number, term);
@@ -147,13 +147,13 @@ impl Terms {
                     }
                     // A replica's frames must not be lost. If their owner is gone, the replica takes over and merges
                     // them itself.
-                    Role::Copies(ref copy) => gave_way || (gone && copy.met && copy.book.is_none()),
-                    Role::Watches(Some(_)) if orphaned => return Transition::NewLineage,
-                    Role::Watches(Some(_)) => gave_way,
-                    Role::Watches(None) if gave_way || gone => true,
+                    Role::Replica(ref copy) => gave_way || (gone && copy.contacted && copy.slot_log.is_none()),
+                    Role::Observer(Some(_)) if orphaned => return Transition::NewLineage,
+                    Role::Observer(Some(_)) => gave_way,
+                    Role::Observer(None) if gave_way || gone => true,
                     // Local members may have received frames that the other epoch lacks. They switch only after the
                     // merge.
-                    Role::Watches(None)
+                    Role::Observer(None)
                         if slots.subscriber(number).is_some_and(|slot| slot.receives_from(mine.triple.owner)) =>
                     {
                         if term.outranks(&mine) {
@@ -161,7 +161,7 @@ impl Terms {
                         }
                         false
                     }
-                    Role::Watches(None) => term.outranks(&mine),
+                    Role::Observer(None) => term.outranks(&mine),
                 }
             }
         };
@@ -173,11 +173,11 @@ impl Terms {
     fn note_other_epoch(&mut self, number: u16, from: Life, theirs: &Term, now: Instant) {
         let Some(seat) = self.get_mut(number) else { return };
         let is_ours = seat.term.id.lineage == theirs.id.lineage;
-        let Some(lead) = seat.lead_mut() else { return };
+        let Some(lead) = seat.as_owner_mut() else { return };
         if is_ours {
-            lead.apart = lead.apart.filter(|(life, _)| *life != from);
+            lead.in_other_epoch = lead.in_other_epoch.filter(|(life, _)| *life != from);
         } else if theirs.triple.has(from) && theirs.triple.owner != from {
-            lead.apart = Some((from, now));
+            lead.in_other_epoch = Some((from, now));
         }
     }
 
@@ -186,11 +186,11 @@ impl Terms {
         let old = self.states.remove(&number);
         let is_parent = old.as_ref().is_some_and(|seat| seat.term.id == next.parent);
         let ended = old.as_ref().map(|seat| seat.term).filter(|term| term.id.lineage != next.id.lineage);
-        let sealed = old.as_ref().filter(|_| is_parent).and_then(Seat::handed_over_since);
+        let sealed = old.as_ref().filter(|_| is_parent).and_then(TermState::handed_over_since);
         self.handover_started.remove(&number);
         self.handover_started.extend(sealed.map(|since| (number, since)));
         let copied = old.as_ref().filter(|seat| seat.term.triple.owner == next.triple.owner).map(|seat| &seat.role);
-        let keeps_copy = next.triple.witness == Some(me) && matches!(copied, Some(Role::Copies(_)));
+        let keeps_copy = next.triple.witness == Some(me) && matches!(copied, Some(Role::Replica(_)));
         self.rivals.remove(&number);
         if let Some(ended) = ended {
             self.note_left(number, ended.id);
@@ -218,10 +218,10 @@ impl Terms {
         let id = TermId { number: above + 1, lineage: self.new_lineage_id() };
         // If a competing epoch exists, one of the two must merge into the other. Recruit no replica until then.
         let alone = Triple { owner: cx.me(), replica: None, witness: None };
-        let apart = before.as_ref().and_then(|seat| seat.lead()?.apart);
+        let apart = before.as_ref().and_then(|seat| seat.as_owner()?.in_other_epoch);
         let is_one_of_two = foreign.is_some() || apart.is_some();
         let term = Term::first(id, if is_one_of_two { alone } else { wanted });
-        let still = before.as_ref().and_then(|seat| seat.lead()?.unasked);
+        let still = before.as_ref().and_then(|seat| seat.as_owner()?.missing_quorum);
         let unasked = still.unwrap_or_else(|| before.as_ref().map_or(term.triple, |seat| seat.term.triple));
         let unasked = Some(unasked).filter(|_| cx.config.limits.needs_quorum);
         (term, unasked, before.map(|seat| seat.role))

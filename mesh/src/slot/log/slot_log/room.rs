@@ -1,6 +1,6 @@
 //! The state of one room in a slot's log.
 //!
-//! Invariant: `last` and `log` cover only committed frames. `stamped` also covers the tail.
+//! Invariant: `last` and `log` cover only committed frames. `last_assigned` also covers the tail.
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use crate::{
 
 /// One room of a slot.
 #[derive(Debug, Default)]
-pub(crate) struct BookRoom {
+pub(crate) struct SlotRoom {
     /// The offset of the room's last committed frame.
     pub(crate) last: u64,
     /// The offset of the room's last frame, committed or not.
-    pub(super) stamped: u64,
+    pub(super) last_assigned: u64,
     pub(crate) log: RoomLog,
     /// Other nodes with members.
     pub(crate) nodes: SmallVec<[NodeId; 4]>,
@@ -30,7 +30,7 @@ pub(crate) struct BookRoom {
     pub(crate) newest_ms: u64,
 }
 
-impl BookRoom {
+impl SlotRoom {
     /// Whether the room has members on any node.
     pub(crate) fn is_occupied(&self) -> bool {
         !self.nodes.is_empty() || !self.shards.is_empty()
@@ -45,7 +45,7 @@ impl BookRoom {
         }
         // Before the page arrived, `last` may have been only an upper bound.
         self.last = self.log.last().map_or(last, |newest| newest.max(last));
-        self.stamped = self.last;
+        self.last_assigned = self.last;
         self.newest_ms = self.newest_ms.max(newest_ms);
     }
 }

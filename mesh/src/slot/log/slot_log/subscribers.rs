@@ -1,20 +1,20 @@
 //! The owner's record of subscribed nodes, and their removal.
 //!
-//! Invariant: when a subscribed node is dropped, `Book::parted` covers every frame that its members may have received.
+//! Invariant: when a subscribed node is dropped, `SlotLog::exposed_upto` covers every frame that its members may have received.
 
-use super::Book;
+use super::SlotLog;
 use crate::NodeId;
 
-impl Book {
+impl SlotLog {
     /// Records that clients that received the frames committed so far are, or may soon be, in another epoch.
-    pub(crate) fn part(&mut self) {
+    pub(crate) fn mark_exposed(&mut self) {
         // Never lower the offset: it already covers inherited frames that are not committed here yet.
-        self.parted = self.parted.max(self.shown);
+        self.exposed_upto = self.exposed_upto.max(self.committed);
     }
 
     /// Whether a node that matches the predicate subscribes to a room of this slot.
-    pub(crate) fn is_followed_by(&self, is: impl Fn(NodeId) -> bool) -> bool {
-        self.rooms.values().flat_map(|room| &room.nodes).any(|node| is(*node))
+    pub(crate) fn has_subscriber(&self, matches: impl Fn(NodeId) -> bool) -> bool {
+        self.rooms.values().flat_map(|room| &room.nodes).any(|node| matches(*node))
     }
 
     /// Removes the subscriptions and leases of `node`.
@@ -24,10 +24,10 @@ impl Book {
     }
 
     /// Removes the subscriptions of the matching nodes. They receive only volatile messages until they resubscribe.
-    pub(crate) fn drop_nodes(&mut self, is: impl Fn(NodeId) -> bool) {
-        if self.is_followed_by(&is) {
-            self.part();
-            self.rooms.values_mut().for_each(|room| room.nodes.retain(|have| !is(*have)));
+    pub(crate) fn drop_nodes(&mut self, matches: impl Fn(NodeId) -> bool) {
+        if self.has_subscriber(&matches) {
+            self.mark_exposed();
+            self.rooms.values_mut().for_each(|room| room.nodes.retain(|have| !matches(*have)));
         }
     }
 }

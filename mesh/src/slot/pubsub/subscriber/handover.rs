@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use super::{Follower, room::Followed};
+use super::{Subscriber, room::Subscription};
 use crate::{
     room::RoomKey,
     slot::{
-        log::{Book, Shards},
-        pubsub::unacked::Queue,
+        log::{Shards, SlotLog},
+        pubsub::unacked::PublishQueue,
         read::PendingJoin,
     },
     wire::message::Frame,
@@ -22,16 +22,16 @@ pub(crate) struct Leftovers {
     pub(crate) missed: Vec<(Shards, Arc<Frame>)>,
     /// Rooms whose members have to be notified of a gap.
     pub(crate) lost: Vec<RoomKey>,
-    pub(crate) pending: Queue,
+    pub(crate) pending: PublishQueue,
     pub(crate) joins: Vec<(RoomKey, PendingJoin)>,
 }
 
-impl Follower {
+impl Subscriber {
     /// Moves this node's members out of the log of a slot that it no longer owns, and drops the other subscribers.
-    pub(crate) fn from_owner(slot: u16, book: &mut Book) -> Follower {
-        let mut follower = Follower::new(slot, None);
+    pub(crate) fn from_owner(slot: u16, book: &mut SlotLog) -> Subscriber {
+        let mut follower = Subscriber::new(slot, None);
         for (key, room) in book.rooms.iter_mut().filter(|(_, room)| !room.shards.is_empty()) {
-            let mut followed = Followed::new();
+            let mut followed = Subscription::new();
             followed.shards = std::mem::take(&mut room.shards);
             followed.lineage = Some(book.term.lineage);
             followed.last = room.last.max(room.delivered);
@@ -43,7 +43,7 @@ impl Follower {
     }
 
     /// Moves this node's members into the log of a slot that it now owns. `forks` means that a new epoch begins.
-    pub(crate) fn into_owner(self, book: &mut Book, forks: bool) -> Leftovers {
+    pub(crate) fn into_owner(self, book: &mut SlotLog, forks: bool) -> Leftovers {
         let (mut missed, mut lost, mut joins) = (Vec::new(), Vec::new(), Vec::new());
         let lineage = book.term.lineage;
         for (key, followed) in self.rooms {
@@ -65,6 +65,6 @@ impl Follower {
                 lost.push(key);
             }
         }
-        Leftovers { missed, lost, pending: self.unanswered, joins }
+        Leftovers { missed, lost, pending: self.pending, joins }
     }
 }

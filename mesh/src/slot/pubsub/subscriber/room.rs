@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Instant};
 use crate::{
     slot::{
         Limits,
-        log::{RoomFacts, RoomLog, Shards},
+        log::{RoomLog, RoomState, Shards},
         read::PendingJoin,
     },
     wire::message::Frame,
@@ -19,12 +19,12 @@ const HELD_BYTES_MAX: usize = 1024 * 1024;
 
 /// Frames that are buffered until the missing frames before them arrive.
 #[derive(Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct FrameBuffer {
     frames: Vec<Arc<Frame>>,
     bytes: usize,
 }
 
-impl Held {
+impl FrameBuffer {
     /// Buffers `frame`. Returns `false` if the buffer is full.
     pub(crate) fn push(&mut self, frame: Arc<Frame>) -> bool {
         let bytes = self.bytes + frame.payload.len();
@@ -46,29 +46,29 @@ impl Held {
 #[derive(Debug)]
 pub(crate) enum Stream {
     /// Waiting for the owner to report the room's position.
-    Asking {
+    Subscribing {
         /// When the subscription request was last sent; `None` if it still has to be sent.
-        asked_at: Option<Instant>,
+        requested_at: Option<Instant>,
         /// No frame is known to be missing, so delivery continues meanwhile. Otherwise frames are ignored until the
         /// owner replies.
-        whole: bool,
+        contiguous: bool,
     },
     /// Frames are delivered as they arrive.
-    Following,
+    Live,
     /// Missing frames were requested, and newer frames are buffered.
-    Filling {
+    CatchingUp {
         /// The id of the request for the missing frames.
         read: u64,
         /// The offset of the last missing frame.
         upto: u64,
         /// The frames that arrived since the request.
-        held: Held,
+        held: FrameBuffer,
     },
 }
 
 /// This node's subscription to one room.
 #[derive(Debug)]
-pub(crate) struct Followed {
+pub(crate) struct Subscription {
     pub(crate) shards: Shards,
     pub(crate) stream: Stream,
     /// The room's epoch; `None` until the owner's first reply.
@@ -82,11 +82,11 @@ pub(crate) struct Followed {
     pub(crate) linger_until: Option<Instant>,
 }
 
-impl Followed {
-    pub(crate) fn new() -> Followed {
-        Followed {
+impl Subscription {
+    pub(crate) fn new() -> Subscription {
+        Subscription {
             shards: Shards::default(),
-            stream: Stream::Asking { asked_at: None, whole: false },
+            stream: Stream::Subscribing { requested_at: None, contiguous: false },
             lineage: None,
             head: 0,
             last: 0,
@@ -96,23 +96,23 @@ impl Followed {
         }
     }
 
-    pub(crate) fn is_following(&self) -> bool {
-        matches!(self.stream, Stream::Following)
+    pub(crate) fn is_live(&self) -> bool {
+        matches!(self.stream, Stream::Live)
     }
 
     /// Whether no frame is known to be missing.
-    pub(crate) fn is_whole(&self) -> bool {
-        matches!(self.stream, Stream::Following | Stream::Asking { whole: true, .. })
+    pub(crate) fn is_contiguous(&self) -> bool {
+        matches!(self.stream, Stream::Live | Stream::Subscribing { contiguous: true, .. })
     }
 
     /// Whether the subscription request was sent at `now`. Its reply then follows every frame that the owner had
     /// committed by `now`.
-    pub(super) fn was_asked_at(&self, now: Instant) -> bool {
-        matches!(self.stream, Stream::Asking { asked_at: Some(at), .. } if at == now)
+    pub(super) fn was_requested_at(&self, now: Instant) -> bool {
+        matches!(self.stream, Stream::Subscribing { requested_at: Some(at), .. } if at == now)
     }
 
-    pub(crate) fn facts(&self) -> RoomFacts {
-        RoomFacts { lineage: self.lineage.unwrap_or(0), head: self.head, last: self.last }
+    pub(crate) fn room_state(&self) -> RoomState {
+        RoomState { lineage: self.lineage.unwrap_or(0), head: self.head, last: self.last }
     }
 
     /// Accepts a frame if it directly follows the room's last one.
@@ -121,7 +121,7 @@ impl Followed {
             return Accepted::Gap;
         }
         if frame.n <= self.last {
-            return Accepted::Repeat;
+            return Accepted::Duplicate;
         }
         self.advance(frame, limits);
         Accepted::Next
@@ -145,13 +145,13 @@ impl Followed {
     }
 }
 
-/// The result of `Followed::accept`.
+/// The result of `Subscription::accept`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Accepted {
     /// The frame is the room's next one.
     Next,
     /// The frame was already received.
-    Repeat,
+    Duplicate,
     /// An earlier frame is missing, or the epoch differs.
     Gap,
 }
@@ -163,9 +163,9 @@ mod tests {
 
     #[test]
     fn held_frames_are_bounded_in_number_and_in_bytes() {
-        let mut small = Held::default();
+        let mut small = FrameBuffer::default();
         assert_eq!((0..5_000).filter(|_| small.push(Arc::new(frame(1)))).count(), HELD_MAX);
-        let mut large = Held::default();
+        let mut large = FrameBuffer::default();
         assert_eq!((0..5_000).filter(|_| large.push(Arc::new(frame(100_000)))).count(), 10);
     }
 }

@@ -10,8 +10,8 @@
 use std::{sync::Arc, time::Instant};
 
 use super::{
-    Follower,
-    room::{Accepted, Followed, Held, Stream},
+    Subscriber,
+    room::{Accepted, FrameBuffer, Stream, Subscription},
 };
 use crate::{
     NodeId,
@@ -19,7 +19,7 @@ use crate::{
     slot::{
         Found, Stamp,
         context::Context,
-        log::{Range, RoomFacts},
+        log::{Range, RoomState},
         read::PendingJoin,
     },
     wire::message::{Control, Frame},
@@ -34,14 +34,14 @@ pub(crate) enum Subscribed {
     Missing(u64, Range),
 }
 
-impl Follower {
+impl Subscriber {
     /// Subscribes to `room` for a join. Returns whether the join can be served now; otherwise it waits here for the
     /// owner.
     pub(crate) fn admit(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, cx: &mut Context) -> bool {
-        let followed = self.rooms.entry(room.clone()).or_insert_with(Followed::new);
+        let followed = self.rooms.entry(room.clone()).or_insert_with(Subscription::new);
         followed.linger_until = None;
-        let minds = !join.checked && join.minds_what_comes(followed.lineage, followed.last);
-        let waits = minds || !followed.is_whole();
+        let minds = !join.checked && join.needs_owner_check(followed.lineage, followed.last);
+        let waits = minds || !followed.is_contiguous();
         if waits {
             self.wait_for_owner(room, join, now, cx);
         }
@@ -51,17 +51,17 @@ impl Follower {
     /// Queues a join until the owner has reported the position of `room`, and requests that position unless a request
     /// is in flight. Joins that arrive meanwhile and need a fresh position share the next request.
     fn wait_for_owner(&mut self, room: &RoomKey, mut join: PendingJoin, now: Instant, cx: &mut Context) {
-        let Some(followed) = self.rooms.get_mut(room) else { return };
-        let checks = followed.is_following();
+        let Some(subscription) = self.rooms.get_mut(room) else { return };
+        let checks = subscription.is_live();
         if checks {
-            followed.stream = Stream::Asking { asked_at: None, whole: true };
+            subscription.stream = Stream::Subscribing { requested_at: None, contiguous: true };
         }
-        if checks || (followed.lineage.is_none() && followed.joins.is_empty()) {
+        if checks || (subscription.lineage.is_none() && subscription.joins.is_empty()) {
             self.send_subscribe(room, now, cx);
         }
-        if let Some(followed) = self.rooms.get_mut(room) {
-            join.checked |= followed.was_asked_at(now);
-            followed.joins.push(join);
+        if let Some(subscription) = self.rooms.get_mut(room) {
+            join.checked |= subscription.was_requested_at(now);
+            subscription.joins.push(join);
         }
         self.schedule_retry(now, cx);
     }
@@ -69,7 +69,9 @@ impl Follower {
     /// Sends the owner a subscription request for `room`.
     pub(crate) fn send_subscribe(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
         let Some(owner) = self.reachable(cx) else { return };
-        if let Some(Followed { stream: Stream::Asking { asked_at, .. }, .. }) = self.rooms.get_mut(room) {
+        if let Some(Subscription { stream: Stream::Subscribing { requested_at: asked_at, .. }, .. }) =
+            self.rooms.get_mut(room)
+        {
             *asked_at = Some(now);
             cx.send(owner, self.slot, Control::InterestAdd { room: room.as_bytes() }.encode());
         }
@@ -80,7 +82,7 @@ impl Follower {
         &mut self,
         from: NodeId,
         room: &RoomKey,
-        facts: RoomFacts,
+        facts: RoomState,
         cx: &mut Context,
     ) -> Option<Subscribed> {
         if self.owner != Some(from) {
@@ -91,19 +93,19 @@ impl Follower {
             cx.send(from, self.slot, Control::InterestDrop { room: room.as_bytes() }.encode());
             return None;
         };
-        if followed.is_following() {
+        if followed.is_live() {
             return None;
         }
         let known = followed.lineage;
         if known == Some(facts.lineage) && facts.last > followed.last {
             followed.head = facts.head;
-            let (after, size) = (followed.last, cx.config.limits.kept(room).size);
+            let (after, size) = (followed.last, cx.config.limits.retention_of(room).size);
             let (upto, of) = (facts.last, facts.lineage);
             let read = cx.outputs.next_id();
-            followed.stream = Stream::Filling { read, upto, held: Held::default() };
+            followed.stream = Stream::CatchingUp { read, upto, held: FrameBuffer::default() };
             return Some(Subscribed::Missing(
                 read,
-                Range { after, upto, of, count: size, newest: true, size, oldest_ms: 0 },
+                Range { after, upto, lineage: of, count: size, newest: true, size, oldest_ms: 0 },
             ));
         }
         if known != Some(facts.lineage) {
@@ -112,7 +114,7 @@ impl Follower {
         followed.lineage = Some(facts.lineage);
         followed.head = facts.head;
         followed.last = if known == Some(facts.lineage) { followed.last } else { facts.last };
-        followed.stream = Stream::Following;
+        followed.stream = Stream::Live;
         if known.is_some_and(|known| known != facts.lineage) {
             cx.outputs.notify_gap_at(room, followed.shards, Stamp { lineage: facts.lineage, n: facts.head });
         }
@@ -126,20 +128,22 @@ impl Follower {
         }
         let Some(followed) = self.rooms.get_mut(&frame.room) else { return };
         match &mut followed.stream {
-            Stream::Asking { whole: false, .. } => {}
-            Stream::Filling { held, .. } => {
+            Stream::Subscribing { contiguous: false, .. } => {}
+            Stream::CatchingUp { held, .. } => {
                 if !held.push(frame.clone()) {
                     self.resubscribe_now(&frame.room, now, cx);
                 }
             }
-            Stream::Following | Stream::Asking { whole: true, .. } => match followed.accept(frame, &cx.config.limits) {
-                Accepted::Next => {
-                    let shards = followed.shards;
-                    cx.outputs.deliver(shards, frame);
+            Stream::Live | Stream::Subscribing { contiguous: true, .. } => {
+                match followed.accept(frame, &cx.config.limits) {
+                    Accepted::Next => {
+                        let shards = followed.shards;
+                        cx.outputs.deliver(shards, frame);
+                    }
+                    Accepted::Duplicate => {}
+                    Accepted::Gap => self.resubscribe_now(&frame.room, now, cx),
                 }
-                Accepted::Repeat => {}
-                Accepted::Gap => self.resubscribe_now(&frame.room, now, cx),
-            },
+            }
         }
     }
 
@@ -153,7 +157,7 @@ impl Follower {
     /// Marks the stream of `room` as broken. The next retry subscribes again.
     pub(crate) fn mark_for_resubscribe(&mut self, room: &RoomKey) {
         if let Some(followed) = self.rooms.get_mut(room) {
-            followed.stream = Stream::Asking { asked_at: None, whole: false };
+            followed.stream = Stream::Subscribing { requested_at: None, contiguous: false };
         }
     }
 
@@ -163,12 +167,12 @@ impl Follower {
         &mut self,
         room: &RoomKey,
         read: u64,
-        facts: RoomFacts,
+        facts: RoomState,
         found: Found,
         cx: &mut Context,
     ) {
         let Some(followed) = self.rooms.get_mut(room) else { return };
-        let Stream::Filling { read: expected, upto, held } = &mut followed.stream else { return };
+        let Stream::CatchingUp { read: expected, upto, held } = &mut followed.stream else { return };
         if *expected != read {
             return;
         }
@@ -177,7 +181,7 @@ impl Follower {
         }
         let (upto, held) = (*upto, std::mem::take(held));
         let shards = followed.shards;
-        followed.stream = Stream::Following;
+        followed.stream = Stream::Live;
         // The members' events in order: a frame, or the offset at which a gap ends.
         let mut news: Vec<Result<Arc<Frame>, u64>> = Vec::new();
         for frame in found.frames {

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use super::{Backfill, page::Page};
 use crate::{
     slot::{
-        context::{Context, HEARD},
-        election::{Hole, Terms},
+        context::{Context, REACHABLE_WITHIN},
+        election::{BackfillStep, Terms},
         partition::Merge,
     },
     wire::{
@@ -33,11 +33,11 @@ const DELAY: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Offer {
     begins_at: Instant,
-    /// The current step; `Hole::Closed` before the offer has started.
-    pub(super) hole: Hole,
+    /// The current step; `BackfillStep::Done` before the offer has started.
+    pub(super) step: BackfillStep,
     known: Known,
-    places: HashSet<(u64, u64)>,
-    pub(crate) brings: Option<Merge>,
+    positions: HashSet<(u64, u64)>,
+    pub(crate) merge: Option<Merge>,
 }
 
 impl Backfill {
@@ -61,23 +61,26 @@ impl Backfill {
         if !cx.disk.holds(number) {
             return;
         }
-        let is_prefix = terms.get(number).is_some_and(|seat| cx.disk.prefix(number, seat.term.id.lineage).is_some());
-        if owner == cx.me() || cx.liveness.is_silent(owner, HEARD, now) || (is_prefix && may_need(number, cx)) {
+        let is_prefix = terms.get(number).is_some_and(|state| cx.disk.prefix(number, state.term.id.lineage).is_some());
+        if owner == cx.me()
+            || cx.liveness.is_silent(owner, REACHABLE_WITHIN, now)
+            || (is_prefix && may_need(number, cx))
+        {
             self.offers.remove(&number);
             return;
         }
         let offer = self.offers.entry(number).or_insert_with(|| Offer {
             begins_at: now + DELAY,
-            hole: Hole::Closed,
+            step: BackfillStep::Done,
             known: Known::default(),
-            places: HashSet::new(),
-            brings: None,
+            positions: HashSet::new(),
+            merge: None,
         });
-        if offer.hole == Hole::Closed && offer.begins_at <= now {
-            offer.hole = if is_prefix { Hole::Replicated } else { Hole::Starts };
+        if offer.step == BackfillStep::Done && offer.begins_at <= now {
+            offer.step = if is_prefix { BackfillStep::CheckReplica } else { BackfillStep::Starts };
         }
-        if offer.hole.asks() {
-            self.requests.want(number);
+        if offer.step.sends_request() {
+            self.requests.enqueue(number);
         }
         self.retry_merge(number, terms, cx);
     }
@@ -99,41 +102,42 @@ impl Backfill {
     pub(super) fn handle_offered(
         &mut self,
         number: u16,
-        asked: &Hole,
+        requested: &BackfillStep,
         page: Option<Page>,
         terms: &mut Terms,
         cx: &mut Context,
     ) {
-        let lineage = terms.get(number).map(|seat| seat.term.id.lineage);
-        let Some(offer) = self.offers.get_mut(&number).filter(|offer| offer.hole == *asked) else { return };
+        let lineage = terms.get(number).map(|state| state.term.id.lineage);
+        let Some(offer) = self.offers.get_mut(&number).filter(|offer| offer.step == *requested) else { return };
         match page {
             Some(Page::Rooms(page)) => {
                 let starts = page.into_starts();
                 offer.known = starts.known(u64::MAX);
                 if let Some(lineage) =
-                    lineage.filter(|lineage| starts.of(u64::MAX).is_some_and(|term| term.lineage == *lineage))
+                    lineage.filter(|lineage| starts.term_at(u64::MAX).is_some_and(|term| term.lineage == *lineage))
                     && cx.disk.adopt(number, lineage, &offer.known, &mut cx.outputs)
                 {
                     self.offers.remove(&number);
                     return;
                 }
-                offer.hole = if starts.know_all(u64::MAX) { Hole::Brought } else { Hole::Compared(0) };
+                offer.step =
+                    if starts.is_exhaustive(u64::MAX) { BackfillStep::Merge } else { BackfillStep::Compare(0) };
             }
             Some(Page::Disk(scanned)) => {
-                offer.places.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
-                offer.hole = if scanned.next == 0 { Hole::Brought } else { Hole::Compared(scanned.next) };
+                offer.positions.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
+                offer.step = if scanned.next == 0 { BackfillStep::Merge } else { BackfillStep::Compare(scanned.next) };
             }
             // The request is repeated at the next tick.
             None => return,
         }
-        if offer.hole != Hole::Brought {
-            return self.requests.want(number);
+        if offer.step != BackfillStep::Merge {
+            return self.requests.enqueue(number);
         }
-        let (known, places) = (offer.known, std::mem::take(&mut offer.places));
+        let (known, positions) = (offer.known, std::mem::take(&mut offer.positions));
         let base = cx.scans.merge_base(number);
         let Some(into) = terms.term(number) else { return };
         if let Some(offer) = self.offers.get_mut(&number) {
-            offer.brings = Some(Merge::new(into, known, places, base));
+            offer.merge = Some(Merge::new(into, known, positions, base));
         }
         self.continue_merge(number, terms, cx);
     }

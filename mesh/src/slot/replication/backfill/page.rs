@@ -14,8 +14,8 @@ use crate::{
     room::RoomKey,
     slot::{
         Limits, Resume, Scanned, Stamp,
-        election::Hole,
-        log::{Book, BookRoom, Starts},
+        election::BackfillStep,
+        log::{SlotLog, SlotRoom, TermStarts},
     },
     wire::{
         message::{DecodeError, Frame, Origin},
@@ -37,7 +37,7 @@ pub(crate) struct RoomsPage {
     watermark: u64,
     starts: Vec<(u64, TermId)>,
     published: Vec<(Origin, Stamp)>,
-    again: Vec<(Origin, Stamp)>,
+    resent: Vec<(Origin, Stamp)>,
     ids: Vec<(RoomKey, ByteString, Stamp)>,
     rooms: Vec<RoomPart>,
 }
@@ -58,7 +58,7 @@ pub(super) enum Page {
 /// A request for one page.
 #[derive(Debug, PartialEq)]
 pub(super) struct PageRequest {
-    pub(super) hole: Hole,
+    pub(super) step: BackfillStep,
     /// The offset of the last frame that the requester needs, and the term of that frame.
     pub(super) fence: (u64, TermId),
     /// For a page of rooms: the requester's disk has all frames up to this offset. Must be 0 for a node of version 0.1.
@@ -74,22 +74,22 @@ impl PageRequest {
         out.put_u64(fence);
         out.put_u32(stamped.number);
         out.put_u64(stamped.lineage);
-        match &self.hole {
-            Hole::Rooms(after) if self.since == 0 => {
+        match &self.step {
+            BackfillStep::Rooms(after) if self.since == 0 => {
                 out.put_u8(1);
                 out.put_slice(after);
             }
-            Hole::Rooms(after) => {
+            BackfillStep::Rooms(after) => {
                 out.put_u8(4);
                 out.put_u64(self.since);
                 out.put_slice(after);
             }
-            Hole::Disk(after) | Hole::Compared(after) => {
+            BackfillStep::Disk(after) | BackfillStep::Compare(after) => {
                 out.put_u8(2);
                 out.put_u64(*after);
             }
-            Hole::Starts => out.put_u8(3),
-            Hole::Replicated | Hole::Brought | Hole::Closed => {}
+            BackfillStep::Starts => out.put_u8(3),
+            BackfillStep::CheckReplica | BackfillStep::Merge | BackfillStep::Done => {}
         }
         out.freeze()
     }
@@ -97,14 +97,14 @@ impl PageRequest {
     pub(super) fn decode(mut bytes: &[u8]) -> Option<PageRequest> {
         let fence = bytes.try_get_u64().ok()?;
         let stamped = TermId { number: bytes.try_get_u32().ok()?, lineage: bytes.try_get_u64().ok()? };
-        let (since, hole) = match bytes.try_get_u8().ok()? {
-            1 => (0, Hole::Rooms(Bytes::copy_from_slice(bytes))),
-            2 => (0, Hole::Disk(bytes.try_get_u64().ok()?)),
-            3 => (0, Hole::Starts),
-            4 => (bytes.try_get_u64().ok()?, Hole::Rooms(Bytes::copy_from_slice(bytes))),
+        let (since, step) = match bytes.try_get_u8().ok()? {
+            1 => (0, BackfillStep::Rooms(Bytes::copy_from_slice(bytes))),
+            2 => (0, BackfillStep::Disk(bytes.try_get_u64().ok()?)),
+            3 => (0, BackfillStep::Starts),
+            4 => (bytes.try_get_u64().ok()?, BackfillStep::Rooms(Bytes::copy_from_slice(bytes))),
             _ => return None,
         };
-        Some(PageRequest { hole, fence: (fence, stamped), since })
+        Some(PageRequest { step, fence: (fence, stamped), since })
     }
 }
 
@@ -152,23 +152,24 @@ pub(super) fn encode_disk(scanned: &Scanned) -> Bytes {
 
 impl RoomsPage {
     /// A page with only the log's term history.
-    pub(super) fn starts_of(book: &Book) -> RoomsPage {
-        RoomsPage { starts: book.starts.iter().collect(), ..RoomsPage::default() }
+    pub(super) fn starts_of(slot_log: &SlotLog) -> RoomsPage {
+        RoomsPage { starts: slot_log.starts.iter().collect(), ..RoomsPage::default() }
     }
 
-    pub(super) fn into_starts(self) -> Starts {
-        Starts::told(self.starts)
+    pub(super) fn into_starts(self) -> TermStarts {
+        TermStarts::from_peer(self.starts)
     }
 
     /// The part of a slot's log that a graceful shutdown saves. It has no frames, because the disk has those.
-    pub(crate) fn summary(book: &Book) -> RoomsPage {
-        let mut page = RoomsPage::first(book);
+    pub(crate) fn summary(slot_log: &SlotLog) -> RoomsPage {
+        let mut page = RoomsPage::first(slot_log);
         // Publishers restart too, perhaps with a lower generation, so single publishes are saved and no high-water
         // marks.
-        let is_recent = |(_, stamp): &(Origin, Stamp)| stamp.lineage != 0 && stamp.n + SAVED_PUBLISHES > book.shown;
-        page.again.extend(page.published.drain(..).filter(is_recent));
-        let rooms = book.rooms.iter().filter(|(_, room)| room.last > book.watermark || room.newest_ms > 0);
-        let part = |(key, room): (&RoomKey, &BookRoom)| RoomPart {
+        let is_recent =
+            |(_, stamp): &(Origin, Stamp)| stamp.lineage != 0 && stamp.n + SAVED_PUBLISHES > slot_log.committed;
+        page.resent.extend(page.published.drain(..).filter(is_recent));
+        let rooms = slot_log.rooms.iter().filter(|(_, room)| room.last > slot_log.watermark || room.newest_ms > 0);
+        let part = |(key, room): (&RoomKey, &SlotRoom)| RoomPart {
             key: key.clone(),
             last: room.last,
             newest_ms: room.newest_ms,
@@ -189,22 +190,22 @@ impl RoomsPage {
     }
 
     /// A page without rooms: the term history and the recent publishes of a slot's log.
-    fn first(book: &Book) -> RoomsPage {
+    fn first(slot_log: &SlotLog) -> RoomsPage {
         RoomsPage {
-            watermark: book.watermark,
-            published: book.origins.published(book.shown),
-            again: book.origins.published_again().filter(|(_, stamp)| stamp.n <= book.shown).collect(),
-            ids: book.ids.recorded().filter(|(_, _, stamp)| stamp.n <= book.shown).collect(),
-            ..RoomsPage::starts_of(book)
+            watermark: slot_log.watermark,
+            published: slot_log.origins.published(slot_log.committed),
+            resent: slot_log.origins.resent_publishes().filter(|(_, stamp)| stamp.n <= slot_log.committed).collect(),
+            ids: slot_log.ids.recorded().filter(|(_, _, stamp)| stamp.n <= slot_log.committed).collect(),
+            ..RoomsPage::starts_of(slot_log)
         }
     }
 
     /// The page of rooms after the key `after`, with their frames after offset `since`. The first page also has the
     /// deduplication state.
-    pub(super) fn of(book: &Book, after: &[u8], since: u64) -> RoomsPage {
-        let later = || RoomsPage { watermark: book.watermark, ..RoomsPage::default() };
-        let mut page = if after.is_empty() { RoomsPage::first(book) } else { later() };
-        let mut keys: Vec<&RoomKey> = book.rooms.keys().filter(|key| &key.as_bytes()[..] > after).collect();
+    pub(super) fn of(slot_log: &SlotLog, after: &[u8], since: u64) -> RoomsPage {
+        let later = || RoomsPage { watermark: slot_log.watermark, ..RoomsPage::default() };
+        let mut page = if after.is_empty() { RoomsPage::first(slot_log) } else { later() };
+        let mut keys: Vec<&RoomKey> = slot_log.rooms.keys().filter(|key| &key.as_bytes()[..] > after).collect();
         keys.sort_unstable();
         let mut bytes = 0;
         for key in keys {
@@ -212,7 +213,7 @@ impl RoomsPage {
                 page.more = page.rooms.last().map(|room| room.key.as_bytes().clone()).unwrap_or_default();
                 break;
             }
-            let room = &book.rooms[key];
+            let room = &slot_log.rooms[key];
             let frames: Vec<Arc<Frame>> = room.log.range(since, u64::MAX).cloned().collect();
             bytes += 64 + frames.iter().map(|frame| frame.payload.len() + 200).sum::<usize>();
             page.rooms.push(RoomPart { key: key.clone(), last: room.last, newest_ms: room.newest_ms, frames });
@@ -221,25 +222,25 @@ impl RoomsPage {
     }
 
     /// Adds the page to a replica's log, which may have received newer frames meanwhile.
-    pub(crate) fn merge_into(self, book: &mut Book, fence: u64, limits: &Limits, now: Instant) {
-        let whole = self.more.is_empty();
+    pub(crate) fn merge_into(self, slot_log: &mut SlotLog, fence: u64, limits: &Limits, now: Instant) {
+        let is_last = self.more.is_empty();
         if !self.starts.is_empty() && fence != u64::MAX {
-            book.starts.recall(&self.starts, fence);
+            slot_log.starts.import(&self.starts, fence);
         }
         for (origin, stamp) in self.published {
-            book.origins.recall(origin, stamp, now);
+            slot_log.origins.import(origin, stamp, now);
         }
-        for (origin, stamp) in self.again {
-            book.origins.record_again(origin, stamp, now);
+        for (origin, stamp) in self.resent {
+            slot_log.origins.record_resent(origin, stamp, now);
         }
         for (room, id, stamp) in self.ids {
-            book.ids.record(&room, &id, stamp, now);
+            slot_log.ids.record(&room, &id, stamp, now);
         }
         for part in self.rooms {
-            book.room(&part.key).refill(part.last, part.newest_ms, part.frames, limits);
+            slot_log.room(&part.key).refill(part.last, part.newest_ms, part.frames, limits);
         }
-        if whole {
-            book.watermark = self.watermark;
+        if is_last {
+            slot_log.watermark = self.watermark;
         }
     }
 
@@ -259,7 +260,7 @@ impl RoomsPage {
             out.put_u64(term.lineage);
         }
         put_published(&mut out, &self.published);
-        put_published(&mut out, &self.again);
+        put_published(&mut out, &self.resent);
         out.put_u32(u32::try_from(self.ids.len()).unwrap_or(u32::MAX));
         for (room, id, stamp) in &self.ids {
             put_key(&mut out, room.as_bytes());
@@ -294,7 +295,7 @@ impl RoomsPage {
             page.starts.push((n, TermId { number, lineage: word(&mut bytes)? }));
         }
         page.published = take_published(&mut bytes)?;
-        page.again = take_published(&mut bytes)?;
+        page.resent = take_published(&mut bytes)?;
         for _ in 0..bytes.try_get_u32().map_err(short)? {
             let room = RoomKey::from_bytes(take_key(&mut bytes)?).ok_or(DecodeError::MalformedName)?;
             let id = ByteString::try_from(take_key(&mut bytes)?).map_err(|_| DecodeError::MalformedName)?;

@@ -18,8 +18,8 @@ use super::{Backfill, backfill_since, mark_disk_incomplete};
 use crate::{
     slot::{
         context::Context,
-        election::{Copy, Hole, Role, Source, Terms},
-        log::Book,
+        election::{BackfillStep, ReplicaState, Role, Source, Terms},
+        log::SlotLog,
         partition::Merge,
     },
     wire::{message::Frame, triple::plain},
@@ -30,12 +30,16 @@ use crate::{
 const HELD_MAX: usize = 1_024;
 const HELD_BYTES_MAX: usize = 1024 * 1024;
 
-impl Hole {
+impl BackfillStep {
     /// Whether this step sends a request.
-    pub(super) fn asks(&self) -> bool {
+    pub(super) fn sends_request(&self) -> bool {
         match self {
-            Hole::Starts | Hole::Replicated | Hole::Rooms(_) | Hole::Compared(_) | Hole::Disk(_) => true,
-            Hole::Brought | Hole::Closed => false,
+            BackfillStep::Starts
+            | BackfillStep::CheckReplica
+            | BackfillStep::Rooms(_)
+            | BackfillStep::Compare(_)
+            | BackfillStep::Disk(_) => true,
+            BackfillStep::Merge | BackfillStep::Done => false,
         }
     }
 }
@@ -44,29 +48,30 @@ impl Backfill {
     /// Reconciles this disk's old frames with the owner, after the replica has all rooms and before it fetches the
     /// stored frames.
     pub(super) fn reconcile_disk(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
-        let is_due =
-            |copy: &&mut Copy| copy.met && copy.brings.is_none() && matches!(copy.hole, Hole::Disk(0) | Hole::Brought);
+        let is_due = |copy: &&mut ReplicaState| {
+            copy.contacted && copy.merge.is_none() && matches!(copy.step, BackfillStep::Disk(0) | BackfillStep::Merge)
+        };
         let copy = terms.as_replica_mut(number).filter(is_due);
         let (Some(copy), true) = (copy, self.pending_rewrites.contains_key(&number)) else { return };
-        let Some(book) = &copy.book else { return };
+        let Some(slot_log) = &copy.slot_log else { return };
         if copy.source != Source::Owner {
             return self.rewrite_disk(number, terms, cx);
         }
-        let known = book.starts.known(book.n);
-        if cx.disk.adopt(number, book.term.lineage, &known, &mut cx.outputs) {
+        let known = slot_log.starts.known(slot_log.last_offset);
+        if cx.disk.adopt(number, slot_log.term.lineage, &known, &mut cx.outputs) {
             return self.finish_reconcile(number, terms, cx);
         }
-        if copy.hole == Hole::Disk(0) && !book.starts.know_all(book.n) {
-            (copy.hole, copy.places) = (Hole::Compared(0), HashSet::new());
+        if copy.step == BackfillStep::Disk(0) && !slot_log.starts.is_exhaustive(slot_log.last_offset) {
+            (copy.step, copy.positions) = (BackfillStep::Compare(0), HashSet::new());
             return;
         }
-        let places = std::mem::take(&mut copy.places);
-        copy.hole = Hole::Brought;
+        let positions = std::mem::take(&mut copy.positions);
+        copy.step = BackfillStep::Merge;
         let base = cx.scans.merge_base(number);
-        let Some(seat) = terms.get_mut(number) else { return };
-        let term = seat.term;
-        if let Some(copy) = seat.copy_mut() {
-            copy.brings = Some(Box::new(Merge::new(term, known, places, base)));
+        let Some(state) = terms.get_mut(number) else { return };
+        let term = state.term;
+        if let Some(copy) = state.as_replica_mut() {
+            copy.merge = Some(Box::new(Merge::new(term, known, positions, base)));
         }
         self.continue_merge(number, terms, cx);
     }
@@ -74,9 +79,9 @@ impl Backfill {
     /// The merge that this node runs in the slot, in any role.
     pub(crate) fn merge_mut<'a>(&'a mut self, number: u16, terms: &'a mut Terms) -> Option<&'a mut Merge> {
         match &mut terms.get_mut(number)?.role {
-            Role::Leads(lead) => lead.merge.as_mut(),
-            Role::Copies(copy) => copy.brings.as_deref_mut(),
-            Role::Watches(_) => self.offers.get_mut(&number)?.brings.as_mut(),
+            Role::Owner(lead) => lead.merge.as_mut(),
+            Role::Replica(copy) => copy.merge.as_deref_mut(),
+            Role::Observer(_) => self.offers.get_mut(&number)?.merge.as_mut(),
         }
     }
 
@@ -127,7 +132,7 @@ impl Backfill {
         }
         let since = backfill_since(number, terms, cx);
         if let Some(copy) = terms.as_replica_mut(number) {
-            (copy.hole, copy.brings) = (Hole::Disk(since), None);
+            (copy.step, copy.merge) = (BackfillStep::Disk(since), None);
             self.continue_backfill(number, terms, cx);
             self.request_backfill_pages(terms, cx);
         }
@@ -139,10 +144,10 @@ impl Backfill {
         let bytes: usize = held.iter().map(|frame| frame.payload.len()).sum();
         if (held.len() > HELD_MAX || bytes > HELD_BYTES_MAX)
             && let Some(copy) = terms.as_replica_mut(number)
-            && let Some(book) = &copy.book
+            && let Some(slot_log) = &copy.slot_log
         {
             held.clear();
-            copy.fence = book.shown;
+            copy.fence = slot_log.committed;
         }
     }
 
@@ -150,16 +155,16 @@ impl Backfill {
     pub(crate) fn salvage_replica(
         &mut self,
         number: u16,
-        copy: Copy,
+        copy: ReplicaState,
         cx: &mut Context,
-    ) -> (Option<Book>, Vec<Arc<Frame>>) {
+    ) -> (Option<SlotLog>, Vec<Arc<Frame>>) {
         let mut held = self.pending_rewrites.remove(&number).unwrap_or_default();
-        let Some(book) = copy.book else { return (None, held) };
-        cx.disk.note_head(number, book.n);
-        if copy.hole == Hole::Closed {
-            return (Some(book), held);
+        let Some(slot_log) = copy.slot_log else { return (None, held) };
+        cx.disk.note_head(number, slot_log.last_offset);
+        if copy.step == BackfillStep::Done {
+            return (Some(slot_log), held);
         }
-        held.extend(book.into_frames());
+        held.extend(slot_log.into_frames());
         held.sort_unstable_by_key(|frame| frame.n);
         held.dedup_by_key(|frame| frame.n);
         (None, held)

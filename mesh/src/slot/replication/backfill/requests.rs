@@ -4,14 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::slot::election::Hole;
+use crate::slot::election::BackfillStep;
 
 /// A request in flight.
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) slot: u16,
     /// The backfill step that the request is for.
-    pub(super) hole: Hole,
+    pub(super) step: BackfillStep,
     /// The source pages by offset. The cursor of version 0.1 is opaque.
     pub(super) by_offset: bool,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Requests {
 
 impl Requests {
     /// Queues the slot for its next page, unless it has a request in flight.
-    pub(super) fn want(&mut self, slot: u16) {
+    pub(super) fn enqueue(&mut self, slot: u16) {
         if self.running.values().all(|running| running.slot != slot) {
             self.waiting.insert(slot);
         }

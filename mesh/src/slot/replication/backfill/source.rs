@@ -11,9 +11,9 @@ use super::{
 use crate::{
     slot::{
         Scanned,
-        context::{Context, Scanner},
-        election::{Hole, Terms},
-        log::Book,
+        context::{Context, ScanPurpose},
+        election::{BackfillStep, Terms},
+        log::SlotLog,
         pubsub::OpenSlots,
     },
     wire::triple::TermId,
@@ -32,27 +32,29 @@ pub(crate) fn serve_page(
     terms: &mut Terms,
     cx: &mut Context,
 ) {
-    let Some(PageRequest { hole, fence, since }) = PageRequest::decode(body) else { return refuse(request, cx) };
-    if terms.as_owner(slot).is_some_and(|lead| lead.recalls) {
+    let Some(PageRequest { step, fence, since }) = PageRequest::decode(body) else { return refuse(request, cx) };
+    if terms.as_owner(slot).is_some_and(|owner_state| owner_state.scanning_disk) {
         // The first page lists the publishes that the slot has, and the owner is still reading them from its disk.
         return refuse(request, cx);
     }
-    if hole != Hole::Starts
+    if step != BackfillStep::Starts
         && !cx.disk.is_complete(slot)
-        && let Some(lead) = terms.as_owner_mut(slot)
-        && std::mem::replace(&mut lead.refused_replica, true)
+        && let Some(owner_state) = terms.as_owner_mut(slot)
+        && std::mem::replace(&mut owner_state.refused_replica, true)
     {
         // After the first refusal the replica turned to the witness, which had no copy. This disk is the best there is.
         accept_store_loss(slot, slots, cx);
     }
-    let Some(book) = source_log(slot, fence, backfill, slots, terms, cx) else { return refuse(request, cx) };
-    let body = match hole {
-        Hole::Rooms(after) => RoomsPage::of(book, &after, since).encode(),
-        Hole::Starts => RoomsPage::starts_of(book).encode(),
-        Hole::Disk(after) => {
-            return cx.scans.start(slot, after, Scanner::Peer(request, slot), &mut cx.outputs);
+    let Some(slot_log) = source_log(slot, fence, backfill, slots, terms, cx) else { return refuse(request, cx) };
+    let body = match step {
+        BackfillStep::Rooms(after) => RoomsPage::of(slot_log, &after, since).encode(),
+        BackfillStep::Starts => RoomsPage::starts_of(slot_log).encode(),
+        BackfillStep::Disk(after) => {
+            return cx.scans.start(slot, after, ScanPurpose::Peer(request, slot), &mut cx.outputs);
         }
-        Hole::Replicated | Hole::Compared(_) | Hole::Brought | Hole::Closed => return refuse(request, cx),
+        BackfillStep::CheckReplica | BackfillStep::Compare(_) | BackfillStep::Merge | BackfillStep::Done => {
+            return refuse(request, cx);
+        }
     };
     cx.outputs.respond(request, body);
 }
@@ -67,8 +69,8 @@ pub(crate) fn serve_scanned(request: u64, slot: u16, scanned: Option<Scanned>, c
 
 /// If this node owns the slot and its store has lost frames of it, what remains counts as the whole log from now on.
 pub(crate) fn accept_store_loss(slot: u16, slots: &OpenSlots, cx: &mut Context) {
-    if let Some(book) = slots.log(slot) {
-        cx.disk.mark(slot, book.term.lineage, None, &mut cx.outputs);
+    if let Some(slot_log) = slots.log(slot) {
+        cx.disk.mark(slot, slot_log.term.lineage, None, &mut cx.outputs);
     }
 }
 
@@ -81,13 +83,14 @@ fn source_log<'a>(
     slots: &'a OpenSlots,
     terms: &'a mut Terms,
     cx: &mut Context,
-) -> Option<&'a Book> {
+) -> Option<&'a SlotLog> {
     cx.disk.complete_log(slot)?;
     slots.log(slot).or_else(|| {
         let seat = terms.get_mut(slot)?;
-        seat.kept().filter(|book| book.n >= fence && book.starts.of(fence) == Some(stamped))?;
+        seat.contiguous_copy()
+            .filter(|slot_log| slot_log.last_offset >= fence && slot_log.starts.term_at(fence) == Some(stamped))?;
         seat.commit_copy(slot, fence, backfill, cx.timers.now()?, cx.timers.now_ms(), cx);
-        seat.kept()
+        seat.contiguous_copy()
     })
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Event, Input, Ms, Storm};
+use super::{Event, Input, Ms, Simulation};
 use crate::{
     room::RoomKey,
     slot::{Ask, Publish},
@@ -13,13 +13,13 @@ use crate::{
 };
 
 /// One delivery of a volatile message: its number, the node, the node's generation and the shard.
-type Heard = (u64, usize, u64, u8);
+type Delivery = (u64, usize, u64, u8);
 
 /// The number of volatile messages published, and their deliveries.
 #[derive(Debug, Default)]
-pub(super) struct Chatter {
-    said: u64,
-    heard: BTreeSet<Heard>,
+pub(super) struct VolatileTraffic {
+    published: u64,
+    deliveries: BTreeSet<Delivery>,
 }
 
 /// The request id of every volatile publish. The immediate reply is ignored.
@@ -36,60 +36,61 @@ fn decode(payload: &[u8]) -> Option<u64> {
     payload.strip_prefix(b"v").and_then(|number| Some(u64::from_be_bytes(number.try_into().ok()?)))
 }
 
-impl Storm {
+impl Simulation {
     /// Publishes a volatile message from a random node, and schedules the next one.
-    pub(super) fn chat(&mut self) {
+    pub(super) fn publish_random_volatile(&mut self) {
         if self.publishing {
-            let next = self.plan.chatter / 2 + self.rng.below(self.plan.chatter);
-            self.at(next, Event::Chat);
+            let next = self.plan.volatile_every / 2 + self.rng.below(self.plan.volatile_every);
+            self.schedule(next, Event::PublishVolatile);
         }
         let room = usize::try_from(self.rng.below(self.rooms.len() as u64)).unwrap();
         if let Some(at) = self.some_node() {
-            self.say_volatile(at, room);
+            self.publish_volatile(at, room);
         }
     }
 
-    fn say_volatile(&mut self, at: usize, room: usize) -> u64 {
-        self.chatter.said += 1;
-        let number = self.chatter.said;
+    fn publish_volatile(&mut self, at: usize, room: usize) -> u64 {
+        self.volatile.published += 1;
+        let number = self.volatile.published;
         self.count("said");
-        self.input(at, Input::Chat { room, number });
+        self.input(at, Input::PublishVolatile { room, number });
         number
     }
 
     /// Records the delivery of a volatile message to a shard, and checks that it is no duplicate.
-    pub(super) fn heard(&mut self, at: usize, shard: u8, frame: &Frame) {
+    pub(super) fn record_volatile(&mut self, at: usize, shard: u8, frame: &Frame) {
         let Some(number) = decode(&frame.payload) else { return };
         self.count("heard");
-        if !self.chatter.heard.insert((number, at, self.nodes[at].generation, shard)) {
-            self.judge.blame(format!("duplicate: volatile message {number} again for shard {shard} of node {at}"));
+        if !self.volatile.deliveries.insert((number, at, self.nodes[at].generation, shard)) {
+            self.checker.report(format!("duplicate: volatile message {number} again for shard {shard} of node {at}"));
         }
     }
 
     /// Checks that a frame that a node stores is not volatile.
     pub(super) fn must_not_be_volatile(&mut self, at: usize, frame: &Frame) {
         if frame.is_volatile() {
-            self.judge.blame(format!("node {at} stores a volatile message: {frame:?}"));
+            self.checker.report(format!("node {at} stores a volatile message: {frame:?}"));
         }
     }
 
     /// Checks in a converged cluster that a volatile message from every node to every room reaches every shard with a
     /// member. A node may still be paused briefly, so this tries up to three times, within the lifetime of a stale
     /// lease.
-    pub(super) fn everybody_hears(&mut self) -> bool {
-        let mut unheard = Vec::new();
+    pub(super) fn check_volatile_delivery(&mut self) -> bool {
+        let mut undelivered = Vec::new();
         for _ in 0..3 {
-            let Some(missing) = self.who_does_not_hear() else { return false };
-            unheard = missing;
-            if unheard.is_empty() {
+            let Some(missing) = self.missing_deliveries() else { return false };
+            undelivered = missing;
+            if undelivered.is_empty() {
                 return true;
             }
         }
-        self.judge.blame(format!("undelivered volatile messages (message, node, generation, shard): {unheard:?}"));
+        self.checker
+            .report(format!("undelivered volatile messages (message, node, generation, shard): {undelivered:?}"));
         false
     }
 
-    fn who_does_not_hear(&mut self) -> Option<Vec<Heard>> {
+    fn missing_deliveries(&mut self) -> Option<Vec<Delivery>> {
         const WITHIN: Ms = 2_000;
         let nodes: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].takes_clients()).collect();
         let mut expected = Vec::new();
@@ -97,15 +98,15 @@ impl Storm {
             let shards = nodes.iter().flat_map(|at| [(*at, 0), (*at, 1)]);
             let members: Vec<(usize, u8)> = shards.filter(|(at, shard)| self.has_member(*at, *shard, room)).collect();
             for from in &nodes {
-                let number = self.say_volatile(*from, room);
+                let number = self.publish_volatile(*from, room);
                 let heard = |(at, shard): &(usize, u8)| (room, (number, *at, self.nodes[*at].generation, *shard));
                 expected.extend(members.iter().map(heard));
             }
         }
         self.pass(WITHIN).then_some(())?;
         // Members that left meanwhile are not expected to receive the message.
-        let stays = |(room, (_, at, _, shard)): &(usize, Heard)| self.has_member(*at, *shard, *room);
-        let unheard = expected.into_iter().filter(stays).map(|(_, heard)| heard);
-        Some(unheard.filter(|heard| !self.chatter.heard.contains(heard)).collect())
+        let stays = |(room, (_, at, _, shard)): &(usize, Delivery)| self.has_member(*at, *shard, *room);
+        let undelivered = expected.into_iter().filter(stays).map(|(_, heard)| heard);
+        Some(undelivered.filter(|heard| !self.volatile.deliveries.contains(heard)).collect())
     }
 }

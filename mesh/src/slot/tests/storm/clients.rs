@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Event, Input, Ms, Storm,
-    judge::{Fate, Key, Stretch},
+    Event, Input, Ms, Simulation,
+    judge::{Key, MessageRecord, Segment},
 };
 use crate::{
     slot::{Answer, Ask, History, Stamp, Want},
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How long a publisher waits for a reply before it treats the attempt as lost.
-const PATIENCE: Ms = 12_000;
+const REPLY_TIMEOUT: Ms = 12_000;
 
 /// One attempt to publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,28 +48,28 @@ pub(super) struct Member {
     /// The pending join: its token and the history that it requested.
     pub(super) joining: Option<(u64, Want)>,
     /// The messages received since the last join or gap; `None` while the client is not in the room.
-    pub(super) stretch: Option<Stretch>,
+    pub(super) segment: Option<Segment>,
     /// The last known position, from which the member rejoins.
     pub(super) cursor: Option<Stamp>,
     /// The messages that the member has received. Cleared by a join that is not recovered.
     pub(super) known: BTreeSet<Key>,
     /// Whether the member repeatedly leaves and rejoins.
-    pub(super) restless: bool,
+    pub(super) rejoins: bool,
 }
 
 /// The client request that a reply belongs to.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Asked {
+pub(super) enum ClientRequest {
     Publish(usize, u32),
     Join(usize),
     /// A history read by the checker.
     Reading,
 }
 
-impl Storm {
-    fn ask(&mut self, whom: Asked, shard: u8) -> Ask {
+impl Simulation {
+    fn new_request(&mut self, request: ClientRequest, shard: u8) -> Ask {
         self.tokens += 1;
-        self.asked.insert(self.tokens, whom);
+        self.client_requests.insert(self.tokens, request);
         Ask { shard, token: self.tokens }
     }
 
@@ -81,92 +81,95 @@ impl Storm {
     }
 
     /// Sends the publisher's next message if its window allows, and schedules the one after.
-    pub(super) fn publish(&mut self, who: usize) {
-        let every = self.publishers[who].every;
+    pub(super) fn publish(&mut self, client: usize) {
+        let every = self.publishers[client].every;
         if self.publishing {
             let next = every / 2 + self.rng.below(every);
-            self.at(next, Event::Publish(who));
+            self.schedule(next, Event::Publish(client));
         }
-        let publisher = &self.publishers[who];
+        let publisher = &self.publishers[client];
         let waits = publisher.open.values().any(|attempt| *attempt == Attempt::Again);
         if publisher.at.is_none() || waits || publisher.open.len() >= publisher.window || !self.publishing {
             return;
         }
         let seq = publisher.next;
-        self.publishers[who].next += 1;
-        let key = self.key(who, seq);
-        let (room, first_sent) = (self.publishers[who].room, self.now);
-        let calm = self.publishers[who].at.is_some_and(|at| self.nodes[at].unwell_until <= self.now);
-        self.judge.fates.insert(key, Fate { room, first_sent, calm, ..Fate::default() });
+        self.publishers[client].next += 1;
+        let key = self.key(client, seq);
+        let (room, first_sent) = (self.publishers[client].room, self.now);
+        let calm = self.publishers[client].at.is_some_and(|at| self.nodes[at].exempt_until <= self.now);
+        self.checker
+            .messages
+            .insert(key, MessageRecord { room, first_sent, undisturbed: calm, ..MessageRecord::default() });
         self.count("published");
-        self.attempt(who, seq);
+        self.attempt(client, seq);
     }
 
-    pub(super) fn key(&self, who: usize, seq: u32) -> Key {
-        Key(u32::try_from(who).unwrap(), seq)
+    pub(super) fn key(&self, client: usize, seq: u32) -> Key {
+        Key(u32::try_from(client).unwrap(), seq)
     }
 
-    fn attempt(&mut self, who: usize, seq: u32) {
-        let Some(node) = self.publishers[who].at else { return };
-        let ask = self.ask(Asked::Publish(who, seq), 0);
-        self.publishers[who].open.insert(seq, Attempt::Sent { token: ask.token, at: self.now });
-        let key = self.key(who, seq);
-        if let Some(fate) = self.judge.fates.get_mut(&key) {
-            fate.attempts += 1;
+    fn attempt(&mut self, client: usize, seq: u32) {
+        let Some(node) = self.publishers[client].at else { return };
+        let ask = self.new_request(ClientRequest::Publish(client, seq), 0);
+        self.publishers[client].open.insert(seq, Attempt::Sent { token: ask.token, at: self.now });
+        let key = self.key(client, seq);
+        if let Some(record) = self.checker.messages.get_mut(&key) {
+            record.attempts += 1;
         }
-        let (room, ids) = (self.publishers[who].room, self.publishers[who].ids);
-        self.at(PATIENCE, Event::GiveUp { who, seq, token: ask.token });
+        let (room, ids) = (self.publishers[client].room, self.publishers[client].ids);
+        self.schedule(REPLY_TIMEOUT, Event::PublishTimeout { who: client, seq, token: ask.token });
         self.input(node, Input::Publish { room, key, ids, ask });
     }
 
     /// Fails a publish attempt that got no reply in time.
-    pub(super) fn give_up(&mut self, who: usize, seq: u32, token: u64) {
-        if matches!(self.publishers[who].open.get(&seq), Some(Attempt::Sent { token: open, .. }) if *open == token) {
-            self.asked.remove(&token);
-            self.fail(who, seq, true);
+    pub(super) fn time_out_publish(&mut self, client: usize, seq: u32, token: u64) {
+        if matches!(self.publishers[client].open.get(&seq), Some(Attempt::Sent { token: open, .. }) if *open == token) {
+            self.client_requests.remove(&token);
+            self.fail(client, seq, true);
         }
     }
 
     /// Handles a failed attempt. `unknown` means that it may have taken effect anyway.
-    fn fail(&mut self, who: usize, seq: u32, unknown: bool) {
-        let key = self.key(who, seq);
-        if let Some(fate) = self.judge.fates.get_mut(&key) {
-            fate.unknown |= unknown;
+    fn fail(&mut self, client: usize, seq: u32, unknown: bool) {
+        let key = self.key(client, seq);
+        if let Some(record) = self.checker.messages.get_mut(&key) {
+            record.unknown |= unknown;
         }
         self.count(if unknown { "unanswered" } else { "refused" });
-        if self.publishers[who].ids {
-            self.publishers[who].open.insert(seq, Attempt::Again);
+        if self.publishers[client].ids {
+            self.publishers[client].open.insert(seq, Attempt::Again);
             let wait = 200 + self.rng.below(600);
-            self.at(wait, Event::Resend(who));
+            self.schedule(wait, Event::Resend(client));
         } else {
-            self.publishers[who].open.remove(&seq);
+            self.publishers[client].open.remove(&seq);
         }
     }
 
     /// Resends the publisher's failed messages in order.
-    pub(super) fn resend(&mut self, who: usize) {
-        let open = self.publishers[who].open.iter();
+    pub(super) fn resend(&mut self, client: usize) {
+        let open = self.publishers[client].open.iter();
         let again: Vec<u32> = open.filter(|(_, attempt)| **attempt == Attempt::Again).map(|(seq, _)| *seq).collect();
-        if self.publishers[who].at.is_some() {
+        if self.publishers[client].at.is_some() {
             for seq in again {
-                self.attempt(who, seq);
+                self.attempt(client, seq);
             }
         }
     }
 
-    fn published(&mut self, node: usize, (who, seq): (usize, u32), token: u64, result: Result<Stamp, Refusal>) {
-        if !matches!(self.publishers[who].open.get(&seq), Some(Attempt::Sent { token: open, .. }) if *open == token) {
+    fn published(&mut self, node: usize, (client, seq): (usize, u32), token: u64, result: Result<Stamp, Refusal>) {
+        if !matches!(self.publishers[client].open.get(&seq), Some(Attempt::Sent { token: open, .. }) if *open == token)
+        {
             return;
         }
         match result {
             Ok(stamp) => {
-                self.publishers[who].open.remove(&seq);
-                let (key, room, now) = (self.key(who, seq), self.publishers[who].room, self.now);
+                self.publishers[client].open.remove(&seq);
+                let (key, room, now) = (self.key(client, seq), self.publishers[client].room, self.now);
                 self.count("acked");
-                self.judge.ok(key, stamp, now);
-                self.shown(Some(node), room, (stamp.lineage, stamp.n), key);
+                self.checker.record_ack(key, stamp, now);
+                self.record_delivery(Some(node), room, (stamp.lineage, stamp.n), key);
             }
-            Err(Refusal::Timeout | Refusal::Internal) => self.fail(who, seq, true),
+            Err(Refusal::Timeout | Refusal::Internal) => self.fail(client, seq, true),
             Err(
                 Refusal::Overloaded { .. }
                 | Refusal::StorageFull
@@ -174,161 +177,163 @@ impl Storm {
                 | Refusal::LimitReached
                 | Refusal::NoQuorum,
             ) => {
-                self.fail(who, seq, false);
+                self.fail(client, seq, false);
             }
         }
     }
 
     /// Disconnects the clients of a node. The outcome of their pending publishes is unknown.
     pub(super) fn lose_clients(&mut self, node: usize) {
-        for who in 0..self.publishers.len() {
-            if self.publishers[who].at != Some(node) {
+        for client in 0..self.publishers.len() {
+            if self.publishers[client].at != Some(node) {
                 continue;
             }
-            self.publishers[who].at = None;
-            let open: Vec<u32> = self.publishers[who].open.keys().copied().collect();
+            self.publishers[client].at = None;
+            let open: Vec<u32> = self.publishers[client].open.keys().copied().collect();
             for seq in open {
-                let key = self.key(who, seq);
-                let fate = self.judge.fates.get_mut(&key).unwrap();
-                (fate.unknown, fate.calm) = (true, false);
-                if self.publishers[who].ids {
-                    self.publishers[who].open.insert(seq, Attempt::Again);
+                let key = self.key(client, seq);
+                let record = self.checker.messages.get_mut(&key).unwrap();
+                (record.unknown, record.undisturbed) = (true, false);
+                if self.publishers[client].ids {
+                    self.publishers[client].open.insert(seq, Attempt::Again);
                 } else {
-                    self.publishers[who].open.remove(&seq);
+                    self.publishers[client].open.remove(&seq);
                 }
             }
             let wait = 500 + self.rng.below(1_000);
-            self.at(wait, Event::Attach(who));
+            self.schedule(wait, Event::Attach(client));
         }
-        for who in 0..self.members.len() {
-            if self.members[who].at == Some(node) {
-                self.members[who].at = None;
-                self.members[who].joining = None;
-                self.end_stretch(who, false);
+        for client in 0..self.members.len() {
+            if self.members[client].at == Some(node) {
+                self.members[client].at = None;
+                self.members[client].joining = None;
+                self.end_segment(client, false);
                 let wait = 500 + self.rng.below(1_000);
-                self.at(wait, Event::Join(who));
+                self.schedule(wait, Event::Join(client));
             }
         }
     }
 
     /// Exempts the pending publishes at a faulty node from the latency check.
-    pub(super) fn excuse_clients(&mut self, node: usize) {
-        for who in 0..self.publishers.len() {
-            if self.publishers[who].at == Some(node) {
-                let open: Vec<u32> = self.publishers[who].open.keys().copied().collect();
+    pub(super) fn exempt_clients(&mut self, node: usize) {
+        for client in 0..self.publishers.len() {
+            if self.publishers[client].at == Some(node) {
+                let open: Vec<u32> = self.publishers[client].open.keys().copied().collect();
                 for seq in open {
-                    let key = self.key(who, seq);
-                    self.judge.fates.get_mut(&key).unwrap().calm = false;
+                    let key = self.key(client, seq);
+                    self.checker.messages.get_mut(&key).unwrap().undisturbed = false;
                 }
             }
         }
     }
 
     /// Connects the publisher to a random node.
-    pub(super) fn attach(&mut self, who: usize) {
-        if self.publishers[who].at.is_some() {
+    pub(super) fn attach(&mut self, client: usize) {
+        if self.publishers[client].at.is_some() {
             return;
         }
         match self.some_node() {
             Some(node) => {
-                self.publishers[who].at = Some(node);
-                self.resend(who);
+                self.publishers[client].at = Some(node);
+                self.resend(client);
             }
-            None => self.at(500, Event::Attach(who)),
+            None => self.schedule(500, Event::Attach(client)),
         }
     }
 
     /// Sends the member's join to its node, or to a random one if it has none.
-    pub(super) fn join(&mut self, who: usize) {
-        if self.members[who].joining.is_some() || self.members[who].stretch.is_some() {
+    pub(super) fn join(&mut self, client: usize) {
+        if self.members[client].joining.is_some() || self.members[client].segment.is_some() {
             return;
         }
-        let node = match self.members[who].at.or_else(|| self.some_node()) {
+        let node = match self.members[client].at.or_else(|| self.some_node()) {
             Some(node) if self.nodes[node].takes_clients() => node,
             Some(_) | None => {
-                self.members[who].at = None;
-                return self.at(500, Event::Join(who));
+                self.members[client].at = None;
+                return self.schedule(500, Event::Join(client));
             }
         };
-        let want = match (self.members[who].cursor, self.rng.below(10)) {
+        let want = match (self.members[client].cursor, self.rng.below(10)) {
             (Some(Stamp { lineage, n }), 0..=6) => Want::Since { after: n, lineage: Some(lineage) },
             (_, 7 | 8) => Want::Nothing,
             (_, _) => Want::Last(u32::try_from(1 + self.rng.below(30)).unwrap()),
         };
-        let ask = self.ask(Asked::Join(who), self.members[who].shard);
-        self.members[who].at = Some(node);
-        self.members[who].joining = Some((ask.token, want));
-        let room = self.members[who].room;
+        let ask = self.new_request(ClientRequest::Join(client), self.members[client].shard);
+        self.members[client].at = Some(node);
+        self.members[client].joining = Some((ask.token, want));
+        let room = self.members[client].room;
         self.input(node, Input::Join { room, want, ask });
     }
 
     /// Makes the member leave its room, and schedules a rejoin.
-    pub(super) fn leave(&mut self, who: usize) {
-        let Some(node) = self.members[who].at.filter(|_| self.members[who].stretch.is_some()) else { return };
-        let (room, shard) = (self.members[who].room, self.members[who].shard);
-        self.end_stretch(who, false);
+    pub(super) fn leave(&mut self, client: usize) {
+        let Some(node) = self.members[client].at.filter(|_| self.members[client].segment.is_some()) else { return };
+        let (room, shard) = (self.members[client].room, self.members[client].shard);
+        self.end_segment(client, false);
         self.count("left");
         self.input(node, Input::Leave { room, shard });
         if self.rng.below(3) == 0 {
-            self.members[who].at = None;
+            self.members[client].at = None;
         }
         let wait = 500 + self.rng.below(5_000);
-        self.at(wait, Event::Join(who));
+        self.schedule(wait, Event::Join(client));
     }
 
     /// Whether this node's shard has a member of the room.
     pub(super) fn has_member(&self, node: usize, shard: u8, room: usize) -> bool {
         let is = |member: &Member| member.at == Some(node) && member.shard == shard && member.room == room;
-        self.members.iter().any(|member| is(member) && member.stretch.is_some())
+        self.members.iter().any(|member| is(member) && member.segment.is_some())
     }
 
-    pub(super) fn end_stretch(&mut self, who: usize, open: bool) {
-        if let Some(mut stretch) = self.members[who].stretch.take() {
-            stretch.open = open;
-            self.judge.close(who, self.members[who].room, stretch);
+    pub(super) fn end_segment(&mut self, client: usize, open: bool) {
+        if let Some(mut segment) = self.members[client].segment.take() {
+            segment.open = open;
+            self.checker.close(client, self.members[client].room, segment);
         }
     }
 
-    pub(super) fn answered(&mut self, node: usize, ask: Ask, answer: Answer) {
+    pub(super) fn handle_reply(&mut self, node: usize, ask: Ask, answer: Answer) {
         let token = ask.token;
-        let Some(asked) = self.asked.remove(&token) else { return };
+        let Some(asked) = self.client_requests.remove(&token) else { return };
         match (asked, answer) {
-            (Asked::Publish(who, seq), Answer::Published(result)) => self.published(node, (who, seq), token, result),
-            (Asked::Join(who), Answer::Joined(result)) => {
-                let Some((_, want)) = self.members[who].joining.take_if(|(open, _)| *open == token) else { return };
+            (ClientRequest::Publish(client, seq), Answer::Published(result)) => {
+                self.published(node, (client, seq), token, result)
+            }
+            (ClientRequest::Join(client), Answer::Joined(result)) => {
+                let Some((_, want)) = self.members[client].joining.take_if(|(open, _)| *open == token) else { return };
                 match result {
-                    Ok(history) => self.joined(who, want, &history),
+                    Ok(history) => self.joined(client, want, &history),
                     Err(_) => {
                         let wait = 300 + self.rng.below(500);
-                        self.at(wait, Event::Join(who));
+                        self.schedule(wait, Event::Join(client));
                     }
                 }
             }
-            (Asked::Reading, Answer::History(result)) => drop(self.readings.insert((node, token), result)),
-            (asked, answer) => self.judge.blame(format!("unexpected reply to {asked:?}: {answer:?}")),
+            (ClientRequest::Reading, Answer::History(result)) => drop(self.readings.insert((node, token), result)),
+            (asked, answer) => self.checker.report(format!("unexpected reply to {asked:?}: {answer:?}")),
         }
     }
 
-    fn joined(&mut self, who: usize, want: Want, history: &History) {
+    fn joined(&mut self, client: usize, want: Want, history: &History) {
         self.count("joined");
-        let room = self.members[who].room;
+        let room = self.members[client].room;
         let mut frames = Vec::new();
         for frame in &history.frames {
             let Some(key) = Key::decode(&frame.payload) else { continue };
-            self.shown(None, room, (frame.lineage, frame.n), key);
+            self.record_delivery(None, room, (frame.lineage, frame.n), key);
             frames.push(((frame.lineage, frame.n), key));
         }
         if !frames.is_sorted_by(|a, b| a.0.0 != b.0.0 || a.0.1 < b.0.1) {
-            self.judge.blame(format!("reordered: the history of room {room} for member {who}: {frames:x?}"));
+            self.checker.report(format!("reordered: the history of room {room} for member {client}: {frames:x?}"));
         }
         let since = want.position();
         let same = since.is_some_and(|(_, lineage)| lineage == Some(history.lineage));
         let recovered = history.recovered == Some(true);
-        if self.judge.rules.strict && since.is_some() && !recovered {
-            self.judge.blame(format!("false recovered=false: member {who} of room {room}, same epoch: {same}"));
+        if self.checker.rules.strict && since.is_some() && !recovered {
+            self.checker.report(format!("false recovered=false: member {client} of room {room}, same epoch: {same}"));
         }
         if recovered && !same {
-            self.judge.blame(format!("recovered=true across epochs: member {who} of room {room}"));
+            self.checker.report(format!("recovered=true across epochs: member {client} of room {room}"));
         }
         if since.is_some() {
             self.count(if recovered { "recovered" } else { "not recovered" });
@@ -340,23 +345,24 @@ impl Storm {
             Some(_) | None => tail.first().map_or(history.head, |(n, _)| n - 1),
         };
         if !recovered {
-            self.members[who].known.clear();
+            self.members[client].known.clear();
         }
-        let twice = frames.iter().find(|(_, key)| !self.members[who].known.insert(*key));
+        let twice = frames.iter().find(|(_, key)| !self.members[client].known.insert(*key));
         if let Some((place, key)) = twice {
-            self.judge
-                .blame(format!("duplicate: {key:?} at {place:x?} again for member {who} of room {room}, in its join"));
+            self.checker.report(format!(
+                "duplicate: {key:?} at {place:x?} again for member {client} of room {room}, in its join"
+            ));
         }
         if tail.last().is_some_and(|(n, _)| *n > history.head) {
-            self.judge.blame(format!("the head {} of room {room} is behind its history", history.head));
+            self.checker.report(format!("the head {} of room {room} is behind its history", history.head));
         }
-        self.members[who].cursor = Some(Stamp { lineage: history.lineage, n: history.head });
+        self.members[client].cursor = Some(Stamp { lineage: history.lineage, n: history.head });
         let known = BTreeSet::new();
-        let head = Stretch { lineage: history.lineage, after, seen: tail, known, open: true };
-        self.members[who].stretch = Some(head);
-        if self.members[who].restless {
+        let head = Segment { lineage: history.lineage, after, seen: tail, known, open: true };
+        self.members[client].segment = Some(head);
+        if self.members[client].rejoins {
             let wait = 1_000 + self.rng.below(20_000);
-            self.at(wait, Event::Leave(who));
+            self.schedule(wait, Event::Leave(client));
         }
     }
 
@@ -364,55 +370,57 @@ impl Storm {
     pub(super) fn delivered(&mut self, node: usize, shard: u8, frame: &Frame) {
         let (Some(key), Some(room)) = (Key::decode(&frame.payload), self.room(&frame.room)) else { return };
         let place = (frame.lineage, frame.n);
-        self.shown(Some(node), room, place, key);
-        for who in self.listeners(node, shard, room) {
-            let member = &mut self.members[who];
-            let (Some(stretch), Some(cursor)) = (&mut member.stretch, member.cursor) else { continue };
-            if stretch.lineage != frame.lineage {
-                let was = stretch.lineage;
-                return self.judge.blame(format!(
-                    "epoch change without a gap notice: member {who} of room {room} in epoch {was:x} received \
+        self.record_delivery(Some(node), room, place, key);
+        for client in self.listeners(node, shard, room) {
+            let member = &mut self.members[client];
+            let (Some(segment), Some(cursor)) = (&mut member.segment, member.cursor) else { continue };
+            if segment.lineage != frame.lineage {
+                let was = segment.lineage;
+                return self.checker.report(format!(
+                    "epoch change without a gap notice: member {client} of room {room} in epoch {was:x} received \
                      {key:?} at {place:x?}"
                 ));
             }
             if frame.n <= cursor.n {
-                return self.judge.blame(format!(
-                    "reordered or repeated: member {who} of room {room} at {cursor:x?} received {key:?} at \
+                return self.checker.report(format!(
+                    "reordered or repeated: member {client} of room {room} at {cursor:x?} received {key:?} at \
                      {place:x?}"
                 ));
             }
-            stretch.seen.push((frame.n, key));
+            segment.seen.push((frame.n, key));
             member.cursor = Some(Stamp { lineage: frame.lineage, n: frame.n });
             if !member.known.insert(key) {
-                return self.judge.blame(format!("duplicate: {key:?} again for member {who} of room {room}, live"));
+                return self
+                    .checker
+                    .report(format!("duplicate: {key:?} again for member {client} of room {room}, live"));
             }
             self.count("delivered");
         }
     }
 
     /// Delivers a gap notice to the shard's members.
-    pub(super) fn told_of_gap(&mut self, node: usize, shard: u8, room: usize, stamp: Stamp) {
-        for who in self.listeners(node, shard, room) {
+    pub(super) fn handle_gap(&mut self, node: usize, shard: u8, room: usize, stamp: Stamp) {
+        for client in self.listeners(node, shard, room) {
             self.count("gaps");
             // During startup, nodes that discover each other one by one may open a slot twice, so gaps are allowed
             // then.
-            if self.judge.rules.strict && self.full {
-                self.judge.blame(format!(
-                    "gap for member {who} of room {room}, although a single fault must cause none: {stamp:x?}"
+            if self.checker.rules.strict && self.full {
+                self.checker.report(format!(
+                    "gap for member {client} of room {room}, although a single fault must cause none: {stamp:x?}"
                 ));
             }
-            self.end_stretch(who, false);
+            self.end_segment(client, false);
             let Stamp { lineage, n } = stamp;
-            let known = self.members[who].known.clone();
-            self.members[who].stretch = Some(Stretch { lineage, after: n, seen: Vec::new(), known, open: true });
-            self.members[who].cursor = Some(stamp);
+            let known = self.members[client].known.clone();
+            self.members[client].segment = Some(Segment { lineage, after: n, seen: Vec::new(), known, open: true });
+            self.members[client].cursor = Some(stamp);
         }
     }
 
     fn listeners(&self, node: usize, shard: u8, room: usize) -> Vec<usize> {
         let is = |member: &Member| {
-            member.at == Some(node) && member.shard == shard && member.room == room && member.stretch.is_some()
+            member.at == Some(node) && member.shard == shard && member.room == room && member.segment.is_some()
         };
-        (0..self.members.len()).filter(|who| is(&self.members[*who])).collect()
+        (0..self.members.len()).filter(|client| is(&self.members[*client])).collect()
     }
 }

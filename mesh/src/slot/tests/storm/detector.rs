@@ -10,11 +10,11 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use super::{Event, Input, Ms, Storm};
+use super::{Event, Input, Ms, Simulation};
 use crate::{Member, MemberState, NodeId, Table, View};
 
 /// The interval between runs of the failure detectors.
-const LOOK: Ms = 100;
+const DETECT_INTERVAL: Ms = 100;
 /// The delay between a detected change and the new view, as in `Timings::settle`.
 const SETTLE: Ms = 300;
 /// A pause up to this long is never detected.
@@ -44,7 +44,7 @@ pub(super) struct Detector {
     unsettled: BTreeMap<usize, Ms>,
     versions: BTreeMap<usize, u64>,
     /// By node: since when it has been paused.
-    pub(super) still: BTreeMap<usize, Ms>,
+    pub(super) paused_since: BTreeMap<usize, Ms>,
 }
 
 /// The slot table for these nodes. Tables are cached, because they are slow to build and few.
@@ -54,18 +54,18 @@ pub(super) fn table(nodes: &[NodeId]) -> Arc<Table> {
     TABLES.lock().unwrap().entry(key).or_insert_with(|| Arc::new(Table::build(nodes))).clone()
 }
 
-impl Storm {
+impl Simulation {
     /// Resets a restarted node's beliefs about its peers.
     pub(super) fn forget_beliefs(&mut self, at: usize) {
-        self.detector.still.remove(&at);
+        self.detector.paused_since.remove(&at);
         for peer in 0..self.nodes.len() {
             self.detector.opinions.insert((at, peer), Opinion { belief: Belief::Unknown, next: None });
         }
     }
 
     /// Restarts the detection delays of a node that resumes from a pause, during which it observed nothing.
-    pub(super) fn detect_anew(&mut self, at: usize) {
-        self.detector.still.remove(&at);
+    pub(super) fn restart_detection(&mut self, at: usize) {
+        self.detector.paused_since.remove(&at);
         for peer in 0..self.nodes.len() {
             if let Some(opinion) = self.detector.opinions.get_mut(&(at, peer)) {
                 opinion.next = None;
@@ -74,24 +74,24 @@ impl Storm {
     }
 
     /// Runs the failure detector of every running node.
-    pub(super) fn look(&mut self) {
-        self.at(LOOK, Event::Look);
-        self.look_at_terms();
-        self.look_at_archive();
+    pub(super) fn run_detectors(&mut self) {
+        self.schedule(DETECT_INTERVAL, Event::Detect);
+        self.count_new_terms();
+        self.check_archive();
         for at in 0..self.nodes.len() {
             if !self.nodes[at].is_up() || self.nodes[at].paused.is_some() {
                 continue;
             }
             for peer in (0..self.nodes.len()).filter(|peer| *peer != at) {
-                self.look_at(at, peer);
+                self.probe_peer(at, peer);
             }
             if self.detector.unsettled.get(&at).is_some_and(|due| *due <= self.now) {
-                self.hand_view(at);
+                self.deliver_view(at);
             }
         }
     }
 
-    fn look_at(&mut self, at: usize, peer: usize) {
+    fn probe_peer(&mut self, at: usize, peer: usize) {
         let truth = self.truth(at, peer);
         let now = self.now;
         let Some(opinion) = self.detector.opinions.get(&(at, peer)).copied() else { return };
@@ -103,7 +103,7 @@ impl Storm {
         let next = match opinion.next {
             _ if truth == opinion.belief => None,
             Some((next, due)) if next == truth => Some((next, due)),
-            Some(_) | None => Some((truth, now + self.notice(truth, opinion.belief))),
+            Some(_) | None => Some((truth, now + self.detection_delay(truth, opinion.belief))),
         };
         let due = next.is_some_and(|(_, due)| due <= now);
         let opinion = match next {
@@ -117,7 +117,7 @@ impl Storm {
     }
 
     /// A random delay until a change is detected.
-    fn notice(&mut self, truth: Belief, belief: Belief) -> Ms {
+    fn detection_delay(&mut self, truth: Belief, belief: Belief) -> Ms {
         let (least, most) = match (truth, belief) {
             (Belief::Down { .. }, Belief::Alive { draining: true, .. }) => (300, 1_500),
             (Belief::Down { .. }, _) => (2_000, 6_000),
@@ -130,20 +130,20 @@ impl Storm {
     fn truth(&self, at: usize, peer: usize) -> Belief {
         let node = &self.nodes[peer];
         let generation = node.generation;
-        let still = self.detector.still.get(&peer).is_some_and(|since| since + UNNOTICED < self.now);
-        let reached = |a, b| !self.network.are_apart(a, b);
+        let paused_since = self.detector.paused_since.get(&peer).is_some_and(|since| since + UNNOTICED < self.now);
+        let reached = |a, b| !self.network.are_partitioned(a, b);
         // Indirect probes: a peer that a third node can reach counts as alive.
-        let through = |other| self.is_well(other) && reached(at, other) && reached(other, peer);
+        let through = |other| self.is_healthy(other) && reached(at, other) && reached(other, peer);
         let cut =
             !reached(at, peer) && !(0..self.nodes.len()).any(|other| other != at && other != peer && through(other));
-        if !node.is_up() || still || cut {
+        if !node.is_up() || paused_since || cut {
             return Belief::Down { generation };
         }
         Belief::Alive { generation, draining: node.draining.is_some() }
     }
 
     /// Delivers the node's current view to its slots.
-    pub(super) fn hand_view(&mut self, at: usize) {
+    pub(super) fn deliver_view(&mut self, at: usize) {
         self.detector.unsettled.remove(&at);
         let version = self.detector.versions.entry(at).or_insert(0);
         *version += 1;
@@ -171,16 +171,16 @@ impl Storm {
         self.trace.note(self.now, at, "view", &numbers, || format!("{numbers:?}"));
         // A node accepts clients once it knows all healthy nodes, or after a timeout.
         let all: BTreeSet<u64> =
-            (0..self.nodes.len()).filter(|peer| self.is_well(*peer)).map(|peer| peer as u64).collect();
+            (0..self.nodes.len()).filter(|peer| self.is_healthy(*peer)).map(|peer| peer as u64).collect();
         let known: BTreeSet<u64> = numbers.iter().copied().collect();
         let node = &mut self.nodes[at];
-        node.ready |= all.is_subset(&known) || self.now + 1_000 > node.unwell_until;
+        node.ready |= all.is_subset(&known) || self.now + 1_000 > node.exempt_until;
         let view = View { version, table: table(&ids), members, outside };
         self.input(at, Input::View(Arc::new(view)));
     }
 
     /// Whether the node's last view has a member that could take its slots.
-    pub(super) fn sees_heirs(&self, at: usize) -> bool {
+    pub(super) fn sees_successors(&self, at: usize) -> bool {
         self.nodes[at].slots.as_ref().is_some_and(|slots| slots.cx.liveness.has_members())
     }
 
@@ -196,7 +196,7 @@ impl Storm {
         })
     }
 
-    fn is_well(&self, at: usize) -> bool {
+    fn is_healthy(&self, at: usize) -> bool {
         self.nodes[at].is_up() && self.nodes[at].paused.is_none() && self.nodes[at].draining.is_none()
     }
 }

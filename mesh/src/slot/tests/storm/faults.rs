@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Event, Ms, Storm, network::pair};
+use super::{Event, Ms, Simulation, network::pair};
 use crate::slot::HandoverWatch;
 
 /// The maximum clock skew, far below every window that is measured by the wall clock.
@@ -15,7 +15,7 @@ pub(super) enum Fault {
     Pause,
     Slow,
     /// One node is partitioned from some or all of the others.
-    Cut,
+    Partition,
     /// A link breaks and reconnects.
     Break,
     Full,
@@ -36,8 +36,8 @@ pub(super) const ALL: &[Fault] = &[
     Fault::Pause,
     Fault::Pause,
     Fault::Slow,
-    Fault::Cut,
-    Fault::Cut,
+    Fault::Partition,
+    Fault::Partition,
     Fault::Break,
     Fault::Break,
     Fault::Full,
@@ -48,23 +48,23 @@ pub(super) const ALL: &[Fault] = &[
     Fault::Drain,
 ];
 
-impl Storm {
+impl Simulation {
     /// Injects a random fault into a random node, and schedules the next fault.
-    pub(super) fn strike(&mut self) {
-        if self.now >= self.plan.storm_until {
+    pub(super) fn inject_random_fault(&mut self) {
+        if self.now >= self.plan.faults_until {
             return;
         }
-        let wait = self.plan.calm / 2 + self.rng.below(self.plan.calm.max(1));
-        self.at(wait, Event::Strike);
+        let wait = self.plan.fault_every / 2 + self.rng.below(self.plan.fault_every.max(1));
+        self.schedule(wait, Event::InjectFault);
         if self.plan.faults.is_empty() {
             return;
         }
         let which = usize::try_from(self.rng.below(self.plan.faults.len() as u64)).unwrap();
         let at = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
-        self.inflict(self.plan.faults[which], at);
+        self.inject(self.plan.faults[which], at);
     }
 
-    pub(super) fn inflict(&mut self, fault: Fault, at: usize) {
+    pub(super) fn inject(&mut self, fault: Fault, at: usize) {
         if !self.nodes[at].is_up() {
             return;
         }
@@ -89,16 +89,16 @@ impl Storm {
                 self.count("slow");
                 for step in 0..20 {
                     let (wait, lasts) = (step * 250 + self.rng.below(100), 20 + self.rng.below(180));
-                    self.at(wait, Event::Stall { at, lasts });
+                    self.schedule(wait, Event::Stall { at, lasts });
                 }
             }
-            Fault::Cut => {
+            Fault::Partition => {
                 let lasts = 200 + self.rng.below(12_000);
                 let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != at).collect();
                 let all = self.rng.below(2) == 0;
                 for other in others {
                     if all || self.rng.below(2) == 0 {
-                        self.cut(at, other, lasts);
+                        self.partition(at, other, lasts);
                     }
                 }
             }
@@ -119,13 +119,13 @@ impl Storm {
             Fault::Disk => {
                 let lasts = 500 + self.rng.below(4_000);
                 self.set_storage(at, false);
-                self.at(lasts, Event::Storage(at));
+                self.schedule(lasts, Event::Storage(at));
             }
             Fault::OneWay => {
                 let other = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
                 let lasts = 200 + self.rng.below(9_000);
                 if other != at {
-                    self.cut_way(at, other, lasts);
+                    self.partition_one_way(at, other, lasts);
                 }
             }
             Fault::SlowDisk => self.slow_disk(at),
@@ -162,11 +162,11 @@ impl Storm {
 
     /// Kills the process, and restarts it after `away`.
     pub(super) fn crash(&mut self, at: usize, away: Ms, volume_lost: bool) {
-        self.excuse_clients(at);
-        self.judge.crashes.push(self.now);
+        self.exempt_clients(at);
+        self.checker.crashes.push(self.now);
         self.stop(at, false, volume_lost);
         if away != Ms::MAX {
-            self.at(away, Event::Start(at));
+            self.schedule(away, Event::Start(at));
         }
     }
 
@@ -176,55 +176,55 @@ impl Storm {
             return;
         }
         self.count("pauses");
-        self.excuse(at, lasts);
+        self.exempt(at, lasts);
         self.trace.note(self.now, at, "pauses", &[lasts], || format!("for {lasts} ms"));
         self.nodes[at].paused = Some(self.now + lasts);
-        self.detector.still.insert(at, self.now);
+        self.detector.paused_since.insert(at, self.now);
         for other in (0..self.nodes.len()).filter(|other| *other != at) {
-            self.starve(pair(at, other).0, lasts);
+            self.schedule_idle_timeout(pair(at, other).0, lasts);
         }
-        self.at(lasts, Event::WakeUp(at));
+        self.schedule(lasts, Event::WakeUp(at));
     }
 
     /// A pause that is too short to be detected.
     pub(super) fn stall(&mut self, at: usize, lasts: Ms) {
         if self.nodes[at].is_up() && self.nodes[at].paused.is_none() {
             self.nodes[at].paused = Some(self.now + lasts);
-            self.at(lasts, Event::WakeUp(at));
+            self.schedule(lasts, Event::WakeUp(at));
         }
     }
 
     /// Partitions two nodes from each other for `lasts`.
-    pub(super) fn cut(&mut self, a: usize, b: usize, lasts: Ms) {
-        if self.network.are_apart(a, b) {
+    pub(super) fn partition(&mut self, a: usize, b: usize, lasts: Ms) {
+        if self.network.are_partitioned(a, b) {
             return;
         }
         self.count("cuts");
-        self.excuse(a, lasts);
-        self.close_way(a, b, lasts);
-        self.close_way(b, a, lasts);
-        self.starve(pair(a, b).0, lasts);
+        self.exempt(a, lasts);
+        self.block_direction(a, b, lasts);
+        self.block_direction(b, a, lasts);
+        self.schedule_idle_timeout(pair(a, b).0, lasts);
     }
 
     /// Drops the traffic in one direction for `lasts`.
-    pub(super) fn cut_way(&mut self, from: usize, to: usize, lasts: Ms) {
-        if !self.network.is_cut(from, to) {
+    pub(super) fn partition_one_way(&mut self, from: usize, to: usize, lasts: Ms) {
+        if !self.network.is_blocked(from, to) {
             self.count("one-way cuts");
-            self.excuse(from, lasts);
-            self.close_way(from, to, lasts);
-            self.starve(pair(from, to).0, lasts);
+            self.exempt(from, lasts);
+            self.block_direction(from, to, lasts);
+            self.schedule_idle_timeout(pair(from, to).0, lasts);
         }
     }
 
-    fn close_way(&mut self, from: usize, to: usize, lasts: Ms) {
+    fn block_direction(&mut self, from: usize, to: usize, lasts: Ms) {
         self.trace.note(self.now, from, "is partitioned", &[to as u64, lasts], || format!("from N{to} for {lasts} ms"));
-        self.network.cuts.insert((from, to), self.now);
-        self.at(lasts, Event::Mend((from, to), self.now));
+        self.network.blocked.insert((from, to), self.now);
+        self.schedule(lasts, Event::Reconnect((from, to), self.now));
     }
 
-    pub(super) fn mend(&mut self, way: (usize, usize), since: Ms) {
-        if self.network.cuts.get(&way) == Some(&since) {
-            self.network.cuts.remove(&way);
+    pub(super) fn unblock_direction(&mut self, way: (usize, usize), since: Ms) {
+        if self.network.blocked.get(&way) == Some(&since) {
+            self.network.blocked.remove(&way);
             self.trace.note(self.now, way.0, "reconnects", &[way.1 as u64], || format!("with N{}", way.1));
         }
     }
@@ -239,11 +239,11 @@ impl Storm {
         self.trace.note(self.now, at, "drains", &[], String::new);
         self.nodes[at].draining = Some(self.now);
         if self.nodes.len() > 1 {
-            self.hand_view(at);
+            self.deliver_view(at);
         }
-        self.at(100, Event::Drained { at, since: self.now, away });
+        self.schedule(100, Event::Drained { at, since: self.now, away });
         let wait = 500 + self.rng.below(1_500);
-        self.at(wait, Event::Depart { at, since: self.now });
+        self.schedule(wait, Event::Depart { at, since: self.now });
     }
 
     /// Moves the clients of a draining node to other nodes.
@@ -255,29 +255,29 @@ impl Storm {
 
     /// Stops a draining node if its handover has finished or stalled, and otherwise checks again later.
     pub(super) fn drained(&mut self, at: usize, since: Ms, away: Ms) {
-        let (now, has_heirs) = (self.instant(), self.sees_heirs(at));
+        let (now, has_successors) = (self.instant(), self.sees_successors(at));
         let node = &mut self.nodes[at];
         let (Some(slots), true) = (&node.slots, node.draining == Some(since)) else { return };
         let handover = slots.handover();
         let watch = node.handover.get_or_insert_with(|| HandoverWatch::new(Duration::from_secs(10), now));
         let stalled = watch.has_stalled(handover, now);
-        let waits = has_heirs && !stalled && (handover.held > 0 || self.now < since + 2_500);
+        let waits = has_successors && !stalled && (handover.held > 0 || self.now < since + 2_500);
         if waits || node.paused.is_some() {
-            return self.at(100, Event::Drained { at, since, away });
+            return self.schedule(100, Event::Drained { at, since, away });
         }
-        if has_heirs && handover.held > 0 && self.judge.rules.strict {
-            self.judge.blame(format!("drain: node {at} exits with {handover:?}"));
+        if has_successors && handover.held > 0 && self.checker.rules.strict {
+            self.checker.report(format!("drain: node {at} exits with {handover:?}"));
         }
         self.stop(at, true, false);
         if away != Ms::MAX {
-            self.at(away, Event::Start(at));
+            self.schedule(away, Event::Start(at));
         }
     }
 
     /// Ends all faults: removes partitions, repairs disks, resumes paused nodes and restarts stopped ones.
-    pub(super) fn heal(&mut self) {
+    pub(super) fn end_faults(&mut self) {
         self.trace.note(self.now, 0, "all faults end", &[], String::new);
-        self.network.cuts.clear();
+        self.network.blocked.clear();
         for at in 0..self.nodes.len() {
             self.nodes[at].full.clear();
             self.set_storage(at, true);
@@ -292,9 +292,9 @@ impl Storm {
     }
 
     /// Exempts the node's clients from the latency check during a fault and for six seconds after it.
-    fn excuse(&mut self, at: usize, lasts: Ms) {
-        self.excuse_clients(at);
+    fn exempt(&mut self, at: usize, lasts: Ms) {
+        self.exempt_clients(at);
         let until = self.now.saturating_add(lasts).saturating_add(6_000);
-        self.nodes[at].unwell_until = self.nodes[at].unwell_until.max(until);
+        self.nodes[at].exempt_until = self.nodes[at].exempt_until.max(until);
     }
 }

@@ -26,11 +26,11 @@ impl Key {
 }
 
 /// A position in a room: epoch and offset.
-pub(super) type Place = (u64, u64);
+pub(super) type LogPosition = (u64, u64);
 
 /// The messages that one member received without interruption, from a join or gap to the next gap or leave.
 #[derive(Clone, Debug)]
-pub(super) struct Stretch {
+pub(super) struct Segment {
     pub(super) lineage: u64,
     /// The offset after which the segment starts.
     pub(super) after: u64,
@@ -41,7 +41,7 @@ pub(super) struct Stretch {
     pub(super) open: bool,
 }
 
-impl Stretch {
+impl Segment {
     pub(super) fn last(&self) -> u64 {
         self.seen.last().map_or(self.after, |(n, _)| *n)
     }
@@ -49,14 +49,14 @@ impl Stretch {
 
 /// The checker's record of one published message.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fate {
+pub(super) struct MessageRecord {
     pub(super) room: usize,
     pub(super) first_sent: Ms,
-    pub(super) ok: Option<(Stamp, Ms)>,
+    pub(super) ack: Option<(Stamp, Ms)>,
     /// An attempt got no definite reply, so it may have taken effect.
     pub(super) unknown: bool,
     /// The publisher stayed on a healthy node until the reply, so the latency check applies.
-    pub(super) calm: bool,
+    pub(super) undisturbed: bool,
     pub(super) attempts: u32,
     /// The incarnations that stored the message, at any position, and have not deleted it.
     pub(super) holders: BTreeSet<(usize, u64)>,
@@ -66,151 +66,153 @@ pub(super) struct Fate {
 
 /// The guarantees that a run must meet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rules {
+pub(super) struct Guarantees {
     /// No epoch may change and no message may be lost, whatever happens to a single node.
     pub(super) strict: bool,
     /// Messages acked within this time before a crash may be lost, as when no other node survives.
-    pub(super) loses: Option<Ms>,
+    pub(super) loss_window: Option<Ms>,
     /// The longest that a publisher on a healthy node may wait for its ack.
-    pub(super) pause: Option<Ms>,
+    pub(super) max_wait: Option<Ms>,
 }
 
 /// Records everything that clients observed, and the violations found.
-pub(super) struct Judge {
-    pub(super) rules: Rules,
+pub(super) struct Checker {
+    pub(super) rules: Guarantees,
     /// The delivered messages of each room, by position.
-    shown: Vec<BTreeMap<Place, Key>>,
+    delivered: Vec<BTreeMap<LogPosition, Key>>,
     /// The delivered messages by slot and position, because offsets are unique per slot.
-    places: BTreeMap<(u16, Place), Key>,
-    pub(super) fates: BTreeMap<Key, Fate>,
-    stretches: Vec<(usize, usize, Stretch)>,
-    pub(super) broken: Vec<String>,
+    places: BTreeMap<(u16, LogPosition), Key>,
+    pub(super) messages: BTreeMap<Key, MessageRecord>,
+    segments: Vec<(usize, usize, Segment)>,
+    pub(super) violations: Vec<String>,
     /// When processes were killed.
     pub(super) crashes: Vec<Ms>,
     /// The number of acked messages that were lost permissibly, because no holder survived.
     pub(super) lost: usize,
 }
 
-impl Judge {
-    pub(super) fn new(rules: Rules, rooms: usize) -> Judge {
-        Judge {
+impl Checker {
+    pub(super) fn new(rules: Guarantees, rooms: usize) -> Checker {
+        Checker {
             rules,
-            shown: vec![BTreeMap::new(); rooms],
+            delivered: vec![BTreeMap::new(); rooms],
             places: BTreeMap::new(),
-            fates: BTreeMap::new(),
-            stretches: Vec::new(),
-            broken: Vec::new(),
+            messages: BTreeMap::new(),
+            segments: Vec::new(),
+            violations: Vec::new(),
             crashes: Vec::new(),
             lost: 0,
         }
     }
 
-    pub(super) fn blame(&mut self, what: String) {
-        self.broken.push(what);
+    pub(super) fn report(&mut self, what: String) {
+        self.violations.push(what);
     }
 
     /// Records that a client received a frame or its position, and checks that no other message has that position.
     /// Returns whether the position is new.
-    pub(super) fn show(&mut self, room: usize, slot: u16, place: Place, key: Key) -> bool {
+    pub(super) fn record_delivery(&mut self, room: usize, slot: u16, place: LogPosition, key: Key) -> bool {
         match self.places.insert((slot, place), key) {
             None => {
-                self.shown[room].insert(place, key);
+                self.delivered[room].insert(place, key);
                 true
             }
             Some(before) if before == key => false,
             Some(before) => {
-                self.blame(format!("divergence: {before:?} and {key:?} both at {place:?} of room {room}"));
+                self.report(format!("divergence: {before:?} and {key:?} both at {place:?} of room {room}"));
                 false
             }
         }
     }
 
     /// Records the ack of a publish, and checks that it agrees with earlier acks.
-    pub(super) fn ok(&mut self, key: Key, stamp: Stamp, now: Ms) {
-        let Some(fate) = self.fates.get_mut(&key) else { return };
-        match fate.ok {
+    pub(super) fn record_ack(&mut self, key: Key, stamp: Stamp, now: Ms) {
+        let Some(record) = self.messages.get_mut(&key) else { return };
+        match record.ack {
             Some((first, _)) if first.lineage == stamp.lineage && first.n != stamp.n => {
-                self.blame(format!("two positions for {key:?}: {first:?} and {stamp:?}"));
+                self.report(format!("two positions for {key:?}: {first:?} and {stamp:?}"));
             }
             Some(_) => {}
-            None => fate.ok = Some((stamp, now)),
+            None => record.ack = Some((stamp, now)),
         }
     }
 
     /// Records a finished segment: the member left, got a gap notice, or the run ended.
-    pub(super) fn close(&mut self, member: usize, room: usize, stretch: Stretch) {
-        self.stretches.push((member, room, stretch));
+    pub(super) fn close(&mut self, member: usize, room: usize, segment: Segment) {
+        self.segments.push((member, room, segment));
     }
 
     /// Checks that no member missed a message within a segment.
-    pub(super) fn judge_stretches(&mut self) {
-        for (member, room, stretch) in std::mem::take(&mut self.stretches) {
-            let upto = if stretch.open { u64::MAX } else { stretch.last() };
-            if upto <= stretch.after {
+    pub(super) fn check_segments(&mut self) {
+        for (member, room, segment) in std::mem::take(&mut self.segments) {
+            let upto = if segment.open { u64::MAX } else { segment.last() };
+            if upto <= segment.after {
                 continue;
             }
-            let range = (stretch.lineage, stretch.after + 1)..=(stretch.lineage, upto);
-            let was: Vec<(u64, Key)> = self.shown[room].range(range).map(|(place, key)| (place.1, *key)).collect();
+            let range = (segment.lineage, segment.after + 1)..=(segment.lineage, upto);
+            let was: Vec<(u64, Key)> = self.delivered[room].range(range).map(|(place, key)| (place.1, *key)).collect();
             if let Some(missed) =
-                was.iter().find(|frame| !stretch.seen.contains(frame) && !stretch.known.contains(&frame.1))
+                was.iter().find(|frame| !segment.seen.contains(frame) && !segment.known.contains(&frame.1))
             {
-                let (after, last) = (stretch.after, stretch.last());
-                self.blame(format!(
+                let (after, last) = (segment.after, segment.last());
+                self.report(format!(
                     "gap undetected: member {member} of room {room} saw {after}..{last} of epoch {:x}{} without \
                      {missed:?}",
-                    stretch.lineage,
-                    if stretch.open { " and on" } else { "" },
+                    segment.lineage,
+                    if segment.open { " and on" } else { "" },
                 ));
             }
         }
     }
 
     /// Checks a room's final history for phantom, duplicate, moved and lost messages.
-    pub(super) fn judge_room(
+    pub(super) fn check_room(
         &mut self,
         room: usize,
         lineage: u64,
-        history: &[(Place, Key)],
+        history: &[(LogPosition, Key)],
         alive: &BTreeSet<(usize, u64)>,
     ) {
-        let mut at: BTreeMap<Key, Vec<Place>> = BTreeMap::new();
+        let mut at: BTreeMap<Key, Vec<LogPosition>> = BTreeMap::new();
         for (place, key) in history {
             at.entry(*key).or_default().push(*place);
         }
-        let mut blames = Vec::new();
+        let mut found = Vec::new();
         for (key, places) in &at {
-            match self.fates.get(key) {
-                None => blames.push(format!("phantom: {key:?} in room {room}")),
-                Some(fate) if fate.room != room => blames.push(format!("wrong room: {key:?} in room {room}")),
-                Some(fate) if fate.ok.is_none() && !fate.unknown => {
-                    blames.push(format!("phantom: {key:?} was refused and is in room {room} at {places:?}"));
+            match self.messages.get(key) {
+                None => found.push(format!("phantom: {key:?} in room {room}")),
+                Some(record) if record.room != room => found.push(format!("wrong room: {key:?} in room {room}")),
+                Some(record) if record.ack.is_none() && !record.unknown => {
+                    found.push(format!("phantom: {key:?} was refused and is in room {room} at {places:?}"));
                 }
                 Some(_) if places.len() > 1 => {
-                    blames.push(format!("duplicate: {key:?} is in room {room} at {places:x?}"));
+                    found.push(format!("duplicate: {key:?} is in room {room} at {places:x?}"));
                 }
                 Some(_) => {}
             }
         }
-        for (key, fate) in self.fates.iter().filter(|(_, fate)| fate.room == room) {
-            let Some((stamp, acked)) = fate.ok else { continue };
-            let late = |crash: &Ms| self.rules.loses.is_some_and(|loses| *crash >= acked && *crash <= acked + loses);
+        for (key, record) in self.messages.iter().filter(|(_, record)| record.room == room) {
+            let Some((stamp, acked)) = record.ack else { continue };
+            let late = |crash: &Ms| {
+                self.rules.loss_window.is_some_and(|loss_window| *crash >= acked && *crash <= acked + loss_window)
+            };
             match at.get(key).map(Vec::as_slice) {
                 Some([place]) if place.0 == stamp.lineage && place.1 != stamp.n => {
-                    blames.push(format!("moved: {key:?} was acked as {stamp:?} and is at {place:?} of room {room}"));
+                    found.push(format!("moved: {key:?} was acked as {stamp:?} and is at {place:?} of room {room}"));
                 }
                 Some(_) => {}
                 None if self.crashes.iter().any(late) => self.lost += 1,
                 None if stamp.lineage == lineage => {
-                    blames.push(format!(
+                    found.push(format!(
                         "lost: {key:?} was acked as {stamp:x?} and is missing from room {room}, in the same epoch"
                     ));
                 }
                 None if self.rules.strict
-                    || self.rules.loses.is_some()
-                    || fate.holders.intersection(alive).next().is_some() =>
+                    || self.rules.loss_window.is_some()
+                    || record.holders.intersection(alive).next().is_some() =>
                 {
-                    let holders: Vec<_> = fate.holders.intersection(alive).collect();
-                    blames.push(format!(
+                    let holders: Vec<_> = record.holders.intersection(alive).collect();
+                    found.push(format!(
                         "lost: {key:?} was acked as {stamp:x?} and is missing from room {room}, although \
                          {holders:?} held it"
                     ));
@@ -218,25 +220,25 @@ impl Judge {
                 None => self.lost += 1,
             }
         }
-        self.broken.extend(blames);
-        self.judge_order(room, history);
+        self.violations.extend(found);
+        self.check_order(room, history);
     }
 
     /// Checks that a message acked before another was sent precedes it, for one publisher within one epoch. Merged
     /// messages are exempt, because they are appended after the existing ones.
-    fn judge_order(&mut self, room: usize, history: &[(Place, Key)]) {
+    fn check_order(&mut self, room: usize, history: &[(LogPosition, Key)]) {
         let mut newest: BTreeMap<(u64, u32), (u64, Key)> = BTreeMap::new();
         for (place, key) in history {
-            let Some(fate) = self.fates.get(key) else { continue };
+            let Some(record) = self.messages.get(key) else { continue };
             if let Some((n, before)) = newest.get(&(place.0, key.0))
                 && before.1 > key.1
-                && fate.attempts == 1
-                && self.fates.get(before).is_some_and(|before| {
+                && record.attempts == 1
+                && self.messages.get(before).is_some_and(|before| {
                     before.attempts == 1
-                        && fate.ok.is_some_and(|(stamp, at)| stamp.lineage == place.0 && at < before.first_sent)
+                        && record.ack.is_some_and(|(stamp, at)| stamp.lineage == place.0 && at < before.first_sent)
                 })
             {
-                self.broken.push(format!("reordered: room {room}: {before:?} at {n} before {key:?} at {place:?}"));
+                self.violations.push(format!("reordered: room {room}: {before:?} at {n} before {key:?} at {place:?}"));
             }
             newest.insert((place.0, key.0), (place.1, *key));
         }
@@ -244,7 +246,7 @@ impl Judge {
 
     /// The longest that a publisher on a healthy node waited for an ack, among messages first sent at or after `from`.
     pub(super) fn longest_wait(&self, from: Ms) -> Ms {
-        let waits = self.fates.values().filter(|fate| fate.calm && fate.first_sent >= from);
-        waits.filter_map(|fate| Some(fate.ok?.1 - fate.first_sent)).max().unwrap_or_default()
+        let waits = self.messages.values().filter(|record| record.undisturbed && record.first_sent >= from);
+        waits.filter_map(|record| Some(record.ack?.1 - record.first_sent)).max().unwrap_or_default()
     }
 }

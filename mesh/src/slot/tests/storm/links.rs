@@ -5,16 +5,16 @@
 use bytes::Bytes;
 
 use super::{
-    Event, Input, Ms, Storm,
-    network::{Told, pair},
+    Event, Input, Ms, Simulation,
+    network::{LinkState, pair},
 };
 
 /// The range of times after which an idle link is closed (`Timings::idle` is 5 s).
 const IDLE: (Ms, Ms) = (3_500, 6_000);
 /// The timeout of a request to a peer.
-const QUESTION: Ms = 5_000;
+const REQUEST_TIMEOUT: Ms = 5_000;
 
-impl Storm {
+impl Simulation {
     /// A random network delay, usually a short one.
     pub(super) fn delay(&mut self) -> Ms {
         let most = match self.rng.below(20) {
@@ -27,8 +27,8 @@ impl Storm {
 
     /// Schedules an input from the node's own threads, after a random delay of up to `most`.
     pub(super) fn later(&mut self, at: usize, most: Ms, input: Input) {
-        let (life, wait) = (self.nodes[at].generation, 10 + self.rng.below(most) / 10 * 10);
-        self.at(wait, Event::Later { at, life, input });
+        let (incarnation, wait) = (self.nodes[at].generation, 10 + self.rng.below(most) / 10 * 10);
+        self.schedule(wait, Event::Later { at, life: incarnation, input });
     }
 
     /// Schedules connections between the node and all others.
@@ -41,7 +41,7 @@ impl Storm {
     fn dial(&mut self, pair: (usize, usize), most: Ms) {
         if self.network.dialling.insert(pair) {
             let wait = 50 + self.rng.below(most);
-            self.at(wait, Event::Dial(pair));
+            self.schedule(wait, Event::Dial(pair));
         }
     }
 
@@ -51,47 +51,47 @@ impl Storm {
         if !self.nodes[a].is_up() || !self.nodes[b].is_up() {
             return;
         }
-        let still = self.nodes[a].paused.is_some() || self.nodes[b].paused.is_some();
-        if still || self.network.are_apart(a, b) {
+        let paused = self.nodes[a].paused.is_some() || self.nodes[b].paused.is_some();
+        if paused || self.network.are_partitioned(a, b) {
             return self.dial((a, b), 1_500);
         }
         let lives = [self.nodes[a].generation, self.nodes[b].generation];
         if let Some((link, _)) = self.network.link(a, b) {
-            if link.lives == lives && link.broke.is_none() {
+            if link.generations == lives && link.broke.is_none() {
                 return;
             }
             // A side that has not noticed the old link's failure learns of it from the new link.
             let id = link.id;
-            self.tell(a, b, id, Told::Down);
-            self.tell(b, a, id, Told::Down);
+            self.notify_link(a, b, id, LinkState::Down);
+            self.notify_link(b, a, id, LinkState::Down);
         }
         let id = self.network.open((a, b), lives);
         self.count("links");
         for (at, peer) in [(a, b), (b, a)] {
             let wait = self.rng.below(50);
-            self.at(wait, Event::Tell { at, peer, link: id, what: Told::Up });
+            self.schedule(wait, Event::NotifyLink { at, peer, link: id, what: LinkState::Up });
         }
     }
 
     /// Notifies one side that a link is up or down.
-    pub(super) fn tell(&mut self, at: usize, peer: usize, id: u64, what: Told) {
+    pub(super) fn notify_link(&mut self, at: usize, peer: usize, id: u64, what: LinkState) {
         let up = self.nodes[at].is_up();
-        let Some((link, side)) = self.network.named(at, peer, id) else { return };
-        let input = match (link.told[side], what) {
-            (Told::Nothing, Told::Up) => Some(Input::LinkUp { peer, generation: link.lives[1 - side] }),
-            (Told::Up, Told::Down) => Some(Input::LinkDown { peer }),
-            (Told::Nothing, Told::Down) => None,
-            (Told::Nothing | Told::Up | Told::Down, _) => return,
+        let Some((link, side)) = self.network.link_with_id(at, peer, id) else { return };
+        let input = match (link.states[side], what) {
+            (LinkState::Nothing, LinkState::Up) => Some(Input::LinkUp { peer, generation: link.generations[1 - side] }),
+            (LinkState::Up, LinkState::Down) => Some(Input::LinkDown { peer }),
+            (LinkState::Nothing, LinkState::Down) => None,
+            (LinkState::Nothing | LinkState::Up | LinkState::Down, _) => return,
         };
-        link.told[side] = what;
+        link.states[side] = what;
         // A later incarnation at this end never knew of the link.
-        let mine = link.lives[side];
-        let (gone, pair) = (link.told == [Told::Down; 2], pair(at, peer).0);
+        let mine = link.generations[side];
+        let (gone, pair) = (link.states == [LinkState::Down; 2], pair(at, peer).0);
         if let Some(input) = input.filter(|_| up && mine == self.nodes[at].generation) {
             self.trace.note(
                 self.now,
                 at,
-                if what == Told::Up { "link up" } else { "link down" },
+                if what == LinkState::Up { "link up" } else { "link down" },
                 &[peer as u64],
                 || format!("N{peer}"),
             );
@@ -115,8 +115,8 @@ impl Storm {
         link.broke = Some(now);
         link.drains = slack.map(|slack| now + slack);
         let id = link.id;
-        self.at(waits[0], Event::Tell { at: a, peer: b, link: id, what: Told::Down });
-        self.at(waits[1], Event::Tell { at: b, peer: a, link: id, what: Told::Down });
+        self.schedule(waits[0], Event::NotifyLink { at: a, peer: b, link: id, what: LinkState::Down });
+        self.schedule(waits[1], Event::NotifyLink { at: b, peer: a, link: id, what: LinkState::Down });
     }
 
     /// Breaks all links of a process that has stopped.
@@ -132,77 +132,80 @@ impl Storm {
     /// Breaks a link whose idle timeout has expired.
     pub(super) fn idle(&mut self, pair: (usize, usize), id: u64) {
         let (a, b) = pair;
-        if self.network.named(a, b, id).is_some_and(|(link, _)| link.broke.is_none()) {
+        if self.network.link_with_id(a, b, id).is_some_and(|(link, _)| link.broke.is_none()) {
             self.break_link(pair, [(0, 2_000), (0, 2_000)]);
         }
     }
 
     /// Schedules the idle timeout of a link that carries no traffic for `lasts`, if that is long enough.
-    pub(super) fn starve(&mut self, pair: (usize, usize), lasts: Ms) {
+    pub(super) fn schedule_idle_timeout(&mut self, pair: (usize, usize), lasts: Ms) {
         let wait = IDLE.0 + self.rng.below(IDLE.1 - IDLE.0);
         if let Some((link, _)) = self.network.link(pair.0, pair.1)
             && wait < lasts
         {
             let id = link.id;
-            self.at(wait, Event::Idle { pair, link: id });
+            self.schedule(wait, Event::Idle { pair, link: id });
         }
     }
 
     /// Delivers the next frame of a lane, unless the link has lost it.
     pub(super) fn arrive(&mut self, from: usize, to: usize, id: u64, lane: u8) {
-        let (now, cut) = (self.now, self.network.is_cut(from, to));
-        let Some((link, side)) = self.network.named(from, to, id) else { return };
+        let (now, cut) = (self.now, self.network.is_blocked(from, to));
+        let Some((link, side)) = self.network.link_with_id(from, to, id) else { return };
         let there = 1 - side;
         let again = Event::Arrive { from, to, link: id, lane };
-        match (link.broke, link.told[there]) {
+        match (link.broke, link.states[there]) {
             // The frame is retransmitted until the partition ends or the link times out.
-            (None, _) if cut => return self.at(100, again),
-            (_, Told::Nothing) => return self.at(super::TICK, again),
-            (_, Told::Up | Told::Down) => {}
+            (None, _) if cut => return self.schedule(100, again),
+            (_, LinkState::Nothing) => return self.schedule(super::TICK, again),
+            (_, LinkState::Up | LinkState::Down) => {}
         }
         let frame = link.wires[side][usize::from(lane)].pop_front();
-        let lost = link.told[there] == Told::Down || link.broke.is_some_and(|_| cut || now > link.drains[there]);
+        let lost = link.states[there] == LinkState::Down || link.broke.is_some_and(|_| cut || now > link.drains[there]);
         if let (Some(bytes), false) = (frame, lost) {
             self.input(to, Input::Frame { from, bytes });
         }
     }
 
     /// Schedules a reply from the node's disk.
-    pub(super) fn disk_answers(&mut self, at: usize, input: Input) {
+    pub(super) fn schedule_disk_reply(&mut self, at: usize, input: Input) {
         let most = if self.nodes[at].store.is_slow(self.now) { 1_500 } else { 30 };
         self.later(at, most, input);
     }
 
     /// Sends a request to a peer, outside the lanes.
-    pub(super) fn question(&mut self, at: usize, read: u64, to: usize, request: Bytes) {
+    pub(super) fn send_request(&mut self, at: usize, read: u64, to: usize, request: Bytes) {
         self.trace.note(self.now, at, "asks", &[to as u64, read], || format!("N{to}"));
         self.trace.bytes(&request);
-        let lost = self.rng.below(1_000) < self.plan.questions_lost || self.network.is_cut(at, to);
+        let lost = self.rng.below(1_000) < self.plan.requests_lost || self.network.is_blocked(at, to);
         if !self.network.is_up(at, to) {
             return self.later(at, 10, Input::Fetched { read, body: None });
         }
         self.tokens += 1;
         let name = self.tokens;
-        self.questions.insert(name, (at, self.nodes[at].generation, read));
-        self.at(QUESTION, Event::Unanswered(name));
-        let (wait, life) = (self.delay(), self.nodes[to].generation);
+        self.peer_requests.insert(name, (at, self.nodes[at].generation, read));
+        self.schedule(REQUEST_TIMEOUT, Event::RequestTimeout(name));
+        let (wait, incarnation) = (self.delay(), self.nodes[to].generation);
         if !lost {
-            self.at(wait, Event::Later { at: to, life, input: Input::Question { name, body: request } });
+            self.schedule(
+                wait,
+                Event::Later { at: to, life: incarnation, input: Input::Request { name, body: request } },
+            );
         }
     }
 
     pub(super) fn respond(&mut self, at: usize, name: u64, body: Bytes) {
         self.trace.bytes(&body);
         let wait = self.delay();
-        let asker = self.questions.get(&name).map(|question| question.0);
-        if asker.is_some_and(|asker| !self.network.is_cut(at, asker)) {
-            self.at(wait, Event::Answered { name, body: Some(body) });
+        let requester = self.peer_requests.get(&name).map(|question| question.0);
+        if requester.is_some_and(|requester| !self.network.is_blocked(at, requester)) {
+            self.schedule(wait, Event::Reply { name, body: Some(body) });
         }
     }
 
-    pub(super) fn answer_question(&mut self, name: u64, body: Option<Bytes>) {
-        if let Some((at, life, read)) = self.questions.remove(&name)
-            && self.nodes[at].generation == life
+    pub(super) fn complete_request(&mut self, name: u64, body: Option<Bytes>) {
+        if let Some((at, incarnation, read)) = self.peer_requests.remove(&name)
+            && self.nodes[at].generation == incarnation
         {
             self.input(at, Input::Fetched { read, body });
         }

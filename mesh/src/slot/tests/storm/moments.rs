@@ -3,25 +3,29 @@
 //! Invariant: such a state is found by polling the nodes' term states every `TICK`, without changing them.
 
 use super::{
-    Ms, Storm, TICK,
-    probe::{self, Copying},
+    Ms, Simulation, TICK,
+    probe::{self, BackfillProbe},
     runs::{OWNER, REPLICA, WITNESS},
 };
 use crate::slot::context::lane_of;
 
 /// The longest wait for the targeted state.
-const MOST: Ms = 8_000;
+const WAIT_MAX: Ms = 8_000;
 /// The lane that carries the heartbeats of a single-shard node.
-const BEATS: u8 = 0;
+const HEARTBEAT_LANE: u8 = 0;
 /// Longer than the five seconds between the acks of an idle replica.
-const UNHEARD: Ms = 6_000;
+const PAST_IDLE_ACK: Ms = 6_000;
 
-impl Storm {
+impl Simulation {
     /// Starts a fourth node, and calls `strike` once the replica of a moving slot is in the state that `point` selects.
-    pub(super) fn while_copied(&mut self, point: fn(&Copying) -> bool, strike: fn(&mut Storm, &Copying)) {
+    pub(super) fn during_backfill(
+        &mut self,
+        point: fn(&BackfillProbe) -> bool,
+        strike: fn(&mut Simulation, &BackfillProbe),
+    ) {
         self.plan.ends_with = 4;
         self.start(3);
-        let end = self.now + MOST;
+        let end = self.now + WAIT_MAX;
         while self.now < end {
             if !self.pass(TICK) {
                 return;
@@ -37,33 +41,33 @@ impl Storm {
     }
 
     /// Pauses the owner for about as long as the replica's failover timeout, or a little longer.
-    pub(super) fn pause_briefly(&mut self, copying: &Copying) {
+    pub(super) fn pause_briefly(&mut self, copying: &BackfillProbe) {
         let lasts = 900 + self.rng.below(900);
         self.pause(copying.owner, lasts);
     }
 
     /// Makes a replica that its owner has not contacted propose the witness as owner. The owner's messages then arrive
     /// before the witness's vote. The owner must not commit on the strength of that replica.
-    pub(super) fn let_hear_late(&mut self, copying: &Copying) {
+    pub(super) fn delay_owner_contact(&mut self, copying: &BackfillProbe) {
         let Some(witness) = copying.witness else { return };
-        self.cut(copying.owner, copying.replica, 1_200);
-        self.cut(copying.owner, witness, 1_900);
-        self.cut_way(witness, copying.replica, 1_900);
+        self.partition(copying.owner, copying.replica, 1_200);
+        self.partition(copying.owner, witness, 1_900);
+        self.partition_one_way(witness, copying.replica, 1_900);
     }
 
     /// Drains the witness, whose vote creates a term with a new witness. A full lane keeps the replica from learning of
     /// that term, so its acks are for the previous term and must not count.
-    pub(super) fn drain_unheard(&mut self) {
-        let [owner, replica, witness] = [OWNER, REPLICA, WITNESS].map(|seat| self.seated(seat));
+    pub(super) fn drain_witness_unnoticed(&mut self) {
+        let [owner, replica, witness] = [OWNER, REPLICA, WITNESS].map(|role| self.node_in_role(role));
         let lane = lane_of(self.rooms[0].slot());
         // Without heartbeats the replica would consider its owner dead.
-        if lane == BEATS || !self.some_moment() {
+        if lane == HEARTBEAT_LANE || !self.run_random_time() {
             return;
         }
         self.nodes[owner].full.insert((replica, lane), u32::MAX);
-        self.cut_way(witness, replica, UNHEARD);
+        self.partition_one_way(witness, replica, PAST_IDLE_ACK);
         self.drain(witness, Ms::MAX);
-        if self.pass(UNHEARD) {
+        if self.pass(PAST_IDLE_ACK) {
             self.nodes[owner].full.clear();
             self.pass(9_000);
         }
@@ -72,26 +76,26 @@ impl Storm {
     /// Partitions the replica set from the other nodes, which start the epoch that will win. The owner reconnects
     /// first, and its merge is delayed. Until the merge completes, no subscriber may switch to the epoch in which those
     /// frames will be delivered as new.
-    pub(super) fn halve(&mut self) {
-        let seats = [OWNER, REPLICA, WITNESS].map(|seat| self.seated(seat));
-        let others: Vec<usize> = (0..self.nodes.len()).filter(|at| !seats.contains(at)).collect();
-        if !self.some_moment() {
+    pub(super) fn partition_in_halves(&mut self) {
+        let replica_set = [OWNER, REPLICA, WITNESS].map(|role| self.node_in_role(role));
+        let others: Vec<usize> = (0..self.nodes.len()).filter(|at| !replica_set.contains(at)).collect();
+        if !self.run_random_time() {
             return;
         }
         let lasts = 8_000 + self.rng.below(2_000);
-        for (at, other) in seats.iter().flat_map(|at| others.iter().map(|other| (*at, *other))) {
-            self.cut(at, other, if at == seats[OWNER] { lasts } else { lasts + MOST });
+        for (at, other) in replica_set.iter().flat_map(|at| others.iter().map(|other| (*at, *other))) {
+            self.partition(at, other, if at == replica_set[OWNER] { lasts } else { lasts + WAIT_MAX });
         }
-        let end = self.now + lasts + MOST;
-        while self.now < end && !self.nodes[seats[OWNER]].slots.as_ref().is_some_and(probe::brings) {
+        let end = self.now + lasts + WAIT_MAX;
+        while self.now < end && !self.nodes[replica_set[OWNER]].slots.as_ref().is_some_and(probe::is_merging) {
             if !self.pass(TICK) {
                 return;
             }
         }
         self.count(if self.now < end { "moments" } else { "missed moments" });
-        self.network.cuts.clear();
+        self.network.blocked.clear();
         for other in others {
-            self.cut_way(seats[OWNER], other, 2_500);
+            self.partition_one_way(replica_set[OWNER], other, 2_500);
         }
         self.pass(6_000);
     }

@@ -18,9 +18,9 @@ use super::Ms;
 pub(super) struct Link {
     pub(super) id: u64,
     /// The generations of the processes at its two ends.
-    pub(super) lives: [u64; 2],
+    pub(super) generations: [u64; 2],
     /// The link state that each side was last notified of.
-    pub(super) told: [Told; 2],
+    pub(super) states: [LinkState; 2],
     /// When the link broke. Frames sent after that are lost.
     pub(super) broke: Option<Ms>,
     /// Per side: until when frames sent before the break may still arrive.
@@ -32,7 +32,7 @@ pub(super) struct Link {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum LinkState {
     Nothing,
     Up,
     Down,
@@ -43,7 +43,7 @@ pub(super) enum Told {
 pub(super) struct Network {
     links: BTreeMap<(usize, usize), Link>,
     /// The blocked directions as (from, to), each with the time at which it was blocked.
-    pub(super) cuts: BTreeMap<(usize, usize), Ms>,
+    pub(super) blocked: BTreeMap<(usize, usize), Ms>,
     /// The pairs that have a connection attempt scheduled.
     pub(super) dialling: BTreeSet<(usize, usize)>,
     ids: u64,
@@ -55,12 +55,12 @@ pub(super) fn pair(a: usize, b: usize) -> ((usize, usize), usize) {
 }
 
 impl Network {
-    pub(super) fn open(&mut self, (a, b): (usize, usize), lives: [u64; 2]) -> u64 {
+    pub(super) fn open(&mut self, (a, b): (usize, usize), generations: [u64; 2]) -> u64 {
         self.ids += 1;
         let link = Link {
             id: self.ids,
-            lives,
-            told: [Told::Nothing; 2],
+            generations,
+            states: [LinkState::Nothing; 2],
             broke: None,
             drains: [Ms::MAX; 2],
             wires: Default::default(),
@@ -76,7 +76,7 @@ impl Network {
     }
 
     /// The link between two nodes if it has this `id`, and the side of `a`.
-    pub(super) fn named(&mut self, a: usize, b: usize, id: u64) -> Option<(&mut Link, usize)> {
+    pub(super) fn link_with_id(&mut self, a: usize, b: usize, id: u64) -> Option<(&mut Link, usize)> {
         self.link(a, b).filter(|(link, _)| link.id == id)
     }
 
@@ -90,21 +90,21 @@ impl Network {
 
     /// Whether `a` considers its link to `b` up.
     pub(super) fn is_up(&mut self, a: usize, b: usize) -> bool {
-        self.link(a, b).is_some_and(|(link, side)| link.told[side] == Told::Up)
+        self.link(a, b).is_some_and(|(link, side)| link.states[side] == LinkState::Up)
     }
 
     /// Whether the node is affected by any partition.
-    pub(super) fn is_cut_off(&self, at: usize) -> bool {
-        self.cuts.keys().any(|(a, b)| *a == at || *b == at)
+    pub(super) fn is_partitioned(&self, at: usize) -> bool {
+        self.blocked.keys().any(|(a, b)| *a == at || *b == at)
     }
 
     /// Whether traffic from `from` to `to` is blocked.
-    pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
-        self.cuts.contains_key(&(from, to))
+    pub(super) fn is_blocked(&self, from: usize, to: usize) -> bool {
+        self.blocked.contains_key(&(from, to))
     }
 
     /// Whether traffic between two nodes is blocked in either direction.
-    pub(super) fn are_apart(&self, a: usize, b: usize) -> bool {
-        self.is_cut(a, b) || self.is_cut(b, a)
+    pub(super) fn are_partitioned(&self, a: usize, b: usize) -> bool {
+        self.is_blocked(a, b) || self.is_blocked(b, a)
     }
 }

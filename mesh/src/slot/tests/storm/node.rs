@@ -13,10 +13,10 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Event, Ms, Storm, TICK, chatter,
-    clients::Asked,
+    Event, Ms, Simulation, TICK, chatter,
+    clients::ClientRequest,
     judge::Key,
-    network::Told,
+    network::LinkState,
     probe,
     store::{QUEUE_LIMIT, QUEUE_MAX, Store, Write},
 };
@@ -33,13 +33,13 @@ pub(super) enum Input {
     LinkUp { peer: usize, generation: u64 },
     LinkDown { peer: usize },
     View(Arc<View>),
-    Question { name: u64, body: Bytes },
+    Request { name: u64, body: Bytes },
     Fetched { read: u64, body: Option<Bytes> },
     Read { read: u64, found: Option<Found> },
     Scanned { scan: u64, scanned: Option<Scanned> },
     Confirmed { slot: u16, id: u64 },
     Publish { room: usize, key: Key, ids: bool, ask: Ask },
-    Chat { room: usize, number: u64 },
+    PublishVolatile { room: usize, number: u64 },
     Join { room: usize, want: Want, ask: Ask },
     Leave { room: usize, shard: u8 },
     History { room: usize, want: Want, ask: Ask },
@@ -70,7 +70,7 @@ pub(super) struct Node {
     /// The skew of the node's wall clock, in milliseconds.
     pub(super) clock: i64,
     /// Publishes at this node are exempt from the latency check until this time.
-    pub(super) unwell_until: Ms,
+    pub(super) exempt_until: Ms,
     /// The state that a standalone node saved at its graceful shutdown.
     resume: BTreeMap<u16, Resume>,
 }
@@ -85,7 +85,7 @@ impl Node {
     }
 }
 
-impl Storm {
+impl Simulation {
     /// A process starts on the node's volume.
     pub(super) fn start(&mut self, at: usize) {
         let (seed, started_ms) = (self.rng.next(), self.wall(at));
@@ -112,13 +112,13 @@ impl Storm {
         (node.ready, node.draining, node.paused, node.alarm) = (false, None, None, None);
         node.holds.clear();
         node.full.clear();
-        node.unwell_until = self.now + 5_000;
+        node.exempt_until = self.now + 5_000;
         let generation = node.generation;
         self.count("starts");
         self.trace.note(self.now, at, "starts", &[generation], || format!("generation {generation}"));
         self.forget_beliefs(at);
         if self.nodes.len() > 1 {
-            self.hand_view(at);
+            self.deliver_view(at);
         } else {
             // A node without a mesh has no view.
             self.nodes[at].ready = true;
@@ -151,7 +151,7 @@ impl Storm {
         self.trace.note(now, at, if clean { "stops" } else { "crashes" }, &[u64::from(volume_lost)], || {
             if volume_lost { "and its volume is lost".into() } else { String::new() }
         });
-        self.questions.retain(|_, question| question.0 != at);
+        self.peer_requests.retain(|_, question| question.0 != at);
         self.lose_clients(at);
         self.lose_links(at, clean);
     }
@@ -166,7 +166,7 @@ impl Storm {
             node.waiting.push_back(input);
             return;
         }
-        self.take(at, input);
+        self.handle_input(at, input);
         self.perform(at);
     }
 
@@ -179,29 +179,29 @@ impl Storm {
         self.trace.note(self.now, at, "wakes", &[], String::new);
         let timers_first = self.rng.below(2) == 0;
         if timers_first {
-            self.look_at_time(at);
+            self.run_timers(at);
         }
         while let Some(input) = self.nodes[at].waiting.pop_front() {
-            self.take(at, input);
+            self.handle_input(at, input);
             if self.rng.below(4) == 0 {
                 self.perform(at);
             }
         }
         self.perform(at);
-        self.look_at_time(at);
-        self.detect_anew(at);
+        self.run_timers(at);
+        self.restart_detection(at);
     }
 
     /// Fires the node's timer, unless it has been rescheduled.
     pub(super) fn alarm(&mut self, at: usize, set: Ms) {
         if self.nodes[at].alarm == Some(set) {
             self.nodes[at].alarm = None;
-            self.look_at_time(at);
+            self.run_timers(at);
         }
     }
 
     /// Reports the state of the store to the slots, as the driver does before every input.
-    fn look_at_store(&mut self, at: usize) {
+    fn report_store_state(&mut self, at: usize) {
         let Node { slots: Some(slots), store, store_failed, .. } = &mut self.nodes[at] else { return };
         store.commit(self.now);
         let queued = store.queued();
@@ -212,26 +212,26 @@ impl Storm {
             (false, false) => Ok(()),
         });
         if queued > QUEUE_MAX {
-            self.judge.blame(format!("no backpressure: {queued} writes wait for the store of node {at}"));
+            self.checker.report(format!("no backpressure: {queued} writes wait for the store of node {at}"));
         }
     }
 
     /// Replies to `Effect::Confirm` when the first `writes` are durable.
-    pub(super) fn confirm(&mut self, at: usize, life: u64, (slot, id): (u16, u64), writes: u64) {
+    pub(super) fn confirm(&mut self, at: usize, incarnation: u64, (slot, id): (u16, u64), writes: u64) {
         let node = &mut self.nodes[at];
-        if node.generation != life || !node.is_up() {
+        if node.generation != incarnation || !node.is_up() {
             return;
         }
         node.store.commit(self.now);
         if node.store.has_confirmed(writes) {
             self.input(at, Input::Confirmed { slot, id });
         } else {
-            self.at(50, Event::Confirm { at, life, slot, id, writes });
+            self.schedule(50, Event::Confirm { at, life: incarnation, slot, id, writes });
         }
     }
 
-    fn look_at_time(&mut self, at: usize) {
-        self.look_at_store(at);
+    fn run_timers(&mut self, at: usize) {
+        self.report_store_state(at);
         let (now, now_ms) = (self.instant(), self.wall(at));
         let node = &mut self.nodes[at];
         if node.paused.is_some() {
@@ -245,8 +245,8 @@ impl Storm {
         self.perform(at);
     }
 
-    fn take(&mut self, at: usize, input: Input) {
-        self.look_at_store(at);
+    fn handle_input(&mut self, at: usize, input: Input) {
+        self.report_store_state(at);
         let (now, now_ms) = (self.instant(), self.wall(at));
         if let Input::Leave { room, shard } = input
             && self.has_member(at, shard, room)
@@ -259,13 +259,14 @@ impl Storm {
             Input::Frame { from, bytes } => {
                 let from = NodeId(u16::try_from(from).unwrap());
                 if let Err(error) = slots.handle_frame(from, &bytes, now, now_ms) {
-                    self.judge.blame(format!("node {at} cannot decode a frame from {from}: {error}"));
+                    self.checker.report(format!("node {at} cannot decode a frame from {from}: {error}"));
                 }
                 if let Ok(LaneMessage::Keep(_, frame)) = LaneMessage::decode(&bytes)
-                    && let Some(key) = probe::kept(slots, frame.slot).and_then(|payload| Key::decode(&payload))
-                    && let Some(fate) = self.judge.fates.get_mut(&key)
+                    && let Some(key) =
+                        probe::newest_uncommitted(slots, frame.slot).and_then(|payload| Key::decode(&payload))
+                    && let Some(record) = self.checker.messages.get_mut(&key)
                 {
-                    fate.held.insert((at, self.nodes[at].generation));
+                    record.held.insert((at, self.nodes[at].generation));
                 }
             }
             Input::LinkUp { peer, generation } => {
@@ -273,7 +274,7 @@ impl Storm {
             }
             Input::LinkDown { peer } => slots.handle_link_down(NodeId(u16::try_from(peer).unwrap()), now, now_ms),
             Input::View(view) => slots.handle_view(&view, now, now_ms),
-            Input::Question { name, body } => slots.handle_history_request(name, &body),
+            Input::Request { name, body } => slots.handle_history_request(name, &body),
             Input::Fetched { read, body } => slots.handle_fetched(read, body, now_ms),
             Input::Read { read, found } => slots.handle_read(read, found, now_ms),
             Input::Scanned { scan, scanned } => slots.handle_scanned(scan, scanned, now, now_ms),
@@ -289,7 +290,7 @@ impl Storm {
                 };
                 slots.handle_publish(publish, ask, now, now_ms);
             }
-            Input::Chat { room, number } => {
+            Input::PublishVolatile { room, number } => {
                 slots.handle_publish(chatter::publish(&rooms[room], number), chatter::ASK, now, now_ms);
             }
             Input::Join { room, want, ask } => slots.handle_join(&rooms[room].clone(), want, ask, now, now_ms),
@@ -308,8 +309,8 @@ impl Storm {
                     Effect::Output(output) => self.perform_one(at, output, &mut refused),
                     Effect::Mark { slot, marker } => node.store.write(Write::Marker(slot, marker), self.now),
                     Effect::Confirm { slot, id } => {
-                        let (life, writes) = (node.generation, node.store.accepted());
-                        self.at(TICK, Event::Confirm { at, life, slot, id, writes });
+                        let (incarnation, writes) = (node.generation, node.store.accepted());
+                        self.schedule(TICK, Event::Confirm { at, life: incarnation, slot, id, writes });
                     }
                 }
             }
@@ -330,7 +331,7 @@ impl Storm {
     fn perform_one(&mut self, at: usize, output: Output, refused: &mut Vec<(NodeId, u8)>) {
         let (now, generation) = (self.now, self.nodes[at].generation);
         match output {
-            Output::Deliver { shard, frame } if frame.is_volatile() => self.heard(at, shard, &frame),
+            Output::Deliver { shard, frame } if frame.is_volatile() => self.record_volatile(at, shard, &frame),
             Output::Deliver { shard, frame } => {
                 self.trace.note(now, at, "delivers", &[u64::from(shard), frame.lineage, frame.n], || {
                     format!("{:?} n {} of {:x} to shard {shard}", Key::decode(&frame.payload), frame.n, frame.lineage)
@@ -342,13 +343,13 @@ impl Storm {
                     format!("{} continues after {} of {:x}", room.room(), stamp.n, stamp.lineage)
                 });
                 if let Some(room) = self.room(&room) {
-                    self.told_of_gap(at, shard, room, stamp);
+                    self.handle_gap(at, shard, room, stamp);
                 }
             }
             Output::Presence { .. } => {}
             Output::Answer { ask, answer } => {
-                self.note_answer(at, ask, &answer);
-                self.answered(at, ask, answer);
+                self.trace_reply(at, ask, &answer);
+                self.handle_reply(at, ask, answer);
             }
             Output::Send { to, lane, frame } => {
                 if !self.send(at, usize::from(to.0), lane, frame) {
@@ -362,9 +363,9 @@ impl Storm {
                 self.must_not_be_volatile(at, &frame);
                 let place = (frame.lineage, frame.n);
                 self.nodes[at].holds.entry(frame.slot).or_default().insert(place);
-                if let Some(fate) = Key::decode(&frame.payload).and_then(|key| self.judge.fates.get_mut(&key)) {
-                    fate.holders.insert((at, generation));
-                    fate.held.insert((at, generation));
+                if let Some(record) = Key::decode(&frame.payload).and_then(|key| self.checker.messages.get_mut(&key)) {
+                    record.holders.insert((at, generation));
+                    record.held.insert((at, generation));
                 }
                 self.trace.note(now, at, "keeps", &[frame.lineage, frame.n], || {
                     format!("{:?} n {} of {:x}", Key::decode(&frame.payload), frame.n, frame.lineage)
@@ -379,18 +380,18 @@ impl Storm {
             }
             Output::Read { read, room, after, upto, count, newest, .. } => {
                 let found = Some(self.nodes[at].store.read(&room, after, upto, count, newest));
-                self.disk_answers(at, Input::Read { read, found });
+                self.schedule_disk_reply(at, Input::Read { read, found });
             }
             Output::Scan { scan, slot, after } => {
                 let scanned = Some(self.nodes[at].store.scan(slot, after));
-                self.disk_answers(at, Input::Scanned { scan, scanned });
+                self.schedule_disk_reply(at, Input::Scanned { scan, scanned });
             }
-            Output::Fetch { read, from, request } => self.question(at, read, usize::from(from.0), request),
+            Output::Fetch { read, from, request } => self.send_request(at, read, usize::from(from.0), request),
             Output::Respond { request, body } => self.respond(at, request, body),
         }
     }
 
-    fn note_answer(&mut self, at: usize, ask: Ask, answer: &Answer) {
+    fn trace_reply(&mut self, at: usize, ask: Ask, answer: &Answer) {
         let (kind, place) = match answer {
             Answer::Published(Ok(stamp)) => ("acks", *stamp),
             Answer::Joined(Ok(history)) => ("joins", crate::slot::Stamp { lineage: history.lineage, n: history.head }),
@@ -400,7 +401,7 @@ impl Storm {
             }
             Answer::Presence(_) => return,
         };
-        let asked = self.asked.get(&ask.token).copied();
+        let asked = self.client_requests.get(&ask.token).copied();
         self.trace.note(self.now, at, kind, &[ask.token, place.lineage, place.n], || match answer {
             Answer::Published(Err(why)) => format!("{asked:?}: {why:?}"),
             Answer::Joined(Err(why)) | Answer::History(Err(why)) => format!("{asked:?}: {why:?}"),
@@ -419,7 +420,7 @@ impl Storm {
         let due = due.div_ceil(TICK).saturating_mul(TICK).max(now + TICK);
         if node.alarm.is_none_or(|alarm| alarm > due || alarm <= now) {
             node.alarm = Some(due);
-            self.at(due - now, Event::Alarm { at, set: due });
+            self.schedule(due - now, Event::Alarm { at, set: due });
         }
     }
 
@@ -433,7 +434,7 @@ impl Storm {
         self.trace.bytes(&frame);
         let delay = self.delay();
         let Some((link, side)) = self.network.link(at, to) else { return true };
-        if link.told[side] != Told::Up {
+        if link.states[side] != LinkState::Up {
             return true;
         }
         if let Some(left) = self.nodes[at].full.get_mut(&(to, lane)).filter(|left| **left > 0) {
@@ -448,7 +449,7 @@ impl Storm {
         *last = (*last).max(now + delay);
         let (arrives, link_id) = (*last, link.id);
         link.wires[side][usize::from(lane)].push_back(frame);
-        self.at(arrives - now, Event::Arrive { from: at, to, link: link_id, lane });
+        self.schedule(arrives - now, Event::Arrive { from: at, to, link: link_id, lane });
         true
     }
 
@@ -456,7 +457,7 @@ impl Storm {
     pub(super) fn read_room(&mut self, at: usize, room: usize, want: Want) -> u64 {
         self.tokens += 1;
         let ask = Ask { shard: 0, token: self.tokens };
-        self.asked.insert(self.tokens, Asked::Reading);
+        self.client_requests.insert(self.tokens, ClientRequest::Reading);
         self.input(at, Input::History { room, want, ask });
         ask.token
     }

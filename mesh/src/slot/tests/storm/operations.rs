@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Key, Ms, Storm, probe, rest::HEALS_WITHIN};
+use super::{Key, Ms, Simulation, probe, rest::CONVERGES_WITHIN};
 
 /// The time that a slow store needs for one frame.
 const FRAME_COST: Ms = 10;
@@ -19,7 +19,7 @@ pub(super) struct Archive {
     was_safe: bool,
 }
 
-impl Storm {
+impl Simulation {
     /// Whether the nodes report that any one of them may be lost, as `starling status` does.
     fn is_safe(&self) -> bool {
         let census = self.census();
@@ -28,7 +28,7 @@ impl Storm {
     }
 
     /// When the cluster starts to report that it is safe, checks that every archived message is durable on two nodes.
-    pub(super) fn look_at_archive(&mut self) {
+    pub(super) fn check_archive(&mut self) {
         if self.archive.keys.is_empty() {
             return;
         }
@@ -45,8 +45,8 @@ impl Storm {
         }
         let at_risk = self.archive.keys.iter().filter(|key| copies.get(key).is_none_or(|copies| *copies < 2)).count();
         if at_risk > 0 {
-            self.judge
-                .blame(format!("the cluster reports that it is safe, and {at_risk} messages are not on two disks"));
+            self.checker
+                .report(format!("the cluster reports that it is safe, and {at_risk} messages are not on two disks"));
         }
         self.count("safe again");
     }
@@ -56,18 +56,18 @@ impl Storm {
         self.pass(20_000).then_some(())?;
         self.publishers.iter_mut().for_each(|publisher| publisher.every = 1_000);
         self.archive.keys =
-            self.judge.fates.iter().filter(|(_, fate)| fate.ok.is_some()).map(|(key, _)| *key).collect();
+            self.checker.messages.iter().filter(|(_, record)| record.ack.is_some()).map(|(key, _)| *key).collect();
         self.pass(1_000).then_some(())?;
         self.nodes.iter_mut().for_each(|node| node.store.frame_cost = FRAME_COST);
         Some(())
     }
 
-    fn wait_until(&mut self, what: &str, holds: impl Fn(&Storm) -> bool) -> Option<()> {
+    fn wait_until(&mut self, what: &str, holds: impl Fn(&Simulation) -> bool) -> Option<()> {
         let since = self.now;
         while !holds(self) {
             self.pass(100).then_some(())?;
             if self.now > since + COPIES_WITHIN {
-                self.judge.blame(format!("stuck: timed out waiting until {what}"));
+                self.checker.report(format!("stuck: timed out waiting until {what}"));
                 return None;
             }
         }
@@ -76,7 +76,7 @@ impl Storm {
 
     fn wait_until_safe(&mut self) -> Option<()> {
         self.pass(200).then_some(())?;
-        self.wait_until("the cluster is safe", Storm::is_safe)
+        self.wait_until("the cluster is safe", Simulation::is_safe)
     }
 
     /// Each node in turn is killed and returns with an empty disk.
@@ -87,7 +87,7 @@ impl Storm {
             self.crash(at, away, true);
             self.pass(away).then_some(())?;
         }
-        self.come_to_rest(COPIES_WITHIN).map(drop)
+        self.converge(COPIES_WITHIN).map(drop)
     }
 
     /// The nodes get SIGTERM within `skew` of each other, and `starting` nodes start when all have exited.
@@ -99,7 +99,7 @@ impl Storm {
             let wait = self.rng.below(skew + 1);
             self.pass(wait).then_some(())?;
         }
-        self.wait_until("all nodes have exited", |storm| storm.alive().is_empty())?;
+        self.wait_until("all nodes have exited", |sim| sim.alive().is_empty())?;
         self.plan.ends_with = starting;
         // Nodes with empty disks start faster.
         for at in (0..starting).rev() {
@@ -119,14 +119,14 @@ impl Storm {
     pub(super) fn replace_disks_after_full_stop(&mut self) -> Option<()> {
         self.fill()?;
         self.publishing = false;
-        self.come_to_rest(HEALS_WITHIN)?;
+        self.converge(CONVERGES_WITHIN)?;
         self.stop_and_start(0, 3)?;
         self.replace_each_disk()
     }
 
     /// All nodes stop under load, at once or one after the other, and three to five start.
     pub(super) fn full_stop(&mut self) -> Option<()> {
-        self.some_moment().then_some(())?;
+        self.run_random_time().then_some(())?;
         let skew = [0, 400, 3_000, 9_000][usize::try_from(self.rng.below(4)).unwrap()];
         let starting = 3 + usize::try_from(self.rng.below(3)).unwrap();
         self.stop_and_start(skew, starting)?;
@@ -140,9 +140,9 @@ impl Storm {
         let since = self.now;
         self.drain(3, Ms::MAX);
         self.drain(4, Ms::MAX);
-        self.wait_until("two nodes have exited", |storm| storm.alive().len() == 3)?;
+        self.wait_until("two nodes have exited", |sim| sim.alive().len() == 3)?;
         self.counts.insert("longest drain, ms", self.now - since);
-        self.come_to_rest(COPIES_WITHIN).map(drop)
+        self.converge(COPIES_WITHIN).map(drop)
     }
 
     /// A node returns with its disk after a crash or a graceful shutdown, and must write little more than it missed.
@@ -154,17 +154,18 @@ impl Storm {
         } else {
             self.drain(at, Ms::MAX);
         }
-        self.wait_until("the node has exited", |storm| !storm.nodes[at].is_up())?;
+        self.wait_until("the node has exited", |sim| !sim.nodes[at].is_up())?;
         let away = self.rng.below(8_000);
         self.pass(away).then_some(())?;
         let store = &self.nodes[at].store;
         let had: BTreeSet<(u16, u64)> = store.safe_frames().map(|frame| (frame.slot, frame.n)).collect();
         self.start(at);
-        self.come_to_rest(COPIES_WITHIN)?;
+        self.converge(COPIES_WITHIN)?;
         let written = self.nodes[at].holds.iter().flat_map(|(slot, places)| places.iter().map(|(_, n)| (*slot, *n)));
         let again = written.filter(|place| had.contains(place)).count();
         if again > 0 || had.len() < self.archive.keys.len() / 4 {
-            self.judge.blame(format!("node {at} returned with {} frames and fetched {again} of them again", had.len()));
+            self.checker
+                .report(format!("node {at} returned with {} frames and fetched {again} of them again", had.len()));
         }
         Some(())
     }
@@ -175,10 +176,10 @@ impl Storm {
         self.plan.ends_with = 4;
         self.start(3);
         let copying =
-            |storm: &Storm| storm.nodes[3].slots.as_ref().and_then(probe::copying).filter(|copying| copying.met);
-        self.wait_until("a slot moves", |storm| copying(storm).is_some())?;
+            |sim: &Simulation| sim.nodes[3].slots.as_ref().and_then(probe::copying).filter(|copying| copying.contacted);
+        self.wait_until("a slot moves", |sim| copying(sim).is_some())?;
         self.lose_store(copying(self)?.owner)?;
-        self.come_to_rest(COPIES_WITHIN).map(drop)
+        self.converge(COPIES_WITHIN).map(drop)
     }
 
     /// One of four stores has failed, and another node drains.
@@ -187,9 +188,9 @@ impl Storm {
         self.set_storage(0, false);
         self.pass(3_000).then_some(())?;
         self.drain(1, Ms::MAX);
-        self.wait_until("the node has exited", |storm| !storm.nodes[1].is_up())?;
-        self.heal();
-        self.come_to_rest(COPIES_WITHIN).map(drop)
+        self.wait_until("the node has exited", |sim| !sim.nodes[1].is_up())?;
+        self.end_faults();
+        self.converge(COPIES_WITHIN).map(drop)
     }
 
     fn lose_store(&mut self, at: usize) -> Option<()> {
@@ -209,13 +210,14 @@ impl Storm {
             self.pass(120_000).then_some(())?;
             let census = self.nodes[at].slots.as_ref()?.census();
             if census.owned + census.replica_in_sync + census.replica_syncing > 0 {
-                self.judge.blame(format!("node {at} has had a failed store for two minutes and still has {census:?}"));
+                self.checker
+                    .report(format!("node {at} has had a failed store for two minutes and still has {census:?}"));
             }
             self.set_storage(at, true);
         } else {
             self.lose_store(at)?;
         }
         self.pass(1_000).then_some(())?;
-        self.come_to_rest(COPIES_WITHIN).map(drop)
+        self.converge(COPIES_WITHIN).map(drop)
     }
 }

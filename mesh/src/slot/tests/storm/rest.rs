@@ -2,24 +2,24 @@
 //!
 //! Invariant: convergence requires only what the protocol guarantees once all faults have ended.
 
-use super::{Arc, BTreeMap, BTreeSet, Key, Ms, Place, Slots, Storm, Told, Want, probe};
+use super::{Arc, BTreeMap, BTreeSet, Key, LinkState, LogPosition, Ms, Simulation, Slots, Want, probe};
 use crate::slot::Census;
 
 /// How long the cluster may take to converge after the last fault has ended.
-pub(super) const HEALS_WITHIN: Ms = 30_000;
+pub(super) const CONVERGES_WITHIN: Ms = 30_000;
 
-impl Storm {
+impl Simulation {
     /// Describes each way in which the cluster has not converged yet. Empty once it has.
-    pub(super) fn unrest(&mut self) -> Vec<String> {
-        let mut unrest = Vec::new();
+    pub(super) fn unconverged(&mut self) -> Vec<String> {
+        let mut unconverged = Vec::new();
         let up: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_up()).collect();
         if !self.is_agreed() {
-            unrest.push("views differ".to_owned());
+            unconverged.push("views differ".to_owned());
         }
         for a in &up {
             for b in up.iter().filter(|b| *b != a) {
-                if !self.network.link(*a, *b).is_some_and(|(link, _)| link.told == [Told::Up; 2]) {
-                    unrest.push(format!("no link N{a} N{b}"));
+                if !self.network.link(*a, *b).is_some_and(|(link, _)| link.states == [LinkState::Up; 2]) {
+                    unconverged.push(format!("no link N{a} N{b}"));
                 }
             }
         }
@@ -35,30 +35,31 @@ impl Storm {
         };
         let one = std::env::var("SIM_ONE_COPY").is_ok();
         if census != wanted && !(one && census.owned == slots) {
-            unrest.push(format!("{census:?}, expected {wanted:?}"));
+            unconverged.push(format!("{census:?}, expected {wanted:?}"));
             for (at, slots) in self.nodes.iter().enumerate().filter_map(|(at, node)| Some((at, node.slots.as_ref()?))) {
-                unrest.extend(
-                    probe::led(slots).map(|(slot, term)| format!("N{at} owns {slot}: {}", probe::in_short(&term))),
+                unconverged.extend(
+                    probe::owned_terms(slots)
+                        .map(|(slot, term)| format!("N{at} owns {slot}: {}", probe::describe_term(&term))),
                 );
             }
         }
         for (who, publisher) in self.publishers.iter().enumerate() {
             if !self.publishing && !publisher.open.is_empty() {
-                unrest.push(format!("publisher {who} waits for {:?}", publisher.open));
+                unconverged.push(format!("publisher {who} waits for {:?}", publisher.open));
             }
         }
         for (at, slots) in self.nodes.iter().enumerate().filter_map(|(at, node)| Some((at, node.slots.as_ref()?))) {
             if probe::offered(slots) > 0 {
-                unrest.push(format!("N{at} has unreconciled frames of slots that other nodes own"));
+                unconverged.push(format!("N{at} has unreconciled frames of slots that other nodes own"));
             }
             match probe::incomplete(slots) {
                 0 => {}
-                rooms => unrest.push(format!("N{at} is missing frames of {rooms} rooms")),
+                rooms => unconverged.push(format!("N{at} is missing frames of {rooms} rooms")),
             }
         }
-        let out = self.members.iter().enumerate().filter(|(_, member)| member.stretch.is_none() && !member.restless);
-        unrest.extend(out.map(|(who, _)| format!("member {who} is not in its room")));
-        unrest
+        let out = self.members.iter().enumerate().filter(|(_, member)| member.segment.is_none() && !member.rejoins);
+        unconverged.extend(out.map(|(who, _)| format!("member {who} is not in its room")));
+        unconverged
     }
 
     /// The sum of the slot counts of all running nodes.
@@ -75,7 +76,7 @@ impl Storm {
     }
 
     /// Waits until the cluster has converged, and returns how long that took. Reports a violation after `most`.
-    pub(super) fn come_to_rest(&mut self, most: Ms) -> Option<Ms> {
+    pub(super) fn converge(&mut self, most: Ms) -> Option<Ms> {
         let mut since = self.now;
         loop {
             if !self.pass(200) {
@@ -86,12 +87,12 @@ impl Storm {
                 // A node that is draining or has not restarted yet counts as a fault that has not ended.
                 since = self.now;
             }
-            let unrest = self.unrest();
-            if unrest.is_empty() && back {
+            let unconverged = self.unconverged();
+            if unconverged.is_empty() && back {
                 return Some(self.now - since);
             }
             if self.now > since + most {
-                self.judge.blame(format!("stuck: {most} ms after the last fault ended: {}", unrest.join("; ")));
+                self.checker.report(format!("stuck: {most} ms after the last fault ended: {}", unconverged.join("; ")));
                 return None;
             }
         }
@@ -99,17 +100,17 @@ impl Storm {
 
     /// Runs the final checks on every room's history from every node, and on what the members received. Returns each
     /// room's epoch.
-    pub(super) fn settle(&mut self) -> Vec<u64> {
-        self.plan.questions_lost = 0;
+    pub(super) fn final_checks(&mut self) -> Vec<u64> {
+        self.plan.requests_lost = 0;
         for who in 0..self.members.len() {
-            self.end_stretch(who, true);
+            self.end_segment(who, true);
         }
         for who in 0..self.publishers.len() {
             let open: Vec<u32> = self.publishers[who].open.keys().copied().collect();
             for seq in open {
                 let key = self.key(who, seq);
-                if let Some(fate) = self.judge.fates.get_mut(&key) {
-                    fate.unknown = true;
+                if let Some(record) = self.checker.messages.get_mut(&key) {
+                    record.unknown = true;
                 }
             }
         }
@@ -123,21 +124,21 @@ impl Storm {
             })
             .collect();
         self.pass(3_000);
-        let mut finals: BTreeMap<usize, (u64, Vec<(Place, Key)>)> = BTreeMap::new();
+        let mut finals: BTreeMap<usize, (u64, Vec<(LogPosition, Key)>)> = BTreeMap::new();
         for (room, at, token) in asked {
             let Some(Ok(history)) = self.readings.remove(&(at, token)) else {
-                self.judge.blame(format!("node {at} failed to read room {room}"));
+                self.checker.report(format!("node {at} failed to read room {room}"));
                 continue;
             };
             let frames = history.frames.iter().map(Arc::as_ref);
-            let frames: Vec<(Place, Key)> =
+            let frames: Vec<(LogPosition, Key)> =
                 frames.filter_map(|frame| Some(((frame.lineage, frame.n), Key::decode(&frame.payload)?))).collect();
             let is = (history.lineage, frames);
             match finals.get(&room) {
                 Some(first) if *first != is => {
                     let (a, b) = (first.1.len(), is.1.len());
-                    self.judge
-                        .blame(format!("node {at} returns a different history of room {room}: {a} and {b} frames"));
+                    self.checker
+                        .report(format!("node {at} returns a different history of room {room}: {a} and {b} frames"));
                 }
                 Some(_) => {}
                 None => drop(finals.insert(room, is)),
@@ -148,12 +149,12 @@ impl Storm {
         for (room, (lineage, frames)) in finals {
             for (place, key) in &frames {
                 let slot = self.rooms[room].slot();
-                self.judge.show(room, slot, *place, *key);
+                self.checker.record_delivery(room, slot, *place, *key);
             }
-            self.judge.judge_room(room, lineage, &frames, &alive);
+            self.checker.check_room(room, lineage, &frames, &alive);
             lineages.push(lineage);
         }
-        self.judge.judge_stretches();
+        self.checker.check_segments();
         lineages
     }
 }

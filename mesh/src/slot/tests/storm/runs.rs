@@ -7,10 +7,10 @@ use super::*;
 use faults::Fault;
 
 /// The guarantees for one fault on one of three nodes: no loss and no change of epoch.
-const STRICT: Rules = Rules { strict: true, loses: None, pause: Some(3_000) };
+const STRICT: Guarantees = Guarantees { strict: true, loss_window: None, max_wait: Some(3_000) };
 /// The guarantees for multiple faults: an epoch may end, and an acked message may be lost only with all nodes that held
 /// it.
-const LENIENT: Rules = Rules { strict: false, loses: None, pause: None };
+const LENIENT: Guarantees = Guarantees { strict: false, loss_window: None, max_wait: None };
 
 /// The base plan: three nodes with publishers and members, and no faults.
 const QUIET: Plan = Plan {
@@ -22,12 +22,12 @@ const QUIET: Plan = Plan {
     publishers: 4,
     members: 5,
     every: 150,
-    chatter: 0,
+    volatile_every: 0,
     delay: 60,
-    questions_lost: 0,
+    requests_lost: 0,
     faults: &[],
-    calm: 1_000,
-    storm_until: 0,
+    fault_every: 1_000,
+    faults_until: 0,
     volumes_lost: false,
     rules: STRICT,
 };
@@ -36,7 +36,7 @@ const QUIET: Plan = Plan {
 struct Run {
     name: &'static str,
     plan: fn(&mut SplitMix) -> Plan,
-    script: fn(&mut Storm),
+    script: fn(&mut Simulation),
 }
 
 pub(super) const OWNER: usize = 0;
@@ -49,47 +49,49 @@ const RUNS: &[Run] = &[
     Run { name: "kill-owner", plan: |_| QUIET, script: |storm| storm.kill(OWNER) },
     Run { name: "kill-replica", plan: |_| QUIET, script: |storm| storm.kill(REPLICA) },
     Run { name: "kill-witness", plan: |_| QUIET, script: |storm| storm.kill(WITNESS) },
-    Run { name: "pause-owner", plan: |_| QUIET, script: |storm| storm.pause_seat(OWNER) },
-    Run { name: "pause-replica", plan: |_| QUIET, script: |storm| storm.pause_seat(REPLICA) },
-    Run { name: "pause-witness", plan: |_| QUIET, script: |storm| storm.pause_seat(WITNESS) },
-    Run { name: "blink-owner", plan: |_| QUIET, script: |storm| storm.cut_seat(OWNER, 100, 1_500) },
-    Run { name: "blink-replica", plan: |_| QUIET, script: |storm| storm.cut_seat(REPLICA, 100, 1_500) },
-    Run { name: "blink-witness", plan: |_| QUIET, script: |storm| storm.cut_seat(WITNESS, 100, 1_500) },
-    Run { name: "cut-owner", plan: |_| cut(), script: |storm| storm.cut_seat(OWNER, 2_000, 12_000) },
-    Run { name: "cut-replica", plan: |_| cut(), script: |storm| storm.cut_seat(REPLICA, 2_000, 12_000) },
-    Run { name: "cut-witness", plan: |_| cut(), script: |storm| storm.cut_seat(WITNESS, 2_000, 12_000) },
+    Run { name: "pause-owner", plan: |_| QUIET, script: |storm| storm.pause_role(OWNER) },
+    Run { name: "pause-replica", plan: |_| QUIET, script: |storm| storm.pause_role(REPLICA) },
+    Run { name: "pause-witness", plan: |_| QUIET, script: |storm| storm.pause_role(WITNESS) },
+    Run { name: "blink-owner", plan: |_| QUIET, script: |storm| storm.isolate_role(OWNER, 100, 1_500) },
+    Run { name: "blink-replica", plan: |_| QUIET, script: |storm| storm.isolate_role(REPLICA, 100, 1_500) },
+    Run { name: "blink-witness", plan: |_| QUIET, script: |storm| storm.isolate_role(WITNESS, 100, 1_500) },
+    Run { name: "cut-owner", plan: |_| cut(), script: |storm| storm.isolate_role(OWNER, 2_000, 12_000) },
+    Run { name: "cut-replica", plan: |_| cut(), script: |storm| storm.isolate_role(REPLICA, 2_000, 12_000) },
+    Run { name: "cut-witness", plan: |_| cut(), script: |storm| storm.isolate_role(WITNESS, 2_000, 12_000) },
     Run { name: "link-to-replica", plan: |_| QUIET, script: |storm| storm.cut_link(REPLICA, OWNER) },
     Run { name: "link-to-witness", plan: |_| QUIET, script: |storm| storm.cut_link(WITNESS, OWNER) },
     Run { name: "link-of-others", plan: |_| QUIET, script: |storm| storm.cut_link(WITNESS, REPLICA) },
-    Run { name: "drain-owner", plan: |_| drained(), script: |storm| storm.drain_seat(OWNER) },
-    Run { name: "drain-replica", plan: |_| drained(), script: |storm| storm.drain_seat(REPLICA) },
-    Run { name: "drain-witness", plan: |_| drained(), script: |storm| storm.drain_seat(WITNESS) },
-    Run { name: "restart-each", plan: |_| several(), script: Storm::restart_each },
-    Run { name: "kill-each", plan: |_| several(), script: Storm::kill_each },
-    Run { name: "scale", plan: |_| Plan { nodes: 5, ends_with: 3, ..several() }, script: Storm::scale },
-    Run { name: "kill-moving", plan: |_| moving(), script: |storm| storm.while_moving(Storm::kill_any) },
-    Run { name: "pause-moving", plan: |_| moving(), script: |storm| storm.while_moving(Storm::pause_any) },
+    Run { name: "drain-owner", plan: |_| drained(), script: |storm| storm.drain_role(OWNER) },
+    Run { name: "drain-replica", plan: |_| drained(), script: |storm| storm.drain_role(REPLICA) },
+    Run { name: "drain-witness", plan: |_| drained(), script: |storm| storm.drain_role(WITNESS) },
+    Run { name: "restart-each", plan: |_| several(), script: Simulation::restart_each },
+    Run { name: "kill-each", plan: |_| several(), script: Simulation::kill_each },
+    Run { name: "scale", plan: |_| Plan { nodes: 5, ends_with: 3, ..several() }, script: Simulation::scale },
+    Run { name: "kill-moving", plan: |_| moving(), script: |storm| storm.while_moving(Simulation::kill_any) },
+    Run { name: "pause-moving", plan: |_| moving(), script: |storm| storm.while_moving(Simulation::pause_any) },
     Run {
         name: "kill-copied",
         plan: |_| Plan { delay: SLOW, ..moving() },
-        script: |storm| storm.while_copied(|copying| copying.met, |storm, copying| storm.kill_any(copying.owner)),
+        script: |storm| {
+            storm.during_backfill(|copying| copying.contacted, |storm, copying| storm.kill_any(copying.owner))
+        },
     },
     Run {
         name: "pause-unmet",
         plan: |_| Plan { delay: SLOW, ..moving() },
-        script: |storm| storm.while_copied(|copying| !copying.met, Storm::pause_briefly),
+        script: |storm| storm.during_backfill(|copying| !copying.contacted, Simulation::pause_briefly),
     },
     Run {
         name: "unmet-hears-late",
-        plan: |_| Plan { delay: SLOW, rules: Rules { pause: None, ..STRICT }, ..moving() },
-        script: |storm| storm.while_copied(|copying| !copying.met, Storm::let_hear_late),
+        plan: |_| Plan { delay: SLOW, rules: Guarantees { max_wait: None, ..STRICT }, ..moving() },
+        script: |storm| storm.during_backfill(|copying| !copying.contacted, Simulation::delay_owner_contact),
     },
     Run { name: "kill-owner-slow", plan: |_| slow(), script: |storm| storm.kill(OWNER) },
     Run { name: "link-to-replica-slow", plan: |_| slow(), script: |storm| storm.cut_link(REPLICA, OWNER) },
-    Run { name: "full-lanes", plan: |_| full_lanes(), script: Storm::rage },
-    Run { name: "drain-unheard", plan: |_| unheard(), script: Storm::drain_unheard },
-    Run { name: "halves", plan: |_| halves(), script: Storm::halve },
-    Run { name: "black-out", plan: |_| black_out(), script: Storm::black_out },
+    Run { name: "full-lanes", plan: |_| full_lanes(), script: Simulation::inject_random_faults },
+    Run { name: "drain-unheard", plan: |_| blocked_lane(), script: Simulation::drain_witness_unnoticed },
+    Run { name: "halves", plan: |_| halves(), script: Simulation::partition_in_halves },
+    Run { name: "black-out", plan: |_| black_out(), script: Simulation::black_out },
     Run { name: "replace-disks", plan: |_| filled(), script: |storm| _ = storm.replace_disks() },
     Run {
         name: "lost-store-moving",
@@ -115,24 +117,24 @@ const RUNS: &[Run] = &[
     },
     Run {
         name: "full-stop",
-        plan: |_| Plan { nodes: 5, rules: Rules { pause: None, ..STRICT }, ..several() },
+        plan: |_| Plan { nodes: 5, rules: Guarantees { max_wait: None, ..STRICT }, ..several() },
         script: |storm| _ = storm.full_stop(),
     },
-    Run { name: "two-nodes", plan: |_| two(), script: Storm::trouble_two },
-    Run { name: "one-node", plan: |_| one(), script: Storm::restart_one },
-    Run { name: "jumpy", plan: jumpy, script: Storm::rage },
-    Run { name: "chatter", plan: chatter, script: Storm::rage },
-    Run { name: "chatter-owner", plan: |_| Plan { chatter: 50, ..QUIET }, script: |storm| storm.kill(OWNER) },
-    Run { name: "storm", plan: storm, script: Storm::rage },
+    Run { name: "two-nodes", plan: |_| two(), script: Simulation::fault_one_of_two },
+    Run { name: "one-node", plan: |_| one(), script: Simulation::restart_one },
+    Run { name: "jumpy", plan: jumpy, script: Simulation::inject_random_faults },
+    Run { name: "chatter", plan: chatter, script: Simulation::inject_random_faults },
+    Run { name: "chatter-owner", plan: |_| Plan { volatile_every: 50, ..QUIET }, script: |storm| storm.kill(OWNER) },
+    Run { name: "storm", plan: storm, script: Simulation::inject_random_faults },
 ];
 
 /// A partition. The minority side continues in its own epoch, which may change the epoch but must lose no message.
 fn cut() -> Plan {
-    Plan { rules: Rules { pause: Some(3_000), ..LENIENT }, ..QUIET }
+    Plan { rules: Guarantees { max_wait: Some(3_000), ..LENIENT }, ..QUIET }
 }
 
 fn drained() -> Plan {
-    Plan { rules: Rules { pause: Some(1_000), ..STRICT }, ..QUIET }
+    Plan { rules: Guarantees { max_wait: Some(1_000), ..STRICT }, ..QUIET }
 }
 
 /// A maximum delay close to the longest silence that triggers no failover. A delayed frame also delays the rest of its
@@ -141,19 +143,19 @@ const SLOW: Ms = 400;
 
 /// Slow round trips with many frames in flight.
 fn slow() -> Plan {
-    Plan { delay: SLOW, every: 60, members: 12, rules: Rules { pause: None, ..STRICT }, ..QUIET }
+    Plan { delay: SLOW, every: 60, members: 12, rules: Guarantees { max_wait: None, ..STRICT }, ..QUIET }
 }
 
 /// Full lanes with many frames in flight. A slow node commits several frames at once, and the lane may be full for only
 /// the first.
 fn full_lanes() -> Plan {
     let (faults, calm, storm_until) = (&[Fault::Full, Fault::Full, Fault::Slow], 150, 18_000);
-    Plan { rooms: 1, publishers: 8, faults, calm, storm_until, rules: LENIENT, ..slow() }
+    Plan { rooms: 1, publishers: 8, faults, fault_every: calm, faults_until: storm_until, rules: LENIENT, ..slow() }
 }
 
 /// A lane is full for six seconds, and publishes must not wait much longer than that.
-fn unheard() -> Plan {
-    Plan { nodes: 4, begins_with: 4, ends_with: 4, rules: Rules { pause: Some(9_000), ..LENIENT }, ..QUIET }
+fn blocked_lane() -> Plan {
+    Plan { nodes: 4, begins_with: 4, ends_with: 4, rules: Guarantees { max_wait: Some(9_000), ..LENIENT }, ..QUIET }
 }
 
 /// Three nodes on each side of a partition, so that both sides can form a full replica set.
@@ -174,7 +176,7 @@ fn filled() -> Plan {
         members: 4,
         every: 50,
         delay: 20,
-        rules: Rules { pause: None, ..STRICT },
+        rules: Guarantees { max_wait: None, ..STRICT },
         ..QUIET
     }
 }
@@ -186,7 +188,7 @@ fn moving() -> Plan {
 
 /// All nodes are killed. Messages acked just before may not be on any disk yet.
 fn black_out() -> Plan {
-    Plan { rules: Rules { loses: Some(250), ..LENIENT }, ..QUIET }
+    Plan { rules: Guarantees { loss_window: Some(250), ..LENIENT }, ..QUIET }
 }
 
 /// Two nodes, which cannot distinguish a crash from a partition.
@@ -196,19 +198,19 @@ fn two() -> Plan {
 
 /// A single node, which may lose the messages acked in the last 250 ms before a crash.
 fn one() -> Plan {
-    let rules = Rules { loses: Some(250), ..LENIENT };
+    let rules = Guarantees { loss_window: Some(250), ..LENIENT };
     Plan { nodes: 1, begins_with: 1, ends_with: 1, rules, ..QUIET }
 }
 
 /// No crashes or lost disks, but frequent broken links, pauses and full lanes.
 fn jumpy(rng: &mut SplitMix) -> Plan {
     use Fault::{Break, Full, Pause, Slow};
-    Plan { faults: &[Break, Break, Full, Slow, Pause], calm: 900, volumes_lost: false, ..storm(rng) }
+    Plan { faults: &[Break, Break, Full, Slow, Pause], fault_every: 900, volumes_lost: false, ..storm(rng) }
 }
 
 /// The `jumpy` plan with volatile messages added.
 fn chatter(rng: &mut SplitMix) -> Plan {
-    Plan { chatter: 50, ..jumpy(rng) }
+    Plan { volatile_every: 50, ..jumpy(rng) }
 }
 
 /// A random cluster and workload, with all kinds of faults.
@@ -229,73 +231,73 @@ fn storm(rng: &mut SplitMix) -> Plan {
         members: some(4, 10),
         every: 200,
         faults: faults::ALL,
-        calm: [800, 3_000, 8_000][some(0, 2)],
-        storm_until: 40_000,
-        questions_lost: 20,
+        fault_every: [800, 3_000, 8_000][some(0, 2)],
+        faults_until: 40_000,
+        requests_lost: 20,
         volumes_lost: some(0, 1) == 0,
         rules: LENIENT,
         ..QUIET
     }
 }
 
-impl Storm {
+impl Simulation {
     /// The node that has this role in the first slot of a converged cluster.
-    pub(super) fn seated(&self, seat: usize) -> usize {
+    pub(super) fn node_in_role(&self, role: usize) -> usize {
         let up: Vec<crate::NodeId> = (0..self.nodes.len())
             .filter(|at| self.nodes[*at].is_up())
             .map(|at| crate::NodeId(u16::try_from(at).unwrap()))
             .collect();
-        usize::from(detector::table(&up).triple(self.rooms[0].slot())[seat].unwrap().0)
+        usize::from(detector::table(&up).triple(self.rooms[0].slot())[role].unwrap().0)
     }
 
     /// Runs the workload for a random time of up to two seconds.
-    pub(super) fn some_moment(&mut self) -> bool {
+    pub(super) fn run_random_time(&mut self) -> bool {
         let wait = self.rng.below(2_000);
         self.pass(wait)
     }
 
-    fn kill(&mut self, seat: usize) {
-        if self.some_moment() {
+    fn kill(&mut self, role: usize) {
+        if self.run_random_time() {
             let away =
                 [200 + self.rng.below(2_000), 4_000 + self.rng.below(6_000)][usize::from(self.rng.below(2) == 0)];
             let volume = self.rng.below(3) == 0;
-            self.crash(self.seated(seat), away, volume);
+            self.crash(self.node_in_role(role), away, volume);
             self.pass(12_000);
         }
     }
 
-    fn pause_seat(&mut self, seat: usize) {
-        if self.some_moment() {
+    fn pause_role(&mut self, role: usize) {
+        if self.run_random_time() {
             let lasts =
                 [100 + self.rng.below(2_000), 2_000 + self.rng.below(13_000)][usize::from(self.rng.below(2) == 0)];
-            self.pause(self.seated(seat), lasts);
+            self.pause(self.node_in_role(role), lasts);
             self.pass(lasts + 3_000);
         }
     }
 
-    fn cut_seat(&mut self, seat: usize, least: Ms, most: Ms) {
-        if self.some_moment() {
-            let (at, lasts) = (self.seated(seat), least + self.rng.below(most - least));
+    fn isolate_role(&mut self, role: usize, least: Ms, most: Ms) {
+        if self.run_random_time() {
+            let (at, lasts) = (self.node_in_role(role), least + self.rng.below(most - least));
             for other in (0..self.nodes.len()).filter(|other| *other != at) {
-                self.cut(at, other, lasts);
+                self.partition(at, other, lasts);
             }
             self.pass(lasts + 3_000);
         }
     }
 
     /// Partitions two nodes from each other, while the third reaches both.
-    fn cut_link(&mut self, seat: usize, other: usize) {
-        if self.some_moment() {
+    fn cut_link(&mut self, role: usize, other: usize) {
+        if self.run_random_time() {
             let lasts = 500 + self.rng.below(9_000);
-            self.cut(self.seated(seat), self.seated(other), lasts);
+            self.partition(self.node_in_role(role), self.node_in_role(other), lasts);
             self.pass(lasts + 3_000);
         }
     }
 
-    fn drain_seat(&mut self, seat: usize) {
-        if self.some_moment() {
+    fn drain_role(&mut self, role: usize) {
+        if self.run_random_time() {
             let away = 500 + self.rng.below(6_000);
-            self.drain(self.seated(seat), away);
+            self.drain(self.node_in_role(role), away);
             self.pass(14_000);
         }
     }
@@ -305,7 +307,7 @@ impl Storm {
         for at in 0..self.nodes.len() {
             let away = 500 + self.rng.below(2_000);
             self.drain(at, away);
-            if !self.pass(3_000) || self.come_to_rest(rest::HEALS_WITHIN).is_none() {
+            if !self.pass(3_000) || self.converge(rest::CONVERGES_WITHIN).is_none() {
                 return;
             }
         }
@@ -316,7 +318,7 @@ impl Storm {
         for at in 0..self.nodes.len() {
             let (away, volume) = (200 + self.rng.below(5_000), self.rng.below(2) == 0);
             self.crash(at, away, volume);
-            if !self.pass(3_000) || self.come_to_rest(rest::HEALS_WITHIN).is_none() {
+            if !self.pass(3_000) || self.converge(rest::CONVERGES_WITHIN).is_none() {
                 return;
             }
         }
@@ -327,25 +329,25 @@ impl Storm {
         self.plan.ends_with = 5;
         self.start(3);
         self.start(4);
-        if self.come_to_rest(rest::HEALS_WITHIN).is_none() {
+        if self.converge(rest::CONVERGES_WITHIN).is_none() {
             return;
         }
         for at in [4, 0, 3] {
             self.plan.ends_with = self.plan.ends_with.min(at.max(2));
             self.drain(at, if at == 0 { 2_000 } else { Ms::MAX });
-            if !self.pass(3_000) || self.come_to_rest(rest::HEALS_WITHIN).is_none() {
+            if !self.pass(3_000) || self.converge(rest::CONVERGES_WITHIN).is_none() {
                 return;
             }
         }
         self.plan.ends_with = 2;
         self.drain(2, Ms::MAX);
         if self.pass(3_000) {
-            self.come_to_rest(rest::HEALS_WITHIN);
+            self.converge(rest::CONVERGES_WITHIN);
         }
     }
 
     /// Starts a fourth node, and injects a fault into a random node while slots move.
-    fn while_moving(&mut self, happens: fn(&mut Storm, usize)) {
+    fn while_moving(&mut self, happens: fn(&mut Simulation, usize)) {
         self.plan.ends_with = 4;
         self.start(3);
         // The other nodes add it to their views 1 to 3 s later.
@@ -385,19 +387,19 @@ impl Storm {
         self.pass(20_000);
     }
 
-    fn trouble_two(&mut self) {
+    fn fault_one_of_two(&mut self) {
         let at = usize::try_from(self.rng.below(2)).unwrap();
         match self.rng.below(4) {
             0 => self.crash(at, 3_000, true),
             1 => self.pause(at, 4_000),
-            2 => self.cut(0, 1, 9_000),
+            2 => self.partition(0, 1, 9_000),
             _ => self.drain(at, 2_000),
         }
         self.pass(14_000);
     }
 
     fn restart_one(&mut self) {
-        if self.some_moment() {
+        if self.run_random_time() {
             match self.rng.below(2) {
                 0 => self.crash(0, 1_000, false),
                 _ => self.drain(0, 1_000),
@@ -406,17 +408,17 @@ impl Storm {
         }
     }
 
-    fn rage(&mut self) {
-        self.at(0, Event::Strike);
-        let rest = self.plan.storm_until.saturating_sub(self.now);
+    fn inject_random_faults(&mut self) {
+        self.schedule(0, Event::InjectFault);
+        let rest = self.plan.faults_until.saturating_sub(self.now);
         self.pass(rest);
     }
 
     /// Each room's epoch as its members know it; 0 for a room without members.
     fn lineages(&self) -> Vec<u64> {
-        let of = |room| self.members.iter().find(|member| member.room == room && member.stretch.is_some());
+        let of = |room| self.members.iter().find(|member| member.room == room && member.segment.is_some());
         (0..self.rooms.len())
-            .map(|room| of(room).and_then(|member| member.stretch.as_ref()).map_or(0, |stretch| stretch.lineage))
+            .map(|room| of(room).and_then(|member| member.segment.as_ref()).map_or(0, |stretch| stretch.lineage))
             .collect()
     }
 }
@@ -432,48 +434,47 @@ struct Outcome {
 
 fn play(run: &Run, seed: u64, written: bool) -> Outcome {
     let plan = (run.plan)(&mut SplitMix::new(seed));
-    let mut storm = Storm::new(seed, plan, written);
-    act(&mut storm, run);
+    let mut sim = Simulation::new(seed, plan, written);
+    run_scenario(&mut sim, run);
     let more = [
-        ("terms", storm.terms.len() as u64),
-        ("lost with all holders", storm.judge.lost as u64),
-        ("longest wait, ms", storm.judge.longest_wait(0)),
+        ("terms", sim.terms.len() as u64),
+        ("lost with all holders", sim.checker.lost as u64),
+        ("longest wait, ms", sim.checker.longest_wait(0)),
     ];
     Outcome {
-        hash: storm.trace.number(),
-        broken: storm.judge.broken,
-        counts: storm.counts.into_iter().chain(more).collect(),
-        lines: storm.trace.lines().cloned().collect(),
-        virtual_ms: storm.now,
+        hash: sim.trace.digest(),
+        broken: sim.checker.violations,
+        counts: sim.counts.into_iter().chain(more).collect(),
+        lines: sim.trace.lines().cloned().collect(),
+        virtual_ms: sim.now,
     }
 }
 
 /// Runs a scenario: warm-up, faults, recovery and the final checks.
-fn act(storm: &mut Storm, run: &Run) -> Option<()> {
-    let Rules { strict, pause, loses: _ } = storm.plan.rules;
-    storm.pass(6_000).then_some(())?;
-    storm.come_to_rest(rest::HEALS_WITHIN)?;
-    storm.full = storm.plan.nodes > 2;
-    let lineages = storm.lineages();
-    storm.pass(500).then_some(())?;
-    let from = storm.now;
-    (run.script)(storm);
-    storm.judge.broken.is_empty().then_some(())?;
-    storm.heal();
-    storm.pass(3_000).then_some(())?;
-    storm.publishing = false;
-    storm.come_to_rest(rest::HEALS_WITHIN)?;
-    storm.pass(1_000).then_some(())?;
-    (storm.plan.chatter == 0 || storm.everybody_hears()).then_some(())?;
-    let finals = storm.settle();
+fn run_scenario(sim: &mut Simulation, run: &Run) -> Option<()> {
+    let Guarantees { strict, max_wait: pause, loss_window: _ } = sim.plan.rules;
+    sim.pass(6_000).then_some(())?;
+    sim.converge(rest::CONVERGES_WITHIN)?;
+    sim.full = sim.plan.nodes > 2;
+    let lineages = sim.lineages();
+    sim.pass(500).then_some(())?;
+    let from = sim.now;
+    (run.script)(sim);
+    sim.checker.violations.is_empty().then_some(())?;
+    sim.end_faults();
+    sim.pass(3_000).then_some(())?;
+    sim.publishing = false;
+    sim.converge(rest::CONVERGES_WITHIN)?;
+    sim.pass(1_000).then_some(())?;
+    (sim.plan.volatile_every == 0 || sim.check_volatile_delivery()).then_some(())?;
+    let finals = sim.final_checks();
     // For a room without members, take the epoch from its publishers' acks.
     let acked_in = |room: usize| {
-        storm
-            .judge
-            .fates
+        sim.checker
+            .messages
             .values()
-            .filter(|fate| fate.room == room)
-            .filter_map(|fate| fate.ok)
+            .filter(|record| record.room == room)
+            .filter_map(|record| record.ack)
             .filter(|(_, at)| *at >= from)
             .min_by_key(|(_, at)| *at)
     };
@@ -482,13 +483,13 @@ fn act(storm: &mut Storm, run: &Run) -> Option<()> {
     };
     let lineages: Vec<u64> = lineages.into_iter().enumerate().map(known).collect();
     let ended = lineages.iter().zip(&finals).position(|(before, after)| *before != 0 && before != after);
-    let clean = storm.nodes.len() == 1 && storm.judge.crashes.is_empty();
+    let clean = sim.nodes.len() == 1 && sim.checker.crashes.is_empty();
     if let (Some(room), true) = (ended, strict || clean) {
-        storm.judge.blame(format!("epoch: room {room} had {:x} and has {:x}", lineages[room], finals[room]));
+        sim.checker.report(format!("epoch: room {room} had {:x} and has {:x}", lineages[room], finals[room]));
     }
-    let longest = storm.judge.longest_wait(from);
+    let longest = sim.checker.longest_wait(from);
     if pause.is_some_and(|most| longest > most) {
-        storm.judge.blame(format!("latency: a publisher on a healthy node waited {longest} ms"));
+        sim.checker.report(format!("latency: a publisher on a healthy node waited {longest} ms"));
     }
     Some(())
 }
@@ -525,7 +526,7 @@ fn check(name: &str, seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64>
 const SEEDS: std::ops::Range<u64> = 1..11;
 
 /// Asserts that scenarios are deterministic. `of` selects one half of them, to keep each test short.
-fn plays_alike(of: usize) {
+fn assert_deterministic(of: usize) {
     for run in RUNS.iter().skip(of).step_by(2) {
         assert_eq!(play(run, 1, false).hash, play(run, 1, true).hash, "{}", run.name);
     }
@@ -533,16 +534,16 @@ fn plays_alike(of: usize) {
 
 #[test]
 fn equal_seeds_give_equal_traces() {
-    plays_alike(0);
+    assert_deterministic(0);
 }
 
 #[test]
 fn equal_seeds_give_equal_traces_in_the_other_runs() {
-    plays_alike(1);
+    assert_deterministic(1);
 }
 
 #[test]
-fn a_quiet_cluster_keeps_all_promises() {
+fn a_cluster_without_faults_meets_all_guarantees() {
     let sums = check("quiet", 1..4);
     assert!(sums["acked"] > 300 && !sums.contains_key("gaps"), "{sums:?}");
 }
@@ -556,14 +557,14 @@ fn one_node_may_die_at_any_moment() {
 }
 
 #[test]
-fn one_node_may_stand_still_at_any_moment() {
+fn one_node_may_pause_at_any_moment() {
     for name in ["pause-owner", "pause-replica", "pause-witness"] {
         assert_eq!(check(name, SEEDS)["pauses"], 10, "{name}");
     }
 }
 
 #[test]
-fn one_node_may_be_cut_off_at_any_moment() {
+fn one_node_may_be_partitioned_at_any_moment() {
     for name in ["blink-owner", "blink-replica", "blink-witness", "cut-owner", "cut-replica", "cut-witness"] {
         assert_eq!(check(name, SEEDS)["cuts"], 20, "{name}");
     }
@@ -584,7 +585,7 @@ fn one_node_may_be_drained_at_any_moment() {
 }
 
 #[test]
-fn nodes_come_and_go_in_turn() {
+fn nodes_may_restart_join_and_leave_in_turn() {
     for name in ["restart-each", "kill-each", "scale"] {
         assert!(check(name, 1..5)["starts"] > 12, "{name}");
     }
@@ -598,20 +599,20 @@ fn one_node_may_fail_while_slots_move() {
 }
 
 #[test]
-fn one_node_and_two_keep_their_weaker_promises() {
+fn clusters_of_one_and_two_nodes_meet_their_weaker_guarantees() {
     for name in ["two-nodes", "one-node"] {
         assert!(check(name, SEEDS)["acked"] > 1_000, "{name}");
     }
 }
 
 #[test]
-fn storms_break_no_promise() {
+fn frequent_link_faults_and_pauses_violate_no_guarantee() {
     let sums = check("jumpy", 1..9);
     assert!(sums["acked"] > 1_000 && sums["pauses"] > 5 && sums["terms"] > 20, "{sums:?}");
 }
 
 #[test]
-fn what_is_volatile_comes_once_or_not_and_always_when_all_is_well() {
+fn volatile_messages_arrive_at_most_once_and_always_without_faults() {
     for name in ["chatter", "chatter-owner"] {
         let sums = check(name, SEEDS);
         assert!(sums["said"] > 1_000 && sums["heard"] > sums["said"], "{name}: {sums:?}");
@@ -665,13 +666,13 @@ fn a_full_stop_keeps_every_epoch() {
 }
 
 #[test]
-fn a_replica_that_let_another_take_over_is_deaf_to_its_owner() {
+fn a_replica_that_proposed_the_witness_ignores_its_owner() {
     let sums = check("unmet-hears-late", SEEDS);
     assert!(sums["moments"] > 5 && sums["takeovers"] > 5, "{sums:?}");
 }
 
 #[test]
-fn what_is_not_heard_or_comes_late_breaks_no_promise() {
+fn lost_and_late_messages_violate_no_guarantee() {
     for (name, counted) in [("full-lanes", "full lanes"), ("drain-unheard", "full lanes"), ("halves", "moments")] {
         let sums = check(name, 1..4);
         assert!(sums.get(counted).is_some_and(|times| *times > 1), "{name}: {sums:?}");
@@ -679,7 +680,7 @@ fn what_is_not_heard_or_comes_late_breaks_no_promise() {
 }
 
 #[test]
-fn storms_of_several_faults_at_a_time_break_no_promise() {
+fn overlapping_faults_violate_no_guarantee() {
     let sums = check("storm", 1..9);
     assert!(sums["acked"] > 1_000 && sums["pauses"] > 5 && sums["terms"] > 20, "{sums:?}");
 }

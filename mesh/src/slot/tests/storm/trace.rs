@@ -46,7 +46,7 @@ impl Trace {
         self.hash.write(bytes);
     }
 
-    pub(super) fn number(&self) -> u64 {
+    pub(super) fn digest(&self) -> u64 {
         self.hash.finish()
     }
 

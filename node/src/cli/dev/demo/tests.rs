@@ -14,7 +14,7 @@ const HOST: &str = "127.0.0.1:3003";
 fn demo() -> (Router, Arc<Nodes>) {
     let plan = Plan::new(DevArgs { nodes: 3, port: 3000, data_dir: "data".into() }).unwrap();
     let nodes = Arc::new(Nodes::new(3));
-    (0..3).for_each(|index| nodes.note(index, State::Serving, Some(7)));
+    (0..3).for_each(|index| nodes.set_state(index, State::Serving, Some(7)));
     let demo = Demo {
         policy: policy(&plan).unwrap(),
         plan: Arc::new(plan),
@@ -22,13 +22,13 @@ fn demo() -> (Router, Arc<Nodes>) {
         room: "demo-1".to_owned(),
         token: "secret".to_owned(),
         hosts: [HOST.to_owned(), "localhost:3003".to_owned()],
-        wanted: Arc::new(Notify::new()),
-        heard: watch::channel(Heard::default()).1,
+        refresh: Arc::new(Notify::new()),
+        reports: watch::channel(Reports::default()).1,
     };
     (router(Arc::new(demo)), nodes)
 }
 
-async fn ask(router: &Router, method: &str, path: &str, headers: &[(&str, &str)]) -> (StatusCode, HeaderMap, String) {
+async fn send(router: &Router, method: &str, path: &str, headers: &[(&str, &str)]) -> (StatusCode, HeaderMap, String) {
     let mut request = Request::builder().method(method).uri(path);
     for (name, value) in headers {
         request = request.header(*name, *value);
@@ -40,21 +40,21 @@ async fn ask(router: &Router, method: &str, path: &str, headers: &[(&str, &str)]
 }
 
 #[tokio::test]
-async fn an_order_of_the_page_is_taken_once() {
+async fn a_kill_request_from_the_page_is_accepted_once() {
     let (router, nodes) = demo();
-    let order = [("host", HOST), ("origin", "http://127.0.0.1:3003"), (TOKEN, "secret")];
-    let (status, _, body) = ask(&router, "POST", "/api/nodes/node-1/kill", &order).await;
+    let kill_headers = [("host", HOST), ("origin", "http://127.0.0.1:3003"), (TOKEN, "secret")];
+    let (status, _, body) = send(&router, "POST", "/api/nodes/node-1/kill", &kill_headers).await;
     assert_eq!((status, body.as_str()), (StatusCode::ACCEPTED, r#"{"node":"node-1","pid":7}"#));
     assert_eq!(nodes.state(1), Some(State::Killed));
-    let (status, _, body) = ask(&router, "POST", "/api/nodes/node-0/kill", &order).await;
+    let (status, _, body) = send(&router, "POST", "/api/nodes/node-0/kill", &kill_headers).await;
     assert_eq!(status, StatusCode::CONFLICT);
     assert!(body.contains("one at a time: node-1 does not serve"), "{body}");
-    let (status, ..) = ask(&router, "POST", "/api/nodes/node-7/kill", &order).await;
+    let (status, ..) = send(&router, "POST", "/api/nodes/node-7/kill", &kill_headers).await;
     assert_eq!(status, StatusCode::NOT_FOUND);
 }
 
 #[tokio::test]
-async fn an_order_of_anybody_else_is_refused_and_does_nothing() {
+async fn a_kill_request_from_elsewhere_is_refused_and_has_no_effect() {
     let (router, nodes) = demo();
     let (host, origin, token) = (("host", HOST), ("origin", "http://127.0.0.1:3003"), (TOKEN, "secret"));
     let cases: [&[(&str, &str)]; 12] = [
@@ -72,25 +72,25 @@ async fn an_order_of_anybody_else_is_refused_and_does_nothing() {
         &[("host", "127.0.0.1"), ("origin", "http://127.0.0.1"), token],
     ];
     for headers in cases {
-        let (status, ..) = ask(&router, "POST", "/api/nodes/node-1/kill", headers).await;
+        let (status, ..) = send(&router, "POST", "/api/nodes/node-1/kill", headers).await;
         assert_eq!(status, StatusCode::FORBIDDEN, "{headers:?}");
     }
-    let (status, ..) = ask(&router, "GET", "/api/nodes/node-1/kill", &[host, origin, token]).await;
+    let (status, ..) = send(&router, "GET", "/api/nodes/node-1/kill", &[host, origin, token]).await;
     assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED, "a link or an image must not kill a node");
     assert!((0..3).all(|index| nodes.state(index) == Some(State::Serving)));
 }
 
 #[tokio::test]
-async fn the_page_and_its_token_are_for_who_names_this_port() {
+async fn the_page_and_its_token_require_the_exact_host() {
     let (router, _) = demo();
     for path in ["/", "/api/status", "/app.js"] {
         for host in ["evil.example", "evil.example:3003", "127.0.0.1:3000", "[::1]:3003", ""] {
-            let (status, _, body) = ask(&router, "GET", path, &[("host", host)]).await;
+            let (status, _, body) = send(&router, "GET", path, &[("host", host)]).await;
             assert_eq!(status, StatusCode::FORBIDDEN, "{host} {path}");
             assert!(!body.contains("secret"));
         }
         for host in [HOST, "localhost:3003"] {
-            let (status, headers, body) = ask(&router, "GET", path, &[("host", host)]).await;
+            let (status, headers, body) = send(&router, "GET", path, &[("host", host)]).await;
             assert_eq!(status, StatusCode::OK, "{host} {path}");
             assert_eq!(body.contains("data-token=\"secret\""), path == "/");
             assert!(!headers.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN));
@@ -102,7 +102,7 @@ async fn the_page_and_its_token_are_for_who_names_this_port() {
 #[tokio::test]
 async fn the_page_loads_nothing_from_elsewhere_and_reaches_the_nodes_of_this_run_only() {
     let (router, _) = demo();
-    let (_, headers, page) = ask(&router, "GET", "/", &[("host", HOST)]).await;
+    let (_, headers, page) = send(&router, "GET", "/", &[("host", HOST)]).await;
     let nodes = "http://127.0.0.1:3000 ws://127.0.0.1:3000 http://127.0.0.1:3010 ws://127.0.0.1:3010 \
                  http://127.0.0.1:3020 ws://127.0.0.1:3020";
     let policy = headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
@@ -114,6 +114,6 @@ async fn the_page_loads_nothing_from_elsewhere_and_reaches_the_nodes_of_this_run
     let named: Vec<_> = attributes.filter_map(|rest| rest.split('"').next()).filter(|at| at.starts_with('/')).collect();
     assert!(named.len() >= 4, "{named:?}");
     for path in named {
-        assert_eq!(ask(&router, "GET", path, &[("host", HOST)]).await.0, StatusCode::OK, "{path}");
+        assert_eq!(send(&router, "GET", path, &[("host", HOST)]).await.0, StatusCode::OK, "{path}");
     }
 }

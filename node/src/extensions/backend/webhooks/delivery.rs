@@ -91,7 +91,7 @@ impl<'w> Delivery<'w> {
                     if count == 0 {
                         return;
                     }
-                    self.webhooks.will.settled().await;
+                    self.webhooks.backup.wait_replicated().await;
                     self.deliver(events.drain(..).collect()).await;
                 }
                 () = sleep_until(self.deferred_retry.0), if !self.deferred.is_empty() => self.retry_deferred().await,
@@ -112,7 +112,7 @@ impl<'w> Delivery<'w> {
             let most = if suspects > 0 { suspects / 2 } else { usize::MAX };
             let count = fitting.take(most).count().max(1);
             let batch = &events.make_contiguous()[..count];
-            match self.insist(batch, suspects > 0).await {
+            match self.send_with_retries(batch, suspects > 0).await {
                 Ok(()) => {
                     events.drain(..count).for_each(|event| self.webhooks.retire(&event, WebhookResult::Delivered));
                     suspects = suspects.saturating_sub(count);
@@ -134,7 +134,7 @@ impl<'w> Delivery<'w> {
     }
 
     /// Sends a batch until it is accepted, or until its content has turned out to be the cause of the failures.
-    async fn insist(&self, batch: &[Event], suspected: bool) -> Result<(), Rejection> {
+    async fn send_with_retries(&self, batch: &[Event], suspected: bool) -> Result<(), Rejection> {
         let (mut pause, mut attempts, mut backend_works) = (RETRY.0, 0_u32, false);
         let mut rejected_probes = 0;
         loop {
@@ -209,7 +209,7 @@ impl<'w> Delivery<'w> {
 
     /// Posts a batch once, together with the number of lost events.
     async fn send(&self, batch: &[Event]) -> Result<(), Rejection> {
-        let Webhooks { courier, lost, .. } = self.webhooks;
+        let Webhooks { sender: courier, lost, .. } = self.webhooks;
         let reported = lost.load(Ordering::Relaxed);
         let mut body = String::with_capacity(batch.iter().map(|event| event.call.weight() + 2).sum::<usize>() + 64);
         body.push_str(r#"{"events":["#);
@@ -221,7 +221,7 @@ impl<'w> Delivery<'w> {
         // A large event gets one more second per MiB.
         let client = self.client.with_extra_time(Duration::from_secs(body.len() as u64 >> 20));
         let why = match courier.post(&client, body).await {
-            Ok(answer) if !answer.status.is_success() => Rejection::Status(answer.status),
+            Ok(response) if !response.status.is_success() => Rejection::Status(response.status),
             // Only a 2xx response can be too long, and its body does not matter.
             Ok(_) | Err(HttpError::TooLong(_)) => {
                 lost.fetch_sub(reported, Ordering::Relaxed);

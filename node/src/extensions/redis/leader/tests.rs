@@ -7,34 +7,34 @@ use super::*;
 
 const STEP: Duration = Duration::from_millis(100);
 /// The number of steps that a message takes to reach its room.
-const WAY: usize = 3;
+const PUBLISH_STEPS: usize = 3;
 
 /// One entry in the order in which Redis delivers to all subscribers.
 #[derive(Clone, Debug)]
-enum Said {
-    Word(Word, usize),
+enum LogEntry {
+    Election(ElectionMessage, usize),
     Message(u32),
 }
 
 struct Node {
-    lead: Lead,
+    lead: Election,
     /// The number of entries that the node has read.
     read: usize,
-    hears: bool,
+    subscribed: bool,
     /// Messages that this node buffers until the previous leader has finished.
-    kept: VecDeque<u32>,
+    buffered: VecDeque<u32>,
     /// Published messages that have not reached their room, each with its age in steps.
     open: VecDeque<(u32, usize)>,
     /// Whether the node still has to send `rests`.
-    owes: bool,
+    owes_rests: bool,
     /// Whether the node is paused, so that unread entries accumulate.
-    sleeps: bool,
+    paused: bool,
     dead: bool,
 }
 
 struct Cluster {
     nodes: Vec<Node>,
-    order: Vec<Said>,
+    order: Vec<LogEntry>,
     now: Instant,
     /// The messages in the order in which they reached their rooms.
     taken: Vec<u32>,
@@ -49,10 +49,10 @@ impl Cluster {
     fn new(size: usize) -> Cluster {
         let now = Instant::now();
         let node = |number: usize| {
-            let mut lead = Lead::new(number.to_string());
+            let mut lead = Election::new(number.to_string());
             lead.handle_connected(false, now);
-            let (kept, open) = (VecDeque::new(), VecDeque::new());
-            Node { lead, read: 0, hears: false, kept, open, owes: false, sleeps: false, dead: false }
+            let (buffered, open) = (VecDeque::new(), VecDeque::new());
+            Node { lead, read: 0, subscribed: false, buffered, open, owes_rests: false, paused: false, dead: false }
         };
         Cluster { nodes: (0..size).map(node).collect(), order: Vec::new(), now, taken: Vec::new(), messages: 0 }
     }
@@ -60,14 +60,14 @@ impl Cluster {
     /// Runs one step of a node: reads all new entries, then handles timeouts and outputs.
     fn run(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if node.sleeps || node.dead {
+        if node.paused || node.dead {
             return;
         }
-        for said in &self.order[node.read..] {
-            match said {
-                Said::Word(word, by) => node.lead.handle_word(*word, &by.to_string(), self.now),
-                Said::Message(number) if node.hears && node.lead.leads() => node.kept.push_back(*number),
-                Said::Message(_) => {}
+        for entry in &self.order[node.read..] {
+            match entry {
+                LogEntry::Election(message, by) => node.lead.handle_message(*message, &by.to_string(), self.now),
+                LogEntry::Message(number) if node.subscribed && node.lead.leads() => node.buffered.push_back(*number),
+                LogEntry::Message(_) => {}
             }
         }
         node.lead.handle_timeout(self.now);
@@ -75,34 +75,34 @@ impl Cluster {
         while let Some(output) = node.lead.poll_output() {
             match output {
                 Output::Listen => {
-                    node.hears = true;
+                    node.subscribed = true;
                     node.lead.handle_listening(self.now);
                 }
-                Output::Rest => (node.hears, node.owes) = (false, true),
-                Output::Say(word) => self.order.push(Said::Word(word, at)),
+                Output::StepDown => (node.subscribed, node.owes_rests) = (false, true),
+                Output::Publish(message) => self.order.push(LogEntry::Election(message, at)),
             }
         }
         node.open.iter_mut().for_each(|(_, steps)| *steps += 1);
-        while let Some((number, _)) = node.open.pop_front_if(|(_, steps)| *steps > WAY) {
+        while let Some((number, _)) = node.open.pop_front_if(|(_, steps)| *steps > PUBLISH_STEPS) {
             self.taken.push(number);
         }
-        if !node.lead.awaits() {
-            node.open.extend(node.kept.drain(..).map(|number| (number, 0)));
-            if node.open.is_empty() && std::mem::take(&mut node.owes) {
-                self.order.push(Said::Word(Word::Rests, at));
+        if !node.lead.awaits_predecessor() {
+            node.open.extend(node.buffered.drain(..).map(|number| (number, 0)));
+            if node.open.is_empty() && std::mem::take(&mut node.owes_rests) {
+                self.order.push(LogEntry::Election(ElectionMessage::Rests, at));
             }
         }
     }
 
     /// Runs all nodes until no message is in flight.
     fn settle(&mut self) {
-        for _ in 0..10 * WAY {
+        for _ in 0..10 * PUBLISH_STEPS {
             (0..self.nodes.len()).for_each(|at| self.run(at));
         }
     }
 
     fn publish(&mut self) {
-        self.order.push(Said::Message(self.messages));
+        self.order.push(LogEntry::Message(self.messages));
         self.messages += 1;
     }
 
@@ -118,7 +118,7 @@ impl Cluster {
         }
     }
 
-    fn who_leads(&self) -> Vec<usize> {
+    fn leaders(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|at| !self.nodes[*at].dead && self.nodes[*at].lead.leads()).collect()
     }
 
@@ -134,12 +134,12 @@ impl Cluster {
 #[test]
 fn one_node_leads_and_when_it_leaves_nothing_is_missed() {
     let mut cluster = Cluster::new(3);
-    cluster.pass(PATIENCE + 5 * STEP);
-    let [first] = cluster.who_leads()[..] else { panic!("{:?} lead", cluster.who_leads()) };
+    cluster.pass(LEADER_TIMEOUT + 5 * STEP);
+    let [first] = cluster.leaders()[..] else { panic!("{:?} lead", cluster.leaders()) };
     let from = cluster.messages;
     cluster.nodes[first].lead.leave(cluster.now);
     cluster.pass(10 * STEP);
-    let [second] = cluster.who_leads()[..] else { panic!("{:?} lead", cluster.who_leads()) };
+    let [second] = cluster.leaders()[..] else { panic!("{:?} lead", cluster.leaders()) };
     assert_ne!(first, second);
     cluster.settle();
     assert_eq!(cluster.missed(from), 0);
@@ -147,13 +147,13 @@ fn one_node_leads_and_when_it_leaves_nothing_is_missed() {
 }
 
 #[test]
-fn after_a_lead_was_killed_there_is_a_gap_and_nothing_comes_twice() {
+fn a_killed_leader_causes_a_gap_but_no_duplicates() {
     let mut cluster = Cluster::new(3);
-    cluster.pass(PATIENCE + 5 * STEP);
-    let first = cluster.who_leads()[0];
+    cluster.pass(LEADER_TIMEOUT + 5 * STEP);
+    let first = cluster.leaders()[0];
     cluster.nodes[first].dead = true;
-    cluster.pass(PATIENCE + 5 * STEP);
-    assert_eq!(cluster.who_leads().len(), 1);
+    cluster.pass(LEADER_TIMEOUT + 5 * STEP);
+    assert_eq!(cluster.leaders().len(), 1);
     let from = cluster.messages;
     cluster.pass(10 * STEP);
     cluster.settle();
@@ -161,11 +161,11 @@ fn after_a_lead_was_killed_there_is_a_gap_and_nothing_comes_twice() {
 }
 
 #[test]
-fn words_are_read_as_they_are_written() {
-    for word in Word::ALL {
-        assert_eq!(Word::read(word.as_str()), Some(word));
+fn election_messages_round_trip() {
+    for message in ElectionMessage::ALL {
+        assert_eq!(ElectionMessage::parse(message.as_str()), Some(message));
     }
-    assert_eq!(Word::read("follows"), None);
+    assert_eq!(ElectionMessage::parse("follows"), None);
 }
 
 proptest! {
@@ -175,16 +175,16 @@ proptest! {
         let mut cluster = Cluster::new(4);
         for (at, what) in story {
             match what {
-                0 => cluster.nodes[at].sleeps ^= true,
+                0 => cluster.nodes[at].paused ^= true,
                 1 if cluster.nodes.iter().filter(|node| node.dead).count() < 2 => cluster.nodes[at].dead = true,
                 2 => { let now = cluster.now; cluster.nodes[at].lead.leave(now); }
-                3 => cluster.now += PATIENCE / 3,
+                3 => cluster.now += LEADER_TIMEOUT / 3,
                 4 => cluster.now += STEP,
                 _ => cluster.run(at),
             }
             cluster.publish();
         }
-        cluster.nodes.iter_mut().for_each(|node| node.sleeps = false);
+        cluster.nodes.iter_mut().for_each(|node| node.paused = false);
         cluster.settle();
         cluster.missed(0);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mesh::NodeId;
 
-use super::{Answers, Progress, Report};
+use super::{AckReport, Answers, Progress};
 use crate::util::log_limit::warn_limited;
 
 /// Maximum bytes of collected replies. A client whose reply does not fit is counted as timed out.
@@ -14,7 +14,7 @@ const ANSWERS_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(crate) type Observer = Box<dyn FnMut(Progress)>;
 
 /// The progress of one broadcast ack.
-pub(super) struct Tally {
+pub(super) struct AckTally {
     /// Nodes whose reports are incomplete.
     waiting: BTreeMap<NodeId, Waiting>,
     /// The number of parts that the broadcast was sent in. Every shard reports on each part.
@@ -37,24 +37,24 @@ struct Waiting {
     clients: usize,
 }
 
-impl Tally {
+impl AckTally {
     /// Collects the replies of these nodes' clients, with room for at least one reply of `max_payload` bytes.
-    pub(super) fn new(nodes: impl Iterator<Item = NodeId>, parts: usize, max_payload: usize) -> Tally {
+    pub(super) fn new(nodes: impl Iterator<Item = NodeId>, parts: usize, max_payload: usize) -> AckTally {
         let waiting: BTreeMap<_, _> = nodes.map(|node| (node, Waiting::default())).collect();
         let (uncounted, bytes_left) = (waiting.len(), ANSWERS_BYTES_MAX.max(max_payload));
-        Tally { waiting, parts, uncounted, bytes_left, collected: Answers::default(), observer: None }
+        AckTally { waiting, parts, uncounted, bytes_left, collected: Answers::default(), observer: None }
     }
 
     /// Passes replies to `observer` instead of collecting them.
-    pub(super) fn observed_by(self, observer: Option<Observer>) -> Tally {
-        Tally { observer, ..self }
+    pub(super) fn observed_by(self, observer: Option<Observer>) -> AckTally {
+        AckTally { observer, ..self }
     }
 
     /// Adds the report of a shard.
-    pub(super) fn add(&mut self, from: NodeId, report: Report) {
+    pub(super) fn add(&mut self, from: NodeId, report: AckReport) {
         let Some(waiting) = self.waiting.get_mut(&from) else { return };
         match report {
-            Report::Asked { clients, shards } => {
+            AckReport::Sent { clients, shards } => {
                 let outstanding = waiting.counts.unwrap_or(usize::from(shards) * self.parts);
                 waiting.counts = Some(outstanding.saturating_sub(1));
                 waiting.clients += clients;
@@ -64,7 +64,7 @@ impl Tally {
                     observer(Progress::Counted(self.collected.asked));
                 }
             }
-            Report::Answer(args) => {
+            AckReport::Ack(args) => {
                 waiting.clients = waiting.clients.saturating_sub(1);
                 if let Some(observer) = &mut self.observer {
                     observer(Progress::Reply(args));
@@ -78,7 +78,7 @@ impl Tally {
                     );
                 }
             }
-            Report::Silence => {
+            AckReport::NoAck => {
                 waiting.clients = waiting.clients.saturating_sub(1);
                 self.collected.silent += 1;
             }

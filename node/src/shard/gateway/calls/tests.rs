@@ -18,7 +18,8 @@ use crate::{
     shard::{
         gateway::Task,
         handler::{
-            Admission, Args, AskError, Departure, Handler, Handshake, History, Identity, Later, Layer, SayError,
+            Admission, Args, AskError, Deferred, DisconnectReason, EmitError, Handler, Handshake, History, Identity,
+            Layer,
         },
         message,
         poll_reply::PollReply,
@@ -47,10 +48,13 @@ impl Scripted {
     }
 
     /// Returns a deferred result that waits for a string from the test. `then` gets `None` if the sender was dropped.
-    fn later<T: 'static>(&self, then: impl FnOnce(&mut Socket<'_>, Option<&'static str>) -> T + 'static) -> Later<T> {
-        let (tell, told) = oneshot::channel();
-        self.waiting.lock().unwrap().push_back(tell);
-        Later::new(told, |socket, word| then(socket, word.ok()))
+    fn later<T: 'static>(
+        &self,
+        then: impl FnOnce(&mut Socket<'_>, Option<&'static str>) -> T + 'static,
+    ) -> Deferred<T> {
+        let (sender, receiver) = oneshot::channel();
+        self.waiting.lock().unwrap().push_back(sender);
+        Deferred::new(receiver, |socket, value| then(socket, value.ok()))
     }
 }
 
@@ -74,7 +78,7 @@ impl Shared {
                     socket.ask("q", args, Duration::from_secs(1), note_answer.clone()).unwrap();
                 }
                 let one_more = socket.ask("q", args, Duration::from_secs(1), note_answer);
-                assert_eq!(one_more, Err(SayError::TooManyAsks));
+                assert_eq!(one_more, Err(EmitError::TooManyAsks));
             }
             "join" => drop(socket.join("a").unwrap()),
             "join much" => {
@@ -93,12 +97,12 @@ impl Shared {
             }),
             "wrong rooms" => {
                 let id = socket.id().to_owned();
-                assert_eq!(socket.join(&*id).unwrap_err(), SayError::RoomOfASocket);
-                assert_eq!(socket.join("").unwrap_err(), SayError::Name);
-                assert_eq!(socket.to("a\n").publish("x", args).unwrap_err(), SayError::Name);
-                assert_eq!(socket.broadcast().id("1").publish("x", args).unwrap_err(), SayError::Id);
+                assert_eq!(socket.join(&*id).unwrap_err(), EmitError::RoomOfASocket);
+                assert_eq!(socket.join("").unwrap_err(), EmitError::Name);
+                assert_eq!(socket.to("a\n").publish("x", args).unwrap_err(), EmitError::Name);
+                assert_eq!(socket.broadcast().id("1").publish("x", args).unwrap_err(), EmitError::Id);
                 let many = (0..2_049).fold(socket.broadcast(), |all, n| all.to(&n.to_string()));
-                assert_eq!(many.publish("x", args).unwrap_err(), SayError::TooManyRooms);
+                assert_eq!(many.publish("x", args).unwrap_err(), EmitError::TooManyRooms);
             }
             "leave and speak" => {
                 socket.disconnect();
@@ -124,9 +128,9 @@ impl Handler for Shared {
         if client.auth != Some("{\"wait\":1}") {
             return Admission::Admit(Identity::default());
         }
-        Admission::Later(self.0.later(|socket, word| {
+        Admission::Later(self.0.later(|socket, value| {
             assert!(!socket.is_connected());
-            let identity = word.map(Identity::user);
+            let identity = value.map(Identity::user);
             identity.ok_or(Refused::own("forgotten", "")).into()
         }))
     }
@@ -149,10 +153,10 @@ impl Handler for Shared {
                 socket.ack(kept, &args).unwrap();
             }
             ("later", ack) => {
-                return Handled::Later(self.0.later(|socket, word| match word {
+                return Handled::Later(self.0.later(|socket, value| match value {
                     Some("panic") => panic!("planned"),
-                    Some(word) => {
-                        let _ = socket.emit("back", &Args::text(format!("[\"{word}\"]")));
+                    Some(value) => {
+                        let _ = socket.emit("back", &Args::text(format!("[\"{value}\"]")));
                         Handled::Yes
                     }
                     None => Handled::No(ack),
@@ -160,9 +164,9 @@ impl Handler for Shared {
             }
             ("mistakes", _) => {
                 let many = Args { json: "[]".into(), attachments: vec![Bytes::new(); 11] };
-                assert_eq!(socket.emit("connect", &args), Err(SayError::ReservedName));
-                assert_eq!(socket.emit("x", &many), Err(SayError::TooManyAttachments));
-                assert!(matches!(socket.emit("x", &Args::text("{}")), Err(SayError::Args(_))));
+                assert_eq!(socket.emit("connect", &args), Err(EmitError::ReservedName));
+                assert_eq!(socket.emit("x", &many), Err(EmitError::TooManyAttachments));
+                assert!(matches!(socket.emit("x", &Args::text("{}")), Err(EmitError::Args(_))));
             }
             (name, ack) => {
                 return self.start(socket, name, &args).map_or(Handled::No(ack), |()| Handled::Yes);
@@ -171,10 +175,10 @@ impl Handler for Shared {
         Handled::Yes
     }
 
-    fn on_disconnect(&self, socket: &mut Socket<'_>, why: Departure) {
+    fn on_disconnect(&self, socket: &mut Socket<'_>, why: DisconnectReason) {
         self.0.note(format!("disconnect {} {why:?}", socket.namespace()));
         assert!(!socket.is_connected());
-        assert_eq!(socket.emit("x", &Args::text("[]")), Err(SayError::Gone));
+        assert_eq!(socket.emit("x", &Args::text("[]")), Err(EmitError::Gone));
         if !socket.rooms().is_empty() {
             self.0.note(format!("from {:?}", socket.rooms()));
         }
@@ -187,27 +191,27 @@ impl Handler for Shared {
 }
 
 /// A gateway with its handler and a manual clock.
-pub(super) struct World {
+pub(super) struct Fixture {
     pub(super) gateway: Gateway,
     pub(super) handler: Arc<Scripted>,
     now: Instant,
     tasks: Vec<Task>,
 }
 
-impl World {
-    pub(super) fn new(engine: bool) -> World {
+impl Fixture {
+    pub(super) fn new(engine: bool) -> Fixture {
         let handler = Arc::new(Scripted { engine, ..Scripted::default() });
         let gateway = gateway_alone("socketio.connect_timeout = \"1s\"", Shared(handler.clone())).unwrap();
-        World { gateway, handler, now: clock::now(), tasks: Vec::new() }
+        Fixture { gateway, handler, now: clock::now(), tasks: Vec::new() }
     }
 
     /// Opens a session that has not connected to a namespace.
     pub(super) fn open(&mut self) -> Sid {
         let known: Vec<Sid> = self.gateway.clients.iter().map(|(_, connection)| connection.sid).collect();
-        let newcomer =
+        let new_session =
             self.gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), self.now).ok().unwrap();
         let (reply, answer) = oneshot::channel();
-        self.gateway.open_polling(newcomer, reply, self.now);
+        self.gateway.open_polling(new_session, reply, self.now);
         assert!(self.body(answer).unwrap().starts_with('0'));
         self.gateway.clients.iter().map(|(_, connection)| connection.sid).find(|sid| !known.contains(sid)).unwrap()
     }
@@ -253,10 +257,10 @@ impl World {
     }
 
     /// Completes the oldest deferred result with `value`, and runs its future.
-    pub(super) fn say(&mut self, word: Option<&'static str>) {
+    pub(super) fn complete_deferred(&mut self, value: Option<&'static str>) {
         let waiting = self.handler.waiting.lock().unwrap().pop_front().unwrap();
-        match word {
-            Some(word) => waiting.send(word).unwrap(),
+        match value {
+            Some(value) => waiting.send(value).unwrap(),
             None => drop(waiting),
         }
         for task in std::mem::take(&mut self.tasks) {
@@ -275,250 +279,250 @@ impl World {
 }
 
 #[test]
-fn what_is_said_on_connect_follows_the_answer_to_connect() {
-    let mut world = World::new(false);
-    let sid = world.open();
-    world.post(&sid, "40/chat,{\"token\":\"x\"}");
-    assert_eq!(world.handler.calls(), ["connect /chat {\"token\":\"x\"}"]);
-    let said = world.poll(&sid).unwrap();
-    let (answer, event) = said.split_once('\x1e').unwrap();
+fn events_emitted_on_connect_follow_the_connect_reply() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.open();
+    fixture.post(&sid, "40/chat,{\"token\":\"x\"}");
+    assert_eq!(fixture.handler.calls(), ["connect /chat {\"token\":\"x\"}"]);
+    let body = fixture.poll(&sid).unwrap();
+    let (answer, event) = body.split_once('\x1e').unwrap();
     assert!(answer.starts_with("40/chat,{\"sid\":"), "{answer}");
     assert_eq!(event, "42/chat,[\"hello\",1, {\"a\": 2}]");
 }
 
 #[test]
 fn a_namespace_that_is_not_accepted_is_refused_and_others_still_open() {
-    let mut world = World::new(false);
-    let sid = world.open();
-    world.post(&sid, "40/closed,\x1e40/open,");
-    let said = world.poll(&sid).unwrap();
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.open();
+    fixture.post(&sid, "40/closed,\x1e40/open,");
+    let body = fixture.poll(&sid).unwrap();
     assert!(
-        said.starts_with(
+        body.starts_with(
             "44/closed,{\"data\":{\"code\":\"bad_request\"},\"message\":\"Invalid namespace\"}\x1e40/open,"
         ),
-        "{said}"
+        "{body}"
     );
-    assert_eq!(world.handler.calls(), ["connect /open -"]);
+    assert_eq!(fixture.handler.calls(), ["connect /open -"]);
 }
 
 #[test]
-fn events_are_handled_and_answered_in_their_order() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"echo\",1]\x1e427[\"echo\", {\"b\" : []}]\x1e42[\"echo\"]");
-    assert_eq!(world.poll(&sid).unwrap(), "42[\"back\",1]\x1e437[{\"b\" : []}]\x1e42[\"back\"]");
-    assert_eq!(world.handler.calls(), ["echo [1]", "echo [{\"b\" : []}]", "echo []"]);
+fn events_are_handled_and_acked_in_order() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"echo\",1]\x1e427[\"echo\", {\"b\" : []}]\x1e42[\"echo\"]");
+    assert_eq!(fixture.poll(&sid).unwrap(), "42[\"back\",1]\x1e437[{\"b\" : []}]\x1e42[\"back\"]");
+    assert_eq!(fixture.handler.calls(), ["echo [1]", "echo [{\"b\" : []}]", "echo []"]);
 }
 
 #[test]
-fn attachments_come_and_go_with_their_event() {
-    let mut world = World::new(false);
-    let sid = world.connect();
+fn attachments_are_received_and_sent_with_their_event() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
     let place = "{\"_placeholder\":true,\"num\":0}";
-    world.post(&sid, &format!("451-[\"echo\",{place}]\x1ebAQID\x1e451-9[\"echo\",{place}]\x1ebBAUG"));
-    assert_eq!(world.poll(&sid).unwrap(), format!("451-[\"back\",{place}]\x1ebAQID\x1e461-9[{place}]\x1ebBAUG"));
+    fixture.post(&sid, &format!("451-[\"echo\",{place}]\x1ebAQID\x1e451-9[\"echo\",{place}]\x1ebBAUG"));
+    assert_eq!(fixture.poll(&sid).unwrap(), format!("451-[\"back\",{place}]\x1ebAQID\x1e461-9[{place}]\x1ebBAUG"));
 }
 
 #[test]
-fn an_event_nobody_knows_is_answered_as_unhandled() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "421[\"what\"]\x1e42[\"what\"]\x1e42[\"echo\"]");
-    let said = world.poll(&sid).unwrap();
-    let (answer, rest) = said.split_once('\x1e').unwrap();
+fn an_unknown_event_is_refused_as_unhandled() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "421[\"what\"]\x1e42[\"what\"]\x1e42[\"echo\"]");
+    let body = fixture.poll(&sid).unwrap();
+    let (answer, rest) = body.split_once('\x1e').unwrap();
     assert!(answer.starts_with("431[{") && answer.contains("\"code\":\"unhandled_event\""), "{answer}");
     assert_eq!(rest, "42[\"back\"]");
-    world.gateway.turn(world.now);
-    assert_eq!(world.gateway.env.context.metrics.rejected.of(RejectReason::Unhandled).get(), 2);
+    fixture.gateway.turn(fixture.now);
+    assert_eq!(fixture.gateway.env.context.metrics.rejected.of(RejectReason::Unhandled).get(), 2);
 }
 
 #[test]
-fn built_in_events_are_never_shown_to_the_handler() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "421[\"room:leave\",{\"room\":\"a\"}]");
-    assert_eq!(world.poll(&sid).unwrap(), "431[{\"ok\":true}]");
-    assert!(world.handler.calls().is_empty());
+fn built_in_events_never_reach_the_handler() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "421[\"room:leave\",{\"room\":\"a\"}]");
+    assert_eq!(fixture.poll(&sid).unwrap(), "431[{\"ok\":true}]");
+    assert!(fixture.handler.calls().is_empty());
 }
 
 #[test]
-fn an_ack_answers_its_own_socket_whoever_spends_it() {
-    let mut world = World::new(false);
-    let (asker, other) = (world.connect(), world.connect());
-    world.post(&asker, "421[\"keep\"]");
-    world.post(&other, "42[\"answer kept\",5]");
-    assert_eq!(world.poll(&other), None);
-    assert_eq!(world.poll(&asker).unwrap(), "431[5]");
+fn an_ack_reaches_its_own_socket_when_sent_through_another() {
+    let mut fixture = Fixture::new(false);
+    let (requester, other) = (fixture.connect(), fixture.connect());
+    fixture.post(&requester, "421[\"keep\"]");
+    fixture.post(&other, "42[\"answer kept\",5]");
+    assert_eq!(fixture.poll(&other), None);
+    assert_eq!(fixture.poll(&requester).unwrap(), "431[5]");
 }
 
 #[test]
-fn what_no_client_could_read_is_not_sent() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"mistakes\"]");
-    assert!(world.is_open(&sid));
-    assert_eq!(world.poll(&sid), None);
+fn an_invalid_event_is_not_sent() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"mistakes\"]");
+    assert!(fixture.is_open(&sid));
+    assert_eq!(fixture.poll(&sid), None);
 }
 
 #[test]
-fn the_handler_learns_why_a_socket_is_gone() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "40/chat\x1e41/chat");
-    assert_eq!(world.handler.calls(), ["connect /chat -", "disconnect /chat Left"]);
-    world.post(&sid, "1");
-    world.gateway.turn(world.now);
-    assert_eq!(world.handler.calls(), ["disconnect / Closed(ClientClose)"]);
+fn the_handler_gets_the_disconnect_reason() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "40/chat\x1e41/chat");
+    assert_eq!(fixture.handler.calls(), ["connect /chat -", "disconnect /chat Left"]);
+    fixture.post(&sid, "1");
+    fixture.gateway.turn(fixture.now);
+    assert_eq!(fixture.handler.calls(), ["disconnect / Closed(ClientClose)"]);
 }
 
 #[test]
 fn a_panic_in_the_handler_closes_that_connection_and_no_other() {
-    let mut world = World::new(false);
-    let (careful, clumsy, wrong) = (world.connect(), world.connect(), world.connect());
-    world.post(&clumsy, "421[\"panic\"]\x1e42[\"echo\"]");
-    world.post(&wrong, "40/panic\x1e42[\"echo\"]");
+    let mut fixture = Fixture::new(false);
+    let (careful, clumsy, wrong) = (fixture.connect(), fixture.connect(), fixture.connect());
+    fixture.post(&clumsy, "421[\"panic\"]\x1e42[\"echo\"]");
+    fixture.post(&wrong, "40/panic\x1e42[\"echo\"]");
     for sid in [clumsy, wrong] {
-        assert_eq!(world.poll(&sid).as_deref(), Some("1"));
-        assert!(!world.is_open(&sid));
+        assert_eq!(fixture.poll(&sid).as_deref(), Some("1"));
+        assert!(!fixture.is_open(&sid));
     }
     let ends = "disconnect / Closed(ServerClose)";
-    assert_eq!(world.handler.calls(), ["panic []", ends, ends]);
-    world.post(&careful, "40/panics-at-the-end\x1e41/panics-at-the-end\x1e42[\"echo\"]");
-    assert!(world.poll(&careful).unwrap().ends_with("42[\"back\"]"));
+    assert_eq!(fixture.handler.calls(), ["panic []", ends, ends]);
+    fixture.post(&careful, "40/panics-at-the-end\x1e41/panics-at-the-end\x1e42[\"echo\"]");
+    assert!(fixture.poll(&careful).unwrap().ends_with("42[\"back\"]"));
 }
 
 #[test]
-fn at_the_lower_layer_bare_messages_come_back_and_no_namespace_is_needed() {
-    let mut world = World::new(true);
-    let sid = world.open();
-    world.post(&sid, "440\x1e4quiet\x1ebAQID");
-    assert_eq!(world.poll(&sid).unwrap(), "440\x1ebAQID");
-    world.now += Duration::from_secs(2);
-    world.gateway.turn(world.now);
-    assert!(world.is_open(&sid));
-    assert!(world.handler.calls().is_empty());
+fn the_engine_io_layer_echoes_raw_messages_without_a_namespace() {
+    let mut fixture = Fixture::new(true);
+    let sid = fixture.open();
+    fixture.post(&sid, "440\x1e4quiet\x1ebAQID");
+    assert_eq!(fixture.poll(&sid).unwrap(), "440\x1ebAQID");
+    fixture.now += Duration::from_secs(2);
+    fixture.gateway.turn(fixture.now);
+    assert!(fixture.is_open(&sid));
+    assert!(fixture.handler.calls().is_empty());
 }
 
 #[test]
 fn a_connection_that_joins_no_namespace_in_time_is_closed() {
-    let mut world = World::new(false);
-    let sid = world.open();
-    world.now += Duration::from_secs(2);
-    world.gateway.turn(world.now);
-    world.poll(&sid);
-    assert!(!world.is_open(&sid));
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.open();
+    fixture.now += Duration::from_secs(2);
+    fixture.gateway.turn(fixture.now);
+    fixture.poll(&sid);
+    assert!(!fixture.is_open(&sid));
 }
 
 #[test]
-fn behind_a_packet_that_breaks_the_protocol_nothing_is_handled() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"echo\",1]\x1e4abc\x1e42[\"echo\",2]");
-    assert_eq!(world.poll(&sid).unwrap(), "42[\"back\",1]");
-    assert_eq!(world.poll(&sid).unwrap(), "1");
-    assert_eq!(world.handler.calls(), ["echo [1]", "disconnect / Closed(ParseError)"]);
+fn nothing_is_handled_after_a_protocol_violation() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"echo\",1]\x1e4abc\x1e42[\"echo\",2]");
+    assert_eq!(fixture.poll(&sid).unwrap(), "42[\"back\",1]");
+    assert_eq!(fixture.poll(&sid).unwrap(), "1");
+    assert_eq!(fixture.handler.calls(), ["echo [1]", "disconnect / Closed(ParseError)"]);
 }
 
 #[test]
-fn a_client_that_is_asked_answers_once_and_in_time_or_is_given_up() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"ask\",1]");
-    assert_eq!(world.poll(&sid).unwrap(), "420[\"q\",1]");
-    world.handler.calls();
-    world.post(&sid, "437[1]\x1e430[5]\x1e430[6]");
-    assert_eq!(world.handler.calls(), ["answer Ok(\"[5]\") true"]);
-    world.post(&sid, "42[\"ask\"]\x1e42[\"echo\"]");
-    assert_eq!(world.poll(&sid).unwrap(), "421[\"q\"]\x1e42[\"back\"]");
-    world.handler.calls();
-    assert!(world.gateway.poll_timeout().unwrap() <= world.now + Duration::from_secs(1));
-    world.now += Duration::from_secs(1);
-    world.gateway.turn(world.now);
-    assert_eq!(world.handler.calls(), ["answer Err(Timeout) true"]);
-    world.post(&sid, "431[7]");
-    assert!(world.handler.calls().is_empty());
+fn a_pending_ack_completes_once_or_times_out() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"ask\",1]");
+    assert_eq!(fixture.poll(&sid).unwrap(), "420[\"q\",1]");
+    fixture.handler.calls();
+    fixture.post(&sid, "437[1]\x1e430[5]\x1e430[6]");
+    assert_eq!(fixture.handler.calls(), ["answer Ok(\"[5]\") true"]);
+    fixture.post(&sid, "42[\"ask\"]\x1e42[\"echo\"]");
+    assert_eq!(fixture.poll(&sid).unwrap(), "421[\"q\"]\x1e42[\"back\"]");
+    fixture.handler.calls();
+    assert!(fixture.gateway.poll_timeout().unwrap() <= fixture.now + Duration::from_secs(1));
+    fixture.now += Duration::from_secs(1);
+    fixture.gateway.turn(fixture.now);
+    assert_eq!(fixture.handler.calls(), ["answer Err(Timeout) true"]);
+    fixture.post(&sid, "431[7]");
+    assert!(fixture.handler.calls().is_empty());
 }
 
 #[test]
-fn who_is_gone_answers_nothing_and_that_is_told() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"join\"]");
-    world.gateway.turn(world.now);
-    world.post(&sid, "42[\"ask\"]\x1e1");
+fn a_disconnect_fails_the_pending_acks() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"join\"]");
+    fixture.gateway.turn(fixture.now);
+    fixture.post(&sid, "42[\"ask\"]\x1e1");
     let gone = ["ask []", "disconnect / Closed(ClientClose)", "from [\"a\"]", "answer Err(Gone) false"];
-    assert_eq!(world.handler.calls()[1..], gone);
+    assert_eq!(fixture.handler.calls()[1..], gone);
 }
 
 #[test]
-fn a_connection_is_asked_so_much_and_no_more() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"ask much\"]");
-    world.handler.calls();
-    assert!(world.poll(&sid).unwrap().starts_with("420[\"q\"]\x1e421[\"q\"]\x1e"));
-    world.post(&sid, "43255[]\x1e42[\"ask\"]");
-    assert_eq!(world.handler.calls(), ["answer Ok(\"[]\") true", "ask []"]);
+fn pending_acks_are_limited_per_connection() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"ask much\"]");
+    fixture.handler.calls();
+    assert!(fixture.poll(&sid).unwrap().starts_with("420[\"q\"]\x1e421[\"q\"]\x1e"));
+    fixture.post(&sid, "43255[]\x1e42[\"ask\"]");
+    assert_eq!(fixture.handler.calls(), ["answer Ok(\"[]\") true", "ask []"]);
 }
 
 #[test]
-fn what_a_program_has_open_for_a_connection_is_bounded_joins_of_joined_rooms_too() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"join\"]");
-    world.gateway.turn(world.now);
-    world.handler.calls();
-    world.post(&sid, "42[\"join much\"]");
-    world.gateway.turn(world.now);
-    let calls = world.handler.calls();
+fn pending_requests_are_limited_including_repeated_joins() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"join\"]");
+    fixture.gateway.turn(fixture.now);
+    fixture.handler.calls();
+    fixture.post(&sid, "42[\"join much\"]");
+    fixture.gateway.turn(fixture.now);
+    let calls = fixture.handler.calls();
     assert_eq!((calls.len(), calls[1].as_str()), (2, "overloaded"));
-    world.post(&sid, "421[\"room:join\",{\"room\":\"a\"}]");
+    fixture.post(&sid, "421[\"room:join\",{\"room\":\"a\"}]");
     assert!(
-        world.poll(&sid).unwrap().starts_with("431[{\"ok\":true"),
+        fixture.poll(&sid).unwrap().starts_with("431[{\"ok\":true"),
         "completed requests no longer count toward the limit"
     );
 }
 
 #[test]
-fn what_has_waited_for_too_long_is_refused_with_a_time_to_try_again_and_not_done() {
-    let mut world = World::new(false);
-    let sid = world.connect();
+fn late_input_is_refused_with_a_retry_delay_and_has_no_effect() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
     let publish = r#"421["room:publish",{"room":"a","event":"x"}]"#;
-    world.gateway.pending.set_late(true);
-    world.post(&sid, publish);
-    let refused = world.poll(&sid).unwrap();
+    fixture.gateway.pending.set_late(true);
+    fixture.post(&sid, publish);
+    let refused = fixture.poll(&sid).unwrap();
     assert!(refused.contains(r#""code":"overloaded""#) && refused.contains(r#""retry_ms":1000"#), "{refused}");
-    world.gateway.pending.set_late(false);
-    world.post(&sid, publish);
-    let taken = world.poll(&sid).unwrap();
+    fixture.gateway.pending.set_late(false);
+    fixture.post(&sid, publish);
+    let taken = fixture.poll(&sid).unwrap();
     assert!(taken.contains(r#""ok":true"#) && taken.contains(r#""offset":1"#), "{taken}");
 }
 
 #[test]
-fn the_outcome_of_several_publishes_is_told_once() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"publish to two\",1]");
-    world.gateway.turn(world.now);
-    assert_eq!(world.handler.calls(), ["publish to two [1]", "None"]);
-    assert!(world.gateway.pending.is_empty());
+fn a_publish_to_several_rooms_has_one_outcome() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"publish to two\",1]");
+    fixture.gateway.turn(fixture.now);
+    assert_eq!(fixture.handler.calls(), ["publish to two [1]", "None"]);
+    assert!(fixture.gateway.pending.is_empty());
 }
 
 #[test]
-fn rooms_that_cannot_be_are_the_programs_mistake() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"wrong rooms\"]");
-    assert!(world.is_open(&sid), "no assertion of the handler failed");
+fn invalid_rooms_are_reported_to_the_handler() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"wrong rooms\"]");
+    assert!(fixture.is_open(&sid), "no assertion of the handler failed");
 }
 
 #[test]
-fn who_is_sent_away_hears_first_what_was_said() {
-    let mut world = World::new(false);
-    let sid = world.connect();
-    world.post(&sid, "42[\"leave and speak\",1]");
-    assert_eq!(world.poll(&sid).unwrap(), "42[\"last\",1]\x1e41");
-    assert_eq!(world.handler.calls()[1..], ["disconnect / Dismissed"]);
-    world.post(&sid, "40");
-    assert!(world.poll(&sid).unwrap().starts_with("40{"), "the connection stays open");
+fn emitted_events_arrive_before_a_server_side_disconnect() {
+    let mut fixture = Fixture::new(false);
+    let sid = fixture.connect();
+    fixture.post(&sid, "42[\"leave and speak\",1]");
+    assert_eq!(fixture.poll(&sid).unwrap(), "42[\"last\",1]\x1e41");
+    assert_eq!(fixture.handler.calls()[1..], ["disconnect / Dismissed"]);
+    fixture.post(&sid, "40");
+    assert!(fixture.poll(&sid).unwrap().starts_with("40{"), "the connection stays open");
 }

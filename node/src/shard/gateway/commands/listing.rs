@@ -12,7 +12,7 @@ use crate::{
     shard::{
         connection::{Connection, Socket},
         gateway::{
-            clients::{Asker, Clients},
+            clients::{Clients, SocketRef},
             env::Env,
         },
         handler::{ConnectionInfo, SocketInfo},
@@ -26,12 +26,12 @@ pub(in crate::shard::gateway) fn sockets(
     env: &Env,
     clients: &Clients,
     rooms: &Rooms,
-    selected: &[Asker],
+    selected: &[SocketRef],
     after: &ByteString,
     limit: usize,
     now: Instant,
 ) -> Vec<Told> {
-    let mut selected: Vec<&Asker> = selected.iter().filter(|asker| asker.socket > *after).collect();
+    let mut selected: Vec<&SocketRef> = selected.iter().filter(|asker| asker.socket > *after).collect();
     let wanted = limit.saturating_add(1);
     if selected.len() > wanted {
         selected.select_nth_unstable_by(wanted, |a, b| a.socket.cmp(&b.socket));
@@ -51,7 +51,7 @@ pub(in crate::shard::gateway) fn rooms(
     env: &Env,
     clients: &Clients,
     rooms: &Rooms,
-    selected: &[Asker],
+    selected: &[SocketRef],
     after: &ByteString,
     limit: usize,
 ) -> Vec<Told> {
@@ -74,7 +74,7 @@ fn socket_info(rooms: &Rooms, socket: &Socket, connection: Option<ConnectionInfo
     SocketInfo {
         id: socket.id.to_string(),
         user: identity.and_then(|identity| identity.user.as_ref()).map(ToString::to_string),
-        info: identity.and_then(|identity| identity.shown_info()).map(ToOwned::to_owned),
+        info: identity.and_then(|identity| identity.public_info()).map(ToOwned::to_owned),
         rooms: rooms.map(|room| room.key.room().to_owned()).collect(),
         connection,
     }

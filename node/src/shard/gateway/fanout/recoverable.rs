@@ -19,15 +19,15 @@ use super::Fanout;
 use crate::{
     shard::{
         gateway::{env::Env, epochs, members::Members},
-        recovery::{Phase, Positions, Session, place},
-        room::{Form, Room, RoomId, Spoken},
+        recovery::{Phase, Positions, Session, room_hash},
+        room::{Encoding, QueuedMessage, Room, RoomId},
     },
     util::conn_key::ConnKey,
 };
 
 /// One event of a turn, prepared so that a recovery token can be appended.
-struct Said<'a> {
-    spoken: &'a Spoken,
+struct TurnEvent<'a> {
+    message: &'a QueuedMessage,
     /// The room hash and offset that the event advances a member to.
     at: Option<(u64, u64)>,
     /// `None` if no token can be appended to the payload.
@@ -37,20 +37,20 @@ struct Said<'a> {
 }
 
 /// A turn encoded for members that started at the same positions, and their positions afterwards.
-struct Told {
-    upto: Positions,
+struct EncodedTurn {
+    positions: Positions,
     frames: Bytes,
 }
 
 /// Encoded turns, by the positions that members had before the turn.
-type Made = HashMap<Positions, Told>;
+type EncodedTurns = HashMap<Positions, EncodedTurn>;
 
 /// Ascending indexes of the turn's events that one member must not receive.
 type Skipped = SmallVec<[usize; 2]>;
 
 /// Delivers a room's queued events to its recoverable members.
 pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
-    let turn = fanout.rooms.take_spoken(id);
+    let turn = fanout.rooms.take_recoverable_turn(id);
     // Every join and leave gets here, so a thousand of them in one turn must not iterate the room a thousand times.
     if turn.is_empty() {
         return;
@@ -58,37 +58,45 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
     let Fanout { env, clients, rooms, outgoing, tally } = fanout;
     let Some(room) = rooms.get(id) else { return };
     let exclusions = exclusions(Members::new(clients, rooms), room, &turn);
-    let positions = room.marked().any(|(_, positions)| positions).then_some(*env);
-    let said: Vec<Said<'_>> = turn.iter().map(|spoken| Said::new(&room.key, spoken, positions)).collect();
+    let positions = room.recoverable().any(|(_, positions)| positions).then_some(*env);
+    let events: Vec<TurnEvent<'_>> = turn.iter().map(|message| TurnEvent::new(&room.key, message, positions)).collect();
     let queue_bytes = env.queue_bytes();
     let volatile = and_volatile(&[], &turn);
-    let bytes = turn.iter().map(|spoken| spoken.payload.len()).sum();
+    let bytes = turn.iter().map(|message| message.payload.len()).sum();
     // Keyed by encoding, and by whether the member's queue is full.
-    let (namespace, mut made) = (room.key.namespace(), HashMap::<_, Made>::new());
-    for (key, positions) in room.marked() {
+    let (namespace, mut cache) = (room.key.namespace(), HashMap::<_, EncodedTurns>::new());
+    for (key, positions) in room.recoverable() {
         let Some(connection) = clients.get_mut(key) else { continue };
-        let form = Form { parser: connection.parser(), positions };
+        let encoding = Encoding { parser: connection.parser(), positions };
         let is_full = !volatile.is_empty() && connection.is_full(bytes, queue_bytes);
         let socket = connection.socket_mut(namespace);
         let Some(session) = socket.and_then(|socket| socket.recovery.as_deref_mut()) else { continue };
         let skipped = exclusions.get(&key).map_or(&[][..], SmallVec::as_slice);
-        if let Phase::Returning(back) = &mut session.phase {
-            given(&said, skipped).for_each(|said| back.hold(id, said.spoken));
+        if let Phase::Recovering(attempt) = &mut session.phase {
+            without_skipped(&events, skipped).for_each(|events| attempt.hold(id, events.message));
             continue;
         }
         let (frames, without) = if skipped.is_empty() {
             let missed = if is_full { &volatile[..] } else { &[] };
-            (frames_for(session, given(&said, missed), form, made.entry((form, is_full)).or_default()), missed.len())
+            (
+                frames_for(
+                    session,
+                    without_skipped(&events, missed),
+                    encoding,
+                    cache.entry((encoding, is_full)).or_default(),
+                ),
+                missed.len(),
+            )
         } else {
             let without = if is_full { and_volatile(skipped, &turn) } else { skipped.into() };
-            (put_together(given(&said, &without), form, &mut session.positions), without.len())
+            (encode_turn(without_skipped(&events, &without), encoding, &mut session.positions), without.len())
         };
         tally.missed += (without - skipped.len()) as u64;
         if frames.is_empty() {
             continue;
         }
-        tally.deliveries += (said.len() - without) as u64;
-        if let Some(wire) = connection.direct() {
+        tally.deliveries += (events.len() - without) as u64;
+        if let Some(wire) = connection.websocket() {
             let next = wire.write_shared(&frames, queue_bytes, tally);
             clients.after_write(key, next, outgoing);
             continue;
@@ -104,71 +112,75 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
 }
 
 /// The events of a turn that each recoverable member is excluded from.
-fn exclusions(members: Members<'_>, room: &Room, turn: &[Spoken]) -> HashMap<ConnKey, Skipped> {
+fn exclusions(members: Members<'_>, room: &Room, turn: &[QueuedMessage]) -> HashMap<ConnKey, Skipped> {
     let mut exclusions: HashMap<ConnKey, Skipped> = HashMap::new();
-    for (at, spoken) in turn.iter().enumerate() {
+    for (at, message) in turn.iter().enumerate() {
         let mut skip = |key: &ConnKey| {
-            if room.is_marked(key) {
+            if room.is_recoverable(key) {
                 let skipped = exclusions.entry(*key).or_default();
                 if skipped.last() != Some(&at) {
                     skipped.push(at);
                 }
             }
         };
-        spoken.except.iter().for_each(|name| members.for_each_named(room.key.namespace(), name, &mut skip));
+        message.except.iter().for_each(|name| members.for_each_named(room.key.namespace(), name, &mut skip));
     }
     exclusions
 }
 
-impl Said<'_> {
+impl TurnEvent<'_> {
     /// Prepares an event, with a position notice if `positions` is set.
-    fn new<'a>(room: &RoomKey, spoken: &'a Spoken, positions: Option<&Env>) -> Said<'a> {
-        let at = spoken.at.map(|at| (place(room, at.lineage), at.n));
-        let positions = positions.filter(|_| spoken.at.is_some() || spoken.volatile);
-        let notice = positions.and_then(|env| OpenEvent::of(&epochs::position_notice(env, room, spoken.at)));
-        Said { spoken, at, event: OpenEvent::of(&spoken.payload), notice }
+    fn new<'a>(room: &RoomKey, message: &'a QueuedMessage, positions: Option<&Env>) -> TurnEvent<'a> {
+        let at = message.at.map(|at| (room_hash(room, at.lineage), at.n));
+        let positions = positions.filter(|_| message.at.is_some() || message.volatile);
+        let notice = positions.and_then(|env| OpenEvent::of(&epochs::position_notice(env, room, message.at)));
+        TurnEvent { message, at, event: OpenEvent::of(&message.payload), notice }
     }
 }
 
 /// The events that a member with a full queue misses: `skipped` plus all volatile ones.
-fn and_volatile(skipped: &[usize], turn: &[Spoken]) -> Skipped {
+fn and_volatile(skipped: &[usize], turn: &[QueuedMessage]) -> Skipped {
     (0..turn.len()).filter(|at| turn[*at].volatile || skipped.binary_search(at).is_ok()).collect()
 }
 
-fn given<'a>(said: &'a [Said<'a>], skipped: &'a [usize]) -> impl Iterator<Item = &'a Said<'a>> {
-    said.iter().enumerate().filter(|(at, _)| skipped.binary_search(at).is_err()).map(|(_, said)| said)
+fn without_skipped<'a>(events: &'a [TurnEvent<'a>], skipped: &'a [usize]) -> impl Iterator<Item = &'a TurnEvent<'a>> {
+    events.iter().enumerate().filter(|(at, _)| skipped.binary_search(at).is_err()).map(|(_, events)| events)
 }
 
 /// Returns a turn's frames for a session, reusing a cached encoding if possible, and advances the session's positions.
 fn frames_for<'a>(
     session: &mut Session,
-    said: impl Iterator<Item = &'a Said<'a>>,
-    form: Form,
-    made: &mut Made,
+    events: impl Iterator<Item = &'a TurnEvent<'a>>,
+    encoding: Encoding,
+    cache: &mut EncodedTurns,
 ) -> Bytes {
-    if let Some(told) = made.get(&session.positions) {
-        session.positions.go_to(&told.upto);
-        return told.frames.clone();
+    if let Some(cached) = cache.get(&session.positions) {
+        session.positions.copy_from(&cached.positions);
+        return cached.frames.clone();
     }
     let before = session.positions.clone();
-    let frames = put_together(said, form, &mut session.positions);
-    made.insert(before, Told { upto: session.positions.clone(), frames: frames.clone() });
+    let frames = encode_turn(events, encoding, &mut session.positions);
+    cache.insert(before, EncodedTurn { positions: session.positions.clone(), frames: frames.clone() });
     frames
 }
 
-fn put_together<'a>(said: impl Iterator<Item = &'a Said<'a>>, form: Form, positions: &mut Positions) -> Bytes {
+fn encode_turn<'a>(
+    events: impl Iterator<Item = &'a TurnEvent<'a>>,
+    encoding: Encoding,
+    positions: &mut Positions,
+) -> Bytes {
     let mut frames = Vec::new();
-    for Said { spoken, at, event, notice } in said {
+    for TurnEvent { message, at, event, notice } in events {
         // The notice carries the token from before the event, because the event itself may not arrive.
-        let notice = notice.as_ref().filter(|_| form.positions).map(|notice| notice.with(&positions.to_token()));
+        let notice = notice.as_ref().filter(|_| encoding.positions).map(|notice| notice.with(&positions.to_token()));
         if let Some((place, n)) = *at {
             positions.advance(place, n);
         }
-        let event = event.as_ref().map_or_else(|| spoken.payload.clone(), |event| event.with(&positions.to_token()));
+        let event = event.as_ref().map_or_else(|| message.payload.clone(), |event| event.with(&positions.to_token()));
         let one = notice.map_or(event.clone(), |notice| [notice, event].concat().into());
-        match form.parser {
+        match encoding.parser {
             Parser::Json => frames.extend_from_slice(&one),
-            Parser::MsgPack | Parser::Old => match transcode(&one, form.parser) {
+            Parser::MsgPack | Parser::Old => match transcode(&one, encoding.parser) {
                 Ok(one) => frames.extend_from_slice(&one),
                 Err(error) => {
                     tracing::warn!(%error, "skipped a message that cannot be encoded for the members' parser");

@@ -10,7 +10,7 @@ use super::*;
 use crate::{
     app::gateway_alone,
     shard::{
-        gateway::{Asker, Gateway, pending::Question},
+        gateway::{Gateway, SocketRef, pending::Request},
         handler::NoHandler,
         message::{AdminMessage, Message},
         poll_reply::PollReply,
@@ -20,21 +20,22 @@ use crate::{
 };
 
 /// A gateway with polling sessions, the most recently active first.
-struct World {
+struct Fixture {
     gateway: Gateway,
     keys: Vec<ConnKey>,
     now: Instant,
 }
 
-impl World {
-    fn new(sessions: usize) -> World {
-        let mut world = World { gateway: gateway_alone("", NoHandler).unwrap(), keys: Vec::new(), now: clock::now() };
-        (0..sessions).for_each(|_| world.open());
+impl Fixture {
+    fn new(sessions: usize) -> Fixture {
+        let mut fixture =
+            Fixture { gateway: gateway_alone("", NoHandler).unwrap(), keys: Vec::new(), now: clock::now() };
+        (0..sessions).for_each(|_| fixture.open());
         // The first session is the most recently active.
-        for (second, key) in world.keys.iter().rev().enumerate() {
-            world.gateway.clients.get_mut(*key).unwrap().heard = u32::try_from(second).unwrap();
+        for (second, key) in fixture.keys.iter().rev().enumerate() {
+            fixture.gateway.clients.get_mut(*key).unwrap().last_input = u32::try_from(second).unwrap();
         }
-        world
+        fixture
     }
 
     fn open(&mut self) {
@@ -45,20 +46,20 @@ impl World {
         self.keys.push(new.unwrap());
     }
 
-    fn shed(&mut self, count: usize) -> Shed {
+    fn shed(&mut self, count: usize) -> ShedResult {
         self.shed_for(count, CloseReason::Draining)
     }
 
-    fn shed_for(&mut self, count: usize, reason: CloseReason) -> Shed {
+    fn shed_for(&mut self, count: usize, reason: CloseReason) -> ShedResult {
         let (reply, answer) = oneshot::channel();
         self.gateway.handle(Message::Admin(AdminMessage::Shed { count, reason, reply }), self.now);
         answer.now_or_never().unwrap().unwrap()
     }
 
     /// The indexes of the sessions that were shed.
-    fn told(&self) -> Vec<usize> {
-        let told = |key: &ConnKey| self.gateway.clients.get(*key).is_none_or(|connection| connection.told);
-        self.keys.iter().enumerate().filter(|(_, key)| told(key)).map(|(number, _)| number).collect()
+    fn closed(&self) -> Vec<usize> {
+        let closed = |key: &ConnKey| self.gateway.clients.get(*key).is_none_or(|connection| connection.shed);
+        self.keys.iter().enumerate().filter(|(_, key)| closed(key)).map(|(number, _)| number).collect()
     }
 
     /// Polls a session, and returns the reply if it is immediate.
@@ -71,59 +72,59 @@ impl World {
 }
 
 #[test]
-fn who_was_idle_longest_goes_first_and_nobody_is_told_twice() {
-    let mut world = World::new(5);
-    assert_eq!(world.shed(2), Shed { told: 2, left: 3 });
-    assert_eq!(world.told(), [3, 4]);
-    assert_eq!(world.shed(1), Shed { told: 1, left: 2 });
-    assert_eq!(world.shed(10), Shed { told: 2, left: 0 });
-    assert_eq!(world.shed(10), Shed { told: 0, left: 0 });
+fn the_longest_idle_connection_is_shed_first_and_none_twice() {
+    let mut fixture = Fixture::new(5);
+    assert_eq!(fixture.shed(2), ShedResult { closed: 2, left: 3 });
+    assert_eq!(fixture.closed(), [3, 4]);
+    assert_eq!(fixture.shed(1), ShedResult { closed: 1, left: 2 });
+    assert_eq!(fixture.shed(10), ShedResult { closed: 2, left: 0 });
+    assert_eq!(fixture.shed(10), ShedResult { closed: 0, left: 0 });
 }
 
 #[test]
-fn who_waits_for_an_answer_goes_when_it_has_it_or_when_all_must() {
-    let mut world = World::new(3);
+fn a_busy_connection_is_shed_once_idle_or_when_all_are_shed() {
+    let mut fixture = Fixture::new(3);
     let [_, token] = [1, 2].map(|number| {
-        let asker = Asker { key: world.keys[number], namespace: "/".into(), socket: "s".into() };
-        world.gateway.pending.insert(&asker, Question::Presence).token
+        let asker = SocketRef { key: fixture.keys[number], namespace: "/".into(), socket: "s".into() };
+        fixture.gateway.pending.insert(&asker, Request::Presence).token
     });
-    assert_eq!(world.shed(3), Shed { told: 1, left: 2 });
-    assert_eq!(world.told(), [0]);
-    assert_eq!(world.shed(3), Shed { told: 0, left: 2 }, "the remaining connections are still busy");
-    world.gateway.pending.take(token);
-    assert_eq!(world.shed(3), Shed { told: 1, left: 1 });
-    assert_eq!(world.shed(usize::MAX), Shed { told: 1, left: 0 });
+    assert_eq!(fixture.shed(3), ShedResult { closed: 1, left: 2 });
+    assert_eq!(fixture.closed(), [0]);
+    assert_eq!(fixture.shed(3), ShedResult { closed: 0, left: 2 }, "the remaining connections are still busy");
+    fixture.gateway.pending.take(token);
+    assert_eq!(fixture.shed(3), ShedResult { closed: 1, left: 1 });
+    assert_eq!(fixture.shed(usize::MAX), ShedResult { closed: 1, left: 0 });
 }
 
 #[test]
-fn who_came_meanwhile_is_found() {
-    let mut world = World::new(1);
-    assert_eq!(world.shed(1), Shed { told: 1, left: 0 });
-    world.open();
-    assert_eq!(world.shed(0), Shed { told: 0, left: 1 });
-    assert_eq!(world.shed(1), Shed { told: 1, left: 0 });
+fn connections_opened_during_shedding_are_shed_too() {
+    let mut fixture = Fixture::new(1);
+    assert_eq!(fixture.shed(1), ShedResult { closed: 1, left: 0 });
+    fixture.open();
+    assert_eq!(fixture.shed(0), ShedResult { closed: 0, left: 1 });
+    assert_eq!(fixture.shed(1), ShedResult { closed: 1, left: 0 });
 }
 
 #[test]
-fn a_polling_client_hears_it_by_its_next_poll_and_gets_no_disconnect() {
-    let mut world = World::new(1);
-    world.shed(1);
-    let (_, body) = world.poll(0).unwrap().into_word();
+fn a_polling_client_gets_a_close_packet_and_no_disconnect() {
+    let mut fixture = Fixture::new(1);
+    fixture.shed(1);
+    let (_, body) = fixture.poll(0).unwrap().into_forwarded();
     assert_eq!(body, "1", "only the transport is closed");
-    assert!(world.gateway.clients.get(world.keys[0]).is_none());
+    assert!(fixture.gateway.clients.get(fixture.keys[0]).is_none());
 }
 
 #[test]
-fn carried_websockets_are_sent_away_by_a_stop_and_not_by_anything_else() {
-    let mut world = World::new(1);
-    let sid = world.gateway.clients.get(world.keys[0]).unwrap().sid;
-    let carried = world.gateway.overload.add_forwarded(sid);
-    world.gateway.overload.add_forwarded(sid);
-    assert_eq!(world.shed_for(5, CloseReason::Rebalanced).told, 1);
-    assert!(world.gateway.turn(world.now).is_empty());
-    assert_eq!(world.shed(0), Shed { told: 0, left: 2 });
-    world.gateway.overload.remove_forwarded(carried);
-    assert_eq!(world.shed(5), Shed { told: 1, left: 0 });
-    let tasks = world.gateway.turn(world.now + Duration::from_millis(1));
-    assert!(matches!(tasks[..], [Task::SendAway(to)] if to == sid), "{tasks:?}");
+fn forwarded_websockets_are_shed_only_by_a_drain() {
+    let mut fixture = Fixture::new(1);
+    let sid = fixture.gateway.clients.get(fixture.keys[0]).unwrap().sid;
+    let forwarded = fixture.gateway.overload.add_forwarded(sid);
+    fixture.gateway.overload.add_forwarded(sid);
+    assert_eq!(fixture.shed_for(5, CloseReason::Rebalanced).closed, 1);
+    assert!(fixture.gateway.turn(fixture.now).is_empty());
+    assert_eq!(fixture.shed(0), ShedResult { closed: 0, left: 2 });
+    fixture.gateway.overload.remove_forwarded(forwarded);
+    assert_eq!(fixture.shed(5), ShedResult { closed: 1, left: 0 });
+    let tasks = fixture.gateway.turn(fixture.now + Duration::from_millis(1));
+    assert!(matches!(tasks[..], [Task::DisconnectForwarded(to)] if to == sid), "{tasks:?}");
 }

@@ -7,10 +7,10 @@ use serde_json::json;
 
 use crate::{
     shard::{
-        gateway::{clients::Asker, epochs, members::Members, unicast::Unicast},
+        gateway::{clients::SocketRef, epochs, members::Members, unicast::Unicast},
         handler::Refused,
         recovery,
-        room::{RoomId, Spoken},
+        room::{QueuedMessage, RoomId},
     },
     util::envelope,
 };
@@ -18,9 +18,9 @@ use crate::{
 /// Sends the `missed` history, then the messages `held` during the recovery, then a notice for each `removed` room.
 pub(super) fn replay(
     unicast: &mut Unicast<'_>,
-    asker: &Asker,
+    asker: &SocketRef,
     missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
-    held: Vec<(RoomId, Spoken)>,
+    held: Vec<(RoomId, QueuedMessage)>,
     removed: Vec<(String, Refused)>,
 ) {
     for (id, spoken) in merged(missed).into_iter().chain(held) {
@@ -34,12 +34,12 @@ pub(super) fn replay(
 }
 
 /// Sends an event unless the client already has it, and advances the client's position.
-fn send_once(unicast: &mut Unicast<'_>, asker: &Asker, id: RoomId, spoken: &Spoken) {
+fn send_once(unicast: &mut Unicast<'_>, asker: &SocketRef, id: RoomId, spoken: &QueuedMessage) {
     let Some(room) = unicast.rooms.get(id).map(|room| &room.key) else { return };
     let is_excluded = Members::new(unicast.clients, unicast.rooms).is_excluded(asker, &spoken.except);
     let Some(session) = unicast.clients.recovery_mut(asker) else { return };
-    let positions = session.entered(id).is_some_and(|entered| entered.manner.positions);
-    let at = spoken.at.map(|at| (recovery::place(room, at.lineage), at.n));
+    let positions = session.room_mut(id).is_some_and(|entered| entered.options.positions);
+    let at = spoken.at.map(|at| (recovery::room_hash(room, at.lineage), at.n));
     if at.is_some_and(|(place, n)| session.positions.at(place).is_some_and(|had| had >= n)) {
         return;
     }
@@ -57,7 +57,7 @@ fn send_once(unicast: &mut Unicast<'_>, asker: &Asker, id: RoomId, spoken: &Spok
 
 /// Merges the missed frames of several rooms by time, keeping each room's order. Broadcasts that expect an ack are not
 /// among them, since nothing waits for those acks any more.
-fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, Spoken)> {
+fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, QueuedMessage)> {
     let mut rooms: Vec<(RoomId, std::iter::Peekable<std::vec::IntoIter<Arc<Frame>>>)> =
         missed.into_iter().map(|(id, frames)| (id, frames.into_iter().peekable())).collect();
     let mut all = Vec::new();
@@ -67,13 +67,13 @@ fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, Spoken)> {
         let (id, frames) = &mut rooms[at];
         if let Some(frame) = frames.next() {
             let stamp = Stamp { lineage: frame.lineage, n: frame.n };
-            let spoken = Spoken {
+            let message = QueuedMessage {
                 at: Some(stamp),
                 payload: frame.payload.clone(),
                 except: frame.except.clone(),
                 volatile: false,
             };
-            all.push((*id, spoken));
+            all.push((*id, message));
         }
     }
 }

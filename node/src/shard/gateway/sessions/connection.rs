@@ -16,25 +16,26 @@ use smallvec::SmallVec;
 use crate::{
     metrics::{RejectReason, UpgradeResult},
     shard::{
-        client_limiter::Conduct, connection::Connection, context::low_generation, counters::Tally, gateway::env::Env,
-        handler::Layer, poll_reply::PollReply, room::Rooms, ws_writer::Wire,
+        client_limiter::ClientLimiter, connection::Connection, context::low_generation, counters::Tally,
+        gateway::env::Env, handler::Layer, poll_reply::PollReply, room::Rooms, ws_writer::Wire,
     },
-    state::admission::Newcomer,
+    state::admission::NewSession,
 };
 
 /// Creates a connection. An Engine.IO 3 client implies a CONNECT by its handshake; that packet is returned too.
 pub(super) fn open(
     env: &Env,
     transport: Transport,
-    newcomer: Newcomer,
+    new_session: NewSession,
     wire: Option<Wire>,
     now: Instant,
 ) -> (Connection, Option<Packet>) {
     let Env { context, settings, .. } = env;
     let generation = low_generation(context.generation);
-    let revision = if newcomer.old.is_some() { Revision::V3 } else { Revision::V4 };
-    let sid = Sid::mint(context.node.0, generation, env.shard, revision, newcomer.random, &context.sid_keys.signing());
-    let (decoder, implied) = match (context.layer, newcomer.old) {
+    let revision = if new_session.legacy_query.is_some() { Revision::V3 } else { Revision::V4 };
+    let sid =
+        Sid::mint(context.node.0, generation, env.shard, revision, new_session.random, &context.sid_keys.signing());
+    let (decoder, implied) = match (context.layer, new_session.legacy_query) {
         (Layer::SocketIo, Some(query)) => {
             let (decoder, connect) = Decoder::for_old(&query, settings.decoder);
             (decoder, Some(connect))
@@ -42,7 +43,7 @@ pub(super) fn open(
         (Layer::SocketIo | Layer::EngineIo, _) => (Decoder::new(settings.decoder), None),
     };
     let mut session = Session::new(settings.session.clone(), transport, &sid, now);
-    if newcomer.long_responses {
+    if new_session.long_responses {
         session.allow_long_responses();
     }
     context.metrics.connections.of(transport.into()).inc();
@@ -51,9 +52,9 @@ pub(super) fn open(
         context.metrics.old_connections.inc();
     }
     let connection = Connection {
-        place: newcomer.place,
-        address: newcomer.address,
-        headers: newcomer.headers,
+        permit: new_session.permit,
+        address: new_session.address,
+        headers: new_session.headers,
         sid,
         session,
         decoder,
@@ -64,15 +65,15 @@ pub(super) fn open(
             Layer::SocketIo => Some(now),
             Layer::EngineIo => None,
         },
-        known_until: None,
-        told_expired: false,
+        auth_deadline: None,
+        expiry_notified: false,
         upgrade_by: None,
-        conduct: Conduct::default(),
+        limiter: ClientLimiter::default(),
         opened: env.uptime_seconds(now),
-        heard: env.uptime_seconds(now),
+        last_input: env.uptime_seconds(now),
         timer_at: None,
         dirty: false,
-        told: false,
+        shed: false,
     };
     (connection, implied)
 }
@@ -83,7 +84,7 @@ pub(super) fn complete_poll(connection: &mut Connection, body: ByteString, tally
     let bytes = body.len() as u64;
     match poll.send(PollReply::packets(body)) {
         Ok(()) => tally.bytes_sent += bytes,
-        Err(lost) if lost.matters() => connection.session.close(CloseReason::TransportError, now),
+        Err(lost) if lost.has_data() => connection.session.close(CloseReason::TransportError, now),
         Err(_) => {}
     }
 }

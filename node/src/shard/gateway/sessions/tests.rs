@@ -32,51 +32,51 @@ async fn pair() -> (Tcp, StdStream) {
 }
 
 /// A gateway with exactly one session.
-struct World {
+struct Fixture {
     gateway: Gateway,
     key: ConnKey,
     sid: Sid,
     now: Instant,
 }
 
-impl World {
-    fn polling() -> World {
+impl Fixture {
+    fn polling() -> Fixture {
         let mut gateway = gateway_alone("", NoHandler).unwrap();
         let now = clock::now();
-        let newcomer = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
+        let new_session = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
         let (reply, opened) = oneshot::channel();
-        gateway.open_polling(newcomer, reply, now);
+        gateway.open_polling(new_session, reply, now);
         drop(opened);
-        World::of(gateway, now)
+        Fixture::of(gateway, now)
     }
 
-    async fn websocket() -> (World, StdStream) {
+    async fn websocket() -> (Fixture, StdStream) {
         let mut gateway = gateway_alone("", NoHandler).unwrap();
         let now = clock::now();
-        let newcomer = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
+        let new_session = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
         let (server, client) = pair().await;
-        gateway.open_websocket(newcomer, server, Bytes::new(), now);
-        (World::of(gateway, now), client)
+        gateway.open_websocket(new_session, server, Bytes::new(), now);
+        (Fixture::of(gateway, now), client)
     }
 
-    fn of(gateway: Gateway, now: Instant) -> World {
+    fn of(gateway: Gateway, now: Instant) -> Fixture {
         let (sid, key) = gateway.clients.iter().map(|(key, connection)| (connection.sid, key)).next().unwrap();
-        World { gateway, key, sid, now }
+        Fixture { gateway, key, sid, now }
     }
 
     /// Opens a WebSocket as the candidate for an upgrade.
-    async fn candidate(&mut self) -> (Rc<Line>, StdStream) {
+    async fn candidate(&mut self) -> (Rc<WireHandle>, StdStream) {
         let (server, client) = pair().await;
         self.gateway.adopt_websocket(&self.sid, server, Bytes::new(), self.now);
-        (self.line(), client)
+        (self.handle(), client)
     }
 
-    fn line(&self) -> Rc<Line> {
-        self.gateway.clients.get(self.key).unwrap().wire.as_ref().unwrap().line().clone()
+    fn handle(&self) -> Rc<WireHandle> {
+        self.gateway.clients.get(self.key).unwrap().wire.as_ref().unwrap().handle().clone()
     }
 
-    fn hear(&mut self, line: &Rc<Line>, text: &'static str) {
-        self.gateway.handle_websocket_message(self.key, line, Message::Text(text.into()), self.now);
+    fn receive(&mut self, handle: &Rc<WireHandle>, text: &'static str) {
+        self.gateway.handle_websocket_message(self.key, handle, Message::Text(text.into()), self.now);
     }
 
     fn poll(&mut self) -> oneshot::Receiver<PollReply> {
@@ -86,7 +86,7 @@ impl World {
     }
 
     /// Sends a message to the client.
-    fn say(&mut self, text: &'static str) {
+    fn send(&mut self, text: &'static str) {
         self.gateway.clients.get_mut(self.key).unwrap().send(Message::Text(text.into()));
         self.gateway.clients.mark_dirty(self.key);
         self.gateway.turn(self.now);
@@ -128,152 +128,155 @@ fn read_all(client: &mut StdStream) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn the_answer_to_a_probe_leaves_before_the_turn_ends() {
-    let mut world = World::polling();
-    let (line, mut client) = world.candidate().await;
-    world.hear(&line, "2probe");
+async fn the_reply_to_a_probe_is_written_before_the_turn_ends() {
+    let mut fixture = Fixture::polling();
+    let (handle, mut client) = fixture.candidate().await;
+    fixture.receive(&handle, "2probe");
     read(&mut client, b"\x81\x063probe");
 }
 
 #[tokio::test]
-async fn a_websocket_that_was_told_to_close_is_neither_heard_nor_read_any_more() {
-    let mut world = World::polling();
-    let (first, mut client) = world.candidate().await;
-    world.hear(&first, "4too early");
+async fn a_closed_websocket_is_ignored_and_no_longer_read() {
+    let mut fixture = Fixture::polling();
+    let (first, mut client) = fixture.candidate().await;
+    fixture.receive(&first, "4too early");
     assert!(first.ended().now_or_never().is_some(), "the reader task was not notified");
     assert_eq!(read_all(&mut client), [0x88, 0]);
-    let (second, mut client) = world.candidate().await;
-    world.hear(&first, "2probe");
-    world.gateway.clients.write_control(world.key, &first, b"bytes of a dead one");
-    world.gateway.handle_websocket_closed(world.key, &first, true, Some(1002), world.now);
-    world.gateway.turn(world.now);
-    world.hear(&second, "2probe");
+    let (second, mut client) = fixture.candidate().await;
+    fixture.receive(&first, "2probe");
+    fixture.gateway.clients.write_control(fixture.key, &first, b"bytes of a dead one");
+    fixture.gateway.handle_websocket_closed(fixture.key, &first, true, Some(1002), fixture.now);
+    fixture.gateway.turn(fixture.now);
+    fixture.receive(&second, "2probe");
     read(&mut client, b"\x81\x063probe");
-    assert!(world.is_open() && second.ended().now_or_never().is_none());
+    assert!(fixture.is_open() && second.ended().now_or_never().is_none());
 }
 
 #[tokio::test]
-async fn what_a_blocked_candidate_did_not_take_is_not_for_the_next() {
-    let mut world = World::polling();
-    let (first, _client) = world.candidate().await;
-    world.flood();
-    world.gateway.handle_websocket_closed(world.key, &first, false, None, world.now);
-    let (second, mut client) = world.candidate().await;
-    world.hear(&second, "2probe");
+async fn a_blocked_candidates_output_is_not_sent_to_the_next() {
+    let mut fixture = Fixture::polling();
+    let (first, _client) = fixture.candidate().await;
+    fixture.flood();
+    fixture.gateway.handle_websocket_closed(fixture.key, &first, false, None, fixture.now);
+    let (second, mut client) = fixture.candidate().await;
+    fixture.receive(&second, "2probe");
     read(&mut client, b"\x81\x063probe");
-    assert!(!world.gateway.fanout().handle_writable(world.key, &first));
-    world.gateway.turn(world.now);
-    assert_eq!(world.gateway.env.context.metrics.lagging_members.get(), 0);
+    assert!(!fixture.gateway.fanout().handle_writable(fixture.key, &first));
+    fixture.gateway.turn(fixture.now);
+    assert_eq!(fixture.gateway.env.context.metrics.lagging_members.get(), 0);
 }
 
 #[tokio::test]
-async fn a_candidate_whose_peer_is_gone_costs_only_itself() {
-    let mut world = World::polling();
-    let (line, client) = world.candidate().await;
+async fn a_reset_candidate_does_not_close_the_session() {
+    let mut fixture = Fixture::polling();
+    let (handle, client) = fixture.candidate().await;
     SockRef::from(&client).set_linger(Some(Duration::ZERO)).unwrap();
     drop(client);
-    line.tcp().readable().await.unwrap();
-    world.hear(&line, "2probe");
-    world.gateway.turn(world.now);
-    assert!(world.is_open(), "the session was closed together with its upgrade candidate");
-    assert_eq!(world.upgrades(UpgradeResult::Abandoned), 1);
+    handle.tcp().readable().await.unwrap();
+    fixture.receive(&handle, "2probe");
+    fixture.gateway.turn(fixture.now);
+    assert!(fixture.is_open(), "the session was closed together with its upgrade candidate");
+    assert_eq!(fixture.upgrades(UpgradeResult::Abandoned), 1);
 }
 
 #[tokio::test]
 async fn every_upgrade_is_counted_once_by_how_it_ended() {
-    let mut world = World::polling();
-    let (line, _client) = world.candidate().await;
-    world.gateway.handle_websocket_closed(world.key, &line, true, None, world.now);
-    let (_, _client) = world.candidate().await;
-    let _refused = world.candidate().await;
-    world.now += Duration::from_secs(10);
-    world.gateway.turn(world.now);
-    let (line, _client) = world.candidate().await;
-    world.hear(&line, "4too early");
-    let (line, _client) = world.candidate().await;
-    world.hear(&line, "2probe");
-    world.hear(&line, "5");
-    world.gateway.turn(world.now);
-    let count = |result| world.upgrades(result);
+    let mut fixture = Fixture::polling();
+    let (handle, _client) = fixture.candidate().await;
+    fixture.gateway.handle_websocket_closed(fixture.key, &handle, true, None, fixture.now);
+    let (_, _client) = fixture.candidate().await;
+    let _refused = fixture.candidate().await;
+    fixture.now += Duration::from_secs(10);
+    fixture.gateway.turn(fixture.now);
+    let (handle, _client) = fixture.candidate().await;
+    fixture.receive(&handle, "4too early");
+    let (handle, _client) = fixture.candidate().await;
+    fixture.receive(&handle, "2probe");
+    fixture.receive(&handle, "5");
+    fixture.gateway.turn(fixture.now);
+    let count = |result| fixture.upgrades(result);
     assert_eq!(count(UpgradeResult::Abandoned), 2);
     assert_eq!(count(UpgradeResult::TimedOut), 1);
     assert_eq!(count(UpgradeResult::Refused), 1);
     assert_eq!(count(UpgradeResult::Upgraded), 1);
-    let connections = &world.gateway.env.context.metrics.connections;
+    let connections = &fixture.gateway.env.context.metrics.connections;
     assert_eq!(connections.of(metrics::Transport::Polling).get(), 0);
     assert_eq!(connections.of(metrics::Transport::WebSocket).get(), 1);
 }
 
 #[tokio::test]
-async fn nobody_lags_when_everybody_is_gone() {
+async fn closed_connections_are_not_counted_as_lagging() {
     for ends in [CloseReason::ServerClose, CloseReason::SlowConsumer] {
-        let (mut world, _client) = World::websocket().await;
-        world.flood();
-        world.gateway.close(world.key, ends, world.now);
-        world.gateway.turn(world.now);
-        assert_eq!(world.gateway.env.context.metrics.lagging_members.get(), 0);
+        let (mut fixture, _client) = Fixture::websocket().await;
+        fixture.flood();
+        fixture.gateway.close(fixture.key, ends, fixture.now);
+        fixture.gateway.turn(fixture.now);
+        assert_eq!(fixture.gateway.env.context.metrics.lagging_members.get(), 0);
     }
-    let (mut world, _client) = World::websocket().await;
-    world.flood();
-    let line = world.line();
-    world.gateway.handle_websocket_closed(world.key, &line, false, Some(1002), world.now);
-    world.gateway.turn(world.now);
-    assert_eq!(world.gateway.env.context.metrics.lagging_members.get(), 0);
+    let (mut fixture, _client) = Fixture::websocket().await;
+    fixture.flood();
+    let handle = fixture.handle();
+    fixture.gateway.handle_websocket_closed(fixture.key, &handle, false, Some(1002), fixture.now);
+    fixture.gateway.turn(fixture.now);
+    assert_eq!(fixture.gateway.env.context.metrics.lagging_members.get(), 0);
 }
 
 #[tokio::test]
-async fn a_laggard_that_goes_away_is_not_counted_as_slow() {
-    let (mut world, client) = World::websocket().await;
-    world.flood();
-    let line = world.line();
+async fn a_lagging_client_that_disconnects_is_not_counted_as_slow() {
+    let (mut fixture, client) = Fixture::websocket().await;
+    fixture.flood();
+    let handle = fixture.handle();
     drop(client);
     loop {
-        line.tcp().writable().await.unwrap();
-        if !world.gateway.fanout().handle_writable(world.key, &line) {
+        handle.tcp().writable().await.unwrap();
+        if !fixture.gateway.fanout().handle_writable(fixture.key, &handle) {
             break;
         }
     }
-    world.gateway.turn(world.now);
-    let metrics = &world.gateway.env.context.metrics;
+    fixture.gateway.turn(fixture.now);
+    let metrics = &fixture.gateway.env.context.metrics;
     assert_eq!(metrics.connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
     assert_eq!(metrics.slow_consumers_closed.get(), 0);
 }
 
 #[tokio::test]
-async fn bytes_count_as_sent_when_they_have_left() {
-    let (mut world, mut client) = World::websocket().await;
-    world.flood();
-    world.gateway.close(world.key, CloseReason::ServerClose, world.now);
-    world.gateway.turn(world.now);
+async fn bytes_count_as_sent_only_once_written() {
+    let (mut fixture, mut client) = Fixture::websocket().await;
+    fixture.flood();
+    fixture.gateway.close(fixture.key, CloseReason::ServerClose, fixture.now);
+    fixture.gateway.turn(fixture.now);
     let read = read_all(&mut client).len() as u64;
     assert!(read < 6 << 20, "the kernel accepted everything, so the test proves nothing");
-    assert_eq!(world.gateway.env.context.metrics.bytes_sent.get(), read);
+    assert_eq!(fixture.gateway.env.context.metrics.bytes_sent.get(), read);
 }
 
 #[tokio::test]
-async fn packets_that_found_no_client_close_their_session() {
-    let mut world = World::polling();
-    drop(world.poll());
-    world.say("a");
-    assert!(!world.is_open(), "the session stayed open after losing packets");
-    assert_eq!(world.gateway.env.context.metrics.connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
+async fn a_lost_poll_response_closes_the_session() {
+    let mut fixture = Fixture::polling();
+    drop(fixture.poll());
+    fixture.send("a");
+    assert!(!fixture.is_open(), "the session stayed open after losing packets");
+    assert_eq!(
+        fixture.gateway.env.context.metrics.connections_closed.of(metrics::CloseReason::TransportError).get(),
+        1
+    );
 
-    let mut world = World::polling();
-    let answer = world.poll();
-    world.say("a");
+    let mut fixture = Fixture::polling();
+    let answer = fixture.poll();
+    fixture.send("a");
     drop(answer);
-    world
+    fixture
         .gateway
-        .handle(message::Message::Http(message::HttpMessage::GetAborted { sid: world.sid, lost: true }), world.now);
-    assert!(!world.is_open(), "the session stayed open after losing packets");
+        .handle(message::Message::Http(message::HttpMessage::GetAborted { sid: fixture.sid, lost: true }), fixture.now);
+    assert!(!fixture.is_open(), "the session stayed open after losing packets");
 }
 
 #[tokio::test]
-async fn a_noop_that_found_no_client_is_no_loss() {
-    let mut world = World::polling();
-    drop(world.poll());
-    let (line, _client) = world.candidate().await;
-    world.hear(&line, "2probe");
-    world.hear(&line, "5");
-    assert!(world.is_open());
+async fn a_lost_noop_does_not_close_the_session() {
+    let mut fixture = Fixture::polling();
+    drop(fixture.poll());
+    let (handle, _client) = fixture.candidate().await;
+    fixture.receive(&handle, "2probe");
+    fixture.receive(&handle, "5");
+    assert!(fixture.is_open());
 }

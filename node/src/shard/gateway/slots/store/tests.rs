@@ -10,7 +10,7 @@ use super::*;
 use crate::{app::gateway_with_inbox, shard::handler::NoHandler, util::clock};
 
 #[tokio::test]
-async fn what_was_appended_before_its_slot_is_forgotten_goes_and_what_comes_after_stays() {
+async fn forgetting_a_slot_deletes_earlier_appends_and_keeps_later_ones() {
     let (mut store, mut inbox) = open();
     let (slot, other) = (frame("a", 1).slot, frame("b", 1).slot);
     assert_ne!(slot, other);
@@ -22,19 +22,19 @@ async fn what_was_appended_before_its_slot_is_forgotten_goes_and_what_comes_afte
 }
 
 #[tokio::test]
-async fn a_slot_is_scanned_in_parts_with_what_was_appended_this_turn() {
+async fn a_scan_is_paged_and_includes_this_turns_appends() {
     let (mut store, mut inbox) = open();
     let large = |n| Frame { payload: vec![0; SCAN_BYTES_MAX / 2].into(), ..frame("a", n) };
     append(&mut store, &[large(1), large(2), large(3), large(4), large(5)]);
     let slot = large(1).slot;
     assert!(store.scan(7, slot, 0, &mut Tally::default()));
-    let (first, next) = answer(&mut inbox, 7).await.unwrap();
+    let (first, next) = scan_reply(&mut inbox, 7).await.unwrap();
     assert!(first.starts_with(&[1, 2]) && first.len() < 5 && next > 0, "first page {first:?}, next cursor {next}");
     assert_eq!(scanned(&mut store, &mut inbox, slot).await, [1, 2, 3, 4, 5]);
 }
 
 #[tokio::test]
-async fn what_is_no_frame_of_this_version_is_passed_over() {
+async fn a_record_of_another_version_is_skipped() {
     let (mut store, mut inbox) = open();
     append(&mut store, &[frame("a", 1), frame("a", 3)]);
     let slot = frame("a", 1).slot;
@@ -56,7 +56,7 @@ async fn scanned(store: &mut StoreClient, inbox: &mut mailbox::Receiver<Message>
     let (mut all, mut after) = (Vec::new(), 0);
     for scan in 1..10 {
         assert!(store.scan(scan, slot, after, &mut Tally::default()));
-        let (numbers, next) = answer(inbox, scan).await.unwrap();
+        let (numbers, next) = scan_reply(inbox, scan).await.unwrap();
         all.extend(numbers);
         after = next;
         if next == 0 {
@@ -67,11 +67,11 @@ async fn scanned(store: &mut StoreClient, inbox: &mut mailbox::Receiver<Message>
 }
 
 /// Receives one page of a scan, and returns its offsets and the cursor of the next page.
-async fn answer(inbox: &mut mailbox::Receiver<Message>, asked: u64) -> Option<(Vec<u64>, u64)> {
+async fn scan_reply(inbox: &mut mailbox::Receiver<Message>, expected: u64) -> Option<(Vec<u64>, u64)> {
     let Some(Message::Store(StoreMessage::Scanned { scan, scanned })) = inbox.recv().await.pop_front() else {
         panic!("expected a scan reply")
     };
-    assert_eq!(scan, asked);
+    assert_eq!(scan, expected);
     scanned.map(|Scanned { frames, next }| (frames.iter().map(|frame| frame.n).collect(), next))
 }
 
