@@ -1,7 +1,7 @@
 //! Injects bugs into a copy of the tree, one at a time, to check that the tests can detect them.
 //!
 //! A bug is a patch file. The text before its first diff is a description, in which a line `run: NAME` names the test
-//! or simulation that must fail. Without that line, all runs are used.
+//! or simulation that must fail. Make the diff with `git diff -U1`, so that nearby changes do not invalidate it.
 //!
 //! `cargo xtask plant` injects the bugs in `node/bugs`, which the tests of `node` and the end-to-end tests must detect.
 //!
@@ -59,32 +59,28 @@ pub(crate) fn check_bugs(
     let mut broken = BTreeSet::new();
     for run in bugs.iter().map(|bug| bug.run.as_str()).collect::<BTreeSet<_>>() {
         match find(&copy, run)? {
-            None => println!("--- {}: passes without an injected bug", named(run)),
+            None => println!("--- {run}: passes without an injected bug"),
             Some(what) => {
-                println!("--- {}: BROKEN: it fails without an injected bug: {what}", named(run));
+                println!("--- {run}: BROKEN: it fails without an injected bug: {what}");
                 broken.insert(run);
             }
         }
     }
     let mut found = 0;
     for Bug { name, patch, run } in bugs.iter().filter(|bug| !broken.contains(bug.run.as_str())) {
-        copy.patch(patch, &[]).with_context(|| format!("{name}.patch no longer applies"))?;
+        apply(&copy.tree(), patch, &[]).with_context(|| format!("{name}.patch no longer applies"))?;
         let what = find(&copy, run);
-        copy.patch(patch, &["--reverse"])?;
+        apply(&copy.tree(), patch, &["--reverse"])?;
         match what.with_context(|| format!("with {name}.patch"))? {
             Some(what) => {
                 println!("--- {name}: found. {what}");
                 found += 1;
             }
-            None => println!("--- {name}: MISSED by {}", named(run)),
+            None => println!("--- {name}: MISSED by {run}"),
         }
     }
     println!("{found} of {} injected bugs found", bugs.len());
     Ok(found == bugs.len() && found > 0)
-}
-
-fn named(run: &str) -> &str {
-    if run.is_empty() { "all runs" } else { run }
 }
 
 /// Reads the bugs of a folder, sorted by name.
@@ -95,7 +91,8 @@ fn read(folder: &str, only: &str) -> Result<Vec<Bug>> {
         let Some(name) = patch.file_name().and_then(|name| name.to_str()?.strip_suffix(".patch")) else { continue };
         if name.contains(only) {
             let text = fs::read_to_string(&patch)?;
-            let run = text.lines().find_map(|line| line.strip_prefix("run: ")).unwrap_or_default().to_owned();
+            let run = text.lines().find_map(|line| line.strip_prefix("run: "));
+            let run = run.with_context(|| format!("{name}.patch has no `run:` line"))?.to_owned();
             bugs.push(Bug { name: name.to_owned(), patch: patch.clone(), run });
         }
     }
@@ -136,18 +133,13 @@ impl TreeCopy {
         }
         Ok(())
     }
+}
 
-    fn patch(&self, patch: &Path, more: &[&str]) -> Result<()> {
-        let mut command = run::command("patch");
-        command.current_dir(self.tree()).args([
-            "--quiet",
-            "--strip=1",
-            "--force",
-            "--fuzz=0",
-            "--no-backup-if-mismatch",
-        ]);
-        run::check(command.args(more).arg("--input").arg(patch))
-    }
+/// Applies a patch to `tree`. Its lines may have moved, but its context must match exactly.
+fn apply(tree: &Path, patch: &Path, more: &[&str]) -> Result<()> {
+    let mut command = run::command("patch");
+    command.current_dir(tree).args(["--quiet", "--strip=1", "--force", "--fuzz=0", "--no-backup-if-mismatch"]);
+    run::check(command.args(more).arg("--input").arg(patch))
 }
 
 /// Runs a test of `node`, given by its path, or an end-to-end test, given as `SUITE.test.mjs NAME PATTERN`. Returns a
@@ -175,5 +167,57 @@ fn run_test(mut command: Command, test: &str, count: fn(&str) -> Result<counts::
         counts::Count { passed: 0, failed: 0 } => bail!("no test is called {test}"),
         counts::Count { failed: 0, .. } => Ok(None),
         counts::Count { failed, .. } => Ok(Some(format!("{failed} failed: {test}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each folder of bugs, with the crate whose unit tests its `run:` lines name.
+    const FOLDERS: [(&str, &str); 3] = [("node/bugs", "node"), ("mesh/bugs", "mesh"), ("mesh/slot-bugs", "mesh")];
+
+    fn file_contains(path: &str, text: &str) -> bool {
+        fs::read_to_string(run::root().join(path)).is_ok_and(|content| content.contains(text))
+    }
+
+    /// Whether the sources define this end-to-end test, unit test or scenario of the slot simulator.
+    fn is_defined(package: &str, run: &str) -> bool {
+        if let Some((suite, name)) = run.split_once(".test.mjs ") {
+            let source = fs::read_to_string(install::e2e().join(format!("{suite}.test.mjs"))).unwrap_or_default();
+            return source.lines().any(|line| line.trim_start().starts_with("test(") && line.contains(name));
+        }
+        let Some((module, name)) = run.rsplit_once("::") else {
+            return file_contains("mesh/src/slot/tests/storm/runs.rs", &format!("name: \"{run}\""));
+        };
+        // A `tests` module may be inline in its parent's file.
+        [module, module.trim_end_matches("::tests")].iter().any(|module| {
+            file_contains(&format!("{package}/src/{}.rs", module.replace("::", "/")), &format!("fn {name}("))
+        })
+    }
+
+    #[test]
+    fn every_patch_applies_and_names_an_existing_test() {
+        let mut problems = Vec::new();
+        for (folder, package) in FOLDERS {
+            let bugs = read(folder, "").unwrap();
+            assert!(!bugs.is_empty(), "{folder} has no patches");
+            for Bug { name, patch, run } in bugs {
+                if let Err(error) = apply(&run::root(), &patch, &["--dry-run"]) {
+                    problems.push(format!("{folder}/{name}.patch does not apply: {error:#}"));
+                }
+                if !is_defined(package, &run) {
+                    problems.push(format!("{folder}/{name}.patch names an unknown test or scenario: {run}"));
+                }
+            }
+        }
+        assert!(problems.is_empty(), "{}", problems.join("\n"));
+    }
+
+    #[test]
+    fn unknown_tests_and_scenarios_are_not_defined() {
+        for run in ["no-such-scenario", "slot::tests::votes::no_such_test", "api.test.mjs no such test"] {
+            assert!(!is_defined("mesh", run), "{run}");
+        }
     }
 }

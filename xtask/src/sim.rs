@@ -78,7 +78,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     match kind {
         Kind::Slot(slot) => slot::command(slot),
         Kind::Members(members) if members.bugs => {
-            inject::check_bugs("mesh/bugs", "", |copy, _| run_scenarios(copy, members.seeds))
+            inject::check_bugs("mesh/bugs", "", |copy, test| run_scenarios(copy, test, members.seeds))
         }
         Kind::Members(members) => {
             let mut arguments =
@@ -116,11 +116,11 @@ fn simulate(target: &str, test: &str, arguments: &[(&str, String)]) -> Result<bo
     Ok(finished.success)
 }
 
-/// Runs every membership scenario in a copy of the tree. Returns a description if one fails.
-fn run_scenarios(copy: &TreeCopy, seeds: u64) -> Result<Option<String>> {
+/// Runs a test of the membership simulator in a copy of the tree. Returns a description if a scenario fails.
+fn run_scenarios(copy: &TreeCopy, test: &str, seeds: u64) -> Result<Option<String>> {
     let build = ["test", "--release", "--locked", "-p", "mesh", "--lib"];
     run::check(&mut copy.cargo(&[&build[..], &["--no-run"]].concat()))?;
-    let mut cargo = copy.cargo(&[&build[..], &["--", "--ignored", "--exact", "--nocapture", SCENARIOS]].concat());
+    let mut cargo = copy.cargo(&[&build[..], &["--", "--ignored", "--exact", "--nocapture", test]].concat());
     let finished = run::tee(cargo.env("SIM_SEEDS", seeds.to_string()))?;
     Ok((!finished.success).then(|| "a scenario failed".to_owned()))
 }

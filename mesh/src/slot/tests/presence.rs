@@ -121,7 +121,7 @@ fn members_on_all_nodes_see_each_other_and_get_each_event_once() {
 }
 
 #[test]
-fn who_came_back_elsewhere_stays_when_its_old_socket_goes() {
+fn a_member_that_reconnected_elsewhere_stays_listed_when_its_old_socket_closes() {
     let (room, id) = (room_of(0, 3), ByteString::from("a"));
     for ((node, shard), back) in [((0, 1), 0), ((1, 1), 1), ((0, 0), 1), ((1, 0), 0), ((1, 0), 2)] {
         let mut world = World::settled();
