@@ -20,7 +20,7 @@ use crate::{
     NodeId,
     wire::{
         notice::{Holding, Notice},
-        triple::{Term, TermId, Triple},
+        triple::{Life, Term, TermId, Triple},
     },
 };
 
@@ -132,6 +132,20 @@ impl ColdStart {
         let is_later =
             |saved: &Saved| entered.lineage != saved.stopped.term.id.lineage || entered.number > saved.stopped.highest;
         if self.saved.get(&number).is_some_and(is_later) {
+            self.saved.remove(&number);
+        }
+    }
+
+    /// Discards the slot's saved state if a running owner is still in the saved term, and the previous process of this
+    /// node held no copy in it. No cold start needs that state, and it must not be saved again: the owner may make this
+    /// process its replica just before both exit, and only a state of this process then proves that it did not take
+    /// over.
+    pub(super) fn discard_unneeded_saved(&mut self, number: u16, term: &Term, cx: &Context) {
+        let is_unneeded = |Saved { stopped, .. }: &Saved| {
+            let previous = Life { node: cx.config.node, generation: stopped.generation };
+            stopped.term == *term && term.triple.replica != Some(previous)
+        };
+        if self.saved.get(&number).is_some_and(is_unneeded) {
             self.saved.remove(&number);
         }
     }

@@ -60,6 +60,9 @@ impl Slots {
 
     /// Handles a term that a peer reports, and enters it if it supersedes the current one.
     pub(super) fn observe_term(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
+        if term.triple.owner == from {
+            self.cold_start.discard_unneeded_saved(number, &term, &self.cx);
+        }
         let transition = self.terms.observe_term(number, from, term, &mut self.slots, now, &mut self.cx);
         self.apply(number, transition, now, now_ms);
     }

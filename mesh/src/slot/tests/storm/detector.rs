@@ -142,6 +142,15 @@ impl Simulation {
         Belief::Alive { generation, draining: node.draining.is_some() }
     }
 
+    /// Gives a node the true state of all its peers at once.
+    pub(super) fn update_view(&mut self, at: usize) {
+        for peer in (0..self.nodes.len()).filter(|peer| *peer != at) {
+            let belief = self.truth(at, peer);
+            self.detector.opinions.insert((at, peer), Opinion { belief, next: None });
+        }
+        self.deliver_view(at);
+    }
+
     /// Delivers the node's current view to its slots.
     pub(super) fn deliver_view(&mut self, at: usize) {
         self.detector.unsettled.remove(&at);

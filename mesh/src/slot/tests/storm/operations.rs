@@ -94,7 +94,7 @@ impl Simulation {
     fn stop_and_start(&mut self, skew: Ms, starting: usize) -> Option<()> {
         // The last nodes of a cluster commit with one copy.
         self.full = false;
-        for at in 0..self.plan.begins_with {
+        for (at, _) in self.alive() {
             self.drain(at, Ms::MAX);
             let wait = self.rng.below(skew + 1);
             self.pass(wait).then_some(())?;
@@ -130,6 +130,27 @@ impl Simulation {
         let skew = [0, 400, 3_000, 9_000][usize::try_from(self.rng.below(4)).unwrap()];
         let starting = 3 + usize::try_from(self.rng.below(3)).unwrap();
         self.stop_and_start(skew, starting)?;
+        self.pass(10_000).then_some(())
+    }
+
+    /// The last of five nodes restarts. Later all nodes stop, and the others move slots to it while it exits.
+    pub(super) fn full_stop_after_restart(&mut self) -> Option<()> {
+        self.converge(CONVERGES_WITHIN)?;
+        self.drain(4, Ms::MAX);
+        self.wait_until("the node has exited", |sim| !sim.nodes[4].is_up())?;
+        self.start(4);
+        self.converge(CONVERGES_WITHIN)?;
+        self.full = false;
+        (0..4).for_each(|at| self.drain(at, Ms::MAX));
+        (0..4).for_each(|at| self.update_view(at));
+        let wait = self.rng.below(2) * self.rng.below(400);
+        self.pass(wait).then_some(())?;
+        // A node stops its shards before it closes its links, so it never reads the last terms that make it a replica.
+        self.drain(4, Ms::MAX);
+        self.stall(4, 700);
+        self.pass(600).then_some(())?;
+        self.stop(4, true, false);
+        self.stop_and_start(0, 5)?;
         self.pass(10_000).then_some(())
     }
 

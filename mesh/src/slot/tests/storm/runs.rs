@@ -120,6 +120,21 @@ const RUNS: &[Run] = &[
         plan: |_| Plan { nodes: 5, rules: Guarantees { max_wait: None, ..STRICT }, ..several() },
         script: |storm| _ = storm.full_stop(),
     },
+    Run {
+        name: "full-stop-after-restart",
+        plan: |_| Plan {
+            nodes: 5,
+            begins_with: 5,
+            ends_with: 5,
+            rooms: 12,
+            slots: 12,
+            publishers: 12,
+            every: 600,
+            rules: Guarantees { max_wait: None, ..STRICT },
+            ..several()
+        },
+        script: |storm| _ = storm.full_stop_after_restart(),
+    },
     Run { name: "two-nodes", plan: |_| two(), script: Simulation::fault_one_of_two },
     Run { name: "one-node", plan: |_| one(), script: Simulation::restart_one },
     Run { name: "jumpy", plan: jumpy, script: Simulation::inject_random_faults },
@@ -657,6 +672,11 @@ fn nodes_that_drain_at_once_stay_for_as_long_as_the_handover_advances() {
 #[test]
 fn history_that_no_client_uses_after_a_full_stop_is_replicated() {
     assert_eq!(check("idle-full-stop", 1..4)["crashes"], 9);
+}
+
+#[test]
+fn a_full_stop_keeps_every_epoch_when_a_restarted_node_misses_the_last_terms() {
+    assert_eq!(check("full-stop-after-restart", 1..9)["clean stops"], 48);
 }
 
 #[test]
