@@ -18,6 +18,7 @@ use crate::{
 };
 
 mod disk;
+mod durable_replies;
 mod liveness;
 mod outputs;
 mod pace;
@@ -27,6 +28,7 @@ mod stores;
 mod timers;
 
 pub(crate) use disk::Disk;
+use durable_replies::DurableReplies;
 use liveness::Liveness;
 pub(crate) use liveness::REACHABLE_WITHIN;
 pub(crate) use outputs::{Due, Outputs};
@@ -48,6 +50,7 @@ pub(crate) struct Context {
     pub(crate) outputs: Outputs,
     pub(crate) pace: Pace,
     pub(crate) disk: Disk,
+    pub(crate) durable_replies: DurableReplies,
     pub(crate) scans: Scans,
     pub(crate) stores: Stores,
     pub(crate) stats: Stats,
@@ -62,6 +65,7 @@ impl Context {
             outputs: Outputs::default(),
             pace: Pace::default(),
             disk: Disk::new(&config.heads),
+            durable_replies: DurableReplies::default(),
             scans: Scans::default(),
             stores: Stores::default(),
             stats: Stats::default(),

@@ -321,6 +321,9 @@ impl Slots {
 
     /// The store's reply to [`Effect::Confirm`](super::Effect::Confirm).
     pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
+        for ((node, _), reply) in self.cx.durable_replies.confirm(slot, id, durable, &mut self.cx.outputs) {
+            self.cx.send(node, slot, reply);
+        }
         self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);
     }
 

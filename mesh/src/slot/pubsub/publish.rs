@@ -96,7 +96,7 @@ impl Slots {
             Some(outcome) => self.apply_outcome(number, outcome, waiter, now_ms),
         };
         if let Some(result) = result {
-            reply(number, waiter, result, &mut self.cx);
+            reply(number, waiter, result, self.terms.is_alone(number), &mut self.cx);
         }
     }
 
@@ -128,7 +128,7 @@ impl Slots {
             u64::from(matches!(outcome, PublishOutcome::Committed(..) | PublishOutcome::Appended(_)));
         let waiter = Waiter::Remote { node: from, shard: origin.shard, oseq: origin.oseq };
         if let Some(result) = self.apply_outcome(number, outcome, waiter, now_ms) {
-            reply(number, waiter, result, &mut self.cx);
+            reply(number, waiter, result, self.terms.is_alone(number), &mut self.cx);
         }
     }
 
@@ -286,7 +286,7 @@ impl Owner<'_> {
             fan_out(log, &tailed.frame, bytes, cx);
             let stamp = Stamp { lineage: tailed.frame.lineage, n: tailed.frame.n };
             for waiter in tailed.waiting {
-                reply(number, waiter, Ok(stamp), cx);
+                reply(number, waiter, Ok(stamp), state.is_alone(), cx);
             }
         }
         if log.committed != before {
@@ -316,8 +316,8 @@ fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes
     }
 }
 
-/// Sends a publisher the result of its publish.
-fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, cx: &mut Context) {
+/// Sends a publisher the result of its publish. `alone`: the owner has no replica.
+fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, alone: bool, cx: &mut Context) {
     match to {
         Waiter::Local(ask, _) => cx.outputs.send_reply(ask, Answer::Published(result)),
         Waiter::Remote { node, shard, oseq } => {
@@ -325,6 +325,9 @@ fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, cx: &mut Context
                 Ok(Stamp { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
                 Err(why) => Control::Refused { slot, shard, oseq, why },
             };
+            if alone && shard == MERGED && result.is_ok() && node != cx.config.node {
+                return cx.durable_replies.hold(slot, (node, oseq), reply.encode(), &mut cx.outputs);
+            }
             cx.send(node, slot, reply.encode());
         }
     }

@@ -679,6 +679,12 @@ fn a_full_stop_keeps_every_epoch_when_a_restarted_node_misses_the_last_terms() {
     assert_eq!(check("full-stop-after-restart", 1..9)["clean stops"], 48);
 }
 
+/// In this seed an owner without a replica crashes right after it has accepted the last frames of a merge.
+#[test]
+fn a_node_keeps_its_copy_until_a_lone_owner_has_stored_the_merged_frames() {
+    assert!(check("storm", 26..27)["crashes"] > 0);
+}
+
 #[test]
 fn a_full_stop_keeps_every_epoch() {
     let sums = check("full-stop", 1..21);
