@@ -9,7 +9,7 @@ use bytestring::ByteString;
 use crate::{
     Member, MemberState, NodeId, Table, View, clock,
     room::RoomKey,
-    slot::{Ask, Config, Limits, Output, Publish, Slots},
+    slot::{Config, Limits, Output, Publish, RequestId, Slots},
     wire::message::{Frame, Origin},
 };
 
@@ -81,7 +81,7 @@ fn stamp() -> impl FnMut() {
             except: Vec::new(),
             payload: Bytes::from_static(PAYLOAD),
         };
-        slots.handle_publish(publish, Ask { shard: 0, token }, now, 1_000_000 + token);
+        slots.handle_publish(publish, RequestId { shard: 0, token }, now, 1_000_000 + token);
         let outputs = std::iter::from_fn(|| slots.poll_output());
         assert_eq!(outputs.filter(|output| matches!(output, Output::Answer { .. })).count(), 1);
     }

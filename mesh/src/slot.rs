@@ -41,6 +41,7 @@ use crate::{NodeId, wire::message::Refusal};
 mod api;
 mod cold_start;
 mod context;
+mod deprecated;
 mod dispatch;
 mod election;
 mod log;
@@ -58,13 +59,14 @@ pub use api::{Answer, Config, Effect, Output, Publish};
 use cold_start::ColdStart;
 pub use cold_start::StoredSlot;
 use context::{Context, Due};
+pub use deprecated::*;
 use election::{Moves, Terms};
-pub use log::{Ask, Found, History, Keep, Limits, Resume, Retention, Scanned, Stamp, Want};
+pub use log::{Found, History, Limits, Position, RequestId, Resume, Retention, RetentionLimits, Scanned, Want};
 use presence::Presence;
 #[cfg(fuzzing)]
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
-pub use pubsub::News;
+pub use pubsub::OccupancyChange;
 use pubsub::{Occupancy, OpenSlots, Slot, Subscriber, first_oseq, send_lease_updates};
 use read::Reads;
 #[cfg(fuzzing)]

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use mesh::{
     Member, MemberState, NodeId, Table, View,
     room::RoomKey,
-    slot::{Ask, Config, Limits, Output, Publish, Scanned, Slots, Want},
+    slot::{Config, Limits, Output, Publish, RequestId, Scanned, Slots, Want},
     wire::message::{Control, FLAG_VOLATILE},
 };
 
@@ -111,7 +111,7 @@ impl World {
 
     fn join(&mut self, node: u16, room: &RoomKey) {
         let (now, now_ms) = (self.now, self.now_ms);
-        self.at(node).handle_join(room, Want::Nothing, Ask { shard: 0, token: 1 }, now, now_ms);
+        self.at(node).handle_join(room, Want::Nothing, RequestId { shard: 0, token: 1 }, now, now_ms);
         self.settle(node);
     }
 
@@ -189,7 +189,7 @@ impl World {
             except: Vec::new(),
             payload: Bytes::from_static(b"x"),
         };
-        self.at(owner).handle_publish(publish, Ask { shard: 0, token: 2 }, now, now_ms);
+        self.at(owner).handle_publish(publish, RequestId { shard: 0, token: 2 }, now, now_ms);
         let outputs = std::iter::from_fn(|| self.at(owner).poll_output());
         outputs.filter_map(|output| if let Output::Toss { to, .. } = output { Some(to.0) } else { None }).collect()
     }

@@ -277,14 +277,14 @@ struct RebalanceArgs {
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=3600))]
     over: Option<u32>,
     /// Print the plan without moving connections.
-    #[arg(long, conflicts_with_all = ["stop", "look"])]
+    #[arg(long, conflicts_with_all = ["stop", "status"])]
     dry_run: bool,
     /// Stop a running rebalance.
-    #[arg(long, conflicts_with = "look")]
+    #[arg(long, conflicts_with = "status")]
     stop: bool,
     /// Print the progress without starting a rebalance.
-    #[arg(long)]
-    look: bool,
+    #[arg(long, alias = "look")]
+    status: bool,
     /// Wait until the rebalance has ended, and print progress every second.
     #[arg(long)]
     wait: bool,

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use mesh::{
     room::RoomKey,
-    slot::{Keep, Retention},
+    slot::{Retention, RetentionLimits},
 };
 
 use schemars::JsonSchema;
@@ -259,18 +259,18 @@ impl Policy {
 
 impl Retention for Policy {
     /// Retains the readable history, plus the messages that recovering sessions need.
-    fn keep(&self, room: &RoomKey) -> Keep {
+    fn keep(&self, room: &RoomKey) -> RetentionLimits {
         let shown = self.show(room);
         if self.recovery(room.namespace()) == Recovery::Off || recovery::is_record(room.room()) {
             return shown;
         }
         let (size, ttl) = (shown.size.max(recovery::MISSED_MAX), shown.ttl.max(self.recovery_window(room.namespace())));
-        Keep { size, ttl, ..shown }
+        RetentionLimits { size, ttl, ..shown }
     }
 
-    fn show(&self, room: &RoomKey) -> Keep {
+    fn show(&self, room: &RoomKey) -> RetentionLimits {
         let History { size, ttl } = self.history(room.namespace(), room.room());
-        Keep { size: u32::try_from(size).unwrap_or(u32::MAX), ttl, since_ms: 0 }
+        RetentionLimits { size: u32::try_from(size).unwrap_or(u32::MAX), ttl, since_ms: 0 }
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::{Ask, Change, History, Limits, Resume, Roster, Stamp};
+use super::{Change, History, Limits, Position, RequestId, Resume, Roster};
 use crate::{
     NodeId,
     room::RoomKey,
@@ -57,7 +57,7 @@ pub struct Publish {
 #[derive(Clone, Debug)]
 pub enum Answer {
     /// The reply to `handle_publish`.
-    Published(Result<Stamp, Refusal>),
+    Published(Result<Position, Refusal>),
     /// The reply to `handle_join`. The shard receives the room's frames from this output on.
     Joined(Result<History, Refusal>),
     /// The reply to `handle_history`.
@@ -83,7 +83,7 @@ pub enum Output {
         /// The room with the gap.
         room: RoomKey,
         /// The position after which delivery continues.
-        stamp: Stamp,
+        stamp: Position,
     },
     /// Notify the room's presence members on one shard that a member joined or left.
     Presence {
@@ -97,7 +97,7 @@ pub enum Output {
     /// Reply to a shard's request.
     Answer {
         /// The request.
-        ask: Ask,
+        ask: RequestId,
         /// The reply.
         answer: Answer,
     },

@@ -20,7 +20,7 @@ use crate::{
     NodeId,
     wire::{
         notice::{Holding, Notice},
-        triple::{Life, Term, TermId, Triple},
+        triple::{Incarnation, ReplicaSet, Term, TermId},
     },
 };
 
@@ -142,7 +142,7 @@ impl ColdStart {
     /// over.
     pub(super) fn discard_unneeded_saved(&mut self, number: u16, term: &Term, cx: &Context) {
         let is_unneeded = |Saved { stopped, .. }: &Saved| {
-            let previous = Life { node: cx.config.node, generation: stopped.generation };
+            let previous = Incarnation { node: cx.config.node, generation: stopped.generation };
             stopped.term == *term && term.triple.replica != Some(previous)
         };
         if self.saved.get(&number).is_some_and(is_unneeded) {
@@ -237,7 +237,7 @@ impl ColdStart {
     /// Whether the nodes of the last known owner and replica have sent their holdings; `None` if no term is known.
     fn holders_are_present(&self, number: u16, terms: &Terms, cx: &Context) -> Option<bool> {
         let terms = self.dormant.last_term(number).into_iter().chain(terms.term(number));
-        let Triple { owner, replica, .. } = terms.max_by_key(|term| term.id.number)?.triple;
+        let ReplicaSet { owner, replica, .. } = terms.max_by_key(|term| term.id.number)?.triple;
         let mut holders = std::iter::once(owner).chain(replica);
         Some(
             holders
@@ -290,11 +290,11 @@ impl ColdStart {
 
     /// The replica set for a slot that this node opens. The replica is a node with a working store, preferably the one
     /// that already holds the most of the slot.
-    pub(super) fn initial_replica_set(&self, number: u16, now: Instant, cx: &Context) -> Triple {
+    pub(super) fn initial_replica_set(&self, number: u16, now: Instant, cx: &Context) -> ReplicaSet {
         let mut others = cx.liveness.candidates(number, now);
         others.sort_by_key(|incarnation| {
             (cx.stores.peer_has_failed(incarnation.node), Reverse(self.dormant.last_on(number, incarnation.node)))
         });
-        Triple { owner: cx.me(), replica: others.first().copied(), witness: others.get(1).copied() }
+        ReplicaSet { owner: cx.me(), replica: others.first().copied(), witness: others.get(1).copied() }
     }
 }

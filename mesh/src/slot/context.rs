@@ -13,7 +13,7 @@ use crate::{
     wire::{
         message::{Control, Frame},
         notice::Notice,
-        triple::{Life, Say},
+        triple::{Incarnation, TermMessage},
     },
 };
 
@@ -58,7 +58,7 @@ pub(crate) struct Context {
 
 impl Context {
     pub(super) fn new(config: Config) -> Context {
-        let me = Life { node: config.node, generation: config.generation };
+        let me = Incarnation { node: config.node, generation: config.generation };
         Context {
             timers: Timers::default(),
             liveness: Liveness::new(me, config.limits.cold),
@@ -74,8 +74,8 @@ impl Context {
     }
 
     /// This node's current incarnation.
-    pub(super) fn me(&self) -> Life {
-        Life { node: self.config.node, generation: self.config.generation }
+    pub(super) fn me(&self) -> Incarnation {
+        Incarnation { node: self.config.node, generation: self.config.generation }
     }
 
     /// Sends a frame in the lane of `slot`, if the peer has a link.
@@ -88,14 +88,14 @@ impl Context {
     }
 
     /// Sends a message about the slot's term, if the link leads to exactly that incarnation.
-    pub(super) fn send_term_message(&mut self, number: u16, to: Life, say: Say) {
+    pub(super) fn send_term_message(&mut self, number: u16, to: Incarnation, say: TermMessage) {
         if self.liveness.reaches(to) {
             self.send_term_message_to_node(number, to.node, say);
         }
     }
 
     /// Sends a message about the slot's term to any incarnation of a node.
-    pub(super) fn send_term_message_to_node(&mut self, number: u16, to: NodeId, say: Say) {
+    pub(super) fn send_term_message_to_node(&mut self, number: u16, to: NodeId, say: TermMessage) {
         self.send(to, number, Control::Slot { slot: number, say }.encode());
     }
 

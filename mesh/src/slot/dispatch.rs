@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Instant};
 use bytes::Bytes;
 
 use super::{
-    Scanned, Slots, Stamp,
+    Position, Scanned, Slots,
     context::{ScanPurpose, lane_of},
     log::{HistoryReply, MERGED, Range, RoomState},
     pubsub::{handle_digest, renew_lease},
@@ -22,7 +22,7 @@ use crate::{
         message::{Control, DecodeError, LaneMessage},
         notice::Notice,
         request::Request,
-        triple::{Life, Say, TermId},
+        triple::{Incarnation, TermId, TermMessage},
     },
 };
 
@@ -160,7 +160,7 @@ impl Slots {
             // The merge sends the frame again.
             Control::Refused { shard: MERGED, .. } => {}
             Control::Published { slot, oseq, lineage, n, shard: _ } => {
-                self.slots.handle_published(from, slot, oseq, Ok(Stamp { lineage, n }), &mut self.cx);
+                self.slots.handle_published(from, slot, oseq, Ok(Position { lineage, n }), &mut self.cx);
             }
             Control::Refused { slot, oseq, why, shard: _ } => {
                 self.slots.handle_published(from, slot, oseq, Err(why), &mut self.cx);
@@ -198,15 +198,22 @@ impl Slots {
     }
 
     /// Handles a peer's election, replication or merge message for a slot.
-    pub(super) fn handle_term_message(&mut self, from: NodeId, number: u16, message: Say, now: Instant, now_ms: u64) {
+    pub(super) fn handle_term_message(
+        &mut self,
+        from: NodeId,
+        number: u16,
+        message: TermMessage,
+        now: Instant,
+        now_ms: u64,
+    ) {
         let Some(from) = self.cx.liveness.linked_incarnation(from) else { return };
         match message {
-            Say::Ask { term, next } => {
+            TermMessage::Ask { term, next } => {
                 self.observe_term(number, from, term, now, now_ms);
                 self.handle_vote_request(number, from, next, now, now_ms);
             }
-            Say::Exists(term) => self.observe_term(number, from, term, now, now_ms),
-            Say::Began { term, from: after, stamped, base } => {
+            TermMessage::Exists(term) => self.observe_term(number, from, term, now, now_ms),
+            TermMessage::Began { term, from: after, stamped, base } => {
                 self.observe_term(number, from, term, now, now_ms);
                 if self
                     .terms
@@ -225,13 +232,15 @@ impl Slots {
                 }
                 self.handle_commit(number, from, term.id, after, now, now_ms);
             }
-            Say::Ack { term, n, whole: complete } => self.handle_ack(number, from, term, (n, complete), now, now_ms),
-            Say::Shown { term, n } => self.handle_commit(number, from, term, n, now, now_ms),
-            Say::Yield { term } => {
+            TermMessage::Ack { term, n, whole: complete } => {
+                self.handle_ack(number, from, term, (n, complete), now, now_ms)
+            }
+            TermMessage::Shown { term, n } => self.handle_commit(number, from, term, n, now, now_ms),
+            TermMessage::Yield { term } => {
                 let transition = self.terms.handle_yield(number, from, &term, &self.slots, now, &mut self.cx);
                 self.apply(number, transition, now, now_ms);
             }
-            Say::Welcome { term, known } => {
+            TermMessage::Welcome { term, known } => {
                 if self.terms.handle_welcome(number, from, (term, known), &mut self.slots, now, &mut self.cx) {
                     self.merge(number, now, now_ms);
                 }
@@ -240,7 +249,7 @@ impl Slots {
     }
 
     /// The owner has committed the frames up to `n`.
-    fn handle_commit(&mut self, number: u16, from: Life, id: TermId, n: u64, now: Instant, now_ms: u64) {
+    fn handle_commit(&mut self, number: u16, from: Incarnation, id: TermId, n: u64, now: Instant, now_ms: u64) {
         if let Some(state) = self.terms.get_mut(number).filter(|state| state.trusts(from, id)) {
             state.commit_copy(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
         }

@@ -17,7 +17,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    Ask, Slots,
+    RequestId, Slots,
     cold_start::Opening,
     context::Context,
     log::{SlotLog, Waiter},
@@ -26,7 +26,7 @@ use super::{
 };
 use crate::wire::{
     message::{FLAG_MAYBE_DUPLICATE, Frame},
-    triple::{Life, Say, Term, TermId},
+    triple::{Incarnation, Term, TermId, TermMessage},
 };
 
 mod failover;
@@ -59,7 +59,7 @@ impl Slots {
     }
 
     /// Handles a term that a peer reports, and enters it if it supersedes the current one.
-    pub(super) fn observe_term(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
+    pub(super) fn observe_term(&mut self, number: u16, from: Incarnation, term: Term, now: Instant, now_ms: u64) {
         if term.triple.owner == from {
             self.cold_start.discard_unneeded_saved(number, &term, &self.cx);
         }
@@ -69,7 +69,14 @@ impl Slots {
 
     /// Handles a vote request, like Raft's `RequestVote`. Grants it if the proposal is valid and this node has not
     /// voted for another.
-    pub(super) fn handle_vote_request(&mut self, number: u16, from: Life, next: Term, now: Instant, now_ms: u64) {
+    pub(super) fn handle_vote_request(
+        &mut self,
+        number: u16,
+        from: Incarnation,
+        next: Term,
+        now: Instant,
+        now_ms: u64,
+    ) {
         let me = self.cx.me();
         if self.terms.vote(number, from, &next, &mut self.cx) {
             // This is the second vote, so the term now exists.
@@ -77,7 +84,7 @@ impl Slots {
             // The proposer may have died, so notify every member of the new replica set.
             let others = next.triple.members().filter(|incarnation| *incarnation != from && *incarnation != me);
             for incarnation in std::iter::once(from).chain(others) {
-                self.cx.send_term_message(number, incarnation, Say::Exists(next));
+                self.cx.send_term_message(number, incarnation, TermMessage::Exists(next));
             }
         }
     }
@@ -239,7 +246,7 @@ impl Slots {
         });
         let OwnerState { held, deferred, .. } = owner_state;
         let held = held.into_publishes();
-        let again: Vec<(Frame, Ask)> = uncommitted.chain(held).collect();
+        let again: Vec<(Frame, RequestId)> = uncommitted.chain(held).collect();
         self.reassign(number, now);
         for request in deferred {
             match request {
@@ -342,7 +349,7 @@ fn announce_epoch_change(number: u16, ended: &Term, next: Term, cx: &mut Context
     if ended.triple.owner != cx.me() {
         // If the old owner is still running, it must learn that members here received its frames and have moved to
         // another epoch.
-        return cx.send_term_message(number, ended.triple.owner, Say::Exists(next));
+        return cx.send_term_message(number, ended.triple.owner, TermMessage::Exists(next));
     }
     tracing::info!(
         slot = number,
@@ -350,6 +357,6 @@ fn announce_epoch_change(number: u16, ended: &Term, next: Term, cx: &mut Context
         "the slot's epoch was merged into another; its members move to that epoch"
     );
     for node in cx.liveness.linked().collect::<Vec<_>>() {
-        cx.send_term_message_to_node(number, node, Say::Exists(next));
+        cx.send_term_message_to_node(number, node, TermMessage::Exists(next));
     }
 }

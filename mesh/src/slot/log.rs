@@ -15,7 +15,7 @@ mod term_starts;
 pub(crate) use dedupe::{ID_WINDOW, RECENT_MAX};
 pub use history::{Found, History, Scanned, Want};
 pub(crate) use history::{HistoryReply, Range, RoomState, UNREACHABLE, assemble};
-pub use limits::{Keep, Limits, Retention};
+pub use limits::{Limits, Retention, RetentionLimits};
 pub(crate) use merged::{MERGED, to_merged_frame};
 pub use resume::Resume;
 pub(crate) use room_log::{RoomLog, from_memory};
@@ -25,7 +25,7 @@ pub(crate) use term_starts::TermStarts;
 
 /// Identifies a request from a shard of this node, so that the reply can be routed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct RequestId {
     /// The requesting shard.
     pub shard: u8,
     /// The shard's id for the request.
@@ -34,7 +34,7 @@ pub struct Ask {
 
 /// The position of a message in its slot: epoch and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct Position {
     /// The slot's epoch.
     pub lineage: u64,
     /// The offset; 0 for a volatile message.

@@ -58,8 +58,8 @@ impl Slots {
                 None,
             ),
             Some(Role::Replica(copy)) => {
-                let (whole, salvaged) = self.backfill.salvage_replica(number, copy, &mut self.cx);
-                (OwnerState { salvaged, ..OwnerState::default() }, whole)
+                let (complete, salvaged) = self.backfill.salvage_replica(number, copy, &mut self.cx);
+                (OwnerState { salvaged, ..OwnerState::default() }, complete)
             }
             Some(Role::Observer(kept)) => (OwnerState::default(), kept),
             None => (OwnerState::default(), None),

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::{
-    Ask,
+    RequestId,
     log::{Shards, UNREACHABLE},
     read::PendingJoin,
 };
@@ -35,18 +35,18 @@ use crate::{
     },
 };
 
-mod ghosts;
+mod grace;
+mod member_list;
 mod owner;
 mod parts;
 mod requests;
-mod roll;
 mod subscriber;
 
+use member_list::{ListFull, MemberList, Stream};
 use parts::DecodedPart;
 #[cfg(fuzzing)]
 pub(crate) use parts::assert_one_form;
 pub use requests::Roster;
-use roll::{ListFull, MemberList, Stream};
 
 /// How long owners wait after a view change for the other nodes to resend their members.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -83,7 +83,7 @@ enum Effect {
     /// Continue a join whose member is now listed.
     Proceed { room: RoomKey, join: PendingJoin },
     /// Refuse a join.
-    Refuse { ask: Ask, why: Refusal },
+    Refuse { ask: RequestId, why: Refusal },
 }
 
 /// The presence lists of all rooms in one shard's slots.
@@ -108,7 +108,7 @@ pub(crate) struct Presence {
     waiting: BTreeSet<RoomKey>,
     wake_at: Option<Instant>,
     /// Presence queries sent to owners, by request id.
-    queries: HashMap<u64, (RoomKey, Ask)>,
+    queries: HashMap<u64, (RoomKey, RequestId)>,
     effects: VecDeque<Effect>,
 }
 

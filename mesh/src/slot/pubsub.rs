@@ -20,8 +20,8 @@ mod unacked;
 mod volatile;
 
 pub(crate) use digest::handle_digest;
-pub use occupancy::News;
 pub(crate) use occupancy::Occupancy;
+pub use occupancy::OccupancyChange;
 pub(crate) use open_slots::{OpenSlots, Slot};
 pub(crate) use publish::first_oseq;
 #[cfg(test)]

@@ -19,7 +19,7 @@ use std::{sync::Arc, time::Instant};
 use bytes::Bytes;
 
 use super::{
-    Answer, Ask, Found, Output, Slots, Want,
+    Answer, Found, Output, RequestId, Slots, Want,
     context::Context,
     election::Terms,
     log::{HistoryReply, Range, RoomState, SlotLog, assemble, from_memory},
@@ -44,9 +44,9 @@ const ATTEMPTS_MAX: u8 = 8;
 
 impl Slots {
     /// Joins a socket on `ask.shard` to `room`. The reply is `Answer::Joined`.
-    pub fn handle_join(&mut self, room: &RoomKey, want: Want, ask: Ask, now: Instant, now_ms: u64) {
+    pub fn handle_join(&mut self, room: &RoomKey, want: Want, request_id: RequestId, now: Instant, now_ms: u64) {
         let deadline = now + self.cx.config.limits.join_timeout(want);
-        self.join(room, PendingJoin::new(ask, want, deadline, false), now, now_ms);
+        self.join(room, PendingJoin::new(request_id, want, deadline, false), now, now_ms);
     }
 
     pub(super) fn join(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, now_ms: u64) {
@@ -96,9 +96,9 @@ impl Slots {
     }
 
     /// Reads the history of `room` for a client on `ask.shard`. The reply is `Answer::History`.
-    pub fn handle_history(&mut self, room: &RoomKey, want: Want, ask: Ask, now_ms: u64) {
+    pub fn handle_history(&mut self, room: &RoomKey, want: Want, request_id: RequestId, now_ms: u64) {
         let deadline = self.cx.timers.now().map(|now| now + self.cx.config.limits.patience);
-        self.read_page(room, PendingPage { ask, want, deadline }, now_ms);
+        self.read_page(room, PendingPage { ask: request_id, want, deadline }, now_ms);
     }
 
     fn read_page(&mut self, room: &RoomKey, page: PendingPage, now_ms: u64) {
@@ -111,7 +111,7 @@ impl Slots {
     /// On the owner: reads history for another node.
     pub(super) fn read_for_peer(&mut self, request: u64, room: RoomKey, range: Range) {
         self.open(room.slot());
-        let Some(room_state) = self.slots.log(room.slot()).map(|book| book.room_state(&room)) else {
+        let Some(room_state) = self.slots.log(room.slot()).map(|slot_log| slot_log.room_state(&room)) else {
             return Requester::Peer(request).refuse(&mut self.cx.outputs);
         };
         self.reader().dispatch(PendingRead::new(room, Requester::Peer(request), range, Some(room_state)));
@@ -341,11 +341,11 @@ impl Reader<'_> {
         }
         let mut history = assemble(want, range, room_state, found);
         match requester {
-            Requester::Join(PendingJoin { ask, present, .. }) => {
+            Requester::Join(PendingJoin { ask: request_id, present, .. }) => {
                 self.cx.outputs.flush_gap(room);
                 history.members = present.then(|| self.presence.roster(room).members);
-                self.slots.add_member_shard(room, ask.shard, self.cx);
-                self.cx.outputs.send_reply(ask, Answer::Joined(Ok(history)));
+                self.slots.add_member_shard(room, request_id.shard, self.cx);
+                self.cx.outputs.send_reply(request_id, Answer::Joined(Ok(history)));
             }
             Requester::Page(page) => self.cx.outputs.send_reply(page.ask, Answer::History(Ok(history))),
             Requester::Peer(_) | Requester::Stream => {}

@@ -8,13 +8,13 @@
 use std::time::Duration;
 
 use super::{
-    News, Slots,
+    OccupancyChange, Slots,
     election::{Role, TermState},
     log::SlotLog,
 };
 use crate::wire::{
     request::{Part, Seats},
-    triple::{Life, Triple},
+    triple::{Incarnation, ReplicaSet},
 };
 
 mod drain;
@@ -91,9 +91,9 @@ impl Slots {
         let mut handover =
             Handover { held: unreplicated, at_risk: unreplicated, progress: self.cx.stats.progress.steps() };
         for (number, state) in self.terms.iter() {
-            let Triple { owner, replica, .. } = state.term.triple;
+            let ReplicaSet { owner, replica, .. } = state.term.triple;
             // A copy on another draining node may disappear together with this one.
-            let is_leaving = |incarnation: Life| self.cx.liveness.leaving(incarnation.node).is_some();
+            let is_leaving = |incarnation: Incarnation| self.cx.liveness.leaving(incarnation.node).is_some();
             let is_only_copy = match state.role {
                 Role::Owner(_) => !self.terms.has_replica_in_sync(*number, &self.cx) || replica.is_some_and(is_leaving),
                 // A former replica keeps its copy until the new one is in sync.
@@ -188,7 +188,7 @@ impl Slots {
     }
 
     /// Returns the occupancy changes since the last call.
-    pub fn take_news(&mut self) -> Vec<News> {
+    pub fn take_news(&mut self) -> Vec<OccupancyChange> {
         self.occupancy.take_news()
     }
 }

@@ -22,27 +22,27 @@ use crate::{
 
 mod census;
 mod minority;
-mod news;
+mod occupancy;
 mod pace;
 mod paging;
 mod presence;
+mod scenarios;
 mod schedule;
-mod stories;
-mod storm;
+mod simulation;
 mod volatile;
 mod votes;
 
 /// An event that a room member received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Seen {
-    Live(Stamp, Bytes),
-    Gap(Stamp),
+    Live(Position, Bytes),
+    Gap(Position),
 }
 
 #[derive(Debug, Default)]
 struct Member {
     /// The position in the join's reply, and the payloads of its history.
-    joined_at: Option<(Stamp, Vec<Bytes>)>,
+    joined_at: Option<(Position, Vec<Bytes>)>,
     seen: Vec<Seen>,
 }
 
@@ -197,7 +197,7 @@ impl World {
         let (token, now, now_ms) = (self.token(), self.now, self.now_ms);
         let at = &mut self.nodes[usize::from(node)];
         at.joining.insert(token, room.clone());
-        at.slots.handle_join(room, want, Ask { shard: 0, token }, now, now_ms);
+        at.slots.handle_join(room, want, RequestId { shard: 0, token }, now, now_ms);
         token
     }
 
@@ -216,13 +216,13 @@ impl World {
             except: Vec::new(),
             payload: Bytes::copy_from_slice(text.as_bytes()),
         };
-        self.nodes[usize::from(node)].slots.handle_publish(publish, Ask { shard: 0, token }, now, now_ms);
+        self.nodes[usize::from(node)].slots.handle_publish(publish, RequestId { shard: 0, token }, now, now_ms);
         token
     }
 
     fn history(&mut self, node: u16, room: &RoomKey, want: Want) -> History {
         let (token, now_ms) = (self.token(), self.now_ms);
-        self.nodes[usize::from(node)].slots.handle_history(room, want, Ask { shard: 0, token }, now_ms);
+        self.nodes[usize::from(node)].slots.handle_history(room, want, RequestId { shard: 0, token }, now_ms);
         self.settle();
         match self.nodes[usize::from(node)].answers.remove(&token) {
             Some(Answer::History(Ok(history))) => history,
@@ -230,7 +230,7 @@ impl World {
         }
     }
 
-    fn published(&mut self, node: u16, token: u64) -> Option<Result<Stamp, Refusal>> {
+    fn published(&mut self, node: u16, token: u64) -> Option<Result<Position, Refusal>> {
         match self.nodes[usize::from(node)].answers.remove(&token) {
             Some(Answer::Published(result)) => Some(result),
             Some(other) => panic!("unexpected reply to a publish: {other:?}"),
@@ -404,20 +404,20 @@ impl Node {
         match output {
             Output::Deliver { shard: _, frame } => {
                 if let Some(member) = self.members.get_mut(&frame.room) {
-                    let stamp = Stamp { lineage: frame.lineage, n: frame.n };
+                    let stamp = Position { lineage: frame.lineage, n: frame.n };
                     member.seen.push(Seen::Live(stamp, frame.payload.clone()));
                 }
             }
             Output::Gap { shard: _, room, stamp } => self.members.entry(room).or_default().seen.push(Seen::Gap(stamp)),
             Output::Presence { shard: _, room, change } => self.observers.see(&room, &change),
-            Output::Answer { ask, answer } => {
-                self.observers.answer(ask.token, &answer);
-                if let (Answer::Joined(Ok(history)), Some(room)) = (&answer, self.joining.remove(&ask.token)) {
+            Output::Answer { ask: request_id, answer } => {
+                self.observers.answer(request_id.token, &answer);
+                if let (Answer::Joined(Ok(history)), Some(room)) = (&answer, self.joining.remove(&request_id.token)) {
                     let payloads = history.frames.iter().map(|frame| frame.payload.clone()).collect();
-                    let stamp = Stamp { lineage: history.lineage, n: history.head };
+                    let stamp = Position { lineage: history.lineage, n: history.head };
                     self.members.insert(room, Member { joined_at: Some((stamp, payloads)), seen: Vec::new() });
                 }
-                self.answers.insert(ask.token, answer);
+                self.answers.insert(request_id.token, answer);
             }
             Output::Append { frame, bytes } => {
                 assert_eq!(

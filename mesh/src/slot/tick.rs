@@ -59,8 +59,8 @@ impl Slots {
         }
         self.backfill.request_backfill_pages(&self.terms, &mut self.cx);
         self.reads.expire(&mut self.terms, now, &mut self.cx.outputs);
-        for (room, asker) in self.reads.take_retries() {
-            self.read_again(&room, asker, now, now_ms);
+        for (room, requester) in self.reads.take_retries() {
+            self.read_again(&room, requester, now, now_ms);
         }
         self.cx.timers.end_tick();
         let may_differ = self.terms.take_owners_changed() || self.cx.timers.every(PRESENCE_TICKS, 0);

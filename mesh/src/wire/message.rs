@@ -23,7 +23,7 @@ use super::{
     address::LaneKind,
     fields::{put_name, take, take_name, take_text},
     presence::Said,
-    triple::{self, Say, TermId},
+    triple::{self, TermId, TermMessage},
 };
 use crate::{NodeId, room::RoomKey};
 
@@ -306,7 +306,7 @@ pub enum Control<'a> {
         /// The slot.
         slot: u16,
         /// The election or replication message.
-        say: Say,
+        say: TermMessage,
     },
     /// One shard of the sender has finished announcing, in this lane, all terms that it knows.
     Told {

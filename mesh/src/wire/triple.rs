@@ -18,12 +18,16 @@ use super::message::{DecodeError, Frame, KIND_REPLICATE};
 use crate::NodeId;
 
 const REPLICATE_VERSION: u8 = 1;
+mod deprecated;
+
+pub use deprecated::*;
+
 /// The size of the header in front of a replicated frame.
 pub(crate) const REPLICATE_HEADER: usize = 2 + 4 + 8;
 
 /// One incarnation of a node: a process from its start to its exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Life {
+pub struct Incarnation {
     /// The node.
     pub node: NodeId,
     /// Its generation.
@@ -41,13 +45,13 @@ pub struct TermId {
 
 /// The replica set of a term. In a cluster of fewer than three nodes, the last roles are empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, BorrowDecode)]
-pub struct Triple {
+pub struct ReplicaSet {
     /// Assigns offsets.
-    pub owner: Life,
+    pub owner: Incarnation,
     /// Must hold a frame before the owner commits it.
-    pub replica: Option<Life>,
+    pub replica: Option<Incarnation>,
     /// Only votes in elections.
-    pub witness: Option<Life>,
+    pub witness: Option<Incarnation>,
 }
 
 /// A term of a slot. It is elected once a quorum of the previous term's members has voted for it.
@@ -58,12 +62,12 @@ pub struct Term {
     /// The term whose members elected this one; equal to `id` if this term starts an epoch.
     pub parent: TermId,
     /// The term's replica set.
-    pub triple: Triple,
+    pub triple: ReplicaSet,
 }
 
 /// An election or replication message between the members of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
-pub enum Say {
+pub enum TermMessage {
     /// Requests a vote for `next`, and casts the sender's own.
     Ask {
         /// The sender's current term, for receivers that do not know it yet.
@@ -123,14 +127,14 @@ pub type Known = [(u64, u64); KNOWN];
 /// retention.
 pub const KNOWN: usize = 8;
 
-impl Triple {
+impl ReplicaSet {
     /// The members of the replica set.
-    pub fn members(&self) -> impl Iterator<Item = Life> + use<> {
+    pub fn members(&self) -> impl Iterator<Item = Incarnation> + use<> {
         [Some(self.owner), self.replica, self.witness].into_iter().flatten()
     }
 
     /// Whether this incarnation is in the replica set.
-    pub fn has(&self, life: Life) -> bool {
+    pub fn has(&self, life: Incarnation) -> bool {
         self.members().any(|member| member == life)
     }
 
@@ -170,18 +174,18 @@ pub(crate) fn decode_replicate(mut bytes: Bytes) -> Result<(TermId, Frame), Deco
     if frame.slot != frame.room.slot() || frame.n == 0 { Err(DecodeError::MalformedName) } else { Ok((term, frame)) }
 }
 
-impl Encode for Life {
+impl Encode for Incarnation {
     fn encode<E: bincode::enc::Encoder>(&self, encoder: &mut E) -> Result<(), bincode::error::EncodeError> {
         (self.node.0, self.generation).encode(encoder)
     }
 }
 
-impl<'de, C> BorrowDecode<'de, C> for Life {
+impl<'de, C> BorrowDecode<'de, C> for Incarnation {
     fn borrow_decode<D: bincode::de::BorrowDecoder<'de, Context = C>>(
         decoder: &mut D,
-    ) -> Result<Life, bincode::error::DecodeError> {
+    ) -> Result<Incarnation, bincode::error::DecodeError> {
         let (node, generation) = <(u16, u64)>::borrow_decode(decoder)?;
-        Ok(Life { node: NodeId(node), generation })
+        Ok(Incarnation { node: NodeId(node), generation })
     }
 }
 

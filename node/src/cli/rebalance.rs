@@ -13,10 +13,10 @@ const PATH: &str = "/api/rebalance";
 
 /// Sends the request and prints the progress.
 pub(super) fn run(arguments: &RebalanceArgs) -> Exit {
-    let RebalanceArgs { ask: node, limit, over, dry_run, stop, look, wait } = arguments;
+    let RebalanceArgs { ask: node, limit, over, dry_run, stop, status, wait } = arguments;
     let over_ms = over.map(|seconds| seconds.saturating_mul(1_000));
     let request = RebalanceRequest { limit: *limit, over_ms, dry_run: *dry_run, stop: *stop };
-    let mut response = if *look { admin_client::get(node, PATH) } else { admin_client::post(node, PATH, &request) };
+    let mut response = if *status { admin_client::get(node, PATH) } else { admin_client::post(node, PATH, &request) };
     loop {
         let report: RebalanceReport = match response {
             Ok(report) => report,

@@ -10,7 +10,7 @@ use std::sync::{
     atomic::{AtomicU64, AtomicUsize, Ordering},
 };
 
-use mesh::{slot::Stamp, wire::message::Frame};
+use mesh::{slot::Position, wire::message::Frame};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// Maximum bytes queued for one listener. A frame of any size is accepted while the queue is at most half full.
@@ -25,7 +25,7 @@ pub(crate) enum ListenerItem {
     /// This many frames were dropped at this point.
     Missed(u64),
     /// The room continues from this position; earlier messages may be missing.
-    Gap(Stamp),
+    Gap(Position),
 }
 
 /// Counters shared by both ends of a listener's channel.
@@ -73,7 +73,7 @@ impl ListenerTx {
     }
 
     /// Notifies the listener that the room's history continues at `position` and may lack earlier messages.
-    pub(super) fn send_gap(&self, position: Stamp) {
+    pub(super) fn send_gap(&self, position: Position) {
         self.send(ListenerItem::Gap(position));
     }
 

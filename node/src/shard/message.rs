@@ -11,7 +11,7 @@ use bytestring::ByteString;
 use mesh::{
     NodeId, Responder, View,
     room::RoomKey,
-    slot::{Answer, Ask, Change, Found, Handover, Member, Publish, Scanned, Stamp, Want},
+    slot::{Answer, Change, Found, Handover, Member, Position, Publish, RequestId, Scanned, Want},
     wire::{direct::Direct, message::Frame, request::Seats, sockets::Done},
 };
 use protocol::{engine::session::CloseReason, sid::Sid, socketio::Args};
@@ -68,19 +68,19 @@ pub(crate) enum HttpMessage {
 /// From another shard, for a slot that this shard runs.
 pub(crate) enum SlotRequest {
     /// Publishes a message.
-    Publish { publish: Publish, ask: Ask },
+    Publish { publish: Publish, ask: RequestId },
     /// Subscribes the sending shard to a room for a joining socket.
-    Join { room: RoomKey, want: Want, ask: Ask },
+    Join { room: RoomKey, want: Want, ask: RequestId },
     /// As `Join`, and adds the socket to the room's presence list.
-    JoinPresent { room: RoomKey, want: Want, member: Member, ask: Ask },
+    JoinPresent { room: RoomKey, want: Want, member: Member, ask: RequestId },
     /// Removes a socket from the room's presence list.
     Depart { room: RoomKey, id: ByteString, shard: u8 },
     /// Reads the room's presence list.
-    Presence { room: RoomKey, ask: Ask },
+    Presence { room: RoomKey, ask: RequestId },
     /// Unsubscribes the sending shard, whose last member has left.
     Leave { room: RoomKey, shard: u8 },
     /// Reads the room's history.
-    History { room: RoomKey, want: Want, ask: Ask },
+    History { room: RoomKey, want: Want, ask: RequestId },
 }
 
 /// From a slot, for this shard's sockets. Only the events of slots on other shards pass through the mailbox.
@@ -88,7 +88,7 @@ pub(crate) enum SlotEvent {
     /// A frame to deliver to the members of its room.
     Deliver { frame: Arc<Frame> },
     /// The room's members may have missed messages before this position.
-    Gap { room: RoomKey, stamp: Stamp },
+    Gap { room: RoomKey, stamp: Position },
     /// A socket was added to or removed from the room's presence list.
     PresenceChange { room: RoomKey, change: Change },
     /// The reply to one of this shard's pending requests.

@@ -10,7 +10,7 @@ use std::{collections::HashMap, path::Path, sync::Arc};
 use arc_swap::ArcSwap;
 use mesh::{
     room::RoomKey,
-    slot::{Keep, Retention},
+    slot::{Retention, RetentionLimits},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -107,12 +107,12 @@ pub(crate) struct RoomRetention {
 }
 
 impl Retention for RoomRetention {
-    fn keep(&self, room: &RoomKey) -> Keep {
-        Keep { since_ms: self.tombstones.deleted_before(room), ..self.live.load().policy.keep(room) }
+    fn keep(&self, room: &RoomKey) -> RetentionLimits {
+        RetentionLimits { since_ms: self.tombstones.deleted_before(room), ..self.live.load().policy.keep(room) }
     }
 
-    fn show(&self, room: &RoomKey) -> Keep {
-        Keep { since_ms: self.tombstones.deleted_before(room), ..self.live.load().policy.show(room) }
+    fn show(&self, room: &RoomKey) -> RetentionLimits {
+        RetentionLimits { since_ms: self.tombstones.deleted_before(room), ..self.live.load().policy.show(room) }
     }
 }
 

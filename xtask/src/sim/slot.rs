@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 
 /// The test that runs the seeds named in its environment.
-const EXPLORE: &str = "slot::tests::storm::runs::explore";
+const EXPLORE: &str = "slot::tests::simulation::runs::explore";
 
 /// Options of `cargo xtask sim slot`.
 #[derive(Args)]

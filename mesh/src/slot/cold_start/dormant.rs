@@ -15,7 +15,7 @@ use crate::{
     NodeId,
     wire::{
         notice::{Holding, Stopped},
-        triple::{Life, Term, Triple},
+        triple::{Incarnation, ReplicaSet, Term},
     },
 };
 
@@ -109,7 +109,7 @@ impl Dormant {
     pub(super) fn proof(&self, slot: u16) -> Option<Proof> {
         let proofs = self.holdings(slot).filter_map(|(node, holding)| {
             let own = holding.stopped.filter(|own| own.resumable)?;
-            let Triple { owner, replica, .. } = own.term.triple;
+            let ReplicaSet { owner, replica, .. } = own.term.triple;
             let of_partner = match replica {
                 None => 0,
                 Some(replica) if node == owner.node => {
@@ -136,7 +136,7 @@ impl Dormant {
 
     /// The state that this incarnation saved, if it was still in the epoch of `term` and had not requested a takeover
     /// by the witness.
-    fn saved_by(&self, slot: u16, incarnation: Life, term: &Term) -> Option<Stopped> {
+    fn saved_by(&self, slot: u16, incarnation: Incarnation, term: &Term) -> Option<Stopped> {
         let stopped = self.holding(slot, incarnation.node)?.stopped?;
         (stopped.generation == incarnation.generation
             && stopped.term.id.lineage == term.id.lineage
@@ -170,12 +170,12 @@ mod tests {
     use crate::wire::triple::TermId;
 
     fn term(number: u32) -> Term {
-        let incarnation = |node| Life { node: NodeId(node), generation: 5 };
+        let incarnation = |node| Incarnation { node: NodeId(node), generation: 5 };
         let id = TermId { number, lineage: 7 };
         Term {
             id,
             parent: id,
-            triple: Triple { owner: incarnation(0), replica: Some(incarnation(1)), witness: Some(incarnation(2)) },
+            triple: ReplicaSet { owner: incarnation(0), replica: Some(incarnation(1)), witness: Some(incarnation(2)) },
         }
     }
 
@@ -222,8 +222,9 @@ mod tests {
         let dormant = with_replica(Some(Stopped { term: renewed, resumable: true, ..stopped(4) }));
         assert_eq!(dormant.proof(9), Some(Proof { node: NodeId(0), term: before, highest: 4 }));
 
-        let Triple { owner, replica, witness } = before.triple;
-        let handed_over = Term { triple: Triple { owner: replica.unwrap(), replica: Some(owner), witness }, ..renewed };
+        let ReplicaSet { owner, replica, witness } = before.triple;
+        let handed_over =
+            Term { triple: ReplicaSet { owner: replica.unwrap(), replica: Some(owner), witness }, ..renewed };
         let mut dormant = with_replica(Some(Stopped { resumable: true, ..stopped(3) }));
         let former_owner = Stopped { term: handed_over, resumable: true, ..stopped(4) };
         dormant.note(9, NodeId(0), Holding { last: 10, complete: true, stopped: Some(former_owner) });

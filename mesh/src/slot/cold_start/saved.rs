@@ -26,7 +26,7 @@ use crate::{
     },
     wire::{
         notice::Stopped,
-        triple::{Life, Term, TermId, Triple},
+        triple::{Incarnation, ReplicaSet, Term, TermId},
     },
 };
 
@@ -120,7 +120,7 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
         let resume =
             Resume::decode(bytes.clone()).filter(|resume| cx.disk.complete_log(number) == Some(resume.lineage))?;
         let slot_log = SlotLog::resume(resume, cx.config.started_ms);
-        let term = Term::first(slot_log.term, Triple { owner: cx.me(), replica: None, witness: None });
+        let term = Term::first(slot_log.term, ReplicaSet { owner: cx.me(), replica: None, witness: None });
         let stopped = Stopped {
             generation: cx.config.generation,
             term,
@@ -132,7 +132,8 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
     };
     // The saved log describes the frames on disk, and is useless without them.
     let intact = cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
-    let is_own = saved.stopped.term.triple.has(Life { node: cx.config.node, generation: saved.stopped.generation });
+    let is_own =
+        saved.stopped.term.triple.has(Incarnation { node: cx.config.node, generation: saved.stopped.generation });
     let resumable = saved.stopped.resumable && intact && is_own;
     let mut saved = if intact { saved } else { Saved::without_log(saved.stopped) };
     saved.stopped.resumable = resumable;
@@ -140,21 +141,21 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
 }
 
 /// The state to save of one slot. `owned` is its log if this node is the owner.
-pub(super) fn save_term_state(seat: &TermState, owned: Option<&SlotLog>, now_ms: u64, me: Life) -> Saved {
+pub(super) fn save_term_state(term_state: &TermState, owned: Option<&SlotLog>, now_ms: u64, me: Incarnation) -> Saved {
     let stopped = Stopped {
         generation: me.generation,
-        term: seat.term,
-        highest: seat.voted.map_or(seat.term, |(next, _)| next).id.number,
-        deserted: seat.proposed_witness(me),
+        term: term_state.term,
+        highest: term_state.voted.map_or(term_state.term, |(next, _)| next).id.number,
+        deserted: term_state.proposed_witness(me),
         resumable: false,
     };
-    match (seat.as_owner(), owned, seat.contiguous_copy()) {
-        (Some(lead), Some(slot_log), _) if !lead.scanning_disk => {
-            let resumable = lead.merge.is_none() && lead.missing_quorum.is_none();
-            Saved::new(Stopped { resumable, ..stopped }, slot_log, lead.base, now_ms)
+    match (term_state.as_owner(), owned, term_state.contiguous_copy()) {
+        (Some(owner_state), Some(slot_log), _) if !owner_state.scanning_disk => {
+            let resumable = owner_state.merge.is_none() && owner_state.missing_quorum.is_none();
+            Saved::new(Stopped { resumable, ..stopped }, slot_log, owner_state.base, now_ms)
         }
         (None, _, Some(slot_log)) => {
-            let resumable = matches!(&seat.role, Role::Replica(copy) if copy.complete) && !stopped.deserted;
+            let resumable = matches!(&term_state.role, Role::Replica(copy) if copy.complete) && !stopped.deserted;
             Saved::new(Stopped { resumable, ..stopped }, slot_log, slot_log.last_offset, now_ms)
         }
         _ => Saved::without_log(stopped),

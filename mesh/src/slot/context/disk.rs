@@ -105,7 +105,9 @@ impl Disk {
     pub(crate) fn prefix(&self, slot: u16, lineage: u64) -> Option<u64> {
         let Entry { content, last, .. } = self.entry(slot);
         match content {
-            Content::Log { lineage: stored, hole } if stored == lineage => Some(hole.unwrap_or(last)),
+            Content::Log { lineage: stored, hole: first_missing } if stored == lineage => {
+                Some(first_missing.unwrap_or(last))
+            }
             Content::Log { .. } | Content::Unmarked | Content::Unlisted => None,
         }
     }
@@ -113,22 +115,23 @@ impl Disk {
     /// Assigns the stored frames to the log of `lineage` if that log, which has the `known` frames of earlier epochs,
     /// contains them all. Returns whether they belong to that log now.
     pub(crate) fn adopt(&mut self, slot: u16, lineage: u64, known: &Known, outputs: &mut Outputs) -> bool {
-        let Entry { content: Content::Log { lineage: stored, hole }, last, .. } = self.entry(slot) else {
+        let Entry { content: Content::Log { lineage: stored, hole: first_missing }, last, .. } = self.entry(slot)
+        else {
             return false;
         };
         let contained = stored == lineage || known.iter().any(|(of, end)| *of == stored && last <= *end);
         if contained {
-            self.mark(slot, lineage, hole, outputs);
+            self.mark(slot, lineage, first_missing, outputs);
         }
         contained
     }
 
     /// Records that the store holds the log of `lineage`, and that frames may be missing after `hole`.
-    pub(crate) fn mark(&mut self, slot: u16, lineage: u64, hole: Option<u64>, outputs: &mut Outputs) {
-        let content = Content::Log { lineage, hole };
+    pub(crate) fn mark(&mut self, slot: u16, lineage: u64, first_missing: Option<u64>, outputs: &mut Outputs) {
+        let content = Content::Log { lineage, hole: first_missing };
         if self.entry(slot).content != content {
             self.update(slot, |entry| entry.content = content);
-            outputs.push(Effect::Mark { slot, marker: encode(lineage, hole) });
+            outputs.push(Effect::Mark { slot, marker: encode(lineage, first_missing) });
         }
     }
 
@@ -173,25 +176,25 @@ impl Disk {
     pub(crate) fn empty_log(&self, number: u16, id: TermId) -> SlotLog {
         let last = self.last(number);
         let head = self.entry(number).head.max(last);
-        let mut book = SlotLog::new(id, head, TermId::default());
+        let mut slot_log = SlotLog::new(id, head, TermId::default());
         if let Some(lineage) = self.complete_log(number).filter(|_| last > 0) {
-            book.starts = TermStarts::stored(lineage, last, head);
+            slot_log.starts = TermStarts::stored(lineage, last, head);
         }
-        book
+        slot_log
     }
 }
 
-fn encode(lineage: u64, hole: Option<u64>) -> Bytes {
+fn encode(lineage: u64, first_missing: Option<u64>) -> Bytes {
     let mut out = vec![MARKER_VERSION];
     out.put_u64(lineage);
-    out.put_u64(hole.unwrap_or(u64::MAX));
+    out.put_u64(first_missing.unwrap_or(u64::MAX));
     out.into()
 }
 
 fn decode(mut marker: &[u8]) -> Option<Content> {
     (marker.try_get_u8().ok()? == MARKER_VERSION).then_some(())?;
-    let (lineage, hole) = (marker.try_get_u64().ok()?, marker.try_get_u64().ok()?);
-    Some(Content::Log { lineage, hole: Some(hole).filter(|hole| *hole != u64::MAX) })
+    let (lineage, first_missing) = (marker.try_get_u64().ok()?, marker.try_get_u64().ok()?);
+    Some(Content::Log { lineage, hole: Some(first_missing).filter(|first_missing| *first_missing != u64::MAX) })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{LANES, MemberState, NodeId, Table, View, wire::triple::Life};
+use crate::{LANES, MemberState, NodeId, Table, View, wire::triple::Incarnation};
 
 /// A peer counts as reachable, and may join a replica set, for this long after its last message.
 pub(crate) const REACHABLE_WITHIN: Duration = Duration::from_millis(700);
@@ -21,7 +21,7 @@ const TERMS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Cluster membership, links and failure detection, as one shard sees them.
 #[derive(Debug)]
 pub(crate) struct Liveness {
-    me: Life,
+    me: Incarnation,
     /// The ring of the latest view; `None` on a node without a mesh.
     table: Option<Arc<Table>>,
     /// The generation of each linked peer.
@@ -46,7 +46,7 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    pub(crate) fn new(me: Life, startup: Duration) -> Liveness {
+    pub(crate) fn new(me: Incarnation, startup: Duration) -> Liveness {
         Liveness {
             me,
             table: None,
@@ -149,23 +149,23 @@ impl Liveness {
     }
 
     /// The incarnation at the other end of the link to `node`.
-    pub(crate) fn linked_incarnation(&self, node: NodeId) -> Option<Life> {
-        self.links.get(&node).map(|generation| Life { node, generation: *generation })
+    pub(crate) fn linked_incarnation(&self, node: NodeId) -> Option<Incarnation> {
+        self.links.get(&node).map(|generation| Incarnation { node, generation: *generation })
     }
 
     /// Whether a link leads to exactly this incarnation.
-    pub(crate) fn reaches(&self, incarnation: Life) -> bool {
+    pub(crate) fn reaches(&self, incarnation: Incarnation) -> bool {
         self.links.get(&incarnation.node) == Some(&incarnation.generation)
     }
 
     /// Whether this incarnation is in the ring of the latest view.
-    pub(crate) fn is_member(&self, incarnation: Life) -> bool {
+    pub(crate) fn is_member(&self, incarnation: Incarnation) -> bool {
         self.members.get(&incarnation.node) == Some(&incarnation.generation)
     }
 
     /// The incarnation of `node`, if that node is in the cluster but outside the ring.
-    pub(crate) fn leaving(&self, node: NodeId) -> Option<Life> {
-        self.leaving.get(&node).map(|generation| Life { node, generation: *generation })
+    pub(crate) fn leaving(&self, node: NodeId) -> Option<Incarnation> {
+        self.leaving.get(&node).map(|generation| Incarnation { node, generation: *generation })
     }
 
     /// Whether a frame or heartbeat arrived from `node` within [`REACHABLE_WITHIN`].
@@ -180,7 +180,7 @@ impl Liveness {
     }
 
     /// Whether the incarnation is dead: its node has restarted or is no longer in the cluster.
-    pub(crate) fn is_gone(&self, incarnation: Life) -> bool {
+    pub(crate) fn is_gone(&self, incarnation: Incarnation) -> bool {
         if incarnation.node == self.me.node {
             return incarnation.generation != self.me.generation;
         }
@@ -189,12 +189,12 @@ impl Liveness {
     }
 
     /// Whether the incarnation is dead or has sent nothing for the duration `long`.
-    pub(crate) fn is_silent(&self, incarnation: Life, long: Duration, now: Instant) -> bool {
+    pub(crate) fn is_silent(&self, incarnation: Incarnation, long: Duration, now: Instant) -> bool {
         self.is_gone(incarnation) || self.last_seen.get(&incarnation.node).is_none_or(|at| *at + long <= now)
     }
 
     /// The reachable members that may join the slot's replica set, with the ring's choices first.
-    pub(crate) fn candidates(&self, number: u16, now: Instant) -> Vec<Life> {
+    pub(crate) fn candidates(&self, number: u16, now: Instant) -> Vec<Incarnation> {
         let ring = self.table.iter().flat_map(|table| table.triple(number)).flatten();
         let mut nodes: Vec<NodeId> = Vec::new();
         for node in ring.chain(self.members.keys().copied()) {

@@ -18,7 +18,7 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Answer, Ask, Effect, Output, Stamp,
+        Answer, Effect, Output, Position, RequestId,
         log::{Shards, SlotLog},
     },
     wire::message::Frame,
@@ -43,7 +43,7 @@ pub(crate) struct Outputs {
     /// For each kind of [`Due`] message, the slots that have to send one.
     due: [BTreeSet<u16>; 3],
     /// Gap notices that are held back: the shards to notify, and the position at which the room continues.
-    gaps: BTreeMap<RoomKey, (Shards, Stamp)>,
+    gaps: BTreeMap<RoomKey, (Shards, Position)>,
     /// The id of the last request to the store or to a peer.
     last_id: u64,
 }
@@ -82,8 +82,8 @@ impl Outputs {
         self.queue.is_empty()
     }
 
-    pub(crate) fn send_reply(&mut self, ask: Ask, answer: Answer) {
-        self.push_back(Output::Answer { ask, answer });
+    pub(crate) fn send_reply(&mut self, request_id: RequestId, answer: Answer) {
+        self.push_back(Output::Answer { ask: request_id, answer });
     }
 
     /// Replies to a peer's request.
@@ -122,7 +122,7 @@ impl Outputs {
     /// gap notice instead.
     pub(crate) fn deliver(&mut self, shards: Shards, frame: &Arc<Frame>) {
         if frame.is_history_only() {
-            self.gaps.insert(frame.room.clone(), (shards, Stamp { lineage: frame.lineage, n: frame.n }));
+            self.gaps.insert(frame.room.clone(), (shards, Position { lineage: frame.lineage, n: frame.n }));
             return;
         }
         self.flush_gap(&frame.room);
@@ -131,7 +131,7 @@ impl Outputs {
         }
     }
 
-    pub(crate) fn notify_gap_at(&mut self, room: &RoomKey, shards: Shards, stamp: Stamp) {
+    pub(crate) fn notify_gap_at(&mut self, room: &RoomKey, shards: Shards, stamp: Position) {
         self.gaps.remove(room);
         if room.room().is_empty() {
             return;
@@ -160,9 +160,9 @@ impl Outputs {
 
     /// Notifies the local members of `room` of a gap. A namespace-wide room (with an empty name) carries only volatile
     /// frames, so it never has a gap.
-    pub(crate) fn notify_gap(&mut self, book: &SlotLog, room: &RoomKey) {
-        let facts = book.room_state(room);
-        let shards = book.rooms.get(room).map(|room| room.shards).unwrap_or_default();
-        self.notify_gap_at(room, shards, Stamp { lineage: facts.lineage, n: facts.head });
+    pub(crate) fn notify_gap(&mut self, slot_log: &SlotLog, room: &RoomKey) {
+        let room_state = slot_log.room_state(room);
+        let shards = slot_log.rooms.get(room).map(|room| room.shards).unwrap_or_default();
+        self.notify_gap_at(room, shards, Position { lineage: room_state.lineage, n: room_state.head });
     }
 }

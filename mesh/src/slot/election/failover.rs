@@ -16,7 +16,7 @@ use crate::{
         pubsub::OpenSlots,
         replication::{Backfill, Owner, accept_store_loss},
     },
-    wire::triple::{Life, Triple},
+    wire::triple::{Incarnation, ReplicaSet},
 };
 
 /// The replica starts a failover when the owner has been silent for this long, like Raft's election timeout.
@@ -82,7 +82,8 @@ pub(crate) fn check_owner(
     }
     terms.negotiate_merge(number, cx);
     // Check whether any other member is left to vote.
-    let silent = |incarnation: Life| incarnation == cx.me() || cx.liveness.is_silent(incarnation, VOTE_TIMEOUT, now);
+    let silent =
+        |incarnation: Incarnation| incarnation == cx.me() || cx.liveness.is_silent(incarnation, VOTE_TIMEOUT, now);
     if term.triple.quorum() > 1 && term.triple.members().all(silent) {
         return Transition::NewLineage;
     }
@@ -108,7 +109,7 @@ pub(crate) fn check_replica(
     if !copy.is_in_sync() {
         backfill.continue_backfill(number, terms, cx);
     }
-    let Triple { owner, witness, .. } = term.triple;
+    let ReplicaSet { owner, witness, .. } = term.triple;
     if !cx.liveness.is_silent(owner, OWNER_SILENT, now) {
         // Frames that only this disk has are sent to the owner first, so such a backfill cannot stay with the witness.
         let witness_serves = from_witness
@@ -141,7 +142,7 @@ pub(crate) fn check_replica(
         // Prefer the witness as the new replica: its vote proves that it is alive.
         let replica = witness.filter(|witness| !cx.liveness.is_gone(*witness)).or_else(|| others().next());
         let spare = others().find(|incarnation| Some(*incarnation) != replica);
-        return terms.propose(number, Triple { owner: cx.me(), replica, witness: spare }, now, cx);
+        return terms.propose(number, ReplicaSet { owner: cx.me(), replica, witness: spare }, now, cx);
     }
     Transition::Stay
 }
@@ -157,7 +158,7 @@ fn recover_from_witness(
 ) -> bool {
     let Some(state) = terms.get(number) else { return false };
     let Role::Replica(copy) = &state.role else { return false };
-    let (Triple { owner, witness, .. }, contacted, source) = (state.term.triple, copy.contacted, copy.source);
+    let (ReplicaSet { owner, witness, .. }, contacted, source) = (state.term.triple, copy.contacted, copy.source);
     let lacks = copy.step != BackfillStep::Done;
     let Some(witness) = witness.filter(|witness| !cx.liveness.is_silent(*witness, VOTE_TIMEOUT, now)) else {
         return false;
@@ -167,7 +168,7 @@ fn recover_from_witness(
         let others = cx.liveness.candidates(number, now);
         let spare = others.into_iter().find(|incarnation| *incarnation != owner && *incarnation != witness);
         // A term with a witness needs a second vote, so this node enters no term yet.
-        let _ = terms.propose(number, Triple { owner: witness, replica: Some(cx.me()), witness: spare }, now, cx);
+        let _ = terms.propose(number, ReplicaSet { owner: witness, replica: Some(cx.me()), witness: spare }, now, cx);
     } else if lacks && source == Source::Owner {
         backfill.switch_source(number, Source::Witness, terms);
     }

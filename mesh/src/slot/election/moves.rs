@@ -15,7 +15,7 @@ use super::{
 use crate::{
     NodeId,
     slot::context::Context,
-    wire::triple::{Life, Triple},
+    wire::triple::{Incarnation, ReplicaSet},
 };
 
 /// A replica that is silent for this long is replaced.
@@ -70,7 +70,7 @@ impl Moves {
         terms: &Terms,
         now: Instant,
         cx: &Context,
-    ) -> Option<Triple> {
+    ) -> Option<ReplicaSet> {
         match wanted_change(number, terms, now, cx)? {
             Change::Now(replica_set) => Some(replica_set),
             Change::Planned(replica_set) => self.admit(number).then_some(replica_set),
@@ -82,32 +82,36 @@ impl Moves {
 #[derive(Clone, Copy, Debug)]
 enum Change {
     /// The change repairs a failure or needs no backfill, so it starts at once.
-    Now(Triple),
+    Now(ReplicaSet),
     /// The change starts a backfill that is not urgent, so it waits for its turn.
-    Planned(Triple),
+    Planned(ReplicaSet),
 }
 
 /// The replica set in which owner and replica have changed places, if the replica is ready to be the owner.
-fn handed_over(owner_state: &OwnerState, Triple { owner, replica, witness }: Triple) -> Option<Triple> {
+fn handed_over(owner_state: &OwnerState, ReplicaSet { owner, replica, witness }: ReplicaSet) -> Option<ReplicaSet> {
     let is_ready = owner_state.replica_in_sync
         && !owner_state.scanning_disk
         && owner_state.missing_quorum.is_none()
         && owner_state.acked.is_some();
     let successor = replica.filter(|_| is_ready)?;
-    Some(Triple { owner: successor, replica: Some(owner), witness: witness.filter(|witness| *witness != successor) })
+    Some(ReplicaSet {
+        owner: successor,
+        replica: Some(owner),
+        witness: witness.filter(|witness| *witness != successor),
+    })
 }
 
 /// The replica set that the owner should propose, if it differs from the current one.
 fn wanted_change(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Option<Change> {
     let state = terms.get(number)?;
-    let (owner_state, replica_set @ Triple { owner, replica, witness }) = (state.as_owner()?, state.term.triple);
+    let (owner_state, replica_set @ ReplicaSet { owner, replica, witness }) = (state.as_owner()?, state.term.triple);
     if terms.rival(number).is_some() || (replica.is_none() && !cx.liveness.is_settled()) {
         // Recruit no members while a competing epoch exists or may exist, because that epoch may win the merge.
         return None;
     }
     let mut others = cx.liveness.candidates(number, now);
     others.retain(|incarnation| !owner_state.is_in_other_epoch(*incarnation, now));
-    let is_lost = |replica: &Life| owner_state.deserted || cx.liveness.is_silent(*replica, REPLICA_SILENT, now);
+    let is_lost = |replica: &Incarnation| owner_state.deserted || cx.liveness.is_silent(*replica, REPLICA_SILENT, now);
     let Some(replica) = replica.filter(|replica| !is_lost(replica) && can_store(*replica, cx)) else {
         return with_new_replica(replica_set, replica.is_some_and(|replica| is_lost(&replica)), &others, cx)
             .map(Change::Now);
@@ -116,7 +120,7 @@ fn wanted_change(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Opti
         && let Some(spare) =
             others.iter().copied().find(|incarnation| *incarnation != replica && Some(*incarnation) != witness)
     {
-        return Some(Change::Now(Triple { owner, replica: Some(replica), witness: Some(spare) }));
+        return Some(Change::Now(ReplicaSet { owner, replica: Some(replica), witness: Some(spare) }));
     }
     if cx.stores.has_failed() || !cx.disk.is_complete(number) {
         return handed_over(owner_state, replica_set).map(Change::Now);
@@ -128,8 +132,8 @@ fn wanted_change(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Opti
 }
 
 /// The replica set that replaces a replica that is missing, is `lost`, or has a failed store.
-fn with_new_replica(replica_set: Triple, lost: bool, others: &[Life], cx: &Context) -> Option<Triple> {
-    let Triple { owner, replica, witness } = replica_set;
+fn with_new_replica(replica_set: ReplicaSet, lost: bool, others: &[Incarnation], cx: &Context) -> Option<ReplicaSet> {
+    let ReplicaSet { owner, replica, witness } = replica_set;
     let in_order = || {
         let others = others.iter().copied().filter(|incarnation| Some(*incarnation) != replica);
         others.clone().filter(|incarnation| Some(*incarnation) == witness).chain(others)
@@ -139,11 +143,11 @@ fn with_new_replica(replica_set: Triple, lost: bool, others: &[Life], cx: &Conte
         in_order().find(|incarnation| can_store(*incarnation, cx)).or_else(|| in_order().next().filter(|_| lost))
     else {
         let goes_on_alone = replica.is_some() && !lost && !cx.stores.has_failed();
-        return goes_on_alone.then_some(Triple { owner, replica: None, witness: None });
+        return goes_on_alone.then_some(ReplicaSet { owner, replica: None, witness: None });
     };
     let spare = in_order().find(|incarnation| *incarnation != fresh);
     let previous = replica.filter(|replica| !cx.liveness.is_gone(*replica));
-    Some(Triple { owner, replica: Some(fresh), witness: spare.or(previous) })
+    Some(ReplicaSet { owner, replica: Some(fresh), witness: spare.or(previous) })
 }
 
 /// The next step towards the owner, replica and witness that the ring names, without nodes whose store has failed. The
@@ -151,19 +155,20 @@ fn with_new_replica(replica_set: Triple, lost: bool, others: &[Life], cx: &Conte
 fn towards_ring(
     number: u16,
     owner_state: &OwnerState,
-    (owner, replica, witness): (Life, Life, Option<Life>),
-    others: &[Life],
+    (owner, replica, witness): (Incarnation, Incarnation, Option<Incarnation>),
+    others: &[Incarnation],
     now: Instant,
     cx: &Context,
 ) -> Option<Change> {
     let ring = cx.liveness.table()?.triple(number);
     let incarnation = |node: NodeId| others.iter().copied().find(|incarnation| incarnation.node == node);
     let holders = || ring.into_iter().flatten().filter(|node| !cx.stores.peer_has_failed(*node));
-    let copied_to = |next: Life| Change::Planned(Triple { owner, replica: Some(next), witness: Some(replica) });
+    let copied_to =
+        |next: Incarnation| Change::Planned(ReplicaSet { owner, replica: Some(next), witness: Some(replica) });
     match holders().next().filter(|node| *node != owner.node).and_then(incarnation) {
         Some(first) if first == replica => {
             let stays = owner_state.stays_until.is_some_and(|until| now < until);
-            return handed_over(owner_state, Triple { owner, replica: Some(replica), witness })
+            return handed_over(owner_state, ReplicaSet { owner, replica: Some(replica), witness })
                 .filter(|_| !stays)
                 .map(Change::Now);
         }
@@ -174,16 +179,16 @@ fn towards_ring(
         Some(Some(second)) if second != replica => Some(copied_to(second)),
         // The only other node with a working store is leaving.
         None if cx.liveness.leaving(replica.node) == Some(replica) => {
-            Some(Change::Now(Triple { owner, replica: None, witness: None }))
+            Some(Change::Now(ReplicaSet { owner, replica: None, witness: None }))
         }
         Some(_) | None => {
             let third = ring.into_iter().flatten().filter(|node| *node != owner.node && *node != replica.node);
             let third = third.filter_map(incarnation).next().filter(|third| Some(*third) != witness)?;
-            Some(Change::Now(Triple { owner, replica: Some(replica), witness: Some(third) }))
+            Some(Change::Now(ReplicaSet { owner, replica: Some(replica), witness: Some(third) }))
         }
     }
 }
 
-fn can_store(incarnation: Life, cx: &Context) -> bool {
+fn can_store(incarnation: Incarnation, cx: &Context) -> bool {
     !cx.stores.peer_has_failed(incarnation.node)
 }

@@ -23,7 +23,7 @@ use crate::{
     slot::{log::SlotLog, partition::Merge, pubsub::PublishQueue, read::DeferredRequest},
     wire::{
         message::Frame,
-        triple::{Life, Term, TermId, Triple},
+        triple::{Incarnation, ReplicaSet, Term, TermId},
     },
 };
 
@@ -69,7 +69,7 @@ pub(crate) struct OwnerState {
     /// The replica considered this owner dead and proposed the witness as owner. It will not ack in this term any more.
     pub(crate) deserted: bool,
     /// A node that reported being in the replica set of another epoch, and when. It will not replicate for this one.
-    pub(crate) in_other_epoch: Option<(Life, Instant)>,
+    pub(crate) in_other_epoch: Option<(Incarnation, Instant)>,
     /// Frames up to this offset may have been committed in an earlier term, or in an epoch that was merged into this
     /// one.
     pub(crate) base: u64,
@@ -100,7 +100,7 @@ pub(crate) struct OwnerState {
     pub(crate) salvaged: Vec<Arc<Frame>>,
     /// With `Limits::needs_quorum`: the replica set of the previous epoch, until two of its members have joined this
     /// one.
-    pub(crate) missing_quorum: Option<Triple>,
+    pub(crate) missing_quorum: Option<ReplicaSet>,
     /// The running merge of this epoch into another. The owner steps down when it completes.
     pub(crate) merge: Option<Merge>,
     /// The base `oseq` of this owner's merged frames; 0 before its first merge.
@@ -223,7 +223,7 @@ impl TermState {
 
     /// Whether this replica proposed the witness as owner, which it does only if the owner never contacted it. It
     /// ignores that owner from then on.
-    pub(crate) fn proposed_witness(&self, me: Life) -> bool {
+    pub(crate) fn proposed_witness(&self, me: Incarnation) -> bool {
         matches!(self.role, Role::Replica(_)) && self.voted.is_some_and(|(next, _)| next.triple.owner != me)
     }
 
@@ -257,14 +257,14 @@ impl TermState {
     /// return to an epoch that they left, so such a quorum proves that the previous epoch has ended.
     pub(crate) fn lacks_quorum(&self) -> bool {
         let Some(old) = self.as_owner().and_then(|owner_state| owner_state.missing_quorum) else { return false };
-        let here = |old: &Life| self.term.triple.members().any(|incarnation| incarnation.node == old.node);
+        let here = |old: &Incarnation| self.term.triple.members().any(|incarnation| incarnation.node == old.node);
         self.term.triple.replica.is_none() || old.members().filter(here).count() < old.quorum()
     }
 }
 
 impl OwnerState {
     /// Whether the incarnation recently reported that it is in another epoch.
-    pub(super) fn is_in_other_epoch(&self, incarnation: Life, now: Instant) -> bool {
+    pub(super) fn is_in_other_epoch(&self, incarnation: Incarnation, now: Instant) -> bool {
         self.in_other_epoch
             .is_some_and(|(in_other_epoch, since)| in_other_epoch == incarnation && since + OTHER_EPOCH_TTL > now)
     }
@@ -338,7 +338,7 @@ impl ReplicaState {
 
 impl Term {
     /// The first term of an epoch, which needs no vote.
-    pub(crate) fn first(id: TermId, replica_set: Triple) -> Term {
+    pub(crate) fn first(id: TermId, replica_set: ReplicaSet) -> Term {
         Term { id, parent: id, triple: replica_set }
     }
 

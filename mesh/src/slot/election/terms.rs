@@ -14,7 +14,7 @@ use crate::{
     slot::context::{Context, lane_of},
     wire::{
         message::{Control, Refusal},
-        triple::{Say, Term, TermId, Triple},
+        triple::{ReplicaSet, Term, TermId, TermMessage},
     },
 };
 
@@ -91,7 +91,7 @@ impl Terms {
     }
 
     pub(crate) fn term(&self, number: u16) -> Option<Term> {
-        self.get(number).map(|seat| seat.term)
+        self.get(number).map(|term_state| term_state.term)
     }
 
     /// The owner's state, if this node owns the slot.
@@ -141,7 +141,7 @@ impl Terms {
     pub(crate) fn is_ownerless(&self, number: u16, cx: &Context) -> bool {
         self.get(number).is_none_or(|state| match state.role {
             Role::Observer(_) => {
-                let Triple { owner, replica, .. } = state.term.triple;
+                let ReplicaSet { owner, replica, .. } = state.term.triple;
                 cx.liveness.is_gone(owner) && replica.is_none_or(|replica| cx.liveness.is_gone(replica))
             }
             Role::Owner(_) | Role::Replica(_) => false,
@@ -185,7 +185,7 @@ impl Terms {
     /// Sends a node the term of the slot, if one is known.
     pub(crate) fn send_term(&self, number: u16, to: NodeId, cx: &mut Context) {
         if let Some(term) = self.term(number) {
-            cx.send_term_message_to_node(number, to, Say::Exists(term));
+            cx.send_term_message_to_node(number, to, TermMessage::Exists(term));
         }
     }
 
@@ -201,29 +201,35 @@ impl Terms {
     pub(super) fn check_owner_term(&self, number: u16, owner: NodeId, cx: &mut Context) {
         let known = self.term(number);
         if let Some(term) = known.filter(|term| term.triple.owner.node != owner) {
-            cx.send_term_message_to_node(number, owner, Say::Exists(term));
+            cx.send_term_message_to_node(number, owner, TermMessage::Exists(term));
         }
     }
 
     /// Sends a peer the terms of the selected slots whose replica set includes this node.
     pub(crate) fn send_terms(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, cx: &mut Context) {
         let me = cx.me();
-        for (number, seat) in self.iter().filter(|(number, seat)| meant(**number) && seat.term.triple.has(me)) {
-            cx.send_term_message_to_node(*number, node, Say::Exists(seat.term));
+        for (number, term_state) in
+            self.iter().filter(|(number, term_state)| meant(**number) && term_state.term.triple.has(me))
+        {
+            cx.send_term_message_to_node(*number, node, TermMessage::Exists(term_state.term));
         }
         // The witness may have missed that it can drop its copy.
-        let witnessed = self.states.iter_mut().filter(|(number, seat)| {
-            meant(**number) && seat.term.triple.witness.is_some_and(|witness| witness.node == node)
+        let witnessed = self.states.iter_mut().filter(|(number, term_state)| {
+            meant(**number) && term_state.term.triple.witness.is_some_and(|witness| witness.node == node)
         });
-        witnessed.filter_map(|(_, seat)| seat.as_replica_mut()).for_each(|copy| copy.witness_notified = false);
+        witnessed
+            .filter_map(|(_, term_state)| term_state.as_replica_mut())
+            .for_each(|copy| copy.witness_notified = false);
     }
 
     /// The lane to `node` dropped a frame: owners resend at the next tick, and replicas acknowledge again.
     pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8) {
-        for (_, seat) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
-            let Triple { owner, replica, .. } = seat.term.triple;
-            match &mut seat.role {
-                Role::Owner(lead) if replica.is_some_and(|replica| replica.node == node) => lead.frames_lost = true,
+        for (_, term_state) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
+            let ReplicaSet { owner, replica, .. } = term_state.term.triple;
+            match &mut term_state.role {
+                Role::Owner(owner_state) if replica.is_some_and(|replica| replica.node == node) => {
+                    owner_state.frames_lost = true
+                }
                 Role::Replica(copy) if owner.node == node => copy.ack_lost = true,
                 Role::Owner(_) | Role::Replica(_) | Role::Observer(_) => {}
             }

@@ -16,7 +16,7 @@ use std::{
 
 use bytestring::ByteString;
 
-use super::Stamp;
+use super::Position;
 use crate::{
     NodeId,
     room::RoomKey,
@@ -42,7 +42,7 @@ pub(crate) enum DedupeCheck {
     /// The publish is new and in order.
     New,
     /// A duplicate, with the original reply.
-    Duplicate(Result<Stamp, Refusal>),
+    Duplicate(Result<Position, Refusal>),
     /// The publish is new, but an earlier one from the same origin is missing. Both must be resent, in order.
     OutOfOrder,
     /// The publish is from an earlier incarnation, or so old that its reply was evicted. It must not get an offset
@@ -55,7 +55,7 @@ struct HighWaterMark {
     generation: u64,
     high: u64,
     /// Recent replies, sorted by `oseq`.
-    recent: VecDeque<(u64, Result<Stamp, Refusal>)>,
+    recent: VecDeque<(u64, Result<Position, Refusal>)>,
 }
 
 /// A slot's deduplication state by origin: a high-water mark for each origin, and the publishes that may be in more
@@ -88,7 +88,7 @@ impl Origins {
     }
 
     /// The position of this publish, if it was accepted before and is still remembered.
-    pub(super) fn position_of(&self, origin: Origin) -> Option<Stamp> {
+    pub(super) fn position_of(&self, origin: Origin) -> Option<Position> {
         self.resent.stamps.get(&origin).copied().or_else(|| match self.check(origin, 0) {
             DedupeCheck::Duplicate(Ok(stamp)) => Some(stamp),
             DedupeCheck::Duplicate(Err(_)) | DedupeCheck::New | DedupeCheck::OutOfOrder | DedupeCheck::Stale => None,
@@ -96,12 +96,12 @@ impl Origins {
     }
 
     /// Records the position of a publish that another epoch may also hold.
-    pub(crate) fn record_resent(&mut self, origin: Origin, stamp: Stamp, now: Instant) {
+    pub(crate) fn record_resent(&mut self, origin: Origin, stamp: Position, now: Instant) {
         self.resent.record(origin, stamp, now + RESENT_WINDOW, RESENT_MAX);
     }
 
     /// The publishes recorded by `record_resent`, oldest first.
-    pub(crate) fn resent_publishes(&self) -> impl Iterator<Item = (Origin, Stamp)> {
+    pub(crate) fn resent_publishes(&self) -> impl Iterator<Item = (Origin, Position)> {
         self.resent.recorded().map(|(origin, stamp)| (*origin, stamp))
     }
 
@@ -111,7 +111,7 @@ impl Origins {
     }
 
     /// Records the reply to a publish, replacing any earlier reply.
-    pub(crate) fn record(&mut self, origin: Origin, answer: Result<Stamp, Refusal>, now: Instant) {
+    pub(crate) fn record(&mut self, origin: Origin, answer: Result<Position, Refusal>, now: Instant) {
         let mark = self.mark(origin, now);
         if origin.generation < mark.generation {
             return;
@@ -130,12 +130,12 @@ impl Origins {
 impl Origins {
     /// The publishes up to the commit offset, for a backfill. Each origin's list starts with a zero position that
     /// carries its high-water mark from before those publishes.
-    pub(crate) fn published(&self, shown: u64) -> Vec<(Origin, Stamp)> {
+    pub(crate) fn published(&self, shown: u64) -> Vec<(Origin, Position)> {
         let mut published = Vec::new();
         for ((node, shard), mark) in &self.marks {
             let origin = |oseq| Origin { node: *node, generation: mark.generation, shard: *shard, oseq };
             let before = mark.recent.front().map_or(mark.high, |(oseq, _)| oseq - 1);
-            published.push((origin(before), Stamp { lineage: 0, n: 0 }));
+            published.push((origin(before), Position { lineage: 0, n: 0 }));
             let stamped = mark.recent.iter().filter_map(|(oseq, answer)| answer.ok().map(|stamp| (*oseq, stamp)));
             published.extend(stamped.filter(|(_, stamp)| stamp.n <= shown).map(|(oseq, stamp)| (origin(oseq), stamp)));
         }
@@ -161,7 +161,7 @@ impl Origins {
     }
 
     /// Imports one entry of another node's `published` list.
-    pub(crate) fn import(&mut self, origin: Origin, stamp: Stamp, now: Instant) {
+    pub(crate) fn import(&mut self, origin: Origin, stamp: Position, now: Instant) {
         if stamp.lineage != 0 {
             return self.record(origin, Ok(stamp), now);
         }
@@ -178,19 +178,19 @@ pub(crate) struct Ids(Window<(RoomKey, ByteString)>);
 
 impl Ids {
     /// The position of the first publish with this `id` in `room`, if it is within the window.
-    pub(crate) fn position_of(&mut self, room: &RoomKey, id: &ByteString, now: Instant) -> Option<Stamp> {
+    pub(crate) fn position_of(&mut self, room: &RoomKey, id: &ByteString, now: Instant) -> Option<Position> {
         self.expire(now);
         self.0.stamps.get(&(room.clone(), id.clone())).copied()
     }
 
     /// Records the position for an `id`. The key is copied, because `room` and `id` would keep the buffer of their
     /// frame alive for the whole window.
-    pub(crate) fn record(&mut self, room: &RoomKey, id: &ByteString, stamp: Stamp, now: Instant) {
+    pub(crate) fn record(&mut self, room: &RoomKey, id: &ByteString, stamp: Position, now: Instant) {
         self.0.record((room.detached(), ByteString::from(&**id)), stamp, now + ID_WINDOW, IDS_MAX);
     }
 
     /// All remembered ids, oldest first.
-    pub(crate) fn recorded(&self) -> impl Iterator<Item = (RoomKey, ByteString, Stamp)> {
+    pub(crate) fn recorded(&self) -> impl Iterator<Item = (RoomKey, ByteString, Position)> {
         self.0.recorded().map(|((room, id), stamp)| (room.clone(), id.clone(), stamp))
     }
 
@@ -203,7 +203,7 @@ impl Ids {
 /// A map from keys to positions whose entries expire.
 #[derive(Debug)]
 struct Window<K> {
-    stamps: HashMap<K, Stamp>,
+    stamps: HashMap<K, Position>,
     order: VecDeque<(Instant, K)>,
 }
 
@@ -215,7 +215,7 @@ impl<K> Default for Window<K> {
 
 impl<K: Clone + Eq + Hash> Window<K> {
     /// Records a position with an expiry time. Beyond `most` entries, the oldest is evicted early.
-    fn record(&mut self, key: K, stamp: Stamp, until: Instant, most: usize) {
+    fn record(&mut self, key: K, stamp: Position, until: Instant, most: usize) {
         if self.stamps.insert(key.clone(), stamp).is_some() {
             // The key keeps its original expiry time.
             return;
@@ -226,7 +226,7 @@ impl<K: Clone + Eq + Hash> Window<K> {
         }
     }
 
-    fn recorded(&self) -> impl Iterator<Item = (&K, Stamp)> {
+    fn recorded(&self) -> impl Iterator<Item = (&K, Position)> {
         self.order.iter().filter_map(|(_, key)| Some((key, *self.stamps.get(key)?)))
     }
 
@@ -247,7 +247,7 @@ impl<K: Clone + Eq + Hash> Window<K> {
 mod tests {
     use super::*;
 
-    const STAMP: Stamp = Stamp { lineage: 1, n: 1 };
+    const STAMP: Position = Position { lineage: 1, n: 1 };
 
     fn origin(generation: u64, oseq: u64) -> Origin {
         Origin { node: NodeId(1), generation, shard: 0, oseq }

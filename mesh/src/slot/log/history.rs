@@ -5,7 +5,7 @@
 //!   size limit of a reply.
 //! - `recovered` and `gap` depend only on the frames' `prev` links. A range that cannot be proved contiguous is
 //!   reported as having a gap.
-//! - A reply holds only frames within the room's visible history ([`Keep`]). A room may retain more for session
+//! - A reply holds only frames within the room's visible history ([`RetentionLimits`]). A room may retain more for session
 //!   recovery, which only [`Want::Missed`] can read.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-use super::limits::Keep;
+use super::limits::RetentionLimits;
 use crate::wire::message::{DecodeError, Frame, Refusal};
 
 /// The history that a join or a history request needs.
@@ -62,7 +62,7 @@ impl Want {
     }
 
     /// The range to read for this request, within the retention `keep`.
-    pub(crate) fn range(self, keep: Keep, now_ms: u64) -> Range {
+    pub(crate) fn range(self, keep: RetentionLimits, now_ms: u64) -> Range {
         let (size, oldest_ms) = (keep.size, keep.oldest_ms(now_ms));
         let all = Range { after: 0, upto: u64::MAX, lineage: 0, count: size, newest: true, size, oldest_ms };
         match self {

@@ -10,7 +10,7 @@ use crate::room::RoomKey;
 
 /// The retention of a room's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keep {
+pub struct RetentionLimits {
     /// The number of newest frames to retain; 0 for none.
     pub size: u32,
     /// The maximum age of a frame.
@@ -19,7 +19,7 @@ pub struct Keep {
     pub since_ms: u64,
 }
 
-impl Keep {
+impl RetentionLimits {
     /// The earliest publish time that is still retained, in Unix milliseconds.
     pub(crate) fn oldest_ms(self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX)).max(self.since_ms)
@@ -30,10 +30,10 @@ impl Keep {
 /// return a longer retention for a room than it did before.
 pub trait Retention: Debug + Send + Sync {
     /// The history that `room` retains.
-    fn keep(&self, room: &RoomKey) -> Keep;
+    fn keep(&self, room: &RoomKey) -> RetentionLimits;
 
     /// The part of the retained history that clients can request. The rest serves only session recovery.
-    fn show(&self, room: &RoomKey) -> Keep {
+    fn show(&self, room: &RoomKey) -> RetentionLimits {
         self.keep(room)
     }
 }
@@ -88,7 +88,7 @@ impl Default for Limits {
 
 impl Limits {
     /// The history that a room retains.
-    pub(crate) fn retention_of(&self, room: &RoomKey) -> Keep {
+    pub(crate) fn retention_of(&self, room: &RoomKey) -> RetentionLimits {
         self.retention.as_ref().map_or_else(|| self.default_retention(), |retention| retention.keep(room))
     }
 
@@ -104,7 +104,7 @@ impl Limits {
     }
 
     /// The part of a room's history that the request `want` may read.
-    pub(crate) fn readable_by(&self, want: Want, room: &RoomKey) -> Keep {
+    pub(crate) fn readable_by(&self, want: Want, room: &RoomKey) -> RetentionLimits {
         match (&self.retention, want) {
             (None, _) => self.default_retention(),
             (Some(retention), Want::Missed { .. }) => retention.keep(room),
@@ -115,8 +115,8 @@ impl Limits {
         }
     }
 
-    fn default_retention(&self) -> Keep {
-        Keep { size: self.history_size, ttl: self.history_ttl, since_ms: 0 }
+    fn default_retention(&self) -> RetentionLimits {
+        RetentionLimits { size: self.history_size, ttl: self.history_ttl, since_ms: 0 }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     NodeId,
     wire::{
         message::{FLAG_HISTORY_ONLY, FLAG_MAYBE_DUPLICATE, Frame, Origin},
-        triple::Life,
+        triple::Incarnation,
     },
 };
 
@@ -22,7 +22,7 @@ fn pack(origin: Origin) -> (u64, u64) {
 
 /// Converts a frame into a publish for another epoch, with the merging node as its origin. `past` marks it as history
 /// that must not be delivered again.
-pub(crate) fn to_merged_frame(frame: &Frame, by: Life, oseq: u64, past: bool) -> Frame {
+pub(crate) fn to_merged_frame(frame: &Frame, by: Incarnation, oseq: u64, past: bool) -> Frame {
     let origin = Origin { node: by.node, generation: by.generation, shard: MERGED, oseq };
     let (lineage, n) = pack(frame.origin);
     let past = if past { FLAG_HISTORY_ONLY } else { 0 };

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{
-    Ask, Stamp,
+    Position, RequestId,
     dedupe::{DedupeCheck, Ids, Origins},
     history::RoomState,
     limits::Limits,
@@ -61,7 +61,7 @@ const LOG_AGE_MS: u64 = 300_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
     /// A shard of this node, with its deadline.
-    Local(Ask, Instant),
+    Local(RequestId, Instant),
     /// A publisher on another node.
     Remote { node: NodeId, shard: u8, oseq: u64 },
 }
@@ -101,13 +101,13 @@ pub(crate) struct PublishContext<'a> {
 #[derive(Debug)]
 pub(crate) enum PublishOutcome {
     /// Committed at once. Deliver the frame to the room's members, then reply.
-    Committed(Arc<Frame>, Stamp),
+    Committed(Arc<Frame>, Position),
     /// Appended to the tail. Replicate the frame, and reply when it commits.
-    Appended(Stamp),
+    Appended(Position),
     /// A duplicate of an uncommitted frame. Reply when that frame commits.
-    DuplicatePending(Stamp),
+    DuplicatePending(Position),
     /// A duplicate of a committed frame. Only reply.
-    Duplicate(Stamp),
+    Duplicate(Position),
     /// Refused. The publish has no offset and will never get one.
     Refuse(Refusal),
     /// An earlier publish from the same origin has not arrived. The origin must resend both.
@@ -215,7 +215,7 @@ impl SlotLog {
                 DedupeCheck::OutOfOrder => return PublishOutcome::OutOfOrder,
                 // The same incarnation has already merged this frame.
                 DedupeCheck::Stale if origin.shard == MERGED => {
-                    return PublishOutcome::Duplicate(Stamp { lineage: 0, n: 0 });
+                    return PublishOutcome::Duplicate(Position { lineage: 0, n: 0 });
                 }
                 DedupeCheck::Stale => {
                     let stamp = self.origins.position_of(origin);
@@ -260,7 +260,7 @@ impl SlotLog {
         outcome
     }
 
-    fn duplicate(&self, stamp: Stamp) -> PublishOutcome {
+    fn duplicate(&self, stamp: Position) -> PublishOutcome {
         // A known position from another epoch was committed in that epoch.
         let waits = stamp.lineage == self.term.lineage && stamp.n > self.committed;
         if waits { PublishOutcome::DuplicatePending(stamp) } else { PublishOutcome::Duplicate(stamp) }
@@ -288,7 +288,7 @@ impl SlotLog {
             return PublishOutcome::Refuse(Refusal::BUSY);
         }
         self.last_offset += 1;
-        let stamp = Stamp { lineage: term.lineage, n: self.last_offset };
+        let stamp = Position { lineage: term.lineage, n: self.last_offset };
         if !frame.id.is_empty() {
             self.ids.record(&frame.room, &frame.id, stamp, now);
         }
@@ -337,12 +337,12 @@ impl SlotLog {
     }
 
     /// Removes and returns the local waiters whose deadline has passed. The outcome of their publishes is unknown.
-    pub(crate) fn take_overdue(&mut self, now: Instant) -> Vec<Ask> {
+    pub(crate) fn take_overdue(&mut self, now: Instant) -> Vec<RequestId> {
         let mut overdue = Vec::new();
         for entry in &mut self.tail {
             entry.waiting.retain(|waiter| match waiter {
-                Waiter::Local(ask, until) if *until <= now => {
-                    overdue.push(*ask);
+                Waiter::Local(request_id, until) if *until <= now => {
+                    overdue.push(*request_id);
                     false
                 }
                 Waiter::Local(..) | Waiter::Remote { .. } => true,

@@ -12,8 +12,8 @@ use bytestring::ByteString;
 
 use super::{
     Change, Effect, Member, Presence, SETTLE,
+    member_list::ListFull,
     parts::{self, DecodedPart},
-    roll::ListFull,
 };
 use crate::{
     NodeId,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes};
 use bytestring::ByteString;
 
-use super::{Member, roll};
+use super::{Member, member_list};
 use crate::{
     NodeId,
     wire::{message::DecodeError, presence::Part},
@@ -91,7 +91,7 @@ impl Incoming {
         // Ignore a list whose first part is missing. Its sender will resend it.
         let gathered = self.0.get_mut(&from)?;
         gathered.extend(members);
-        if gathered.len() > roll::MEMBERS_MAX {
+        if gathered.len() > member_list::MEMBERS_MAX {
             self.0.remove(&from);
             return None;
         }
@@ -141,7 +141,7 @@ mod tests {
             (0..300u16).map(|n| (NodeId(n), Member { id: format!("{n}").into(), body: "x".repeat(1_000).into() }));
         let members: Vec<(NodeId, Member)> = members.collect();
         let mut incoming = Incoming::default();
-        let mut whole = Vec::new();
+        let mut complete = Vec::new();
         let marks = std::cell::RefCell::new(Vec::new());
         let parts = in_parts(members.clone().into_iter(), |part| {
             assert!(part.members.len() <= PART_BYTES);
@@ -150,9 +150,9 @@ mod tests {
         });
         for (bytes, (first, last)) in parts.iter().zip(marks.into_inner()) {
             let part = DecodedPart::decode(Part { first, last, members: bytes }).unwrap();
-            whole.extend(incoming.add(NodeId(1), part));
+            complete.extend(incoming.add(NodeId(1), part));
         }
-        assert_eq!(whole, [members]);
+        assert_eq!(complete, [members]);
         let late = DecodedPart { first: false, last: true, members: Vec::new() };
         assert_eq!(incoming.add(NodeId(1), late), None, "a list without its first part");
     }

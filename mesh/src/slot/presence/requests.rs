@@ -13,11 +13,11 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-use super::{Effect, Member, Presence, roll::Stream};
+use super::{Effect, Member, Presence, member_list::Stream};
 use crate::{
     NodeId, SLOTS, Table,
     room::RoomKey,
-    slot::{Answer, Ask, Output, Slots, Want, context::Context, read::PendingJoin},
+    slot::{Answer, Output, RequestId, Slots, Want, context::Context, read::PendingJoin},
     wire::{
         message::{Control, DecodeError},
         presence::Said,
@@ -82,29 +82,29 @@ impl Presence {
 
     /// Replies with the local list if this node owns the room or its list is complete, and otherwise requests it from
     /// the owner.
-    fn request_roster(&mut self, room: &RoomKey, owner: Option<NodeId>, ask: Ask, cx: &mut Context) {
+    fn request_roster(&mut self, room: &RoomKey, owner: Option<NodeId>, request_id: RequestId, cx: &mut Context) {
         let roster = self.roster(room);
         let has_current_list = self.lists.contains_key(room) && !roster.partial;
         let elsewhere = owner.filter(|owner| *owner != cx.config.node);
         match elsewhere {
             Some(from) if !has_current_list && cx.liveness.is_linked(from) => {
                 let read = cx.outputs.fetch(from, Request::Presence { room: room.as_bytes() }.encode());
-                self.queries.insert(read, (room.clone(), ask));
+                self.queries.insert(read, (room.clone(), request_id));
             }
             Some(_) if !has_current_list => {
-                cx.outputs.send_reply(ask, Answer::Presence(Roster { partial: true, ..roster }))
+                cx.outputs.send_reply(request_id, Answer::Presence(Roster { partial: true, ..roster }))
             }
-            Some(_) | None => cx.outputs.send_reply(ask, Answer::Presence(roster)),
+            Some(_) | None => cx.outputs.send_reply(request_id, Answer::Presence(roster)),
         }
     }
 
     /// Handles the owner's reply to a presence query. If the query failed, replies with the local list, marked as
     /// partial.
     pub(crate) fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, cx: &mut Context) {
-        let Some((room, ask)) = self.queries.remove(&read) else { return };
+        let Some((room, request_id)) = self.queries.remove(&read) else { return };
         let known = || Roster { partial: true, ..self.roster(&room) };
         let roster = body.and_then(Roster::decode).unwrap_or_else(known);
-        cx.outputs.send_reply(ask, Answer::Presence(roster));
+        cx.outputs.send_reply(request_id, Answer::Presence(roster));
     }
 
     /// Whether any presence list has a different owner than its slot.
@@ -143,12 +143,12 @@ impl Slots {
         room: &RoomKey,
         want: Want,
         member: Member,
-        ask: Ask,
+        request_id: RequestId,
         now: Instant,
         now_ms: u64,
     ) {
         let deadline = now + self.cx.config.limits.patience;
-        let join = PendingJoin::new(ask, want, deadline, true);
+        let join = PendingJoin::new(request_id, want, deadline, true);
         let owner = self.owner_of(room.slot());
         self.presence.enter(room, owner, member, join, now);
         self.perform_presence(now, now_ms);
@@ -161,9 +161,9 @@ impl Slots {
     }
 
     /// Queries the presence list of `room` for a client on `ask.shard`. The reply is `Answer::Presence`.
-    pub fn handle_presence(&mut self, room: &RoomKey, ask: Ask) {
+    pub fn handle_presence(&mut self, room: &RoomKey, request_id: RequestId) {
         let owner = self.owner_of(room.slot());
-        self.presence.request_roster(room, owner, ask, &mut self.cx);
+        self.presence.request_roster(room, owner, request_id, &mut self.cx);
     }
 
     /// Handles a peer's presence query. `request` is the driver's id for it. The reply is `Output::Respond`.
@@ -219,7 +219,9 @@ impl Slots {
                     self.cx.outputs.extend(shards.iter().map(notify));
                 }
                 Effect::Proceed { room, join } => self.join(&room, join, now, now_ms),
-                Effect::Refuse { ask, why } => self.cx.outputs.send_reply(ask, Answer::Joined(Err(why))),
+                Effect::Refuse { ask: request_id, why } => {
+                    self.cx.outputs.send_reply(request_id, Answer::Joined(Err(why)))
+                }
             }
         }
     }

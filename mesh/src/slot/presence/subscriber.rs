@@ -11,8 +11,8 @@ use bytestring::ByteString;
 
 use super::{
     Change, Effect, Member, Presence, RETRY,
+    member_list::Stream,
     parts::{self, DecodedPart},
-    roll::Stream,
 };
 use crate::{
     NodeId,

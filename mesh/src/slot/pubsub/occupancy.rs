@@ -14,7 +14,7 @@ use crate::{room::RoomKey, slot::log::SlotLog};
 
 /// A change in a room's occupancy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum OccupancyChange {
     /// The room has a member on some node.
     Occupied(RoomKey),
     /// The room has no members, as far as the owner knows.
@@ -27,7 +27,7 @@ pub(crate) struct Occupancy {
     /// Without a listener, nothing is tracked.
     enabled: bool,
     occupied: BTreeMap<u16, HashSet<RoomKey>>,
-    changes: Vec<News>,
+    changes: Vec<OccupancyChange>,
 }
 
 impl Occupancy {
@@ -37,7 +37,7 @@ impl Occupancy {
     }
 
     /// Takes the changes since the last call.
-    pub(crate) fn take_news(&mut self) -> Vec<News> {
+    pub(crate) fn take_news(&mut self) -> Vec<OccupancyChange> {
         std::mem::take(&mut self.changes)
     }
 
@@ -50,13 +50,13 @@ impl Occupancy {
         let is_occupied = |room: &RoomKey| slot_log.rooms.get(room).is_some_and(|room| room.is_occupied());
         for room in slot_log.rooms.keys().filter(|room| is_occupied(room)) {
             if reported.insert(room.clone()) {
-                self.changes.push(News::Occupied(room.clone()));
+                self.changes.push(OccupancyChange::Occupied(room.clone()));
             }
         }
         reported.retain(|room| {
             let stays = is_occupied(room);
             if !stays {
-                self.changes.push(News::Vacated(room.clone()));
+                self.changes.push(OccupancyChange::Vacated(room.clone()));
             }
             stays
         });

@@ -12,7 +12,7 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Stamp,
+        Position,
         context::{Context, Due, Sweep, lane_of},
         election::Terms,
         log::{RoomLog, RoomState, Shards, SlotLog},
@@ -63,14 +63,14 @@ impl OpenSlots {
     /// The log of a slot that this node owns.
     pub(crate) fn log(&self, number: u16) -> Option<&SlotLog> {
         match self.get(number)? {
-            Slot::Owner(book) => Some(book),
+            Slot::Owner(slot_log) => Some(slot_log),
             Slot::Subscriber(_) => None,
         }
     }
 
     pub(crate) fn log_mut(&mut self, number: u16) -> Option<&mut SlotLog> {
         match self.get_mut(number)? {
-            Slot::Owner(book) => Some(book),
+            Slot::Owner(slot_log) => Some(slot_log),
             Slot::Subscriber(_) => None,
         }
     }
@@ -78,7 +78,7 @@ impl OpenSlots {
     /// The logs of all slots that this node owns.
     pub(crate) fn logs(&self) -> impl Iterator<Item = (u16, &SlotLog)> {
         self.iter().filter_map(|(number, slot)| match slot {
-            Slot::Owner(book) => Some((*number, book)),
+            Slot::Owner(slot_log) => Some((*number, slot_log)),
             Slot::Subscriber(_) => None,
         })
     }
@@ -86,14 +86,14 @@ impl OpenSlots {
     /// The subscriptions in a slot that another node owns.
     pub(crate) fn subscriber(&self, number: u16) -> Option<&Subscriber> {
         match self.get(number)? {
-            Slot::Subscriber(follower) => Some(follower),
+            Slot::Subscriber(subscriber) => Some(subscriber),
             Slot::Owner(_) => None,
         }
     }
 
     pub(crate) fn subscriber_mut(&mut self, number: u16) -> Option<&mut Subscriber> {
         match self.get_mut(number)? {
-            Slot::Subscriber(follower) => Some(follower),
+            Slot::Subscriber(subscriber) => Some(subscriber),
             Slot::Owner(_) => None,
         }
     }
@@ -101,7 +101,7 @@ impl OpenSlots {
     /// The subscriptions in all slots that other nodes own.
     pub(crate) fn subscribers(&self) -> impl Iterator<Item = (u16, &Subscriber)> {
         self.iter().filter_map(|(number, slot)| match slot {
-            Slot::Subscriber(follower) => Some((*number, follower)),
+            Slot::Subscriber(subscriber) => Some((*number, subscriber)),
             Slot::Owner(_) => None,
         })
     }
@@ -123,8 +123,8 @@ impl OpenSlots {
             Slot::Owner(owner) => {
                 Some((owner.room_state(room), owner.rooms.get(room).map_or(&EMPTY, |room| &room.log)))
             }
-            Slot::Subscriber(follower) => {
-                let room = follower.rooms().get(room).filter(|room| room.is_contiguous())?;
+            Slot::Subscriber(subscriber) => {
+                let room = subscriber.rooms().get(room).filter(|room| room.is_contiguous())?;
                 Some((room.room_state(), &room.log))
             }
         }
@@ -151,13 +151,13 @@ impl OpenSlots {
     /// Records that the last member on `shard` left `room`.
     pub(crate) fn remove_member_shard(&mut self, room: &RoomKey, shard: u8, now: Instant, cx: &mut Context) {
         match self.get_mut(room.slot()) {
-            Some(Slot::Owner(book)) => {
-                if let Some(owned) = book.rooms.get_mut(room) {
+            Some(Slot::Owner(slot_log)) => {
+                if let Some(owned) = slot_log.rooms.get_mut(room) {
                     owned.shards.remove(shard);
                     cx.outputs.schedule(Due::Leases, room.slot());
                 }
             }
-            Some(Slot::Subscriber(follower)) => follower.leave(room, shard, now, cx),
+            Some(Slot::Subscriber(subscriber)) => subscriber.leave(room, shard, now, cx),
             None => {}
         }
     }
@@ -166,12 +166,12 @@ impl OpenSlots {
     /// slot.
     pub(crate) fn subscribe(&mut self, node: NodeId, room: &RoomKey, cx: &mut Context) -> bool {
         let number = room.slot();
-        let Some(book) = self.log_mut(number) else { return false };
-        let owned = book.room(room);
+        let Some(slot_log) = self.log_mut(number) else { return false };
+        let owned = slot_log.room(room);
         if !owned.nodes.contains(&node) {
             owned.nodes.push(node);
         }
-        let RoomState { lineage, head, last } = book.room_state(room);
+        let RoomState { lineage, head, last } = slot_log.room_state(room);
         cx.send(node, number, Control::InterestAck { room: room.as_bytes(), lineage, head, last }.encode());
         cx.outputs.schedule(Due::Leases, number);
         true
@@ -179,7 +179,7 @@ impl OpenSlots {
 
     /// Ends a peer's subscription to a room.
     pub(crate) fn unsubscribe(&mut self, node: NodeId, room: &RoomKey, cx: &mut Context) {
-        if let Some(owned) = self.log_mut(room.slot()).and_then(|book| book.rooms.get_mut(room)) {
+        if let Some(owned) = self.log_mut(room.slot()).and_then(|slot_log| slot_log.rooms.get_mut(room)) {
             owned.nodes.retain(|have| *have != node);
             cx.outputs.schedule(Due::Leases, room.slot());
         }
@@ -195,8 +195,8 @@ impl OpenSlots {
         cx: &mut Context,
     ) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| meant(**number)) {
-            if let Slot::Subscriber(follower) = slot {
-                follower.resync_with_owner(node, terms.lineage_of(*number), now, cx);
+            if let Slot::Subscriber(subscriber) = slot {
+                subscriber.resync_with_owner(node, terms.lineage_of(*number), now, cx);
             }
         }
     }
@@ -205,11 +205,11 @@ impl OpenSlots {
     pub(crate) fn handle_link_down(&mut self, node: NodeId, now: Instant, cx: &mut Context) {
         for (number, slot) in &mut self.0 {
             match slot {
-                Slot::Owner(book) => {
-                    book.drop_node(node);
+                Slot::Owner(slot_log) => {
+                    slot_log.drop_node(node);
                     cx.outputs.schedule(Due::Leases, *number);
                 }
-                Slot::Subscriber(follower) => follower.handle_link_down(node, now, cx),
+                Slot::Subscriber(subscriber) => subscriber.handle_link_down(node, now, cx),
             }
         }
     }
@@ -219,11 +219,11 @@ impl OpenSlots {
     pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8, now: Instant, cx: &mut Context) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
             match slot {
-                Slot::Owner(book) => {
-                    book.drop_node(node);
+                Slot::Owner(slot_log) => {
+                    slot_log.drop_node(node);
                     cx.outputs.schedule(Due::Leases, *number);
                 }
-                Slot::Subscriber(follower) if follower.is_waiting() => follower.schedule_resend(node, now, cx),
+                Slot::Subscriber(subscriber) if subscriber.is_waiting() => subscriber.schedule_resend(node, now, cx),
                 Slot::Subscriber(_) => {}
             }
         }
@@ -233,7 +233,7 @@ impl OpenSlots {
     pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &mut Context) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| sweep.includes(**number)) {
             match slot {
-                Slot::Owner(book) => book.sweep(&cx.config.limits, now, now_ms),
+                Slot::Owner(slot_log) => slot_log.sweep(&cx.config.limits, now, now_ms),
                 Slot::Subscriber(subscriber) => {
                     subscriber.leases_mut().expire(now);
                     send_digest(*number, subscriber, cx);
@@ -248,18 +248,18 @@ impl OpenSlots {
         from: NodeId,
         slot: u16,
         oseq: u64,
-        result: Result<Stamp, Refusal>,
+        result: Result<Position, Refusal>,
         cx: &mut Context,
     ) {
-        if let Some(follower) = self.subscriber_mut(slot) {
-            follower.handle_published(from, oseq, result, cx);
+        if let Some(subscriber) = self.subscriber_mut(slot) {
+            subscriber.handle_published(from, oseq, result, cx);
         }
     }
 
     /// Schedules a resend of the slot's pending publishes and subscription requests to `owner`.
     pub(crate) fn schedule_resend(&mut self, owner: NodeId, slot: u16, now: Instant, cx: &mut Context) {
-        if let Some(follower) = self.subscriber_mut(slot) {
-            follower.schedule_resend(owner, now, cx);
+        if let Some(subscriber) = self.subscriber_mut(slot) {
+            subscriber.schedule_resend(owner, now, cx);
         }
     }
 }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::{
     NodeId,
     slot::{
-        Answer, Ask, Publish, Slots, Stamp,
+        Answer, Position, Publish, RequestId, Slots,
         context::{Context, Due},
         election::{Role, TermState},
         log::{MERGED, PublishContext, PublishOutcome, SlotLog, Waiter},
@@ -28,7 +28,7 @@ use crate::{
     },
     wire::{
         message::{Control, Frame, Origin, Refusal},
-        triple::{Life, Say, TermId, encode_replicate, plain},
+        triple::{Incarnation, TermId, TermMessage, encode_replicate, plain},
     },
 };
 
@@ -39,7 +39,7 @@ const WINDOW_BYTES: usize = 512 * 1024;
 
 impl Slots {
     /// Publishes a message from this node. The reply is `Answer::Published`.
-    pub fn handle_publish(&mut self, publish: Publish, ask: Ask, now: Instant, now_ms: u64) {
+    pub fn handle_publish(&mut self, publish: Publish, request_id: RequestId, now: Instant, now_ms: u64) {
         self.next_oseq += 1;
         let origin = Origin {
             node: self.cx.config.node,
@@ -66,30 +66,37 @@ impl Slots {
         if frame.is_volatile() {
             self.open(slot);
             if let Some(open) = self.slots.get_mut(slot) {
-                open.publish_volatile(frame, ask, now, &mut self.cx);
+                open.publish_volatile(frame, request_id, now, &mut self.cx);
             }
         } else {
-            self.publish_frame(frame, ask, true, now, now_ms);
+            self.publish_frame(frame, request_id, true, now, now_ms);
         }
     }
 
     /// Publishes a local frame, for the first time or again after a change of owner.
-    pub(crate) fn publish_frame(&mut self, frame: Frame, ask: Ask, is_new: bool, now: Instant, now_ms: u64) {
+    pub(crate) fn publish_frame(
+        &mut self,
+        frame: Frame,
+        request_id: RequestId,
+        is_new: bool,
+        now: Instant,
+        now_ms: u64,
+    ) {
         let number = frame.slot;
 
         let deadline = now + self.cx.config.limits.publish_timeout(frame.payload.len());
         self.open(number);
         let state = self.terms.get_mut(number);
         if let Some(owner_state) = state.filter(|state| state.is_closed()).and_then(|state| state.as_owner_mut()) {
-            if let Err((ask, refusal)) = owner_state.held.push(frame, ask, deadline) {
-                self.cx.outputs.send_reply(ask, refusal);
+            if let Err((request_id, refusal)) = owner_state.held.push(frame, request_id, deadline) {
+                self.cx.outputs.send_reply(request_id, refusal);
             }
             return;
         }
         if let Some(subscriber) = self.slots.subscriber_mut(number) {
-            return subscriber.forward(frame, ask, deadline, self.terms.lineage_of(number), now, &mut self.cx);
+            return subscriber.forward(frame, request_id, deadline, self.terms.lineage_of(number), now, &mut self.cx);
         }
-        let waiter = Waiter::Local(ask, deadline);
+        let waiter = Waiter::Local(request_id, deadline);
         let result = match self.append(frame, is_new, now, now_ms) {
             // The original position is no longer known, so the publish may have taken effect.
             None | Some(PublishOutcome::OutOfOrder | PublishOutcome::Ignore) => Some(Err(Refusal::Timeout)),
@@ -148,7 +155,7 @@ impl Slots {
         outcome: PublishOutcome,
         waiter: Waiter,
         now_ms: u64,
-    ) -> Option<Result<Stamp, Refusal>> {
+    ) -> Option<Result<Position, Refusal>> {
         match outcome {
             PublishOutcome::Committed(frame, stamp) => {
                 fan_out(self.slots.log(number)?, &frame, || frame.encode(), &mut self.cx);
@@ -178,7 +185,7 @@ impl Slots {
     pub(crate) fn handle_ack(
         &mut self,
         number: u16,
-        from: Life,
+        from: Incarnation,
         id: TermId,
         (n, in_sync): (Option<u64>, bool),
         now: Instant,
@@ -188,7 +195,7 @@ impl Slots {
         let term = state.term;
         if term.id != id {
             // The sender is in another term. Send it the current one.
-            return self.cx.send_term_message(number, from, Say::Exists(term));
+            return self.cx.send_term_message(number, from, TermMessage::Exists(term));
         }
         if let Role::Observer(kept) = &mut state.role {
             // The previous replica can drop its copy once the new replica is in sync.
@@ -226,8 +233,8 @@ impl Slots {
         let owner_state =
             self.terms.get_mut(number).filter(|state| !state.is_closed()).and_then(|state| state.as_owner_mut());
         let held = owner_state.map(|owner_state| std::mem::take(&mut owner_state.held)).unwrap_or_default();
-        for (frame, ask) in held.into_publishes() {
-            self.publish_frame(frame, ask, true, now, now_ms);
+        for (frame, request_id) in held.into_publishes() {
+            self.publish_frame(frame, request_id, true, now, now_ms);
         }
     }
 }
@@ -244,32 +251,32 @@ impl Owner<'_> {
 
         let acked = owner_state.acked.unwrap_or(0);
         let Some(window_end) = log.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
-        for tailed in log.tail_after(acked.max(owner_state.sent)).take_while(|tailed| tailed.start < window_end) {
+        for entry in log.tail_after(acked.max(owner_state.sent)).take_while(|entry| entry.start < window_end) {
             if !cx.pace.has_room(replica.node, number) {
                 return cx.pace.wait(number);
             }
-            if tailed.encoded_in != term.id {
-                (tailed.encoded, tailed.encoded_in) = (encode_replicate(term.id, &tailed.frame), term.id);
+            if entry.encoded_in != term.id {
+                (entry.encoded, entry.encoded_in) = (encode_replicate(term.id, &entry.frame), term.id);
             }
-            owner_state.sent = tailed.frame.n;
-            cx.send(replica.node, number, tailed.encoded.clone());
+            owner_state.sent = entry.frame.n;
+            cx.send(replica.node, number, entry.encoded.clone());
         }
     }
 
     /// Records an acknowledgement in the current term. Returns `None` unless it carries the replica's offset, and
     /// otherwise whether the replica has just come in sync.
-    fn record_ack(&mut self, from: Life, n: Option<u64>, whole: bool) -> Option<bool> {
-        let (triple, lacks_quorum) = (self.state.term.triple, self.state.lacks_quorum());
+    fn record_ack(&mut self, from: Incarnation, n: Option<u64>, complete: bool) -> Option<bool> {
+        let (replica_set, lacks_quorum) = (self.state.term.triple, self.state.lacks_quorum());
         let owner_state = self.state.as_owner_mut()?;
-        if triple.witness == Some(from) {
+        if replica_set.witness == Some(from) {
             owner_state.witness_confirmed = true;
         }
-        let n = n.filter(|_| triple.replica == Some(from))?;
+        let n = n.filter(|_| replica_set.replica == Some(from))?;
         owner_state.acked = owner_state.acked.max(Some(n.min(self.log.last_offset)));
         if !lacks_quorum {
             owner_state.missing_quorum = None;
         }
-        Some(!std::mem::replace(&mut owner_state.replica_in_sync, whole) && whole)
+        Some(!std::mem::replace(&mut owner_state.replica_in_sync, complete) && complete)
     }
 
     /// Commits the frames that the replica has acknowledged, as far as the lanes have space, and replies to their
@@ -280,12 +287,12 @@ impl Owner<'_> {
         let upto = if state.is_alone() { u64::MAX } else { owner_state.acked.unwrap_or(0) };
         let before = log.committed;
         while cx.pace.may_commit(number, log, upto, now_ms)
-            && let Some(tailed) = log.commit_next(upto, &cx.config.limits, now_ms)
+            && let Some(entry) = log.commit_next(upto, &cx.config.limits, now_ms)
         {
-            let bytes = || if tailed.encoded.is_empty() { tailed.frame.encode() } else { plain(&tailed.encoded) };
-            fan_out(log, &tailed.frame, bytes, cx);
-            let stamp = Stamp { lineage: tailed.frame.lineage, n: tailed.frame.n };
-            for waiter in tailed.waiting {
+            let bytes = || if entry.encoded.is_empty() { entry.frame.encode() } else { plain(&entry.encoded) };
+            fan_out(log, &entry.frame, bytes, cx);
+            let stamp = Position { lineage: entry.frame.lineage, n: entry.frame.n };
+            for waiter in entry.waiting {
                 reply(number, waiter, Ok(stamp), state.is_alone(), cx);
             }
         }
@@ -317,12 +324,12 @@ fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes
 }
 
 /// Sends a publisher the result of its publish. `alone`: the owner has no replica.
-fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, alone: bool, cx: &mut Context) {
+fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, alone: bool, cx: &mut Context) {
     match to {
-        Waiter::Local(ask, _) => cx.outputs.send_reply(ask, Answer::Published(result)),
+        Waiter::Local(request_id, _) => cx.outputs.send_reply(request_id, Answer::Published(result)),
         Waiter::Remote { node, shard, oseq } => {
             let reply = match result {
-                Ok(Stamp { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
+                Ok(Position { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
                 Err(why) => Control::Refused { slot, shard, oseq, why },
             };
             if alone && shard == MERGED && result.is_ok() && node != cx.config.node {

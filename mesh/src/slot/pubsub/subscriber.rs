@@ -15,14 +15,14 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Answer, Ask, Stamp,
+        Answer, Position, RequestId,
         context::{Context, RETRY},
         log::UNREACHABLE,
         read::PendingJoin,
     },
     wire::{
         message::{Control, Frame, Refusal},
-        triple::Life,
+        triple::Incarnation,
     },
 };
 
@@ -77,7 +77,7 @@ impl Subscriber {
     }
 
     /// Whether local members receive the slot's frames from `owner`.
-    pub(crate) fn receives_from(&self, owner: Life) -> bool {
+    pub(crate) fn receives_from(&self, owner: Incarnation) -> bool {
         let shown = |room: &Subscription| room.lineage.is_some() && !room.shards.is_empty();
         self.owner == Some(owner.node) && self.rooms.values().any(shown)
     }
@@ -117,14 +117,14 @@ impl Subscriber {
     pub(super) fn forward(
         &mut self,
         frame: Frame,
-        ask: Ask,
+        request_id: RequestId,
         deadline: Instant,
         lineage: u64,
         now: Instant,
         cx: &mut Context,
     ) {
-        if let Err((ask, refusal)) = self.pending.push(frame, ask, deadline) {
-            return cx.outputs.send_reply(ask, refusal);
+        if let Err((request_id, refusal)) = self.pending.push(frame, request_id, deadline) {
+            return cx.outputs.send_reply(request_id, refusal);
         }
         self.schedule_retry(now, cx);
         let has_space = |owner: &NodeId| cx.pace.space(*owner, self.slot, self.pending.bytes()) > 0;
@@ -141,13 +141,13 @@ impl Subscriber {
         &mut self,
         from: NodeId,
         oseq: u64,
-        result: Result<Stamp, Refusal>,
+        result: Result<Position, Refusal>,
         cx: &mut Context,
     ) {
         if self.owner == Some(from)
-            && let Some(ask) = self.pending.complete(oseq)
+            && let Some(request_id) = self.pending.complete(oseq)
         {
-            cx.outputs.send_reply(ask, Answer::Published(result));
+            cx.outputs.send_reply(request_id, Answer::Published(result));
         }
     }
 
@@ -232,8 +232,8 @@ impl Subscriber {
             return None;
         }
         self.retry_at = None;
-        for (ask, answer) in self.expire_requests(now) {
-            cx.outputs.send_reply(ask, answer);
+        for (request_id, answer) in self.expire_requests(now) {
+            cx.outputs.send_reply(request_id, answer);
         }
         for room in self.end_lingers(now) {
             if let Some(owner) = self.reachable(cx) {
@@ -257,7 +257,7 @@ impl Subscriber {
     }
 
     /// Removes the publishes and joins that have timed out, and returns their replies.
-    fn expire_requests(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
+    fn expire_requests(&mut self, now: Instant) -> Vec<(RequestId, Answer)> {
         let mut answers = self.pending.expire(now);
         for room in self.rooms.values_mut() {
             let (over, waiting): (Vec<PendingJoin>, Vec<PendingJoin>) =

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use crate::{
     slot::{
-        Answer, Ask,
+        Answer, RequestId,
         log::{RECENT_MAX, UNREACHABLE},
     },
     wire::message::{FLAG_MAYBE_DUPLICATE, Frame, Refusal},
@@ -41,7 +41,7 @@ pub(crate) struct PublishQueue {
 #[derive(Debug)]
 struct PendingPublish {
     frame: Frame,
-    ask: Ask,
+    ask: RequestId,
     deadline: Instant,
     /// When it was last sent; `None` = never.
     sent_at: Option<Instant>,
@@ -52,7 +52,7 @@ struct PendingPublish {
 impl PendingPublish {
     /// The failure reply for this publish. `why` promises that the publish had no effect, so one that an owner may have
     /// accepted gets `Timeout` instead.
-    fn refused(self, why: Refusal) -> (Ask, Answer) {
+    fn refused(self, why: Refusal) -> (RequestId, Answer) {
         let why = if self.frame.is_maybe_duplicate() { Refusal::Timeout } else { why };
         (self.ask, Answer::Published(Err(why)))
     }
@@ -78,8 +78,13 @@ impl PendingPublish {
 
 impl PublishQueue {
     /// Queues a publish until `deadline`. If the queue is full, returns the refusal for the publisher instead.
-    pub(crate) fn push(&mut self, frame: Frame, ask: Ask, deadline: Instant) -> Result<(), (Ask, Answer)> {
-        let pending = PendingPublish { frame, ask, deadline, sent_at: None, is_due: true };
+    pub(crate) fn push(
+        &mut self,
+        frame: Frame,
+        request_id: RequestId,
+        deadline: Instant,
+    ) -> Result<(), (RequestId, Answer)> {
+        let pending = PendingPublish { frame, ask: request_id, deadline, sent_at: None, is_due: true };
         let bytes = self.bytes + pending.bytes();
         if self.publishes.len() >= PENDING_MAX || (bytes > PENDING_BYTES_MAX && !self.is_empty()) {
             return Err(pending.refused(Refusal::BUSY));
@@ -132,7 +137,7 @@ impl PublishQueue {
     }
 
     /// Removes the publish with this `oseq` and returns its request id.
-    pub(crate) fn complete(&mut self, oseq: u64) -> Option<Ask> {
+    pub(crate) fn complete(&mut self, oseq: u64) -> Option<RequestId> {
         let at = self.publishes.binary_search_by_key(&oseq, |pending| pending.frame.origin.oseq).ok()?;
         let pending = self.publishes.remove(at)?;
         self.bytes -= pending.bytes();
@@ -141,14 +146,14 @@ impl PublishQueue {
 
     /// Removes the oldest publishes whose deadlines passed, and returns their replies. Those behind a large publish
     /// wait as long as it does.
-    pub(crate) fn expire(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
+    pub(crate) fn expire(&mut self, now: Instant) -> Vec<(RequestId, Answer)> {
         let count = self.publishes.iter().take_while(|pending| pending.deadline <= now).count();
         self.bytes -= self.publishes.range(..count).map(PendingPublish::bytes).sum::<usize>();
         self.publishes.drain(..count).map(|pending| pending.refused(UNREACHABLE)).collect()
     }
 
     /// All queued publishes in order, for publishing them again.
-    pub(crate) fn into_publishes(self) -> impl Iterator<Item = (Frame, Ask)> {
+    pub(crate) fn into_publishes(self) -> impl Iterator<Item = (Frame, RequestId)> {
         self.publishes.into_iter().map(|pending| (pending.frame, pending.ask))
     }
 }
@@ -184,11 +189,14 @@ pub(crate) mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "any instant will do, and only the clock can create an `Instant`")]
     fn a_queue_is_bounded_in_count_and_bytes_and_expiry_frees_its_capacity() {
-        let (ask, deadline) = (Ask { shard: 0, token: 1 }, Instant::now());
+        let (request_id, deadline) = (RequestId { shard: 0, token: 1 }, Instant::now());
         for (payload, fit) in [(1, PENDING_MAX), (100_000, 41)] {
             let mut queue = PublishQueue::default();
             for _ in 0..2 {
-                assert_eq!((0..5_000).filter(|_| queue.push(frame(payload), ask, deadline).is_ok()).count(), fit);
+                assert_eq!(
+                    (0..5_000).filter(|_| queue.push(frame(payload), request_id, deadline).is_ok()).count(),
+                    fit
+                );
                 assert_eq!(queue.expire(deadline).len(), fit);
                 assert_eq!(queue.bytes(), 0);
             }
@@ -200,7 +208,7 @@ pub(crate) mod tests {
     fn a_publish_does_not_time_out_before_an_older_one() {
         let (mut queue, now) = (PublishQueue::default(), Instant::now());
         for (token, seconds) in [(1, 5), (2, 20), (3, 5), (4, 5), (5, 5)] {
-            assert!(queue.push(frame(1), Ask { shard: 0, token }, now + Duration::from_secs(seconds)).is_ok());
+            assert!(queue.push(frame(1), RequestId { shard: 0, token }, now + Duration::from_secs(seconds)).is_ok());
         }
         assert_eq!(queue.expire(now + Duration::from_secs(5)).len(), 1);
         assert_eq!(queue.expire(now + Duration::from_secs(20)).len(), 4);

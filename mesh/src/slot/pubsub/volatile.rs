@@ -27,7 +27,7 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Answer, Ask, Stamp,
+        Answer, Position, RequestId,
         context::Context,
         election::Terms,
         log::{Nodes, SlotLog},
@@ -136,7 +136,7 @@ impl Leases {
 
 impl Slot {
     /// Publishes a volatile message from this node. The immediate reply does not confirm delivery.
-    pub(super) fn publish_volatile(&mut self, frame: Frame, ask: Ask, now: Instant, cx: &mut Context) {
+    pub(super) fn publish_volatile(&mut self, frame: Frame, request_id: RequestId, now: Instant, cx: &mut Context) {
         let number = frame.slot;
         let message = Arc::new(Frame { term: NO_TERM, ..frame });
         match self {
@@ -159,7 +159,7 @@ impl Slot {
                 }
             }
         }
-        cx.outputs.send_reply(ask, Answer::Published(Ok(Stamp { lineage: 0, n: 0 })));
+        cx.outputs.send_reply(request_id, Answer::Published(Ok(Position { lineage: 0, n: 0 })));
     }
 
     /// Handles a volatile message that a peer sent to this node as the owner: forwards it and grants a lease.

@@ -9,7 +9,7 @@ use super::deferred::DeferredRequest;
 use crate::{
     room::RoomKey,
     slot::{
-        Answer, Ask, Found, Want,
+        Answer, Found, RequestId, Want,
         context::Outputs,
         election::Terms,
         log::{HistoryReply, Range, RoomState, UNREACHABLE},
@@ -19,7 +19,7 @@ use crate::{
 /// A join that has not been replied to yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingJoin {
-    pub(crate) ask: Ask,
+    pub(crate) ask: RequestId,
     pub(crate) want: Want,
     pub(crate) deadline: Instant,
     /// The member joins with presence, so the reply includes the member list.
@@ -29,8 +29,8 @@ pub(crate) struct PendingJoin {
 }
 
 impl PendingJoin {
-    pub(crate) fn new(ask: Ask, want: Want, deadline: Instant, present: bool) -> PendingJoin {
-        PendingJoin { ask, want, deadline, present, checked: false }
+    pub(crate) fn new(request_id: RequestId, want: Want, deadline: Instant, present: bool) -> PendingJoin {
+        PendingJoin { ask: request_id, want, deadline, present, checked: false }
     }
 
     /// Whether the join must first learn the room's position from the owner. Frames after offset `n` may be in flight
@@ -57,7 +57,7 @@ pub(crate) enum Requester {
 /// A local request for a page of history.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingPage {
-    pub(super) ask: Ask,
+    pub(super) ask: RequestId,
     pub(super) want: Want,
     /// Until when the request waits for an owner; `None` on a standalone node.
     pub(super) deadline: Option<Instant>,
@@ -155,8 +155,8 @@ impl Reads {
         let is_late = |requester: Requester| requester.deadline().is_some_and(|until| until <= now);
         let mut askers: Vec<Requester> =
             self.take(|pending| is_late(pending.requester)).into_iter().map(|(_, requester)| requester).collect();
-        for lead in terms.owned_mut() {
-            lead.deferred.retain(|early| match early {
+        for owner_state in terms.owned_mut() {
+            owner_state.deferred.retain(|early| match early {
                 DeferredRequest::Local(_, requester) if is_late(*requester) => {
                     askers.push(*requester);
                     false

@@ -85,8 +85,8 @@ impl Backfill {
             let before = std::mem::replace(&mut slot_log.term, term).lineage;
             if !self.pending_rewrites.contains_key(&number) {
                 let complete = copy.step == BackfillStep::Done && cx.disk.complete_log(number) == Some(before);
-                let hole = (!complete).then(|| cx.disk.prefix(number, before).unwrap_or(0));
-                cx.disk.mark(number, term.lineage, hole, &mut cx.outputs);
+                let first_missing = (!complete).then(|| cx.disk.prefix(number, before).unwrap_or(0));
+                cx.disk.mark(number, term.lineage, first_missing, &mut cx.outputs);
             }
             if copy.step != BackfillStep::Done {
                 // The backfill continues, perhaps from another owner.
@@ -153,10 +153,10 @@ impl Backfill {
     fn next_page(&self, number: u16, terms: &Terms, cx: &Context) -> Option<(NodeId, PageRequest)> {
         let state = terms.get(number)?;
         let Role::Replica(copy) = &state.role else {
-            let hole = self.offers.get(&number)?.step.clone();
+            let first_missing = self.offers.get(&number)?.step.clone();
             return Some((
                 state.term.triple.owner.node,
-                PageRequest { step: hole, fence: (0, TermId::default()), since: 0 },
+                PageRequest { step: first_missing, fence: (0, TermId::default()), since: 0 },
             ));
         };
         let slot_log = copy.slot_log.as_ref().filter(|_| copy.contacted)?;

@@ -13,7 +13,7 @@ use crate::{
         log::SlotLog,
         pubsub::OpenSlots,
     },
-    wire::{message::Refusal, triple::Say},
+    wire::{message::Refusal, triple::TermMessage},
 };
 
 /// A slot that this node owns in its current term: the term state and the log, borrowed together.
@@ -33,7 +33,7 @@ impl<'a> Owner<'a> {
         slots: &'a mut OpenSlots,
         cx: &'a mut Context,
     ) -> Option<Owner<'a>> {
-        let state = terms.get_mut(number).filter(|seat| seat.as_owner().is_some())?;
+        let state = terms.get_mut(number).filter(|term_state| term_state.as_owner().is_some())?;
         Some(Owner { number, state, log: slots.log_mut(number)?, cx })
     }
 
@@ -43,9 +43,9 @@ impl<'a> Owner<'a> {
         self.log.begin(term.id);
         self.send_term_start();
         for node in self.cx.liveness.linked().collect::<Vec<_>>() {
-            let member = term.triple.members().any(|life| life.node == node);
+            let member = term.triple.members().any(|incarnation| incarnation.node == node);
             if !member {
-                self.cx.send_term_message_to_node(self.number, node, Say::Exists(term));
+                self.cx.send_term_message_to_node(self.number, node, TermMessage::Exists(term));
             }
         }
         self.resend_tail();
@@ -54,27 +54,27 @@ impl<'a> Owner<'a> {
     /// Sends the start of the term to the replica and the witness, unless they have already acked it.
     pub(crate) fn send_term_start(&mut self) {
         let Owner { number, state, log, cx } = self;
-        let (term, Some(lead)) = (state.term, state.as_owner()) else { return };
-        let (from, base) = (log.committed, lead.base);
+        let (term, Some(owner_state)) = (state.term, state.as_owner()) else { return };
+        let (from, base) = (log.committed, owner_state.base);
         let stamped = log.starts.term_at(from).unwrap_or_default();
-        let replica = term.triple.replica.filter(|_| lead.acked.is_none());
-        let witness = term.triple.witness.filter(|_| !lead.witness_confirmed);
+        let replica = term.triple.replica.filter(|_| owner_state.acked.is_none());
+        let witness = term.triple.witness.filter(|_| !owner_state.witness_confirmed);
         for member in [replica, witness].into_iter().flatten() {
-            cx.send_term_message(*number, member, Say::Began { term, from, stamped, base });
+            cx.send_term_message(*number, member, TermMessage::Began { term, from, stamped, base });
         }
     }
 
     /// Resends the frames that the replica has not acked.
     pub(crate) fn resend_tail(&mut self) {
-        if let Some(lead) = self.state.as_owner_mut() {
-            lead.sent = 0;
+        if let Some(owner_state) = self.state.as_owner_mut() {
+            owner_state.sent = 0;
         }
         self.replicate_tail();
     }
 
     /// A link to `node` came up. If that node is in the replica set, resends what it may have missed.
     pub(crate) fn resume_replication(&mut self, node: NodeId) {
-        if self.state.term.triple.members().any(|life| life.node == node) {
+        if self.state.term.triple.members().any(|incarnation| incarnation.node == node) {
             self.send_term_start();
             self.resend_tail();
             self.cx.outputs.schedule(Due::Commit, self.number);
@@ -85,17 +85,23 @@ impl<'a> Owner<'a> {
     pub(crate) fn send_commit(&mut self) {
         let term = self.state.term;
         if let Some(replica) = term.triple.replica {
-            self.cx.send_term_message(self.number, replica, Say::Shown { term: term.id, n: self.log.committed });
+            self.cx.send_term_message(
+                self.number,
+                replica,
+                TermMessage::Shown { term: term.id, n: self.log.committed },
+            );
         }
     }
 
     /// Times out the local publishes that wait in a slot that this node owns, also during a handover or a merge.
     pub(crate) fn expire_publishes(&mut self, now: Instant) {
-        for ask in self.log.take_overdue(now) {
-            self.cx.outputs.send_reply(ask, Answer::Published(Err(Refusal::Timeout)));
+        for request_id in self.log.take_overdue(now) {
+            self.cx.outputs.send_reply(request_id, Answer::Published(Err(Refusal::Timeout)));
         }
-        for (ask, refusal) in self.state.as_owner_mut().map(|lead| lead.held.expire(now)).unwrap_or_default() {
-            self.cx.outputs.send_reply(ask, refusal);
+        for (request_id, refusal) in
+            self.state.as_owner_mut().map(|owner_state| owner_state.held.expire(now)).unwrap_or_default()
+        {
+            self.cx.outputs.send_reply(request_id, refusal);
         }
     }
 }

@@ -17,18 +17,18 @@ use crate::{
     },
     wire::{
         message::Frame,
-        triple::{Life, Say, Term, TermId},
+        triple::{Incarnation, Term, TermId, TermMessage},
     },
 };
 
 impl TermState {
     /// The owner has announced its term. Schedules the acknowledgement, and returns whether this is a replica's first
     /// contact with it.
-    pub(crate) fn handle_term_start(&mut self, number: u16, from: Life, term: &Term, cx: &mut Context) -> bool {
+    pub(crate) fn handle_term_start(&mut self, number: u16, from: Incarnation, term: &Term, cx: &mut Context) -> bool {
         let me = cx.me();
         if self.term != *term || term.triple.owner != from {
             let newer = self.term;
-            cx.send_term_message(number, from, Say::Exists(newer));
+            cx.send_term_message(number, from, TermMessage::Exists(newer));
             return false;
         }
         if self.proposed_witness(me) {
@@ -48,21 +48,21 @@ impl TermState {
         if self.term.id != id || owner.node != from {
             if self.term.id.lineage == id.lineage && self.term.id.number > id.number {
                 let term = self.term;
-                cx.send_term_message_to_node(number, from, Say::Exists(term));
+                cx.send_term_message_to_node(number, from, TermMessage::Exists(term));
             }
             return;
         }
         if let Some(copy) = self.as_replica_mut().filter(|copy| copy.contacted)
-            && let Some(book) = &mut copy.slot_log
+            && let Some(slot_log) = &mut copy.slot_log
         {
-            book.append_replicated(frame, bytes, id);
+            slot_log.append_replicated(frame, bytes, id);
             copy.update_complete();
             cx.outputs.schedule(Due::Ack, number);
         }
     }
 
     /// Whether a commit notice from that node in that term applies to the frames held here.
-    pub(crate) fn trusts(&self, from: Life, id: TermId) -> bool {
+    pub(crate) fn trusts(&self, from: Incarnation, id: TermId) -> bool {
         // Until this owner has contacted the replica, the replica's uncommitted frames may differ from the owner's.
         let is_unmet = matches!(&self.role, Role::Replica(copy) if !copy.contacted);
         self.term.id == id && self.term.triple.owner == from && !is_unmet
@@ -78,11 +78,11 @@ impl TermState {
         now_ms: u64,
         cx: &mut Context,
     ) {
-        let Some(book) = self.any_copy_mut() else { return };
-        while let Some(tailed) = book.commit_next(n, &cx.config.limits, now_ms) {
-            book.record_publish(&tailed.frame, now);
-            if cx.config.limits.retention_of(&tailed.frame.room).size > 0 {
-                backfill.store(number, tailed.frame, &tailed.encoded, cx);
+        let Some(slot_log) = self.any_copy_mut() else { return };
+        while let Some(entry) = slot_log.commit_next(n, &cx.config.limits, now_ms) {
+            slot_log.record_publish(&entry.frame, now);
+            if cx.config.limits.retention_of(&entry.frame.room).size > 0 {
+                backfill.store(number, entry.frame, &entry.encoded, cx);
             }
         }
     }
@@ -90,16 +90,16 @@ impl TermState {
     /// Sends the owner an acknowledgement. A replica that has just come in sync also sends it to the witness.
     pub(crate) fn send_ack(&mut self, number: u16, cx: &mut Context) {
         let term = self.term;
-        let (n, whole, tell) = match &mut self.role {
+        let (n, complete, tell) = match &mut self.role {
             Role::Replica(_) if cx.stores.withholds(number) => return,
             Role::Replica(copy) => {
-                let n = copy.slot_log.as_ref().filter(|_| copy.contacted).map(|book| book.last_offset);
+                let n = copy.slot_log.as_ref().filter(|_| copy.contacted).map(|slot_log| slot_log.last_offset);
                 let tell = copy.contacted && copy.is_in_sync() && copy.source == Source::Owner;
                 (n, copy.is_in_sync(), tell && !std::mem::replace(&mut copy.witness_notified, tell))
             }
             Role::Owner(_) | Role::Observer(_) => (None, false, false),
         };
-        let ack = Say::Ack { term: term.id, n, whole };
+        let ack = TermMessage::Ack { term: term.id, n, whole: complete };
         cx.send_term_message(number, term.triple.owner, ack);
         if let (true, Some(witness)) = (tell, term.triple.witness) {
             cx.send_term_message(number, witness, ack);

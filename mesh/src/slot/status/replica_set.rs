@@ -6,11 +6,11 @@ use std::cmp::Reverse;
 
 use crate::wire::{
     request::{Part, Seats},
-    triple::{Life, Term, TermId, Triple},
+    triple::{Incarnation, ReplicaSet, Term, TermId},
 };
 
-pub(super) fn sole_term(id: TermId, owner: Life) -> Term {
-    Term { id, parent: id, triple: Triple { owner, replica: None, witness: None } }
+pub(super) fn sole_term(id: TermId, owner: Incarnation) -> Term {
+    Term { id, parent: id, triple: ReplicaSet { owner, replica: None, witness: None } }
 }
 
 impl Seats {
@@ -57,9 +57,9 @@ mod tests {
     use crate::NodeId;
 
     fn seats(number: u32, lineage: u64, replica: bool, part: Part) -> Seats {
-        let incarnation = |node| Life { node: NodeId(node), generation: 1 };
+        let incarnation = |node| Incarnation { node: NodeId(node), generation: 1 };
         let id = TermId { number, lineage };
-        let replica_set = Triple { owner: incarnation(0), replica: replica.then(|| incarnation(1)), witness: None };
+        let replica_set = ReplicaSet { owner: incarnation(0), replica: replica.then(|| incarnation(1)), witness: None };
         Seats { term: Some(Term { id, parent: id, triple: replica_set }), part }
     }
 

@@ -26,7 +26,7 @@ fn little_memory() -> Limits {
     Limits { log_items: 2, ..Limits::default() }
 }
 
-fn publish_all(world: &mut World, room: &RoomKey, range: std::ops::Range<u32>) -> Vec<Stamp> {
+fn publish_all(world: &mut World, room: &RoomKey, range: std::ops::Range<u32>) -> Vec<Position> {
     let tokens: Vec<u64> = range.map(|n| world.publish(0, room, &n.to_string())).collect();
     world.settle();
     tokens.into_iter().map(|token| world.published(0, token).unwrap().unwrap()).collect()
@@ -37,7 +37,7 @@ fn read_through(
     world: &mut World,
     node: u16,
     room: &RoomKey,
-    start: Option<Stamp>,
+    start: Option<Position>,
     reverse: bool,
 ) -> (Vec<String>, bool) {
     let (mut seen, mut gap) = (Vec::new(), false);
@@ -159,17 +159,17 @@ fn the_cursor_of_a_reply_is_not_ahead_of_its_items() {
 struct ByName;
 
 impl Retention for ByName {
-    fn keep(&self, room: &RoomKey) -> Keep {
+    fn keep(&self, room: &RoomKey) -> RetentionLimits {
         let (size, seconds) = match room.room() {
             name if name.starts_with("short") => (3, 60),
             name if name.starts_with("none") => (0, 600),
             _ => (1_000, 600),
         };
-        Keep { size, ttl: Duration::from_secs(seconds), since_ms: 0 }
+        RetentionLimits { size, ttl: Duration::from_secs(seconds), since_ms: 0 }
     }
 
-    fn show(&self, room: &RoomKey) -> Keep {
-        let little = Keep { size: 3, ttl: Duration::from_secs(60), since_ms: 0 };
+    fn show(&self, room: &RoomKey) -> RetentionLimits {
+        let little = RetentionLimits { size: 3, ttl: Duration::from_secs(60), since_ms: 0 };
         if room.room().starts_with("session") { little } else { self.keep(room) }
     }
 }
@@ -213,7 +213,7 @@ fn only_session_recovery_reads_beyond_the_visible_history() {
         let mut rooms = (0..).map(|n| RoomKey::new("/", &format!("session {n}")));
         let room = rooms.find(|room| table.owner(room.slot()) == Some(NodeId(0))).unwrap();
         let stamps = publish_all(&mut world, &room, 0..10);
-        let Stamp { lineage, n: after } = stamps[1];
+        let Position { lineage, n: after } = stamps[1];
         for node in 0..2 {
             let mut join = |want| {
                 let token = world.join(node, &room, want);

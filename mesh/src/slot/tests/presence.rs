@@ -19,12 +19,12 @@ pub(super) struct Observers {
 
 impl Observers {
     pub(super) fn answer(&mut self, token: u64, answer: &Answer) {
-        let Some(who) = self.joining.remove(&token) else { return };
+        let Some(client) = self.joining.remove(&token) else { return };
         if let Answer::Joined(Ok(History { members: Some(members), .. })) = answer {
-            assert!(members.contains(&body(&who.1)), "the list sent to {who:?} does not include that member");
+            assert!(members.contains(&body(&client.1)), "the list sent to {client:?} does not include that member");
             let view: BTreeSet<ByteString> = members.iter().cloned().collect();
             assert_eq!(view.len(), members.len(), "a list has a duplicate member");
-            self.views.insert(who, view);
+            self.views.insert(client, view);
         }
     }
 
@@ -50,17 +50,17 @@ impl World {
         let id = ByteString::from(id);
         at.observers.joining.insert(token, (room.clone(), id.clone()));
         let member = Member { body: body(&id), id };
-        at.slots.handle_join_present(room, Want::Nothing, member, Ask { shard: 0, token }, now, now_ms);
+        at.slots.handle_join_present(room, Want::Nothing, member, RequestId { shard: 0, token }, now, now_ms);
         token
     }
 
     fn leave_present(&mut self, node: u16, room: &RoomKey, id: &str) {
         let (now, now_ms) = (self.now, self.now_ms);
         let at = &mut self.nodes[usize::from(node)];
-        let who = (room.clone(), ByteString::from(id));
-        at.observers.views.remove(&who);
+        let client = (room.clone(), ByteString::from(id));
+        at.observers.views.remove(&client);
         // A pending join of this member no longer creates a view.
-        at.observers.joining.retain(|_, joining| *joining != who);
+        at.observers.joining.retain(|_, joining| *joining != client);
         at.slots.handle_depart(room, &id.into(), 0, now, now_ms);
     }
 
@@ -84,7 +84,7 @@ impl World {
 
     fn roster(&mut self, node: u16, room: &RoomKey) -> (Vec<String>, bool) {
         let token = self.token();
-        self.nodes[usize::from(node)].slots.handle_presence(room, Ask { shard: 0, token });
+        self.nodes[usize::from(node)].slots.handle_presence(room, RequestId { shard: 0, token });
         self.settle();
         let Some(Answer::Presence(Roster { members, partial })) = self.nodes[usize::from(node)].answers.remove(&token)
         else {
@@ -127,8 +127,8 @@ fn a_member_that_reconnected_elsewhere_stays_listed_when_its_old_socket_closes()
         let mut world = World::settled();
         let (now, now_ms) = (world.now, world.now_ms);
         world.join_present(2, &room, "b");
-        let (old, ask) = (Member { body: body(&id), id: id.clone() }, Ask { shard, token: world.token() });
-        world.nodes[node].slots.handle_join_present(&room, Want::Nothing, old, ask, now, now_ms);
+        let (old, request_id) = (Member { body: body(&id), id: id.clone() }, RequestId { shard, token: world.token() });
+        world.nodes[node].slots.handle_join_present(&room, Want::Nothing, old, request_id, now, now_ms);
         world.settle();
         world.join_present(back, &room, "a");
         world.settle();
@@ -512,8 +512,8 @@ fn assert_bound(members: usize, body_bytes: usize) {
         for n in 0..members {
             let (token, now, now_ms) = (world.token(), world.now, world.now_ms);
             let member = Member { id: format!("{n:04}").into(), body: format!("{n:0body_bytes$}").into() };
-            let ask = Ask { shard: 0, token };
-            world.nodes[0].slots.handle_join_present(&room, Want::Nothing, member, ask, now, now_ms);
+            let request_id = RequestId { shard: 0, token };
+            world.nodes[0].slots.handle_join_present(&room, Want::Nothing, member, request_id, now, now_ms);
             while let Some(output) = world.nodes[0].slots.poll_output() {
                 assert!(!matches!(output, Output::Answer { answer: Answer::Joined(Err(_)), .. }), "member {n}");
             }
@@ -566,8 +566,8 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => (0..3u16, 0..4u8).prop_map(|(node, who)| Step::Join(node, who)),
-        4 => (0..3u16, 0..4u8).prop_map(|(node, who)| Step::Leave(node, who)),
+        6 => (0..3u16, 0..4u8).prop_map(|(node, client)| Step::Join(node, client)),
+        4 => (0..3u16, 0..4u8).prop_map(|(node, client)| Step::Leave(node, client)),
         1 => (0..3u16).prop_map(Step::Cut),
         2 => (0..3u16).prop_map(Step::Reconnect),
         1 => (0..3u16, 1..4usize).prop_map(|(node, frames)| Step::Refuse(node, frames)),
@@ -584,13 +584,13 @@ fn run(steps: Vec<Step>) {
     let mut there: BTreeSet<(u16, String)> = BTreeSet::new();
     for step in steps {
         match step {
-            Step::Join(node, who) => {
-                let id = format!("{node}-{who}");
+            Step::Join(node, client) => {
+                let id = format!("{node}-{client}");
                 world.join_present(node, &room, &id);
                 there.insert((node, id));
             }
-            Step::Leave(node, who) => {
-                let id = format!("{node}-{who}");
+            Step::Leave(node, client) => {
+                let id = format!("{node}-{client}");
                 world.leave_present(node, &room, &id);
                 there.remove(&(node, id));
             }
@@ -601,7 +601,7 @@ fn run(steps: Vec<Step>) {
             Step::Reconnect(_) => {}
             Step::Refuse(node, frames) => world.nodes[usize::from(node)].refuses_control = frames,
             // The third node, which owns the room while it is in the view, leaves or rejoins the view.
-            Step::View(whole) => world.view(if whole { &[0, 1, 2] } else { &[0, 1] }),
+            Step::View(complete) => world.view(if complete { &[0, 1, 2] } else { &[0, 1] }),
             Step::Carry(a, b) => {
                 world.carry((a, b));
             }

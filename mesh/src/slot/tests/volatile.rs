@@ -5,7 +5,7 @@ use super::*;
 fn volatile(world: &mut World, node: u16, room: &RoomKey, text: &str) {
     let token = world.publish_with(node, room, text, FLAG_VOLATILE, "");
     world.settle();
-    assert!(matches!(world.published(node, token), Some(Ok(Stamp { n: 0, .. }))), "{text} got no immediate reply");
+    assert!(matches!(world.published(node, token), Some(Ok(Position { n: 0, .. }))), "{text} got no immediate reply");
 }
 
 /// The number of room frames that a node has received.

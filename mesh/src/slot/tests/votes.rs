@@ -1,7 +1,7 @@
 //! Tests of which incarnations may vote.
 
 use super::*;
-use crate::wire::triple::{Life, Say, Term, TermId, Triple};
+use crate::wire::triple::{Incarnation, ReplicaSet, Term, TermId, TermMessage};
 
 /// A lagging thread may send a vote request over a newer link, so the request can reach the next incarnation of its
 /// addressee.
@@ -9,14 +9,14 @@ use crate::wire::triple::{Life, Say, Term, TermId, Triple};
 fn a_restarted_member_has_no_vote() {
     for (seated, votes) in [(1, true), (0, false)] {
         let (mut world, number) = (World::new(3), room_of(0, 3).slot());
-        let incarnation = |node, generation| Life { node: NodeId(node), generation };
+        let incarnation = |node, generation| Incarnation { node: NodeId(node), generation };
         let (owner, replica, witness) = (incarnation(0, 1), incarnation(1, 1), incarnation(2, seated));
         let id = TermId { number: 1, lineage: 7 };
-        let term = Term::first(id, Triple { owner, replica: Some(replica), witness: Some(witness) });
-        let replica_set = Triple { owner: replica, replica: Some(witness), witness: None };
+        let term = Term::first(id, ReplicaSet { owner, replica: Some(replica), witness: Some(witness) });
+        let replica_set = ReplicaSet { owner: replica, replica: Some(witness), witness: None };
         let next = Term { id: TermId { number: 2, ..id }, parent: id, triple: replica_set };
-        let ask = Control::Slot { slot: number, say: Say::Ask { term, next } }.encode();
-        world.nodes[2].slots.handle_frame(replica.node, &ask, world.now, world.now_ms).unwrap();
+        let request_id = Control::Slot { slot: number, say: TermMessage::Ask { term, next } }.encode();
+        world.nodes[2].slots.handle_frame(replica.node, &request_id, world.now, world.now_ms).unwrap();
         let entered = world.nodes[2].slots.seats(number).term;
         assert_eq!(entered, Some(if votes { next } else { term }), "the witness was incarnation {seated} of the node");
     }

@@ -110,10 +110,10 @@ fn the_encoding_of_requests_is_stable() {
 fn the_encoding_of_a_term_state_reply_is_stable() {
     use crate::wire::{
         request::{Part, Seats},
-        triple::{Life, Term, TermId, Triple},
+        triple::{Incarnation, ReplicaSet, Term, TermId},
     };
     let id = TermId { number: 3, lineage: 9 };
-    let triple = Triple { owner: Life { node: NodeId(2), generation: 7 }, replica: None, witness: None };
+    let triple = ReplicaSet { owner: Incarnation { node: NodeId(2), generation: 7 }, replica: None, witness: None };
     let term = Some(Term { id, parent: id, triple });
     let golden: [(Part, &[u8]); 4] = [
         (Part::None, &[0]),

@@ -11,13 +11,13 @@ use crate::{
     },
 };
 
-fn incarnation(node: u16) -> Life {
-    Life { node: NodeId(node), generation: 7 }
+fn incarnation(node: u16) -> Incarnation {
+    Incarnation { node: NodeId(node), generation: 7 }
 }
 
 fn term(number: u32) -> Term {
     let id = TermId { number, lineage: 9 };
-    let triple = Triple { owner: incarnation(0), replica: Some(incarnation(1)), witness: None };
+    let triple = ReplicaSet { owner: incarnation(0), replica: Some(incarnation(1)), witness: None };
     Term { id, parent: TermId { number: number - 1, ..id }, triple }
 }
 
@@ -47,17 +47,17 @@ fn the_encoding_of_term_messages_is_stable() {
     // A term: its number and epoch, its parent's number and epoch, the owner, the replica (present) and the witness
     // (absent).
     let [two, three] = [[2, 9, 1, 9, 0, 7, 1, 1, 7, 0], [3, 9, 2, 9, 0, 7, 1, 1, 7, 0]];
-    let golden: [(Say, Vec<u8>); 7] = [
-        (Say::Ask { term: term(2), next: term(3) }, [&[0][..], &two, &three].concat()),
-        (Say::Exists(term(2)), [&[1][..], &two].concat()),
+    let golden: [(TermMessage, Vec<u8>); 7] = [
+        (TermMessage::Ask { term: term(2), next: term(3) }, [&[0][..], &two, &three].concat()),
+        (TermMessage::Exists(term(2)), [&[1][..], &two].concat()),
         (
-            Say::Began { term: term(2), from: 1, stamped: id, base: 300 },
+            TermMessage::Began { term: term(2), from: 1, stamped: id, base: 300 },
             [&[2][..], &two, &[1, 2, 9, 251, 44, 1]].concat(),
         ),
-        (Say::Ack { term: id, n: Some(4), whole: true }, vec![3, 2, 9, 1, 4, 1]),
-        (Say::Shown { term: id, n: 3 }, vec![4, 2, 9, 3]),
-        (Say::Yield { term: term(2) }, [&[5][..], &two].concat()),
-        (Say::Welcome { term: term(2), known }, [&[6][..], &two, &[9, 251, 44, 1], &[0; 14]].concat()),
+        (TermMessage::Ack { term: id, n: Some(4), whole: true }, vec![3, 2, 9, 1, 4, 1]),
+        (TermMessage::Shown { term: id, n: 3 }, vec![4, 2, 9, 3]),
+        (TermMessage::Yield { term: term(2) }, [&[5][..], &two].concat()),
+        (TermMessage::Welcome { term: term(2), known }, [&[6][..], &two, &[9, 251, 44, 1], &[0; 14]].concat()),
     ];
     for (say, bytes) in golden {
         let control = Control::Slot { slot: 300, say };

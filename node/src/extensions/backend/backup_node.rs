@@ -2,7 +2,7 @@
 //! for its sockets.
 //!
 //! Invariants:
-//! - A node's sockets are reported once, after the node has been down for `cluster.presence_grace`, so that a short
+//! - A node's sockets are reported once, after the node has been down for `cluster.presence_ghost`, so that a short
 //!   partition is not reported.
 //! - A socket that was recovered on another node in the meantime is not reported.
 //! - A backup is discarded when its node has switched to another backup node.

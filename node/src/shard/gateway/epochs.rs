@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mesh::{
     room::RoomKey,
-    slot::{History, Stamp, Want},
+    slot::{History, Position, Want},
     wire::message::Frame,
 };
 use serde_json::json;
@@ -41,8 +41,8 @@ pub(super) fn public_history(env: &Env, room: &RoomKey, history: History) -> His
     History { lineage: history.lineage ^ mark, frames, ..history }
 }
 
-pub(super) fn public_position(env: &Env, room: &RoomKey, stamp: Stamp) -> Stamp {
-    Stamp { lineage: stamp.lineage ^ env.context.tombstones.epoch_mask(room), ..stamp }
+pub(super) fn public_position(env: &Env, room: &RoomKey, stamp: Position) -> Position {
+    Position { lineage: stamp.lineage ^ env.context.tombstones.epoch_mask(room), ..stamp }
 }
 
 pub(super) fn public_frame(env: &Env, frame: &Arc<Frame>) -> Arc<Frame> {
@@ -55,9 +55,9 @@ pub(super) fn public_frame(env: &Env, frame: &Arc<Frame>) -> Arc<Frame> {
 /// Builds the notice that precedes an event for members that requested positions: `{room, epoch, offset}`, or only
 /// `{room}` for an unordered event. It is a separate, reserved event because publishers could forge a position inside
 /// their own.
-pub(super) fn position_notice(env: &Env, room: &RoomKey, at: Option<Stamp>) -> Bytes {
+pub(super) fn position_notice(env: &Env, room: &RoomKey, at: Option<Position>) -> Bytes {
     let body = match at.map(|at| public_position(env, room, at)) {
-        Some(Stamp { lineage, n }) => json!({"room": room.room(), "epoch": envelope::epoch(lineage), "offset": n}),
+        Some(Position { lineage, n }) => json!({"room": room.room(), "epoch": envelope::epoch(lineage), "offset": n}),
         None => json!({"room": room.room()}),
     };
     envelope::notice(room.namespace(), &env.context.names.notice("position"), &body)

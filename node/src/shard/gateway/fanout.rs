@@ -10,7 +10,7 @@
 use std::{ops::Range, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
-use mesh::{room::RoomKey, slot::Stamp, wire::message::Frame};
+use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 use protocol::{
     engine::{Message, frame, session::CloseReason},
     socketio::Parser,
@@ -86,7 +86,7 @@ impl Fanout<'_> {
         if let Some(notices) = self.rooms.notices_of(id) {
             self.deliver_room(notices);
         }
-        let at = (frame.n > 0).then_some(Stamp { lineage: frame.lineage, n: frame.n });
+        let at = (frame.n > 0).then_some(Position { lineage: frame.lineage, n: frame.n });
         if at.is_some() {
             let path = if frame.origin.node == self.env.context.node { Path::Local } else { Path::Remote };
             self.tally.note_delivery(path, frame.time_ms);
@@ -99,7 +99,7 @@ impl Fanout<'_> {
     }
 
     /// Notifies a room's members with `room:gap`, and its listeners, that they may have missed messages.
-    pub(super) fn append_gap(&mut self, id: RoomId, room: &RoomKey, stamp: Stamp) {
+    pub(super) fn append_gap(&mut self, id: RoomId, room: &RoomKey, stamp: Position) {
         let at = epochs::public_position(self.env, room, stamp);
         let body = json!({"room": room.room(), "epoch": envelope::epoch(at.lineage), "offset": at.n});
         let notice = envelope::notice(room.namespace(), &self.env.context.names.notice("gap"), &body);

@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Instant};
 
 use mesh::{
     room::RoomKey,
-    slot::{Ask, History, Stamp, Want},
+    slot::{History, Position, RequestId, Want},
     wire::message::{Frame, Refusal},
 };
 
@@ -77,7 +77,7 @@ impl Gateway {
     }
 
     /// Adds a pending join, which keeps its room alive until the reply.
-    pub(super) fn register_join(&mut self, socket_ref: &SocketRef, join: JoinRequest) -> Ask {
+    pub(super) fn register_join(&mut self, socket_ref: &SocketRef, join: JoinRequest) -> RequestId {
         if let Some(room) = self.rooms.get_mut(join.room) {
             room.joining += 1;
         }
@@ -90,7 +90,7 @@ impl Gateway {
         socket_ref: &SocketRef,
         room: &RoomKey,
         entry: JoinParams,
-        ask: Ask,
+        ask: RequestId,
         now: Instant,
     ) {
         let member = entry.options.present.then(|| presence::describe(&self.clients, socket_ref));
@@ -283,7 +283,7 @@ fn replay(unicast: &mut Unicast<'_>, socket_ref: &SocketRef, room: &RoomKey, fra
     }
     let Some(connection) = unicast.clients.get_mut(socket_ref.key) else { return };
     for frame in frames {
-        let at = Some(Stamp { lineage: frame.lineage, n: frame.n });
+        let at = Some(Position { lineage: frame.lineage, n: frame.n });
         let notice = positions.then(|| epochs::position_notice(unicast.env, room, at));
         for payload in notice.iter().chain([&frame.payload]) {
             if let Err(error) = connection.send_payload_with_token(&socket_ref.namespace, payload) {

@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Ask, Stamp, Want},
+    slot::{Position, RequestId, Want},
     wire::message::Refusal,
 };
 use slab::Slab;
@@ -37,7 +37,7 @@ const BULK_WEIGHT: usize = 16;
 const READS_WEIGHT_MAX: usize = OPEN_MAX / 2 - HISTORY_WEIGHT;
 
 /// The result of a successful request that has no position in a room's history.
-pub(super) const NO_POSITION: Stamp = Stamp { lineage: 0, n: 0 };
+pub(super) const NO_POSITION: Position = Position { lineage: 0, n: 0 };
 
 /// A request that has no reply yet.
 pub(super) struct PendingRequest {
@@ -191,7 +191,7 @@ pub(crate) struct PendingRequests {
     /// The total weight of each connection's requests.
     weights: OwnMap<ConnKey, usize>,
     /// Requests whose outcome is known but not yet delivered.
-    ready: Vec<(u64, Result<Stamp, Refused>)>,
+    ready: Vec<(u64, Result<Position, Refused>)>,
     /// The current input has been queued for too long.
     late: bool,
 }
@@ -226,15 +226,15 @@ impl PendingRequests {
     }
 
     /// Adds a request. Returns the address to which its slot replies.
-    pub(super) fn insert(&mut self, socket_ref: &SocketRef, request: Request) -> Ask {
+    pub(super) fn insert(&mut self, socket_ref: &SocketRef, request: Request) -> RequestId {
         let weight = request.weight();
         *self.weights.entry(budget(socket_ref.key, weight)).or_default() += weight;
         let pending = PendingRequest { socket_ref: socket_ref.clone(), then: Then::Nothing, request };
-        Ask { shard: self.shard, token: self.requests.insert(pending) as u64 }
+        RequestId { shard: self.shard, token: self.requests.insert(pending) as u64 }
     }
 
     /// Adds a request whose outcome is already known, and returns its token.
-    pub(super) fn insert_ready(&mut self, socket_ref: &SocketRef, outcome: Result<Stamp, Refused>) -> u64 {
+    pub(super) fn insert_ready(&mut self, socket_ref: &SocketRef, outcome: Result<Position, Refused>) -> u64 {
         let token = self.insert(socket_ref, Request::Decided).token;
         self.ready.push((token, outcome));
         token
@@ -263,7 +263,7 @@ impl PendingRequests {
         !self.ready.is_empty()
     }
 
-    pub(super) fn take_ready(&mut self) -> Vec<(u64, Result<Stamp, Refused>)> {
+    pub(super) fn take_ready(&mut self) -> Vec<(u64, Result<Position, Refused>)> {
         std::mem::take(&mut self.ready)
     }
 
@@ -286,7 +286,7 @@ impl PendingRequests {
         &mut self,
         union: u64,
         why: Option<Refused>,
-    ) -> Option<(PendingRequest, Result<Stamp, Refused>)> {
+    ) -> Option<(PendingRequest, Result<Position, Refused>)> {
         let Request::Group { left, refused } = &mut self.get_mut(union)?.request else { return None };
         *left = left.saturating_sub(1);
         *refused = refused.take().or(why);

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::{
     LANES, NodeId,
-    slot::{Publish, Stamp},
+    slot::{Position, Publish},
     wire::{
         direct::Direct,
         message::{FLAG_VOLATILE, Refusal},
@@ -67,7 +67,7 @@ impl Gateway {
         &mut self,
         asker: &SocketRef,
         request: PendingPublish,
-        result: Result<Stamp, Refusal>,
+        result: Result<Position, Refusal>,
     ) -> Result<Outcome, Refused> {
         self.tally.note_published(Requester::source(asker), u64::from(result.is_ok()));
         self.tally.note_publish_reply(request.started);

@@ -22,7 +22,7 @@ use std::{
 use bytestring::ByteString;
 use mesh::{
     NodeId,
-    slot::{Answer, History, Stamp, Want},
+    slot::{Answer, History, Position, Want},
     wire::message::Refusal,
 };
 use tokio::sync::oneshot;
@@ -70,7 +70,7 @@ impl Gateway {
             (Step::Write, Answer::Published(result)) => self.handle_written(asker, result, now),
             (Step::Claim, Answer::Published(result)) => {
                 let Some(recovering) = self.clients.recovering_mut(asker) else { return };
-                let Ok(Stamp { lineage, n }) = result else {
+                let Ok(Position { lineage, n }) = result else {
                     return self.fail_recovery(asker, RecoveryResult::Unreachable, now);
                 };
                 recovering.claim = Some(Fence { lineage, n });
@@ -90,7 +90,7 @@ impl Gateway {
         }
     }
 
-    fn handle_written(&mut self, socket_ref: &SocketRef, result: Result<Stamp, Refusal>, now: Instant) {
+    fn handle_written(&mut self, socket_ref: &SocketRef, result: Result<Position, Refusal>, now: Instant) {
         let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
         let written = session.end_write(result.is_ok());
         match (&session.phase, &result) {

@@ -14,7 +14,7 @@ use std::{
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Ask, Publish, Stamp, Want},
+    slot::{Position, Publish, RequestId, Want},
 };
 
 use super::{
@@ -64,7 +64,7 @@ struct Waiting {
 /// The continuation of a request that waited for a record.
 pub(super) enum Operation {
     /// Sends a join to its slot.
-    Join { room: RoomKey, entry: JoinParams, ask: Ask },
+    Join { room: RoomKey, entry: JoinParams, ask: RequestId },
     /// Completes the request `token`.
     Resolve { token: u64 },
 }
@@ -193,7 +193,7 @@ impl Records<'_> {
         id: RoomId,
         room: &RoomKey,
         entry: JoinParams,
-        ask: Ask,
+        ask: RequestId,
         now: Instant,
     ) -> bool {
         let Some(session) = self.clients.recovery_mut(socket_ref).filter(|session| session.is_live()) else {
@@ -234,7 +234,7 @@ impl Records<'_> {
     }
 
     /// Moves the position of a room's recoverable members to a gap: nothing before it can be recovered.
-    pub(super) fn restart_at_gap(&mut self, id: RoomId, stamp: Stamp) {
+    pub(super) fn restart_at_gap(&mut self, id: RoomId, stamp: Position) {
         let Some(room) = self.rooms.get(id) else { return };
         for (member, _) in room.recoverable() {
             let Some(socket_ref) = self.clients.socket_in(member, room.key.namespace()) else { continue };

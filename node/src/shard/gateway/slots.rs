@@ -10,7 +10,7 @@ use bytestring::ByteString;
 use mesh::{
     LANES, NodeId, Responder, View,
     room::RoomKey,
-    slot::{Ask, Effect, Handover, Member, News, Output, Publish, Slots, Want},
+    slot::{Effect, Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
     wire::request::Seats,
 };
 use persistence::Query;
@@ -55,7 +55,7 @@ pub(super) struct SlotDriver {
 
 /// Requests from this shard's sockets.
 impl SlotDriver {
-    pub(super) fn publish(&mut self, publish: Publish, ask: Ask, outgoing: &mut Outgoing, now: Instant) {
+    pub(super) fn publish(&mut self, publish: Publish, ask: RequestId, outgoing: &mut Outgoing, now: Instant) {
         match self.other_shard(&publish.room) {
             None => self.slots.handle_publish(publish, ask, now, clock::wall_ms()),
             Some(shard) => forward(outgoing, shard, SlotRequest::Publish { publish, ask }),
@@ -68,7 +68,7 @@ impl SlotDriver {
         room: &RoomKey,
         want: Want,
         member: Option<Member>,
-        ask: Ask,
+        ask: RequestId,
         outgoing: &mut Outgoing,
         now: Instant,
     ) {
@@ -98,14 +98,14 @@ impl SlotDriver {
         }
     }
 
-    pub(super) fn read_history(&mut self, room: &RoomKey, want: Want, ask: Ask, outgoing: &mut Outgoing) {
+    pub(super) fn read_history(&mut self, room: &RoomKey, want: Want, ask: RequestId, outgoing: &mut Outgoing) {
         match self.other_shard(room) {
             None => self.slots.handle_history(room, want, ask, clock::wall_ms()),
             Some(shard) => forward(outgoing, shard, SlotRequest::History { room: room.clone(), want, ask }),
         }
     }
 
-    pub(super) fn read_presence(&mut self, room: &RoomKey, ask: Ask, outgoing: &mut Outgoing) {
+    pub(super) fn read_presence(&mut self, room: &RoomKey, ask: RequestId, outgoing: &mut Outgoing) {
         match self.other_shard(room) {
             None => self.slots.handle_presence(room, ask),
             Some(shard) => forward(outgoing, shard, SlotRequest::Presence { room: room.clone(), ask }),
@@ -295,7 +295,7 @@ impl SlotDriver {
     }
 
     /// Takes the changes in the occupancy of rooms whose slots this shard owns.
-    pub(super) fn take_occupancy_changes(&mut self) -> Vec<News> {
+    pub(super) fn take_occupancy_changes(&mut self) -> Vec<OccupancyChange> {
         self.slots.take_news()
     }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{News, Publish, Stamp},
+    slot::{OccupancyChange, Position, Publish},
 };
 
 use super::{
@@ -100,7 +100,7 @@ impl WebhookEvents {
     }
 
     /// Reports a successful publish, unless it has no offset.
-    pub(super) fn published(&mut self, room: &RoomKey, message: &PublishedMessage, position: Stamp) {
+    pub(super) fn published(&mut self, room: &RoomKey, message: &PublishedMessage, position: Position) {
         if position.n == 0 {
             return;
         }
@@ -127,13 +127,13 @@ impl WebhookEvents {
         }
         for change in slots.take_occupancy_changes() {
             match change {
-                News::Occupied(room) | News::Vacated(room) if is_internal(env, &room) => {}
-                News::Occupied(room) => {
+                OccupancyChange::Occupied(room) | OccupancyChange::Vacated(room) if is_internal(env, &room) => {}
+                OccupancyChange::Occupied(room) => {
                     if self.emptied.remove(&room).is_none() {
                         self.occupancy(Webhook::Occupied, &room);
                     }
                 }
-                News::Vacated(room) => {
+                OccupancyChange::Vacated(room) => {
                     self.emptied.insert(room, now);
                 }
             }

@@ -9,7 +9,7 @@ use std::{fmt, fmt::Write as _, marker::PhantomData, sync::Arc};
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{self, Roster, Stamp},
+    slot::{self, Position, Roster},
     wire::message::Frame,
 };
 use protocol::socketio::{Args, Parser};
@@ -233,7 +233,7 @@ pub(crate) enum Then {
 
 /// The result of a successful request.
 pub(crate) enum Outcome {
-    Published(Stamp),
+    Published(Position),
     Joined(Joined),
     History(slot::History),
     Presence(Roster),
@@ -275,7 +275,7 @@ impl Outcome {
     pub(crate) fn to_ack(&self, parser: Parser) -> Args {
         match self {
             Outcome::Published(stamp) if stamp.n == 0 => envelope::ack_args(r#"{"ok":true}"#, Vec::new()),
-            Outcome::Published(Stamp { lineage, n }) => {
+            Outcome::Published(Position { lineage, n }) => {
                 let epoch = envelope::epoch(*lineage);
                 let object = [r#"{"ok":true,"epoch":""#, &epoch, r#"","offset":"#, &n.to_string(), "}"].concat();
                 envelope::ack_args(&object, Vec::new())

@@ -13,7 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use bytestring::ByteString;
 use indexmap::{IndexMap, map::Entry};
-use mesh::slot::Stamp;
+use mesh::slot::Position;
 use protocol::{engine::burst_allowance, socketio::Parser};
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +79,7 @@ pub(super) struct RecoverableMembers {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DeliveryOptions<'a> {
     /// The message's position in the room, or `None` if it is unordered.
-    pub(crate) at: Option<Stamp>,
+    pub(crate) at: Option<Position>,
     /// The socket ids and rooms that must not receive the frame.
     pub(crate) except: &'a [ByteString],
     /// Whether the frame is dropped for a member whose queue is full.
@@ -90,7 +90,7 @@ pub(crate) struct DeliveryOptions<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct QueuedMessage {
     /// The message's position in the room, or `None` if it is unordered.
-    pub(crate) at: Option<Stamp>,
+    pub(crate) at: Option<Position>,
     pub(crate) payload: Bytes,
     /// The socket ids and rooms that must not receive the message.
     pub(crate) except: Vec<ByteString>,

@@ -5,7 +5,7 @@
 use protocol::socketio::{Args, Packet};
 
 use bytestring::ByteString;
-use mesh::slot::Stamp;
+use mesh::slot::Position;
 
 use super::*;
 
@@ -250,7 +250,7 @@ fn members_that_requested_positions_get_them_until_they_leave() {
         .append(
             id,
             &payload,
-            DeliveryOptions { at: Some(Stamp { lineage: 10, n: 7 }), ..DeliveryOptions::default() },
+            DeliveryOptions { at: Some(Position { lineage: 10, n: 7 }), ..DeliveryOptions::default() },
             position_notice,
         )
         .unwrap();

@@ -1,7 +1,7 @@
 //! Rival epochs: two owners of one slot agree on the epoch that continues.
 //!
-//! The owner that gives way sends `Say::Yield`. The other raises its term above the first one's, so that every node can
-//! enter it, and replies with `Say::Welcome`. The first then sends it its frames ([`Merge`]) and steps down.
+//! The owner that gives way sends `TermMessage::Yield`. The other raises its term above the first one's, so that every node can
+//! enter it, and replies with `TermMessage::Welcome`. The first then sends it its frames ([`Merge`]) and steps down.
 //!
 //! Invariant: both owners rank the epochs alike (`Term::outranks`), by the terms in these messages and not by earlier
 //! ones.
@@ -11,7 +11,7 @@ use std::{collections::HashSet, time::Instant};
 use super::{Terms, Transition};
 use crate::{
     slot::{context::Context, election::term_state::OwnerState, partition::Merge, pubsub::OpenSlots},
-    wire::triple::{Known, Life, Say, Term},
+    wire::triple::{Incarnation, Known, Term, TermMessage},
 };
 
 impl Terms {
@@ -23,13 +23,13 @@ impl Terms {
     /// On an owner that knows of a competing epoch: offers to yield if that epoch wins, and otherwise sends this term
     /// to its owner.
     pub(crate) fn negotiate_merge(&mut self, number: u16, cx: &mut Context) {
-        let (Some(seat), Some(foreign)) = (self.get(number), self.rivals.get(&number).copied()) else { return };
-        let term = seat.term;
-        if cx.liveness.is_gone(foreign.triple.owner) {
+        let (Some(term_state), Some(rival)) = (self.get(number), self.rivals.get(&number).copied()) else { return };
+        let term = term_state.term;
+        if cx.liveness.is_gone(rival.triple.owner) {
             self.rivals.remove(&number);
-        } else if seat.as_owner().is_some_and(|lead| lead.merge.is_none()) {
-            let owner = foreign.triple.owner;
-            let say = if foreign.outranks(&term) { Say::Yield { term } } else { Say::Exists(term) };
+        } else if term_state.as_owner().is_some_and(|owner_state| owner_state.merge.is_none()) {
+            let owner = rival.triple.owner;
+            let say = if rival.outranks(&term) { TermMessage::Yield { term } } else { TermMessage::Exists(term) };
             cx.send_term_message(number, owner, say);
         }
     }
@@ -38,7 +38,7 @@ impl Terms {
     pub(crate) fn handle_yield(
         &mut self,
         number: u16,
-        from: Life,
+        from: Incarnation,
         theirs: &Term,
         slots: &OpenSlots,
         now: Instant,
@@ -47,7 +47,7 @@ impl Terms {
         let Some(state) = self.states.get(&number) else { return Transition::Stay };
         let (term, leads) = (state.term, state.as_owner().is_some_and(|owner_state| owner_state.merge.is_none()));
         if !leads || state.is_handing_over() || theirs.id.lineage == term.id.lineage {
-            cx.send_term_message(number, from, Say::Exists(term));
+            cx.send_term_message(number, from, TermMessage::Exists(term));
             return Transition::Stay;
         }
         self.rivals.insert(number, *theirs);
@@ -62,7 +62,7 @@ impl Terms {
             }
             let Some(slot_log) = slots.log(number) else { return Transition::Stay };
             let known = slot_log.starts.known(slot_log.last_offset);
-            cx.send_term_message(number, from, Say::Welcome { term, known });
+            cx.send_term_message(number, from, TermMessage::Welcome { term, known });
             Transition::Stay
         } else {
             self.propose_above(number, term.triple, theirs.id.number, now, cx)
@@ -73,7 +73,7 @@ impl Terms {
     pub(crate) fn handle_welcome(
         &mut self,
         number: u16,
-        from: Life,
+        from: Incarnation,
         (into, known): (Term, Known),
         slots: &mut OpenSlots,
         now: Instant,

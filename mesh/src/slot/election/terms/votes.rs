@@ -11,7 +11,7 @@ use crate::{
         election::term_state::{OwnerState, Role, TermState},
         pubsub::OpenSlots,
     },
-    wire::triple::{Life, Say, Term, TermId, Triple},
+    wire::triple::{Incarnation, ReplicaSet, Term, TermId, TermMessage},
 };
 
 /// The number of left epochs remembered per slot. Each new epoch takes a failure of two nodes.
@@ -31,24 +31,32 @@ pub(crate) struct Previous {
 
 impl Terms {
     /// Proposes the next term with this replica set. The proposal counts as this node's vote.
-    pub(crate) fn propose(&mut self, number: u16, triple: Triple, now: Instant, cx: &mut Context) -> Transition {
-        self.propose_above(number, triple, 0, now, cx)
+    pub(crate) fn propose(
+        &mut self,
+        number: u16,
+        replica_set: ReplicaSet,
+        now: Instant,
+        cx: &mut Context,
+    ) -> Transition {
+        self.propose_above(number, replica_set, 0, now, cx)
     }
 
     /// Proposes the next term with this replica set and a number greater than `above`.
     pub(super) fn propose_above(
         &mut self,
         number: u16,
-        triple: Triple,
+        replica_set: ReplicaSet,
         above: u32,
         now: Instant,
         cx: &mut Context,
     ) -> Transition {
-        let Some(seat) = self.get_mut(number).filter(|seat| seat.voted.is_none()) else { return Transition::Stay };
-        let id = TermId { number: above.max(seat.term.id.number) + 1, ..seat.term.id };
-        let next = Term { id, parent: seat.term.id, triple };
-        seat.voted = Some((next, now));
-        if seat.term.triple.quorum() == 1 {
+        let Some(term_state) = self.get_mut(number).filter(|term_state| term_state.voted.is_none()) else {
+            return Transition::Stay;
+        };
+        let id = TermId { number: above.max(term_state.term.id.number) + 1, ..term_state.term.id };
+        let next = Term { id, parent: term_state.term.id, triple: replica_set };
+        term_state.voted = Some((next, now));
+        if term_state.term.triple.quorum() == 1 {
             return Transition::Enter(next);
         }
         self.request_votes(number, cx);
@@ -58,26 +66,29 @@ impl Terms {
     /// Sends this node's proposal to the other members of the current term.
     pub(crate) fn request_votes(&self, number: u16, cx: &mut Context) {
         let me = cx.me();
-        let Some((term, Some((next, _)))) = self.get(number).map(|seat| (seat.term, seat.voted)) else { return };
+        let Some((term, Some((next, _)))) = self.get(number).map(|term_state| (term_state.term, term_state.voted))
+        else {
+            return;
+        };
         for member in term.triple.members().filter(|member| *member != me) {
-            cx.send_term_message(number, member, Say::Ask { term, next });
+            cx.send_term_message(number, member, TermMessage::Ask { term, next });
         }
     }
 
     /// Decides on a proposal from a member of the current term, and returns whether it gets this node's vote.
-    pub(crate) fn vote(&mut self, number: u16, from: Life, next: &Term, cx: &mut Context) -> bool {
+    pub(crate) fn vote(&mut self, number: u16, from: Incarnation, next: &Term, cx: &mut Context) -> bool {
         let me = cx.me();
-        let Some(seat) = self.get_mut(number) else { return false };
-        let (term, voted) = (seat.term, seat.voted);
-        if let (true, Some(lead)) = (next.parent == term.id, seat.as_owner_mut()) {
-            lead.deserted |= term.triple.replica == Some(from) && next.triple.owner != from;
+        let Some(term_state) = self.get_mut(number) else { return false };
+        let (term, voted) = (term_state.term, term_state.voted);
+        if let (true, Some(owner_state)) = (next.parent == term.id, term_state.as_owner_mut()) {
+            owner_state.deserted |= term.triple.replica == Some(from) && next.triple.owner != from;
         }
         if next.parent != term.id {
             // The proposal is based on an earlier term, or is for the term that this node is already in.
-            cx.send_term_message(number, from, Say::Exists(term));
+            cx.send_term_message(number, from, TermMessage::Exists(term));
             return false;
         }
-        let kept = seat.contiguous_copy().is_some();
+        let kept = term_state.contiguous_copy().is_some();
         let owner = next.triple.owner;
         // The owner may propose any replica set, and other members only themselves as owner. A replica may also propose
         // this node if it holds a copy.
@@ -91,58 +102,58 @@ impl Terms {
     pub(crate) fn observe_term(
         &mut self,
         number: u16,
-        from: Life,
+        from: Incarnation,
         term: Term,
         slots: &mut OpenSlots,
         now: Instant,
         cx: &mut Context,
     ) -> Transition {
         self.note_other_epoch(number, from, &term, now);
-        let known = self.states.get(&number).is_some_and(|seat| seat.term == term);
+        let known = self.states.get(&number).is_some_and(|term_state| term_state.term == term);
         if known && term.triple.owner == from && !term.triple.has(cx.me()) {
             // The owner repeats its term, so it may not know yet that this node has joined its epoch.
-            cx.send_term_message(number, from, Say::Exists(term));
+            cx.send_term_message(number, from, TermMessage::Exists(term));
             return Transition::Stay;
         }
         let enters = match self.states.get(&number) {
             None => true,
-            Some(seat) if seat.term.id.lineage == term.id.lineage => {
-                if self.rivals.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
+            Some(term_state) if term_state.term.id.lineage == term.id.lineage => {
+                if self.rivals.get(&number).is_some_and(|rival| rival.triple.owner == from) {
                     // The competing owner has joined this epoch.
                     self.rivals.remove(&number);
                 }
-                term.id.number > seat.term.id.number
+                term.id.number > term_state.term.id.number
             }
-            Some(seat) => {
-                let mine = seat.term;
+            Some(term_state) => {
+                let mine = term_state.term;
                 let gone = cx.liveness.is_gone(mine.triple.owner);
                 // If the owner itself reports another epoch, it has merged all its frames into that epoch.
                 let gave_way = mine.triple.owner == from;
                 let orphaned = gone && mine.triple.replica == Some(from);
-                match seat.role {
+                match term_state.role {
                     Role::Owner(OwnerState { merge: Some(ref merge), .. }) if merge.has_new_target_owner(&term) => {
                         // The merge starts again, from its first frame, with the new owner of that epoch.
                         self.rivals.insert(number, term);
                         return Transition::AbortMerge;
                     }
                     Role::Owner(_) => {
-                        if let Some(book) = slots.log_mut(number)
-                            && book.has_subscriber(|node| node == from.node)
+                        if let Some(slot_log) = slots.log_mut(number)
+                            && slot_log.has_subscriber(|node| node == from.node)
                         {
                             // That subscriber's members continue in another epoch with the frames that they received
                             // here.
-                            book.mark_exposed();
+                            slot_log.mark_exposed();
                         }
                         if term.triple.owner == from {
                             self.rivals.insert(number, term);
                             return Transition::Stay;
                         }
-                        if self.rivals.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
+                        if self.rivals.get(&number).is_some_and(|rival| rival.triple.owner == from) {
                             // The competing owner has stepped down and joined the epoch that it now reports.
                             self.rivals.remove(&number);
                         }
                         // The sender may be looking for the slot's owner because its own is gone.
-                        cx.send_term_message(number, from, Say::Exists(mine));
+                        cx.send_term_message(number, from, TermMessage::Exists(mine));
                         return Transition::Stay;
                     }
                     // A replica's frames must not be lost. If their owner is gone, the replica takes over and merges
@@ -170,32 +181,35 @@ impl Terms {
 
     /// Records whether the sender is a replica or witness in another epoch. Such a node would not replicate for this
     /// owner, and its own owner may not have been reached yet.
-    fn note_other_epoch(&mut self, number: u16, from: Life, theirs: &Term, now: Instant) {
-        let Some(seat) = self.get_mut(number) else { return };
-        let is_ours = seat.term.id.lineage == theirs.id.lineage;
-        let Some(lead) = seat.as_owner_mut() else { return };
+    fn note_other_epoch(&mut self, number: u16, from: Incarnation, theirs: &Term, now: Instant) {
+        let Some(term_state) = self.get_mut(number) else { return };
+        let is_ours = term_state.term.id.lineage == theirs.id.lineage;
+        let Some(owner_state) = term_state.as_owner_mut() else { return };
         if is_ours {
-            lead.in_other_epoch = lead.in_other_epoch.filter(|(life, _)| *life != from);
+            owner_state.in_other_epoch = owner_state.in_other_epoch.filter(|(incarnation, _)| *incarnation != from);
         } else if theirs.triple.has(from) && theirs.triple.owner != from {
-            lead.in_other_epoch = Some((from, now));
+            owner_state.in_other_epoch = Some((from, now));
         }
     }
 
     /// Leaves the current term of a slot for `next`. The caller must then [`assume`](Terms::assume) a role in `next`.
-    pub(crate) fn leave(&mut self, number: u16, next: &Term, me: Life) -> Previous {
+    pub(crate) fn leave(&mut self, number: u16, next: &Term, me: Incarnation) -> Previous {
         let old = self.states.remove(&number);
-        let is_parent = old.as_ref().is_some_and(|seat| seat.term.id == next.parent);
-        let ended = old.as_ref().map(|seat| seat.term).filter(|term| term.id.lineage != next.id.lineage);
+        let is_parent = old.as_ref().is_some_and(|term_state| term_state.term.id == next.parent);
+        let ended = old.as_ref().map(|term_state| term_state.term).filter(|term| term.id.lineage != next.id.lineage);
         let sealed = old.as_ref().filter(|_| is_parent).and_then(TermState::handed_over_since);
         self.handover_started.remove(&number);
         self.handover_started.extend(sealed.map(|since| (number, since)));
-        let copied = old.as_ref().filter(|seat| seat.term.triple.owner == next.triple.owner).map(|seat| &seat.role);
+        let copied = old
+            .as_ref()
+            .filter(|term_state| term_state.term.triple.owner == next.triple.owner)
+            .map(|term_state| &term_state.role);
         let keeps_copy = next.triple.witness == Some(me) && matches!(copied, Some(Role::Replica(_)));
         self.rivals.remove(&number);
         if let Some(ended) = ended {
             self.note_left(number, ended.id);
         }
-        Previous { role: old.map(|seat| seat.role), is_parent, ended, keeps_copy }
+        Previous { role: old.map(|term_state| term_state.role), is_parent, ended, keeps_copy }
     }
 
     /// Leaves the current term for the first one of a new epoch, whose number is above `saved` and every other known
@@ -205,26 +219,26 @@ impl Terms {
         &mut self,
         number: u16,
         saved: Option<u32>,
-        wanted: Triple,
+        wanted: ReplicaSet,
         cx: &Context,
-    ) -> (Term, Option<Triple>, Option<Role>) {
+    ) -> (Term, Option<ReplicaSet>, Option<Role>) {
         let before = self.states.remove(&number);
-        if let Some(seat) = &before {
-            self.note_left(number, seat.term.id);
+        if let Some(term_state) = &before {
+            self.note_left(number, term_state.term.id);
         }
-        let foreign = self.rivals.get(&number).map(|term| term.id.number);
+        let rival = self.rivals.get(&number).map(|term| term.id.number);
 
-        let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).max(saved).unwrap_or(0);
+        let above = before.as_ref().map(|term_state| term_state.term.id.number).max(rival).max(saved).unwrap_or(0);
         let id = TermId { number: above + 1, lineage: self.new_lineage_id() };
         // If a competing epoch exists, one of the two must merge into the other. Recruit no replica until then.
-        let alone = Triple { owner: cx.me(), replica: None, witness: None };
-        let apart = before.as_ref().and_then(|seat| seat.as_owner()?.in_other_epoch);
-        let is_one_of_two = foreign.is_some() || apart.is_some();
+        let alone = ReplicaSet { owner: cx.me(), replica: None, witness: None };
+        let apart = before.as_ref().and_then(|term_state| term_state.as_owner()?.in_other_epoch);
+        let is_one_of_two = rival.is_some() || apart.is_some();
         let term = Term::first(id, if is_one_of_two { alone } else { wanted });
-        let still = before.as_ref().and_then(|seat| seat.as_owner()?.missing_quorum);
-        let unasked = still.unwrap_or_else(|| before.as_ref().map_or(term.triple, |seat| seat.term.triple));
+        let still = before.as_ref().and_then(|term_state| term_state.as_owner()?.missing_quorum);
+        let unasked = still.unwrap_or_else(|| before.as_ref().map_or(term.triple, |term_state| term_state.term.triple));
         let unasked = Some(unasked).filter(|_| cx.config.limits.needs_quorum);
-        (term, unasked, before.map(|seat| seat.role))
+        (term, unasked, before.map(|term_state| term_state.role))
     }
 
     /// The next owner has accepted this node as its replica. If this node handed the slot over, records how long it was

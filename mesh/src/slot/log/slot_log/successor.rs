@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::{PublishOutcome, SlotLog};
 use crate::{
     slot::log::{
-        Stamp,
+        Position,
         dedupe::{ID_WINDOW, RESENT_WINDOW},
     },
     wire::{
@@ -54,7 +54,7 @@ impl SlotLog {
 
     /// Adds a replicated or inherited frame to the deduplication state.
     pub(crate) fn record_publish(&mut self, frame: &Frame, now: Instant) {
-        let stamp = Stamp { lineage: frame.lineage, n: frame.n };
+        let stamp = Position { lineage: frame.lineage, n: frame.n };
         self.origins.record(frame.origin, Ok(stamp), now);
         if frame.is_maybe_duplicate() {
             self.origins.record_resent(frame.origin, stamp, now);
@@ -66,7 +66,7 @@ impl SlotLog {
 
     /// Adds a frame from the disk scan to the deduplication state, without replacing existing entries.
     pub(crate) fn record_stored_publish(&mut self, frame: &Frame, now: Instant, now_ms: u64) {
-        let stamp = Stamp { lineage: frame.lineage, n: frame.n };
+        let stamp = Position { lineage: frame.lineage, n: frame.n };
         let age = Duration::from_millis(now_ms.saturating_sub(frame.time_ms));
         // Remembering every frame would take memory in proportion to the store. Other nodes do not resend an old frame
         // if the log lists its epoch.

@@ -28,38 +28,38 @@ pub(crate) struct Leftovers {
 
 impl Subscriber {
     /// Moves this node's members out of the log of a slot that it no longer owns, and drops the other subscribers.
-    pub(crate) fn from_owner(slot: u16, book: &mut SlotLog) -> Subscriber {
-        let mut follower = Subscriber::new(slot, None);
-        for (key, room) in book.rooms.iter_mut().filter(|(_, room)| !room.shards.is_empty()) {
-            let mut followed = Subscription::new();
-            followed.shards = std::mem::take(&mut room.shards);
-            followed.lineage = Some(book.term.lineage);
-            followed.last = room.last.max(room.delivered);
-            follower.rooms.insert(key.clone(), followed);
+    pub(crate) fn from_owner(slot: u16, slot_log: &mut SlotLog) -> Subscriber {
+        let mut subscriber = Subscriber::new(slot, None);
+        for (key, room) in slot_log.rooms.iter_mut().filter(|(_, room)| !room.shards.is_empty()) {
+            let mut subscription = Subscription::new();
+            subscription.shards = std::mem::take(&mut room.shards);
+            subscription.lineage = Some(slot_log.term.lineage);
+            subscription.last = room.last.max(room.delivered);
+            subscriber.rooms.insert(key.clone(), subscription);
         }
-        book.rooms.values_mut().for_each(|room| room.nodes.clear());
-        book.leases.clear();
-        follower
+        slot_log.rooms.values_mut().for_each(|room| room.nodes.clear());
+        slot_log.leases.clear();
+        subscriber
     }
 
     /// Moves this node's members into the log of a slot that it now owns. `forks` means that a new epoch begins.
-    pub(crate) fn into_owner(self, book: &mut SlotLog, forks: bool) -> Leftovers {
+    pub(crate) fn into_owner(self, slot_log: &mut SlotLog, forks: bool) -> Leftovers {
         let (mut missed, mut lost, mut joins) = (Vec::new(), Vec::new(), Vec::new());
-        let lineage = book.term.lineage;
-        for (key, followed) in self.rooms {
-            let room = book.room(&key);
-            room.shards = followed.shards;
-            joins.extend(followed.joins.into_iter().map(|join| (key.clone(), join)));
-            let Some(known) = followed.lineage else { continue };
+        let lineage = slot_log.term.lineage;
+        for (key, subscription) in self.rooms {
+            let room = slot_log.room(&key);
+            room.shards = subscription.shards;
+            joins.extend(subscription.joins.into_iter().map(|join| (key.clone(), join)));
+            let Some(known) = subscription.lineage else { continue };
             // Members may already have received frames that are still uncommitted here.
-            room.delivered = if known == lineage { followed.last } else { room.last };
+            room.delivered = if known == lineage { subscription.last } else { room.last };
             if forks {
                 // In a new epoch, no inherited frame is delivered as new.
                 room.delivered = room.last;
                 lost.push(key);
-            } else if known == lineage && (followed.last >= room.last || room.log.covers(followed.last)) {
-                let frames = room.log.range(followed.last, u64::MAX);
-                missed.extend(frames.cloned().map(|frame| (followed.shards, frame)));
+            } else if known == lineage && (subscription.last >= room.last || room.log.covers(subscription.last)) {
+                let frames = room.log.range(subscription.last, u64::MAX);
+                missed.extend(frames.cloned().map(|frame| (subscription.shards, frame)));
             } else {
                 room.delivered = room.delivered.max(room.last);
                 lost.push(key);

@@ -17,7 +17,7 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Found, Stamp,
+        Found, Position,
         context::Context,
         log::{Range, RoomState},
         read::PendingJoin,
@@ -38,10 +38,10 @@ impl Subscriber {
     /// Subscribes to `room` for a join. Returns whether the join can be served now; otherwise it waits here for the
     /// owner.
     pub(crate) fn admit(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, cx: &mut Context) -> bool {
-        let followed = self.rooms.entry(room.clone()).or_insert_with(Subscription::new);
-        followed.linger_until = None;
-        let minds = !join.checked && join.needs_owner_check(followed.lineage, followed.last);
-        let waits = minds || !followed.is_contiguous();
+        let subscription = self.rooms.entry(room.clone()).or_insert_with(Subscription::new);
+        subscription.linger_until = None;
+        let minds = !join.checked && join.needs_owner_check(subscription.lineage, subscription.last);
+        let waits = minds || !subscription.is_contiguous();
         if waits {
             self.wait_for_owner(room, join, now, cx);
         }
@@ -82,43 +82,47 @@ impl Subscriber {
         &mut self,
         from: NodeId,
         room: &RoomKey,
-        facts: RoomState,
+        room_state: RoomState,
         cx: &mut Context,
     ) -> Option<Subscribed> {
         if self.owner != Some(from) {
             return None;
         }
-        let Some(followed) = self.rooms.get_mut(room) else {
+        let Some(subscription) = self.rooms.get_mut(room) else {
             // All local members left before the reply arrived.
             cx.send(from, self.slot, Control::InterestDrop { room: room.as_bytes() }.encode());
             return None;
         };
-        if followed.is_live() {
+        if subscription.is_live() {
             return None;
         }
-        let known = followed.lineage;
-        if known == Some(facts.lineage) && facts.last > followed.last {
-            followed.head = facts.head;
-            let (after, size) = (followed.last, cx.config.limits.retention_of(room).size);
-            let (upto, of) = (facts.last, facts.lineage);
+        let known = subscription.lineage;
+        if known == Some(room_state.lineage) && room_state.last > subscription.last {
+            subscription.head = room_state.head;
+            let (after, size) = (subscription.last, cx.config.limits.retention_of(room).size);
+            let (upto, of) = (room_state.last, room_state.lineage);
             let read = cx.outputs.next_id();
-            followed.stream = Stream::CatchingUp { read, upto, held: FrameBuffer::default() };
+            subscription.stream = Stream::CatchingUp { read, upto, held: FrameBuffer::default() };
             return Some(Subscribed::Missing(
                 read,
                 Range { after, upto, lineage: of, count: size, newest: true, size, oldest_ms: 0 },
             ));
         }
-        if known != Some(facts.lineage) {
-            followed.log.clear();
+        if known != Some(room_state.lineage) {
+            subscription.log.clear();
         }
-        followed.lineage = Some(facts.lineage);
-        followed.head = facts.head;
-        followed.last = if known == Some(facts.lineage) { followed.last } else { facts.last };
-        followed.stream = Stream::Live;
-        if known.is_some_and(|known| known != facts.lineage) {
-            cx.outputs.notify_gap_at(room, followed.shards, Stamp { lineage: facts.lineage, n: facts.head });
+        subscription.lineage = Some(room_state.lineage);
+        subscription.head = room_state.head;
+        subscription.last = if known == Some(room_state.lineage) { subscription.last } else { room_state.last };
+        subscription.stream = Stream::Live;
+        if known.is_some_and(|known| known != room_state.lineage) {
+            cx.outputs.notify_gap_at(
+                room,
+                subscription.shards,
+                Position { lineage: room_state.lineage, n: room_state.head },
+            );
         }
-        Some(Subscribed::Open(std::mem::take(&mut followed.joins)))
+        Some(Subscribed::Open(std::mem::take(&mut subscription.joins)))
     }
 
     /// On a subscriber: handles a committed frame from the owner.
@@ -126,8 +130,8 @@ impl Subscriber {
         if self.owner != Some(from) {
             return;
         }
-        let Some(followed) = self.rooms.get_mut(&frame.room) else { return };
-        match &mut followed.stream {
+        let Some(subscription) = self.rooms.get_mut(&frame.room) else { return };
+        match &mut subscription.stream {
             Stream::Subscribing { contiguous: false, .. } => {}
             Stream::CatchingUp { held, .. } => {
                 if !held.push(frame.clone()) {
@@ -135,9 +139,9 @@ impl Subscriber {
                 }
             }
             Stream::Live | Stream::Subscribing { contiguous: true, .. } => {
-                match followed.accept(frame, &cx.config.limits) {
+                match subscription.accept(frame, &cx.config.limits) {
                     Accepted::Next => {
-                        let shards = followed.shards;
+                        let shards = subscription.shards;
                         cx.outputs.deliver(shards, frame);
                     }
                     Accepted::Duplicate => {}
@@ -156,8 +160,8 @@ impl Subscriber {
 
     /// Marks the stream of `room` as broken. The next retry subscribes again.
     pub(crate) fn mark_for_resubscribe(&mut self, room: &RoomKey) {
-        if let Some(followed) = self.rooms.get_mut(room) {
-            followed.stream = Stream::Subscribing { requested_at: None, contiguous: false };
+        if let Some(subscription) = self.rooms.get_mut(room) {
+            subscription.stream = Stream::Subscribing { requested_at: None, contiguous: false };
         }
     }
 
@@ -167,43 +171,43 @@ impl Subscriber {
         &mut self,
         room: &RoomKey,
         read: u64,
-        facts: RoomState,
+        room_state: RoomState,
         found: Found,
         cx: &mut Context,
     ) {
-        let Some(followed) = self.rooms.get_mut(room) else { return };
-        let Stream::CatchingUp { read: expected, upto, held } = &mut followed.stream else { return };
+        let Some(subscription) = self.rooms.get_mut(room) else { return };
+        let Stream::CatchingUp { read: expected, upto, held } = &mut subscription.stream else { return };
         if *expected != read {
             return;
         }
-        if followed.lineage != Some(facts.lineage) {
+        if subscription.lineage != Some(room_state.lineage) {
             return self.mark_for_resubscribe(room);
         }
         let (upto, held) = (*upto, std::mem::take(held));
-        let shards = followed.shards;
-        followed.stream = Stream::Live;
+        let shards = subscription.shards;
+        subscription.stream = Stream::Live;
         // The members' events in order: a frame, or the offset at which a gap ends.
         let mut news: Vec<Result<Arc<Frame>, u64>> = Vec::new();
         for frame in found.frames {
-            if frame.n > followed.last {
-                news.extend(followed.skip_to(frame.prev).map(Err));
-                followed.advance(&frame, &cx.config.limits);
+            if frame.n > subscription.last {
+                news.extend(subscription.skip_to(frame.prev).map(Err));
+                subscription.advance(&frame, &cx.config.limits);
                 news.push(Ok(frame));
             }
         }
-        news.extend(followed.skip_to(upto).map(Err));
+        news.extend(subscription.skip_to(upto).map(Err));
         let mut broken = false;
         for frame in held.into_frames() {
-            broken |= frame.prev > followed.last;
-            if !broken && frame.n > followed.last {
-                followed.advance(&frame, &cx.config.limits);
+            broken |= frame.prev > subscription.last;
+            if !broken && frame.n > subscription.last {
+                subscription.advance(&frame, &cx.config.limits);
                 news.push(Ok(frame));
             }
         }
         for new in news {
             match new {
                 Ok(frame) => cx.outputs.deliver(shards, &frame),
-                Err(n) => cx.outputs.notify_gap_at(room, shards, Stamp { lineage: facts.lineage, n }),
+                Err(n) => cx.outputs.notify_gap_at(room, shards, Position { lineage: room_state.lineage, n }),
             }
         }
         if broken {

@@ -22,7 +22,7 @@ use crate::{
     },
     wire::{
         request::{Part, Seats},
-        triple::{Known, Life},
+        triple::{Incarnation, Known},
     },
 };
 
@@ -57,7 +57,14 @@ impl Backfill {
     }
 
     /// Advances the offer of a slot that another node owns, if the disk has frames of it.
-    pub(crate) fn tick_offer(&mut self, number: u16, owner: Life, now: Instant, terms: &mut Terms, cx: &mut Context) {
+    pub(crate) fn tick_offer(
+        &mut self,
+        number: u16,
+        owner: Incarnation,
+        now: Instant,
+        terms: &mut Terms,
+        cx: &mut Context,
+    ) {
         if !cx.disk.holds(number) {
             return;
         }

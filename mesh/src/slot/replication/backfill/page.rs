@@ -13,7 +13,7 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Limits, Resume, Scanned, Stamp,
+        Limits, Position, Resume, Scanned,
         election::BackfillStep,
         log::{SlotLog, SlotRoom, TermStarts},
     },
@@ -36,9 +36,9 @@ pub(crate) struct RoomsPage {
     pub(super) more: Bytes,
     watermark: u64,
     starts: Vec<(u64, TermId)>,
-    published: Vec<(Origin, Stamp)>,
-    resent: Vec<(Origin, Stamp)>,
-    ids: Vec<(RoomKey, ByteString, Stamp)>,
+    published: Vec<(Origin, Position)>,
+    resent: Vec<(Origin, Position)>,
+    ids: Vec<(RoomKey, ByteString, Position)>,
     rooms: Vec<RoomPart>,
 }
 
@@ -166,7 +166,7 @@ impl RoomsPage {
         // Publishers restart too, perhaps with a lower generation, so single publishes are saved and no high-water
         // marks.
         let is_recent =
-            |(_, stamp): &(Origin, Stamp)| stamp.lineage != 0 && stamp.n + SAVED_PUBLISHES > slot_log.committed;
+            |(_, stamp): &(Origin, Position)| stamp.lineage != 0 && stamp.n + SAVED_PUBLISHES > slot_log.committed;
         page.resent.extend(page.published.drain(..).filter(is_recent));
         let rooms = slot_log.rooms.iter().filter(|(_, room)| room.last > slot_log.watermark || room.newest_ms > 0);
         let part = |(key, room): (&RoomKey, &SlotRoom)| RoomPart {
@@ -299,7 +299,7 @@ impl RoomsPage {
         for _ in 0..bytes.try_get_u32().map_err(short)? {
             let room = RoomKey::from_bytes(take_key(&mut bytes)?).ok_or(DecodeError::MalformedName)?;
             let id = ByteString::try_from(take_key(&mut bytes)?).map_err(|_| DecodeError::MalformedName)?;
-            page.ids.push((room, id, Stamp { lineage: word(&mut bytes)?, n: word(&mut bytes)? }));
+            page.ids.push((room, id, Position { lineage: word(&mut bytes)?, n: word(&mut bytes)? }));
         }
         while bytes.has_remaining() {
             let key = RoomKey::from_bytes(take_key(&mut bytes)?).ok_or(DecodeError::MalformedName)?;
@@ -314,7 +314,7 @@ impl RoomsPage {
     }
 }
 
-fn put_published(out: &mut BytesMut, published: &[(Origin, Stamp)]) {
+fn put_published(out: &mut BytesMut, published: &[(Origin, Position)]) {
     out.put_u32(u32::try_from(published.len()).unwrap_or(u32::MAX));
     for (origin, stamp) in published {
         out.put_u16(origin.node.0);
@@ -323,13 +323,13 @@ fn put_published(out: &mut BytesMut, published: &[(Origin, Stamp)]) {
     }
 }
 
-fn take_published(bytes: &mut Bytes) -> Result<Vec<(Origin, Stamp)>, DecodeError> {
+fn take_published(bytes: &mut Bytes) -> Result<Vec<(Origin, Position)>, DecodeError> {
     let mut published = Vec::new();
     for _ in 0..bytes.try_get_u32().map_err(short)? {
         let node = NodeId(bytes.try_get_u16().map_err(short)?);
         let shard = bytes.try_get_u8().map_err(short)?;
         let (generation, oseq) = (word(bytes)?, word(bytes)?);
-        let stamp = Stamp { lineage: word(bytes)?, n: word(bytes)? };
+        let stamp = Position { lineage: word(bytes)?, n: word(bytes)? };
         published.push((Origin { node, generation, shard, oseq }, stamp));
     }
     Ok(published)

@@ -79,7 +79,7 @@ impl Backfill {
     /// The merge that this node runs in the slot, in any role.
     pub(crate) fn merge_mut<'a>(&'a mut self, number: u16, terms: &'a mut Terms) -> Option<&'a mut Merge> {
         match &mut terms.get_mut(number)?.role {
-            Role::Owner(lead) => lead.merge.as_mut(),
+            Role::Owner(owner_state) => owner_state.merge.as_mut(),
             Role::Replica(copy) => copy.merge.as_deref_mut(),
             Role::Observer(_) => self.offers.get_mut(&number)?.merge.as_mut(),
         }

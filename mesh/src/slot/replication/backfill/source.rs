@@ -86,11 +86,12 @@ fn source_log<'a>(
 ) -> Option<&'a SlotLog> {
     cx.disk.complete_log(slot)?;
     slots.log(slot).or_else(|| {
-        let seat = terms.get_mut(slot)?;
-        seat.contiguous_copy()
+        let term_state = terms.get_mut(slot)?;
+        term_state
+            .contiguous_copy()
             .filter(|slot_log| slot_log.last_offset >= fence && slot_log.starts.term_at(fence) == Some(stamped))?;
-        seat.commit_copy(slot, fence, backfill, cx.timers.now()?, cx.timers.now_ms(), cx);
-        seat.contiguous_copy()
+        term_state.commit_copy(slot, fence, backfill, cx.timers.now()?, cx.timers.now_ms(), cx);
+        term_state.contiguous_copy()
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mesh::{slot::Stamp, wire::message::Frame};
+use mesh::{slot::Position, wire::message::Frame};
 use serde_json::json;
 
 use crate::{
@@ -66,7 +66,7 @@ fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, QueuedMessage)
         let Some((_, at)) = heads.min() else { return all };
         let (id, frames) = &mut rooms[at];
         if let Some(frame) = frames.next() {
-            let stamp = Stamp { lineage: frame.lineage, n: frame.n };
+            let stamp = Position { lineage: frame.lineage, n: frame.n };
             let message = QueuedMessage {
                 at: Some(stamp),
                 payload: frame.payload.clone(),

@@ -45,30 +45,30 @@ pub(super) const WITNESS: usize = 2;
 
 /// All scenarios.
 const RUNS: &[Run] = &[
-    Run { name: "quiet", plan: |_| QUIET, script: |storm| _ = storm.pass(10_000) },
-    Run { name: "kill-owner", plan: |_| QUIET, script: |storm| storm.kill(OWNER) },
-    Run { name: "kill-replica", plan: |_| QUIET, script: |storm| storm.kill(REPLICA) },
-    Run { name: "kill-witness", plan: |_| QUIET, script: |storm| storm.kill(WITNESS) },
-    Run { name: "pause-owner", plan: |_| QUIET, script: |storm| storm.pause_role(OWNER) },
-    Run { name: "pause-replica", plan: |_| QUIET, script: |storm| storm.pause_role(REPLICA) },
-    Run { name: "pause-witness", plan: |_| QUIET, script: |storm| storm.pause_role(WITNESS) },
-    Run { name: "blink-owner", plan: |_| QUIET, script: |storm| storm.isolate_role(OWNER, 100, 1_500) },
-    Run { name: "blink-replica", plan: |_| QUIET, script: |storm| storm.isolate_role(REPLICA, 100, 1_500) },
-    Run { name: "blink-witness", plan: |_| QUIET, script: |storm| storm.isolate_role(WITNESS, 100, 1_500) },
-    Run { name: "cut-owner", plan: |_| cut(), script: |storm| storm.isolate_role(OWNER, 2_000, 12_000) },
-    Run { name: "cut-replica", plan: |_| cut(), script: |storm| storm.isolate_role(REPLICA, 2_000, 12_000) },
-    Run { name: "cut-witness", plan: |_| cut(), script: |storm| storm.isolate_role(WITNESS, 2_000, 12_000) },
-    Run { name: "link-to-replica", plan: |_| QUIET, script: |storm| storm.cut_link(REPLICA, OWNER) },
-    Run { name: "link-to-witness", plan: |_| QUIET, script: |storm| storm.cut_link(WITNESS, OWNER) },
-    Run { name: "link-of-others", plan: |_| QUIET, script: |storm| storm.cut_link(WITNESS, REPLICA) },
-    Run { name: "drain-owner", plan: |_| drained(), script: |storm| storm.drain_role(OWNER) },
-    Run { name: "drain-replica", plan: |_| drained(), script: |storm| storm.drain_role(REPLICA) },
-    Run { name: "drain-witness", plan: |_| drained(), script: |storm| storm.drain_role(WITNESS) },
+    Run { name: "quiet", plan: |_| QUIET, script: |sim| _ = sim.pass(10_000) },
+    Run { name: "kill-owner", plan: |_| QUIET, script: |sim| sim.kill(OWNER) },
+    Run { name: "kill-replica", plan: |_| QUIET, script: |sim| sim.kill(REPLICA) },
+    Run { name: "kill-witness", plan: |_| QUIET, script: |sim| sim.kill(WITNESS) },
+    Run { name: "pause-owner", plan: |_| QUIET, script: |sim| sim.pause_role(OWNER) },
+    Run { name: "pause-replica", plan: |_| QUIET, script: |sim| sim.pause_role(REPLICA) },
+    Run { name: "pause-witness", plan: |_| QUIET, script: |sim| sim.pause_role(WITNESS) },
+    Run { name: "blink-owner", plan: |_| QUIET, script: |sim| sim.isolate_role(OWNER, 100, 1_500) },
+    Run { name: "blink-replica", plan: |_| QUIET, script: |sim| sim.isolate_role(REPLICA, 100, 1_500) },
+    Run { name: "blink-witness", plan: |_| QUIET, script: |sim| sim.isolate_role(WITNESS, 100, 1_500) },
+    Run { name: "cut-owner", plan: |_| cut(), script: |sim| sim.isolate_role(OWNER, 2_000, 12_000) },
+    Run { name: "cut-replica", plan: |_| cut(), script: |sim| sim.isolate_role(REPLICA, 2_000, 12_000) },
+    Run { name: "cut-witness", plan: |_| cut(), script: |sim| sim.isolate_role(WITNESS, 2_000, 12_000) },
+    Run { name: "link-to-replica", plan: |_| QUIET, script: |sim| sim.cut_link(REPLICA, OWNER) },
+    Run { name: "link-to-witness", plan: |_| QUIET, script: |sim| sim.cut_link(WITNESS, OWNER) },
+    Run { name: "link-of-others", plan: |_| QUIET, script: |sim| sim.cut_link(WITNESS, REPLICA) },
+    Run { name: "drain-owner", plan: |_| drained(), script: |sim| sim.drain_role(OWNER) },
+    Run { name: "drain-replica", plan: |_| drained(), script: |sim| sim.drain_role(REPLICA) },
+    Run { name: "drain-witness", plan: |_| drained(), script: |sim| sim.drain_role(WITNESS) },
     Run { name: "restart-each", plan: |_| several(), script: Simulation::restart_each },
     Run { name: "kill-each", plan: |_| several(), script: Simulation::kill_each },
     Run { name: "scale", plan: |_| Plan { nodes: 5, ends_with: 3, ..several() }, script: Simulation::scale },
-    Run { name: "kill-moving", plan: |_| moving(), script: |storm| storm.while_moving(Simulation::kill_any) },
-    Run { name: "pause-moving", plan: |_| moving(), script: |storm| storm.while_moving(Simulation::pause_any) },
+    Run { name: "kill-moving", plan: |_| moving(), script: |sim| sim.while_moving(Simulation::kill_any) },
+    Run { name: "pause-moving", plan: |_| moving(), script: |sim| sim.while_moving(Simulation::pause_any) },
     Run {
         name: "kill-copied",
         plan: |_| Plan { delay: SLOW, ..moving() },
@@ -79,46 +79,46 @@ const RUNS: &[Run] = &[
     Run {
         name: "pause-unmet",
         plan: |_| Plan { delay: SLOW, ..moving() },
-        script: |storm| storm.during_backfill(|copying| !copying.contacted, Simulation::pause_briefly),
+        script: |sim| sim.during_backfill(|copying| !copying.contacted, Simulation::pause_briefly),
     },
     Run {
         name: "unmet-hears-late",
         plan: |_| Plan { delay: SLOW, rules: Guarantees { max_wait: None, ..STRICT }, ..moving() },
-        script: |storm| storm.during_backfill(|copying| !copying.contacted, Simulation::delay_owner_contact),
+        script: |sim| sim.during_backfill(|copying| !copying.contacted, Simulation::delay_owner_contact),
     },
-    Run { name: "kill-owner-slow", plan: |_| slow(), script: |storm| storm.kill(OWNER) },
-    Run { name: "link-to-replica-slow", plan: |_| slow(), script: |storm| storm.cut_link(REPLICA, OWNER) },
+    Run { name: "kill-owner-slow", plan: |_| slow(), script: |sim| sim.kill(OWNER) },
+    Run { name: "link-to-replica-slow", plan: |_| slow(), script: |sim| sim.cut_link(REPLICA, OWNER) },
     Run { name: "full-lanes", plan: |_| full_lanes(), script: Simulation::inject_random_faults },
     Run { name: "drain-unheard", plan: |_| blocked_lane(), script: Simulation::drain_witness_unnoticed },
     Run { name: "halves", plan: |_| halves(), script: Simulation::partition_in_halves },
     Run { name: "black-out", plan: |_| black_out(), script: Simulation::black_out },
-    Run { name: "replace-disks", plan: |_| filled(), script: |storm| _ = storm.replace_disks() },
+    Run { name: "replace-disks", plan: |_| filled(), script: |sim| _ = sim.replace_disks() },
     Run {
         name: "lost-store-moving",
         plan: |_| Plan { nodes: 4, ..filled() },
-        script: |storm| _ = storm.lose_store_while_moving(),
+        script: |sim| _ = sim.lose_store_while_moving(),
     },
     Run {
         name: "drain-failed-store",
         plan: |_| Plan { nodes: 4, begins_with: 4, ends_with: 4, ..filled() },
-        script: |storm| _ = storm.drain_beside_failed_store(),
+        script: |sim| _ = sim.drain_beside_failed_store(),
     },
-    Run { name: "catch-up", plan: |_| filled(), script: |storm| _ = storm.catch_up() },
-    Run { name: "broken-store", plan: |_| filled(), script: |storm| _ = storm.break_store() },
+    Run { name: "catch-up", plan: |_| filled(), script: |sim| _ = sim.catch_up() },
+    Run { name: "broken-store", plan: |_| filled(), script: |sim| _ = sim.break_store() },
     Run {
         name: "shrink",
         plan: |_| Plan { nodes: 5, begins_with: 5, ends_with: 5, ..filled() },
-        script: |storm| _ = storm.shrink(),
+        script: |sim| _ = sim.shrink(),
     },
     Run {
         name: "idle-full-stop",
         plan: |_| Plan { members: 0, ..filled() },
-        script: |storm| _ = storm.replace_disks_after_full_stop(),
+        script: |sim| _ = sim.replace_disks_after_full_stop(),
     },
     Run {
         name: "full-stop",
         plan: |_| Plan { nodes: 5, rules: Guarantees { max_wait: None, ..STRICT }, ..several() },
-        script: |storm| _ = storm.full_stop(),
+        script: |sim| _ = sim.full_stop(),
     },
     Run {
         name: "full-stop-after-restart",
@@ -133,13 +133,13 @@ const RUNS: &[Run] = &[
             rules: Guarantees { max_wait: None, ..STRICT },
             ..several()
         },
-        script: |storm| _ = storm.full_stop_after_restart(),
+        script: |sim| _ = sim.full_stop_after_restart(),
     },
     Run { name: "two-nodes", plan: |_| two(), script: Simulation::fault_one_of_two },
     Run { name: "one-node", plan: |_| one(), script: Simulation::restart_one },
     Run { name: "jumpy", plan: jumpy, script: Simulation::inject_random_faults },
     Run { name: "chatter", plan: chatter, script: Simulation::inject_random_faults },
-    Run { name: "chatter-owner", plan: |_| Plan { volatile_every: 50, ..QUIET }, script: |storm| storm.kill(OWNER) },
+    Run { name: "chatter-owner", plan: |_| Plan { volatile_every: 50, ..QUIET }, script: |sim| sim.kill(OWNER) },
     Run { name: "storm", plan: storm, script: Simulation::inject_random_faults },
 ];
 
@@ -322,7 +322,7 @@ impl Simulation {
         for at in 0..self.nodes.len() {
             let away = 500 + self.rng.below(2_000);
             self.drain(at, away);
-            if !self.pass(3_000) || self.converge(rest::CONVERGES_WITHIN).is_none() {
+            if !self.pass(3_000) || self.converge(convergence::CONVERGES_WITHIN).is_none() {
                 return;
             }
         }
@@ -333,7 +333,7 @@ impl Simulation {
         for at in 0..self.nodes.len() {
             let (away, volume) = (200 + self.rng.below(5_000), self.rng.below(2) == 0);
             self.crash(at, away, volume);
-            if !self.pass(3_000) || self.converge(rest::CONVERGES_WITHIN).is_none() {
+            if !self.pass(3_000) || self.converge(convergence::CONVERGES_WITHIN).is_none() {
                 return;
             }
         }
@@ -344,20 +344,20 @@ impl Simulation {
         self.plan.ends_with = 5;
         self.start(3);
         self.start(4);
-        if self.converge(rest::CONVERGES_WITHIN).is_none() {
+        if self.converge(convergence::CONVERGES_WITHIN).is_none() {
             return;
         }
         for at in [4, 0, 3] {
             self.plan.ends_with = self.plan.ends_with.min(at.max(2));
             self.drain(at, if at == 0 { 2_000 } else { Ms::MAX });
-            if !self.pass(3_000) || self.converge(rest::CONVERGES_WITHIN).is_none() {
+            if !self.pass(3_000) || self.converge(convergence::CONVERGES_WITHIN).is_none() {
                 return;
             }
         }
         self.plan.ends_with = 2;
         self.drain(2, Ms::MAX);
         if self.pass(3_000) {
-            self.converge(rest::CONVERGES_WITHIN);
+            self.converge(convergence::CONVERGES_WITHIN);
         }
     }
 
@@ -469,7 +469,7 @@ fn play(run: &Run, seed: u64, written: bool) -> Outcome {
 fn run_scenario(sim: &mut Simulation, run: &Run) -> Option<()> {
     let Guarantees { strict, max_wait: pause, loss_window: _ } = sim.plan.rules;
     sim.pass(6_000).then_some(())?;
-    sim.converge(rest::CONVERGES_WITHIN)?;
+    sim.converge(convergence::CONVERGES_WITHIN)?;
     sim.full = sim.plan.nodes > 2;
     let lineages = sim.lineages();
     sim.pass(500).then_some(())?;
@@ -479,7 +479,7 @@ fn run_scenario(sim: &mut Simulation, run: &Run) -> Option<()> {
     sim.end_faults();
     sim.pass(3_000).then_some(())?;
     sim.publishing = false;
-    sim.converge(rest::CONVERGES_WITHIN)?;
+    sim.converge(convergence::CONVERGES_WITHIN)?;
     sim.pass(1_000).then_some(())?;
     (sim.plan.volatile_every == 0 || sim.check_volatile_delivery()).then_some(())?;
     let finals = sim.final_checks();

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Key, Ms, Simulation, probe, rest::CONVERGES_WITHIN};
+use super::{Key, Ms, Simulation, convergence::CONVERGES_WITHIN, probe};
 
 /// The time that a slow store needs for one frame.
 const FRAME_COST: Ms = 10;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Event, Input, Ms, Simulation,
-    judge::{Key, MessageRecord, Segment},
+    checker::{Key, MessageRecord, Segment},
 };
 use crate::{
-    slot::{Answer, Ask, History, Stamp, Want},
+    slot::{Answer, History, Position, RequestId, Want},
     wire::message::{Frame, Refusal},
 };
 
@@ -50,7 +50,7 @@ pub(super) struct Member {
     /// The messages received since the last join or gap; `None` while the client is not in the room.
     pub(super) segment: Option<Segment>,
     /// The last known position, from which the member rejoins.
-    pub(super) cursor: Option<Stamp>,
+    pub(super) cursor: Option<Position>,
     /// The messages that the member has received. Cleared by a join that is not recovered.
     pub(super) known: BTreeSet<Key>,
     /// Whether the member repeatedly leaves and rejoins.
@@ -67,10 +67,10 @@ pub(super) enum ClientRequest {
 }
 
 impl Simulation {
-    fn new_request(&mut self, request: ClientRequest, shard: u8) -> Ask {
+    fn new_request(&mut self, request: ClientRequest, shard: u8) -> RequestId {
         self.tokens += 1;
         self.client_requests.insert(self.tokens, request);
-        Ask { shard, token: self.tokens }
+        RequestId { shard, token: self.tokens }
     }
 
     /// A random node that accepts clients, if there is one.
@@ -110,15 +110,15 @@ impl Simulation {
 
     fn attempt(&mut self, client: usize, seq: u32) {
         let Some(node) = self.publishers[client].at else { return };
-        let ask = self.new_request(ClientRequest::Publish(client, seq), 0);
-        self.publishers[client].open.insert(seq, Attempt::Sent { token: ask.token, at: self.now });
+        let request_id = self.new_request(ClientRequest::Publish(client, seq), 0);
+        self.publishers[client].open.insert(seq, Attempt::Sent { token: request_id.token, at: self.now });
         let key = self.key(client, seq);
         if let Some(record) = self.checker.messages.get_mut(&key) {
             record.attempts += 1;
         }
         let (room, ids) = (self.publishers[client].room, self.publishers[client].ids);
-        self.schedule(REPLY_TIMEOUT, Event::PublishTimeout { who: client, seq, token: ask.token });
-        self.input(node, Input::Publish { room, key, ids, ask });
+        self.schedule(REPLY_TIMEOUT, Event::PublishTimeout { who: client, seq, token: request_id.token });
+        self.input(node, Input::Publish { room, key, ids, ask: request_id });
     }
 
     /// Fails a publish attempt that got no reply in time.
@@ -156,7 +156,7 @@ impl Simulation {
         }
     }
 
-    fn published(&mut self, node: usize, (client, seq): (usize, u32), token: u64, result: Result<Stamp, Refusal>) {
+    fn published(&mut self, node: usize, (client, seq): (usize, u32), token: u64, result: Result<Position, Refusal>) {
         if !matches!(self.publishers[client].open.get(&seq), Some(Attempt::Sent { token: open, .. }) if *open == token)
         {
             return;
@@ -254,15 +254,15 @@ impl Simulation {
             }
         };
         let want = match (self.members[client].cursor, self.rng.below(10)) {
-            (Some(Stamp { lineage, n }), 0..=6) => Want::Since { after: n, lineage: Some(lineage) },
+            (Some(Position { lineage, n }), 0..=6) => Want::Since { after: n, lineage: Some(lineage) },
             (_, 7 | 8) => Want::Nothing,
             (_, _) => Want::Last(u32::try_from(1 + self.rng.below(30)).unwrap()),
         };
-        let ask = self.new_request(ClientRequest::Join(client), self.members[client].shard);
+        let request_id = self.new_request(ClientRequest::Join(client), self.members[client].shard);
         self.members[client].at = Some(node);
-        self.members[client].joining = Some((ask.token, want));
+        self.members[client].joining = Some((request_id.token, want));
         let room = self.members[client].room;
-        self.input(node, Input::Join { room, want, ask });
+        self.input(node, Input::Join { room, want, ask: request_id });
     }
 
     /// Makes the member leave its room, and schedules a rejoin.
@@ -292,8 +292,8 @@ impl Simulation {
         }
     }
 
-    pub(super) fn handle_reply(&mut self, node: usize, ask: Ask, answer: Answer) {
-        let token = ask.token;
+    pub(super) fn handle_reply(&mut self, node: usize, request_id: RequestId, answer: Answer) {
+        let token = request_id.token;
         let Some(asked) = self.client_requests.remove(&token) else { return };
         match (asked, answer) {
             (ClientRequest::Publish(client, seq), Answer::Published(result)) => {
@@ -356,7 +356,7 @@ impl Simulation {
         if tail.last().is_some_and(|(n, _)| *n > history.head) {
             self.checker.report(format!("the head {} of room {room} is behind its history", history.head));
         }
-        self.members[client].cursor = Some(Stamp { lineage: history.lineage, n: history.head });
+        self.members[client].cursor = Some(Position { lineage: history.lineage, n: history.head });
         let known = BTreeSet::new();
         let head = Segment { lineage: history.lineage, after, seen: tail, known, open: true };
         self.members[client].segment = Some(head);
@@ -388,7 +388,7 @@ impl Simulation {
                 ));
             }
             segment.seen.push((frame.n, key));
-            member.cursor = Some(Stamp { lineage: frame.lineage, n: frame.n });
+            member.cursor = Some(Position { lineage: frame.lineage, n: frame.n });
             if !member.known.insert(key) {
                 return self
                     .checker
@@ -399,7 +399,7 @@ impl Simulation {
     }
 
     /// Delivers a gap notice to the shard's members.
-    pub(super) fn handle_gap(&mut self, node: usize, shard: u8, room: usize, stamp: Stamp) {
+    pub(super) fn handle_gap(&mut self, node: usize, shard: u8, room: usize, stamp: Position) {
         for client in self.listeners(node, shard, room) {
             self.count("gaps");
             // During startup, nodes that discover each other one by one may open a slot twice, so gaps are allowed
@@ -410,7 +410,7 @@ impl Simulation {
                 ));
             }
             self.end_segment(client, false);
-            let Stamp { lineage, n } = stamp;
+            let Position { lineage, n } = stamp;
             let known = self.members[client].known.clone();
             self.members[client].segment = Some(Segment { lineage, after: n, seen: Vec::new(), known, open: true });
             self.members[client].cursor = Some(stamp);

@@ -55,9 +55,9 @@ impl Simulation {
         if paused || self.network.are_partitioned(a, b) {
             return self.dial((a, b), 1_500);
         }
-        let lives = [self.nodes[a].generation, self.nodes[b].generation];
+        let incarnations = [self.nodes[a].generation, self.nodes[b].generation];
         if let Some((link, _)) = self.network.link(a, b) {
-            if link.generations == lives && link.broke.is_none() {
+            if link.generations == incarnations && link.broke.is_none() {
                 return;
             }
             // A side that has not noticed the old link's failure learns of it from the new link.
@@ -65,7 +65,7 @@ impl Simulation {
             self.notify_link(a, b, id, LinkState::Down);
             self.notify_link(b, a, id, LinkState::Down);
         }
-        let id = self.network.open((a, b), lives);
+        let id = self.network.open((a, b), incarnations);
         self.count("links");
         for (at, peer) in [(a, b), (b, a)] {
             let wait = self.rng.below(50);

@@ -4,7 +4,7 @@ use super::*;
 use crate::wire::{
     message::LaneMessage,
     request::Part,
-    triple::{Known, Life, Term, TermId, Triple},
+    triple::{Incarnation, Known, ReplicaSet, Term, TermId},
 };
 
 fn texts(range: std::ops::Range<u32>) -> Vec<String> {
@@ -188,9 +188,10 @@ fn a_new_slot_has_an_in_sync_replica_from_its_first_message() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     world.publish(0, &room, "first");
     world.settle();
-    let whole = world.nodes.iter().filter(|node| node.slots.seats(room.slot()).part == Part::Replica { whole: true });
+    let complete =
+        world.nodes.iter().filter(|node| node.slots.seats(room.slot()).part == Part::Replica { complete: true });
     let pages: u64 = world.nodes.iter().map(|node| node.slots.handover().progress).sum();
-    assert_eq!((whole.count(), pages), (1, 0), "the replica must be in sync without a backfill page");
+    assert_eq!((complete.count(), pages), (1, 0), "the replica must be in sync without a backfill page");
 }
 
 #[test]
@@ -373,10 +374,10 @@ fn a_new_owner_that_yields_merges_its_uncommitted_inherited_frames() {
         while world.carry((from, to)) {}
     }
     assert!(matches!(world.nodes[1].slots.slots.get(room.slot()), Some(Slot::Owner(_))));
-    let owner = Life { node: NodeId(2), generation: 1 };
-    let replica_set = Triple { owner, replica: Some(Life { node: NodeId(0), ..owner }), witness: None };
+    let owner = Incarnation { node: NodeId(2), generation: 1 };
+    let replica_set = ReplicaSet { owner, replica: Some(Incarnation { node: NodeId(0), ..owner }), witness: None };
     let into = Term::first(TermId { number: 99, lineage: 99 }, replica_set);
-    let welcome = crate::wire::triple::Say::Welcome { term: into, known: Known::default() };
+    let welcome = crate::wire::triple::TermMessage::Welcome { term: into, known: Known::default() };
     world.nodes[1].slots.handle_term_message(owner.node, room.slot(), welcome, now, now_ms);
     world.perform(1);
     let is_merged = |bytes: &Bytes| match LaneMessage::decode(bytes) {
@@ -389,7 +390,7 @@ fn a_new_owner_that_yields_merges_its_uncommitted_inherited_frames() {
 #[test]
 fn a_join_waits_until_merged_frames_are_committed() {
     let (mut world, room) = three(0);
-    let (me, now, now_ms) = (Life { node: NodeId(2), generation: 1 }, world.now, world.now_ms);
+    let (me, now, now_ms) = (Incarnation { node: NodeId(2), generation: 1 }, world.now, world.now_ms);
     let mut frame = (*world.stored(0)[0]).clone();
     (frame.lineage, frame.origin.oseq, frame.payload) = (99, 99, Bytes::from_static(b"brought"));
     let frame = log::to_merged_frame(&frame, me, 1, false);
@@ -426,7 +427,7 @@ fn a_volatile_message_has_no_offset_and_is_in_no_history() {
     world.settle();
     let token = world.publish_with(0, &room, "v", FLAG_VOLATILE, "");
     world.settle();
-    assert!(matches!(world.published(0, token), Some(Ok(Stamp { n: 0, .. }))));
+    assert!(matches!(world.published(0, token), Some(Ok(Position { n: 0, .. }))));
     assert_eq!(world.live(1, &room), ["v"]);
     assert!(world.history(1, &room, Want::Page { limit: 10, since: None, reverse: false }).frames.is_empty());
 }
@@ -438,7 +439,7 @@ fn a_graceful_shutdown_keeps_the_epoch_the_offsets_and_recovery() {
     world.settle();
     let tokens: Vec<u64> = (0..3).map(|n| world.publish(0, &room, &n.to_string())).collect();
     world.settle();
-    let stamps: Vec<Stamp> = tokens.iter().map(|token| world.published(0, *token).unwrap().unwrap()).collect();
+    let stamps: Vec<Position> = tokens.iter().map(|token| world.published(0, *token).unwrap().unwrap()).collect();
     let resume = world.nodes[0].slots.to_resume();
     let resume = resume.into_iter().map(|(slot, resume)| (slot, Resume::decode(resume.encode()).unwrap())).collect();
     let store = std::mem::take(&mut world.nodes[0].store);
@@ -464,7 +465,7 @@ fn recovered_is_false_unless_the_history_is_provably_complete() {
     for n in 1..6 {
         world.publish(0, &room, &n.to_string());
     }
-    let mut ask = |after, lineage| {
+    let mut request_id = |after, lineage| {
         let token = world.join(0, &room, Want::Since { after, lineage });
         world.settle();
         match world.nodes[0].answers.remove(&token) {
@@ -472,16 +473,16 @@ fn recovered_is_false_unless_the_history_is_provably_complete() {
             other => panic!("not joined: {other:?}"),
         }
     };
-    assert_eq!(ask(stamp.n, Some(stamp.lineage)), (Some(true), texts(1..6)));
-    assert_eq!(ask(0, Some(stamp.lineage)), (Some(false), texts(1..6)), "six messages, five retained");
-    assert_eq!(ask(stamp.n, Some(stamp.lineage + 1)), (Some(false), texts(1..6)), "another epoch");
-    assert_eq!(ask(stamp.n, None), (Some(false), texts(1..6)), "an epoch that was never issued");
+    assert_eq!(request_id(stamp.n, Some(stamp.lineage)), (Some(true), texts(1..6)));
+    assert_eq!(request_id(0, Some(stamp.lineage)), (Some(false), texts(1..6)), "six messages, five retained");
+    assert_eq!(request_id(stamp.n, Some(stamp.lineage + 1)), (Some(false), texts(1..6)), "another epoch");
+    assert_eq!(request_id(stamp.n, None), (Some(false), texts(1..6)), "an epoch that was never issued");
     assert_eq!(
-        ask(stamp.n + 5, Some(stamp.lineage)),
+        request_id(stamp.n + 5, Some(stamp.lineage)),
         (Some(true), vec![]),
         "a client at the last offset has missed nothing"
     );
-    assert_eq!(ask(999, Some(stamp.lineage)), (Some(false), texts(1..6)), "a position beyond the commit offset");
+    assert_eq!(request_id(999, Some(stamp.lineage)), (Some(false), texts(1..6)), "a position beyond the commit offset");
 }
 
 #[test]

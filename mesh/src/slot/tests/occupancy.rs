@@ -6,8 +6,8 @@ use super::*;
 fn reported(world: &mut World) -> Vec<String> {
     let news = world.nodes.iter_mut().flat_map(|node| node.slots.take_news());
     news.map(|news| match news {
-        News::Occupied(room) => format!("+{}", room.room()),
-        News::Vacated(room) => format!("-{}", room.room()),
+        OccupancyChange::Occupied(room) => format!("+{}", room.room()),
+        OccupancyChange::Vacated(room) => format!("-{}", room.room()),
     })
     .collect()
 }

@@ -27,29 +27,29 @@ use crate::{
     wire::{
         message::{Control, LaneMessage, Refusal},
         notice::Notice,
-        triple::{Say, Term, TermId},
+        triple::{Term, TermId, TermMessage},
     },
 };
 
-mod chatter;
+mod checker;
 mod clients;
+mod convergence;
 mod detector;
 mod faults;
-mod judge;
 mod links;
 mod moments;
 mod network;
 mod node;
 mod operations;
 mod probe;
-mod rest;
 mod runs;
 mod store;
 mod trace;
+mod volatile;
 
+use checker::{Checker, Guarantees, Key, LogPosition};
 use clients::{ClientRequest, Member, Publisher};
 use faults::Fault;
-use judge::{Checker, Guarantees, Key, LogPosition};
 use network::{LinkState, Network};
 use node::{Input, Node};
 use trace::Trace;
@@ -139,7 +139,7 @@ struct Simulation {
     readings: BTreeMap<(usize, u64), Result<History, Refusal>>,
     tokens: u64,
     publishing: bool,
-    volatile: chatter::VolatileTraffic,
+    volatile: volatile::VolatileTraffic,
     /// Every slot has had a full replica set, so from now on a committed frame needs two copies.
     full: bool,
     checker: Checker,
@@ -193,19 +193,19 @@ fn describe(bytes: &Bytes) -> String {
         }
         Ok(LaneMessage::Control(Control::Slot { slot, say })) => {
             let words = match say {
-                Say::Ask { term, next } => {
+                TermMessage::Ask { term, next } => {
                     format!("vote request in {} for {}", probe::describe_term(&term), probe::describe_term(&next))
                 }
-                Say::Exists(term) => format!("exists {}", probe::describe_term(&term)),
-                Say::Began { term, from, stamped, base } => {
+                TermMessage::Exists(term) => format!("exists {}", probe::describe_term(&term)),
+                TermMessage::Began { term, from, stamped, base } => {
                     format!("began {} from {from} in {} base {base}", probe::describe_term(&term), id(&stamped))
                 }
-                Say::Ack { term, n, whole } => {
-                    format!("ack {n:?} in {}{}", id(&term), if whole { " whole" } else { "" })
+                TermMessage::Ack { term, n, whole: complete } => {
+                    format!("ack {n:?} in {}{}", id(&term), if complete { " whole" } else { "" })
                 }
-                Say::Shown { term, n } => format!("commit {n} in {}", id(&term)),
-                Say::Yield { term } => format!("yield {}", probe::describe_term(&term)),
-                Say::Welcome { term, known: _ } => format!("welcome {}", probe::describe_term(&term)),
+                TermMessage::Shown { term, n } => format!("commit {n} in {}", id(&term)),
+                TermMessage::Yield { term } => format!("yield {}", probe::describe_term(&term)),
+                TermMessage::Welcome { term, known: _ } => format!("welcome {}", probe::describe_term(&term)),
             };
             format!("[{slot}] {words}")
         }
@@ -254,7 +254,7 @@ impl Simulation {
             readings: BTreeMap::new(),
             tokens: 0,
             publishing: true,
-            volatile: chatter::VolatileTraffic::default(),
+            volatile: volatile::VolatileTraffic::default(),
             full: false,
             trace: Trace::new(written),
             counts: BTreeMap::new(),
@@ -275,18 +275,18 @@ impl Simulation {
         if self.plan.volatile_every > 0 {
             self.schedule(5_000, Event::PublishVolatile);
         }
-        for who in 0..self.plan.publishers {
+        for client in 0..self.plan.publishers {
             let (ids, window) = (self.rng.below(5) > 0, 1 + usize::try_from(self.rng.below(4)).unwrap());
-            let (room, every) = (who % self.rooms.len(), self.plan.every);
+            let (room, every) = (client % self.rooms.len(), self.plan.every);
             self.publishers.push(Publisher { room, at: None, ids, window, every, next: 0, open: BTreeMap::new() });
             let wait = 1_000 + self.rng.below(4_000);
-            self.schedule(wait, Event::Attach(who));
-            self.schedule(wait + 500, Event::Publish(who));
+            self.schedule(wait, Event::Attach(client));
+            self.schedule(wait + 500, Event::Publish(client));
         }
-        for who in 0..self.plan.members {
+        for client in 0..self.plan.members {
             let (shard, restless) = (u8::try_from(self.rng.below(2)).unwrap(), self.rng.below(2) == 0);
             self.members.push(Member {
-                room: who % self.rooms.len(),
+                room: client % self.rooms.len(),
                 shard,
                 at: None,
                 joining: None,
@@ -296,7 +296,7 @@ impl Simulation {
                 rejoins: restless,
             });
             let wait = 1_000 + self.rng.below(4_000);
-            self.schedule(wait, Event::Join(who));
+            self.schedule(wait, Event::Join(client));
         }
     }
 
@@ -367,13 +367,13 @@ impl Simulation {
             }
             Event::Drained { at, since, away } => self.drained(at, since, away),
             Event::Depart { at, since } => self.depart(at, since),
-            Event::Publish(who) => self.publish(who),
+            Event::Publish(client) => self.publish(client),
             Event::PublishVolatile => self.publish_random_volatile(),
-            Event::PublishTimeout { who, seq, token } => self.time_out_publish(who, seq, token),
-            Event::Resend(who) => self.resend(who),
-            Event::Attach(who) => self.attach(who),
-            Event::Join(who) => self.join(who),
-            Event::Leave(who) => self.leave(who),
+            Event::PublishTimeout { who: client, seq, token } => self.time_out_publish(client, seq, token),
+            Event::Resend(client) => self.resend(client),
+            Event::Attach(client) => self.attach(client),
+            Event::Join(client) => self.join(client),
+            Event::Leave(client) => self.leave(client),
         }
     }
 
@@ -385,15 +385,17 @@ impl Simulation {
         let needs_two = self.full
             && (self.plan.rules.strict || leader.is_some_and(|slots| probe::needs_replica(slots, slot, place.1)));
         if self.checker.record_delivery(room, slot, place, key) && needs_two {
-            let mut lives = self.checker.messages.get(&key).map(|record| record.held.clone()).unwrap_or_default();
+            let mut incarnations =
+                self.checker.messages.get(&key).map(|record| record.held.clone()).unwrap_or_default();
             for (at, node) in self.nodes.iter().enumerate() {
                 if node.slots.as_ref().is_some_and(|slots| probe::is_in_tail(slots, slot, place)) {
-                    lives.insert((at, node.generation));
+                    incarnations.insert((at, node.generation));
                 }
             }
-            if lives.len() < 2 {
-                self.checker
-                    .report(format!("{key:?} at {place:x?} of room {room} was delivered while only {lives:?} hold it"));
+            if incarnations.len() < 2 {
+                self.checker.report(format!(
+                    "{key:?} at {place:x?} of room {room} was delivered while only {incarnations:?} hold it"
+                ));
             }
         }
     }

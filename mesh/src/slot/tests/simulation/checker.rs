@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Ms;
-use crate::slot::Stamp;
+use crate::slot::Position;
 
 /// Identifies a message by its publisher and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ impl Segment {
 pub(super) struct MessageRecord {
     pub(super) room: usize,
     pub(super) first_sent: Ms,
-    pub(super) ack: Option<(Stamp, Ms)>,
+    pub(super) ack: Option<(Position, Ms)>,
     /// An attempt got no definite reply, so it may have taken effect.
     pub(super) unknown: bool,
     /// The publisher stayed on a healthy node until the reply, so the latency check applies.
@@ -126,7 +126,7 @@ impl Checker {
     }
 
     /// Records the ack of a publish, and checks that it agrees with earlier acks.
-    pub(super) fn record_ack(&mut self, key: Key, stamp: Stamp, now: Ms) {
+    pub(super) fn record_ack(&mut self, key: Key, stamp: Position, now: Ms) {
         let Some(record) = self.messages.get_mut(&key) else { return };
         match record.ack {
             Some((first, _)) if first.lineage == stamp.lineage && first.n != stamp.n => {

@@ -185,8 +185,8 @@ impl MemberList {
 
     /// Replaces the list with `members`, and returns the changes that clients must be notified of.
     pub(super) fn replace(&mut self, members: Vec<(NodeId, Member)>) -> Vec<Change> {
-        let whole: HashSet<&ByteString> = members.iter().map(|(_, member)| &member.id).collect();
-        let gone = self.all().filter(|(_, member)| !whole.contains(&member.id));
+        let complete: HashSet<&ByteString> = members.iter().map(|(_, member)| &member.id).collect();
+        let gone = self.all().filter(|(_, member)| !complete.contains(&member.id));
         let gone: Vec<(NodeId, Change)> = gone.map(|(node, member)| (node, Change { member, joined: false })).collect();
         let come = members.into_iter().filter(|(node, member)| !self.is_listed_by(*node, &member.id));
         let come: Vec<(NodeId, Change)> = come.map(|(node, member)| (node, Change { member, joined: true })).collect();

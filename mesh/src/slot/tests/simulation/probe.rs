@@ -1,10 +1,10 @@
 //! The simulator's read-only access to the internal state of the slots, such as uncommitted frames, which are on no
 //! disk yet.
 
-use super::judge::LogPosition;
+use super::checker::LogPosition;
 use crate::{
     slot::{Slot, Slots, election::Role, log::SlotLog, pubsub::Subscription},
-    wire::triple::{Life, Term, Triple},
+    wire::triple::{Incarnation, ReplicaSet, Term},
 };
 
 /// Whether this node holds the frame at that position in an uncommitted tail.
@@ -41,10 +41,10 @@ pub(super) struct BackfillProbe {
 
 /// A slot for which this node is a replica with an incomplete copy.
 pub(super) fn copying(slots: &Slots) -> Option<BackfillProbe> {
-    let at = |incarnation: Life| usize::from(incarnation.node.0);
+    let at = |incarnation: Incarnation| usize::from(incarnation.node.0);
     slots.terms.iter().map(|(_, state)| state).find_map(|state| match &state.role {
         Role::Replica(copy) if !copy.complete => {
-            let Triple { owner, witness, .. } = state.term.triple;
+            let ReplicaSet { owner, witness, .. } = state.term.triple;
             Some(BackfillProbe {
                 owner: at(owner),
                 replica: at(slots.cx.me()),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::{Event, Input, Ms, Simulation};
 use crate::{
     room::RoomKey,
-    slot::{Ask, Publish},
+    slot::{Publish, RequestId},
     wire::message::{FLAG_VOLATILE, Frame},
 };
 
@@ -23,7 +23,7 @@ pub(super) struct VolatileTraffic {
 }
 
 /// The request id of every volatile publish. The immediate reply is ignored.
-pub(super) const ASK: Ask = Ask { shard: 0, token: 0 };
+pub(super) const ASK: RequestId = RequestId { shard: 0, token: 0 };
 
 /// A volatile publish. Its payload does not decode as a `Key`, so the checker ignores it.
 pub(super) fn publish(room: &RoomKey, number: u64) -> Publish {

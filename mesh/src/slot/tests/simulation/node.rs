@@ -14,15 +14,15 @@ use bytes::Bytes;
 
 use super::{
     Event, Ms, Simulation, TICK, chatter,
+    checker::Key,
     clients::ClientRequest,
-    judge::Key,
     network::LinkState,
     probe,
     store::{QUEUE_LIMIT, QUEUE_MAX, Store, Write},
 };
 use crate::{
     LANES, NodeId, View,
-    slot::{Answer, Ask, Config, Effect, Found, HandoverWatch, Output, Publish, Resume, Scanned, Slots, Want},
+    slot::{Answer, Config, Effect, Found, HandoverWatch, Output, Publish, RequestId, Resume, Scanned, Slots, Want},
     wire::message::{LaneMessage, Refusal},
 };
 
@@ -38,11 +38,11 @@ pub(super) enum Input {
     Read { read: u64, found: Option<Found> },
     Scanned { scan: u64, scanned: Option<Scanned> },
     Confirmed { slot: u16, id: u64 },
-    Publish { room: usize, key: Key, ids: bool, ask: Ask },
+    Publish { room: usize, key: Key, ids: bool, ask: RequestId },
     PublishVolatile { room: usize, number: u64 },
-    Join { room: usize, want: Want, ask: Ask },
+    Join { room: usize, want: Want, ask: RequestId },
     Leave { room: usize, shard: u8 },
-    History { room: usize, want: Want, ask: Ask },
+    History { room: usize, want: Want, ask: RequestId },
 }
 
 /// A simulated node. Its store survives restarts of its process.
@@ -279,7 +279,7 @@ impl Simulation {
             Input::Read { read, found } => slots.handle_read(read, found, now_ms),
             Input::Scanned { scan, scanned } => slots.handle_scanned(scan, scanned, now, now_ms),
             Input::Confirmed { slot, id } => slots.handle_confirmed(slot, id, true),
-            Input::Publish { room, key, ids, ask } => {
+            Input::Publish { room, key, ids, ask: request_id } => {
                 let publish = Publish {
                     room: rooms[room].clone(),
                     flags: 0,
@@ -288,14 +288,18 @@ impl Simulation {
                     except: Vec::new(),
                     payload: Bytes::copy_from_slice(&key.encode()),
                 };
-                slots.handle_publish(publish, ask, now, now_ms);
+                slots.handle_publish(publish, request_id, now, now_ms);
             }
             Input::PublishVolatile { room, number } => {
-                slots.handle_publish(chatter::publish(&rooms[room], number), chatter::ASK, now, now_ms);
+                slots.handle_publish(volatile::publish(&rooms[room], number), volatile::ASK, now, now_ms);
             }
-            Input::Join { room, want, ask } => slots.handle_join(&rooms[room].clone(), want, ask, now, now_ms),
+            Input::Join { room, want, ask: request_id } => {
+                slots.handle_join(&rooms[room].clone(), want, request_id, now, now_ms)
+            }
             Input::Leave { room, shard } => slots.handle_leave(&rooms[room].clone(), shard, now),
-            Input::History { room, want, ask } => slots.handle_history(&rooms[room].clone(), want, ask, now_ms),
+            Input::History { room, want, ask: request_id } => {
+                slots.handle_history(&rooms[room].clone(), want, request_id, now_ms)
+            }
         }
     }
 
@@ -347,9 +351,9 @@ impl Simulation {
                 }
             }
             Output::Presence { .. } => {}
-            Output::Answer { ask, answer } => {
-                self.trace_reply(at, ask, &answer);
-                self.handle_reply(at, ask, answer);
+            Output::Answer { ask: request_id, answer } => {
+                self.trace_reply(at, request_id, &answer);
+                self.handle_reply(at, request_id, answer);
             }
             Output::Send { to, lane, frame } => {
                 if !self.send(at, usize::from(to.0), lane, frame) {
@@ -391,18 +395,22 @@ impl Simulation {
         }
     }
 
-    fn trace_reply(&mut self, at: usize, ask: Ask, answer: &Answer) {
+    fn trace_reply(&mut self, at: usize, request_id: RequestId, answer: &Answer) {
         let (kind, place) = match answer {
             Answer::Published(Ok(stamp)) => ("acks", *stamp),
-            Answer::Joined(Ok(history)) => ("joins", crate::slot::Stamp { lineage: history.lineage, n: history.head }),
-            Answer::History(Ok(history)) => ("reads", crate::slot::Stamp { lineage: history.lineage, n: history.head }),
+            Answer::Joined(Ok(history)) => {
+                ("joins", crate::slot::Position { lineage: history.lineage, n: history.head })
+            }
+            Answer::History(Ok(history)) => {
+                ("reads", crate::slot::Position { lineage: history.lineage, n: history.head })
+            }
             Answer::Published(Err(_)) | Answer::Joined(Err(_)) | Answer::History(Err(_)) => {
-                ("refuses", crate::slot::Stamp { lineage: 0, n: 0 })
+                ("refuses", crate::slot::Position { lineage: 0, n: 0 })
             }
             Answer::Presence(_) => return,
         };
-        let asked = self.client_requests.get(&ask.token).copied();
-        self.trace.note(self.now, at, kind, &[ask.token, place.lineage, place.n], || match answer {
+        let asked = self.client_requests.get(&request_id.token).copied();
+        self.trace.note(self.now, at, kind, &[request_id.token, place.lineage, place.n], || match answer {
             Answer::Published(Err(why)) => format!("{asked:?}: {why:?}"),
             Answer::Joined(Err(why)) | Answer::History(Err(why)) => format!("{asked:?}: {why:?}"),
             Answer::Published(Ok(_)) | Answer::Joined(Ok(_)) | Answer::History(Ok(_)) | Answer::Presence(_) => {
@@ -456,9 +464,9 @@ impl Simulation {
     /// Sends the checker's history request to a node, and returns its token.
     pub(super) fn read_room(&mut self, at: usize, room: usize, want: Want) -> u64 {
         self.tokens += 1;
-        let ask = Ask { shard: 0, token: self.tokens };
+        let request_id = RequestId { shard: 0, token: self.tokens };
         self.client_requests.insert(self.tokens, ClientRequest::Reading);
-        self.input(at, Input::History { room, want, ask });
-        ask.token
+        self.input(at, Input::History { room, want, ask: request_id });
+        request_id.token
     }
 }

@@ -43,9 +43,9 @@ impl Simulation {
                 );
             }
         }
-        for (who, publisher) in self.publishers.iter().enumerate() {
+        for (client, publisher) in self.publishers.iter().enumerate() {
             if !self.publishing && !publisher.open.is_empty() {
-                unconverged.push(format!("publisher {who} waits for {:?}", publisher.open));
+                unconverged.push(format!("publisher {client} waits for {:?}", publisher.open));
             }
         }
         for (at, slots) in self.nodes.iter().enumerate().filter_map(|(at, node)| Some((at, node.slots.as_ref()?))) {
@@ -58,7 +58,7 @@ impl Simulation {
             }
         }
         let out = self.members.iter().enumerate().filter(|(_, member)| member.segment.is_none() && !member.rejoins);
-        unconverged.extend(out.map(|(who, _)| format!("member {who} is not in its room")));
+        unconverged.extend(out.map(|(client, _)| format!("member {client} is not in its room")));
         unconverged
     }
 
@@ -102,13 +102,13 @@ impl Simulation {
     /// room's epoch.
     pub(super) fn final_checks(&mut self) -> Vec<u64> {
         self.plan.requests_lost = 0;
-        for who in 0..self.members.len() {
-            self.end_segment(who, true);
+        for client in 0..self.members.len() {
+            self.end_segment(client, true);
         }
-        for who in 0..self.publishers.len() {
-            let open: Vec<u32> = self.publishers[who].open.keys().copied().collect();
+        for client in 0..self.publishers.len() {
+            let open: Vec<u32> = self.publishers[client].open.keys().copied().collect();
             for seq in open {
-                let key = self.key(who, seq);
+                let key = self.key(client, seq);
                 if let Some(record) = self.checker.messages.get_mut(&key) {
                     record.unknown = true;
                 }
