@@ -188,7 +188,7 @@ mod tests {
             return source.lines().any(|line| line.trim_start().starts_with("test(") && line.contains(name));
         }
         let Some((module, name)) = run.rsplit_once("::") else {
-            return file_contains("mesh/src/slot/tests/storm/runs.rs", &format!("name: \"{run}\""));
+            return file_contains("mesh/src/slot/tests/simulation/runs.rs", &format!("name: \"{run}\""));
         };
         // A `tests` module may be inline in its parent's file.
         [module, module.trim_end_matches("::tests")].iter().any(|module| {
