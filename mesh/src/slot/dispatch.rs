@@ -233,7 +233,7 @@ impl Slots {
                 self.handle_commit(number, from, term.id, after, now, now_ms);
             }
             TermMessage::Ack { term, n, whole: complete } => {
-                self.handle_ack(number, from, term, (n, complete), now, now_ms)
+                self.handle_ack(number, from, term, (n, complete), now, now_ms);
             }
             TermMessage::Shown { term, n } => self.handle_commit(number, from, term, n, now, now_ms),
             TermMessage::Yield { term } => {

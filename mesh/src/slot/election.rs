@@ -129,7 +129,7 @@ impl Slots {
         if next.triple.owner == me {
             return match slot_log {
                 Some(slot_log) if complete => {
-                    self.become_owner(number, next, slot_log, Some(now + MIN_OWNERSHIP), now, now_ms)
+                    self.become_owner(number, next, slot_log, Some(now + MIN_OWNERSHIP), now, now_ms);
                 }
                 slot_log => {
                     // An incomplete copy is never proposed as owner. If it happens anyway, continuity is unproven, so

@@ -149,7 +149,7 @@ impl Slots {
                     }
                 }
                 DeferredRequest::Local(room, requester) => {
-                    self.read_again(&room, requester, now, self.cx.timers.now_ms())
+                    self.read_again(&room, requester, now, self.cx.timers.now_ms());
                 }
                 DeferredRequest::Read(request, room, range) => self.read_for_peer(request, room, range),
             }
@@ -262,7 +262,7 @@ impl Reader<'_> {
                 }
             }
             Requester::Join(_) | Requester::Page(..) | Requester::Peer(_) => {
-                self.handle_found(pending, room_state, found, now_ms)
+                self.handle_found(pending, room_state, found, now_ms);
             }
         }
     }
@@ -272,7 +272,7 @@ impl Reader<'_> {
             Requester::Join(join) => self.handle_join_found(pending, join, room_state, found, now_ms),
             Requester::Page(..) => self.finish(&pending.room, pending.requester, room_state, found, now_ms),
             Requester::Peer(request) => {
-                self.cx.outputs.respond(request, HistoryReply::Found(room_state, found).encode())
+                self.cx.outputs.respond(request, HistoryReply::Found(room_state, found).encode());
             }
             // A subscription's gap is always filled by the owner, never from the local store.
             Requester::Stream => self.handle_read_failure(&pending),

@@ -148,7 +148,7 @@ impl Slots {
             match self.slots.get_mut(number) {
                 Some(Slot::Owner(_)) => self.flush(number, now_ms),
                 Some(Slot::Subscriber(subscriber)) => {
-                    subscriber.resume(self.terms.lineage_of(number), now, &mut self.cx)
+                    subscriber.resume(self.terms.lineage_of(number), now, &mut self.cx);
                 }
                 None => {}
             }

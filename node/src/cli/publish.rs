@@ -47,7 +47,7 @@ pub(super) fn run(arguments: &PublishArgs) -> Exit {
         Ok(position) if node.json => print_line(position),
         Ok(position) => match (position["epoch"].as_str(), position["offset"].as_u64()) {
             (Some(epoch), Some(offset)) => {
-                print_line(format_args!("published to {room} at offset {offset} of epoch {epoch}"))
+                print_line(format_args!("published to {room} at offset {offset} of epoch {epoch}"));
             }
             _ => print_line(format_args!("published to {room}, which keeps no history")),
         },

@@ -124,7 +124,7 @@ fn revoke(arguments: &Revoke) -> Exit {
     } else {
         print_line("revoked: their connections are closed, and they do not connect again");
         report.silent.iter().for_each(|node| {
-            print_line(format_args!("{node} did not answer; it will get the revocation from the other nodes"))
+            print_line(format_args!("{node} did not answer; it will get the revocation from the other nodes"));
         });
     }
     Exit::Ok

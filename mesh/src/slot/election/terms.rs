@@ -228,7 +228,7 @@ impl Terms {
             let ReplicaSet { owner, replica, .. } = term_state.term.triple;
             match &mut term_state.role {
                 Role::Owner(owner_state) if replica.is_some_and(|replica| replica.node == node) => {
-                    owner_state.frames_lost = true
+                    owner_state.frames_lost = true;
                 }
                 Role::Replica(copy) if owner.node == node => copy.ack_lost = true,
                 Role::Owner(_) | Role::Replica(_) | Role::Observer(_) => {}

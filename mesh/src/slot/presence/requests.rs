@@ -92,7 +92,7 @@ impl Presence {
                 self.queries.insert(read, (room.clone(), request_id));
             }
             Some(_) if !has_current_list => {
-                cx.outputs.send_reply(request_id, Answer::Presence(Roster { partial: true, ..roster }))
+                cx.outputs.send_reply(request_id, Answer::Presence(Roster { partial: true, ..roster }));
             }
             Some(_) | None => cx.outputs.send_reply(request_id, Answer::Presence(roster)),
         }
@@ -220,7 +220,7 @@ impl Slots {
                 }
                 Effect::Proceed { room, join } => self.join(&room, join, now, now_ms),
                 Effect::Refuse { ask: request_id, why } => {
-                    self.cx.outputs.send_reply(request_id, Answer::Joined(Err(why)))
+                    self.cx.outputs.send_reply(request_id, Answer::Joined(Err(why)));
                 }
             }
         }

@@ -189,7 +189,7 @@ fn a_new_slot_has_an_in_sync_replica_from_its_first_message() {
     world.publish(0, &room, "first");
     world.settle();
     let complete =
-        world.nodes.iter().filter(|node| node.slots.seats(room.slot()).part == Part::Replica { complete: true });
+        world.nodes.iter().filter(|node| node.slots.seats(room.slot()).part == Part::Replica { whole: true });
     let pages: u64 = world.nodes.iter().map(|node| node.slots.handover().progress).sum();
     assert_eq!((complete.count(), pages), (1, 0), "the replica must be in sync without a backfill page");
 }

@@ -183,7 +183,7 @@ pub(crate) async fn request_disconnect(shard: Rc<Shard>, sid: Sid) {
         // Dropping the pipe early would cancel the request. The owner closes it after disconnecting the client.
         Ok(pipe) => drop(timeout(PATIENCE, pipe.recv()).await),
         Err(error) => {
-            tracing::debug!(?error, "could not request that the session's node disconnect a forwarded client")
+            tracing::debug!(?error, "could not request that the session's node disconnect a forwarded client");
         }
     }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl BodySou
     };
     let context = shard.context();
     let body = match read_body(body, max, context, || {
-        shard.send_to_shard(at, Message::Http(HttpMessage::PostProgress { sid }))
+        shard.send_to_shard(at, Message::Http(HttpMessage::PostProgress { sid }));
     })
     .await
     {

@@ -213,7 +213,7 @@ impl Gateway {
                 }
             }
             CommandAction::Leave(_) | CommandAction::Disconnect(_) | CommandAction::Flush(_) => {
-                self.hold_at_barrier(command, now)
+                self.hold_at_barrier(command, now);
             }
         }
     }

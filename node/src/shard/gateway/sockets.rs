@@ -172,7 +172,7 @@ impl Gateway {
         match intent {
             Some(RecoveryIntent::Begin) => self.begin_session(&socket_ref, connect, now),
             Some(RecoveryIntent::Recover { pid, token }) => {
-                self.records().claim(&socket_ref, connect, &pid, token, now)
+                self.records().claim(&socket_ref, connect, &pid, token, now);
             }
             None => self.accept_socket(&socket_ref, None, connect, now),
         }

@@ -13,12 +13,13 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Event, Ms, Simulation, TICK, chatter,
+    Event, Ms, Simulation, TICK,
     checker::Key,
     clients::ClientRequest,
     network::LinkState,
     probe,
     store::{QUEUE_LIMIT, QUEUE_MAX, Store, Write},
+    volatile,
 };
 use crate::{
     LANES, NodeId, View,
