@@ -30,7 +30,7 @@ const MIN_LOAD_AFTER_RECOVERY: Duration = Duration::from_millis(1500);
 const MIN_CYCLES: u32 = 2;
 /// The wait for in-flight deliveries before the histories are read.
 const QUIET: Duration = Duration::from_millis(500);
-/// Limits the findings printed per round: a quarter of this number for each kind of anomaly.
+/// A round prints at most `FINDINGS_PRINTED / 4` findings of each kind of anomaly.
 const FINDINGS_PRINTED: usize = 12;
 
 /// A series of rounds on one cluster, and their totals.

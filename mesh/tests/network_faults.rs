@@ -47,7 +47,7 @@ fn number(frame: &Bytes) -> u32 {
     u32::from_be_bytes(frame[..4].try_into().unwrap())
 }
 
-/// Every node sends `frames` frames to every other in every lane; `pace` passes between one round and the next.
+/// Every node sends `frames` frames to every other in every lane; `pace` is the pause between rounds.
 fn traffic(nodes: &[Node; 3], frames: u32, pace: Duration) {
     for n in 0..frames {
         for (from, to) in pairs() {

@@ -150,8 +150,8 @@ impl Policy {
         self.development || self.namespaces.get(namespace).is_some()
     }
 
-    /// Counts a new socket of a namespace. Returns false if its pattern already has `max_names` other namespaces in use on
-    /// this node. After true, the caller calls [`Policy::leave_namespace`] once when the socket is gone.
+    /// Counts a new socket of a namespace. Returns false if its pattern already has `max_names` other namespaces in use
+    /// on this node. After true, the caller calls [`Policy::leave_namespace`] once when the socket is gone.
     #[must_use]
     pub(crate) fn enter_namespace(&self, namespace: &str) -> bool {
         let rules = self.namespaces.by_pattern(namespace).and_then(|_| self.namespaces.get(namespace));

@@ -83,7 +83,8 @@ async fn serve(
 ) {
     let settings = shard.context().settings().clone();
     let limits = &settings.config.limits;
-    // hyper's header timeout also covers the idle time before a request. A proxy must be the one that closes an idle connection.
+    // hyper's header timeout also covers the idle time before a request. A proxy must be the one that closes an idle
+    // connection.
     let is_proxy = settings.config.server.trusted_proxies.contains(remote.address);
     let idle_timeout = if is_proxy { limits.keep_alive } else { limits.header_timeout };
     let served = std::cell::Cell::new(false);

@@ -114,7 +114,8 @@ impl Shard {
         gateway.clients().message_max(gateway.env(), key)
     }
 
-    /// Reports that more of a long WebSocket message has arrived. It causes no turn. Never call it from inside the gateway.
+    /// Reports that more of a long WebSocket message has arrived. It causes no turn. Never call it from inside the
+    /// gateway.
     pub(crate) fn note_progress(&self, key: ConnKey, now: Instant) {
         self.gateway.borrow_mut().handle_websocket_progress(key, now);
     }

@@ -32,7 +32,7 @@ impl SidKey {
     /// Derives the signing key from a secret of any length.
     pub fn new(secret: &[u8]) -> SidKey {
         let digest = Sha256::new().chain_update(KEY_LABEL).chain_update(secret).finalize();
-        // HMAC pads a short key with zeros; doing so here avoids a fallible constructor that cannot fail.
+        // Pad the key with zeros, as HMAC would. A full-size key has a constructor that returns no `Result`.
         let mut block = hmac::digest::Key::<Hmac<Sha256>>::default();
         block.iter_mut().zip(digest).for_each(|(to, from)| *to = from);
         SidKey(Hmac::new(&block))

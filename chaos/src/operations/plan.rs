@@ -71,7 +71,7 @@ pub(super) struct Step {
     pub(super) changes: Vec<Change>,
 }
 
-/// One change to a cluster that is safe to lose a node. The fields apply in their order.
+/// One change, made while the cluster can safely lose a node. The fields are applied in declaration order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Change {
     /// The nodes that stop, all at once.

@@ -1,7 +1,7 @@
 //! Limits on the number of pipes per link and on their unacknowledged bytes.
 //!
-//! Bytes are owed from before they are written until the peer acknowledges them. Whatever a pipe owes beyond [`FREE`]
-//! is reserved from the budget of its use. A dropped pipe releases its reservation.
+//! A pipe *owes* bytes from just before it writes them until the peer acknowledges them. Whatever a pipe owes beyond
+//! [`FREE`] is reserved from the budget of its use. A dropped pipe releases its reservation.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

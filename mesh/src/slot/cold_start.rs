@@ -234,7 +234,7 @@ impl ColdStart {
         self.dormant.proof(number).is_some() || (knows_all_terms && (waited || cx.liveness.is_draining()))
     }
 
-    /// Whether the nodes of the last known owner and replica have sent their holdings; `None` if no term is known.
+    /// Whether the nodes of the last known owner and replica have sent their terms; `None` if no term is known.
     fn holders_are_present(&self, number: u16, terms: &Terms, cx: &Context) -> Option<bool> {
         let terms = self.dormant.last_term(number).into_iter().chain(terms.term(number));
         let ReplicaSet { owner, replica, .. } = terms.max_by_key(|term| term.id.number)?.triple;

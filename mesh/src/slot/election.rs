@@ -9,7 +9,7 @@
 //!    down when it learns of the term.
 //!
 //! The owner replaces a failed replica or witness, or hands the slot over, with the same kind of vote (`moves`). If two
-//! votes cannot be had, `partition` takes over. The submodules make the decisions, and this file carries them out.
+//! votes cannot be obtained, `partition` takes over. The submodules make the decisions, and this file carries them out.
 //!
 //! Invariant: no pending request is lost when a slot changes its owner. Publishes and joins are retried in order under
 //! the new role.

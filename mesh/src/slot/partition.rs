@@ -1,4 +1,4 @@
-//! Partitions: starts a new epoch when two votes cannot be had, and merges two epochs when their owners meet again
+//! Partitions: starts a new epoch when two votes cannot be obtained, and merges two epochs when their owners meet again
 //! (`merge`).
 //!
 //! The owner of a new epoch continues from the data that it holds, without proof

@@ -41,7 +41,7 @@ pub(crate) fn raw(len: u32, kind: u8, version: u8, flags: u16, body: &[u8]) -> V
     [&len.to_be_bytes()[..], &[kind, version], &flags.to_be_bytes(), body].concat()
 }
 
-/// The body of a hello of protocols `oldest` to `newest`, from `node` at 127.0.0.1:1.
+/// Encodes the body of a hello from `node` at 127.0.0.1:1, which offers the protocol versions `oldest` to `newest`.
 pub(crate) fn hello(oldest: u16, newest: u16, slots: u16, node: u16, generation: u64) -> Vec<u8> {
     let local = |port: u16| [&[4][..], &port.to_be_bytes(), &[127, 0, 0, 1]].concat();
     let head = [oldest, newest, slots].map(u16::to_be_bytes).concat();

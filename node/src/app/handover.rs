@@ -1,7 +1,7 @@
 //! The last step of a drain: waits until other nodes hold every slot, and decides whether the node exits with an error.
 //!
-//! Invariant: a node that had other nodes to hand over to never exits successfully with the only copy of some history, unless those
-//! nodes are shutting down too.
+//! Invariant: a node that had other nodes to hand over to never exits successfully with the only copy of some history,
+//! unless those nodes are shutting down too.
 
 use std::time::Duration;
 

@@ -30,9 +30,9 @@ use crate::{
 
 /// The largest response that is read.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
-/// How long connecting may take, and a request that the node answers by itself.
+/// The timeout for connecting, and for a request that involves no other node.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a call may take that involves other nodes.
+/// The timeout for a call that involves other nodes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 /// Everything but the unreserved characters of a URL (RFC 3986, 2.3).
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

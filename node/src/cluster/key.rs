@@ -32,7 +32,8 @@ pub(crate) fn read(path: &Path) -> Result<ClusterKeys, String> {
 
 fn key(path: &Path) -> Result<ClusterKey, String> {
     let mut bytes = read_key_file(path)?;
-    // Nodes of version 0.1.0 use a byte order mark as part of the key. Dropping it would split a cluster during its upgrade.
+    // Nodes of version 0.1.0 use a byte order mark as part of the key. Dropping it would split a cluster during its
+    // upgrade.
     let saved = file_watch::read(path)?;
     if saved.starts_with(BOM) {
         static WARNED: std::sync::Once = std::sync::Once::new();

@@ -1,7 +1,7 @@
-//! Disconnects a number of the node's connections, spread across its shards.
+//! Closes a given number of the node's connections, spread across its shards.
 //!
-//! Invariants: the pace applies to the whole node. Shards with more connections shed first. A shard that does not reply
-//! in time is skipped.
+//! Invariants: the count is for the whole node, not per shard. Shards with more connections shed first. A shard that
+//! does not reply in time is skipped.
 
 use std::time::Duration;
 

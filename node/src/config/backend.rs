@@ -67,7 +67,7 @@ impl<L> Default for EnumSet<L> {
 }
 
 impl<L: Label + PartialEq> EnumSet<L> {
-    /// Whether the set contains `word`.
+    /// Whether the set contains the given value.
     pub fn has(&self, word: L) -> bool {
         self.0.contains(&word)
     }

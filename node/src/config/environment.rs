@@ -47,7 +47,8 @@ fn resembled(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| !key.repeats && (letters(key.path) == wanted || Some(key.path) == renamed))
 }
 
-/// The key that a variable sets, and its value. `None` if it sets nothing: templates write an empty value for "not set".
+/// The key that a variable sets, and its value. `None` if it sets nothing: templates write an empty value for "not
+/// set".
 ///
 /// # Errors
 /// As [`key_of`], or an error for a value that has swallowed a comment or further lines of an environment file.

@@ -1,7 +1,8 @@
 //! `server.allowed_origins`: the list, and how an `Origin` header is compared with it.
 //!
-//! Invariants: both sides are compared in the form that browsers send (lower case, punycode, no default port, no trailing
-//! slash); scheme and port always count; `*.` stands for one or more whole labels and never for the bare domain.
+//! Invariants: both sides are compared in the form that browsers send (lower case, punycode, no default port, no
+//! trailing slash); scheme and port always count; `*.` stands for one or more whole labels and never for the bare
+//! domain.
 
 use std::collections::BTreeSet;
 

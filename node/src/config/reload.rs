@@ -1,7 +1,7 @@
 //! Configuration reload: which keys a running node applies, and which need a restart.
 //!
-//! To make a key reloadable, take it from `found` in [`merge_reloadable`], and read it from `Settings` wherever it is used. All
-//! other keys keep their startup values, and [`changes`] lists those that wait for a restart.
+//! To make a key reloadable, take it from `found` in [`merge_reloadable`], and read it from `Settings` wherever it is
+//! used. All other keys keep their startup values, and [`changes`] lists those that wait for a restart.
 //!
 //! Invariants: the merged configuration is validated as a whole. A namespace keeps its class and recovery mode, and is
 //! not removed before a restart, because its sockets rely on them.

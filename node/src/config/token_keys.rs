@@ -1,7 +1,7 @@
 //! The keys that tokens are verified with, from a key file or a JSON Web Key Set.
 //!
-//! All keys serve the configured algorithm; other keys of a set are skipped. A set that can be parsed always replaces the
-//! previous one, even if it has no usable key, so that a withdrawn key stops working. Keys are never printed.
+//! All keys serve the configured algorithm; other keys of a set are skipped. A set that can be parsed always replaces
+//! the previous one, even if it has no usable key, so that a withdrawn key stops working. Keys are never printed.
 
 mod public_key;
 

@@ -144,7 +144,7 @@ impl File {
 }
 
 fn tag(digest: &str, suffix: &str) -> HeaderValue {
-    // Hexadecimal digits and a word are always a valid header value.
+    // Hexadecimal digits and letters are always a valid header value.
     HeaderValue::try_from(format!("\"{digest}{suffix}\"")).unwrap_or_else(|_| HeaderValue::from_static("\"\""))
 }
 

@@ -1,7 +1,7 @@
 //! Everything on the client port besides Engine.IO: the health check, the client bundle and the demo page.
 //!
-//! Invariants: trailing slashes do not distinguish paths; a request with Engine.IO's parameters always reaches Engine.IO,
-//! so `socketio.path = "/"` can share its path with the health check or the demo page.
+//! Invariants: trailing slashes do not distinguish paths; a request with Engine.IO's parameters always reaches
+//! Engine.IO, so `socketio.path = "/"` can share its path with the health check or the demo page.
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};

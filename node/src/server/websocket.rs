@@ -59,8 +59,8 @@ fn key(headers: &HeaderMap) -> Result<&[u8], &'static str> {
     }
 }
 
-/// The first subprotocol that the client offers, as the reference server selects it. A client that offers any closes the
-/// connection unless the server selects one.
+/// The first subprotocol that the client offers, as the reference server selects it. A client that offers any closes
+/// the connection unless the server selects one.
 fn subprotocol(headers: &HeaderMap) -> Option<HeaderValue> {
     // A subprotocol is an HTTP token, as the name of a header is.
     let is_token = |name: &&str| HeaderName::from_bytes(name.as_bytes()).is_ok();

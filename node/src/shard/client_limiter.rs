@@ -1,7 +1,8 @@
 //! Rate limits of one connection, and the queue of input that waits for them.
 //!
-//! Input beyond a rate is delayed, in order, rather than dropped. The queue is bounded by backpressure: while it is full the node
-//! does not read the WebSocket and does not reply to the POST. Only a client that stays above the rate is disconnected.
+//! Input beyond a rate is delayed, in order, rather than dropped. The queue is bounded by backpressure: while it is
+//! full the node does not read the WebSocket and does not reply to the POST. Only a client that stays above the rate is
+//! disconnected.
 //!
 //! An idle connection has no state here.
 
@@ -51,7 +52,8 @@ impl Input {
         self.bytes() + size_of::<Input>()
     }
 
-    /// Copies small input. It is a slice of the POST or read buffer that it came in, and would keep all of that in memory.
+    /// Copies small input. It is a slice of the POST or read buffer that it came in, and would keep all of that in
+    /// memory.
     fn detach(&mut self) {
         if self.bytes() > COPY_BYTES_MAX {
             return;
@@ -191,8 +193,8 @@ impl ClientLimiter {
         self.backlog().is_some_and(|backlog| backlog.weight > QUEUE_BYTES_MAX)
     }
 
-    /// Replies to a POST whose body was accepted, as soon as the queue has room. A client that sends another POST without
-    /// waiting for that reply is flooding.
+    /// Replies to a POST whose body was accepted, as soon as the queue has room. A client that sends another POST
+    /// without waiting for that reply is flooding.
     pub(crate) fn reply_to_post(&mut self, post: oneshot::Sender<PollReply>) -> Result<(), Flood> {
         let Some(backlog) = self.backlog_mut() else {
             acknowledge(Some(post));

@@ -25,9 +25,9 @@ pub(crate) struct Tally {
     pub(crate) writes: u64,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
-    /// Accepted publishes, by `BodySource`.
+    /// Accepted publishes, by `Source`.
     pub(crate) published: [u64; Source::ALL.len()],
-    /// Sent packets that are not counted in `deliveries`, by `ForwardedBody`.
+    /// Sent packets that are not counted in `deliveries`, by `Sent`.
     pub(crate) sent: [u64; Sent::ALL.len()],
     pub(crate) events: u64,
     pub(crate) appends: u64,

@@ -1,6 +1,7 @@
 //! What a shard hands to other systems: webhook events, and messages for the Redis bridge.
 //!
-//! The receivers are in `extensions`. A shard knows them only as a [`WebhookSink`] and a mailbox of [`Outbound`] messages.
+//! The receivers are in `extensions`. A shard knows them only as a [`WebhookSink`] and a mailbox of [`Outbound`]
+//! messages.
 
 mod call;
 

@@ -1,6 +1,6 @@
 //! The state machine of one shard, between its clients and the rooms of the cluster.
 //!
-//! [`Gateway`] receives inputs one at a time on the shard's thread. Their effects are collected, and leave in batches
+//! [`Gateway`] receives inputs one at a time on the shard's thread. Their effects are collected, and sent in batches
 //! when [`Gateway::turn`] runs. The code has three layers:
 //!
 //! 1. **Components** are the fields of `Gateway`. Each keeps its state private, and none has access to the gateway.
@@ -22,7 +22,7 @@
 //! - Every request gets exactly one reply, and never inside the call that made the request.
 //! - A room's membership changes only between deliveries, so a new member receives exactly the messages that follow
 //!   the reply to its join.
-//! - When a turn ends, all output has left, except to members of rooms that are larger than a turn's quota.
+//! - When a turn ends, all output has been sent, except to members of rooms that are larger than a turn's quota.
 //! - Nothing here blocks or awaits.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};

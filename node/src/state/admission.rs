@@ -175,8 +175,9 @@ impl Permits {
     }
 }
 
-/// Whether the handshake is from a client other than python-engineio, which rejects responses of more than 16 packets. That
-/// client's cache-busting parameter `t` is a decimal fraction or absent; the JavaScript client's is a short random word.
+/// Whether the handshake is from a client other than python-engineio, which rejects responses of more than 16 packets.
+/// That client's cache-busting parameter `t` is a decimal fraction or absent; the JavaScript client's is a short random
+/// word.
 fn accepts_long_responses(query: &str) -> bool {
     query.split('&').any(|pair| pair.starts_with("t=") && !pair.contains('.'))
 }

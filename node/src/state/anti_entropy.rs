@@ -1,7 +1,7 @@
 //! Keeps a replicated set equal on all nodes.
 //!
-//! A new entry is sent to every node at once. In addition, each node compares digests with one peer every second, and receives
-//! the whole set if they differ.
+//! A new entry is sent to every node at once. In addition, each node compares digests with one peer every second, and
+//! receives the whole set if they differ.
 
 use std::time::Duration;
 

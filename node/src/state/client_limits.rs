@@ -38,8 +38,8 @@ impl Limits {
         }
     }
 
-    /// Whether `limits.messages_per_second` is on. Without it no backlog counts as a flood, so a node that cannot keep up refuses
-    /// events instead of delaying them.
+    /// Whether `limits.messages_per_second` is on. Without it no backlog counts as a flood, so a node that cannot keep
+    /// up refuses events instead of delaying them.
     pub(crate) fn paces_messages(&self) -> bool {
         self.messages.is_some()
     }

@@ -1,6 +1,7 @@
 //! The state that every thread of a node can reach.
 //!
-//! It is built once, before the first thread starts. Each part synchronizes itself, so any thread may use it without waiting.
+//! It is built once, before the first thread starts. Each part synchronizes itself, so any thread may use it without
+//! waiting.
 
 use std::{net::IpAddr, sync::Arc, time::Instant};
 

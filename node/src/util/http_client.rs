@@ -146,8 +146,8 @@ impl Client {
         self.ask(Method::GET, headers, Bytes::new()).await
     }
 
-    /// Gets a response that may never end. The limits do not apply to the body of a 200, which the caller reads; any other
-    /// response is returned complete.
+    /// Gets a response that may never end. The limits do not apply to the body of a 200, which the caller reads; any
+    /// other response is returned complete.
     ///
     /// # Errors
     /// See [`HttpError`].

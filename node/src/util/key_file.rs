@@ -1,6 +1,7 @@
 //! Reads files with keys and certificates in the forms in which editors and shells save them.
 //!
-//! A UTF-8 byte order mark is skipped. UTF-16, which PowerShell's `>` writes, is refused by name. No error contains a key.
+//! A UTF-8 byte order mark is skipped. UTF-16, which PowerShell's `>` writes, is refused by name. No error contains a
+//! key.
 
 use std::path::Path;
 
@@ -20,7 +21,8 @@ pub(crate) fn without_bom(content: &[u8]) -> Result<&[u8], &'static str> {
     Ok(content.strip_prefix(BOM).unwrap_or(content))
 }
 
-/// Whether the content starts with ASCII text in UTF-16. The byte order mark alone is no proof: a random secret may start so.
+/// Whether the content starts with ASCII text in UTF-16. The byte order mark alone is no proof: a random secret may
+/// start so.
 fn is_utf16(content: &[u8]) -> bool {
     const UNITS: usize = 8;
     let text = [b"\xff\xfe", b"\xfe\xff"].iter().find_map(|mark| content.strip_prefix(*mark)).unwrap_or(content);

@@ -1,4 +1,5 @@
-//! Makes text from clients and tokens safe to print: it cannot move the cursor, start a line or reverse the reading order.
+//! Makes text from clients and tokens safe to print: it cannot move the cursor, start a line or reverse the reading
+//! order.
 
 use std::fmt::{Display, Write as _};
 

@@ -56,7 +56,7 @@ fn has_word(line: &str, word: &str) -> bool {
     })
 }
 
-/// Whether the text occurs and is not the middle of a longer path or host name.
+/// Whether `line` contains `start` at the beginning of a path or host name, not in the middle of one.
 fn has_path(line: &str, start: &str) -> bool {
     line.match_indices(start).any(|(at, _)| {
         let before = line[..at].chars().next_back();

@@ -1,4 +1,4 @@
-//! Replies to merged frames that wait until this node's store has made the frames durable.
+//! Holds back the replies to merged frames until this node's store has made the frames durable.
 //!
 //! A node deletes its copy of a slot once the owner has accepted all its merged frames. An owner without a replica
 //! then has the only copy, so it must not reply while that copy is only in memory.

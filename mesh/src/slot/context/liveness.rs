@@ -1,7 +1,7 @@
 //! Failure detection: decides from links, cluster views and heartbeats which incarnations of other nodes are alive.
 //!
 //! Invariants:
-//! - An incarnation is dead for good once a later one of the same node is known.
+//! - An incarnation is permanently dead once a later one of the same node is known.
 //! - A peer's silence is measured with this node's timers, and is reset if those timers were late: a node that was
 //!   paused must not blame its peers.
 

@@ -8,8 +8,9 @@
 //! Invariants:
 //! - Waiting changes when a frame is sent, never which frames are sent or their order within a slot.
 //! - Waiting slots take turns.
-//! - One slow node cannot stall a room. A slot stops waiting for a lane that has been congested for [`CONGESTION_TIMEOUT`], and
-//!   no frame waits longer than [`AGE_MAX_MS`]. The lane then overflows, and the slow node fetches what it missed.
+//! - One slow node cannot stall a room. A slot stops waiting for a lane that has been congested for
+//!   [`CONGESTION_TIMEOUT`], and no frame waits longer than [`AGE_MAX_MS`]. The lane then overflows, and the slow node
+//!   fetches what it missed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -5,8 +5,8 @@
 //!   size limit of a reply.
 //! - `recovered` and `gap` depend only on the frames' `prev` links. A range that cannot be proved contiguous is
 //!   reported as having a gap.
-//! - A reply holds only frames within the room's visible history ([`RetentionLimits`]). A room may retain more for session
-//!   recovery, which only [`Want::Missed`] can read.
+//! - A reply holds only frames within the room's visible history ([`RetentionLimits`]). A room may retain more for
+//!   session recovery, which only [`Want::Missed`] can read.
 
 use std::sync::Arc;
 

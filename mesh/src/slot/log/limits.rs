@@ -1,7 +1,7 @@
 //! Size limits and timeouts of a shard's slots, and per-room retention.
 //!
-//! Invariant: code that needs a room's retention gets it from [`Limits::retention_of`] or [`Limits::readable_by`], which apply the
-//! per-room settings.
+//! Invariant: code that needs a room's retention gets it from [`Limits::retention_of`] or [`Limits::readable_by`],
+//! which apply the per-room settings.
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 

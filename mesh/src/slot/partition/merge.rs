@@ -136,7 +136,7 @@ impl Merge {
         is_target
     }
 
-    /// Queues those frames of a stored page that the target lacks. `book` is the slot's log if this node owns it.
+    /// Queues those frames of a stored page that the target lacks. `slot_log` is given if this node owns the slot.
     pub(super) fn add_page(&mut self, scanned: Option<Scanned>, slot_log: Option<&SlotLog>, now_ms: u64, cx: &Context) {
         let (me, limits) = (cx.me(), &cx.config.limits);
 

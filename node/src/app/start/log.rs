@@ -48,7 +48,8 @@ fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {
     })
 }
 
-/// The default text format for messages and fields, with control characters escaped. Many fields hold text from clients.
+/// The default text format for messages and fields, with control characters escaped. Many fields hold text from
+/// clients.
 struct EscapedFields;
 
 impl<'writer> FormatFields<'writer> for EscapedFields {

@@ -1,5 +1,5 @@
-//! Splits an export file into records, tolerating what editors and file transfers change: a byte order mark, other line ends,
-//! blank lines and a missing final line end.
+//! Splits an export file into records, tolerating what editors and file transfers change: a byte order mark, other line
+//! ends, blank lines and a missing final line end.
 //!
 //! Version 0.1.0 wrote the line breaks of pretty-printed arguments into the file, so a record may span several lines.
 

@@ -1,8 +1,8 @@
 //! Runs the actions of one hook reply, one after the other.
 //!
-//! Rooms are ordered independently of each other, and a packet for the socket itself passes through no room. To keep the reply's
-//! order for every client, an action starts when the previous one is acknowledged, and its recipients first get what earlier
-//! actions have published elsewhere. An action that fails is logged, and the rest still runs.
+//! Rooms are ordered independently of each other, and a packet for the socket itself passes through no room. To keep
+//! the reply's order for every client, an action starts when the previous one is acknowledged, and its recipients first
+//! get what earlier actions have published elsewhere. An action that fails is logged, and the rest still runs.
 
 use std::{collections::VecDeque, fmt::Display, time::Duration};
 
@@ -44,7 +44,8 @@ pub(super) enum Action {
     Disconnect,
 }
 
-/// Starts the actions. If some have to wait, the result completes with `outcome` when all but a final disconnect are done.
+/// Starts the actions, and returns `outcome` if they finish at once. Otherwise returns a `Deferred` that yields
+/// `outcome` when they have finished. It does not wait for a final disconnect.
 pub(super) fn run<T: 'static>(
     socket: &mut Socket<'_>,
     actions: VecDeque<Action>,

@@ -1,6 +1,7 @@
 //! Bounds the bytes of hook calls or webhook events that are in progress.
 //!
-//! Large items have a budget of their own, so that one upload of `socketio.max_payload` bytes does not get ordinary calls refused.
+//! Large items have a budget of their own, so that one upload of `socketio.max_payload` bytes does not get ordinary
+//! calls refused.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

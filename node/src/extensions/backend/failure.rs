@@ -42,8 +42,8 @@ impl Failure {
         }
     }
 
-    /// Whether this counts towards opening the circuit breaker. An error reply or a dropped connection does not: a client's event
-    /// can provoke those, and one client could then cut all others off.
+    /// Whether this counts towards opening the circuit breaker. An error reply or a dropped connection does not: a
+    /// client's event can provoke those, and one client could then cut all others off.
     pub(super) fn is_outage(&self) -> bool {
         matches!(self, Failure::Http(HttpError::Unreachable(_) | HttpError::Timeout(_)))
             || matches!(self, Failure::Status(status) if (502..=504).contains(&status.as_u16()))

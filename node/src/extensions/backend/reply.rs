@@ -1,7 +1,7 @@
 //! The backend's reply to a hook call, and what it means for the client.
 //!
-//! A reply is parsed completely before it has any effect. `null` means that a field is absent. An unknown field is an error,
-//! because it may be a misspelt `error`. With `error`, only `disconnect` has an effect.
+//! A reply is parsed completely before it has any effect. `null` means that a field is absent. An unknown field is an
+//! error, because it may be a misspelt `error`. With `error`, only `disconnect` has an effect.
 
 use std::collections::VecDeque;
 
@@ -65,7 +65,8 @@ struct Emit {
 impl HookReply {
     /// Parses the body of a 2xx response.
     ///
-    /// Frameworks send no content as an empty body, `null` (FastAPI), `[]` (PHP) or the reason phrase (Express's `sendStatus`).
+    /// Frameworks send no content as an empty body, `null` (FastAPI), `[]` (PHP) or the reason phrase (Express's
+    /// `sendStatus`).
     pub(super) fn parse(status: StatusCode, body: &[u8]) -> Result<HookReply, serde_json::Error> {
         let body = body.strip_prefix(BOM).unwrap_or(body).trim_ascii();
         let is_reason = status.canonical_reason().is_some_and(|reason| reason.as_bytes() == body);
@@ -172,7 +173,8 @@ impl HookReply {
 }
 
 impl Emit {
-    /// `None` for an empty `to`: it has no recipients, whereas a broadcast without rooms would reach the whole namespace.
+    /// `None` for an empty `to`: it has no recipients, whereas a broadcast without rooms would reach the whole
+    /// namespace.
     fn into_action(self) -> Option<Action> {
         let (event, args) = (self.event, self.args.unwrap_or_else(|| Args::text("[]")));
         let Some(mut to) = self.to else { return Some(Action::Emit { event, args }) };

@@ -1,7 +1,8 @@
 //! Reads the object that a built-in event takes, field by field, so that an error names its field.
 //!
-//! Clients may add fields of their own. An unknown field is refused only if it looks like a mistake for a known field that is
-//! absent, because ignoring it would change the meaning: `rooms` for `room` would publish to the whole namespace.
+//! Clients may add fields of their own. An unknown field is refused only if it looks like a mistake for a known field
+//! that is absent, because ignoring it would change the meaning: `rooms` for `room` would publish to the whole
+//! namespace.
 
 use std::{borrow::Cow, fmt};
 
@@ -31,7 +32,8 @@ impl Field {
         Field { name, synonyms, fits: |value| value != "null" }
     }
 
-    /// A field that is off by default. A similar name is refused only with the value `true`: `position: {x, y}` is harmless.
+    /// A field that is off by default. A similar name is refused only with the value `true`: `position: {x, y}` is
+    /// harmless.
     pub(super) const fn flag(name: &'static str, synonyms: &'static [&'static str]) -> Field {
         Field { name, synonyms, fits: |value| value == "true" }
     }

@@ -166,7 +166,8 @@ impl Link {
 
     /// Sends a ping, or fails if earlier pings have gone unanswered for too long.
     pub(crate) async fn ping(&mut self) -> Result<(), LinkError> {
-        // Time in which this node was too busy to ping does not count. The first ping follows up to a second of silence.
+        // Time in which this node was too busy to ping does not count. The first ping follows up to a second of
+        // silence.
         let pinged = *self.pinged.get_or_insert_with(clock::now);
         if clock::now().saturating_duration_since(pinged) + Duration::from_secs(1) > IDLE_TIMEOUT {
             // The reply may be waiting unread, because this node paused reading.

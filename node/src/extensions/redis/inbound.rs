@@ -1,8 +1,8 @@
 //! Publishes the messages that the leading node receives from Redis.
 //!
-//! Writers to Redis are not trusted: names, sizes and depths have the limits of clients, and what breaks them is counted, logged
-//! and dropped. Messages to one room are published in the order in which they came. Unacknowledged publishes are bounded; at the
-//! bound the bridge stops reading, and messages wait in Redis.
+//! Writers to Redis are not trusted: names, sizes and depths have the limits of clients, and what breaks them is
+//! counted, logged and dropped. Messages to one room are published in the order in which they came. Unacknowledged
+//! publishes are bounded; at the bound the bridge stops reading, and messages wait in Redis.
 
 use std::{borrow::Cow, collections::VecDeque};
 

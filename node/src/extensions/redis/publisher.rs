@@ -2,8 +2,9 @@
 //!
 //! A command that was in flight when the connection broke is not sent again, since Redis may have run it.
 //!
-//! After a failover the connection may still lead to the old primary, now a replica, which accepts `PUBLISH` but does not pass it
-//! on. A write that changes nothing detects this within a second; the bridge then reconnects, and resends what was in flight.
+//! After a failover the connection may still lead to the old primary, now a replica, which accepts `PUBLISH` but does
+//! not pass it on. A write that changes nothing detects this within a second; the bridge then reconnects, and resends
+//! what was in flight.
 
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 

@@ -1,7 +1,8 @@
 //! The rooms that a message or request from Redis is for.
 //!
-//! To the Redis adapter, any value is a room, and one that no socket has joined matches nothing. So a value that cannot be a room
-//! here is ignored, and a list of only such values has no recipients; it must not become a broadcast to the whole namespace.
+//! To the Redis adapter, any value is a room, and one that no socket has joined matches nothing. So a value that cannot
+//! be a room here is ignored, and a list of only such values has no recipients; it must not become a broadcast to the
+//! whole namespace.
 
 use bytestring::ByteString;
 use indexmap::IndexSet;

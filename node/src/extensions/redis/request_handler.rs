@@ -1,8 +1,9 @@
 //! Handles the requests of servers and emitters: socket commands, listings, and broadcasts with acknowledgements.
 //!
-//! A request starts when the messages before it have been published, and later messages wait for a socket command, as with the
-//! Redis adapter. Servers expect a response from every subscriber of the request channel, so a node that does not lead responds
-//! with an empty result. A request that the leader cannot carry out gets no response, so that its caller sees a timeout.
+//! A request starts when the messages before it have been published, and later messages wait for a socket command, as
+//! with the Redis adapter. Servers expect a response from every subscriber of the request channel, so a node that does
+//! not lead responds with an empty result. A request that the leader cannot carry out gets no response, so that its
+//! caller sees a timeout.
 
 use std::{borrow::Cow, time::Duration};
 
@@ -95,7 +96,8 @@ impl Inbound<'_> {
         }
     }
 
-    /// Forwards the number of clients and each acknowledgement as they arrive, so that the caller gets partial results too.
+    /// Forwards the number of clients and each acknowledgement as they arrive, so that the caller gets partial results
+    /// too.
     async fn broadcast_with_ack(&mut self, namespace: &str, payload: &Bytes, leads: bool) {
         let bridge = self.bridge;
         let Question { id, timeout_ms, broadcast } = match Question::decode(payload, &decoder_limits(bridge)) {

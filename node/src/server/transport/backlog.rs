@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 /// How long a client may have a continuous backlog. After that, its requests are refused until it catches up. Otherwise
 /// its latency would grow until the kernel buffers fill, and the node would stay busy long after the burst.
 const STANDING_MAX: Duration = Duration::from_millis(500);
-/// The number of consecutive late reads after which the reader yields to other clients. They take a few milliseconds.
+/// A read is *late* if the backlog is older than `STANDING_MAX`. The reader yields to other clients after this many
+/// consecutive late reads, which take a few milliseconds.
 const LATE_READS: u8 = 16;
 
 /// The state of one client's unread input.
@@ -50,7 +51,7 @@ impl Backlog {
         self.standing = None;
     }
 
-    /// Whether the reader should yield to other clients. If so, resets the count of late reads.
+    /// Whether the reader should yield to other clients, because it has reached `LATE_READS`. If so, resets the count.
     pub(super) fn should_yield(&mut self) -> bool {
         let due = self.standing.as_mut().filter(|standing| standing.late_reads >= LATE_READS);
         due.map(|standing| standing.late_reads = 0).is_some()

@@ -1,7 +1,7 @@
 //! Logs what the node refuses and drops, with the setting that causes it.
 //!
-//! The lines are derived from the metrics, so every counted refusal is logged and hot paths do no logging. Each reason gets at
-//! most one line per interval, with the count since its last line.
+//! The lines are derived from the metrics, so every counted refusal is logged and hot paths do no logging. Each reason
+//! gets at most one line per interval, with the count since its last line.
 
 use std::time::{Duration, Instant};
 

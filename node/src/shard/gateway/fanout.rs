@@ -181,7 +181,7 @@ impl Fanout<'_> {
         forms.into_iter().map(move |form| StreamId { room, encoding: form })
     }
 
-    /// Serves up to `most` members of a stream. Returns how many were served, or `None` if all members are up to date.
+    /// Serves up to `limit` members of a stream. Returns how many were served, or `None` if all members are up to date.
     fn serve_members(&mut self, id: StreamId, limit: usize) -> Option<usize> {
         let mut serving = self.begin_serving(id)?;
         let mut served = 0;

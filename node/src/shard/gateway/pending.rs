@@ -57,7 +57,7 @@ pub(super) enum Request {
     List,
     /// A command that counts, moves or disconnects sockets.
     Bulk,
-    /// Completes when `left` more parts have, with the first refusal among them.
+    /// Completes when `left` more parts have completed. Fails with the first refusal among them.
     Group {
         left: usize,
         refused: Option<Refused>,

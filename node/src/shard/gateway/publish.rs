@@ -136,7 +136,7 @@ impl Gateway {
 /// Fails if the node is shutting down, the slot's shard is overloaded, or memory is short.
 fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
     let context = &env.context;
-    // A draining node accepts publishes until its last client has left, because only the clients know when they will.
+    // A draining node accepts publishes until its last client has left: clients are served until they disconnect.
     if context.shutdown.last_call().is_cancelled() {
         return Err(Refusal::Draining.into());
     }

@@ -5,7 +5,7 @@
 //!
 //! 1. The shard publishes a claim on the session, reads its records, and checks the client's token against them.
 //! 2. It disconnects the session's previous socket, and rejoins each room from the client's position there.
-//! 3. When every room has returned all missed messages, it writes the record in its own name.
+//! 3. When every room has returned all missed messages, it rewrites the record with this node as the holder.
 //! 4. It replies to the CONNECT, then sends the missed messages and those that arrived in the meantime.
 //!
 //! Invariants:
@@ -276,7 +276,7 @@ impl Gateway {
         self.count_room_done(asker, now);
     }
 
-    /// Counts a room that was rejoined or refused. After the last, writes the record in this node's name.
+    /// Counts a room that was rejoined or refused. After the last, rewrites the record with this node as holder.
     fn count_room_done(&mut self, asker: &SocketRef, now: Instant) {
         let Some(recovering) = self.clients.recovering_mut(asker) else { return };
         recovering.left = recovering.left.saturating_sub(1);

@@ -174,7 +174,7 @@ impl Gateway {
     }
 
     /// Performs a session's outputs until there are none. The session's own WebSocket packets are written at once, not
-    /// with the turn: the reply to a probe must not be overtaken by the response to a later poll.
+    /// at the end of the turn: the reply to a probe must not be overtaken by the response to a later poll.
     fn drive(&mut self, key: ConnKey, now: Instant) {
         let mut wrote = false;
         while let Some(connection) = self.clients.get_mut(key) {
@@ -225,7 +225,7 @@ impl Gateway {
         }
     }
 
-    /// Processes the queued input that may pass by now. Called when the connection's timer fires.
+    /// Processes the queued input that the limits now allow. Called when the connection's timer fires.
     fn resume_input(&mut self, key: ConnKey, now: Instant) {
         let Some(connection) = self.clients.get_mut(key).filter(|it| it.limiter.has_backlog()) else { return };
         let lingers = connection.limiter.lingers();

@@ -1,7 +1,7 @@
 //! Drives the `Slots` state machine of this shard, and routes requests to the shard that runs a room's slot.
 //!
 //! Invariants: the slots' effects are performed in order; a request for a slot of this shard is a plain call, and one
-//! for another shard leaves with the turn.
+//! for another shard is sent at the end of the turn.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 

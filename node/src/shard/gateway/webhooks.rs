@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Without webhooks, each method costs one check for `None`.
-//! - An event reports something that has already happened. Events leave with the turn, in their order.
+//! - An event reports something that has already happened. Events are sent in order at the end of the turn.
 //! - Internal rooms are never reported: a namespace's room, the room of a socket id and the room of a session record.
 
 use std::{
@@ -93,7 +93,7 @@ impl WebhookEvents {
         }
     }
 
-    /// Copies what `published` will need, if this publish is to be reported.
+    /// Copies what `published` will need, if a webhook reports this publish.
     pub(super) fn copy_message(&self, publish: &Publish) -> Option<Box<PublishedMessage>> {
         let is_reported = self.wants(Webhook::Published) && publish.room.room() != EVERYONE;
         is_reported.then(|| Box::new(PublishedMessage { from: publish.from.clone(), payload: publish.payload.clone() }))

@@ -160,8 +160,8 @@ impl Emitter {
         })
     }
 
-    /// As `ask`, but `observer` gets the number of clients and each reply as soon as they are known, on a shard's thread. The
-    /// outcome only reports whether the event was sent.
+    /// As `ask`, but `observer` gets the number of clients and each reply as soon as they are known, on a shard's
+    /// thread. The outcome only reports whether the event was sent.
     pub(crate) fn ask_streaming(
         self,
         event: &str,

@@ -38,7 +38,7 @@ fn append(rooms: &mut Rooms, id: RoomId, payload: &'static [u8], except: &[ByteS
     rooms.append(id, &Bytes::from_static(payload), excluding(except), position_notice).unwrap();
 }
 
-/// Serves up to `most` members, and returns each with the bytes that it gets.
+/// Serves up to `limit` members, and returns each with the bytes that it gets.
 fn serve(rooms: &mut Rooms, id: StreamId, limit: usize) -> Vec<(u32, String)> {
     let Some((log, _)) = rooms.lend(id) else { return Vec::new() };
     let mut served = Vec::new();

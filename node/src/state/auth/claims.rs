@@ -1,7 +1,7 @@
 //! The claims of a token, and whether they are valid now (RFC 7519, 4.1).
 //!
-//! A claim that has the wrong type or occurs twice invalidates the token. Times are Unix seconds; `nbf` and `iat` may be up to
-//! [`LEEWAY`] in the future.
+//! A claim that has the wrong type or occurs twice invalidates the token. Times are Unix seconds; `nbf` and `iat` may
+//! be up to [`LEEWAY`] in the future.
 
 use std::{fmt, ops::Range, time::Duration};
 

@@ -1,7 +1,7 @@
 //! A client that connects to a namespace: its `auth` object, and the headers and query of its first request.
 //!
-//! A connection keeps copies of the headers that the program or the configuration names, and of the query parameters that
-//! are not Engine.IO's own. They may hold credentials, so they are never printed.
+//! A connection keeps copies of the headers that the program or the configuration names, and of the query parameters
+//! that are not Engine.IO's own. They may hold credentials, so they are never printed.
 
 use std::{fmt, net::IpAddr};
 
@@ -131,7 +131,8 @@ impl Headers {
         Headers(Some(kept.into()))
     }
 
-    /// Copies the wanted headers. Bytes that are not UTF-8 are replaced, so that one such cookie does not hide the others.
+    /// Copies the wanted headers. Bytes that are not UTF-8 are replaced, so that one such cookie does not hide the
+    /// others.
     pub(crate) fn of(wanted: &[HeaderName], all: &HeaderMap) -> Headers {
         let mut kept = Vec::new();
         for name in wanted {

@@ -1,8 +1,8 @@
 //! Fetches the keys that the issuer of tokens publishes at a URL (`auth.jwt.jwks`).
 //!
 //! - One task fetches, so there is at most one request at a time, and only to the configured URL.
-//! - A client whose token names an unknown key waits for the next fetch. It can bring that fetch forward, but no closer than
-//!   [`PAUSE`] to the previous one.
+//! - A client whose token names an unknown key waits for the next fetch. It can bring that fetch forward, but no closer
+//!   than [`PAUSE`] to the previous one.
 //! - A failed fetch keeps the known keys and is retried with backoff.
 
 use std::{sync::Arc, time::Duration};
@@ -87,7 +87,8 @@ impl Issuer {
 
     /// Requests a fetch at once and returns a future for its end. The caller holds `bytes` of memory while it waits.
     ///
-    /// The future fails if the fetch does, or if too many clients are waiting: the token may be valid, so its client should retry.
+    /// The future fails if the fetch does, or if too many clients are waiting: the token may be valid, so its client
+    /// should retry.
     pub(super) fn refetch(&self, bytes: usize) -> impl Future<Output = Result<(), BadToken>> + use<> {
         let weight = u32::try_from(bytes + WAITER_BYTES).unwrap_or(u32::MAX);
         let permit = self.waiting_bytes.clone().try_acquire_many_owned(weight);

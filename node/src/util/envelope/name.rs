@@ -1,7 +1,7 @@
 //! Names of rooms, users and events, which JSON may hold as strings or as numbers.
 //!
-//! Applications use database ids as rooms and users, so `7` and `"7"` are the same room. An event name keeps its JSON type,
-//! because some client libraries register handlers by value and distinguish `7` from `"7"`.
+//! Applications use database ids as rooms and users, so `7` and `"7"` are the same room. An event name keeps its JSON
+//! type, because some client libraries register handlers by value and distinguish `7` from `"7"`.
 
 use std::{borrow::Cow, fmt, ops::Deref};
 

@@ -52,7 +52,8 @@ fn or_built_in(system: Vec<CertificateDer<'static>>) -> RootCertStore {
 
 /// Verifies servers against a `ca_file`, and also accepts a server whose own certificate is in that file.
 ///
-/// `openssl req -x509` marks a self-signed certificate as an authority, and webpki rejects those as server certificates.
+/// `openssl req -x509` marks a self-signed certificate as an authority, and webpki rejects those as server
+/// certificates.
 #[derive(Debug)]
 struct CaFile {
     certificates: Vec<CertificateDer<'static>>,

@@ -1,7 +1,8 @@
 //! Rival epochs: two owners of one slot agree on the epoch that continues.
 //!
-//! The owner that gives way sends `TermMessage::Yield`. The other raises its term above the first one's, so that every node can
-//! enter it, and replies with `TermMessage::Welcome`. The first then sends it its frames ([`Merge`]) and steps down.
+//! The owner that gives way sends `TermMessage::Yield`. The other raises its term above the first one's, so that every
+//! node can enter it, and replies with `TermMessage::Welcome`. The first then sends it its frames ([`Merge`]) and steps
+//! down.
 //!
 //! Invariant: both owners rank the epochs alike (`Term::outranks`), by the terms in these messages and not by earlier
 //! ones.

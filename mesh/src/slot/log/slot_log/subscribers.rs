@@ -1,6 +1,7 @@
 //! The owner's record of subscribed nodes, and their removal.
 //!
-//! Invariant: when a subscribed node is dropped, `SlotLog::exposed_upto` covers every frame that its members may have received.
+//! Invariant: when a subscribed node is dropped, `SlotLog::exposed_upto` covers every frame that its members may have
+//! received.
 
 use super::SlotLog;
 use crate::NodeId;

@@ -1,9 +1,11 @@
-//! Sends queued webhook events in batches, one request at a time, and keeps an event that the backend rejects from blocking the rest.
+//! Sends queued webhook events in batches, one request at a time, and keeps an event that the backend rejects from
+//! blocking the rest.
 //!
-//! A failed batch is retried in order for as long as the backend seems to be down. If the backend accepts an empty batch but not
-//! this one, the batch is halved until the responsible event is alone. That event is dropped if the status is final (400, 413, 415,
-//! 422). Otherwise it is *deferred*: retried from time to time, out of order, while later events go ahead.
-//! If the backend rejects the empty batch with a final status too, the search still runs, but the event is only deferred.
+//! A failed batch is retried in order for as long as the backend seems to be down. If the backend accepts an empty
+//! batch but not this one, the batch is halved until the responsible event is alone. That event is dropped if the
+//! status is final (400, 413, 415, 422). Otherwise it is *deferred*: retried from time to time, out of order, while
+//! later events go ahead. If the backend rejects the empty batch with a final status too, the search still runs, but
+//! the event is only deferred.
 
 use std::{collections::VecDeque, sync::atomic::Ordering, time::Duration};
 
@@ -29,7 +31,8 @@ const BATCH_EVENTS_MAX: usize = 100;
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// Failed attempts after which a batch is searched for a bad event, if the status was not final.
 const ATTEMPTS_BEFORE_SEARCH: u32 = 3;
-/// Empty batches rejected with a final status after which the search starts anyway. A shorter fault leaves events in order.
+/// Empty batches rejected with a final status after which the search starts anyway. A shorter fault leaves events in
+/// order.
 const REJECTED_PROBES_BEFORE_SEARCH: u32 = 5;
 /// The most bytes of deferred events; beyond that the oldest is dropped. This is half of the queue's budget.
 const DEFERRED_BYTES_MAX: usize = 8 * 1024 * 1024;
