@@ -32,6 +32,7 @@ mod schemas;
 mod serve;
 mod sockets;
 mod tap;
+pub(crate) mod workers;
 
 #[cfg(test)]
 mod tests;
@@ -110,6 +111,7 @@ fn router(state: State) -> Router {
         .route("/status.css", get(page::style))
         .route("/status.js", get(page::script))
         .route("/openapi.json", get(describe))
+        .route(workers::LINK_PATH, get(workers::link))
         .merge(api())
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)

@@ -38,7 +38,7 @@ use crate::{
         shard_thread::SavedSlots,
     },
     cluster::{Cluster, Sampler, auth_admin::AuthAdmin, key, rebalance::Coordinator, revocation::Revocations},
-    config::{Config, Loaded, Sources, preflight},
+    config::{Config, Loaded, Sources, Workers, preflight},
     extensions::{
         admin_ui,
         backend::{Webhooks, backup_node, socket_backup},
@@ -78,15 +78,21 @@ pub fn serve(config: impl Into<Loaded>) -> anyhow::Result<()> {
 /// # Errors
 /// As for [`serve`].
 pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::Result<()> {
-    let Loaded { config, origins, sources, .. } = config.into();
+    let loaded = config.into();
+    let (workers, Loaded { config, origins, sources, .. }) = (loaded.workers(), loaded);
     let set_filter = start::log(&config.log)?;
     preflight::descriptors(&config, &origins)?;
     let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
     loop {
         // Each attempt has its own runtime, so that its connections end with it.
         let runtime = runtime::single_threaded()?;
-        let result =
-            runtime.block_on(run(config.clone(), handler.clone(), sources.clone(), set_filter.clone(), earlier));
+        let result = runtime.block_on(run(
+            (config.clone(), workers.clone()),
+            handler.clone(),
+            sources.clone(),
+            set_filter.clone(),
+            earlier,
+        ));
         match result.as_ref().err().and_then(anyhow::Error::downcast_ref) {
             Some(behind @ GenerationBehind(later)) if *later > earlier => {
                 tracing::warn!("{behind}; starting again with a higher generation");
@@ -106,7 +112,7 @@ struct GenerationBehind(u64);
 
 /// Runs the node with a generation above `earlier`.
 async fn run(
-    config: Config,
+    config: (Config, Workers),
     handler: Arc<dyn Handler>,
     sources: Option<Sources>,
     set_filter: SetFilter,
@@ -244,6 +250,7 @@ async fn stop(
     bridge: Option<JoinHandle<()>>,
 ) -> anyhow::Result<()> {
     let handed_over = drain::leave(context).await;
+    context.workers.close().await;
     end.shards.cancel();
     let saved = join_shards(shards);
     end.bridge.cancel();

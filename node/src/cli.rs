@@ -26,6 +26,7 @@ mod status;
 mod tap;
 mod token;
 mod top;
+mod workers;
 
 #[cfg(test)]
 mod tests;
@@ -177,6 +178,9 @@ struct DevArgs {
     /// Directory for the nodes' data.
     #[arg(long, value_name = "DIR", default_value = "./starling-data/dev", value_parser = directory())]
     data_dir: PathBuf,
+    /// Run in worker mode: your own Socket.IO application serves the clients. Rooms named chat:* have a history.
+    #[arg(long)]
+    workers: bool,
 }
 
 #[derive(Debug, Subcommand)]

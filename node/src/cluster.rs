@@ -226,6 +226,8 @@ impl Sampler {
         metrics.mailbox_bytes.of(metrics::Queue::Shard).set(bytes(mailboxes as u64));
         let limit = context.settings().config.limits.connections;
         metrics.connections_limit.set(bytes(limit as u64));
+        let queued: usize = context.workers.links().iter().map(|link| link.queued_bytes()).sum();
+        metrics.worker_queue_bytes.set(bytes(queued as u64));
         metrics.slots_owned.set(bytes(node_stats(context).slots));
         self.threads.sample(&context.threads, &metrics.runtime_busy_ratio, clock::now());
         self.sample_store(metrics, context);

@@ -34,6 +34,7 @@ mod source;
 mod spelling;
 pub(crate) mod token_keys;
 mod value;
+mod workers;
 
 #[cfg(test)]
 mod tests;
@@ -67,6 +68,7 @@ pub(crate) use secret::{check_key, previous_of};
 pub use source::{File, Flag, HostInfo, Sources};
 pub(crate) use value::check_path;
 pub use value::{LogFormat, Minority, Networks, Raw, Size, StoreKind, Transports};
+pub(crate) use workers::{KeyRole, KeyRow, Workers};
 
 /// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq)]
@@ -244,6 +246,17 @@ pub struct Loaded {
     pub sources: Option<Sources>,
 }
 
+impl Loaded {
+    /// The `[workers]` section of the sources. A configuration without sources has workers off.
+    pub(crate) fn workers(&self) -> Workers {
+        let mut diagnostics = Diagnostics::default();
+        if let Some(sources) = &self.sources {
+            source::apply(sources, &mut defaults::defaults(&sources.facts), &mut diagnostics);
+        }
+        diagnostics.workers
+    }
+}
+
 impl From<Config> for Loaded {
     fn from(config: Config) -> Loaded {
         Loaded { config, origins: BTreeMap::new(), warnings: Vec::new(), sources: None }
@@ -259,12 +272,12 @@ pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     let mut notes = Diagnostics::default();
     let mut config = defaults::defaults(&sources.facts);
     let file_is_readable = source::apply(sources, &mut config, &mut notes);
-    let Diagnostics { origins, mut problems } = notes;
+    let Diagnostics { origins, mut problems, workers } = notes;
     spelling::normalize(&mut config);
     defaults::apply_dependent_defaults(&mut config, &origins, sources.file.is_some());
     // If the file is not valid TOML, all its values are missing, and cross-key rules would report false problems.
     if file_is_readable {
-        check::check(&config, &origins, &mut problems);
+        check::check(&config, &workers, &origins, &mut problems);
     }
     if problems.iter().all(|problem| problem.code.is_warning()) {
         Ok(Loaded { config, origins, warnings: problems, sources: Some(sources.clone()) })

@@ -286,3 +286,25 @@ fn with_matching_fields(line: &str) -> Option<String> {
     fields["sum"] = format!("{:016x}", xxh3_64(&body)).into();
     Some(fields.to_string())
 }
+
+/// Decodes the bytes of a worker's link.
+///
+/// # Panics
+/// The result depends on how the bytes are divided into reads.
+pub fn worker_frames(data: &[u8]) {
+    let decode_in_reads_of = |size: usize| {
+        let (mut buffer, mut commands) = (bytes::BytesMut::new(), Vec::new());
+        for read in data.chunks(size) {
+            buffer.extend_from_slice(read);
+            loop {
+                match crate::worker::command::decode(&mut buffer) {
+                    Ok(Some(command)) => commands.push(format!("{command:?}")),
+                    Ok(None) => break,
+                    Err(error) => return (commands, Some(error)),
+                }
+            }
+        }
+        (commands, None)
+    };
+    assert_eq!(decode_in_reads_of(3), decode_in_reads_of(usize::MAX));
+}

@@ -12,6 +12,7 @@
 //! | `util` | Building blocks that hold no node state |
 //! | [`config`] | Parsing and validation of the configuration |
 //! | [`policy`] | Authorization and retention rules |
+//! | `worker` | The protocol of the link to a worker, and the state of each link |
 //! | `state` | State that all threads share: settings, authentication, connection limits, shutdown |
 //! | `shard` | One thread's connections, rooms and fan-out, and the [`handler`] API |
 //! | `server` | The client port: HTTP, WebSocket, TLS, forwarding to other nodes |
@@ -48,6 +49,7 @@ mod server;
 mod shard;
 mod state;
 mod util;
+mod worker;
 
 pub use crate::server::assets;
 pub use crate::shard::handler;

@@ -32,7 +32,7 @@ pub use label::{
     ApiResult, BridgeDrop, CloseReason, Direction, DropReason, ForwardKind, ForwardResult, HandshakeError, Hook,
     HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
     RecoveryResult, RejectReason, ReloadResult, Replay, Sent, SlotRole, Source, TokenResult, Transport, UpgradeResult,
-    Webhook, WebhookResult,
+    Webhook, WebhookResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerWait,
 };
 
 pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
@@ -150,6 +150,15 @@ metrics! {
     backend_breaker: Gauge = "State of the backend circuit breaker: 0 closed, 1 half-open, 2 open";
     webhook_events: By<WebhookResult, Counter> = "Webhook events, by result";
     webhook_waiting_bytes: Gauge = "Bytes of webhook events that await delivery";
+    workers: Gauge = "Workers linked to this node";
+    worker_links_ended: By<WorkerLinkEnd, Counter> = "Worker links that ended, by reason";
+    worker_handshakes: By<WorkerHandshake, Counter> = "Client handshakes in worker mode, by result";
+    worker_bytes: By<Direction, Counter> = "Bytes received from and sent to workers";
+    worker_queue_bytes: Gauge = "Bytes that wait to be sent to workers";
+    worker_dropped: By<WorkerDrop, Counter> = "Packets and connections dropped between clients and workers";
+    worker_order_skipped: By<WorkerWait, Counter> =
+        "Messages of history rooms that a shard delivered without one of their two orders";
+    worker_order_cycles: Counter = "Times a shard found that the orders of two workers and their rooms contradict";
     held_bytes: Gauge = "Bytes of events held until an earlier event of the same socket has been handled";
     rooms: Gauge = "Rooms with a member on this node";
     room_memberships: Gauge = "Memberships of sockets in rooms";

@@ -14,16 +14,19 @@ mod acceptor;
 pub mod assets;
 mod cors;
 pub(crate) mod forward;
+mod handover;
 mod home;
 mod remote_addr;
 mod site;
 pub(crate) mod tls;
 pub(crate) mod transport;
 mod websocket;
+mod worker_handshake;
 
 use std::{convert::Infallible, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use handover::{LocalSession, hand_over};
 use home::SessionLocation;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
@@ -37,10 +40,8 @@ use protocol::{
 use remote_addr::{ClientInfo, RemoteAddr};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
     sync::oneshot,
 };
-use tokio_rustls::server::TlsStream;
 use websocket::{Invalid, is_upgrade};
 
 use crate::{
@@ -50,9 +51,8 @@ use crate::{
         Shard,
         message::{HttpMessage, Message},
         poll_reply::PollReply,
-        tcp::Tcp,
     },
-    state::admission::{AdmissionError, NewSession},
+    state::admission::AdmissionError,
     util::{clock, http_syntax, query::Query},
 };
 
@@ -277,14 +277,20 @@ async fn open_polling(
     request: &Request<Incoming>,
     callback: Option<&str>,
 ) -> Response<Body> {
-    let new_session = match shard.context().admit(client.address, request, clock::now()) {
+    let mut new_session = match shard.context().admit(client.address, request, clock::now()) {
         Ok(new_session) => new_session,
         Err(why) => return refusal_response(shard, why),
+    };
+    let (_offer, headers) = match worker_handshake::offer(shard, client, request, &mut new_session).await {
+        Ok(accepted) => accepted.unzip(),
+        Err(response) => return *response,
     };
     let (reply, opened) = oneshot::channel();
     shard.with(|gateway| gateway.open_polling(new_session, reply, clock::now()));
     let reply = opened.await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into());
-    finish(shard, reply.for_callback(callback))
+    let mut response = finish(shard, reply.for_callback(callback));
+    worker_handshake::add_headers(&mut response, headers.unwrap_or_default());
+    response
 }
 
 fn refusal_response(shard: &Rc<Shard>, why: AdmissionError) -> Response<Body> {
@@ -303,7 +309,7 @@ async fn upgrade(
     mut request: Request<Incoming>,
     session: Option<(SessionLocation, Sid)>,
 ) -> Response<Body> {
-    let response = match websocket::accept(&request) {
+    let mut response = match websocket::accept(&request) {
         Ok(response) => response,
         Err(Invalid::Malformed(message)) => return malformed(shard, message),
         Err(Invalid::Version) => {
@@ -312,7 +318,7 @@ async fn upgrade(
             return response;
         }
     };
-    let target = match session {
+    let mut target = match session {
         Some((SessionLocation::Shard(at), sid)) => UpgradeTarget::Local(LocalSession::Existing(at, sid)),
         Some((SessionLocation::Remote, sid)) => match edge::upgrade(shard, sid).await {
             Ok(pipe) => UpgradeTarget::Forwarded(pipe, sid),
@@ -323,9 +329,21 @@ async fn upgrade(
             Err(why) => return refusal_response(shard, why),
         },
     };
+    let mut offer = None;
+    if let UpgradeTarget::Local(LocalSession::New(new_session)) = &mut target {
+        match worker_handshake::offer(shard, client, &request, new_session).await {
+            Ok(Some((accepted, headers))) => {
+                worker_handshake::add_headers(&mut response, headers);
+                offer = Some(accepted);
+            }
+            Ok(None) => {}
+            Err(response) => return *response,
+        }
+    }
     let upgraded = hyper::upgrade::on(&mut request);
     let to = shard.clone();
     shard.spawn(async move {
+        let _offer = offer;
         // The upgrade fails if the client disconnected before the response was sent.
         let Ok(upgraded) = upgraded.await else { return };
         match target {
@@ -342,40 +360,6 @@ enum UpgradeTarget {
     Local(LocalSession),
     /// Another node, reached through this pipe.
     Forwarded(Box<Pipe>, Sid),
-}
-
-/// The session that a local WebSocket belongs to.
-enum LocalSession {
-    /// An existing session and its shard.
-    Existing(u8, Sid),
-    New(NewSession),
-}
-
-fn hand_over(shard: &Rc<Shard>, upgraded: hyper::upgrade::Upgraded, session: LocalSession) {
-    let Some((tcp, rest)) = into_tcp(upgraded) else { return };
-    match session {
-        LocalSession::Existing(at, sid) if at == shard.number() => {
-            shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, rest, clock::now()));
-        }
-        LocalSession::Existing(at, sid) => match tcp.detach() {
-            Ok(tcp) => shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, rest })),
-            Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
-        },
-        LocalSession::New(new_session) => {
-            shard.with(|gateway| gateway.open_websocket(new_session, tcp, rest, clock::now()));
-        }
-    }
-}
-
-/// Extracts the underlying socket and any bytes that hyper read past the end of the request.
-fn into_tcp(upgraded: hyper::upgrade::Upgraded) -> Option<(Tcp, Bytes)> {
-    let upgraded = match upgraded.downcast::<TokioIo<TcpStream>>() {
-        Ok(parts) => return Some((Tcp::plain(parts.io.into_inner()), parts.read_buf)),
-        Err(upgraded) => upgraded,
-    };
-    let parts = upgraded.downcast::<TokioIo<TlsStream<TcpStream>>>().ok()?;
-    let (socket, connection) = parts.io.into_inner().into_inner();
-    Some((Tcp::tls(socket, connection), parts.read_buf))
 }
 
 fn finish(shard: &Rc<Shard>, reply: PollReply) -> Response<Body> {

@@ -21,7 +21,7 @@ use sha2::Sha256;
 
 use super::{Shared, refusal::ApiError};
 use crate::{
-    config::{ApiKey, Role, read_api_key},
+    config::{ApiKey, KeyRole, KeyRow, Role, read_api_key},
     metrics::Metrics,
     util::file_watch,
 };
@@ -31,7 +31,7 @@ type KeyDigest = [u8; 32];
 /// The stored form of one API key.
 #[derive(PartialEq)]
 struct StoredKey {
-    role: Role,
+    role: KeyRole,
     /// The digest that identifies the key.
     digest: KeyDigest,
     /// The derived key that signs Admin UI session tokens.
@@ -40,7 +40,7 @@ struct StoredKey {
 
 /// The API keys of the admin port.
 pub struct Keys {
-    files: ArcSwap<Vec<ApiKey>>,
+    files: ArcSwap<Vec<KeyRow>>,
     /// Computes key digests, with a random secret that is private to this process.
     hasher: Hmac<Sha256>,
     known: ArcSwap<Vec<StoredKey>>,
@@ -48,7 +48,7 @@ pub struct Keys {
 
 /// The caller's role. `None` if the request has no valid API key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct CallerRole(pub(super) Option<Role>);
+pub(super) struct CallerRole(Option<KeyRole>);
 
 impl Keys {
     /// Reads the keys from their files. The list may be empty.
@@ -56,6 +56,11 @@ impl Keys {
     /// # Errors
     /// A message that names the unusable file and the reason.
     pub fn read(files: &[ApiKey]) -> Result<Keys, String> {
+        Keys::from_rows(&files.iter().map(KeyRow::from).collect::<Vec<_>>())
+    }
+
+    /// As [`Keys::read`], and also for the keys of workers.
+    pub(crate) fn from_rows(files: &[KeyRow]) -> Result<Keys, String> {
         let mut secret = [0; 64];
         getrandom::fill(&mut secret).map_err(|error| format!("cannot read random bytes from the system: {error}"))?;
         let hasher = Hmac::new(&secret.into());
@@ -68,7 +73,7 @@ impl Keys {
     ///
     /// # Errors
     /// As for [`Keys::read`]. The previous keys stay in use.
-    pub(crate) fn set_files(&self, files: &[ApiKey]) -> Result<(), String> {
+    pub(crate) fn set_files(&self, files: &[KeyRow]) -> Result<(), String> {
         let known = self.load_files(files)?;
         // The order of the stores ensures that a request between them is refused rather than admitted.
         if files.is_empty() {
@@ -91,8 +96,8 @@ impl Keys {
         Ok(new)
     }
 
-    fn load_files(&self, files: &[ApiKey]) -> Result<Vec<StoredKey>, String> {
-        let known = |file: &ApiKey| {
+    fn load_files(&self, files: &[KeyRow]) -> Result<Vec<StoredKey>, String> {
+        let known = |file: &KeyRow| {
             let key = read_api_key(&file.key_file)?;
             let signer = signature(&key, TOKEN_CONTEXT).ok_or("cannot sign")?;
             Ok(StoredKey { role: file.role, digest: self.digest(&key), signer })
@@ -110,17 +115,17 @@ impl Keys {
     }
 
     /// The highest role of `key`, or `None` if the key is unknown.
-    fn role_of(&self, key: &[u8]) -> Option<Role> {
+    fn role_of(&self, key: &[u8]) -> Option<KeyRole> {
         let given = self.hasher.clone().chain_update(key);
         let known = self.known.load();
         let fits = known.iter().filter(|known| given.clone().verify_slice(&known.digest).is_ok());
-        fits.map(|known| known.role).max_by_key(|role| *role as u8)
+        fits.map(|known| known.role).max_by_key(|role| role.api_role().map(|role| role as u8))
     }
 
     /// Issues a session token, so that a web page need not store the key itself. It is valid until `until_s` (Unix
     /// seconds) on every node that has the key. `None` if the key is unknown.
     pub(crate) fn issue_token(&self, key: &[u8], until_s: u64) -> Option<String> {
-        self.role_of(key)?;
+        self.role_of(key)?.api_role()?;
         let signed = signature(&signature(key, TOKEN_CONTEXT)?, until_s.to_string().as_bytes())?;
         Some(format!("{until_s}.{}", URL_SAFE_NO_PAD.encode(signed)))
     }
@@ -135,7 +140,12 @@ impl Keys {
         let is_signer = |known: &&StoredKey| {
             hmac(&known.signer).is_some_and(|signer| signer.chain_update(until).verify_slice(&signed).is_ok())
         };
-        self.known.load().iter().filter(is_signer).map(|known| known.role).max_by_key(|role| *role as u8)
+        self.known
+            .load()
+            .iter()
+            .filter(is_signer)
+            .filter_map(|known| known.role.api_role())
+            .max_by_key(|role| *role as u8)
     }
 
     fn are_required(&self) -> bool {
@@ -162,7 +172,7 @@ pub(super) async fn guard(Extract(state): Extract<Shared>, mut request: Request,
     } else if let Err(refusal) = check_loopback(&state, &request) {
         return refusal.into_response();
     } else {
-        CallerRole(Some(Role::Admin))
+        CallerRole(Some(KeyRole::Admin))
     };
     request.extensions_mut().insert(caller_role);
     let mut response = next.run(request).await;
@@ -177,17 +187,25 @@ pub(super) async fn guard(Extract(state): Extract<Shared>, mut request: Request,
 }
 
 impl CallerRole {
+    /// A caller without a valid key.
+    pub(super) const NONE: CallerRole = CallerRole(None);
+
+    /// Fails unless the caller may open a worker link.
+    pub(super) fn require_worker(self) -> Result<(), ApiError> {
+        if matches!(self.0, Some(KeyRole::Worker | KeyRole::Admin)) { Ok(()) } else { Err(self.refusal("worker")) }
+    }
     /// Returns the caller's role, or a refusal if that role does not include `role`.
     pub(super) fn require(self, role: Role) -> Result<Role, ApiError> {
-        match self.0 {
-            Some(has) if has.includes(role) => Ok(has),
-            Some(has) => {
-                let (role, has) = (role.as_str(), has.as_str());
-                let message = format!("this call needs a key with the role {role}, and yours has the role {has}");
-                Err(ApiError::forbidden(message))
-            }
-            None => Err(ApiError::unauthorized("send one of the keys of admin.keys: Authorization: Bearer KEY")),
-        }
+        self.0.and_then(KeyRole::api_role).filter(|has| has.includes(role)).ok_or_else(|| self.refusal(role.as_str()))
+    }
+
+    /// The refusal of a call that needs this role.
+    fn refusal(self, role: &str) -> ApiError {
+        let Some(has) = self.0.map(KeyRole::as_str) else {
+            return ApiError::unauthorized("send one of the keys of admin.keys: Authorization: Bearer KEY");
+        };
+        let message = format!("this call needs a key with the role {role}, and yours has the role {has}");
+        ApiError::forbidden(message)
     }
 }
 
@@ -261,7 +279,7 @@ mod tests {
             ApiKey { role, key_file }
         });
         let keys = Keys::read(&[read.clone(), admin]).unwrap();
-        let role = |key: &str| keys.role_of(key.replace(' ', "_").as_bytes());
+        let role = |key: &str| keys.role_of(key.replace(' ', "_").as_bytes()).and_then(KeyRole::api_role);
         assert_eq!((role(READ), role(ADMIN)), (Some(Role::Read), Some(Role::Admin)));
         assert_eq!((role(""), role("a key"), role(&READ[1..])), (None, None, None));
         assert_eq!(keys.reload(), Ok(false));

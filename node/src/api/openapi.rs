@@ -9,6 +9,7 @@ use super::{
     refusal::RefusalBody,
     routes::{CALLS, Call, CallSchemas},
     schemas::Schemas,
+    workers,
 };
 
 /// Builds the OpenAPI document.
@@ -20,6 +21,7 @@ pub(super) fn document() -> Value {
         let path = paths.entry(call.path).or_insert_with(|| json!({}));
         path[call.method.as_str().to_ascii_lowercase()] = operation(call, &mut schemas, &refusal);
     }
+    paths.insert(workers::LINK_PATH.to_owned(), json!({"get": workers::link_operation(&refusal)}));
     json!({
         "openapi": "3.1.0",
         "info": {

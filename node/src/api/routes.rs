@@ -28,7 +28,7 @@ use super::{
     response::{ApiResponse, ResponseBody},
     rights, rooms,
     schemas::Schemas,
-    sockets, tap,
+    sockets, tap, workers,
 };
 use crate::{
     config::{Role, nearest},
@@ -99,6 +99,8 @@ calls! {
     GET "/api/rooms/{room}/presence" "presence" Read rooms::presence: "Lists a room's presence entries.";
     GET "/api/rooms/{room}/tap" "tap" Read tap::tap: "Streams a room's events live, as one line of JSON per event.";
     GET "/api/cluster" "cluster" Read operations::cluster: "Reports the state of the cluster.";
+    GET "/api/workers" "workers" Read workers::list:
+        "Lists the workers that are linked to each node.";
     GET "/api/drain" "draining" Read operations::draining: "Reports the progress of this node's graceful shutdown.";
     POST "/api/drain" "drain" Admin operations::drain: "Starts a graceful shutdown of this node, as SIGTERM does.";
     GET "/api/rebalance" "rebalancing" Read operations::rebalancing: "Reports the progress of connection rebalancing.";

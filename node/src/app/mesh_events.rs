@@ -25,6 +25,7 @@ use mesh::{
 use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
+    api::workers::directory,
     cluster::{changes, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
     metrics,
@@ -147,6 +148,7 @@ impl Peers {
             }
             Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
+                    directory::KIND => directory::reply(&self.context),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),
                     Revoked::KIND => replicated_set::handle(&Revocations(&self.context), update),
                     // Without webhooks this node would not report the backed-up sockets, so it confirms without storing

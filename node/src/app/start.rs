@@ -36,7 +36,7 @@ use crate::{
         shard_thread::{self, SavedSlots},
     },
     cluster::key,
-    config::{Config, StoreKind, preflight},
+    config::{Config, StoreKind, Workers, preflight},
     extensions::redis,
     policy::Policy,
     shard::{
@@ -98,7 +98,11 @@ pub(super) struct Serving {
 }
 
 /// Opens the store, binds every listener and starts the mesh, with a generation above `earlier`.
-pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>, earlier: u64) -> anyhow::Result<Started> {
+pub(super) async fn begin(
+    (config, workers): (Config, Workers),
+    handler: Arc<dyn Handler>,
+    earlier: u64,
+) -> anyhow::Result<Started> {
     preflight::volume(&config)?;
     let mut opened = open_store(&config)?;
     opened.generation = opened.generation.max(earlier.saturating_add(1));
@@ -115,7 +119,7 @@ pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>, earlier: u6
     };
     let mesh = bound.as_ref().map(|(mesh, _)| mesh.clone());
     let (outgoing, outward) = publishes_to_bridge(&config).then(mailbox).unzip();
-    let (context, services, inboxes) = assemble(config, handler, &opened, (mesh, outgoing), keys.as_ref())?;
+    let (context, services, inboxes) = assemble((config, workers), handler, &opened, (mesh, outgoing), keys.as_ref())?;
     context.note_store();
     let peers = Peers::new(context.clone(), services.rebalancer.clone(), services.webhooks.clone());
     let mesh = bound.map(|(_, thread)| thread.run(context.clone(), peers));
@@ -185,7 +189,8 @@ pub(crate) fn parts_alone(
     let loaded = load(&Sources::of_text(Some(&text)));
     let config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?.config;
     let opened = open_store(&config)?;
-    let (context, _, mut inboxes) = assemble(config, Arc::new(handler), &opened, (None, None), None)?;
+    let (context, _, mut inboxes) =
+        assemble((config, Workers::default()), Arc::new(handler), &opened, (None, None), None)?;
     let slots = slots::restore(&context, &opened, 0)?;
     Ok((context, slots, inboxes.remove(0)))
 }

@@ -7,16 +7,24 @@
 use std::fmt::Write;
 
 use super::admin_client::{self, AdminArgs, AdminError};
-use super::{Exit, StatusArgs, print_line};
+use super::{Exit, StatusArgs, print_line, workers};
 use crate::api::{ClusterReport, LinkState, MemberReport, OpenReport};
 
 pub(super) fn run(arguments: &StatusArgs) -> Exit {
     match fetch(&arguments.ask) {
         Ok((ready, report)) => {
+            let workers = workers::fetch(&arguments.ask);
             let complaints = problems(ready, &report);
             if arguments.ask.json {
-                print_line(json(&report, &complaints));
+                let mut json = json(&report, &complaints);
+                if let Some(workers) = workers {
+                    json["workers"] = serde_json::json!(workers);
+                }
+                print_line(json);
             } else {
+                if let Some(workers) = workers {
+                    print_line(format_args!("{}\n", workers.lines().join("\n")));
+                }
                 print_line(table(&report, &complaints).trim_end());
             }
             if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy }

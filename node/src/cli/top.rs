@@ -101,7 +101,8 @@ fn print(arguments: &TopArgs, first: &Sample) -> Exit {
         print_line(serde_json::json!(dashboard));
         return Exit::Ok;
     }
-    let height = PRINTED.1.max(u16::try_from(dashboard.nodes.len()).unwrap_or(u16::MAX).saturating_add(12));
+    let rows = dashboard.nodes.len() + dashboard.worker_lines().len();
+    let height = PRINTED.1.max(u16::try_from(rows).unwrap_or(u16::MAX).saturating_add(12));
     let mut buffer = Buffer::empty(Rect::new(0, 0, PRINTED.0, height));
     Screen { dashboard: &dashboard, keys: None }.render(buffer.area, &mut buffer);
     print_line(render::text(&buffer).trim_end());
@@ -182,7 +183,8 @@ fn fetch_sample(arguments: &TopArgs, last: Option<&Sample>) -> Result<Sample, Ad
         Some(last) => (last.rooms.clone(), last.rooms_at),
         None => (rooms(arguments)?, at),
     };
-    Ok(Sample { at, ready, report, namespace: arguments.namespace.clone(), rooms, rooms_at })
+    let workers = super::workers::fetch(&arguments.ask);
+    Ok(Sample { at, ready, report, namespace: arguments.namespace.clone(), rooms, rooms_at, workers })
 }
 
 /// Fetches the first thousand rooms by name, with their member counts.

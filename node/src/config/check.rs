@@ -7,6 +7,7 @@ mod auth;
 mod backend;
 mod bridge;
 mod namespaces;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,6 +19,7 @@ use super::defaults::ordinal_of;
 use super::secret::{is_world_readable, read_key_file};
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
+use super::workers::Workers;
 use super::{Code, Config, Drain, Origin, Problem, Size};
 use crate::{config::ADMIN_UI_NAMESPACE, util::tls_pair::CertificatePair};
 
@@ -31,8 +33,13 @@ const HISTORY_TTL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 const HISTORY_SIZE_MAX: usize = 100_000;
 
 /// Appends an error for every rule that `config` breaks, and any warnings.
-pub(super) fn check(config: &Config, origins: &BTreeMap<String, Origin>, problems: &mut Vec<Problem>) {
-    let mut checker = Checker { config, origins, problems };
+pub(super) fn check(
+    config: &Config,
+    workers: &Workers,
+    origins: &BTreeMap<String, Origin>,
+    problems: &mut Vec<Problem>,
+) {
+    let mut checker = Checker { config, workers, origins, problems };
     checker.times();
     checker.amounts();
     checker.names();
@@ -46,10 +53,12 @@ pub(super) fn check(config: &Config, origins: &BTreeMap<String, Origin>, problem
     checker.api_keys();
     checker.admin_ui();
     namespaces::check(&mut checker);
+    workers::check(&mut checker);
 }
 
 struct Checker<'a> {
     config: &'a Config,
+    workers: &'a Workers,
     origins: &'a BTreeMap<String, Origin>,
     problems: &'a mut Vec<Problem>,
 }
@@ -257,7 +266,7 @@ impl Checker<'_> {
     }
 
     fn api_keys(&mut self) {
-        for (number, key) in self.config.admin.keys.iter().enumerate() {
+        for (number, key) in self.workers.key_rows(self.config).iter().enumerate() {
             let path = self.nearest(&format!("admin.keys[{number}]"), "key_file");
             match read_api_key(&key.key_file) {
                 Ok(_) => self.warn_if_world_readable(&path, &key.key_file),

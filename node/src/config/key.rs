@@ -11,15 +11,17 @@
 //!   comes last in its table.
 //! - Keys hold the paths of secret files, never secrets, so printing a configuration cannot reveal one.
 
+#[macro_use]
+mod macros;
 mod notes;
 
 pub(super) use self::notes::{Diagnostics, Entry};
 use super::Config;
-use super::admin::ApiKey;
 use super::auth::Audiences;
 use super::bridge::Channel;
 use super::namespace::{Namespace, RoomRule};
 use super::value::Setting;
+use super::workers::{KeyRow, Workers};
 
 /// One key of a table that is read into a `T`.
 pub struct Key<T: 'static = Config> {
@@ -30,7 +32,7 @@ pub struct Key<T: 'static = Config> {
     /// Whether the key is a repeated table instead of a value.
     pub repeats: bool,
     pub(super) set: fn(&mut T, &Entry, &mut Diagnostics),
-    pub(super) show: fn(&T) -> Rendered,
+    pub(super) show: fn(&T, &Workers) -> Rendered,
 }
 
 /// The value of a key, rendered as text.
@@ -56,8 +58,8 @@ pub(super) trait Row: Default + 'static {
     const KEYS: &'static [Key<Self>];
 }
 
-impl Row for ApiKey {
-    const KEYS: &'static [Key<ApiKey>] = API_KEY_KEYS;
+impl Row for KeyRow {
+    const KEYS: &'static [Key<KeyRow>] = API_KEY_KEYS;
 }
 
 impl Row for Namespace {
@@ -80,12 +82,12 @@ impl<T> Key<T> {
 }
 
 /// Renders every key of `target`.
-pub(super) fn lines<T>(keys: &'static [Key<T>], target: &T) -> Vec<Line> {
-    keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target) }).collect()
+pub(super) fn lines<T>(keys: &'static [Key<T>], target: &T, workers: &Workers) -> Vec<Line> {
+    keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target, workers) }).collect()
 }
 
-fn show_rows<R: Row>(rows: &[R]) -> Rendered {
-    Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row)).collect())
+fn show_rows<R: Row>(rows: &[R], workers: &Workers) -> Rendered {
+    Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row, workers)).collect())
 }
 
 /// Finds a key by its path.
@@ -131,45 +133,6 @@ pub(crate) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>)
 
 /// Below this Jaro–Winkler similarity a suggestion confuses more than it helps.
 const SIMILAR: f64 = 0.85;
-
-/// The `set` and `show` of a key. With `via`, the value has a type of its own, which maps it to several fields.
-macro_rules! access {
-    (set $($field:ident).+) => { |target, entry, notes| notes.set(&mut target.$($field).+, entry) };
-    (show $($field:ident).+) => { |target| Rendered::Value(target.$($field).+.literal()) };
-    (set $($field:ident).+, $via:ident) => {
-        |target, entry, notes| {
-            let mut value = $via::of(target);
-            notes.set(&mut value, entry);
-            value.store(target);
-        }
-    };
-    (show $($field:ident).+, $via:ident) => { |target| Rendered::Value($via::of(target).literal()) };
-}
-
-macro_rules! keys {
-    ($(#[$meta:meta])* $visibility:vis $table:ident: $target:ty {
-        $($first:ident $(. $field:ident)* $(via $via:ident)? : $doc:literal;)*
-        $([[$rows:ident $(. $rows_field:ident)* as $name:literal]]: $rows_doc:literal;)*
-    }) => {
-        $(#[$meta])*
-        $visibility const $table: &[Key<$target>] = &[
-            $(Key {
-                path: concat!(stringify!($first) $(, ".", stringify!($field))*),
-                doc: $doc,
-                repeats: false,
-                set: access!(set $first $(.$field)* $(, $via)?),
-                show: access!(show $first $(.$field)* $(, $via)?),
-            },)*
-            $(Key {
-                path: $name,
-                doc: $rows_doc,
-                repeats: true,
-                set: |target, entry, notes| notes.set_rows(&mut target.$rows $(.$rows_field)*, entry),
-                show: |target| show_rows(&target.$rows $(.$rows_field)*),
-            },)*
-        ];
-    };
-}
 
 keys! {
     /// Every key of this version.
@@ -314,7 +277,13 @@ keys! {
         log.format: "Format of the log on standard error: \"text\" or \"json\".";
         log.filter: "Level, or directives such as \"info,mesh=debug\".";
 
-    [[admin.keys as "admin.keys"]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
+    (workers.enabled): "Every client connection belongs to a worker: an application process that links to the\n\
+        admin port and decides about namespaces, rooms and events. No [[namespace]] is needed, and the built-in\n\
+        events are off.";
+    (workers.history): "Rooms whose broadcasts get one order across all workers and a history, as patterns such as\n\
+        \"chat:*\". store.history sets how much they keep.";
+    (workers.timeout): "How long a worker may send nothing, not even its pings, before the node ends its link.";
+    {admin.keys}: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
          loopback only and needs no key.";
     [[bridge.redis.channels as "bridge.redis.channels"]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \
          with `data`.\nRepeat the table for more channels.";
@@ -334,8 +303,9 @@ keys! {
 
 keys! {
     /// Every key of an `[[admin.keys]]`.
-    API_KEY_KEYS: ApiKey {
-        role: "Permissions of the key: \"read\" (queries), \"publish\" (also publish and emit), \"admin\" (everything).";
+    API_KEY_KEYS: KeyRow {
+        role: "Permissions of the key: \"read\" (queries), \"publish\" (also publish and emit), \"admin\"\n\
+            (everything), or \"worker\" (a worker link and nothing else).";
         key_file: "File with the key: one line of at least 32 characters. A changed file is reloaded within seconds.";
     }
 }

@@ -265,14 +265,17 @@ impl Setting for Size {
 
 /// Defines an enum for a key that takes one of a fixed set of words.
 macro_rules! choice {
-    ($(#[$meta:meta])* $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $word:literal),+ }) => {
+    ($(#[$meta:meta])* $name:ident { $($variants:tt)+ }) => {
+        choice! { $(#[$meta])* pub $name { $($variants)+ } }
+    };
+    ($(#[$meta:meta])* $vis:vis $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $word:literal),+ }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum $name { $($(#[$variant_meta])* $variant),+ }
+        $vis enum $name { $($(#[$variant_meta])* $variant),+ }
 
         impl $name {
             /// The value as it is written in the configuration.
-            pub fn as_str(self) -> &'static str {
+            $vis fn as_str(self) -> &'static str {
                 match self { $($name::$variant => $word),+ }
             }
         }

@@ -41,8 +41,10 @@ macro_rules! label {
 }
 
 mod cluster;
+mod workers;
 
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
+pub use workers::{WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerWait};
 
 label! {
     /// Transport of a connection.

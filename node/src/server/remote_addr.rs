@@ -52,6 +52,11 @@ impl ClientInfo {
         ClientInfo { address: client(headers, trusted).unwrap_or(remote.address), scheme, host }
     }
 
+    /// Whether the client uses TLS, to this node or to a trusted proxy.
+    pub(super) fn is_secure(&self) -> bool {
+        self.scheme == Some("https")
+    }
+
     /// Whether `origin` matches the requested scheme, host and port.
     pub(super) fn is_same_origin(&self, origin: &str) -> bool {
         let Some((scheme, authority)) = origin.split_once("://") else { return false };

@@ -24,13 +24,10 @@ use mesh::{
 use protocol::socket_id;
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::{
-    config::Recovery,
-    shard::{
-        context::Context,
-        handler::{Audience, text},
-        message::{HandlerMessage, Message},
-    },
+use crate::shard::{
+    context::Context,
+    handler::{Audience, text},
+    message::{HandlerMessage, Message},
 };
 
 /// Maximum number of entries in one page of a listing.
@@ -149,7 +146,7 @@ impl Command {
 
     /// Whether `node` may have selected sockets. If all rooms are socket ids, only the nodes in those ids can.
     fn concerns(&self, context: &Context, node: NodeId) -> bool {
-        if context.settings().policy.recovery(&self.audience.namespace) != Recovery::Off {
+        if context.settings().sockets_may_move(&self.audience.namespace) {
             // A recovered socket may be on another node than its id names.
             return true;
         }

@@ -18,6 +18,8 @@
 //! | `join` | A join, from request to reply, and a leave |
 //! | `reconnect` | Connection state recovery |
 //!
+//! In worker mode, `workers` takes the place of `calls`.
+//!
 //! Invariants:
 //! - Every request gets exactly one reply, and never inside the call that made the request.
 //! - A room's membership changes only between deliveries, so a new member receives exactly the messages that follow
@@ -54,6 +56,7 @@ use self::{
     slots::SlotDriver,
     unicast::Unicast,
     webhooks::WebhookEvents,
+    workers::{Driver, Workers},
 };
 use crate::{
     metrics::RejectReason,
@@ -90,6 +93,7 @@ mod slots;
 mod sockets;
 mod unicast;
 mod webhooks;
+mod workers;
 
 pub use acks::AskError;
 pub(crate) use acks::Waiter;
@@ -103,6 +107,7 @@ pub(crate) use outgoing::Task;
 pub(crate) use overlap::Overlap;
 pub(crate) use overload::ShedResult;
 pub(crate) use pending::{JoinParams, PendingRequests, Requester};
+pub(crate) use workers::Subscription;
 
 /// Rounds in one turn. Each round performs the work that the previous one caused; the rest waits for the next turn.
 const ROUNDS_MAX: usize = 8;
@@ -121,6 +126,7 @@ pub(crate) struct Gateway {
     commands: Commands,
     schedule: RecordSchedule,
     webhooks: WebhookEvents,
+    workers: Workers,
     overload: Overload,
     quota: Quota,
     tally: Tally,
@@ -142,6 +148,7 @@ impl Gateway {
             commands: Commands::default(),
             schedule: RecordSchedule::default(),
             webhooks: WebhookEvents::new(&env),
+            workers: Workers::new(&env),
             overload: Overload::default(),
             quota: Quota::default(),
             tally: Tally::default(),
@@ -164,6 +171,7 @@ impl Gateway {
         let mut allowance = self.quota.take(now);
         for _ in 0..ROUNDS_MAX {
             self.poll_slots();
+            Driver::new(self, now).run_ready();
             self.fanout().deliver_rooms(&mut allowance);
             self.flush_connections(now);
             if !self.needs_another_round() {
@@ -192,6 +200,7 @@ impl Gateway {
             self.commands.poll_timeout(),
             self.schedule.poll_timeout(),
             self.clients.poll_timeout(),
+            self.workers.poll_timeout(),
         ];
         timeouts.into_iter().flatten().min()
     }
@@ -213,6 +222,7 @@ impl Gateway {
 
     fn handle_timeouts(&mut self, now: Instant) {
         self.slots.handle_timeout(now);
+        Driver::new(self, now).handle_timeout();
         while let Some(key) = self.clients.pop_due(now) {
             self.handle_connection_timer(key, now);
         }
@@ -248,6 +258,7 @@ impl Gateway {
 
     fn handle_slot_event(&mut self, event: SlotEvent) {
         match event {
+            SlotEvent::Deliver { frame } if self.workers.take_frame(&frame) => {}
             SlotEvent::Deliver { frame } => self.fanout().append_frame(&frame),
             SlotEvent::Gap { room, stamp } => {
                 let Some(id) = self.rooms.find(&room) else { return };
@@ -282,6 +293,7 @@ impl Gateway {
     fn flush_batches(&mut self, now: Instant) {
         self.webhooks.flush(&self.env, &mut self.slots, now);
         self.slots.flush(&mut self.tally);
+        self.workers.end_turn(now);
         for (node, lane, error) in self.outgoing.flush(&self.env, &mut self.tally) {
             if error == SendError::NoLink {
                 // The mesh reports the lost link itself, and the slots resend when it is back. Broadcasts are not
@@ -323,6 +335,10 @@ impl Gateway {
 
     pub(crate) fn overload_mut(&mut self) -> &mut Overload {
         &mut self.overload
+    }
+
+    pub(crate) fn workers_mut(&mut self) -> &mut Workers {
+        &mut self.workers
     }
 
     pub(crate) fn members(&self) -> Members<'_> {

@@ -27,6 +27,7 @@ use crate::{
         tcp::Detached,
     },
     util::mailbox::Weigh,
+    worker::batch::WorkerMessage,
 };
 
 /// Bytes that a message is charged in addition to its payload.
@@ -41,6 +42,7 @@ pub(crate) enum Message {
     Peer(PeerMessage),
     Store(StoreMessage),
     Admin(AdminMessage),
+    Worker(WorkerMessage),
 }
 
 /// From the task that serves an HTTP request of one of this shard's sessions. The task may run on any shard.
@@ -163,12 +165,18 @@ impl Weigh for Message {
             Message::SlotRequest(SlotRequest::Publish { publish, .. }) => publish.payload.len(),
             Message::SlotRequest(SlotRequest::JoinPresent { member, .. }) => member.body.len(),
             Message::SlotEvent(event) => event.payload_bytes(),
+            Message::Worker(WorkerMessage::Batch(batch)) => batch.bytes,
             Message::Handler(message) => message.payload_bytes(),
             Message::Store(
                 StoreMessage::Read { found: Some(Found { frames, .. }), .. }
                 | StoreMessage::Scanned { scanned: Some(Scanned { frames, .. }), .. },
             ) => payload_bytes(frames),
-            Message::Http(_) | Message::SlotRequest(_) | Message::Peer(_) | Message::Store(_) | Message::Admin(_) => 0,
+            Message::Http(_)
+            | Message::SlotRequest(_)
+            | Message::Peer(_)
+            | Message::Store(_)
+            | Message::Admin(_)
+            | Message::Worker(_) => 0,
         };
         OVERHEAD + payload
     }

@@ -308,6 +308,11 @@ impl Rooms {
         !self.behind.is_empty()
     }
 
+    /// Whether a room's logs hold frames that this member has not been given.
+    pub(crate) fn holds_for(&self, id: RoomId, member: &ConnKey) -> bool {
+        self.get(id).is_some_and(|room| room.streams().any(|stream| stream.holds_for(member)))
+    }
+
     /// Dequeues the stream that has waited longest. The caller must then call `served`.
     pub(crate) fn next_behind(&mut self) -> Option<StreamId> {
         self.behind.pop_front()

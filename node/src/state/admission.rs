@@ -24,6 +24,7 @@ use crate::{
         settings::SharedSettings,
     },
     util::query::Query,
+    worker::ConnId,
 };
 
 /// The response text for clients whose address is temporarily barred.
@@ -48,6 +49,8 @@ pub(crate) struct NewSession {
     pub(crate) legacy_query: Option<Box<str>>,
     /// Whether the client accepts any number of packets in a polling response.
     pub(crate) long_responses: bool,
+    /// In worker mode, the handshake that a worker has accepted.
+    pub(crate) worker: Option<ConnId>,
 }
 
 /// The permit of an HTTP connection, held until it closes or is upgraded to a WebSocket.
@@ -150,6 +153,7 @@ impl Permits {
         }
         let long_responses = accepts_long_responses(query);
         Ok(NewSession {
+            worker: None,
             long_responses,
             permit,
             random,

@@ -29,6 +29,7 @@ use crate::{
         pressure::{Level, Pressure},
         sid_keys::SidKeys,
     },
+    worker::registry::Registry,
 };
 
 /// A node's identity, its settings, and the parts that do not depend on the shards.
@@ -52,6 +53,7 @@ pub(crate) struct NodeState {
     pub(crate) store: Store,
     pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) mesh: Option<Mesh>,
+    pub(crate) workers: Registry,
 
     // Monitoring.
     pub(crate) metrics: Arc<Metrics>,

@@ -8,7 +8,11 @@ use std::{sync::Arc, time::Duration};
 use arc_swap::ArcSwap;
 use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
-use crate::{config::Config, policy::Policy, state::client_limits};
+use crate::{
+    config::{Config, Namespace, Recovery, Workers},
+    policy::Policy,
+    state::client_limits,
+};
 
 /// How long a closing polling session waits for a poll that can carry its last packets. The heartbeat timeout applies
 /// instead if it is shorter.
@@ -18,6 +22,7 @@ const POLLING_CLOSE_WAIT_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) config: Config,
+    pub(crate) workers: Workers,
     /// Parameters of new Engine.IO sessions.
     pub(crate) session: Arc<SessionConfig>,
     /// Limits for decoding client messages.
@@ -33,15 +38,33 @@ pub(crate) type SharedSettings = Arc<ArcSwap<Settings>>;
 
 impl Settings {
     /// Derives the settings from a validated configuration.
-    pub(crate) fn new(config: Config) -> Settings {
+    pub(crate) fn new(config: Config, workers: Workers) -> Settings {
         Settings {
             session: Arc::new(session(&config)),
             decoder: decoder(&config),
             client_limits: client_limits::Limits::new(&config),
-            policy: Policy::new(&config),
+            policy: if workers.enabled { Policy::new(&with_any_namespace(&config)) } else { Policy::new(&config) },
             config,
+            workers,
         }
     }
+
+    /// Whether a recovered socket can be known by an id that points to another shard or node.
+    pub(crate) fn sockets_may_move(&self, namespace: &str) -> bool {
+        self.workers.enabled || self.policy.recovery(namespace) != Recovery::Off
+    }
+}
+
+/// Adds the pattern under which the workers' namespaces exist, unless the configuration has it.
+fn with_any_namespace(config: &Config) -> Config {
+    // The limits on connections, and on the namespaces of each, already bound the names.
+    let max_names = config.limits.connections.saturating_mul(config.limits.namespaces);
+    let any = Namespace { name: "/*".to_owned(), max_names, ..Namespace::default() };
+    let mut config = config.clone();
+    if config.namespaces.iter().all(|namespace| namespace.name != any.name) {
+        config.namespaces.push(any);
+    }
+    config
 }
 
 fn session(config: &Config) -> SessionConfig {

@@ -17,6 +17,8 @@ const AUTH_EVENTS: [&str; 2] = ["auth:refresh", "auth:expired"];
 pub(crate) struct Names {
     bytes_max: usize,
     builtin_prefix: String,
+    /// The node sends and handles its built-in events, so their names are reserved.
+    has_builtins: bool,
 }
 
 /// The error message for an invalid name, returned to its sender.
@@ -24,7 +26,12 @@ pub(crate) type NameError = Cow<'static, str>;
 
 impl Names {
     pub(crate) fn new(bytes_max: usize, builtin_prefix: &str) -> Names {
-        Names { bytes_max, builtin_prefix: builtin_prefix.to_owned() }
+        Names { bytes_max, builtin_prefix: builtin_prefix.to_owned(), has_builtins: true }
+    }
+
+    /// Reserves only the names that Socket.IO itself uses.
+    pub(crate) fn without_builtins(self) -> Names {
+        Names { has_builtins: false, ..self }
     }
 
     /// The prefix of built-in event names.
@@ -48,7 +55,7 @@ impl Names {
     pub(crate) fn event(&self, name: &str) -> Result<(), NameError> {
         self.check("event", name)?;
         let builtin = name.strip_prefix(&self.builtin_prefix).is_some_and(|rest| BUILTIN_EVENTS.contains(&rest));
-        if builtin || AUTH_EVENTS.contains(&name) || RESERVED_EVENTS.contains(&name) {
+        if (self.has_builtins && (builtin || AUTH_EVENTS.contains(&name))) || RESERVED_EVENTS.contains(&name) {
             return Err(format!("event: {name:?} is reserved").into());
         }
         Ok(())

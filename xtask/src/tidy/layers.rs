@@ -5,8 +5,21 @@ use super::{File, Finding};
 const ROOT: &str = "node/src/";
 
 /// The layers, lowest first. `node/src/lib.rs` describes them.
-const LAYERS: [&str; 12] =
-    ["metrics", "util", "config", "policy", "state", "shard", "server", "api", "cluster", "extensions", "app", "cli"];
+const LAYERS: [&str; 13] = [
+    "metrics",
+    "util",
+    "config",
+    "policy",
+    "worker",
+    "state",
+    "shard",
+    "server",
+    "api",
+    "cluster",
+    "extensions",
+    "app",
+    "cli",
+];
 
 /// Files of the crate root, which may import every layer.
 const ABOVE_ALL: [&str; 3] = ["lib", "main", "fuzzing"];

@@ -11,7 +11,7 @@ use super::layers::Layers;
 use crate::{
     api::Keys,
     cluster::rebalance::Rebalancer,
-    config::{Config, Store, StoreKind, TlsFiles},
+    config::{Config, Store, StoreKind, TlsFiles, Workers},
     extensions::{
         admin_ui::AdminUiClients,
         backend::{self, BackendParts, Webhooks},
@@ -25,7 +25,7 @@ use crate::{
     shard::{
         context::Context,
         export::{Outbound, WebhookSink},
-        handler::Handler,
+        handler::{Handler, Layer},
         message::Message,
     },
     state::{
@@ -45,6 +45,7 @@ use crate::{
         pressure::Pressure,
         sid_keys::SidKeys,
     },
+    worker::registry::Registry,
 };
 
 /// The receiving end of each shard's mailbox.
@@ -65,12 +66,16 @@ pub(in crate::app) struct Services {
 
 /// Reads the keys and certificates that the configuration names, and builds the node's state.
 pub(super) fn assemble(
-    config: Config,
+    (config, workers): (Config, Workers),
     handler: Arc<dyn Handler>,
     opened: &Opened,
     (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Outbound>>),
     keys: Option<&ClusterKeys>,
 ) -> anyhow::Result<(Arc<Context>, Services, Inboxes)> {
+    anyhow::ensure!(
+        !workers.enabled || handler.layer() == Layer::SocketIo,
+        "workers.enabled needs a handler at the Socket.IO layer"
+    );
     let shards = config.server.shards;
     let threads = Threads::new(shards, mesh.is_some());
     let sid_keys = match keys {
@@ -91,12 +96,13 @@ pub(super) fn assemble(
     let tls = tls(&config, &metrics)?;
     let forgotten = load_tombstones(&config.store);
     let names = Names::new(config.limits.name_bytes, &config.socketio.builtin_prefix);
+    let names = if workers.enabled { names.without_builtins() } else { names };
     let authenticator = Authenticator::new(&config, names.clone(), metrics.clone());
     let authenticator = authenticator.map_err(|error| anyhow::anyhow!("auth.jwt: {error}"))?;
     let behind = backend::start(&config, opened.generation, &metrics);
     let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
-    let live = SharedSettings::new(ArcSwap::from_pointee(Settings::new(config)));
+    let live = SharedSettings::new(ArcSwap::from_pointee(Settings::new(config, workers)));
     let Layers { handler, headers, api_keys, visits } =
         Layers::around(handler, hooks, &authenticator, (&names, &live))?;
     let state = NodeState {
@@ -112,6 +118,7 @@ pub(super) fn assemble(
         store: opened.store.clone(),
         tombstones: Arc::new(forgotten),
         mesh,
+        workers: Registry::default(),
         metrics,
         health: Arc::new(Health::new(&threads.names(), clock::now())),
         threads,

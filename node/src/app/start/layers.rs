@@ -39,8 +39,10 @@ impl Layers {
         authenticator: &Authenticator,
         (names, live): (&Names, &SharedSettings),
     ) -> anyhow::Result<Layers> {
-        let config = &live.load().config;
-        let api_keys = Keys::read(&config.admin.keys).map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
+        let settings = live.load();
+        let config = &settings.config;
+        let api_keys = Keys::from_rows(&settings.workers.key_rows(config))
+            .map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
         let (api_keys, visits) = (Arc::new(api_keys), Arc::new(AdminUiClients::default()));
         let handler = match hooks {
             Some(backend) => Arc::new(Hooks::new(backend, live.clone(), program)),

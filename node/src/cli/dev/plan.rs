@@ -15,14 +15,16 @@ pub(super) struct Plan {
     pub(super) nodes: u16,
     pub(super) port: u16,
     pub(super) dir: PathBuf,
+    /// The nodes run in worker mode.
+    workers: bool,
 }
 
 impl Plan {
     pub(super) fn new(arguments: DevArgs) -> anyhow::Result<Plan> {
-        let DevArgs { nodes, port, data_dir: dir } = arguments;
+        let DevArgs { nodes, port, data_dir: dir, workers } = arguments;
         let last = u32::from(port) + 10 * (u32::from(nodes) - 1) + 3;
         anyhow::ensure!(last <= u32::from(u16::MAX), "the last node would need port {last}");
-        Ok(Plan { nodes, port, dir })
+        Ok(Plan { nodes, port, dir, workers })
     }
 
     pub(super) fn name(index: u16) -> String {
@@ -52,7 +54,7 @@ impl Plan {
 
     /// The port of the demo page. A single node has no demo, because its clients would have no node to reconnect to.
     pub(super) fn demo_port(&self) -> Option<u16> {
-        (self.nodes > 1).then_some(self.port + 3)
+        (self.nodes > 1 && !self.workers).then_some(self.port + 3)
     }
 
     fn key_file(&self) -> PathBuf {
@@ -85,6 +87,13 @@ impl Plan {
         arguments
     }
 
+    /// The environment variables that a node gets in addition. A value that the user has set stays.
+    pub(super) fn environment(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let defaults = [("STARLING_WORKERS__HISTORY", "chat:*"), ("STARLING_SERVER__DEMO", "false")];
+        let unset = defaults.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
+        unset.chain([("STARLING_WORKERS__ENABLED", "true")]).filter(|_| self.workers)
+    }
+
     /// The URLs to print once all nodes are ready. `demo` is whether the demo page is served.
     pub(super) fn welcome(&self, demo: bool) -> String {
         let mut lines = vec![String::new()];
@@ -92,7 +101,11 @@ impl Plan {
             let (name, url, admin) = (Plan::name(index), self.url(index), self.admin_url(index));
             lines.push(format!("  {name:<8} {url}/   admin {admin}/"));
         }
-        if self.nodes > 1 {
+        if self.workers {
+            lines.push(String::new());
+            lines.push("  Clients receive 503 until a worker links. Add this line to your application:".to_owned());
+            lines.push(format!("    await useStarling(io, {{ url: \"{}\" }});", self.admin_url(0)));
+        } else if self.nodes > 1 {
             let ports: Vec<String> = (0..self.nodes).map(|index| self.client_port(index).to_string()).collect();
             lines.push(format!("  chat     {}/?nodes={}", self.url(0), ports.join(",")));
         }
@@ -118,7 +131,7 @@ mod tests {
     use super::*;
 
     fn plan(nodes: u16, port: u16) -> anyhow::Result<Plan> {
-        Plan::new(DevArgs { nodes, port, data_dir: PathBuf::from("data") })
+        Plan::new(DevArgs { nodes, port, data_dir: PathBuf::from("data"), workers: false })
     }
 
     #[test]
@@ -157,7 +170,7 @@ mod tests {
     fn the_key_is_fresh_each_time_and_readable_by_the_owner_only() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
-        let plan = Plan { nodes: 1, port: 3000, dir: dir.path().join("deep/dev") };
+        let plan = Plan { nodes: 1, port: 3000, dir: dir.path().join("deep/dev"), workers: false };
         let key = || {
             plan.prepare().unwrap();
             crate::config::read_key_file(&plan.key_file()).unwrap()

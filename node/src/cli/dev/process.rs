@@ -71,6 +71,7 @@ pub(super) async fn supervise_node(
 fn start(plan: &Plan, index: u16) -> io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(plan.arguments(index)).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.envs(plan.environment());
     command.process_group(0).kill_on_drop(true).spawn()
 }
 

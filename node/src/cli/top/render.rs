@@ -35,19 +35,22 @@ impl Widget for Screen<'_> {
     fn render(self, area: Rect, buffer: &mut Buffer) {
         let verdict = verdict(self.dashboard);
         let height = |lines: usize| u16::try_from(lines).unwrap_or(u16::MAX);
+        let worker_lines = self.dashboard.worker_lines();
         let parts = [
             Constraint::Length(1),
             Constraint::Length(height(verdict.len())),
             Constraint::Length(1),
             Constraint::Length(height(self.dashboard.nodes.len() + 1)),
             Constraint::Length(1),
+            Constraint::Length(height(worker_lines.len())),
             Constraint::Min(0),
             Constraint::Length(u16::from(self.keys.is_some())),
         ];
-        let [summary, state, _, nodes, _, rest, keys] = Layout::vertical(parts).areas(area);
+        let [summary, state, _, nodes, _, workers, rest, keys] = Layout::vertical(parts).areas(area);
         Paragraph::new(total(self.dashboard)).render(summary, buffer);
         Paragraph::new(verdict).render(state, buffer);
         node_table(&self.dashboard.nodes, area.width).render(nodes, buffer);
+        Paragraph::new(worker_lines.join("\n")).render(workers, buffer);
         let [rooms, _, slots] =
             Layout::horizontal([Constraint::Max(ROOMS_MAX), Constraint::Length(2), Constraint::Length(42)]).areas(rest);
         room_table(self.dashboard).render(rooms, buffer);

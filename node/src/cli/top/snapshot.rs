@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::{
     api::{ClusterReport, LinkState, LoadReport, MemberReport, OpenReport},
-    cli::status,
+    cli::{status, workers::Summary},
     metrics::BOUNDS_MS,
 };
 
@@ -24,6 +24,8 @@ pub(super) struct Sample {
     /// The namespace's rooms with their member counts, as fetched at `rooms_at`.
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) rooms_at: Instant,
+    /// Present in worker mode.
+    pub(super) workers: Option<Summary>,
 }
 
 /// The sort order of the nodes.
@@ -50,6 +52,8 @@ pub(super) struct Dashboard {
     pub(super) safe_to_lose_one: bool,
     pub(super) complaints: Vec<String>,
     pub(super) order: SortOrder,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) workers: Option<Summary>,
 }
 
 /// Totals over all nodes that replied.
@@ -107,6 +111,11 @@ struct Delta {
 }
 
 impl Dashboard {
+    /// The table of workers followed by an empty line, or nothing outside worker mode.
+    pub(super) fn worker_lines(&self) -> Vec<String> {
+        self.workers.iter().flat_map(|workers| workers.lines().into_iter().chain([String::new()])).collect()
+    }
+
     /// Computes the values for the sample `now`. Rates need the previous sample, `before`.
     pub(super) fn new(before: Option<&Sample>, now: &Sample, order: SortOrder) -> Dashboard {
         let report = &now.report;
@@ -144,6 +153,7 @@ impl Dashboard {
             namespace: now.namespace.clone(),
             safe_to_lose_one: report.safe_to_lose_one,
             complaints: status::problems(now.ready, report),
+            workers: now.workers.clone(),
             order,
         }
     }
@@ -261,7 +271,15 @@ pub(super) mod tests {
         };
         let rooms = [("b", 3), ("lobby", 1_204), ("a", 3)].map(|(room, members)| (room.to_owned(), members)).to_vec();
         let at = start + Duration::from_secs(seconds);
-        Sample { at, ready: true, report: report.summarize(), namespace: "/".to_owned(), rooms, rooms_at: at }
+        Sample {
+            at,
+            ready: true,
+            report: report.summarize(),
+            namespace: "/".to_owned(),
+            rooms,
+            rooms_at: at,
+            workers: None,
+        }
     }
 
     #[test]

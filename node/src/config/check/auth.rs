@@ -24,8 +24,8 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         names(checker);
         return tokens(checker);
     }
-    if checker.config.backend.hooks.has(Hook::Connect) {
-        // The backend's `connect` hook decides which clients may connect.
+    if checker.workers.enabled || checker.config.backend.hooks.has(Hook::Connect) {
+        // The workers, or the backend's `connect` hook, decide which clients may connect.
     } else if !auth.anonymous {
         let message = "\"auth.anonymous\" = false would let nobody in: no token keys are configured";
         checker.refuse(Code::Conflict, "auth.anonymous", message, SET_KEYS_HINT);

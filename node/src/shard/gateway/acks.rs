@@ -72,6 +72,8 @@ pub(crate) struct ClientAcks {
     shard: u8,
     shards: u64,
     next: u64,
+    /// In worker mode the ids are the top quarter of 31 bits. Workers and their broadcasts use those below.
+    beside_workers: bool,
     open: HashMap<ConnKey, Vec<ExpectedAck>>,
     due: BTreeSet<(Instant, ConnKey, u64)>,
 }
@@ -79,7 +81,8 @@ pub(crate) struct ClientAcks {
 impl ClientAcks {
     pub(super) fn new(env: &Env) -> ClientAcks {
         let (node, shard, shards) = (env.context.node, env.shard, env.context.shards.len() as u64);
-        ClientAcks { node, shard, shards, next: 0, open: HashMap::new(), due: BTreeSet::new() }
+        let beside_workers = env.settings.workers.enabled;
+        ClientAcks { node, shard, shards, next: 0, beside_workers, open: HashMap::new(), due: BTreeSet::new() }
     }
 
     /// Returns an ack id that is unused on this node. The shards' ids interleave, so one id is valid on all shards.
@@ -87,11 +90,14 @@ impl ClientAcks {
         let id = self.next * self.shards + u64::from(self.shard);
         // Clients read the id as a double. When the counter wraps, the id's previous use has long timed out.
         self.next = (self.next + 1) % (1 << 30);
-        id
+        if self.beside_workers { (0b110 << 28) | (id % (1 << 28)) } else { id }
     }
 
     /// Returns an ack id that is unused in the whole cluster.
     pub(super) fn next_cluster_id(&mut self) -> u64 {
+        if self.beside_workers {
+            return (0b111 << 28) | (u64::from(self.node.0 % (1 << 10)) << 18) | (self.next_id() % (1 << 18));
+        }
         // `next_id` is below 2³⁶, since there are at most 64 shards. With the node and the marker bit it is below 2⁵³.
         1 << 52 | u64::from(self.node.0) << 36 | self.next_id()
     }

@@ -26,6 +26,7 @@ use super::{
     clients::SocketRef,
     outgoing::Task,
     pending::PendingRequest,
+    workers::Membership,
 };
 use crate::{
     shard::{
@@ -133,6 +134,7 @@ impl Gateway {
             }
             Then::Command(command) => self.commands.complete_join(command, outcome.is_err()),
             Then::Barrier(barrier) => self.arrive_at_barrier(barrier, clock::now()),
+            Then::Worker(subscription) => Membership::new(self, clock::now()).complete(*subscription, outcome),
             Then::Rejoin => self.handle_rejoined(&socket_ref, outcome),
         }
     }

@@ -46,6 +46,9 @@ mod recoverable;
 /// The number of members whose state is prefetched together.
 const BATCH_MEMBERS: usize = 16;
 
+/// Up to this many bytes are copied into a connection's own output to save a system call.
+pub(super) const COPY_BYTES_MAX: usize = 16 * 1024;
+
 /// A room with more pending bytes than this is delivered to all members in one turn, because waiting would only grow
 /// its backlog.
 const ROUND_BYTES: u64 = 256 * 1024;
@@ -78,10 +81,7 @@ impl Fanout<'_> {
     /// Passes a frame from a slot to the room's listeners, and queues it for the room's members.
     pub(super) fn append_frame(&mut self, frame: &Arc<Frame>) {
         let Some(id) = self.rooms.find(&frame.room) else { return };
-        if let Some(room) = self.rooms.get(id).filter(|room| !room.listeners.is_empty()) {
-            let frame = epochs::public_frame(self.env, frame);
-            room.listeners.iter().for_each(|ear| ear.send_frame(&frame));
-        }
+        self.send_to_listeners(id, frame);
         // Earlier presence notices must not be overtaken.
         if let Some(notices) = self.rooms.notices_of(id) {
             self.deliver_room(notices);
@@ -98,12 +98,29 @@ impl Fanout<'_> {
         self.append(id, &frame.payload, DeliveryOptions { at, except: &except, volatile });
     }
 
+    /// Passes a frame to its room's listeners only.
+    pub(super) fn notify_listeners(&self, frame: &Arc<Frame>) {
+        if let Some(id) = self.rooms.find(&frame.room) {
+            self.send_to_listeners(id, frame);
+        }
+    }
+
+    fn send_to_listeners(&self, id: RoomId, frame: &Arc<Frame>) {
+        if let Some(room) = self.rooms.get(id).filter(|room| !room.listeners.is_empty()) {
+            let frame = epochs::public_frame(self.env, frame);
+            room.listeners.iter().for_each(|listener| listener.send_frame(&frame));
+        }
+    }
+
     /// Notifies a room's members with `room:gap`, and its listeners, that they may have missed messages.
     pub(super) fn append_gap(&mut self, id: RoomId, room: &RoomKey, stamp: Position) {
         let at = epochs::public_position(self.env, room, stamp);
         let body = json!({"room": room.room(), "epoch": envelope::epoch(at.lineage), "offset": at.n});
         let notice = envelope::notice(room.namespace(), &self.env.context.names.notice("gap"), &body);
-        self.append(id, &notice, DeliveryOptions::default());
+        // The clients of workers receive only what a stock server would send.
+        if !self.env.settings.workers.enabled {
+            self.append(id, &notice, DeliveryOptions::default());
+        }
         let Some(room) = self.rooms.get(id) else { return };
         room.listeners.iter().for_each(|ear| ear.send_gap(at));
         // The positions of recoverable members restart at the gap, so they must receive the earlier frames first.
@@ -154,6 +171,35 @@ impl Fanout<'_> {
             self.rooms.give_back(stream, serving.log, serving.new_cursors, false);
         }
         recoverable::deliver(self, room);
+    }
+
+    /// As `deliver_member` for several members, but few bytes are only added to a member's own output, so that they
+    /// leave in one write with what follows.
+    pub(super) fn queue_for_members(&mut self, room: RoomId, members: &[ConnKey]) {
+        for stream in self.streams_of(room) {
+            let Some(mut serving) = self.begin_serving(stream) else { continue };
+            for member in members {
+                match self.rooms.take_member(stream, member, serving.log.end()) {
+                    Some(given) if serving.log.end() - given > COPY_BYTES_MAX as u64 => {
+                        self.serve(*member, given, &mut serving);
+                    }
+                    Some(given) => {
+                        self.serve_slow(*member, given, &mut serving);
+                        self.flush_if_large(*member);
+                    }
+                    None => {}
+                }
+            }
+            self.rooms.give_back(stream, serving.log, serving.new_cursors, false);
+        }
+    }
+
+    /// Writes a WebSocket's own output before the end of the turn if it has grown large.
+    pub(super) fn flush_if_large(&mut self, key: ConnKey) {
+        let wire = self.clients.get_mut(key).and_then(Connection::websocket);
+        if wire.is_some_and(|wire| wire.own().len() > COPY_BYTES_MAX) {
+            self.clients.flush(self.env, key, self.outgoing, self.tally);
+        }
     }
 
     /// Delivers the queued frames of a socket's rooms to it now, so that the next packet to it cannot overtake them.

@@ -21,6 +21,7 @@ use super::{
     pending::{JoinParams, JoinRequest, PendingRequest, Request, Requester},
     reply,
     unicast::Unicast,
+    workers::Driver,
 };
 use crate::shard::{
     commands::{Command, CommandAction, CommandResult},
@@ -40,6 +41,7 @@ impl Gateway {
             Message::Peer(message) => self.handle_peer(message, now),
             Message::Store(message) => self.slots.handle_store(message, &mut self.tally, now),
             Message::Admin(message) => self.handle_admin(message, now),
+            Message::Worker(message) => Driver::new(self, now).handle(message),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// How soon input that waits for the handler, or for replies to earlier reads, is tried again.
-const RETRY: Duration = Duration::from_millis(10);
+pub(super) const RETRY: Duration = Duration::from_millis(10);
 
 /// Counts and decodes an Engine.IO message. Returns `None` while the packet's attachments are incomplete.
 ///

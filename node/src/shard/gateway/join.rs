@@ -119,6 +119,9 @@ impl Gateway {
             Ok(history) => {
                 if !cancelled {
                     self.add_member(&socket_ref, id, manner.positions);
+                    if let Some(room) = self.rooms.get(id).filter(|_| self.workers.is_enabled()) {
+                        self.workers.connections().notify_joined(&socket_ref, &[room.key.room().into()]);
+                    }
                     let fence = Fence { lineage: history.lineage, n: history.head };
                     self.records().record_join(&socket_ref, id, Some(fence), clock::now());
                     if manner.present {
@@ -132,7 +135,7 @@ impl Gateway {
         self.release_room(id, clock::now());
     }
 
-    fn add_member(&mut self, socket_ref: &SocketRef, id: RoomId, positions: bool) {
+    pub(super) fn add_member(&mut self, socket_ref: &SocketRef, id: RoomId, positions: bool) {
         let Some(parser) = self.clients.get(socket_ref.key).map(Connection::parser) else { return };
         let (Some(socket), Some(room)) = (self.clients.socket_mut(socket_ref), self.rooms.get_mut(id)) else { return };
         if !socket.rooms.contains(&id) {
@@ -223,6 +226,9 @@ impl Gateway {
         self.records().record_leave(socket_ref, id, now);
         if member.is_some() {
             self.remove_member(socket_ref, id, now);
+            if self.workers.is_enabled() {
+                self.workers.connections().notify_left(socket_ref, &[room.into()]);
+            }
         }
     }
 

@@ -34,7 +34,6 @@ use super::{
     pending::{NO_POSITION, PendingPublish, Request, Requester},
 };
 use crate::{
-    config::Recovery,
     shard::{
         export::Outbound,
         handler::{Audience, Outcome, Refused},
@@ -109,7 +108,7 @@ impl Gateway {
     /// anywhere, and has then joined the room that is named after its id. Otherwise the message is dropped.
     fn publish_to_moved_socket(&mut self, direct: Direct) {
         let Direct { room, except, payload, .. } = direct;
-        if self.env.settings.policy.recovery(room.namespace()) == Recovery::Off {
+        if !self.env.settings.sockets_may_move(room.namespace()) {
             return;
         }
         let ask = self.pending.insert(&Requester::Program.socket_ref(), Request::Decided);

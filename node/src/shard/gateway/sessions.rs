@@ -17,6 +17,7 @@ use protocol::{
         session::{CloseReason, Output, Refusal, Session, Transport},
     },
     sid::Sid,
+    socketio::Packet,
 };
 use tokio::sync::oneshot;
 
@@ -32,6 +33,7 @@ use crate::{
     },
     state::admission::NewSession,
     util::conn_key::ConnKey,
+    worker::ConnId,
 };
 
 mod connection;
@@ -40,12 +42,11 @@ mod labels;
 impl Gateway {
     /// Opens a session for a polling handshake; `to` receives the open packet.
     pub(crate) fn open_polling(&mut self, new_session: NewSession, to: oneshot::Sender<PollReply>, now: Instant) {
+        let worker = new_session.worker;
         let (opened, implied) = connection::open(&self.env, Transport::Polling, new_session, None, now);
         let (sid, key) = (opened.sid, self.clients.insert(opened));
         // Before the first response, so that the response includes the reply to this CONNECT.
-        if let Some(connect) = implied {
-            self.handle_packet(key, connect, now);
-        }
+        self.begin_connection(key, worker, implied, now);
         self.handle_get(&sid, to, now);
         self.clients.arm_timer(&self.env, key);
     }
@@ -55,11 +56,19 @@ impl Gateway {
         let mut wire = Wire::new(tcp);
         wire.become_transport();
         let handle = wire.handle().clone();
+        let worker = new_session.worker;
         let (opened, implied) = connection::open(&self.env, Transport::WebSocket, new_session, Some(wire), now);
         let key = self.clients.insert(opened);
         self.outgoing.spawn(Task::ReadWebSocket { key, handle, rest });
         self.drive(key, now);
-        if let Some(connect) = implied {
+        self.begin_connection(key, worker, implied, now);
+    }
+
+    /// Assigns a new connection to its worker, and handles the CONNECT that a Socket.IO 2 handshake implies.
+    fn begin_connection(&mut self, key: ConnKey, worker: Option<ConnId>, implied: Option<Packet>, now: Instant) {
+        if worker.is_some_and(|conn| !self.workers.connections_mut().attach(conn, key)) {
+            self.close(key, CloseReason::Rebalanced, now);
+        } else if let Some(connect) = implied {
             self.handle_packet(key, connect, now);
         }
     }
@@ -94,7 +103,15 @@ impl Gateway {
     /// Handles the body of a POST. The response is delayed while the connection cannot accept more input.
     pub(super) fn handle_post(&mut self, sid: &Sid, body: Bytes, to: oneshot::Sender<PollReply>, now: Instant) {
         self.tally.bytes_received += body.len() as u64;
-        let handled = self.with_session(sid, now, |session| session.handle_post(body, now));
+        let mut has_pong = false;
+        let handled = self.with_session(sid, now, |session| {
+            let (was_pinged, handled) = (session.pinged_at().is_some(), session.handle_post(body, now));
+            has_pong = was_pinged && session.pinged_at().is_none();
+            handled
+        });
+        if has_pong && let Some(key) = self.clients.find_session(sid) {
+            self.workers.connections().notify_pong(key);
+        }
         if handled == Some(Err(Refusal::BAD_REQUEST)) {
             self.tally.rejected.push(RejectReason::Packets);
         }
@@ -136,6 +153,7 @@ impl Gateway {
         connection.session.handle_websocket_packet(message, now);
         if let (Some(at), None) = (pinged_at, connection.session.pinged_at()) {
             self.env.context.metrics.ping_seconds.observe(now.saturating_duration_since(at));
+            self.workers.connections().notify_pong(key);
         }
         self.tally.bytes_received += bytes;
         self.drive(key, now);
@@ -188,7 +206,10 @@ impl Gateway {
                         wrote = true;
                     }
                 }
-                Output::Upgraded => connection::upgrade(connection, &self.env),
+                Output::Upgraded => {
+                    connection::upgrade(connection, &self.env);
+                    self.workers.connections().notify_upgraded(key);
+                }
                 Output::CloseWebSocket(code) => {
                     connection::close_websocket(connection, code, &self.env, &mut self.rooms, &mut self.tally, now);
                 }
@@ -213,6 +234,7 @@ impl Gateway {
             Err(reason) => return self.close(key, reason, now),
         };
         let charged = match connection.limiter.resume_at() {
+            None if self.workers.connections().lacks_credit(key) => Err(now + input_limits::RETRY),
             None => {
                 input_limits::charge(connection, &input, self.pending.has_many_reads(key), &self.queues, &self.env, now)
             }
@@ -236,8 +258,12 @@ impl Gateway {
             && let Some(input) = connection.limiter.dequeue()
         {
             let many_reads = self.pending.has_many_reads(key);
-            let Err(resume_at) = input_limits::charge(connection, &input, many_reads, &self.queues, &self.env, now)
-            else {
+            let charged = if self.workers.connections().lacks_credit(key) {
+                Err(now + input_limits::RETRY)
+            } else {
+                input_limits::charge(connection, &input, many_reads, &self.queues, &self.env, now)
+            };
+            let Err(resume_at) = charged else {
                 self.dispatch(key, input, now);
                 continue;
             };
@@ -331,6 +357,7 @@ impl Gateway {
         self.remove_sockets(key, DisconnectReason::Closed(reason), now);
         let Some(removed) = self.clients.remove(key) else { return };
         self.queues.remove_connection(key);
+        self.workers.connections_mut().detach(key, reason);
         connection::end(removed, reason, &self.env, &mut self.rooms, &mut self.tally);
     }
 }

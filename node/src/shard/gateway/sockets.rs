@@ -14,7 +14,10 @@ use protocol::{
     socketio::{Args, Packet, Parser, ROOT_NAMESPACE},
 };
 
-use super::{Gateway, acks::AskError, clients::SocketRef, env::Env, expiry, members::EVERYONE, pending::JoinParams};
+use super::{
+    Gateway, acks::AskError, clients::SocketRef, env::Env, expiry, members::EVERYONE, pending::JoinParams,
+    workers::Uplink,
+};
 use crate::{
     config::Recovery,
     metrics::{PacketType, RejectReason},
@@ -33,6 +36,8 @@ use crate::{
 impl Gateway {
     /// Handles one decoded packet.
     pub(super) fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant) {
+        let packet = if self.workers.is_enabled() { Uplink::new(self, key, now).handle(packet) } else { Some(packet) };
+        let Some(packet) = packet else { return };
         let counter = &self.env.context.metrics.packets_received;
         match packet {
             Packet::Connect { nsp, auth } => {
@@ -240,6 +245,7 @@ impl Gateway {
             DisconnectScope::Namespace if self.clients.socket(socket_ref).is_some() => {
                 self.unicast().send(socket_ref, &Packet::Disconnect { nsp: socket_ref.namespace.clone() });
                 self.remove_socket(socket_ref, DisconnectReason::Dismissed, now);
+                self.workers.connections().notify_disconnected(socket_ref);
             }
             DisconnectScope::Namespace => {}
         }
@@ -254,9 +260,12 @@ impl Gateway {
     }
 
     /// Notifies the webhooks and the handler, then removes a socket with its memberships, joins and expected acks.
-    fn remove_socket(&mut self, socket_ref: &SocketRef, why: DisconnectReason, now: Instant) {
+    pub(super) fn remove_socket(&mut self, socket_ref: &SocketRef, why: DisconnectReason, now: Instant) {
         if !self.clients.is_connecting(socket_ref) {
             self.webhooks.disconnected(&self.clients, socket_ref, why);
+        }
+        // The handler has not seen a worker's socket.
+        if !self.clients.is_connecting(socket_ref) && !self.workers.is_enabled() {
             let context = self.env.context.clone();
             // After a panic here there is nothing left to close.
             self.catch_panic(|gateway| {
@@ -283,7 +292,7 @@ impl Gateway {
 }
 
 /// Creates the id of a new socket. Returns `None` if the system provides no randomness.
-fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<ByteString> {
+pub(super) fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<ByteString> {
     let mut random = [0; 8];
     getrandom::fill(&mut random).ok()?;
     let context = &env.context;
@@ -293,6 +302,6 @@ fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<ByteString> {
 }
 
 /// Copies a namespace's name for keeping. The name in a packet is a slice that keeps the client's whole buffer alive.
-fn detach(namespace: &str) -> ByteString {
+pub(super) fn detach(namespace: &str) -> ByteString {
     if namespace == ROOT_NAMESPACE { ByteString::from_static(ROOT_NAMESPACE) } else { namespace.into() }
 }

@@ -52,6 +52,11 @@ impl Node {
         Emitter::new(self.clone(), namespace)
     }
 
+    /// The node's shared state.
+    pub(crate) fn context(&self) -> &Arc<Context> {
+        &self.context
+    }
+
     /// Whether clients can connect to a namespace.
     pub(crate) fn accepts(&self, namespace: &str) -> bool {
         self.context.handler.accepts(namespace)

@@ -18,7 +18,7 @@ use super::{Ack, BulkResult, Code, Refused, RoomList, Socket, Sockets, sockets};
 use crate::{
     shard::{
         commands::CommandResult,
-        gateway::{Gateway, PendingRequests},
+        gateway::{Gateway, PendingRequests, Subscription},
     },
     util::envelope,
 };
@@ -223,6 +223,8 @@ pub(crate) enum Then {
     Call(Call),
     /// The group request with this token, which this request is part of.
     Part(u64),
+    /// A subscription for the sockets of workers.
+    Worker(Box<Subscription>),
     /// The join command with this index, which this join is part of.
     Command(usize),
     /// The barrier with this id, which waits for the room's earlier messages.

@@ -209,6 +209,11 @@ impl Stream {
         self.log.end() - self.given
     }
 
+    /// Whether the log holds frames that this member has not been given.
+    pub(super) fn holds_for(&self, member: &ConnKey) -> bool {
+        self.given < self.log.end() && self.members.get(member).is_some_and(|given| *given < self.log.end())
+    }
+
     /// The ranges of the log that exclude some members.
     pub(crate) fn skips(&self) -> &[Skip] {
         &self.skips

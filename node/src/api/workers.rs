@@ -1,0 +1,95 @@
+//! `GET /api/workers/link`, by which a worker links to this node, and `GET /api/workers`, which lists the workers.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `session` | One link from `HELLO` to its end |
+//! | `dispatch` | Passes a link's commands to the shards, within the link's budgets |
+//! | `directory` | The admin addresses and the workers of all nodes |
+
+pub(crate) mod directory;
+mod dispatch;
+mod session;
+
+use axum::{
+    extract::{Request, State as Extract},
+    response::{IntoResponse, Response},
+};
+use http::{StatusCode, header};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+
+use self::directory::WorkersReport;
+use super::{
+    Shared,
+    access::{Caller, CallerRole},
+    operations::Nothing,
+    refusal::ApiError,
+};
+use crate::{
+    metrics::ApiResult,
+    state::{
+        health::Condition,
+        refusal::{Code, Refused},
+    },
+    util::log_limit::warn_limited,
+    worker::PROTOCOL,
+};
+
+/// The path of the upgrade.
+pub(super) const LINK_PATH: &str = "/api/workers/link";
+
+/// `GET /api/workers`
+pub(super) async fn list(caller: Caller, _: Nothing) -> Result<WorkersReport, ApiError> {
+    Ok(directory::report(caller.state.node.context()).await)
+}
+
+/// `GET /api/workers/link`
+pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) -> Response {
+    if let Err(refusal) = check(&state, &request) {
+        state.metrics.api_requests.of(ApiResult::Refused).inc();
+        warn_limited!(reason = ?refusal, "refused a worker's link");
+        return refusal.into_response();
+    }
+    state.metrics.api_requests.of(ApiResult::Answered).inc();
+    let (context, upgrade) = (state.node.context().clone(), hyper::upgrade::on(&mut request));
+    state.node.context().workers.spawn(async move {
+        // An error means that the worker disconnected before the response.
+        if let Ok(Ok(parts)) = upgrade.await.map(|upgraded| upgraded.downcast::<TokioIo<TcpStream>>()) {
+            session::serve(&context, parts.io.into_inner(), &parts.read_buf).await;
+        }
+    });
+    (StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, PROTOCOL)]).into_response()
+}
+
+fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {
+    request.extensions().get().copied().unwrap_or(CallerRole::NONE).require_worker()?;
+    let context = state.node.context();
+    if !context.settings().workers.enabled {
+        return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
+    }
+    if request.headers().get(header::UPGRADE).is_none_or(|protocol| protocol != PROTOCOL) {
+        return Err(ApiError::bad_request(format!("this node supports only the header Upgrade: {PROTOCOL}")));
+    }
+    if !state.health.is(Condition::Listening) {
+        return Err(Refused::new(Code::Overloaded, "this node is starting").into());
+    }
+    if context.workers.closing().is_cancelled() {
+        return Err(Refused::new(Code::Draining, "this node is shutting down").into());
+    }
+    Ok(())
+}
+
+/// The OpenAPI operation of the upgrade. `refusal` is the schema of an error.
+pub(super) fn link_operation(refusal: &impl serde::Serialize) -> Value {
+    json!({
+        "operationId": "link",
+        "summary": "Upgrades the connection to a worker link, as docs/reference/worker-protocol.md specifies.",
+        "security": [{"key": ["worker"]}],
+        "parameters": [{"name": "Upgrade", "in": "header", "required": true, "schema": {"const": PROTOCOL}}],
+        "responses": {
+            "101": {"description": "The connection now carries the worker protocol."},
+            "default": {"description": "The link is refused.", "content": {"application/json": {"schema": refusal}}},
+        },
+    })
+}

@@ -1,0 +1,166 @@
+//! The admin addresses and the workers of all nodes.
+//!
+//! A node requests them from its peers over the mesh. A peer that does not support the request does not reply, and is
+//! left out.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use mesh::{MemberState, NodeId, wire::request::Request};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{state::NodeState, worker::link::Link};
+
+/// The kind of the mesh request.
+pub(crate) const KIND: &str = "workers";
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The workers of the cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct WorkersReport {
+    /// Whether `workers.enabled` is on at the node that replied.
+    pub(crate) enabled: bool,
+    /// Each node that replied, by its number.
+    pub(crate) nodes: Vec<NodeWorkers>,
+}
+
+/// One node and the workers that are linked to it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct NodeWorkers {
+    /// The node's name.
+    pub(crate) node: String,
+    /// The node's number.
+    pub(crate) ordinal: u16,
+    /// The address of the node's admin port.
+    pub(crate) admin: SocketAddr,
+    /// Its workers, in the order in which they linked.
+    pub(crate) workers: Vec<WorkerReport>,
+}
+
+/// One worker's link to one node.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct WorkerReport {
+    /// The same on all nodes, for as long as the worker's process runs.
+    pub(crate) id: String,
+    /// The name that the worker states.
+    pub(crate) name: String,
+    /// `active`, `standby`, `stopping`, or `slow` if it has missed its pings or has no credit.
+    pub(crate) state: String,
+    /// Its client connections on this node.
+    pub(crate) connections: usize,
+    /// Bytes that wait to be sent to it.
+    pub(crate) queued_bytes: usize,
+}
+
+impl WorkerReport {
+    fn of(link: &Link) -> WorkerReport {
+        let hello = link.hello();
+        let states = [(link.is_stopping(), "stopping"), (!link.is_responsive(), "slow"), (hello.standby, "standby")];
+        WorkerReport {
+            id: hello.id.clone(),
+            name: hello.name.clone(),
+            state: states.iter().find(|(applies, _)| *applies).map_or("active", |(_, state)| state).to_owned(),
+            connections: link.connections(),
+            queued_bytes: link.queued_bytes(),
+        }
+    }
+}
+
+/// This node's entry. `reachable` replaces the IP address of a wildcard listener.
+fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
+    let settings = node.settings();
+    let entry = NodeWorkers {
+        node: settings.config.cluster.node.clone(),
+        ordinal: node.node.0,
+        admin: settings.config.server.admin_listen,
+        workers: node.workers.links().iter().map(|link| WorkerReport::of(link)).collect(),
+    };
+    with_address(entry, reachable)
+}
+
+fn with_address(mut entry: NodeWorkers, reachable: Option<IpAddr>) -> NodeWorkers {
+    if let Some(address) = reachable.filter(|_| entry.admin.ip().is_unspecified()) {
+        entry.admin.set_ip(address.to_canonical());
+    }
+    entry
+}
+
+/// The reply to a peer's request, or `None` if this node accepts no workers.
+pub(crate) fn reply(node: &NodeState) -> Option<Vec<u8>> {
+    node.settings().workers.enabled.then(|| serde_json::to_vec(&own(node, None)).ok())?
+}
+
+/// One process of another node, with the IP address of its mesh port.
+type Peer = (NodeId, u64, IpAddr);
+
+fn peers(node: &NodeState) -> Vec<Peer> {
+    let Some(view) = node.mesh.as_ref().map(mesh::Mesh::view) else { return Vec::new() };
+    let others = view.members.iter().chain(&view.outside).filter(|member| member.node != node.node);
+    let alive = others.filter(|member| member.state != MemberState::Down);
+    alive.map(|member| (member.node, member.generation, member.addr.ip())).collect()
+}
+
+/// Requests the entries of these peers, all at once.
+async fn request(node: &NodeState, peers: impl Iterator<Item = Peer>) -> Vec<(Peer, NodeWorkers)> {
+    let Some(mesh) = &node.mesh else { return Vec::new() };
+    let request_one = |peer: Peer| async move {
+        let body =
+            mesh.request(peer.0, Request::Facts { kind: KIND, said: &[] }.encode(), REQUEST_TIMEOUT).await.ok()?;
+        Some((peer, with_address(serde_json::from_slice(&body).ok()?, Some(peer.2))))
+    };
+    join_all(peers.map(request_one)).await.into_iter().flatten().collect()
+}
+
+/// Collects the workers of all nodes.
+pub(super) async fn report(node: &NodeState) -> WorkersReport {
+    if !node.settings().workers.enabled {
+        return WorkersReport::default();
+    }
+    let others = request(node, peers(node).into_iter()).await.into_iter().map(|(_, entry)| entry);
+    let mut nodes: Vec<NodeWorkers> = others.chain([own(node, None)]).collect();
+    nodes.sort_by_key(|entry| entry.ordinal);
+    WorkersReport { enabled: true, nodes }
+}
+
+/// One entry of `CLUSTER.nodes`.
+#[derive(Serialize)]
+pub(super) struct Address {
+    node: u16,
+    name: String,
+    admin: SocketAddr,
+}
+
+/// The admin addresses for one link. Each process of a peer is requested until it has replied once.
+pub(super) struct Directory {
+    /// The address at which the worker has reached this node.
+    local: IpAddr,
+    known: BTreeMap<Peer, NodeWorkers>,
+    nodes: Vec<Address>,
+}
+
+impl Directory {
+    pub(super) fn new(local: IpAddr) -> Directory {
+        Directory { local, known: BTreeMap::new(), nodes: Vec::new() }
+    }
+
+    /// All nodes by number. Empty before the first refresh.
+    pub(super) fn nodes(&self) -> &[Address] {
+        &self.nodes
+    }
+
+    pub(super) async fn refresh(&mut self, node: &NodeState) {
+        let mut peers = peers(node);
+        self.known.retain(|peer, _| peers.contains(peer));
+        peers.retain(|peer| !self.known.contains_key(peer));
+        self.known.extend(request(node, peers.into_iter()).await);
+        let address =
+            |entry: &NodeWorkers| Address { node: entry.ordinal, name: entry.node.clone(), admin: entry.admin };
+        self.nodes = self.known.values().chain([&own(node, Some(self.local))]).map(address).collect();
+        self.nodes.sort_by_key(|address| address.node);
+    }
+}

@@ -1,0 +1,96 @@
+//! The workers of a cluster, as `status` and `top` show them.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::admin_client::{self, AdminArgs};
+use crate::api::workers::directory::WorkersReport;
+
+/// The workers of a cluster in worker mode.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Summary {
+    workers: Vec<Worker>,
+    /// The nodes that refuse clients because no worker is available to them.
+    nodes_without_worker: Vec<String>,
+    #[serde(skip)]
+    nodes: usize,
+}
+
+/// One worker, over all nodes.
+#[derive(Clone, Debug, Default, Serialize)]
+struct Worker {
+    id: String,
+    name: String,
+    /// `active` only if it is that at every node.
+    state: String,
+    /// The nodes that it is linked to.
+    links: usize,
+    connections: usize,
+}
+
+/// Fetches the workers. Returns `None` if the node is not in worker mode or does not list them, as an older release.
+/// The cluster's health does not depend on the list, so a failure is not reported.
+pub(super) fn fetch(node: &AdminArgs) -> Option<Summary> {
+    let report: WorkersReport = admin_client::get(node, "/api/workers").ok()?;
+    report.enabled.then(|| Summary::of(report))
+}
+
+impl Summary {
+    fn of(report: WorkersReport) -> Summary {
+        let (mut workers, mut nodes_without_worker) = (BTreeMap::<String, Worker>::new(), Vec::new());
+        let nodes = report.nodes.len();
+        for node in report.nodes {
+            if node.workers.iter().all(|link| link.state == "stopping") {
+                nodes_without_worker.push(node.node);
+            }
+            for link in node.workers {
+                let worker = workers.entry(link.id.clone()).or_default();
+                if worker.links == 0 || link.state != "active" {
+                    worker.state = link.state;
+                }
+                (worker.id, worker.name) = (link.id, link.name);
+                worker.links += 1;
+                worker.connections += link.connections;
+            }
+        }
+        Summary { workers: workers.into_values().collect(), nodes_without_worker, nodes }
+    }
+
+    /// A table of the workers, followed by a line about the nodes that have none.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if !self.workers.is_empty() {
+            lines.push("WORKER    STATE     NODES  CONNECTIONS  NAME".to_owned());
+        }
+        for Worker { id, name, state, links, connections } in &self.workers {
+            let nodes = format!("{links}/{}", self.nodes);
+            lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {name}"));
+        }
+        if !self.nodes_without_worker.is_empty() {
+            lines.push(format!("no worker at {}: clients receive 503", self.nodes_without_worker.join(", ")));
+        }
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn workers_are_summed_over_the_nodes() {
+        let link = |state, n| json!({"id": "w", "name": "chat", "state": state, "connections": n, "queued_bytes": 0});
+        let node = |name, links| json!({"node": name, "ordinal": 0, "admin": "127.0.0.1:1", "workers": links});
+        let nodes = [node("a", vec![link("slow", 2)]), node("b", vec![link("active", 3)]), node("c", vec![])];
+        let report = serde_json::from_value(json!({"enabled": true, "nodes": nodes})).unwrap();
+        let expected = [
+            "WORKER    STATE     NODES  CONNECTIONS  NAME",
+            "w         slow        2/3            5  chat",
+            "no worker at c: clients receive 503",
+        ];
+        assert_eq!(Summary::of(report).lines(), expected);
+    }
+}

@@ -1,0 +1,42 @@
+//! Rules of `[workers]`.
+//!
+//! Invariant: a setting that would have no effect is refused, above all one that looks like access control.
+
+use std::time::Duration;
+
+use super::{Checker, HOUR};
+use crate::config::Code;
+
+/// A worker pings every two seconds.
+const TIMEOUT_MIN: Duration = Duration::from_secs(3);
+
+/// Appends every rule that `[workers]` breaks.
+pub(super) fn check(checker: &mut Checker<'_>) {
+    let (config, workers) = (checker.config, checker.workers);
+    checker.within("workers.timeout", &workers.timeout, &TIMEOUT_MIN, &HOUR);
+    let max = config.limits.name_bytes;
+    let is_valid = |pattern: &String| {
+        (1..=max).contains(&pattern.len()) && !pattern.contains(char::is_control) && !pattern.contains("{user}")
+    };
+    if !workers.history.iter().all(is_valid) {
+        let message = format!("each pattern of \"workers.history\" needs 1 to {max} bytes of text, without {{user}}");
+        checker.refuse(Code::Value, "workers.history", message, "for example [\"chat:*\"]");
+    }
+    if !workers.enabled {
+        if !workers.history.is_empty() {
+            let message = "\"workers.history\" has no effect while \"workers.enabled\" is false";
+            checker.refuse(Code::Conflict, "workers.history", message, "set workers.enabled = true");
+        }
+        return;
+    }
+    let unused = [
+        ("auth.jwt", config.auth.jwt.is_on()),
+        ("auth.anonymous", !config.auth.anonymous && !config.auth.jwt.is_on()),
+        ("backend.hooks", !config.backend.hooks.is_empty()),
+    ];
+    for (path, _) in unused.into_iter().filter(|(_, is_set)| *is_set) {
+        let message =
+            format!("\"{path}\" has no effect with \"workers.enabled\": the workers decide what clients may do");
+        checker.refuse(Code::Conflict, "workers.enabled", message, "remove it, and check clients in a middleware");
+    }
+}

@@ -1,0 +1,151 @@
+//! `[workers]`: application processes that own the client connections.
+//!
+//! Programs outside this crate build [`Config`] and match on [`Role`], so extending either would break them.
+//! These settings, and the keys with the role `worker`, are therefore read from the same sources into a type of their
+//! own.
+
+use std::{path::PathBuf, time::Duration};
+
+use super::{ApiKey, Config, Role, pattern::Pattern, value::choice};
+
+/// `[workers]`
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Workers {
+    /// Every client connection belongs to a worker.
+    pub(crate) enabled: bool,
+    /// The patterns of the rooms whose broadcasts have one order and a history.
+    pub(crate) history: Vec<String>,
+    /// How long a worker may be silent before its link ends.
+    pub(crate) timeout: Duration,
+    /// The files of the `[[admin.keys]]` with the role `worker`, each with the number of its row.
+    keys: Vec<(usize, PathBuf)>,
+}
+
+impl Default for Workers {
+    fn default() -> Workers {
+        Workers { enabled: false, history: Vec::new(), timeout: Duration::from_secs(30), keys: Vec::new() }
+    }
+}
+
+impl Workers {
+    /// Whether `workers.history` matches a room.
+    pub(crate) fn has_history(&self, room: &str) -> bool {
+        !room.is_empty() && self.history.iter().any(|pattern| Pattern::new(pattern).matches_shape(room))
+    }
+
+    /// These settings with the values of `found` that can change while a node runs.
+    pub(crate) fn merge_reloadable(&self, found: &Workers) -> Workers {
+        Workers { enabled: self.enabled, history: self.history.clone(), ..found.clone() }
+    }
+
+    /// Divides the rows of `[[admin.keys]]` between `config` and these settings.
+    pub(super) fn set_key_rows(&mut self, config: &mut Config, rows: Vec<KeyRow>) {
+        for (number, KeyRow { role, key_file }) in rows.into_iter().enumerate() {
+            match role.api_role() {
+                Some(role) => config.admin.keys.push(ApiKey { role, key_file }),
+                None => self.keys.push((number, key_file)),
+            }
+        }
+    }
+
+    /// All rows of `[[admin.keys]]`, in the order of the file.
+    pub(crate) fn key_rows(&self, config: &Config) -> Vec<KeyRow> {
+        let mut rows: Vec<KeyRow> = config.admin.keys.iter().map(KeyRow::from).collect();
+        for (number, key_file) in &self.keys {
+            rows.insert((*number).min(rows.len()), KeyRow { role: KeyRole::Worker, key_file: key_file.clone() });
+        }
+        rows
+    }
+}
+
+/// One `[[admin.keys]]` as it is written.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct KeyRow {
+    pub(crate) role: KeyRole,
+    pub(crate) key_file: PathBuf,
+}
+
+impl Default for KeyRow {
+    fn default() -> KeyRow {
+        KeyRow::from(&ApiKey::default())
+    }
+}
+
+impl From<&ApiKey> for KeyRow {
+    fn from(key: &ApiKey) -> KeyRow {
+        let role = match key.role {
+            Role::Read => KeyRole::Read,
+            Role::Publish => KeyRole::Publish,
+            Role::Admin => KeyRole::Admin,
+        };
+        KeyRow { role, key_file: key.key_file.clone() }
+    }
+}
+
+choice! {
+    /// The role of a key: one of the HTTP API, or that of a worker.
+    pub(crate) KeyRole {
+        /// [`Role::Read`]
+        Read = "read",
+        /// [`Role::Publish`]
+        Publish = "publish",
+        /// [`Role::Admin`], which may also open a worker link.
+        Admin = "admin",
+        /// May open a worker link, and nothing else.
+        Worker = "worker"
+    }
+}
+
+impl KeyRole {
+    pub(crate) fn api_role(self) -> Option<Role> {
+        match self {
+            KeyRole::Read => Some(Role::Read),
+            KeyRole::Publish => Some(Role::Publish),
+            KeyRole::Admin => Some(Role::Admin),
+            KeyRole::Worker => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{File, HostInfo, Loaded, Sources, load, show};
+
+    fn loaded(text: &str) -> Result<Loaded, String> {
+        let file = Some(File { name: "test".to_owned(), text: Ok(text.to_owned()) });
+        let facts = HostInfo { host_name: "test".to_owned(), cores: 1 };
+        let sources = Sources { file, environment: Vec::new(), flags: Vec::new(), facts };
+        load(&sources).map_err(|problems| problems.iter().map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn worker_mode_needs_no_namespace_and_no_authentication() {
+        let text = "server.listen = '0.0.0.0:3000'\nworkers = { enabled = true, history = ['chat:*'] }";
+        let workers = loaded(text).unwrap().workers();
+        assert!(workers.enabled && workers.has_history("chat:1") && !workers.has_history("news"));
+    }
+
+    #[test]
+    fn settings_without_an_effect_are_refused() {
+        for (text, problem) in [
+            ("workers.history = ['a']", "\"workers.history\" has no effect"),
+            ("workers.enabled = true\nauth.anonymous = false", "\"auth.anonymous\" has no effect"),
+            ("workers = { enabled = true, timeout = '1s' }", "\"workers.timeout\""),
+        ] {
+            let problems = loaded(text).unwrap_err();
+            assert!(problems.contains(problem), "{problems}");
+        }
+    }
+
+    #[test]
+    fn a_worker_key_is_no_api_key_but_is_shown_in_its_place() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = dir.path().join("key");
+        std::fs::write(&key, "0123456789abcdefghijklmnopqrstuvwxyz").unwrap();
+        let rows = ["worker", "read"].map(|role| format!("[[admin.keys]]\nrole = '{role}'\nkey_file = {key:?}\n"));
+        let first = loaded(&format!("workers.enabled = true\n{}", rows.concat())).unwrap();
+        assert_eq!(first.config.admin.keys, [ApiKey { role: Role::Read, key_file: key }]);
+        assert_eq!(loaded(&show(&first, false)).unwrap().workers(), first.workers());
+    }
+}

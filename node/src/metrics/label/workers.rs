@@ -1,0 +1,43 @@
+//! The label values of the metrics about workers.
+
+use super::Label;
+
+label! {
+    /// Why a worker's link ended.
+    WorkerLinkEnd as "reason" {
+        Closed = "closed", "The worker closed the link, or the connection broke.";
+        Timeout = "timeout", "The worker was silent for `workers.timeout`.";
+        Malformed = "malformed", "The worker sent a frame that breaks the protocol.";
+        Overflow = "overflow", "The worker read too slowly, and the link's queue overflowed.";
+        Replaced = "replaced", "The same worker opened another link.";
+        Shutdown = "shutdown", "The node shut down.";
+    }
+}
+
+label! {
+    /// The result of a client's handshake in worker mode.
+    WorkerHandshake as "result" {
+        Accepted = "accepted", "The worker accepted the client.";
+        Refused = "refused", "The worker refused the client.";
+        NoWorker = "no_worker", "No worker was available; the client received 503.";
+        Unanswered = "unanswered", "The worker's link ended, or it did not reply in time; the client received 503.";
+    }
+}
+
+label! {
+    /// What was dropped between clients and workers.
+    WorkerDrop as "reason" {
+        Packet = "packet", "A client's packet, because its worker was gone. The connection was closed.";
+        Ack = "ack", "An ack for a broadcast, because too many were outstanding or the worker's link was congested.";
+        Encoding = "encoding", "A worker's packet that could not be converted for its client's parser.";
+        Replay = "replay", "A recovered connection whose worker sent no replay in time.";
+    }
+}
+
+label! {
+    /// Why a message of a history room was delivered without one of its two orders.
+    WorkerWait as "reason" {
+        Commit = "no_commit", "The room's owner refused it or was late, or a cycle was broken.";
+        Marker = "no_marker", "Its marker did not arrive on the worker's link in time.";
+    }
+}

@@ -1,0 +1,54 @@
+//! Takes an upgraded WebSocket from the HTTP server, and passes it to a shard.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use hyper_util::rt::TokioIo;
+use protocol::sid::Sid;
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+
+use crate::{
+    shard::{
+        Shard,
+        message::{HttpMessage, Message},
+        tcp::Tcp,
+    },
+    state::admission::NewSession,
+    util::clock,
+};
+
+/// The session that a local WebSocket belongs to.
+pub(super) enum LocalSession {
+    /// An existing session and its shard.
+    Existing(u8, Sid),
+    New(NewSession),
+}
+
+/// Passes an upgraded connection to the shard of its session.
+pub(super) fn hand_over(shard: &Rc<Shard>, upgraded: hyper::upgrade::Upgraded, session: LocalSession) {
+    let Some((tcp, rest)) = into_tcp(upgraded) else { return };
+    match session {
+        LocalSession::Existing(at, sid) if at == shard.number() => {
+            shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, rest, clock::now()));
+        }
+        LocalSession::Existing(at, sid) => match tcp.detach() {
+            Ok(tcp) => shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, rest })),
+            Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
+        },
+        LocalSession::New(new_session) => {
+            shard.with(|gateway| gateway.open_websocket(new_session, tcp, rest, clock::now()));
+        }
+    }
+}
+
+/// Extracts the underlying socket and any bytes that hyper read past the end of the request.
+fn into_tcp(upgraded: hyper::upgrade::Upgraded) -> Option<(Tcp, Bytes)> {
+    let upgraded = match upgraded.downcast::<TokioIo<TcpStream>>() {
+        Ok(parts) => return Some((Tcp::plain(parts.io.into_inner()), parts.read_buf)),
+        Err(upgraded) => upgraded,
+    };
+    let parts = upgraded.downcast::<TokioIo<TlsStream<TcpStream>>>().ok()?;
+    let (socket, connection) = parts.io.into_inner().into_inner();
+    Some((Tcp::tls(socket, connection), parts.read_buf))
+}

@@ -1,0 +1,118 @@
+//! Lets a worker decide about a client's handshake.
+//!
+//! Invariant: without a worker the response is 503, which stock clients retry. They do not retry a CONNECT_ERROR.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::Full;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::{plain, remote_addr::ClientInfo, transport::Body, websocket::is_upgrade};
+use crate::{
+    metrics::WorkerHandshake,
+    shard::Shard,
+    state::admission::NewSession,
+    util::log_limit::warn_limited,
+    worker::{ConnId, command::Verdict},
+};
+
+/// The headers that frame a response or a WebSocket handshake. A worker cannot set them.
+const RESERVED_HEADERS: [header::HeaderName; 6] = [
+    header::CONNECTION,
+    header::CONTENT_LENGTH,
+    header::TRANSFER_ENCODING,
+    header::UPGRADE,
+    header::SEC_WEBSOCKET_ACCEPT,
+    header::SEC_WEBSOCKET_EXTENSIONS,
+];
+
+/// A handshake that was offered to a worker. It must be kept until the session has been opened: dropping it earlier
+/// notifies the worker that the client is gone.
+pub(super) struct Offer {
+    shard: Rc<Shard>,
+    conn: ConnId,
+}
+
+impl Drop for Offer {
+    fn drop(&mut self) {
+        self.shard.with(|gateway| gateway.workers_mut().end_handshake(self.conn));
+    }
+}
+
+/// In worker mode, offers a handshake to a worker and waits for the decision. Returns the headers for the response.
+///
+/// # Errors
+/// The response for a client that gets no session.
+pub(super) async fn offer<B>(
+    shard: &Rc<Shard>,
+    client: &ClientInfo,
+    request: &Request<B>,
+    new_session: &mut NewSession,
+) -> Result<Option<(Offer, HeaderMap)>, Box<Response<Body>>> {
+    let settings = shard.context().settings().clone();
+    if !settings.workers.enabled {
+        return Ok(None);
+    }
+    let count = |result| _ = shard.context().metrics.worker_handshakes.of(result).inc();
+    let description = describe(client, request, new_session.legacy_query.is_some());
+    let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&description)) else {
+        count(WorkerHandshake::NoWorker);
+        warn_limited!("refusing a client with 503: no worker is linked to this node (workers.enabled is on)");
+        return Err(unavailable("no worker is linked to this node\n"));
+    };
+    drop(description);
+    let offer = Offer { shard: shard.clone(), conn };
+    match timeout(settings.config.socketio.connect_timeout, verdict).await {
+        Ok(Ok(Verdict::Accept(headers))) => {
+            count(WorkerHandshake::Accepted);
+            new_session.worker = Some(conn);
+            Ok(Some((offer, headers)))
+        }
+        Ok(Ok(Verdict::Refuse { status, headers, body })) => {
+            count(WorkerHandshake::Refused);
+            let mut response = Response::new(Full::new(Bytes::from(body)));
+            *response.status_mut() = status;
+            add_headers(&mut response, headers);
+            Err(Box::new(response))
+        }
+        Ok(Err(_)) | Err(_) => {
+            count(WorkerHandshake::Unanswered);
+            warn_limited!("refusing a client with 503: its worker did not reply to the handshake");
+            Err(unavailable("the worker did not reply\n"))
+        }
+    }
+}
+
+/// Adds a worker's headers to a response. Where both have a header, the node's stays.
+pub(super) fn add_headers(response: &mut Response<Body>, mut headers: HeaderMap) {
+    for name in RESERVED_HEADERS.iter().chain(response.headers().keys()) {
+        headers.remove(name);
+    }
+    response.headers_mut().extend(headers);
+}
+
+/// The JSON of an `OPEN` frame.
+fn describe<B>(client: &ClientInfo, request: &Request<B>, is_old: bool) -> Value {
+    // Node.js and WSGI both read the bytes of a header as Latin-1.
+    let text = |value: &HeaderValue| value.as_bytes().iter().copied().map(char::from).collect::<String>();
+    let headers: Vec<Value> =
+        request.headers().iter().map(|(name, value)| json!([name.as_str(), text(value)])).collect();
+    json!({
+        "method": request.method().as_str(),
+        "url": request.uri().path_and_query().map_or("/", |url| url.as_str()),
+        "headers": headers,
+        "address": client.address,
+        "secure": client.is_secure(),
+        "transport": if is_upgrade(request.headers()) { "websocket" } else { "polling" },
+        "protocol": if is_old { 3 } else { 4 },
+    })
+}
+
+fn unavailable(text: &'static str) -> Box<Response<Body>> {
+    let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, text);
+    response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    Box::new(response)
+}

@@ -1,0 +1,189 @@
+//! A shard's part in worker mode, where application processes own the client connections.
+//!
+//! A worker's sockets and rooms are the gateway's own, so the HTTP API and the fan-out treat them like any others.
+//! [`Workers`] holds the additional state. The gateway calls [`Uplink`] with a client's input, and [`Driver`] with a
+//! worker's commands.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `connections` | Which worker owns each connection, from the handshake on |
+//! | `uplink` | Passes a client's packets to its worker |
+//! | `driver` | Receives commands, and runs them when their order allows |
+//! | `operation` | A command that is scheduled, and what it touches |
+//! | `order` | Defers only the operations that must wait |
+//! | `sequencer` | Merges the order of a history room with that of each worker |
+//! | `executor` | Applies one operation |
+//! | `selection` | The sockets that a target selects |
+//! | `delivery` | Writes to clients, keeping unicasts and room broadcasts in order |
+//! | `membership` | Joins and leaves, with and without history |
+//! | `storage` | Submits messages to their rooms' owners, and reads history |
+//! | `acks` | The acks for a worker's broadcasts |
+//!
+//! Invariant: the operations of one worker take effect for each client in the order in which the worker sent them.
+
+mod acks;
+mod connections;
+mod delivery;
+mod driver;
+mod executor;
+mod membership;
+mod operation;
+mod order;
+mod selection;
+mod sequencer;
+mod storage;
+mod uplink;
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mesh::{room::RoomKey, wire::message::Frame};
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+pub(crate) use self::membership::Subscription;
+use self::{
+    acks::GroupAcks, connections::Connections, delivery::Output, membership::HistoryJoin, operation::Operation,
+    order::Scheduler, sequencer::Sequencer,
+};
+pub(super) use self::{driver::Driver, membership::Membership, uplink::Uplink};
+use super::env::Env;
+use crate::{
+    util::{clock, conn_key::ConnKey, pace::Pace},
+    worker::{
+        ConnId,
+        batch::Share,
+        command::Verdict,
+        link::{self, Link, LinkId},
+    },
+};
+
+/// How often timeouts are checked while anything waits.
+const TICK: Duration = Duration::from_millis(50);
+
+/// One worker's link, as a shard sees it.
+struct Peer {
+    link: Arc<Link>,
+    scheduler: Scheduler<Operation>,
+    /// The number of the last recoverable broadcast that this shard has applied.
+    seq: u64,
+    /// The connections that remain to be closed because the worker stops or is gone.
+    closing: Option<(Vec<ConnKey>, Pace)>,
+    unlinked_at: Option<Instant>,
+}
+
+impl Peer {
+    fn needs_ticks(&self) -> bool {
+        !self.scheduler.is_empty() || self.closing.is_some() || self.unlinked_at.is_some()
+    }
+}
+
+/// The state of worker mode on one shard. It stays empty while `workers.enabled` is off.
+pub(crate) struct Workers {
+    enabled: bool,
+    /// Makes nodes prefer different workers among equally loaded ones.
+    rotation: usize,
+    peers: BTreeMap<LinkId, Peer>,
+    connections: Connections,
+    sequencer: Sequencer,
+    output: Output,
+    acks: GroupAcks,
+    /// Rooms whose oldest frame may no longer have to wait.
+    unsettled: HashSet<RoomKey>,
+    /// Waiting operations may have become ready.
+    stale: bool,
+    /// Rooms whose subscription failed, to be tried again.
+    unsubscribed: HashSet<RoomKey>,
+    /// Joins with history that wait for their worker's last publish to be committed.
+    postponed: Vec<(RoomKey, HistoryJoin)>,
+    /// The shares of the links' budgets that are returned when this turn ends.
+    turn_shares: Vec<Share>,
+    next_tick: Option<Instant>,
+}
+
+impl Workers {
+    pub(super) fn new(env: &Env) -> Workers {
+        Workers {
+            enabled: env.settings.workers.enabled,
+            rotation: usize::from(env.context.node.0),
+            peers: BTreeMap::new(),
+            connections: Connections::new(env.shard),
+            sequencer: Sequencer::default(),
+            output: Output::default(),
+            acks: GroupAcks::default(),
+            unsettled: HashSet::new(),
+            stale: false,
+            unsubscribed: HashSet::new(),
+            postponed: Vec::new(),
+            turn_shares: Vec::new(),
+            next_tick: None,
+        }
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    pub(super) fn connections(&self) -> &Connections {
+        &self.connections
+    }
+
+    pub(super) fn connections_mut(&mut self) -> &mut Connections {
+        &mut self.connections
+    }
+
+    /// Offers a client's handshake to a worker. Returns `None` if there is none. The caller must end every offer with
+    /// [`Workers::end_handshake`].
+    pub(crate) fn begin_handshake(&mut self, request: &Value) -> Option<(ConnId, oneshot::Receiver<Verdict>)> {
+        let links = self.peers.values().map(|peer| &*peer.link).filter(|link| !link.is_congested());
+        let peer = self.peers.get(&link::choose(links, self.rotation)?.id())?;
+        Some(self.connections.offer(&peer.link, request))
+    }
+
+    /// Ends a handshake. If no session has been opened for it, the worker is notified that the client is gone.
+    pub(crate) fn end_handshake(&mut self, conn: ConnId) {
+        self.connections.withdraw(conn);
+    }
+
+    /// Takes a committed frame if it has to be ordered with the workers' operations. Returns whether it did.
+    pub(super) fn take_frame(&mut self, frame: &Arc<Frame>) -> bool {
+        let is_taken = self.enabled && self.sequencer.concerns(frame);
+        if is_taken {
+            self.sequencer.push(frame.clone(), clock::now());
+            self.unsettle(&frame.room);
+        }
+        is_taken
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.next_tick
+    }
+
+    /// Sends this turn's frames to the workers, and lets their links be read further.
+    pub(super) fn end_turn(&mut self, now: Instant) {
+        if !self.enabled {
+            return;
+        }
+        self.peers.values().for_each(|peer| peer.link.flush());
+        self.turn_shares.clear();
+        let is_idle = self.sequencer.is_idle() && self.output.is_idle() && self.acks.is_empty();
+        if !is_idle || !self.unsubscribed.is_empty() || self.peers.values().any(Peer::needs_ticks) {
+            self.next_tick.get_or_insert(now + TICK);
+        }
+    }
+
+    fn unsettle(&mut self, room: &RoomKey) {
+        self.unsettled.insert(room.clone());
+        self.stale = true;
+    }
+
+    /// The recovery token for a socket of `link`: the last applied number of each worker that has any.
+    fn token(&self, link: LinkId) -> String {
+        let is_listed = |peer: &&Peer| peer.link.id() == link || (peer.seq > 0 && peer.unlinked_at.is_none());
+        let parts = self.peers.values().filter(is_listed).map(|peer| format!("{}-{}", peer.link.hello().id, peer.seq));
+        parts.collect::<Vec<_>>().join(".")
+    }
+}

@@ -1,0 +1,216 @@
+//! Receives the workers' commands, and runs each as soon as its worker's order allows.
+//!
+//! Invariant: every wait ends. A marker and a frame wait for each other until a timeout, a cycle between workers is
+//! broken when it is found, and a join with history gets a reply from its slot.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use protocol::engine::session::CloseReason;
+
+use super::{
+    Peer, Workers,
+    executor::{self, Executor, release_frames},
+    membership::Membership,
+    operation::{Operation, Snapshot, Step},
+    order::Scheduler,
+    selection::{Selector, room_key},
+    sequencer::LATE_MAX,
+    storage::{self, Request},
+};
+use crate::{
+    metrics::WorkerDrop,
+    shard::gateway::Gateway,
+    util::log_limit::warn_limited,
+    worker::{
+        ConnId,
+        batch::{Batch, Input, Share, Shared, WorkerMessage},
+        command::Action,
+        link::{Link, LinkId},
+    },
+};
+
+/// The time between two connections that a node closes because their worker is gone: 2,000 a second.
+const CLOSE_INTERVAL: Duration = Duration::from_micros(500);
+/// Closing them takes no longer than this, however many they are.
+const CLOSE_WINDOW_MAX: Duration = Duration::from_secs(10);
+
+/// A view for running the workers' commands.
+pub(in crate::shard::gateway) struct Driver<'a> {
+    gateway: &'a mut Gateway,
+    now: Instant,
+}
+
+impl<'a> Driver<'a> {
+    pub(in crate::shard::gateway) fn new(gateway: &'a mut Gateway, now: Instant) -> Driver<'a> {
+        Driver { gateway, now }
+    }
+
+    pub(in crate::shard::gateway) fn handle(&mut self, message: WorkerMessage) {
+        let workers = &mut self.gateway.workers;
+        match message {
+            WorkerMessage::Linked(link) => {
+                let (id, hello) = (link.id(), link.hello());
+                workers.sequencer.link(id, hello.id.clone(), hello.number);
+                let (seq, scheduler) = (hello.seq, Scheduler::default());
+                workers.peers.insert(id, Peer { link, scheduler, seq, closing: None, unlinked_at: None });
+            }
+            WorkerMessage::Batch(Batch { link, inputs, turn, memory, .. }) => {
+                workers.turn_shares.push(turn);
+                let Some(link) = workers.peers.get(&link).map(|peer| peer.link.clone()) else { return };
+                inputs.into_iter().for_each(|input| self.receive(&link, input, &memory));
+            }
+            WorkerMessage::Unlinked(id) => {
+                workers.sequencer.unlink(id);
+                workers.connections.fail_handshakes(id);
+                let Some(peer) = workers.peers.get_mut(&id) else { return };
+                peer.unlinked_at = Some(self.now);
+                let link = peer.link.clone();
+                let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
+                self.schedule(&link, Step::Shared(Shared::Stop(window.min(CLOSE_WINDOW_MAX))), None);
+            }
+        }
+    }
+
+    fn receive(&mut self, link: &Arc<Link>, input: Input, memory: &Share) {
+        let (workers, request) =
+            (&mut self.gateway.workers, |id, share| Request { link: link.clone(), id, _share: share });
+        match input {
+            Input::Verdict(conn, verdict) => workers.connections.decide(link.id(), conn, *verdict),
+            Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, memory),
+            Input::Shared(shared) => {
+                if let Shared::Marker(publish) = &shared {
+                    let room = room_key(&publish.broadcast.target.namespace, &publish.room);
+                    if !workers.sequencer.open_marker(link.id(), publish.number, room, self.now) {
+                        return;
+                    }
+                }
+                self.schedule(link, Step::Shared(shared), Some(memory));
+            }
+            Input::Submit { request: id, publish, share } => {
+                storage::submit(self.gateway, request(id, share), &publish, self.now);
+            }
+            Input::Read { request: id, namespace, room, range, share } => {
+                storage::read(self.gateway, request(id, share), &namespace, &room, &range);
+            }
+        }
+    }
+
+    fn receive_action(&mut self, link: &Arc<Link>, conn: ConnId, action: Action, share: Option<Share>, memory: &Share) {
+        let connections = &mut self.gateway.workers.connections;
+        let Some(key) = connections.find(link.id(), conn) else {
+            if let Action::JoinHistory { request, .. } = action {
+                link.send_error(request, "not_found", "the socket has disconnected");
+            } else if let Action::Close = action {
+                connections.close_handshake(link.id(), conn);
+            }
+            return;
+        };
+        let wait = match (&action, &share) {
+            (Action::JoinHistory { namespace, room, .. }, Some(share)) => {
+                Some(Step::AwaitJoin { key, room: room_key(namespace, room), join: Arc::downgrade(share) })
+            }
+            _ => None,
+        };
+        self.schedule(link, Step::Connection(key, action, share), Some(memory));
+        if let Some(wait) = wait {
+            self.schedule(link, wait, Some(memory));
+        }
+    }
+
+    /// Appends a step to its worker's order, and runs it unless it has to wait.
+    fn schedule(&mut self, link: &Arc<Link>, step: Step, memory: Option<&Share>) {
+        if let Some(peer) = self.gateway.workers.peers.get_mut(&link.id()) {
+            peer.scheduler.push(Operation { step, _memory: memory.cloned() });
+        }
+        while self.run_one(link, |scheduler, shard| scheduler.pop(shard)) {}
+    }
+
+    /// Runs the operation that `take` removes from a link's scheduler. Returns whether there was one.
+    fn run_one(
+        &mut self,
+        link: &Arc<Link>,
+        take: impl Fn(&mut Scheduler<Operation>, &Snapshot<'_>) -> Option<Operation>,
+    ) -> bool {
+        let Gateway { env, clients, rooms, workers: Workers { peers, connections, sequencer, .. }, .. } = self.gateway;
+        let selector = Selector { clients, rooms, connections };
+        let shard = Snapshot { env, selector, sequencer, link: link.id(), now: self.now };
+        let Some(operation) = peers.get_mut(&link.id()).and_then(|peer| take(&mut peer.scheduler, &shard)) else {
+            return false;
+        };
+        Executor { gateway: self.gateway, link, now: self.now }.run(operation.step);
+        true
+    }
+
+    /// Runs the waiting operations that have become ready. Called in every round of a turn.
+    pub(in crate::shard::gateway) fn run_ready(&mut self) {
+        while self.gateway.workers.stale {
+            for room in std::mem::take(&mut self.gateway.workers.unsettled) {
+                release_frames(self.gateway, &room, self.now);
+            }
+            let waiting = self.gateway.workers.peers.values().filter(|peer| !peer.scheduler.is_empty());
+            let links: Vec<Arc<Link>> = waiting.map(|peer| peer.link.clone()).collect();
+            // Workers that publish to one room alternate. Taking only the oldest operations makes each step cheap.
+            while links.iter().filter(|link| self.run_one(link, |it, shard| it.pop_oldest(shard))).count() > 0 {}
+            self.gateway.workers.stale = false;
+            for link in &links {
+                if let Some(peer) = self.gateway.workers.peers.get_mut(&link.id()) {
+                    peer.scheduler.retry();
+                }
+                while self.run_one(link, |scheduler, shard| scheduler.pop(shard)) {}
+            }
+            if !self.gateway.workers.stale {
+                self.break_cycle();
+            }
+        }
+    }
+
+    fn break_cycle(&mut self) {
+        let Gateway { workers, env, .. } = &mut *self.gateway;
+        let oldest_marker = |(link, peer): (&LinkId, &Peer)| {
+            let Step::Shared(Shared::Marker(publish)) = &peer.scheduler.oldest()?.step else { return None };
+            Some((*link, publish.number))
+        };
+        let markers: BTreeMap<LinkId, u64> = workers.peers.iter().filter_map(oldest_marker).collect();
+        if workers.sequencer.break_cycle(&markers, self.now) {
+            env.context.metrics.worker_order_cycles.inc();
+            workers.stale = true;
+        }
+    }
+
+    /// Ends the waits that have timed out, and closes the next connections of workers that stop or are gone.
+    pub(in crate::shard::gateway) fn handle_timeout(&mut self) {
+        let (workers, now) = (&mut self.gateway.workers, self.now);
+        if workers.next_tick.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        workers.stale = true;
+        workers.unsettled.extend(workers.sequencer.sweep(now));
+        workers.acks.expire(now);
+        let mut due = Vec::new();
+        for peer in workers.peers.values_mut() {
+            if let Some((keys, pace)) = &mut peer.closing {
+                due.extend(keys.drain(keys.len().saturating_sub(pace.due(now))..));
+            }
+            peer.closing.take_if(|(keys, _)| keys.is_empty());
+        }
+        let is_over = |peer: &Peer| {
+            peer.unlinked_at.is_some_and(|at| at + LATE_MAX <= now)
+                && peer.scheduler.is_empty()
+                && peer.closing.is_none()
+        };
+        workers.peers.extract_if(.., |_, peer| is_over(peer)).for_each(|(link, _)| workers.sequencer.forget(link));
+        for socket in workers.output.take_overdue(now) {
+            if self.gateway.clients.socket(&socket).is_some() {
+                self.gateway.env.context.metrics.worker_dropped.of(WorkerDrop::Replay).inc();
+                warn_limited!("closing a recovered connection: its worker sent no replay within workers.timeout");
+                due.push(socket.key);
+            }
+        }
+        due.into_iter().for_each(|key| executor::close(self.gateway, key, CloseReason::Rebalanced, now));
+        Membership::new(self.gateway, now).retry();
+    }
+}

@@ -1,0 +1,267 @@
+//! Joins and leaves of the workers' sockets.
+//!
+//! A plain join takes effect at once, as Socket.IO's does. The shard subscribes to the room in the background, which
+//! brings the messages of the HTTP API and the order of a history room. A join with history takes effect with the
+//! reply to its subscription, so that the history and the live messages meet without a gap or a repeat.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mesh::{
+    room::RoomKey,
+    slot::{History, Want},
+};
+use protocol::socketio::OpenEvent;
+use serde_json::json;
+
+use super::{delivery::Delivery, selection::room_key};
+use crate::{
+    shard::{
+        gateway::{EVERYONE, Gateway, JoinParams, Requester, SocketRef, epochs, pending::JoinRequest},
+        handler::{Outcome, Refused, Then},
+    },
+    util::{envelope, log_limit::warn_limited},
+    worker::{
+        batch::Share,
+        command::{Change, Range},
+        event::Event,
+        link::Link,
+    },
+};
+
+/// Messages that a subscription to a history room reads in addition, to find those that were committed before it but
+/// whose markers are still to come.
+const LOOK_BACK: u32 = 32;
+/// How soon a join that waits for a commit reads the room again. A commit takes about as long.
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A subscription to a room that awaits its reply.
+pub(crate) struct Subscription {
+    room: RoomKey,
+    purpose: Purpose,
+}
+
+enum Purpose {
+    /// The room has members.
+    Members,
+    /// A join with history has to know whether its worker's last publish to the room is committed.
+    Probe(HistoryJoin),
+    Join(HistoryJoin),
+}
+
+/// A worker's request to join a room with history.
+pub(super) struct HistoryJoin {
+    pub(super) socket: SocketRef,
+    pub(super) link: Arc<Link>,
+    pub(super) request: u32,
+    pub(super) range: Range,
+    /// Dropping it lets the worker's later operations run.
+    pub(super) _share: Option<Share>,
+}
+
+/// A view for changing the rooms of the workers' sockets.
+pub(in crate::shard::gateway) struct Membership<'a> {
+    gateway: &'a mut Gateway,
+    now: Instant,
+}
+
+impl<'a> Membership<'a> {
+    pub(in crate::shard::gateway) fn new(gateway: &'a mut Gateway, now: Instant) -> Membership<'a> {
+        Membership { gateway, now }
+    }
+
+    pub(super) fn apply(&mut self, socket: &SocketRef, change: &Change) {
+        let joins = matches!(change, Change::Join(_));
+        for name in change.rooms() {
+            if *name == socket.socket {
+                self.set_in_own_room(socket, joins);
+            } else if joins {
+                self.join(socket, &room_key(&socket.namespace, name));
+            } else {
+                self.leave(socket, &room_key(&socket.namespace, name));
+            }
+        }
+    }
+
+    /// Puts a new socket into its namespace and into the room of its id.
+    pub(super) fn enter_namespace(&mut self, socket: &SocketRef) {
+        self.set_in_own_room(socket, true);
+        self.join(socket, &RoomKey::new(&socket.namespace, EVERYONE));
+    }
+
+    fn set_in_own_room(&mut self, socket: &SocketRef, is_in: bool) {
+        if let Some(owned) = self.gateway.workers.connections.get_mut(socket.key) {
+            owned.outside_own_room.retain(|namespace| *namespace != socket.namespace);
+            owned.outside_own_room.extend((!is_in).then(|| socket.namespace.clone()));
+        }
+    }
+
+    fn join(&mut self, socket: &SocketRef, room: &RoomKey) {
+        let rooms = &self.gateway.rooms;
+        let known = rooms.find(room).and_then(|id| rooms.get(id));
+        let is_subscribed = known.is_some_and(|room| !room.is_empty() || room.joining > 0);
+        self.add_member(socket, room);
+        if !is_subscribed && self.check_name(room).is_ok() {
+            let is_ordered = self.gateway.env.settings.workers.has_history(room.room());
+            self.subscribe(
+                room.clone(),
+                if is_ordered { Want::Last(LOOK_BACK) } else { Want::Nothing },
+                Purpose::Members,
+            );
+        }
+    }
+
+    fn add_member(&mut self, socket: &SocketRef, room: &RoomKey) {
+        Delivery::of(self.gateway).take_from_rooms(socket.key);
+        let id = self.gateway.rooms.find_or_create(room);
+        self.gateway.add_member(socket, id, false);
+    }
+
+    fn leave(&mut self, socket: &SocketRef, room: &RoomKey) {
+        let Some(id) = self.gateway.rooms.find(room) else { return };
+        let Some(rooms) = self.gateway.clients.socket(socket).map(|socket| &socket.rooms) else { return };
+        let Some(at) = rooms.iter().position(|room| *room == id) else { return };
+        Delivery::of(self.gateway).take_from_rooms(socket.key);
+        if let Some(socket) = self.gateway.clients.socket_mut(socket) {
+            socket.rooms.swap_remove(at);
+        }
+        self.gateway.workers.sequencer.remove_joiner(room, socket.key);
+        self.gateway.remove_member(socket, id, self.now);
+    }
+
+    /// Starts a join with history, once the history has the worker's earlier messages to the room.
+    pub(super) fn join_with_history(&mut self, room: RoomKey, join: HistoryJoin) {
+        if let Err(why) = self.check_name(&room) {
+            return self.fail(&room, &join, &why);
+        }
+        if self.gateway.workers.sequencer.is_unconfirmed(join.link.id(), &room, self.now) {
+            return self.subscribe(room, Want::Last(LOOK_BACK), Purpose::Probe(join));
+        }
+        let want = match &join.range {
+            Range { since: Some(after), epoch, .. } => {
+                Want::Since { after: *after, lineage: epoch.as_deref().and_then(envelope::lineage) }
+            }
+            Range { last, .. } => Want::Last(last.unwrap_or(0).saturating_add(LOOK_BACK)),
+        };
+        self.subscribe(room, want, Purpose::Join(join));
+    }
+
+    /// Repeats the subscriptions that have failed, and the joins that wait for a commit.
+    pub(super) fn retry(&mut self) {
+        for (room, join) in std::mem::take(&mut self.gateway.workers.postponed) {
+            self.join_with_history(room, join);
+        }
+        for room in std::mem::take(&mut self.gateway.workers.unsubscribed) {
+            let rooms = &self.gateway.rooms;
+            if rooms.find(&room).and_then(|id| rooms.get(id)).is_some_and(|room| !room.is_empty()) {
+                self.subscribe(room, Want::Nothing, Purpose::Members);
+            }
+        }
+    }
+
+    /// Fails for a name that the cluster cannot carry. Such a room works, but only for the workers' broadcasts.
+    fn check_name(&self, room: &RoomKey) -> Result<(), Refused> {
+        if room.room() == EVERYONE {
+            return Ok(());
+        }
+        self.gateway.env.context.names.room(room.room()).map_err(Refused::bad_request)
+    }
+
+    /// Sends a join that adds no member to the room's slot.
+    fn subscribe(&mut self, room: RoomKey, want: Want, purpose: Purpose) {
+        let gateway = &mut *self.gateway;
+        let params = JoinParams { want: epochs::internal_range(&gateway.env, &room, want), ..JoinParams::PLAIN };
+        let (id, requester) = (gateway.rooms.find_or_create(&room), Requester::Barrier.socket_ref());
+        let history = matches!(purpose, Purpose::Join(_));
+        let request = JoinRequest { room: id, history, replay: false, options: params.options, cancelled: true };
+        let ask = gateway.register_join(&requester, request);
+        gateway.send_join(&requester, &room, params, ask, self.now);
+        gateway.pending.set_then(ask.token, Then::Worker(Box::new(Subscription { room, purpose })));
+    }
+
+    /// Handles the reply to a subscription.
+    pub(in crate::shard::gateway) fn complete(
+        &mut self,
+        subscription: Subscription,
+        outcome: Result<Outcome, Refused>,
+    ) {
+        let Subscription { room, purpose } = subscription;
+        let workers = &mut self.gateway.workers;
+        if !matches!(purpose, Purpose::Members) {
+            workers.unsettle(&room);
+        }
+        let history = match outcome {
+            Ok(Outcome::Joined(joined)) => joined.history,
+            Ok(_) => return,
+            Err(why) => {
+                warn_limited!(reason = %why.message, "subscribing to a room of a worker failed; trying again");
+                workers.unsubscribed.insert(room.clone());
+                if let Purpose::Probe(join) | Purpose::Join(join) = purpose {
+                    self.fail(&room, &join, &why);
+                }
+                return;
+            }
+        };
+        let past = workers.sequencer.subscribed(&room, &history.frames, self.now);
+        if past < history.frames.len() {
+            workers.unsettle(&room);
+        }
+        match purpose {
+            Purpose::Members => {}
+            Purpose::Probe(join) => self.complete_probe(room, join, &history),
+            Purpose::Join(join) => self.replay(&room, &join, &history, past),
+        }
+    }
+
+    fn complete_probe(&mut self, room: RoomKey, join: HistoryJoin, history: &History) {
+        let Gateway { workers, env, .. } = &mut *self.gateway;
+        let most = env.settings.policy.history(room.namespace(), room.room()).size.min(LOOK_BACK as usize);
+        workers.sequencer.confirm(join.link.id(), &room, &history.frames, history.frames.len() >= most);
+        if workers.sequencer.is_unconfirmed(join.link.id(), &room, self.now) {
+            workers.postponed.push((room, join));
+            workers.next_tick = workers.next_tick.into_iter().chain([self.now + PROBE_INTERVAL]).min();
+        } else {
+            self.join_with_history(room, join);
+        }
+    }
+
+    /// Joins without history, because the worker already lists the socket as a member, and reports the failure.
+    fn fail(&mut self, room: &RoomKey, join: &HistoryJoin, why: &Refused) {
+        if self.gateway.clients.socket(&join.socket).is_some() {
+            self.add_member(&join.socket, room);
+        }
+        join.link.send_error(join.request, why.code.as_str(), &why.message);
+    }
+
+    /// Makes a socket a member, and sends it the requested part of the first `past` frames. The others follow live.
+    fn replay(&mut self, room: &RoomKey, join: &HistoryJoin, history: &History, past: usize) {
+        let HistoryJoin { socket, link, request, range, .. } = join;
+        if self.gateway.clients.socket(socket).is_none() {
+            return link.send_error(*request, "not_found", "the socket has disconnected");
+        }
+        let wanted = if range.since.is_some() { usize::MAX } else { range.last.unwrap_or(0) as usize };
+        let frames = &history.frames[past.saturating_sub(wanted)..past];
+        self.add_member(socket, room);
+        let workers = &mut self.gateway.workers;
+        let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
+        workers.sequencer.add_joiner(room, socket.key, seen, self.now);
+        let is_recoverable = workers.connections.get(socket.key).is_some_and(|owned| owned.recoverable);
+        let token = is_recoverable.then(|| workers.token(link.id()));
+        for frame in frames {
+            let with_token = token.as_ref().and_then(|token| Some(OpenEvent::of(&frame.payload)?.with(token)));
+            Delivery::of(self.gateway).send(
+                socket.key,
+                &socket.namespace,
+                with_token.as_ref().unwrap_or(&frame.payload),
+            );
+        }
+        self.gateway.tally.deliveries += frames.len() as u64;
+        let complete = (history.complete || frames.len() == wanted) && history.recovered != Some(false);
+        let (epoch, count) = (envelope::epoch(history.lineage), frames.len());
+        let offset = history.frames.get(past).map_or(history.head, |first_live| first_live.n - 1);
+        let reply = json!({"epoch": epoch, "offset": offset, "count": count, "complete": complete});
+        link.queue(Event::Reply(*request, &reply));
+    }
+}

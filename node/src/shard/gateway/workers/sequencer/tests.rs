@@ -1,0 +1,127 @@
+//! Tests of the ways in which markers and frames meet, or fail to.
+
+use mesh::{NodeId, wire::message::Origin};
+
+use super::*;
+
+const A: LinkId = LinkId(0);
+const B: LinkId = LinkId(1);
+const CLIENT: ConnKey = ConnKey { index: 0, serial: 0 };
+
+fn room(name: &str) -> RoomKey {
+    RoomKey::new("/", name)
+}
+
+fn frame(name: &str, offset: u64, worker: &str, number: u64) -> Arc<Frame> {
+    Arc::new(Frame {
+        room: room(name),
+        slot: 0,
+        lineage: 1,
+        term: 1,
+        n: offset,
+        prev: 0,
+        origin: Origin { node: NodeId(0), generation: 0, shard: 0, oseq: 0 },
+        time_ms: 0,
+        flags: 0,
+        id: publish_id(worker, number),
+        from: ByteString::new(),
+        except: Vec::new(),
+        payload: bytes::Bytes::new(),
+    })
+}
+
+/// The workers `a` and `b`, whose markers start at 1 and 11.
+fn linked() -> (Sequencer, Instant) {
+    let mut sequencer = Sequencer::default();
+    sequencer.link(A, "a".into(), 0);
+    sequencer.link(B, "b".into(), 10);
+    (sequencer, clock::now())
+}
+
+#[test]
+fn markers_are_due_in_the_order_of_their_frames() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.open_marker(A, 1, r.clone(), now);
+    sequencer.push(frame("r", 1, "b", 11), now);
+    sequencer.push(frame("r", 2, "a", 1), now);
+    assert!(sequencer.release(&r, now).is_none() && !sequencer.is_due(A, 1, &r));
+    sequencer.open_marker(B, 11, r.clone(), now);
+    assert!(sequencer.is_due(B, 11, &r) && sequencer.close_marker(B, 11, &r).is_some());
+    assert!(sequencer.is_due(A, 1, &r) && sequencer.close_marker(A, 1, &r).is_some());
+    assert!(sequencer.sweep(now).is_empty() && sequencer.is_idle());
+}
+
+#[test]
+fn a_marker_without_a_frame_is_due_at_the_next_frame_or_after_the_timeout() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.open_marker(A, 1, r.clone(), now);
+    assert!(!sequencer.is_overdue(A, 1, now) && sequencer.is_overdue(A, 1, now + TIMEOUT));
+    sequencer.push(frame("r", 1, "a", 2), now);
+    assert!(sequencer.is_due(A, 1, &r) && sequencer.close_marker(A, 1, &r).is_none());
+}
+
+#[test]
+fn a_frame_that_outwaits_its_marker_is_delivered_once() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.push(frame("r", 1, "a", 1), now);
+    assert!(sequencer.release(&r, now + TIMEOUT).is_some_and(|release| release.only.is_none() && release.timed_out));
+    assert!(!sequencer.open_marker(A, 1, r, now));
+}
+
+#[test]
+fn a_frame_from_before_the_link_does_not_wait() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.push(frame("r", 1, "b", 10), now);
+    assert!(sequencer.release(&r, now).is_some_and(|release| release.only.is_none() && !release.timed_out));
+}
+
+#[test]
+fn a_late_frame_reaches_only_sockets_that_joined_with_history_after_its_marker() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    for number in [1, 2] {
+        sequencer.open_marker(A, number, r.clone(), now);
+    }
+    sequencer.close_marker(A, 1, &r);
+    sequencer.add_joiner(&r, CLIENT, 0, now);
+    sequencer.close_marker(A, 2, &r);
+    for (number, recipients) in [(1, vec![CLIENT]), (2, Vec::new())] {
+        sequencer.push(frame("r", number, "a", number), now);
+        assert_eq!(sequencer.release(&r, now).unwrap().only, Some(recipients));
+    }
+}
+
+#[test]
+fn history_ends_before_the_first_frame_whose_marker_is_undelivered() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.open_marker(A, 1, r.clone(), now);
+    let history = [frame("r", 1, "b", 9), frame("r", 2, "a", 1), frame("r", 3, "b", 10)];
+    for _ in 0..2 {
+        assert_eq!(sequencer.subscribed(&r, &history, now), 1);
+    }
+    assert!(sequencer.close_marker(A, 1, &r).is_some());
+    assert_eq!(sequencer.release(&r, now).unwrap().frame.n, 3);
+    assert!(!sequencer.has_frames(&r));
+}
+
+#[test]
+fn workers_that_wait_for_each_other_are_released() {
+    let ((mut sequencer, now), oldest) = (linked(), BTreeMap::from([(A, 1), (B, 11)]));
+    for (link, number, name) in [(A, 1, "r"), (A, 2, "s"), (B, 11, "s"), (B, 12, "r")] {
+        sequencer.open_marker(link, number, room(name), now);
+    }
+    sequencer.push(frame("r", 1, "b", 12), now);
+    assert!(!sequencer.break_cycle(&oldest, now));
+    sequencer.push(frame("s", 1, "a", 2), now);
+    assert!(sequencer.break_cycle(&oldest, now) && sequencer.is_overdue(A, 1, now));
+}
+
+#[test]
+fn a_marker_without_a_frame_is_unconfirmed_until_the_history_has_it() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.open_marker(A, 2, r.clone(), now);
+    sequencer.close_marker(A, 2, &r);
+    sequencer.confirm(A, &r, &[frame("r", 1, "a", 1), frame("r", 2, "b", 11)], true);
+    assert!(sequencer.is_unconfirmed(A, &r, now) && !sequencer.is_unconfirmed(A, &r, now + TIMEOUT));
+    sequencer.confirm(A, &r, &[frame("r", 3, "a", 2)], false);
+    assert!(!sequencer.is_unconfirmed(A, &r, now));
+}

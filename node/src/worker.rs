@@ -1,0 +1,55 @@
+//! The worker protocol, and the state that all threads share about a linked worker.
+//!
+//! A worker is an application process that owns client connections; `docs/reference/worker-protocol.md` specifies its
+//! link to a node. `api::workers` reads and writes the link, and `shard::gateway::workers` applies its commands.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `command` | Decodes the frames that a worker sends |
+//! | `event` | Encodes the frames that a node sends |
+//! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
+//! | `link` | One link's output queue, credit and load |
+//! | `registry` | The links of this node |
+//! | `batch` | What a link passes to a shard |
+
+pub(crate) mod batch;
+pub(crate) mod command;
+pub(crate) mod event;
+mod fields;
+pub(crate) mod link;
+pub(crate) mod packet;
+pub(crate) mod registry;
+
+/// The value of the `Upgrade` header.
+pub(crate) const PROTOCOL: &str = "starling-worker/1";
+
+/// Identifies a client connection on a link. It contains the number of the connection's shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ConnId(u64);
+
+impl ConnId {
+    /// A node has at most this many shards.
+    const SHARDS: u64 = 64;
+
+    /// The id of a shard's connection number `serial`.
+    pub(crate) fn new(shard: u8, serial: u64) -> ConnId {
+        ConnId(serial * ConnId::SHARDS + u64::from(shard))
+    }
+
+    pub(crate) fn shard(self) -> usize {
+        (self.0 % ConnId::SHARDS) as usize
+    }
+}
+
+/// The worker broke the protocol, which ends its link.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ProtocolError {
+    #[error("a frame's length must be between 1 byte and 256 MiB, but is {0}")]
+    Length(usize),
+    #[error("unknown frame kind {0}")]
+    UnknownKind(u8),
+    #[error("malformed frame of kind {kind}: {problem}")]
+    Malformed { kind: u8, problem: String },
+    #[error("HELLO must be the first frame, and only the first")]
+    Hello,
+}

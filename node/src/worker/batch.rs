@@ -1,0 +1,112 @@
+//! What a link's task passes to a shard.
+//!
+//! Invariant: everything here holds a share of a bounded budget of its link. While a budget is used up, the link is
+//! not read, so TCP flow control slows the worker down.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use bytestring::ByteString;
+use serde_json::json;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::{
+    ConnId,
+    command::{Action, Broadcast, Bulk, Publish, Range, Verdict},
+    event::Event,
+    link::{Link, LinkId},
+};
+
+/// A share of a link's budget. It is returned when the last shard drops it.
+pub(crate) type Share = Arc<OwnedSemaphorePermit>;
+
+/// A message from a link's task to a shard.
+pub(crate) enum WorkerMessage {
+    Linked(Arc<Link>),
+    Batch(Batch),
+    Unlinked(LinkId),
+}
+
+/// The commands of one read from a link that concern one shard, in the worker's order.
+pub(crate) struct Batch {
+    pub(crate) link: LinkId,
+    pub(crate) inputs: Vec<Input>,
+    pub(crate) bytes: usize,
+    /// Held until the end of the turn that receives the batch. It bounds how much one turn delivers.
+    pub(crate) turn: Share,
+    /// Held until the last operation has been applied. It bounds the memory of deferred operations.
+    pub(crate) memory: Share,
+}
+
+/// One command for a shard.
+pub(crate) enum Input {
+    Verdict(ConnId, Box<Verdict>),
+    /// The share is present if the action reads history.
+    Connection(ConnId, Action, Option<Share>),
+    Shared(Shared),
+    /// Submits a message to its room's owner.
+    Submit {
+        request: u32,
+        publish: Arc<Publish>,
+        share: Share,
+    },
+    Read {
+        request: u32,
+        namespace: ByteString,
+        room: ByteString,
+        range: Range,
+        share: Share,
+    },
+}
+
+/// A command that every shard applies.
+#[derive(Clone)]
+pub(crate) enum Shared {
+    Broadcast(Arc<Broadcast>),
+    BroadcastAck { broadcast: Arc<Broadcast>, timeout: Duration, reply: Arc<JointReply> },
+    Bulk(Arc<Bulk>),
+    Marker(Arc<Publish>),
+    Sync(#[expect(dead_code, reason = "dropping it sends the reply")] Arc<JointReply>),
+    Stop(Duration),
+}
+
+/// The reply to a request that every shard takes part in. It is sent when the last shard drops it.
+pub(crate) struct JointReply {
+    link: Arc<Link>,
+    request: u32,
+    count: Option<AtomicUsize>,
+}
+
+impl JointReply {
+    /// A reply without fields.
+    pub(crate) fn empty(link: Arc<Link>, request: u32) -> Arc<JointReply> {
+        Arc::new(JointReply { link, request, count: None })
+    }
+
+    /// A reply with the sum of what the shards [`add`](JointReply::add).
+    pub(crate) fn counting(link: Arc<Link>, request: u32) -> Arc<JointReply> {
+        Arc::new(JointReply { link, request, count: Some(AtomicUsize::new(0)) })
+    }
+
+    pub(crate) fn request(&self) -> u32 {
+        self.request
+    }
+
+    pub(crate) fn add(&self, recipients: usize) {
+        if let Some(count) = &self.count {
+            count.fetch_add(recipients, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for JointReply {
+    fn drop(&mut self) {
+        let reply = self.count.take().map_or_else(|| json!({}), |count| json!({"count": count.into_inner()}));
+        self.link.send(Event::Reply(self.request, &reply));
+    }
+}

@@ -1,0 +1,132 @@
+//! The frames that a node sends to a worker, and their encoder.
+
+use bytes::{BufMut, Bytes};
+use bytestring::ByteString;
+use protocol::{engine::Message, socketio::Encoded};
+use serde_json::Value;
+
+use super::ConnId;
+
+/// One frame of a node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Event<'a> {
+    Welcome(&'a Value),
+    Cluster(&'a Value),
+    Open(ConnId, &'a Value),
+    Enter { conn: ConnId, namespace: &'a str, socket: &'a str, packet: &'a Encoded },
+    Data(ConnId, &'a Encoded),
+    Upgraded(ConnId),
+    Pong(ConnId),
+    Closed(ConnId, &'a str),
+    Joined { conn: ConnId, namespace: &'a str, rooms: &'a [ByteString] },
+    Left { conn: ConnId, namespace: &'a str, rooms: &'a [ByteString] },
+    Disconnected { conn: ConnId, namespace: &'a str },
+    Relayed { sender: &'a str, message: &'a [u8] },
+    Reply(u32, &'a Value),
+    Ack(u32, &'a Encoded),
+    History { request: u32, page: &'a Value, items: &'a [Item] },
+    Admitted { conn: ConnId, namespace: &'a str, token: &'a str },
+    Ping,
+    Error(&'a str),
+}
+
+/// One stored event.
+#[derive(Debug)]
+pub(crate) struct Item {
+    pub(crate) offset: u64,
+    pub(crate) time_ms: u64,
+    pub(crate) packet: Encoded,
+}
+
+impl Event<'_> {
+    /// Whether the frame's length is charged to the worker's credit.
+    pub(super) fn uses_credit(&self) -> bool {
+        matches!(self, Event::Enter { .. } | Event::Data(..))
+    }
+
+    /// Appends the frame to `out`, and returns its `length` field.
+    pub(crate) fn encode(self, out: &mut Vec<u8>) -> usize {
+        let start = out.len();
+        out.put_u32(0);
+        let mut frame = Writer(out);
+        match self {
+            Event::Welcome(json) => frame.kind(1).json(json),
+            Event::Cluster(json) => frame.kind(2).json(json),
+            Event::Open(conn, json) => frame.kind(3).u64(conn.0).json(json),
+            Event::Enter { conn, namespace, socket, packet } => {
+                frame.kind(4).u64(conn.0).str(namespace).str(socket).packet(packet)
+            }
+            Event::Data(conn, packet) => frame.kind(5).u64(conn.0).packet(packet),
+            Event::Upgraded(conn) => frame.kind(6).u64(conn.0),
+            Event::Pong(conn) => frame.kind(7).u64(conn.0),
+            Event::Closed(conn, reason) => frame.kind(8).u64(conn.0).str(reason),
+            Event::Joined { conn, namespace, rooms } => frame.kind(9).u64(conn.0).str(namespace).names(rooms),
+            Event::Left { conn, namespace, rooms } => frame.kind(10).u64(conn.0).str(namespace).names(rooms),
+            Event::Disconnected { conn, namespace } => frame.kind(11).u64(conn.0).str(namespace),
+            Event::Relayed { sender, message } => frame.kind(12).str(sender).bytes(message),
+            Event::Reply(request, json) => frame.kind(13).u32(request).json(json),
+            Event::Ack(request, packet) => frame.kind(14).u32(request).packet(packet),
+            Event::History { request, page, items } => frame.kind(15).u32(request).json(page).items(items),
+            Event::Admitted { conn, namespace, token } => frame.kind(16).u64(conn.0).str(namespace).str(token),
+            Event::Ping => frame.kind(17),
+            Event::Error(message) => frame.kind(18).str(message),
+        };
+        let length = out.len() - start - 4;
+        out[start..start + 4].copy_from_slice(&narrow(length).to_be_bytes());
+        length
+    }
+}
+
+struct Writer<'a>(&'a mut Vec<u8>);
+
+impl Writer<'_> {
+    fn kind(&mut self, kind: u8) -> &mut Self {
+        self.0.put_u8(kind);
+        self
+    }
+
+    fn u32(&mut self, value: u32) -> &mut Self {
+        self.0.put_u32(value);
+        self
+    }
+
+    fn u64(&mut self, value: u64) -> &mut Self {
+        self.0.put_u64(value);
+        self
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.u32(narrow(bytes.len())).0.put_slice(bytes);
+        self
+    }
+
+    fn str(&mut self, text: &str) -> &mut Self {
+        self.bytes(text.as_bytes())
+    }
+
+    fn json(&mut self, json: &Value) -> &mut Self {
+        self.str(&json.to_string())
+    }
+
+    fn names(&mut self, names: &[ByteString]) -> &mut Self {
+        names.iter().fold(self.u32(narrow(names.len())), |frame, name| frame.str(name))
+    }
+
+    fn packet(&mut self, Encoded { head, attachments }: &Encoded) -> &mut Self {
+        let text: &Bytes = match head {
+            Message::Text(text) => text.as_bytes(),
+            Message::Binary(bytes) => bytes,
+        };
+        attachments.iter().fold(self.bytes(text).u32(narrow(attachments.len())), |frame, data| frame.bytes(data))
+    }
+
+    fn items(&mut self, items: &[Item]) -> &mut Self {
+        let frame = self.u32(narrow(items.len()));
+        items.iter().fold(frame, |frame, item| frame.u64(item.offset).u64(item.time_ms).packet(&item.packet))
+    }
+}
+
+/// The limits on clients and on frames keep every length far below 4 GiB.
+fn narrow(length: usize) -> u32 {
+    u32::try_from(length).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,243 @@
+//! The state of one worker's link that the shards share with the link's task.
+//!
+//! Invariants:
+//! - Frames leave in the order in which they were queued, and whole.
+//! - The output queue is bounded. A worker that lets it overflow loses its link, never single frames.
+
+use std::sync::{
+    Mutex, MutexGuard, OnceLock, PoisonError,
+    atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed},
+};
+
+use serde_json::json;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::{command::Hello, event::Event};
+use crate::metrics::WorkerLinkEnd;
+
+/// The most credit that a worker can have, whatever it grants.
+const CREDIT_MAX: i64 = 16 << 20;
+/// Bytes that may wait for a worker, in addition to two of the largest messages of a client.
+const OUTPUT_BYTES_MAX: usize = 64 << 20;
+
+/// Identifies a link on this node. A worker that links again gets a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct LinkId(pub(crate) u64);
+
+/// One worker's link.
+#[derive(Debug)]
+pub(crate) struct Link {
+    id: LinkId,
+    hello: Hello,
+    output: Mutex<Vec<u8>>,
+    output_bytes_max: usize,
+    flushed: Notify,
+    credit: AtomicI64,
+    connections: AtomicUsize,
+    silent: AtomicBool,
+    stopping: AtomicBool,
+    end: OnceLock<(WorkerLinkEnd, String)>,
+    ended: CancellationToken,
+}
+
+/// Output.
+impl Link {
+    pub(crate) fn new(id: LinkId, hello: Hello, max_payload: usize) -> Link {
+        Link {
+            id,
+            output: Mutex::default(),
+            output_bytes_max: OUTPUT_BYTES_MAX + 2 * max_payload,
+            flushed: Notify::new(),
+            credit: AtomicI64::new(i64::try_from(hello.window).unwrap_or(CREDIT_MAX).min(CREDIT_MAX)),
+            connections: AtomicUsize::new(0),
+            silent: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            end: OnceLock::new(),
+            ended: CancellationToken::new(),
+            hello,
+        }
+    }
+
+    pub(crate) fn id(&self) -> LinkId {
+        self.id
+    }
+
+    pub(crate) fn hello(&self) -> &Hello {
+        &self.hello
+    }
+
+    /// Queues a frame, which leaves after the next [`Link::flush`] at the latest. Does nothing if the link has ended.
+    pub(crate) fn queue(&self, event: Event<'_>) {
+        if self.has_ended() {
+            return;
+        }
+        let mut output = self.output();
+        if output.len() > self.output_bytes_max {
+            *output = Vec::new();
+            return self.end(WorkerLinkEnd::Overflow, "the worker reads its link too slowly");
+        }
+        let length = event.encode(&mut output);
+        if event.uses_credit() {
+            self.credit.fetch_sub(i64::try_from(length).unwrap_or(CREDIT_MAX), Relaxed);
+        }
+    }
+
+    /// Wakes the link's task if frames are queued.
+    pub(crate) fn flush(&self) {
+        if self.queued_bytes() > 0 {
+            self.flushed.notify_one();
+        }
+    }
+
+    pub(crate) fn send(&self, event: Event<'_>) {
+        self.queue(event);
+        self.flushed.notify_one();
+    }
+
+    /// Replies to a request that failed.
+    pub(crate) fn send_error(&self, request: u32, code: &str, message: &str) {
+        self.send(Event::Reply(request, &json!({"error": {"code": code, "message": message}})));
+    }
+
+    /// Completes after a flush. Cancel safe.
+    pub(crate) async fn flushed(&self) {
+        self.flushed.notified().await;
+    }
+
+    /// Exchanges the queued frames for `buffer`, which must be empty.
+    pub(crate) fn take_output(&self, buffer: &mut Vec<u8>) {
+        std::mem::swap(&mut *self.output(), buffer);
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.output().len()
+    }
+
+    /// Whether the queue is so long that optional frames must not be added.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.queued_bytes() > OUTPUT_BYTES_MAX / 2
+    }
+
+    fn output(&self) -> MutexGuard<'_, Vec<u8>> {
+        self.output.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Credit, load and lifetime.
+impl Link {
+    pub(crate) fn has_credit(&self) -> bool {
+        self.credit.load(Relaxed) > 0
+    }
+
+    pub(crate) fn add_credit(&self, bytes: u32) {
+        self.credit.fetch_add(bytes.into(), Relaxed);
+        self.credit.fetch_min(CREDIT_MAX, Relaxed);
+    }
+
+    /// The worker's connections on this node, including those whose handshake is in progress.
+    pub(crate) fn connections(&self) -> usize {
+        self.connections.load(Relaxed)
+    }
+
+    pub(crate) fn add_connection(&self) {
+        self.connections.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn remove_connection(&self) {
+        self.connections.fetch_sub(1, Relaxed);
+    }
+
+    /// Sets whether the worker has missed its pings.
+    pub(crate) fn set_silent(&self, silent: bool) {
+        self.silent.store(silent, Relaxed);
+    }
+
+    pub(crate) fn is_responsive(&self) -> bool {
+        !self.silent.load(Relaxed) && self.has_credit()
+    }
+
+    /// Keeps new connections away from the worker.
+    pub(crate) fn set_stopping(&self) {
+        self.stopping.store(true, Relaxed);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Relaxed)
+    }
+
+    /// Ends the link. Only the first reason counts; `message` is logged and sent to the worker.
+    pub(crate) fn end(&self, reason: WorkerLinkEnd, message: impl Into<String>) {
+        self.end.get_or_init(|| (reason, message.into()));
+        self.ended.cancel();
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.end.get().is_some()
+    }
+
+    /// Completes with the reason and the message when the link has ended. Cancel safe.
+    pub(crate) async fn ended(&self) -> (WorkerLinkEnd, &str) {
+        self.ended.cancelled().await;
+        self.end.get().map_or((WorkerLinkEnd::Closed, ""), |(reason, message)| (*reason, message))
+    }
+}
+
+/// Chooses the worker for a new connection.
+///
+/// Equally loaded workers are taken in turn by `rotation`, so that nodes do not all prefer the same one. Standby
+/// workers are ranked by id alone, so that all nodes do choose the same one.
+pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize) -> Option<&'a Link> {
+    let (standby, mut active): (Vec<_>, Vec<_>) =
+        links.filter(|link| !link.is_stopping() && !link.has_ended()).partition(|link| link.hello.standby);
+    if active.is_empty() {
+        return standby.into_iter().min_by_key(|link| &link.hello.id);
+    }
+    active.sort_by_key(|link| &link.hello.id);
+    let first = rotation % active.len();
+    active.rotate_left(first);
+    active.into_iter().min_by_key(|link| (!link.is_responsive(), link.connections()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn link(id: &str, standby: bool, connections: usize) -> Link {
+        let link = Link::new(LinkId(0), Hello { id: id.into(), standby, window: 1, ..Hello::default() }, 0);
+        (0..connections).for_each(|_| link.add_connection());
+        link
+    }
+
+    fn chosen(links: &[Link], rotation: usize) -> Option<&str> {
+        choose(links.iter(), rotation).map(|link| link.hello.id.as_str())
+    }
+
+    #[test]
+    fn the_responsive_worker_with_the_fewest_connections_is_chosen() {
+        let links = [link("a", false, 2), link("b", false, 1), link("c", false, 1)];
+        assert_eq!([chosen(&links, 0), chosen(&links, 2)], [Some("b"), Some("c")]);
+        links[1].set_silent(true);
+        links[2].set_stopping();
+        assert_eq!(chosen(&links, 0), Some("a"));
+    }
+
+    #[test]
+    fn a_standby_is_chosen_only_when_no_other_worker_is_left() {
+        let links = [link("c", true, 0), link("b", true, 5), link("a", false, 9)];
+        links[2].set_silent(true);
+        assert_eq!(chosen(&links, 0), Some("a"));
+        links[2].end(WorkerLinkEnd::Closed, "");
+        assert_eq!([chosen(&links, 0), chosen(&links, 1)], [Some("b"); 2]);
+        assert_eq!(chosen(&links[2..], 0), None);
+    }
+
+    #[test]
+    fn an_overflowing_queue_ends_the_link() {
+        let (link, message) = (link("a", false, 0), vec![0; OUTPUT_BYTES_MAX]);
+        link.queue(Event::Relayed { sender: "b", message: &message });
+        assert!(!link.has_ended());
+        link.queue(Event::Ping);
+        assert!(link.has_ended() && link.queued_bytes() == 0);
+    }
+}

@@ -1,0 +1,71 @@
+//! The workers that are linked to this node.
+//!
+//! Invariant: a worker has at most one link here. A second one replaces the first.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    command::Hello,
+    link::{Link, LinkId},
+};
+use crate::metrics::WorkerLinkEnd;
+
+/// The links of this node, and the tasks that serve them.
+#[derive(Debug, Default)]
+pub(crate) struct Registry {
+    links: watch::Sender<Vec<Arc<Link>>>,
+    next_id: AtomicU64,
+    tasks: TaskTracker,
+    closing: CancellationToken,
+}
+
+impl Registry {
+    /// Adds a link, and ends an earlier link of the same worker.
+    pub(crate) fn insert(&self, hello: Hello, max_payload: usize) -> Arc<Link> {
+        let link = Arc::new(Link::new(LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)), hello, max_payload));
+        self.links.send_modify(|links| {
+            for earlier in links.extract_if(.., |earlier| earlier.hello().id == link.hello().id) {
+                earlier.end(WorkerLinkEnd::Replaced, "a newer link of this worker replaced this one");
+            }
+            links.push(link.clone());
+        });
+        link
+    }
+
+    pub(crate) fn remove(&self, id: LinkId) {
+        self.links.send_modify(|links| links.retain(|link| link.id() != id));
+    }
+
+    /// The current links, oldest first.
+    pub(crate) fn links(&self) -> Vec<Arc<Link>> {
+        self.links.borrow().clone()
+    }
+
+    /// Returns a receiver that is notified when a link is added or removed.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<Arc<Link>>> {
+        self.links.subscribe()
+    }
+
+    /// Runs the task of a link.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(task);
+    }
+
+    /// Cancelled when the node shuts down. Each link's task then sends its remaining frames and ends.
+    pub(crate) fn closing(&self) -> &CancellationToken {
+        &self.closing
+    }
+
+    /// Ends all links, and waits for their tasks.
+    pub(crate) async fn close(&self) {
+        self.closing.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
