@@ -1,0 +1,86 @@
+"""Runs a python-socketio or Flask-SocketIO application behind a Starling cluster."""
+
+import os
+import socket
+from collections.abc import Coroutine, Mapping
+from typing import Any, Protocol, overload
+
+from . import _asyncio, _threaded
+from ._application import Application
+from ._asyncio import AsyncStarling
+from ._errors import StarlingError
+from ._history import History, Joined, StoredEvent
+from ._options import Address, Options
+from ._threaded import Starling
+from ._worker import Worker
+
+__all__ = ["AsyncStarling", "History", "Joined", "Starling", "StarlingError", "StoredEvent", "use_starling"]
+
+
+class _AsyncServer(Protocol):
+    async def close_room(self, room: Any) -> Any: ...
+
+
+class _Server(Protocol):
+    def close_room(self, room: Any) -> None: ...
+
+
+@overload
+def use_starling(
+    sio: _AsyncServer,
+    url: str,
+    *,
+    key: str | None = ...,
+    name: str | None = ...,
+    standby: bool = ...,
+    timeout: float = ...,
+    max_buffer: int = ...,
+    environ: Mapping[str, object] | None = ...,
+) -> Coroutine[Any, Any, AsyncStarling]: ...
+
+
+@overload
+def use_starling(
+    sio: _Server,
+    url: str,
+    *,
+    key: str | None = ...,
+    name: str | None = ...,
+    standby: bool = ...,
+    timeout: float = ...,
+    max_buffer: int = ...,
+    environ: Mapping[str, object] | None = ...,
+) -> Starling: ...
+
+
+def use_starling(
+    sio: _AsyncServer | _Server,
+    url: str,
+    *,
+    key: str | None = None,
+    name: str | None = None,
+    standby: bool = False,
+    timeout: float = 30,
+    max_buffer: int = 64 << 20,
+    environ: Mapping[str, object] | None = None,
+) -> Coroutine[Any, Any, AsyncStarling] | Starling:
+    """Links a server to every node of a cluster. Clients arrive at once, so register the handlers first.
+
+    Args:
+        sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).
+        url: The admin address of any node, such as `http://127.0.0.1:3001`.
+        key: An admin key with the role `worker`.
+        name: The worker's name in the cluster's status. The default is the host name and the process id.
+        standby: Receive connections only while no other worker is available.
+        timeout: How many seconds to wait for the first link.
+        max_buffer: How many bytes of output may wait for one node before the worker ends that link.
+        environ: Further entries for the environ of every connection.
+
+    Raises:
+        StarlingError: The node refused the link or was unreachable, or the server is not supported.
+    """
+    name = name or f"{socket.gethostname()}-{os.getpid()}"
+    options = Options(Address.from_url(url), key.strip() if key else None, name, standby, max_buffer, environ or {})
+    application = Application.inspect(sio)
+    worker = Worker(application, options, timeout)
+    return _asyncio.start(worker) if application.server.is_asyncio_based() else _threaded.start(worker)

@@ -1,0 +1,143 @@
+"""Runs a worker on the event loop, for `socketio.AsyncServer`."""
+
+import asyncio
+import contextlib
+import inspect
+import logging
+from collections.abc import Coroutine
+
+from ._dispatch import Job
+from ._history import History, Joined, parse_history, parse_joined, query
+from ._link import TICK_SECONDS, Link
+from ._worker import Worker
+
+log = logging.getLogger("starling_worker")
+
+_CONNECT_SECONDS = 5
+
+# The event loop holds only weak references to its tasks.
+_tasks: set[asyncio.Task[None]] = set()
+
+
+class AsyncStarling:
+    """The handle of a `socketio.AsyncServer` that runs behind Starling."""
+
+    def __init__(self, worker: Worker) -> None:
+        self._worker = worker
+
+    async def join(
+        self,
+        sid: str,
+        room: str,
+        *,
+        last: int | None = None,
+        since: int | None = None,
+        epoch: str | None = None,
+        namespace: str = "/",
+    ) -> Joined:
+        """Adds a client of this worker to a history room. It receives old events and then live ones.
+
+        Pass `last` for that many recent events, or `since` and `epoch` for all events after an offset. In a connect
+        handler this call accepts the client, so authenticate the client first.
+        """
+        reply = self._worker.sockets.join_with_history(sid, namespace, room, query(last, since, epoch))
+        return parse_joined(await asyncio.wrap_future(reply))
+
+    async def history(
+        self,
+        room: str,
+        *,
+        last: int | None = None,
+        since: int | None = None,
+        epoch: str | None = None,
+        limit: int | None = None,
+        namespace: str = "/",
+    ) -> History:
+        """Reads the `last` events of a history room, or up to `limit` events after the offset `since` of `epoch`."""
+        reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit))
+        return parse_history(await asyncio.wrap_future(reply), self._worker.application.server.packet_class)
+
+    async def close(self, window: float = 5) -> None:
+        """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
+        self._worker.stop(window)
+        await self.wait()
+
+    async def wait(self) -> None:
+        """Waits until the worker has closed. This keeps a process without a web server running."""
+        await asyncio.wrap_future(self._worker.stopped)
+
+
+async def start(worker: Worker) -> AsyncStarling:
+    _spawn(_tick(worker))
+    try:
+        await asyncio.wrap_future(worker.started)
+    except BaseException:
+        worker.stop(0)
+        raise
+    return AsyncStarling(worker)
+
+
+def _spawn(coroutine: Coroutine[object, None, None]) -> None:
+    task = asyncio.create_task(coroutine)
+    _tasks.add(task)
+    task.add_done_callback(_tasks.discard)
+
+
+def _advance(worker: Worker, jobs: list[Job]) -> None:
+    for link in worker.new_links():
+        _spawn(_run_link(worker, link))
+    for job in jobs:
+        _spawn(_run_job(job))
+
+
+async def _tick(worker: Worker) -> None:
+    while not worker.stopped.done():
+        _advance(worker, [])
+        await asyncio.sleep(TICK_SECONDS)
+        worker.tick()
+
+
+async def _run_job(job: Job) -> None:
+    for call in job:
+        try:
+            result = call()
+            if inspect.iscoroutine(result):
+                await result
+        except Exception:
+            log.exception("A handler raised an exception")
+        # Lets the task of an event handler start before the next packet, which may be a disconnect.
+        await asyncio.sleep(0)
+
+
+async def _run_link(worker: Worker, link: Link) -> None:
+    reason = "the node closed the connection"
+    try:
+        reader, writer = await asyncio.wait_for(asyncio.open_connection(*link.address), _CONNECT_SECONDS)
+        await _exchange(worker, link, reader, writer)
+    except OSError as error:
+        reason = str(error) or "the connection timed out"
+    _advance(worker, worker.link_ended(link, reason))
+
+
+async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Reads in this task and writes in another, until the link fails or the node closes it."""
+    wake = asyncio.Event()
+
+    async def write() -> None:
+        # After a write error the reader reports the end of the link.
+        with contextlib.suppress(OSError):
+            while await wake.wait():
+                wake.clear()
+                writer.write(link.take_output())
+                await writer.drain()
+
+    link.on_output, link.on_failure = wake.set, writer.transport.abort
+    writer.write(link.upgrade_request)
+    writing = asyncio.create_task(write())
+    try:
+        while link.failure is None and (data := await reader.read(1 << 16)):
+            _advance(worker, worker.receive(link, data))
+    finally:
+        link.on_failure = lambda: None
+        writing.cancel()
+        writer.transport.abort()

@@ -1,0 +1,40 @@
+"""Converts python-socketio's room names and packets to and from those of the worker protocol."""
+
+import ast
+from collections.abc import Hashable
+from typing import Any
+
+from ._wire import Packet
+
+# Any hashable value can name a room in Python, and the rooms 5 and "5" differ. A node only has strings.
+_PREFIX = "python:"
+
+
+def room_name(room: object) -> str:
+    return room if isinstance(room, str) else f"{_PREFIX}{room!r}"
+
+
+def room_from_name(name: str) -> Hashable:
+    """Reverses `room_name` for strings and literals. Any other room keeps its string name."""
+    if name.startswith(_PREFIX):
+        try:
+            room: Hashable = ast.literal_eval(name.removeprefix(_PREFIX))
+            hash(room)
+        except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
+            return name
+        if room is not None and room_name(room) == name:
+            return room
+    return name
+
+
+def encode(packet: Any) -> Packet:
+    encoded = packet.encode()
+    return Packet(encoded[0], tuple(encoded[1:])) if isinstance(encoded, list) else Packet(encoded)
+
+
+def arguments(packet_class: Any, packet: Packet) -> list[Any]:
+    """The payload of an event, which starts with its name, or of an ack."""
+    decoded = packet_class(encoded_packet=packet.text)
+    for attachment in packet.attachments:
+        decoded.add_attachment(attachment)
+    return list(decoded.data or ())

@@ -1,0 +1,101 @@
+"""Turns `emit` into frames: a write for a socket of this worker, and otherwise one broadcast for each node."""
+
+from collections.abc import Callable, Hashable
+from typing import Any
+
+from socketio.packet import EVENT
+
+from . import _outgoing
+from ._connection import Socket
+from ._convert import arguments, encode, room_name
+from ._links import Links
+from ._sockets import Sockets
+from ._wire import Packet, Target
+
+Callback = Callable[..., object]
+
+
+def _first_call_only(callback: Callback) -> Callback:
+    unused = [callback]
+
+    def call(*args: object) -> object:
+        try:
+            first = unused.pop()
+        except IndexError:
+            return None
+        return first(*args)
+
+    return call
+
+
+class Emitter:
+    def __init__(self, server: Any, links: Links, sockets: Sockets) -> None:
+        self._server = server
+        self._links = links
+        self._sockets = sockets
+
+    def emit(
+        self,
+        event: str,
+        data: object,
+        namespace: str | None = None,
+        room: Any = None,
+        skip_sid: Any = None,
+        callback: Callback | None = None,
+        to: Any = None,
+        ignore_queue: bool = False,
+    ) -> None:
+        """Has the signature of `Manager.emit`, and treats callbacks as python-socketio's message queue managers do."""
+        namespace, room = namespace or "/", to or room
+        if callback and room is None and not ignore_queue:
+            raise ValueError("Cannot use callback without a room set.")
+        args = data if isinstance(data, tuple) else () if data is None else (data,)
+        payload: list[object] = [event, *args]
+        rooms = list(room) if hasattr(room, "__len__") and not isinstance(room, str) else [room]
+        if not rooms:
+            return
+        skipped = [sid for sid in (skip_sid if isinstance(skip_sid, list) else [skip_sid]) if isinstance(sid, str)]
+        packet = encode(self._server.packet_class(EVENT, namespace=namespace, data=payload))
+        if callback and not ignore_queue:
+            callback = _first_call_only(callback)
+
+        with self._sockets.lock:
+            to_own_socket = len(rooms) == 1 and self._sockets.find(rooms[0], namespace) is not None
+            if to_own_socket or (callback and ignore_queue):
+                self._write(self._members(namespace, room, skipped), payload, packet, callback)
+                return
+            pending = self._pending_members(namespace, rooms, skipped)
+            self._write(pending, payload, packet, callback)
+            # A history event can reach the node after the admission of a socket that has just received it.
+            skipped += [socket.sid for socket in pending]
+            target = Target(namespace, [] if room is None else [room_name(each) for each in rooms], skipped)
+            if callback:
+                self._broadcast_with_ack(target, packet, callback)
+            elif ignore_queue:
+                self._links.send_all(_outgoing.broadcast(target, _outgoing.OWN_SOCKETS, packet))
+            else:
+                self._links.broadcast(target, packet)
+
+    def _members(self, namespace: str, room: object, skipped: list[str]) -> list[Socket]:
+        sids = (sid for sid, _ in self._server.manager.get_participants(namespace, room) if sid not in skipped)
+        return [socket for sid in sids if (socket := self._sockets.find(sid, namespace))]
+
+    def _pending_members(self, namespace: str, rooms: list[Hashable], skipped: list[str]) -> list[Socket]:
+        """The recipients whose connect handler is running. A broadcast misses them, because no node has them yet."""
+        if rooms == [None] and hasattr(self._server.manager, "is_pre_connected"):
+            # The versions of python-socketio that have this method exclude them from a broadcast to the namespace.
+            return []
+        candidates = (each for each in self._sockets.pending() if each.namespace == namespace)
+        members = (each for each in candidates if any(self._sockets.is_member(each, room) for room in rooms))
+        return [socket for socket in members if socket.sid not in skipped]
+
+    def _write(self, sockets: list[Socket], payload: list[object], packet: Packet, callback: Callback | None) -> None:
+        for socket in sockets:
+            if callback:
+                ack_id = self._server.manager._generate_ack_id(socket.sid, callback)
+                packet = encode(self._server.packet_class(EVENT, namespace=socket.namespace, data=payload, id=ack_id))
+            socket.connection.link.send(_outgoing.write(socket.connection.conn, packet))
+
+    def _broadcast_with_ack(self, target: Target, packet: Packet, callback: Callback) -> None:
+        packet_class = self._server.packet_class
+        self._links.broadcast_with_ack(target, packet, lambda ack: callback(*arguments(packet_class, ack)))

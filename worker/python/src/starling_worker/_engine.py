@@ -1,0 +1,49 @@
+"""Stands in for Engine.IO's socket, so that the server's sessions, `transport` and `eio.disconnect` keep working."""
+
+from threading import RLock
+from typing import Any
+
+from . import _outgoing
+from ._connection import Connection
+
+
+class _EngineSocket:
+    # The entry in `eio.sockets` is removed when the connection has ended.
+    closed = False
+
+    def __init__(self, server: Any, connection: Connection, lock: RLock) -> None:
+        self.session: dict[str, Any] = {}
+        self._server = server
+        self._connection = connection
+        self._lock = lock
+
+    @property
+    def upgraded(self) -> bool:
+        return self._connection.upgraded
+
+    def _begin_close(self) -> bool:
+        with self._lock:
+            was_closing, self._connection.closing = self._connection.closing, True
+            return not was_closing
+
+    def _close_transport(self) -> None:
+        with self._lock:
+            self._connection.link.send(_outgoing.close(self._connection.conn))
+
+
+class EngineSocket(_EngineSocket):
+    def close(self, reason: str | None = None, **_: object) -> None:
+        if self._begin_close():
+            try:
+                self._server._handle_eio_disconnect(self._connection.eio_sid, reason)
+            finally:
+                self._close_transport()
+
+
+class AsyncEngineSocket(_EngineSocket):
+    async def close(self, reason: str | None = None, **_: object) -> None:
+        if self._begin_close():
+            try:
+                await self._server._handle_eio_disconnect(self._connection.eio_sid, reason)
+            finally:
+                self._close_transport()

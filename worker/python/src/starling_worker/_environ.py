@@ -1,0 +1,62 @@
+"""Builds the WSGI environ of a connection from its handshake request."""
+
+import io
+import sys
+from typing import Any
+from urllib.parse import unquote
+
+from ._wire import Json
+
+
+def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
+    path, _, query = request["url"].partition("?")
+    scheme = "https" if request["secure"] else "http"
+    headers: dict[str, str] = {}
+    for name, value in request["headers"]:
+        # As in WSGI servers, a name with an underscore is dropped: it could forge a header that a proxy sets.
+        if "_" in name:
+            continue
+        key = name.upper().replace("-", "_")
+        key = key if key in ("CONTENT_TYPE", "CONTENT_LENGTH") else f"HTTP_{key}"
+        separator = "; " if key == "HTTP_COOKIE" else ","
+        headers[key] = headers[key] + separator + value if key in headers else value
+    authority = headers.get("HTTP_HOST", "localhost")
+    host, _, port = authority.rpartition(":")
+    if not port.isdigit():
+        host, port = authority, "443" if request["secure"] else "80"
+    environ: dict[str, Any] = {
+        **headers,
+        "REQUEST_METHOD": request["method"],
+        "SCRIPT_NAME": "",
+        "PATH_INFO": unquote(path, "latin-1"),
+        "QUERY_STRING": query,
+        "RAW_URI": request["url"],
+        "REMOTE_ADDR": request["address"],
+        "REMOTE_PORT": str(request["port"]),
+        "SERVER_NAME": host,
+        "SERVER_PORT": port,
+        "SERVER_PROTOCOL": "HTTP/1.1",
+        "SERVER_SOFTWARE": "starling",
+        "wsgi.version": (1, 0),
+        "wsgi.url_scheme": scheme,
+        "wsgi.input": io.BytesIO(),
+        "wsgi.errors": sys.stderr,
+        "wsgi.multithread": True,
+        "wsgi.multiprocess": True,
+        "wsgi.run_once": False,
+    }
+    if async_mode == "asgi":
+        websocket = request["transport"] == "websocket"
+        environ["asgi.scope"] = {
+            "type": "websocket" if websocket else "http",
+            "asgi": {"version": "3.0"},
+            "http_version": "1.1",
+            "method": request["method"],
+            "scheme": scheme.replace("http", "ws") if websocket else scheme,
+            "root_path": "",
+            "path": unquote(path),
+            "query_string": query.encode(),
+            "headers": [(name.lower().encode(), value.encode()) for name, value in request["headers"]],
+            "client": (request["address"], request["port"]),
+        }
+    return environ

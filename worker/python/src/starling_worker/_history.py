@@ -1,0 +1,68 @@
+"""The results of `join` and `history`."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from ._convert import arguments
+from ._incoming import Reply
+from ._wire import Json
+
+
+@dataclass(frozen=True)
+class Joined:
+    """The room's position at the join, and the number of old events that the client received.
+
+    `complete` is false if the room no longer has all events that were requested.
+    """
+
+    epoch: str
+    offset: int
+    count: int
+    complete: bool
+
+
+@dataclass(frozen=True)
+class StoredEvent:
+    """An event of a room. `time` is in seconds since the Unix epoch."""
+
+    offset: int
+    time: float
+    event: str
+    args: tuple[Any, ...]
+
+
+@dataclass(frozen=True)
+class History:
+    """Events of a room, oldest first.
+
+    `more` is true if the room has further events, and `gap` if it no longer has all events after `since`.
+    """
+
+    epoch: str
+    events: tuple[StoredEvent, ...]
+    more: bool
+    gap: bool
+
+
+def query(last: int | None, since: int | None, epoch: str | None, limit: int | None = None) -> Json:
+    """Validates the arguments, because a node ends a link that carries a malformed frame."""
+    for name, value, bits in (("last", last, 32), ("since", since, 53), ("limit", limit, 32)):
+        if value is not None and (type(value) is not int or not 0 <= value < 2**bits):
+            raise ValueError(f"{name} must be an integer from 0 to {2**bits - 1}")
+    if last is not None and since is None and epoch is None and limit is None:
+        return {"last": last}
+    if last is None and since is not None and isinstance(epoch, str) and epoch.isascii():
+        return {"since": since, "epoch": epoch} | ({} if limit is None else {"limit": limit})
+    raise ValueError("pass either last, or since and epoch")
+
+
+def parse_joined(reply: Reply) -> Joined:
+    return Joined(reply.result["epoch"], reply.result["offset"], reply.result["count"], reply.result["complete"])
+
+
+def parse_history(reply: Reply, packet_class: Any) -> History:
+    events = []
+    for offset, time_ms, packet in reply.events:
+        event, *args = arguments(packet_class, packet)
+        events.append(StoredEvent(offset, time_ms / 1000, event, tuple(args)))
+    return History(reply.result["epoch"], tuple(events), reply.result["more"], bool(reply.result.get("gap")))

@@ -1,0 +1,112 @@
+"""The frames that a node sends to a worker."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ._errors import ProtocolError
+from ._wire import Json, Packet, Reader
+
+
+class Welcome(NamedTuple):
+    details: Json
+
+
+class Cluster(NamedTuple):
+    details: Json
+
+
+class Open(NamedTuple):
+    conn: int
+    request: Json
+
+
+class Data(NamedTuple):
+    """`DATA`, or `ENTER` if the node has reserved a socket id. `cost` is the credit that the frame used."""
+
+    conn: int
+    reserved_sid: str | None
+    packet: Packet
+    cost: int
+
+
+class Upgraded(NamedTuple):
+    conn: int
+
+
+class Closed(NamedTuple):
+    conn: int
+    reason: str
+
+
+class Membership(NamedTuple):
+    """`JOINED` or `LEFT`."""
+
+    conn: int
+    namespace: str
+    rooms: tuple[str, ...]
+    joined: bool
+
+
+class Disconnected(NamedTuple):
+    conn: int
+    namespace: str
+
+
+class Reply(NamedTuple):
+    """`REPLY`, or `HISTORY` with its offsets, times and packets."""
+
+    request: int
+    result: Json
+    events: tuple[tuple[int, int, Packet], ...] = ()
+
+
+class Ack(NamedTuple):
+    request: int
+    packet: Packet
+
+
+class Error(NamedTuple):
+    message: str
+
+
+ConnectionFrame = Open | Data | Upgraded | Closed | Membership | Disconnected
+Frame = Welcome | Cluster | Reply | Ack | Error | ConnectionFrame
+
+
+def _enter(fields: Reader, length: int) -> Data:
+    conn, _namespace, sid = fields.u64(), fields.text(), fields.text()
+    return Data(conn, sid, fields.packet(), length)
+
+
+_DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
+    1: lambda r, _: Welcome(r.document()),
+    2: lambda r, _: Cluster(r.document()),
+    3: lambda r, _: Open(r.u64(), r.document()),
+    4: _enter,
+    5: lambda r, length: Data(r.u64(), None, r.packet(), length),
+    6: lambda r, _: Upgraded(r.u64()),
+    8: lambda r, _: Closed(r.u64(), r.text()),
+    9: lambda r, _: Membership(r.u64(), r.text(), r.items(r.text), joined=True),
+    10: lambda r, _: Membership(r.u64(), r.text(), r.items(r.text), joined=False),
+    11: lambda r, _: Disconnected(r.u64(), r.text()),
+    13: lambda r, _: Reply(r.u32(), r.document()),
+    14: lambda r, _: Ack(r.u32(), r.packet()),
+    15: lambda r, _: Reply(r.u32(), r.document(), r.items(lambda: (r.u64(), r.u64(), r.packet()))),
+    18: lambda r, _: Error(r.text()),
+}
+
+# PONG, RELAYED and ADMITTED serve features that python-socketio does not have. PING only keeps the link alive.
+_IGNORED = frozenset({7, 12, 16, 17})
+
+
+def decode(body: bytes) -> Frame | None:
+    """Decodes a frame's kind and fields. Returns None for a frame that needs no action."""
+    fields = Reader(body)
+    kind = fields.u8()
+    if kind in _IGNORED:
+        return None
+    if kind not in _DECODERS:
+        raise ProtocolError(f"a frame has the unknown kind {kind}")
+    frame = _DECODERS[kind](fields, len(body))
+    fields.finish()
+    return frame

@@ -1,0 +1,94 @@
+"""The state of one link to a node: upgrade, output buffer, credit and liveness. It performs no I/O."""
+
+from collections.abc import Callable, Iterator
+
+from . import _incoming, _outgoing, _upgrade
+from ._errors import StarlingError
+from ._options import Address, Options
+from ._wire import Json, Splitter
+
+# Time is counted in ticks of the driver, so that a blocked worker does not mistake its own pause for a silent node.
+TICK_SECONDS = 0.25
+_PING_TICKS = 8
+_SILENCE_TICKS = 40
+
+_WINDOW = 4 << 20
+
+
+class Link:
+    """Frames can be sent from the start: they are buffered until the upgrade is complete.
+
+    The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
+    """
+
+    def __init__(self, address: Address, options: Options, hello: Json) -> None:
+        self.address = address
+        self.node: object = None
+        self.failure: StarlingError | None = None
+        self.on_output: Callable[[], object] = lambda: None
+        self.on_failure: Callable[[], object] = lambda: None
+        self.upgrade_request = _upgrade.request(address, options.key)
+        self._limit = options.max_buffer
+        self._response: bytes | None = b""
+        self._splitter = Splitter()
+        self._output = bytearray(_outgoing.hello({**hello, "window": _WINDOW}))
+        self._consumed = 0
+        self._ticks = 0
+        self._last_input = 0
+
+    @property
+    def ready(self) -> bool:
+        return self.node is not None and self.failure is None
+
+    def send(self, frame: bytes) -> None:
+        if self.failure:
+            return
+        if len(self._output) > self._limit:
+            self.fail(StarlingError("overflow", f"more than {self._limit} bytes of output are waiting (max_buffer)"))
+            return
+        was_empty = not self._output
+        self._output += frame
+        if was_empty:
+            self.on_output()
+
+    def take_output(self) -> bytearray:
+        """Removes and returns all frames that are ready to be written."""
+        if self._response is not None:
+            return bytearray()
+        output, self._output = self._output, bytearray()
+        return output
+
+    def receive(self, data: bytes) -> Iterator[_incoming.Frame]:
+        self._last_input = self._ticks
+        if self._response is not None:
+            self._response += data
+            rest = _upgrade.parse_response(self._response)
+            if rest is None:
+                return
+            self._response, data = None, rest
+            self.on_output()
+        for body in self._splitter.feed(data):
+            frame = _incoming.decode(body)
+            if frame is not None:
+                yield frame
+
+    def consume(self, cost: int) -> None:
+        """Returns credit to the node, a quarter of the window at a time."""
+        self._consumed += cost
+        if self._consumed >= _WINDOW // 4:
+            self.send(_outgoing.credit(self._consumed))
+            self._consumed = 0
+
+    def tick(self) -> None:
+        self._ticks += 1
+        if self._ticks - self._last_input > _SILENCE_TICKS:
+            self.fail(StarlingError("timeout", f"the node sent nothing for {_SILENCE_TICKS * TICK_SECONDS:g} s"))
+        elif self._ticks % _PING_TICKS == 0:
+            self.send(_outgoing.PING)
+
+    def fail(self, failure: StarlingError) -> None:
+        """Discards the output and makes the driver close the socket. Only the first failure is recorded."""
+        if self.failure is None:
+            self.failure = failure
+            self._output = bytearray()
+            self.on_failure()

@@ -1,0 +1,105 @@
+"""The frames that a worker sends to a node.
+
+python-socketio has neither volatile emits nor connection state recovery, so those flags and every `seq` are zero.
+"""
+
+from collections.abc import Collection
+
+from ._wire import (
+    Json,
+    Packet,
+    Target,
+    document,
+    frame,
+    packet,
+    target,
+    text,
+    texts,
+    u8,
+    u32,
+    u64,
+)
+
+OWN_SOCKETS = 2
+SUBMIT = 4
+RESUBMIT = 8
+
+PING = frame(86)
+
+
+def hello(details: Json) -> bytes:
+    return frame(65, document(details))
+
+
+def accept(conn: int) -> bytes:
+    return frame(66, u64(conn), document({"headers": []}))
+
+
+def refuse(conn: int, status: int, body: str) -> bytes:
+    return frame(67, u64(conn), document({"status": status, "headers": [["Content-Type", "text/plain"]], "body": body}))
+
+
+def write(conn: int, message: Packet) -> bytes:
+    return frame(68, u64(conn), u8(0), packet(message))
+
+
+def admit(conn: int, namespace: str, rooms: Collection[str], connect: Packet) -> bytes:
+    return frame(69, u64(conn), text(namespace), u8(0), texts(rooms), packet(connect))
+
+
+def join(conn: int, namespace: str, room: str) -> bytes:
+    return frame(70, u64(conn), text(namespace), texts([room]))
+
+
+def leave(conn: int, namespace: str, room: str) -> bytes:
+    return frame(71, u64(conn), text(namespace), texts([room]))
+
+
+def close(conn: int) -> bytes:
+    return frame(72, u64(conn))
+
+
+def broadcast(to: Target, flags: int, message: Packet) -> bytes:
+    return frame(73, target(to), u8(flags), u64(0), packet(message))
+
+
+def broadcast_ack(request: int, timeout_ms: int, to: Target, message: Packet) -> bytes:
+    return frame(74, u32(request), u32(timeout_ms), target(to), u8(0), packet(message))
+
+
+def bulk_join(to: Target, room: str) -> bytes:
+    return frame(75, target(to), u8(0), texts([room]))
+
+
+def bulk_leave(to: Target, room: str) -> bytes:
+    return frame(76, target(to), u8(0), texts([room]))
+
+
+def bulk_disconnect(to: Target) -> bytes:
+    return frame(77, target(to), u8(0))
+
+
+def publish(request: int, number: int, to: Target, flags: int, message: Packet) -> bytes:
+    (room,) = to.rooms
+    place = text(to.namespace) + text(room) + texts(to.skipped)
+    return frame(78, u32(request), u64(number), place, u8(flags), u64(0), packet(message))
+
+
+def join_history(request: int, conn: int, namespace: str, room: str, query: Json) -> bytes:
+    return frame(79, u32(request), u64(conn), text(namespace), text(room), document(query))
+
+
+def read(request: int, namespace: str, room: str, query: Json) -> bytes:
+    return frame(80, u32(request), text(namespace), text(room), document(query))
+
+
+def sync(request: int) -> bytes:
+    return frame(82, u32(request))
+
+
+def credit(amount: int) -> bytes:
+    return frame(84, u32(amount))
+
+
+def stop(window_ms: int) -> bytes:
+    return frame(85, u32(window_ms))

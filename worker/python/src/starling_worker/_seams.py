@@ -1,0 +1,48 @@
+"""Connects a python-socketio server to the worker. This is the only module that modifies the server object."""
+
+from collections.abc import Callable
+from typing import Any
+
+import socketio
+
+from ._application import Application
+from ._dispatch import Dispatcher
+from ._emitter import Emitter
+from ._errors import StarlingError
+from ._managers import AsyncManager, Manager
+from ._sockets import Sockets
+
+
+def install(application: Application, sockets: Sockets, emitter: Emitter, dispatcher: Dispatcher) -> Callable[[], None]:
+    """Returns a function that restores the server."""
+    server = application.server
+    if isinstance(server.manager, (Manager, AsyncManager)):
+        raise StarlingError("unsupported", "use_starling has already been called for this server")
+
+    async def send_packet(eio_sid: str, packet: Any) -> None:
+        sockets.send_packet(eio_sid, packet)
+
+    is_async = server.is_asyncio_based()
+    # A link carries the default encoding. The node converts it for MessagePack clients.
+    packet_class = socketio.packet.Packet if application.parser == "msgpack" else server.packet_class
+    changes = [
+        (server, "manager", (AsyncManager if is_async else Manager)(sockets, emitter)),
+        (server, "packet_class", packet_class),
+        (server, "_send_packet", send_packet if is_async else sockets.send_packet),
+        (server.eio, "generate_id", dispatcher.generate_id),
+        (server.eio, "handlers", {**server.eio.handlers, "connect": _refuse_direct_client}),
+    ]
+    originals = [(owner, name, getattr(owner, name)) for owner, name, _ in changes]
+    _assign(changes)
+    server.manager.set_server(server)
+    return lambda: _assign(originals)
+
+
+def _assign(changes: list[tuple[Any, str, Any]]) -> None:
+    for owner, name, value in changes:
+        setattr(owner, name, value)
+
+
+def _refuse_direct_client(_eio_sid: str, _environ: object) -> str:
+    """A client of the application's own port would miss every broadcast, so Engine.IO replies 401 with this text."""
+    return "This server runs behind Starling. Connect to a Starling node."

@@ -1,0 +1,154 @@
+"""Runs a worker on threads, for `socketio.Server`. Under monkey patching the threads are greenlets."""
+
+import contextlib
+import logging
+import socket
+import threading
+import time
+from collections.abc import Callable
+
+from ._dispatch import Job
+from ._history import History, Joined, parse_history, parse_joined, query
+from ._link import TICK_SECONDS, Link
+from ._worker import Worker
+
+log = logging.getLogger("starling_worker")
+
+_CONNECT_SECONDS = 5
+
+
+class Starling:
+    """The handle of a `socketio.Server` that runs behind Starling."""
+
+    def __init__(self, worker: Worker) -> None:
+        self._worker = worker
+
+    def join(
+        self,
+        sid: str,
+        room: str,
+        *,
+        last: int | None = None,
+        since: int | None = None,
+        epoch: str | None = None,
+        namespace: str = "/",
+    ) -> Joined:
+        """Adds a client of this worker to a history room. It receives old events and then live ones.
+
+        Pass `last` for that many recent events, or `since` and `epoch` for all events after an offset. In a connect
+        handler this call accepts the client, so authenticate the client first.
+        """
+        reply = self._worker.sockets.join_with_history(sid, namespace, room, query(last, since, epoch))
+        return parse_joined(reply.result())
+
+    def history(
+        self,
+        room: str,
+        *,
+        last: int | None = None,
+        since: int | None = None,
+        epoch: str | None = None,
+        limit: int | None = None,
+        namespace: str = "/",
+    ) -> History:
+        """Reads the `last` events of a history room, or up to `limit` events after the offset `since` of `epoch`."""
+        reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit))
+        return parse_history(reply.result(), self._worker.application.server.packet_class)
+
+    def close(self, window: float = 5) -> None:
+        """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
+        self._worker.stop(window)
+        self.wait()
+
+    def wait(self) -> None:
+        """Blocks until the worker has closed. This keeps a process without a web server running."""
+        self._worker.stopped.result()
+
+
+def start(worker: Worker) -> Starling:
+    _spawn(_tick, worker)
+    try:
+        worker.started.result()
+    except BaseException:
+        worker.stop(0)
+        raise
+    return Starling(worker)
+
+
+def _spawn(target: Callable[..., None], *args: object) -> None:
+    threading.Thread(target=target, args=args, name="starling-worker", daemon=True).start()
+
+
+def _advance(worker: Worker, jobs: list[Job]) -> None:
+    for link in worker.new_links():
+        _spawn(_run_link, worker, link)
+    for job in jobs:
+        _spawn(_run_job, job)
+
+
+def _tick(worker: Worker) -> None:
+    while not worker.stopped.done():
+        _advance(worker, [])
+        time.sleep(TICK_SECONDS)
+        worker.tick()
+
+
+def _run_job(job: Job) -> None:
+    for call in job:
+        try:
+            call()
+        except BaseException:
+            # Even SystemExit must not end the job, or its connection would never be read again.
+            log.exception("A handler raised an exception")
+        # Lets the greenlet of an event handler start before the next packet, which may be a disconnect.
+        time.sleep(0)
+
+
+def _run_link(worker: Worker, link: Link) -> None:
+    reason = "the node closed the connection"
+    try:
+        with socket.create_connection(link.address, _CONNECT_SECONDS) as stream:
+            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            stream.sendall(link.upgrade_request)
+            stream.settimeout(None)
+            _exchange(worker, link, stream)
+    except OSError as error:
+        reason = str(error)
+    finally:
+        _advance(worker, worker.link_ended(link, reason))
+
+
+def _exchange(worker: Worker, link: Link, stream: socket.socket) -> None:
+    """Reads on this thread and writes on another, until the link fails or the node closes it."""
+    wake, ended = threading.Event(), threading.Event()
+
+    def interrupt() -> None:
+        ended.set()
+        wake.set()
+        with contextlib.suppress(OSError):
+            stream.shutdown(socket.SHUT_RDWR)
+
+    def write() -> None:
+        try:
+            while wake.wait() and not ended.is_set():
+                with worker.lock:
+                    wake.clear()
+                    output = link.take_output()
+                    if ended.is_set():
+                        return
+                stream.sendall(output)
+        except OSError:
+            # The reader still receives the node's last frames, and then reports the end of the link.
+            return
+
+    with worker.lock:
+        link.on_output, link.on_failure = wake.set, interrupt
+    writer = threading.Thread(target=write, name="starling-worker", daemon=True)
+    writer.start()
+    try:
+        while link.failure is None and (data := stream.recv(1 << 16)):
+            _advance(worker, worker.receive(link, data))
+    finally:
+        with worker.lock:
+            interrupt()
+        writer.join()

@@ -1,0 +1,48 @@
+"""The HTTP request and response that open a link."""
+
+import json
+
+from ._errors import ProtocolError, StarlingError
+from ._options import Address
+
+_MAX_RESPONSE = 64 << 10
+
+
+class Refused(StarlingError):
+    """The server replied with a status other than 101."""
+
+    def __init__(self, status: int, body: bytes) -> None:
+        try:
+            error = json.loads(body)["error"]
+            code, message = str(error["code"]), str(error["message"])
+        except (ValueError, LookupError, TypeError):
+            code, message = "refused", "this is not the admin address of a Starling node"
+        super().__init__(code, f"HTTP {status}: {message}")
+        self.permanent = status < 500 and status != 429
+
+
+def request(address: Address, key: str | None) -> bytes:
+    lines = ["GET /api/workers/link HTTP/1.1", f"Host: {address}", "Connection: Upgrade", "Upgrade: starling-worker/1"]
+    if key:
+        lines.append(f"Authorization: Bearer {key}")
+    return "\r\n".join([*lines, "", ""]).encode()
+
+
+def parse_response(received: bytes) -> bytes | None:
+    """Returns the bytes that follow a 101 response, or None while the response is incomplete."""
+    head, complete, rest = received.partition(b"\r\n\r\n")
+    if not complete:
+        if len(received) > _MAX_RESPONSE:
+            raise ProtocolError("the HTTP response is too long")
+        return None
+    status_line, *lines = head.decode("latin-1").lower().split("\r\n")
+    headers = dict(line.partition(":")[::2] for line in lines)
+    try:
+        status, length = int(status_line.split()[1]), int(headers.get("content-length", 0))
+    except (ValueError, IndexError):
+        raise ProtocolError("the response is not HTTP") from None
+    if status == 101:
+        return rest
+    if len(rest) < min(length, _MAX_RESPONSE):
+        return None
+    raise Refused(status, rest[:length])

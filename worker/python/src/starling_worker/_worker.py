@@ -1,0 +1,169 @@
+"""The core of a worker. It performs no I/O: a driver passes it input and ticks, and runs the links and jobs it returns.
+
+One lock guards all state, including that of the links and sockets.
+"""
+
+import logging
+import threading
+import time
+from concurrent.futures import Future
+from functools import partial
+
+from . import _outgoing, _seams
+from ._application import Application
+from ._discovery import Discovery
+from ._dispatch import Dispatcher, Job
+from ._emitter import Emitter
+from ._errors import ProtocolError, StarlingError
+from ._incoming import Ack, Cluster, Error, Frame, Reply, Welcome
+from ._link import Link
+from ._links import Links
+from ._options import Options
+from ._requests import new_future
+from ._sockets import Sockets
+from ._upgrade import Refused
+from ._wire import Json
+
+log = logging.getLogger("starling_worker")
+
+_STOP_GRACE_SECONDS = 5
+
+
+class Worker:
+    """`started` completes when every known node has been dialed once, and `stopped` when the last link has ended."""
+
+    def __init__(self, application: Application, options: Options, timeout: float) -> None:
+        self.lock = threading.RLock()
+        self.started: Future[None] = new_future()
+        self.stopped: Future[None] = new_future()
+        self.application = application
+        self._links = Links(options)
+        self._discovery = Discovery(options.seed)
+        self.sockets = Sockets(application.server, self._links, self.lock)
+        self._dispatcher = Dispatcher(application.server, self.sockets, {**application.environ, **options.environ})
+        self._start_by = time.monotonic() + timeout
+        self._start_failure = StarlingError("timeout", f"cannot link to {options.seed}: no reply")
+        self._stop_by: float | None = None
+        self._flushes: list[Future[Reply]] | None = None
+        self._discovered = False
+        self._reported: set[str] = set()
+        emitter = Emitter(application.server, self._links, self.sockets)
+        self._restore_server = _seams.install(application, self.sockets, emitter, self._dispatcher)
+
+    def new_links(self) -> list[Link]:
+        """The links that the driver must open now. It calls this after each other event, before it starts jobs."""
+        with self.lock:
+            if self._stop_by is not None:
+                return []
+            links = [self._links.add(address) for address in self._discovery.due([*self._links], time.monotonic())]
+            if not self.started.done() and self._discovered:
+                dialing = (link for link in self._links if not link.ready)
+                if self._links.oldest_ready() and all(self._discovery.is_failing(link.address) for link in dialing):
+                    self.started.set_result(None)
+            return links
+
+    def receive(self, link: Link, data: bytes) -> list[Job]:
+        jobs: list[Job] = []
+        with self.lock:
+            try:
+                for frame in link.receive(data):
+                    jobs += self._handle(link, frame)
+            except StarlingError as error:
+                link.fail(error)
+            except (LookupError, TypeError, ValueError) as error:
+                link.fail(ProtocolError(f"a frame has invalid content: {error!r}"))
+        return jobs
+
+    def link_ended(self, link: Link, reason: str) -> list[Job]:
+        with self.lock:
+            failure = link.failure or StarlingError("unreachable", reason)
+            link.fail(failure)
+            if self._stop_by is None:
+                self._report(link, failure)
+            self._discovery.link_ended(link, time.monotonic())
+            self._links.remove(link)
+            return self._dispatcher.link_ended(link)
+
+    def tick(self) -> None:
+        with self.lock:
+            now = time.monotonic()
+            for link in self._links:
+                link.tick()
+            self._links.requests.expire_acks(now)
+            if self._stop_by is not None:
+                self._continue_stop(overdue=now >= self._stop_by)
+            elif not self.started.done() and now >= self._start_by:
+                if self._links.oldest_ready():
+                    self.started.set_result(None)
+                else:
+                    self._fail_start()
+
+    def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
+        with self.lock:
+            link = self._links.oldest_ready()
+            if link is None:
+                raise StarlingError("unreachable", "no node is linked")
+            if not self._links.has_history(room):
+                raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
+            return self._links.requests.call(link, lambda request: _outgoing.read(request, namespace, room, query))
+
+    def stop(self, window: float) -> None:
+        """Makes the nodes move this worker's clients within `window` seconds. Later ticks complete the stop."""
+        frame = _outgoing.stop(round(window * 1000))
+        with self.lock:
+            if self._stop_by is None:
+                self._stop_by = time.monotonic() + window + _STOP_GRACE_SECONDS
+                self._links.send_all(frame)
+
+    def _continue_stop(self, overdue: bool) -> None:
+        """Waits for the disconnect handlers, then for the nodes to apply their output, and then ends the links."""
+        if self._flushes is None and not self.sockets.connections:
+            self._flushes = [self._links.requests.call(link, _outgoing.sync) for link in self._links if link.ready]
+        if overdue or (self._flushes is not None and all(flush.done() for flush in self._flushes)):
+            for link in self._links:
+                link.fail(StarlingError("closed", "the worker has stopped"))
+            if not any(self._links) and (overdue or not self.sockets.connections) and not self.stopped.done():
+                self.stopped.set_result(None)
+
+    def _fail_start(self) -> None:
+        self._stop_by = time.monotonic()
+        self._continue_stop(overdue=True)
+        self._restore_server()
+        self.started.set_exception(self._start_failure)
+
+    def _report(self, link: Link, failure: StarlingError) -> None:
+        if not self._discovered and not self.started.done():
+            self._start_failure = StarlingError(failure.code, f"cannot link to {link.address}: {failure}")
+            if isinstance(failure, Refused) and failure.permanent:
+                self._fail_start()
+        elif link.node is not None:
+            log.warning("The link to %s ended, and its clients must reconnect: %s", link.address, failure)
+        elif not self._discovery.is_failing(link.address):
+            log.warning("Cannot link to %s, whose clients miss this worker's broadcasts: %s", link.address, failure)
+
+    def _handle(self, link: Link, frame: Frame) -> list[Job]:
+        match frame:
+            case Welcome():
+                self._welcome(link, frame.details)
+            case Cluster():
+                self._discovery.update(link, frame.details)
+                self._discovered = True
+            case Reply():
+                self._links.requests.on_reply(link, frame)
+            case Ack():
+                if on_ack := self._links.requests.take_ack(frame):
+                    return [iter([partial(on_ack, frame.packet)])]
+            case Error():
+                raise StarlingError("node_error", frame.message)
+            case _:
+                return self._dispatcher.receive(link, frame)
+        return []
+
+    def _welcome(self, link: Link, details: Json) -> None:
+        link.node = details["node"]
+        self._links.set_history(details["settings"]["history"])
+        log.info("Linked to node %s at %s", details["name"], link.address)
+        for difference in self.application.differences(details["settings"]):
+            if difference not in self._reported:
+                self._reported.add(difference)
+                log.warning("A setting differs from that of node %s: %s", details["name"], difference)

@@ -1,0 +1,45 @@
+import asyncio
+import inspect
+
+import pytest
+from harness import Clients, Cluster
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory):
+    """Three nodes that all tests share."""
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
+    try:
+        asyncio.run(cluster.ready())
+        yield cluster
+    finally:
+        for node in cluster.nodes:
+            node.kill()
+
+
+@pytest.fixture
+def urls(cluster):
+    return [node.url for node in cluster.nodes]
+
+
+@pytest.fixture
+def clients():
+    return Clients()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem):
+    """Runs a coroutine test, and closes its clients on the same event loop."""
+    if not inspect.iscoroutinefunction(pyfuncitem.obj):
+        return None
+    arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(pyfuncitem.obj).parameters}
+
+    async def run():
+        try:
+            await pyfuncitem.obj(**arguments)
+        finally:
+            if "clients" in arguments:
+                await arguments["clients"].close()
+
+    asyncio.run(run())
+    return True

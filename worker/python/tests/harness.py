@@ -1,0 +1,195 @@
+"""Real nodes, worker processes and stock clients for the tests. The node's binary is `STARLING_BIN`."""
+
+import asyncio
+import contextlib
+import json
+import os
+import random
+import secrets
+import select
+import socket
+import subprocess
+import sys
+import time
+import urllib.request
+from pathlib import Path
+
+import socketio
+
+TIMEOUT = 30
+PACKAGE = Path(__file__).parent.parent
+WORKER_KEY = secrets.token_hex(32)
+ADMIN_KEY = secrets.token_hex(32)
+
+CONFIG = """
+[server]
+allowed_origins = ["*"]
+
+[workers]
+enabled = true
+history = ["chat:*"]
+
+[[admin.keys]]
+role = "worker"
+key_file = "worker.key"
+
+[[admin.keys]]
+role = "admin"
+key_file = "admin.key"
+"""
+
+
+def free_ports(count):
+    """Ports below the ephemeral range, which an outgoing connection could take before the server listens."""
+    free = set()
+    while len(free) < count:
+        port = random.randrange(10_000, 32_768)
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            free.add(port)
+    return list(free)
+
+
+async def until(condition):
+    """Returns the first true result of a function or coroutine function."""
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        result = condition()
+        if result := await result if asyncio.iscoroutine(result) else result:
+            return result
+        assert time.monotonic() < deadline, "the condition did not become true"
+        await asyncio.sleep(0.01)
+
+
+class Node:
+    def __init__(self, folder, name, ports, seeds):
+        self.url, self.admin = (f"http://127.0.0.1:{port}" for port in ports[:2])
+        self._folder, self._log = folder, folder / f"{name}.log"
+        self._command = [os.path.abspath(os.environ["STARLING_BIN"]), "serve", "--config", "starling.toml"]
+        self._command += ["--node", name, "--data-dir", name, "--cluster-key-file", "cluster.key"]
+        for flag, port in zip(["--listen", "--admin-listen", "--mesh-listen"], ports, strict=True):
+            self._command += [flag, f"127.0.0.1:{port}"]
+        self._command += [f"--seed=127.0.0.1:{seed}" for seed in seeds if seed != ports[2]]
+        self.start()
+
+    def start(self):
+        with self._log.open("ab") as log:
+            self.process = subprocess.Popen(self._command, cwd=self._folder, stdout=log, stderr=log)
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+    def get(self, path):
+        assert self.process.poll() is None, self._log.read_text()
+        request = urllib.request.Request(self.admin + path, headers={"Authorization": f"Bearer {ADMIN_KEY}"})
+        with contextlib.suppress(OSError), urllib.request.urlopen(request, timeout=TIMEOUT) as response:
+            return json.load(response)
+
+    def sees(self, count):
+        cluster = self.get("/readyz") and self.get("/api/cluster")
+        return cluster and sum(member["state"] == "alive" for member in cluster["members"]) == count
+
+
+class Cluster:
+    def __init__(self, folder):
+        (folder / "starling.toml").write_text(CONFIG)
+        for name, key in {"cluster": secrets.token_hex(32), "worker": WORKER_KEY, "admin": ADMIN_KEY}.items():
+            (folder / f"{name}.key").touch(0o600)
+            (folder / f"{name}.key").write_text(key)
+        ports = free_ports(9)
+        self.nodes = [Node(folder, f"gw-{n}", ports[3 * n : 3 * n + 3], ports[2::3]) for n in range(3)]
+
+    async def ready(self):
+        await until(lambda: all(node.sees(len(self.nodes)) for node in self.nodes))
+
+
+class Worker:
+    """A process of `application.py`. With `python`, it uses the package that is installed for that interpreter."""
+
+    def __init__(self, kind, name, place, python=None):
+        environment = {**os.environ, "WORKER_KEY": WORKER_KEY, "PYTHONPATH": "" if python else str(PACKAGE / "src")}
+        command = [python or sys.executable, "-B", PACKAGE / "tests/application.py", kind, name, str(place)]
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
+
+    def wait_until_ready(self):
+        assert select.select([self.process.stdout], [], [], TIMEOUT)[0], "the worker did not start"
+        assert self.process.stdout.readline() == b"ready\n"
+
+    def stop(self):
+        """Closes the worker gracefully and returns its exit code."""
+        self.process.stdin.close()
+        try:
+            return self.process.wait(TIMEOUT)
+        finally:
+            self.process.kill()
+            self.process.stdout.close()
+
+
+@contextlib.contextmanager
+def running(*workers):
+    with contextlib.ExitStack() as stack:
+        for worker in workers:
+            stack.callback(worker.stop)
+            stack.callback(worker.process.stdin.close)
+        for worker in workers:
+            worker.wait_until_ready()
+        yield workers
+
+
+class Client(socketio.AsyncClient):
+    """Records every event, and acknowledges it with its arguments."""
+
+    def __init__(self, reconnection):
+        super().__init__(reconnection=reconnection, reconnection_delay=0.1, randomization_factor=0, handle_sigint=False)
+        self.events, self.other_events, self.refusals, self.disconnects = [], [], [], []
+        self.on("*", lambda *event: self.events.append(event) or event[1:])
+        self.on("*", lambda *event: self.other_events.append(event), "/other")
+        self.on("connect_error", self.refusals.append)
+        self.on("disconnect", self.disconnects.append)
+
+    @property
+    def id(self):
+        return self.get_sid()
+
+    async def do(self, *operations):
+        """Calls methods of the server in one handler, and returns their results."""
+        return await self.call("do", [list(each) for each in operations], timeout=TIMEOUT)
+
+    async def describe(self):
+        return await self.call("describe", timeout=TIMEOUT)
+
+    async def received(self, count):
+        await until(lambda: len(self.events) >= count)
+        return self.events
+
+
+class Clients:
+    """Creates the clients of one test and closes them."""
+
+    def __init__(self):
+        self._all = []
+
+    def create(self, reconnection=False):
+        self._all.append(Client(reconnection))
+        return self._all[-1]
+
+    async def connect(self, url, worker=None, reconnection=False, **options):
+        """A node chooses the worker with the fewest connections, so further clients reach the wanted worker."""
+        options = {"transports": ["websocket"], "namespaces": ["/"], "wait_timeout": TIMEOUT, **options}
+        for _ in range(20):
+            client = self.create(reconnection)
+            await client.connect(url, **options)
+            if worker is None or (await client.describe())["worker"] == worker:
+                return client
+        raise AssertionError(f"no connection was assigned to worker {worker}")
+
+    async def close(self):
+        for client in self._all:
+            await client.shutdown()
+            if client.eio.http:
+                await client.eio.http.close()
+
+
+def op(method, **arguments):
+    return method, arguments

@@ -1,0 +1,70 @@
+"""The checks of `use_starling`, and the installed package."""
+
+import subprocess
+import sys
+import sysconfig
+import venv
+from pathlib import Path
+
+import pytest
+import socketio
+from harness import PACKAGE, WORKER_KEY, Worker, free_ports, running
+from starling_worker import StarlingError, use_starling
+
+
+def server(**options):
+    return socketio.Server(async_mode="threading", **options)
+
+
+def test_wrong_key_fails_and_leaves_the_server_usable(cluster):
+    sio, url = server(), cluster.nodes[0].admin
+    with pytest.raises(StarlingError, match="HTTP 401"):
+        use_starling(sio, url=url, key="wrong")
+    starling = use_starling(sio, url=url, key=WORKER_KEY)
+    try:
+        with pytest.raises(StarlingError, match="already been called"):
+            use_starling(sio, url=url, key=WORKER_KEY)
+    finally:
+        starling.close(window=0)
+
+
+async def test_unreachable_node():
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    with pytest.raises(StarlingError, match="cannot link to 127.0.0.1"):
+        await use_starling(socketio.AsyncServer(), url=url, timeout=0.1)
+
+
+def test_differing_settings_are_logged_once(cluster, caplog):
+    use_starling(server(ping_interval=7), url=cluster.nodes[0].admin, key=WORKER_KEY).close(window=0)
+    (message,) = caplog.messages
+    assert "ping_interval is 7 here and 25.0 on the node" in message
+
+
+def test_unsupported_servers(cluster):
+    url, changed = cluster.nodes[0].admin, server()
+    del changed._binary_packet
+    with pytest.raises(StarlingError, match="lacks _binary_packet"):
+        use_starling(changed, url=url)
+    with pytest.raises(StarlingError, match="needs monkey patching"):
+        use_starling(socketio.Server(async_mode="gevent"), url=url)
+    with pytest.raises(StarlingError, match="only the serializers"):
+        use_starling(server(serializer=type("Custom", (socketio.packet.Packet,), {"encode": str})), url=url)
+    with pytest.raises(ValueError, match="admin address"):
+        use_starling(server(), url=url.removeprefix("http://"))
+
+
+async def test_installed_wheel(cluster, urls, clients, tmp_path):
+    def run(*command):
+        return subprocess.run(command, check=True, cwd=tmp_path, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+    run(sys.executable, "-m", "build", "--no-isolation", "--outdir", tmp_path, PACKAGE)
+    venv.create(tmp_path / "venv")
+    python = tmp_path / "venv/bin/python"
+    packages = Path(run(python, "-c", "import sysconfig; print(sysconfig.get_path('purelib'))"))
+    # The dependencies come from this environment, so that the test needs no network.
+    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    run(sys.executable, "-m", "pip", "--python", python, "install", "--no-index", *tmp_path.glob("*.whl"))
+    assert (packages / "starling_worker/py.typed").exists()
+    with running(Worker("threading", "wheel", cluster.nodes[0].admin, python)):
+        client = await clients.connect(urls[1])
+        assert (await client.describe())["worker"] == "wheel"
