@@ -55,18 +55,27 @@ def handler(steps):
         sio.on(steps.__name__, awaiting if KIND == "asyncio" else blocking, namespace)
 
 
+def plain(value):
+    """Converts dataclasses, and tuples, in which python-socketio does not look for bytes."""
+    if dataclasses.is_dataclass(value):
+        return {name: plain(each) for name, each in vars(value).items()}
+    return [plain(each) for each in value] if isinstance(value, tuple) else value
+
+
 def perform(operations):
     results = []
     for method, arguments in operations:
         if "args" in arguments:
             arguments["data"] = tuple(arguments.pop("args"))
+        if arguments.pop("binary", False):
+            arguments["data"] = (arguments["data"], b"x")
         if sid := arguments.pop("report_to", None):
             arguments["callback"] = lambda *args, sid=sid: sio.emit("callback", args, to=sid)
         try:
             result = yield getattr(starling if method in ("join", "history") else sio, method)(**arguments)
         except StarlingError as error:
             result = error.code
-        results.append(dataclasses.asdict(result) if dataclasses.is_dataclass(result) else result)
+        results.append(plain(result))
     return results
 
 
@@ -83,7 +92,7 @@ def connect(sid, environ, auth):
 
 @handler
 def disconnect(sid, reason):
-    disconnects[sid] = [reason, sorted(sio.rooms(sid))]
+    disconnects[sid] = [reason, sorted(sio.rooms(sid), key=str)]
     yield sio.emit("left", (sid, reason), to="observers")
 
 

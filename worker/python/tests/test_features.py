@@ -34,7 +34,7 @@ async def test_acks_and_binary(urls, clients):
     client = await clients.connect(urls[0])
     values = ("text \u2603", b"\x00\xff", {"nested": [b"", 1.5, None]})
     assert await client.call("echo", values) == values
-    assert await client.do(op("call", event="ask", args=values, to=client.id)) == [list(values)]
+    assert await client.do(op("call", event="ask", args=list(values), to=client.id)) == [list(values)]
 
 
 async def test_environ_and_transport(urls, clients):
@@ -139,7 +139,8 @@ async def test_callbacks_across_workers(urls, clients):
 async def test_disconnect_reasons_and_cleanup(urls, clients):
     observer = await clients.connect(urls[0], "a")
     await observer.do(op("enter_room", sid=observer.id, room="observers"))
-    leaving = [await clients.connect(urls[1], worker) for worker in "abab"]
+    # Over a WebSocket, the stock client closes the transport before it has sent its DISCONNECT packet.
+    leaving = [await clients.connect(urls[1], worker, transports=["polling"]) for worker in "abab"]
     local, remote, voluntary, closed = sids = [client.id for client in leaving]
     await observer.do(
         op("enter_room", sid=local, room="red"), op("disconnect", sid=local), op("disconnect", sid=remote)
@@ -177,7 +178,7 @@ async def test_input_beyond_the_credit_window(urls, clients):
 
 async def test_history_has_no_gap_and_no_repeat(urls, clients, chat):
     writer, reader = await clients.connect(urls[0], "a"), await clients.connect(urls[1], "b")
-    emits = [op("emit", event="n", args=[n, b"x"], to=chat) for n in range(60)]
+    emits = [op("emit", event="n", data=n, binary=True, to=chat) for n in range(60)]
     await writer.do(*emits[:20])
     _, (joined,) = await asyncio.gather(
         writer.do(*emits[20:]), reader.do(op("join", sid=reader.id, room=chat, last=99))
@@ -209,16 +210,16 @@ async def test_history_errors(urls, clients, chat):
 def random_operations(seed, sids, rooms):
     choose = random.Random(seed)
     for n in range(300):
-        sid, room, data = choose.choice(sids), choose.choice(rooms), choose.choice([n, [n, b"binary"]])
+        sid, room, data = choose.choice(sids), choose.choice(rooms), {"data": n, "binary": choose.random() < 0.3}
         operations = {
             "enter": op("enter_room", sid=sid, room=room),
             "leave": op("leave_room", sid=sid, room=room),
             "close": op("close_room", room=room),
-            "direct": op("emit", event="direct", data=data, to=sid),
-            "room": op("emit", event="room", data=data, to=room, skip_sid=choose.choice([None, sid])),
-            "rooms": op("emit", event="rooms", data=data, to=choose.sample(rooms, 2), skip_sid=choose.sample(sids, 2)),
-            "all": op("emit", event="all", data=data),
-            "call": op("call", event="call", data=data, to=sid),
+            "direct": op("emit", event="direct", to=sid, **data),
+            "room": op("emit", event="room", to=room, skip_sid=choose.choice([None, sid]), **data),
+            "rooms": op("emit", event="rooms", to=choose.sample(rooms, 2), skip_sid=choose.sample(sids, 2), **data),
+            "all": op("emit", event="all", **data),
+            "call": op("call", event="call", data=n, to=sid),
         }
         yield choose.choices(list(operations.values()), [8, 3, 1, 3, 8, 2, 1, 1])[0]
     yield op("emit", event="end")

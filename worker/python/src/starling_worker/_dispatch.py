@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from . import _outgoing
-from ._connection import Connection
+from ._connection import Admission, Connection
 from ._engine import AsyncEngineSocket, EngineSocket
 from ._environ import build_environ
 from ._incoming import (
@@ -29,6 +29,9 @@ from ._wire import Json
 Job = Iterator[Callable[[], object]]
 
 _reserved_sid: ContextVar[str | None] = ContextVar("reserved_sid", default=None)
+
+_HANDLER_WAIT_SECONDS = 5
+_POLL_SECONDS = 0.05
 
 _SERVER_DISCONNECT = "server disconnect"
 _REASONS = {"parse error": "transport error", "forced close": _SERVER_DISCONNECT}
@@ -145,6 +148,12 @@ class Dispatcher:
     def _close(self, connection: Connection, reason: str) -> Job:
         with self._lock:
             was_closing, connection.closing = connection.closing, True
+        # A client closes its transport when the server disconnects it. The disconnect handler, which may still be
+        # running in another task, needs the session and the rooms.
+        for _ in range(round(_HANDLER_WAIT_SECONDS / _POLL_SECONDS)):
+            if not self._is_disconnecting(connection):
+                break
+            yield partial(self._server.sleep, _POLL_SECONDS)
         if not was_closing:
             yield partial(self._server._handle_eio_disconnect, connection.eio_sid, reason)
         with self._lock:
@@ -152,6 +161,11 @@ class Dispatcher:
             for socket in list(connection.sockets.values()):
                 self._server.manager.basic_disconnect(socket.sid, socket.namespace)
             self._forget(connection)
+
+    def _is_disconnecting(self, connection: Connection) -> bool:
+        with self._lock:
+            admitted = (socket for socket in connection.sockets.values() if socket.admission is Admission.DONE)
+            return not all(self._server.manager.is_connected(socket.sid, socket.namespace) for socket in admitted)
 
     def _forget(self, connection: Connection) -> None:
         server = self._server
