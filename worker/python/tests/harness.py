@@ -25,6 +25,9 @@ CONFIG = """
 [server]
 allowed_origins = ["*"]
 
+[limits]
+bytes_per_second = "0B"
+
 [workers]
 enabled = true
 history = ["chat:*"]

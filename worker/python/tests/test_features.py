@@ -139,13 +139,13 @@ async def test_callbacks_across_workers(urls, clients):
 async def test_disconnect_reasons_and_cleanup(urls, clients):
     observer = await clients.connect(urls[0], "a")
     await observer.do(op("enter_room", sid=observer.id, room="observers"))
-    # Over a WebSocket, the stock client closes the transport before it has sent its DISCONNECT packet.
-    leaving = [await clients.connect(urls[1], worker, transports=["polling"]) for worker in "abab"]
+    leaving = [await clients.connect(urls[1], worker) for worker in "abab"]
     local, remote, voluntary, closed = sids = [client.id for client in leaving]
     await observer.do(
         op("enter_room", sid=local, room="red"), op("disconnect", sid=local), op("disconnect", sid=remote)
     )
-    await leaving[2].disconnect()
+    # The stock client's `disconnect` can close the transport before it has sent this packet.
+    await leaving[2].eio.send("1")
     await leaving[3].emit("close_transport")
 
     await until(lambda: {event[1] for event in observer.events} >= set(sids))
@@ -153,7 +153,7 @@ async def test_disconnect_reasons_and_cleanup(urls, clients):
     by_server = [(sid, "server disconnect") for sid in (local, remote, closed)]
     assert reasons == sorted([*by_server, (voluntary, "client disconnect")])
     assert (await observer.describe())["disconnects"][local][1] == sorted([local, "red"])
-    await until(lambda: not any(client.connected for client in leaving))
+    await until(lambda: not any(client.connected for client in (*leaving[:2], leaving[3])))
 
     await clients.close()
     last = await clients.connect(urls[0])

@@ -32,7 +32,7 @@ def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
         "QUERY_STRING": query,
         "RAW_URI": request["url"],
         "REMOTE_ADDR": request["address"],
-        "REMOTE_PORT": str(request["port"]),
+        "REMOTE_PORT": "0",
         "SERVER_NAME": host,
         "SERVER_PORT": port,
         "SERVER_PROTOCOL": "HTTP/1.1",
@@ -57,6 +57,6 @@ def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
             "path": unquote(path),
             "query_string": query.encode(),
             "headers": [(name.lower().encode(), value.encode()) for name, value in request["headers"]],
-            "client": (request["address"], request["port"]),
+            "client": (request["address"], 0),
         }
     return environ
