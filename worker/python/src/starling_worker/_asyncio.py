@@ -7,6 +7,7 @@ import logging
 from collections.abc import Coroutine
 
 from ._dispatch import Job
+from ._errors import StarlingError
 from ._history import History, Joined, parse_history, parse_joined, query
 from ._link import TICK_SECONDS, Link
 from ._worker import Worker
@@ -87,7 +88,7 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
     for link in worker.new_links():
         _spawn(_run_link(worker, link))
     for job in jobs:
-        _spawn(_run_job(job))
+        _spawn(_run_job(worker, job))
 
 
 async def _tick(worker: Worker) -> None:
@@ -97,7 +98,10 @@ async def _tick(worker: Worker) -> None:
         worker.tick()
 
 
-async def _run_job(job: Job) -> None:
+async def _run_job(worker: Worker, job: Job) -> None:
+    if not worker.started.done():
+        with contextlib.suppress(StarlingError):
+            await asyncio.wrap_future(worker.started)
     for call in job:
         try:
             result = call()

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 
 from ._dispatch import Job
+from ._errors import StarlingError
 from ._history import History, Joined, parse_history, parse_joined, query
 from ._link import TICK_SECONDS, Link
 from ._worker import Worker
@@ -83,7 +84,7 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
     for link in worker.new_links():
         _spawn(_run_link, worker, link)
     for job in jobs:
-        _spawn(_run_job, job)
+        _spawn(_run_job, worker, job)
 
 
 def _tick(worker: Worker) -> None:
@@ -93,7 +94,9 @@ def _tick(worker: Worker) -> None:
         worker.tick()
 
 
-def _run_job(job: Job) -> None:
+def _run_job(worker: Worker, job: Job) -> None:
+    with contextlib.suppress(StarlingError):
+        worker.started.result()
     for call in job:
         try:
             call()

@@ -30,7 +30,10 @@ _STOP_GRACE_SECONDS = 5
 
 
 class Worker:
-    """`started` completes when every known node has been dialed once, and `stopped` when the last link has ended."""
+    """`started` completes when every known node has been dialed once, and `stopped` when the last link has ended.
+
+    Jobs must wait for `started`, because handlers can use the handle that `use_starling` returns.
+    """
 
     def __init__(self, application: Application, options: Options, timeout: float) -> None:
         self.lock = threading.RLock()
@@ -45,6 +48,7 @@ class Worker:
         self._start_failure = StarlingError("timeout", f"cannot link to {options.seed}: no reply")
         self._stop_by: float | None = None
         self._flushes: list[Future[Reply]] | None = None
+        self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
         self._reported: set[str] = set()
         emitter = Emitter(application.server, self._links, self.sockets)
@@ -58,7 +62,8 @@ class Worker:
             links = [self._links.add(address) for address in self._discovery.due([*self._links], time.monotonic())]
             if not self.started.done() and self._discovered:
                 dialing = (link for link in self._links if not link.ready)
-                if self._links.oldest_ready() and all(self._discovery.is_failing(link.address) for link in dialing):
+                dialed = all(self._discovery.is_failing(link.address) for link in dialing)
+                if dialed and self._links.oldest_ready() and all(sync.done() for sync in self._start_syncs):
                     self.started.set_result(None)
             return links
 
@@ -114,6 +119,8 @@ class Worker:
             if self._stop_by is None:
                 self._stop_by = time.monotonic() + window + _STOP_GRACE_SECONDS
                 self._links.send_all(frame)
+            if not self.started.done():
+                self.started.set_exception(StarlingError("closed", "the worker was stopped while it started"))
 
     def _continue_stop(self, overdue: bool) -> None:
         """Waits for the disconnect handlers, then for the nodes to apply their output, and then ends the links."""
@@ -161,6 +168,9 @@ class Worker:
 
     def _welcome(self, link: Link, details: Json) -> None:
         link.node = details["node"]
+        if not self.started.done():
+            # A node assigns connections to the worker only after all its shards have processed the link.
+            self._start_syncs.append(self._links.requests.call(link, _outgoing.sync))
         self._links.set_history(details["settings"]["history"])
         log.info("Linked to node %s at %s", details["name"], link.address)
         for difference in self.application.differences(details["settings"]):
