@@ -294,7 +294,7 @@ impl Cluster {
     pub(crate) fn false_suspicions(&self) -> usize {
         let log =
             |node: &Node| std::fs::read_to_string(self.dir.join(format!("{}.log", node.name))).unwrap_or_default();
-        self.nodes.iter().map(|node| log(node).matches("re-introduced itself").count()).sum()
+        self.nodes.iter().map(|node| log(node).matches("had declared this node down").count()).sum()
     }
 
     /// Waits until every running node reports all nodes alive and linked and, with replication, the cluster safe.
