@@ -39,7 +39,7 @@ pub(super) fn check(file: &File) -> Vec<Finding> {
     let tokens = tokens(&file.text);
     let forbidden = root_names(&tokens, module.split('/').count()).into_iter();
     let finding = |Token { text, line }| {
-        let why = if LAYERS.contains(&text) { "a higher layer" } else { "not a layer" };
+        let why = if LAYERS.contains(&text) { "a later layer" } else { "not a layer" };
         Finding::at(&file.path, line, format!("`{own}` may not import `crate::{text}`: it is {why}"))
     };
     forbidden.filter(|name| !LAYERS[..=rank].contains(&name.text)).map(finding).collect()
@@ -150,7 +150,7 @@ mod tests {
     fn a_finding_names_the_line_of_the_import() {
         assert_eq!(
             findings("util/clock.rs", "//! x\nuse crate::{\n    metrics,\n    config,\n};"),
-            ["node/src/util/clock.rs:4: `util` may not import `crate::config`: it is a higher layer"]
+            ["node/src/util/clock.rs:4: `util` may not import `crate::config`: it is a later layer"]
         );
     }
 

@@ -18,11 +18,32 @@ use crate::{
     util::terminal::needs_escape,
 };
 
+/// The modules of version 0.1 that log and have another path now. A filter may still use the old path.
+const MOVED_MODULES: [(&str, &str); 17] = [
+    ("admin_ui", "extensions::admin_ui"),
+    ("auth", "state::auth"),
+    ("backend", "extensions::backend"),
+    ("bridge", "extensions::redis"),
+    ("builtin", "extensions::builtin"),
+    ("cluster_key", "cluster::key"),
+    ("departure", "state::shutdown"),
+    ("facts", "state::anti_entropy"),
+    ("forward", "server::forward"),
+    ("gateway", "shard::gateway"),
+    ("handler", "shard::handler"),
+    ("memory", "state::memory"),
+    ("orders", "shard::commands"),
+    ("peers", "app::mesh_events"),
+    ("rebalance", "cluster::rebalance"),
+    ("reload", "app::reload"),
+    ("tally", "shard::counters"),
+];
+
 /// Starts logging to standard error, as text or JSON.
 ///
 /// Returns a function that replaces the log filter.
 pub(in crate::app) fn log(log: &Log) -> anyhow::Result<SetFilter> {
-    let filter = EnvFilter::try_new(&log.filter).context("log.filter is not a filter")?;
+    let filter = EnvFilter::try_new(with_current_paths(&log.filter)).context("log.filter is not a filter")?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let (started, set_filter) = match log.format {
         LogFormat::Json => {
@@ -43,9 +64,21 @@ pub(in crate::app) fn log(log: &Log) -> anyhow::Result<SetFilter> {
 
 fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {
     std::rc::Rc::new(move |filter| {
-        let filter = EnvFilter::try_new(filter).map_err(|error| format!("log.filter: {error}"))?;
+        let filter = EnvFilter::try_new(with_current_paths(filter)).map_err(|error| format!("log.filter: {error}"))?;
         handle.reload(filter).map_err(|error| format!("log.filter: {error}"))
     })
+}
+
+/// Replaces the old module paths in the directives of a filter.
+fn with_current_paths(filter: &str) -> String {
+    let current = |directive: &str| {
+        let path = directive.trim_start().strip_prefix("starling::")?;
+        let (module, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
+        let (_, moved) = MOVED_MODULES.iter().find(|(old, _)| *old == module)?;
+        Some(format!("starling::{moved}{rest}"))
+    };
+    let directives = filter.split(',').map(|directive| current(directive).unwrap_or_else(|| directive.to_owned()));
+    directives.collect::<Vec<_>>().join(",")
 }
 
 /// The default text format for messages and fields, with control characters escaped. Many fields hold text from
@@ -77,6 +110,18 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn a_filter_may_use_the_module_paths_of_version_0_1() {
+        assert_eq!(
+            with_current_paths("info,starling::bridge=debug,starling::backend::webhooks,starling::api=off,mesh"),
+            "info,starling::extensions::redis=debug,starling::extensions::backend::webhooks,starling::api=off,mesh"
+        );
+        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        for (_, moved) in MOVED_MODULES {
+            assert!(sources.join(moved.replace("::", "/") + ".rs").exists(), "there is no module {moved}");
+        }
+    }
 
     #[test]
     fn text_from_clients_cannot_forge_a_line_or_control_the_terminal() {
