@@ -49,8 +49,8 @@ pub(crate) fn recommend(replicas: u32, values: &[f64], target: f64) -> u32 {
 fn round_up(number: f64) -> u32 {
     let up = (number - 1e-9).ceil().clamp(0.0, f64::from(u32::MAX));
     #[expect(clippy::cast_possible_truncation, reason = "clamped above")]
-    let round_up = up as u32;
-    round_up
+    let rounded = up as u32;
+    rounded
 }
 
 impl History {

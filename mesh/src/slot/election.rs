@@ -211,8 +211,8 @@ impl Slots {
             self.cx.outputs.notify_gap(&slot_log, &room);
         }
         self.slots.insert(number, Slot::Owner(slot_log));
-        for (frame, propose) in pending.into_publishes() {
-            self.publish_frame(frame, propose, false, now, now_ms);
+        for (frame, request_id) in pending.into_publishes() {
+            self.publish_frame(frame, request_id, false, now, now_ms);
         }
         for (room, join) in joins {
             self.join(&room, join, now, now_ms);
@@ -238,11 +238,11 @@ impl Slots {
         let subscriber = Subscriber::from_owner(number, &mut slot_log);
         self.slots.insert(number, Slot::Subscriber(subscriber));
         let here = |waiter: &Waiter| match waiter {
-            Waiter::Local(propose, _) => Some(*propose),
+            Waiter::Local(request_id, _) => Some(*request_id),
             Waiter::Remote { .. } => None,
         };
         let uncommitted = slot_log.tail.iter().flat_map(|entry| {
-            entry.waiting.iter().filter_map(here).map(|propose| (without_position(&entry.frame), propose))
+            entry.waiting.iter().filter_map(here).map(|request_id| (without_position(&entry.frame), request_id))
         });
         let OwnerState { held, deferred, .. } = owner_state;
         let held = held.into_publishes();
@@ -254,8 +254,8 @@ impl Slots {
                 DeferredRequest::Subscribe(..) | DeferredRequest::Read(..) => request.refuse(&mut self.cx.outputs),
             }
         }
-        for (frame, propose) in again {
-            self.publish_frame(frame, propose, false, now, now_ms);
+        for (frame, request_id) in again {
+            self.publish_frame(frame, request_id, false, now, now_ms);
         }
         Some(slot_log)
     }

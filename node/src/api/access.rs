@@ -89,11 +89,11 @@ impl Keys {
     /// Rereads the key files. Returns whether the keys changed.
     fn reload(&self) -> Result<bool, String> {
         let known = self.load_files(&self.files.load())?;
-        let new = **self.known.load() != known;
-        if new {
+        let changed = **self.known.load() != known;
+        if changed {
             self.known.store(known.into());
         }
-        Ok(new)
+        Ok(changed)
     }
 
     fn load_files(&self, files: &[KeyRow]) -> Result<Vec<StoredKey>, String> {
@@ -131,8 +131,8 @@ impl Keys {
     }
 
     /// The role of the key behind a session token, if the token is valid at `now_s` (Unix seconds).
-    pub(crate) fn role_of_token(&self, issue_token: &str, now_s: u64) -> Option<Role> {
-        let (until, signed) = issue_token.split_once('.')?;
+    pub(crate) fn role_of_token(&self, token: &str, now_s: u64) -> Option<Role> {
+        let (until, signed) = token.split_once('.')?;
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
         if until.parse::<u64>().ok()? <= now_s {
             return None;
@@ -299,16 +299,16 @@ mod tests {
         fs::write(&key_file, &key).unwrap();
         let file = ApiKey { role: Role::Admin, key_file };
         let [here, elsewhere] = [(); 2].map(|()| Keys::read(std::slice::from_ref(&file)).unwrap());
-        let issue_token = here.issue_token(key.as_bytes(), 1_000).unwrap();
-        assert!(!issue_token.contains(&key) && here.issue_token(&key.as_bytes()[1..], 1_000).is_none());
-        assert_eq!(elsewhere.role_of_token(&issue_token, 999), Some(Role::Admin));
-        assert_eq!(elsewhere.role_of_token(&issue_token, 1_000), None);
-        for forged in [issue_token.replacen("1000", "2000", 1), "1000.".to_owned(), "1000".to_owned(), key] {
+        let token = here.issue_token(key.as_bytes(), 1_000).unwrap();
+        assert!(!token.contains(&key) && here.issue_token(&key.as_bytes()[1..], 1_000).is_none());
+        assert_eq!(elsewhere.role_of_token(&token, 999), Some(Role::Admin));
+        assert_eq!(elsewhere.role_of_token(&token, 1_000), None);
+        for forged in [token.replacen("1000", "2000", 1), "1000.".to_owned(), "1000".to_owned(), key] {
             assert_eq!(elsewhere.role_of_token(&forged, 999), None, "{forged}");
         }
         fs::write(&file.key_file, "another-key-for-those-who-rule--").unwrap();
         assert_eq!(
-            (here.reload(), here.role_of_token(&issue_token, 999)),
+            (here.reload(), here.role_of_token(&token, 999)),
             (Ok(true), None),
             "a token is invalid once its key is replaced"
         );

@@ -114,7 +114,7 @@ mod tests {
     fn the_longest_idle_connection_is_evicted_but_never_a_busy_one() {
         let table = ConnectionTable::new(3);
         let [first, second, third] = [(); 3].map(|()| table.acquire().unwrap());
-        let begin_request = first.begin_request();
+        let request = first.begin_request();
         drop(second.begin_request());
         // The first connection is busy, and the second was active after the third connected.
         let fourth = table.acquire().unwrap();
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!([&first, &second, &third].map(gone), [false, false, true]);
         let requests = [second.begin_request(), fourth.begin_request()];
         assert!(table.acquire().is_none(), "all connections are busy");
-        drop((begin_request, requests));
+        drop((request, requests));
         drop(fourth);
         assert!(table.acquire().is_some());
         assert!(!gone(&first), "a permit was free");

@@ -148,8 +148,8 @@ mod tests {
 
     async fn get_livez(stream: &mut TcpStream) -> String {
         stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
-        let mut serve_connection = vec![0; 4_096];
-        let read = timeout(Duration::from_secs(1), stream.read(&mut serve_connection)).await;
-        String::from_utf8_lossy(&serve_connection[..read.expect("a response within a second").unwrap()]).into_owned()
+        let mut buffer = vec![0; 4_096];
+        let read = timeout(Duration::from_secs(1), stream.read(&mut buffer)).await;
+        String::from_utf8_lossy(&buffer[..read.expect("a response within a second").unwrap()]).into_owned()
     }
 }

@@ -45,8 +45,8 @@ impl ClusterInfo for SingleNode {
 struct FakeRebalance;
 
 impl Rebalance for FakeRebalance {
-    fn rebalance(&self, post: RebalanceRequest) -> BoxFuture<'_, Result<RebalanceReport, String>> {
-        let answer = if post.limit.is_some() { Err("there is no other node".to_owned()) } else { Ok(moved(5)) };
+    fn rebalance(&self, request: RebalanceRequest) -> BoxFuture<'_, Result<RebalanceReport, String>> {
+        let answer = if request.limit.is_some() { Err("there is no other node".to_owned()) } else { Ok(moved(5)) };
         Box::pin(std::future::ready(answer))
     }
 
@@ -69,9 +69,9 @@ impl Rights for FakeRights {
         RightsReport { allowed, code, user: question.user.clone(), because: format!("{:?}", question.action) }
     }
 
-    fn revoke(&self, post: RevokeRequest) -> BoxFuture<'_, Result<RevokeReport, String>> {
+    fn revoke(&self, request: RevokeRequest) -> BoxFuture<'_, Result<RevokeReport, String>> {
         let report = RevokeReport { until: 9, partial: true, silent: vec!["node-1".to_owned()] };
-        let answer = post.user.map(|_| report).ok_or_else(|| "whose?".to_owned());
+        let answer = request.user.map(|_| report).ok_or_else(|| "whose?".to_owned());
         Box::pin(std::future::ready(answer))
     }
 }

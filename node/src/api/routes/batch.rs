@@ -54,7 +54,7 @@ pub(super) async fn batch(caller: Caller, calls: Vec<One>) -> Result<Vec<OneAnsw
 
 async fn run_call(caller: &Caller, one: &One) -> OneAnswer {
     match try_call(caller, one).await {
-        Ok(run_call) => OneAnswer::Answered(run_call),
+        Ok(result) => OneAnswer::Answered(result),
         Err(refusal) => OneAnswer::Refused(refusal.body()),
     }
 }
