@@ -36,7 +36,8 @@ pub(crate) enum Anomaly {
     Divergence,
     /// The epoch is unchanged although an acked message is gone, or it changed although continuity is guaranteed.
     Epoch,
-    /// A session was notified of lost continuity (`room:gap`, `recovered: false`) although continuity is guaranteed.
+    /// A session was told that it may have missed messages (`room:gap`, `recovered: false`), although the injected
+    /// fault must not cause that.
     Unproved,
     /// A session received a message of a room that it had not joined.
     Foreign,
@@ -104,11 +105,11 @@ pub(crate) struct Expectations {
     pub(crate) split: BTreeSet<String>,
     /// Sessions on the minority side of a partition. Only these may miss messages and be notified of a gap.
     pub(crate) minority: BTreeSet<String>,
-    /// The `(room, mid)` pairs acked in earlier rounds, which must still be in the history.
+    /// The `(room, message id)` pairs acked in earlier rounds, which must still be in the history.
     pub(crate) earlier: HashSet<(String, String)>,
 }
 
-/// Statistics of a round.
+/// Statistics of a round (one fault injected under load).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     /// Distinct messages published.

@@ -70,7 +70,7 @@ struct Node {
     child: Option<Child>,
 }
 
-/// The indices of a room's owner, replica and witness.
+/// The indices of the nodes that are a room's owner, replica and witness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReplicaSet {
     pub(crate) owner: Option<usize>,
@@ -297,8 +297,8 @@ impl Cluster {
         self.nodes.iter().map(|node| log(node).matches("had declared this node down").count()).sum()
     }
 
-    /// Waits until every running node reports all nodes alive and linked and, with replication, the cluster safe.
-    /// Returns the time taken.
+    /// Waits until every running node reports that all nodes are alive and linked and, with replication, that the
+    /// cluster can safely lose a node. Returns the time taken.
     pub(crate) async fn wait_healthy(&mut self, limit: Duration) -> Result<Duration> {
         let begin = Instant::now();
         loop {

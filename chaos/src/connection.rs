@@ -15,7 +15,8 @@ use tokio_util::either::Either;
 
 use crate::round_state::Door;
 
-/// A fixed mask is enough: masking only protects proxies from browser scripts.
+/// The masking key of outgoing WebSocket frames. A fixed key is enough: masking only protects proxies from browser
+/// scripts.
 const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
 /// The timeout for connecting, including the Socket.IO handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

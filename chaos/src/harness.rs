@@ -74,7 +74,8 @@ pub(crate) struct Harness {
 }
 
 impl Harness {
-    /// Starts `nodes` of at most `size` nodes and waits until they are healthy. Also returns the time taken.
+    /// Prepares a cluster of `size` nodes, starts the first `nodes` of them and waits until they are healthy. Also
+    /// returns the time taken.
     pub(crate) async fn start(
         options: Options,
         nodes: usize,

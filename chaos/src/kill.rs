@@ -25,10 +25,10 @@ pub(crate) struct KillArgs {
     options: Options,
 }
 
-/// The roles of the killed node, in round order.
+/// The role of the node to kill. Successive rounds cycle through this list.
 pub(crate) const ROLES: [&str; 3] = ["owner", "replica", "witness"];
 
-/// Runs the rounds. Returns true if every round was clean.
+/// Runs `chaos kill`. Returns true if every round passed its checks.
 pub(crate) async fn run(args: KillArgs) -> Result<bool> {
     let (mut harness, formed) = Harness::start(args.options, 3, 3, None).await?;
     println!("three nodes formed a cluster in {:.1} s", formed.as_secs_f64());
@@ -38,7 +38,7 @@ pub(crate) async fn run(args: KillArgs) -> Result<bool> {
         let role = ROLES[turn as usize % ROLES.len()];
         let (victim, what) = choose(&mut harness, &replica_sets, role)?;
         sleep(Duration::from_millis(harness.rng.between(200, 2000))).await;
-        // The guarantees cover the loss of one node from a healthy cluster.
+        // Wait first: delivery is guaranteed only if the cluster is healthy when it loses a node.
         harness.wait_healthy().await?;
         let at = clock::now_ns();
         round.state.mark(&format!("kill -9 {what}"));

@@ -42,7 +42,8 @@ pub struct Load {
 
 /// The number of rooms that an official client joins.
 const OFFICIAL_ROOMS: usize = 3;
-/// Subscribers periodically rejoin, staggered by `REFRESH_PACE`, and each at most once per `REFRESH_MIN`.
+/// Subscribers periodically rejoin a room. Their rejoins are `REFRESH_PACE` apart, and each subscriber rejoins at most
+/// once per `REFRESH_MIN`.
 const REFRESH_PACE: Duration = Duration::from_millis(10);
 const REFRESH_MIN: Duration = Duration::from_secs(1);
 

@@ -44,7 +44,8 @@ impl Network {
     /// Creates the bridge and namespaces for `size` nodes. Call [`enter`] first.
     pub(crate) fn create(size: usize) -> Result<Network> {
         run("mkdir", &["-p", "/run/netns"])?;
-        // Named namespaces are files. A private mount keeps ours apart from those of other programs.
+        // Named network namespaces are files in `/run/netns`. A private mount keeps them apart from those of other
+        // programs.
         run("mount", &["-t", "tmpfs", "tmpfs", "/run/netns"])?;
         run("ip", &["link", "set", "lo", "up"])?;
         run("ip", &["link", "add", "hub", "type", "bridge"])?;

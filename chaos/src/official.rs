@@ -20,7 +20,7 @@ use crate::round_state::{Door, Manner, RoundState};
 /// A running client process. Dropping it kills the process.
 pub(crate) struct OfficialClient {
     child: Child,
-    /// The number of its pending operations.
+    /// The number of unfinished operations that the process last reported.
     pending: Rc<Cell<usize>>,
     failed: Rc<Cell<bool>>,
 }
@@ -31,7 +31,7 @@ pub(crate) struct OfficialClient {
 enum OutputLine {
     /// The current number of pending operations.
     Open { open: usize },
-    /// An observation.
+    /// An event that the client observed, to be added to the record.
     Entry(Entry),
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn start_recovering(
     run(state, javascript("chaos_returning.mjs")?, &setup, clients)
 }
 
-/// Runs a client script that starts with `pending` pending operations.
+/// Runs a client script and records its output. `open` is its initial number of pending operations.
 fn run(state: &Rc<RoundState>, mut command: Command, setup: &serde_json::Value, open: usize) -> Result<OfficialClient> {
     command.arg(setup.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
     if let Some(trust) = state.endpoint(0, 0).and_then(|endpoint| endpoint.trust) {

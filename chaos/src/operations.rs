@@ -31,7 +31,8 @@ use plan::{Kind, Planner, Step};
 use trial::Trial;
 use workload::Workload;
 
-/// The highest `store.history.size` that a node accepts. The fill may use half of it; the rest is for the load.
+/// The highest `store.history.size` that a node accepts. The initial history may use half of it; the rest is for
+/// messages published during the steps.
 const HISTORY_SIZE: usize = 100_000;
 
 /// Options of both trials.
@@ -152,7 +153,8 @@ async fn execute(args: &OperationsArgs, first_binary: &Path, steps: &[Step]) -> 
         println!("FAILED: {error:#}\nthe nodes' logs and data are kept in {}", args.dir.display());
         println!("to repeat the run: {}", shell_command(std::env::args()));
     }
-    // `cargo xtask test` counts this line. Each step is a round, and so is the fill.
+    // `cargo xtask test` parses this line for its test count. Each step counts as a round, and so does publishing the
+    // initial history.
     let clean = trial.completed();
     println!("{} rounds, {clean} clean", clean + usize::from(outcome.is_err()));
     Ok(outcome.is_ok())

@@ -41,7 +41,7 @@ pub(crate) struct LossArgs {
     options: Options,
 }
 
-/// Partitions one node from the other two. Returns true if every round was clean.
+/// Partitions one node from the other two. Returns true if every round passed its checks.
 pub(crate) async fn run(args: PartitionArgs) -> Result<bool> {
     let network = Network::create(3)?;
     let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: PartitionArgs) -> Result<bool> {
     harness.finish().await
 }
 
-/// Drops packets for a while. Returns true if no node was declared down and the round was clean.
+/// Drops packets for a while. Returns true if no node was declared down and all checks passed.
 pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
     let network = Network::create(3)?;
     let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;

@@ -1,4 +1,4 @@
-//! Free loopback ports for the nodes of a trial.
+//! Finds free loopback ports for the nodes under test.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -17,7 +17,7 @@ use crate::record::Event;
 use crate::rng::Rng;
 use crate::round_state::{Phase, RoundState};
 
-/// The reply timeout. It exceeds the 5 s for which a node waits for an owner.
+/// The reply timeout. It exceeds the 5 s for which a node waits for a room's owner.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The delay before a reconnect, and before a refused message is retried.
 const RETRY: Duration = Duration::from_millis(100);

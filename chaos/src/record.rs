@@ -68,7 +68,7 @@ pub(crate) enum Event {
     Joined { room: String, at: Position, since: Option<Position>, recovered: Option<bool>, items: Vec<Item> },
     /// A message arrived live. `room` is the room named in the message; `mid` begins with `?` if its checksum is wrong.
     Received { room: String, mid: String },
-    /// `room:gap`.
+    /// The client received a `room:gap` notice.
     Gap { room: String, at: Position },
     /// The complete history of a room, read after all faults had ended.
     History { room: String, at: Position, items: Vec<Item> },
@@ -109,7 +109,7 @@ impl Recorder {
         self.entries.borrow_mut().push(entry);
     }
 
-    /// The number of rooms in which a publish was acked since the last mark.
+    /// The number of rooms in which a publish was acked since the last [`Event::Mark`].
     pub(crate) fn active_rooms(&self) -> usize {
         let entries = self.entries.borrow();
         let newest = entries.iter().rev().take_while(|entry| !matches!(entry.what, Event::Mark { .. }));

@@ -24,8 +24,8 @@ const RECONNECT_NS: u64 = 3 * SECOND_NS;
 
 /// Options of `chaos roll`.
 #[derive(Clone, Debug, Args)]
-// A thousand clients by default. With only fifty per node, random reconnect delays alone would usually exceed the limit
-// per second.
+// Default to a thousand clients. With only fifty per node, random reconnect delays alone would usually exceed the limit
+// on reconnects per second.
 #[command(
     mut_arg("rooms", |arg| arg.default_value("25")),
     mut_arg("rooms_per_subscriber", |arg| arg.default_value("1")),

@@ -26,7 +26,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum time for which publishing continues after the cluster has recovered.
 const MIN_LOAD_AFTER_RECOVERY: Duration = Duration::from_millis(1500);
-/// The minimum number of publishes per room and publisher in that time, so that each room is shown to work.
+/// After the cluster has recovered, publishing continues long enough for each publisher to publish this many times to
+/// each room, to show that every room works.
 const MIN_CYCLES: u32 = 2;
 /// The wait for in-flight deliveries before the histories are read.
 const QUIET: Duration = Duration::from_millis(500);
@@ -37,7 +38,7 @@ const FINDINGS_PRINTED: usize = 12;
 pub struct Rounds {
     load: Load,
     manner: Manner,
-    /// The maximum p99 pause of affected rooms, in milliseconds.
+    /// The maximum p99 delivery pause of the rooms that a fault affects, in milliseconds.
     pause_max: u64,
     recorder: Rc<Recorder>,
     earlier: HashSet<(String, String)>,
@@ -70,7 +71,7 @@ impl Fault {
     }
 }
 
-/// A round in progress.
+/// A round in progress: the running clients, while the caller injects one fault.
 pub struct Round {
     pub(crate) state: Rc<RoundState>,
     pub(crate) official: Vec<OfficialClient>,
@@ -193,7 +194,7 @@ impl Rounds {
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        // A slow machine needs longer. The checker reports any room that still has no ack after the timeout.
+        // Ignore a timeout: the checker reports any room that still has no acked publish.
         let _ = timeout(SETTLE_TIMEOUT, alive).await;
         state.set_phase(Phase::Settle);
         let begin = Instant::now();
@@ -269,7 +270,7 @@ impl Rounds {
         self.clean += u32::from(held);
     }
 
-    /// Prints the totals. Returns true if every round was clean.
+    /// Prints the totals. Returns true if every round passed its checks.
     pub fn finish(self) -> bool {
         let totals: Vec<String> =
             self.anomalies.iter().map(|(anomaly, count)| format!("{count} {}", anomaly.as_str())).collect();

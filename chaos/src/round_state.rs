@@ -79,7 +79,7 @@ pub(crate) struct RoundState {
     pub(crate) manner: Manner,
     /// Cancelled when the subscribers marked with `leaves_early` must leave.
     pub(crate) leave_signal: CancellationToken,
-    /// Each client holds a clone until it has joined all of its rooms.
+    /// Counts the clients that are still joining: each holds a clone until it has joined all of its rooms.
     joining: Rc<()>,
     endpoints: RefCell<Vec<Door>>,
     phase: watch::Sender<Phase>,

@@ -51,7 +51,7 @@ pub(crate) async fn form(args: FormArgs) -> Result<bool> {
     Ok(held)
 }
 
-/// Scales from three nodes to five and then to two. Returns true if the round was clean.
+/// Scales from three nodes to five and then to two. Returns true if all checks passed.
 pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
     let (mut harness, _) = Harness::start(args.options, 3, 5, None).await?;
     let round = harness.begin(|_, _| true).await?;
@@ -81,7 +81,7 @@ pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
     harness.finish().await
 }
 
-/// Waits until no more slots move, and returns a summary of how long the handovers froze them.
+/// Waits until no more slots change owner, and returns a summary of how long the handovers paused them.
 async fn handovers(cluster: &Cluster) -> Result<String> {
     let freeze = |what| format!("starling_handover_freeze_seconds_{what}");
     let mut moved = cluster.metric(&freeze("count")).await?;
@@ -97,8 +97,8 @@ async fn handovers(cluster: &Cluster) -> Result<String> {
     let short = cluster.metric(&freeze("bucket{le=\"0.016\"}")).await?;
     let publishes = |what| format!("starling_publish_seconds_{what}");
     let (sum, count) = (cluster.metric(&publishes("sum")).await?, cluster.metric(&publishes("count")).await?);
-    // A handover takes 1.5 round trips between two nodes and a publish takes one. Comparing them shows how much of the
-    // freeze is due to the machine.
+    // A handover takes 1.5 round trips between two nodes and a publish takes one. Comparing them shows how much of a
+    // handover's pause is due to the machine.
     Ok(format!(
         "{moved} slots were handed over and frozen for {:.1} ms on average, {short} of them for 16 ms at most; a \
          publish took {:.1} ms on average",

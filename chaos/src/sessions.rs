@@ -45,13 +45,13 @@ pub(crate) struct SessionsArgs {
 /// The times until clients had recovered their sessions, in milliseconds.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RecoveryTimes {
-    /// Measured from the kill.
+    /// For each client, the time from the node's kill to the recovery of its session.
     total: Vec<u64>,
-    /// Measured from the kill, minus the client's own delay before its first reconnect attempt.
+    /// The times in `total`, minus each client's own delay before its first reconnect attempt.
     without_delay: Vec<u64>,
 }
 
-/// Runs the rounds. Returns true if every round was clean and all sessions were recovered in time.
+/// Runs `chaos sessions`. Returns true if every round passed its checks and all sessions were recovered in time.
 pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
     let (mut harness, _) = Harness::start(args.options, 3, 3, None).await?;
     let balancer = Balancer::start(harness.cluster.backends()).await?;
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
         start(&mut round, args.clients, &balancer, &harness.rooms).await?;
         let replica_sets = harness.replica_sets().await?;
         sleep(Duration::from_millis(harness.rng.between(200, 2_000))).await;
-        // The guarantees cover the loss of one node from a healthy cluster.
+        // Wait first: delivery is guaranteed only if the cluster is healthy when it loses a node.
         harness.wait_healthy().await?;
         balancer.prefer(None);
         let at = clock::now_ns();

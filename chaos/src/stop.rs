@@ -27,7 +27,7 @@ pub(crate) struct StopArgs {
     options: Options,
 }
 
-/// Runs the rounds. Returns true if every round was clean.
+/// Runs `chaos stop`. Returns true if every round passed its checks.
 pub(crate) async fn run(args: StopArgs) -> Result<bool> {
     let (mut harness, _) = Harness::start(args.options, 3, 3, None).await?;
     for turn in 0..args.rounds {

@@ -1,4 +1,5 @@
-//! Fuzzes the control messages of links (hello, roster and gossip): accepted input must re-encode to a stable form.
+//! Fuzzes the control messages between nodes (hello, roster and gossip): accepted input must re-encode to a stable
+//! form.
 
 #![no_main]
 

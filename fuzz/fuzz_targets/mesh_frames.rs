@@ -1,4 +1,5 @@
-//! Fuzzes link framing: a stream must parse the same however it is split, and no body may exceed its stream's limit.
+//! Fuzzes the framing of node-to-node streams: a stream must parse the same however it is split, and no body may exceed
+//! its stream's limit.
 
 #![no_main]
 

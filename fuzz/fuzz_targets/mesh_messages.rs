@@ -1,4 +1,5 @@
-//! Fuzzes lane messages and requests: a frame has exactly one encoding, and its address is consistent with it.
+//! Fuzzes the messages and requests that nodes exchange: a room message must have exactly one encoding, and its address
+//! must be consistent with it.
 
 #![no_main]
 

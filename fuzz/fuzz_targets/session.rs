@@ -26,7 +26,7 @@ struct World {
     revision: Revision,
     now: Instant,
     open_polls: usize,
-    /// The numbers of the messages that were sent and have not been output yet.
+    /// The numbers of the messages that were passed to `Session::send` and have not appeared in its output yet.
     sent: VecDeque<usize>,
     count: usize,
     closed: bool,

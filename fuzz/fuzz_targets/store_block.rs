@@ -1,4 +1,5 @@
-//! Fuzzes the blocks of schema 3 that a migration reads, as they are and with their checksums corrected.
+//! Fuzzes the blocks of the old storage format (schema 3), which a migration reads. Each input is tried unchanged and
+//! with corrected checksums.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Fuzzes the journal of schema 3 that a migration reads, as it is and with its checksums corrected.
+//! Fuzzes the journal of the old storage format (schema 3), which a migration reads. Each input is tried unchanged and
+//! with corrected checksums.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Fuzzes the rows in sled: the catalog, and the metadata of schema 3.
+//! Fuzzes the rows that the store keeps in sled: the catalog, and the metadata of the old storage format (schema 3).
 
 #![no_main]
 

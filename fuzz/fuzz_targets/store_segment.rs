@@ -1,4 +1,4 @@
-//! Fuzzes the log of a segment, and the index that is built from it.
+//! Fuzzes the log file of a store segment, and the index that is built from it.
 
 #![no_main]
 

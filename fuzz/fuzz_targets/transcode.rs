@@ -9,7 +9,7 @@ use protocol::{
     socketio::{DecodeError, Decoder, DecoderLimits, Packet, Parser, transcode},
 };
 
-/// Limits that reject nothing that was accepted earlier. The depth is that of the msgpack encoder.
+/// Decoder limits that are high enough not to reject any transcoded packet. The depth is that of the msgpack encoder.
 const WIDE: DecoderLimits =
     DecoderLimits { attachments: usize::MAX, bytes: 1 << 20, name_bytes: usize::MAX, json_depth: 128 };
 
@@ -34,7 +34,8 @@ fuzz_target!(|data: &[u8]| {
     assert_eq!(read(&json, Parser::Json), packets);
     assert!(msgpack.len() <= 3 * frames.len() + 64 * frames.len().min(1 << 16));
     match (read(&msgpack, Parser::MsgPack), packets) {
-        // Out-of-range numbers and repeatedly referenced attachments change in the first transcoding only.
+        // The first transcoding may change out-of-range numbers and repeatedly referenced attachments, so check only
+        // that a second one changes nothing.
         (Ok(plain), Ok(packets)) => {
             assert_eq!(plain.len(), packets.len());
             let mut again = Vec::new();

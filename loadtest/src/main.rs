@@ -58,13 +58,13 @@ use settings::args::{Outputs, RunArgs};
 use view::{View, exporter};
 use worker::remote;
 
-/// The tool itself failed, for example because a worker died or a file could not be written.
+/// Exit code: the tool itself failed, for example because a worker died or a file could not be written.
 const EXIT_FAILED: u8 = 1;
-/// The command line or scenario is invalid.
+/// Exit code: the command line or scenario is invalid.
 const EXIT_USAGE: u8 = 2;
-/// No client could connect.
+/// Exit code: no client could connect.
 const EXIT_NO_CONNECTION: u8 = 3;
-/// A trial or comparison failed. `run` uses the same code for a failed expectation.
+/// Exit code: a trial or comparison failed. `run` uses the same code for a failed expectation.
 const EXIT_CHECK_FAILED: u8 = 99;
 
 fn main() -> ExitCode {
@@ -97,7 +97,7 @@ fn worker(args: &remote::WorkerArgs) -> anyhow::Result<()> {
     match args.listener()? {
         None => worker::run(),
         Some((address, key)) => {
-            // The workers inherit the limit.
+            // Worker processes inherit the raised open-file limit.
             rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the open-file limit")?;
             remote::serve(address, &key)
         }
@@ -131,7 +131,7 @@ fn scenario(name: Option<&str>) -> anyhow::Result<u8> {
 
 /// Validates the arguments. If they are invalid, prints the error and returns `None`.
 fn check(args: RunArgs) -> anyhow::Result<Option<Settings>> {
-    // Workers inherit the limit.
+    // Worker processes inherit the raised open-file limit.
     let open_files = rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the open-file limit")?;
     match args.check(open_files) {
         Ok(settings) => Ok(Some(settings)),

@@ -26,7 +26,8 @@ pub(crate) enum CloseCode {
     WrongIdentity = 7,
     /// The node dialled itself.
     Ourselves = 8,
-    /// The cluster key behind the peer's certificate is no longer accepted; a new handshake finds a common key.
+    /// The cluster key from which the peer's certificate derives is no longer accepted. A new handshake finds a common
+    /// key.
     Rekeyed = 9,
     /// An earlier incarnation of the dialling node is alive, so the receiver must stop.
     Twin = 10,
@@ -89,7 +90,8 @@ impl Failure {
         Failure { refusal: Some(RefusalReason::Timeout), ..Failure::new(FailureKind::Unreachable, reason) }
     }
 
-    /// This node closed the connection with `code`, which applies to both sides.
+    /// The failure for a connection that this node closed with `code`. It has the same kind that the peer derives from
+    /// the code.
     pub(crate) fn closed_locally(code: CloseCode, reason: &str) -> Failure {
         from_code(code.code(), format!("{code:?}: {reason}"))
     }

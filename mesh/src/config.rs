@@ -70,7 +70,7 @@ pub struct Timings {
     pub gossip: Duration,
     /// The interval between full roster exchanges with a random member, ± 25 %.
     pub push_pull: Duration,
-    /// A view is published this long after the last change.
+    /// How long the membership must stay unchanged before a new view of the cluster is published.
     pub settle: Duration,
     /// If local timers fire later than this, failure detection is paused.
     pub lag_limit: Duration,
@@ -82,7 +82,7 @@ pub struct Timings {
     pub backoff_min: Duration,
     /// Largest redial delay.
     pub backoff_max: Duration,
-    /// The higher ordinal dials only after being without a link this long.
+    /// How long the node with the higher ordinal waits for its peer to dial before it dials the peer itself.
     pub higher_dials_after: Duration,
     /// The keep-alive interval of the dialling side.
     pub keep_alive: Duration,
@@ -90,7 +90,8 @@ pub struct Timings {
     pub idle: Duration,
     /// The interval between attempts to reach the seeds while the node has no peer.
     pub seed_retry: Duration,
-    /// The interval between attempts to reach the seeds afterwards. This merges clusters that formed separately.
+    /// The interval between attempts to reach the seeds once the node has a peer. These attempts merge clusters that
+    /// formed separately.
     pub seed_refresh: Duration,
     /// The delay between announcing that the node leaves and closing its links.
     pub leave: Duration,

@@ -12,7 +12,7 @@ pub enum KeyError {
     /// The key has fewer than 32 bytes after trimming white space.
     #[error("the cluster key has {0} bytes, it needs at least 32")]
     TooShort(usize),
-    /// One byte repeated: a placeholder, not a secret.
+    /// The key is a single repeated byte, which suggests a placeholder instead of a secret.
     #[error("the cluster key is one byte repeated; use random bytes")]
     Weak,
 }
@@ -56,8 +56,8 @@ pub enum RunError {
         /// The source of the report, the addresses of both processes and the remedy.
         reason: String,
     },
-    /// The cluster knows an edition of this incarnation that this process never announced, so another process has the
-    /// same ordinal and generation.
+    /// Gossip holds an announcement (an edition) of this incarnation that this process never made, so another process
+    /// has the same ordinal and generation.
     #[error("node {node} is announced as edition {edition}, which is not ours: this node name is started twice")]
     StartedTwice {
         /// This node's ordinal.

@@ -40,7 +40,7 @@ pub enum Event {
     Frame {
         /// The sender.
         from: NodeId,
-        /// The lane it was sent in.
+        /// The lane in which the frame was sent.
         lane: u8,
         /// The frame.
         frame: Bytes,
@@ -54,7 +54,7 @@ pub enum Event {
         /// Sends the reply.
         responder: Responder,
     },
-    /// A pipe that the peer opened. Drop it to refuse it.
+    /// A pipe (a bidirectional byte stream) that the peer opened. Drop the pipe to refuse it.
     Pipe {
         /// The node that opened the pipe.
         from: NodeId,

@@ -99,7 +99,8 @@ impl Mesh {
         self.count_if_full(links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send(lane, frame)))
     }
 
-    /// Queues many frames, in order, looking the links up once. Frames of one lane leave together.
+    /// Queues several frames in order, loading the table of links only once. Frames for the same lane are sent
+    /// together.
     pub fn send_batch(&self, batch: Vec<(NodeId, u8, Bytes)>) -> Result<(), BatchError> {
         let links = self.shared.links.load();
         let mut failures = Vec::new();
@@ -128,7 +129,7 @@ impl Mesh {
         self.shared.links.load().get(&to).and_then(|link| link.lane(lane)).map_or(0, Lane::queued_bytes)
     }
 
-    /// The number of other nodes that the seeds name, by their last resolution.
+    /// The number of addresses, other than this node's own, to which the seeds last resolved.
     pub fn seeded_peers(&self) -> usize {
         self.shared.seeded.load(Relaxed)
     }

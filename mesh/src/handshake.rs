@@ -55,8 +55,8 @@ impl Direction {
 #[derive(Clone, Debug)]
 pub(crate) struct LocalNode {
     pub(crate) me: Identity,
-    /// Whether this process has a link to any peer. If so, an earlier incarnation of this node must stop; otherwise
-    /// this process must.
+    /// Whether this process has a link to any peer. When it meets an earlier incarnation of its own node, the earlier
+    /// one must stop if this is set; otherwise this process must stop.
     pub(crate) linked: bool,
 }
 
@@ -138,9 +138,9 @@ fn close_on_timeout(connection: &Connection) -> Failure {
 enum HandshakeError {
     /// The connection was lost, or the peer is closing it.
     Lost,
-    /// This node closes the connection, and the code applies to both sides.
+    /// This node closes the connection, and both nodes react to the close code.
     Close(CloseCode, String),
-    /// This node closes the connection, and the code applies only to the peer.
+    /// This node closes the connection with a code that stops the peer. This process keeps running.
     PeerMustStop(CloseCode, String),
     /// The peer is an earlier incarnation of this node, and this process must stop.
     Twin(String),
@@ -183,9 +183,9 @@ async fn exchange(
     Ok((hello, Control { send, recv, decoder }))
 }
 
-/// Resolves a connection between two processes with the same ordinal. Only the later one decides, so they never stop
-/// each other. If it already has a link it keeps running, because the earlier one has been replaced; otherwise it
-/// stops.
+/// Handles a connection between two processes with the same ordinal. Only the later process decides, so they never stop
+/// each other. It keeps running if it already has a link, because it has then replaced the earlier process; otherwise
+/// it stops.
 fn resolve_same_ordinal(local: &LocalNode, peer: &Identity) -> HandshakeError {
     let LocalNode { me, linked } = local;
     match me.generation.cmp(&peer.generation) {
@@ -208,8 +208,8 @@ pub(crate) fn superseded(later: &Identity, earlier: &Identity) -> String {
 const GENERATION_LABEL: &str = "; generation ";
 
 impl RunError {
-    /// For [`RunError::Superseded`]: the later generation that the cluster knows, if the peer named it. A process that
-    /// has not served yet may start again with a higher one.
+    /// For [`RunError::Superseded`]: the later generation that the cluster knows, if the peer reported it. A process
+    /// that has not served clients yet may restart with a higher generation.
     pub fn later_generation(&self) -> Option<u64> {
         let RunError::Superseded { reason, .. } = self else { return None };
         reason.rsplit_once(GENERATION_LABEL)?.1.parse().ok()

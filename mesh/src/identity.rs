@@ -29,7 +29,8 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// The same incarnation with the next edition.
+    /// This identity with its edition (the count of re-announcements) incremented, so that it supersedes the current
+    /// one in gossip.
     pub(crate) fn next_edition(&self) -> Identity {
         Identity { edition: self.edition.saturating_add(1), ..self.clone() }
     }

@@ -39,7 +39,7 @@ use crate::{
 pub const MAX_FRAME: usize = 2 << 20;
 /// The largest frame that a lane accepts, and the largest reply to a request.
 pub const MAX_MESSAGE: usize = 1 << 30;
-/// A lane holding this many bytes in fragments refuses further frames beyond [`MAX_FRAME`].
+/// A lane whose queued fragments reach this many bytes refuses further frames larger than [`MAX_FRAME`].
 const FRAGMENTED_SOFT_BYTES: usize = 128 << 20;
 /// A lane holding this many bytes refuses more.
 pub const LANE_SOFT_BYTES: usize = 2 << 20;
@@ -49,14 +49,14 @@ pub const LANE_SPARE_BYTES: usize = LANE_SOFT_BYTES / 4;
 pub const LANE_HARD_BYTES: usize = LANE_SOFT_BYTES + MAX_FRAME;
 /// The bytes batched into one write, because the cost of sending grows with packets rather than frames.
 const BATCH: usize = 32 << 10;
-/// Frames from this size on are handed to QUIC as they are, smaller ones are copied together.
+/// Frames of at least this size are passed to QUIC without copying; smaller ones are copied into one shared buffer.
 const LARGE: usize = 4 << 10;
 /// The size of a read buffer; the frames read into one buffer share it.
 const READ_BLOCK: usize = 64 << 10;
 /// The minimum free space for a read, so that reads do not shrink at the end of a buffer.
 const READ_MIN: usize = 4 << 10;
 
-/// The sending half: the queue and its counters.
+/// The send queue of one lane, and its traffic counters for both directions.
 #[derive(Debug, Default)]
 pub(crate) struct Lane {
     queue: Mutex<Queue>,

@@ -146,7 +146,7 @@ impl Link {
         self.up.load(Relaxed)
     }
 
-    /// Marks a lane as opened by the peer; false if it was already or does not exist.
+    /// Marks a lane as opened by the peer. Returns `false` if the lane is already open or does not exist.
     pub(crate) fn open_lane(&self, number: u8) -> bool {
         number < LANES && self.opened.fetch_or(1 << number, Relaxed) & (1 << number) == 0
     }

@@ -40,7 +40,7 @@ use crate::{
 
 /// Largest gossip packet: fits a QUIC datagram before path MTU discovery.
 pub(crate) const MAX_PACKET: usize = 1150;
-/// How often foca's list is compared with the published view.
+/// How often the member list of foca, the SWIM library, is compared with the published view.
 const RECONCILE: Duration = Duration::from_secs(2);
 /// How long a member is remembered as down.
 const FORGET_DOWN: Duration = Duration::from_secs(24 * 3600);
@@ -70,9 +70,10 @@ pub(crate) enum Output {
     View(Arc<View>),
     /// This node rejoined after the cluster had declared it down.
     Renewed,
-    /// This process must stop: the cluster knows an edition of its generation that it never announced.
+    /// This process must stop: the cluster knows an announcement of its ordinal and generation that it never made, so a
+    /// second process uses them.
     StartedTwice {
-        /// The unknown edition.
+        /// The edition (announcement number) that the other process gossiped.
         edition: u16,
     },
 }
@@ -84,8 +85,8 @@ pub(crate) struct Membership {
     effects: Effects,
     timers: Timers,
     roster: Roster,
-    /// The local edition, and a SWIM incarnation number that refutes every suspicion seen in a roster. foca does not
-    /// expose its own number.
+    /// The edition of this node's identity, and a SWIM incarnation number high enough to refute every suspicion of it
+    /// seen in a roster. foca does not expose its own incarnation number.
     refuted: (u16, u16),
     outputs: VecDeque<Output>,
     rng: SplitMix,
@@ -293,7 +294,8 @@ impl Membership {
         let period = if members > LARGE_CLUSTER { LARGE_PUSH_PULL } else { self.timings.push_pull };
         self.next_push_pull = now + self.rng.between(period * 3 / 4, period * 5 / 4);
         let alive = self.random_peer(|state| state != State::Down);
-        // Otherwise two nodes that declared each other down while their link stayed up would never reconcile.
+        // Also exchange rosters with a peer that is down. Otherwise two nodes that declared each other down while their
+        // link stayed up would never reconcile.
         let down = self.random_peer(|state| state == State::Down);
         self.outputs.extend(alive.into_iter().chain(down).map(|with| Output::PushPull { with }));
     }
@@ -315,7 +317,8 @@ impl Membership {
             // foca sets this timer only when a probe has failed.
             if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
                 self.probes_failed += 1;
-                // Gossip may be lost in both directions, but the suspect's reply over its link is reliable.
+                // Contact the suspect over its link: gossip may be lost in both directions, but a roster exchange is
+                // reliable.
                 self.outputs.push_back(Output::PushPull { with: member_id.node });
             }
             self.timers.push(now + after, timer);

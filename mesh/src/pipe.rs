@@ -35,8 +35,8 @@ pub const MAX_HEAD: usize = 4 << 10;
 const PIECE: usize = 16 << 10;
 /// The maximum unacknowledged bytes in one direction.
 const WINDOW: usize = 32 << 10;
-/// The part of the window that is neither charged to the budget nor acknowledged, so a short request and its reply need
-/// no third frame.
+/// The unacknowledged bytes that a pipe may have without using the shared budget. The receiver also sends no
+/// acknowledgement for fewer bytes, so a short request and its reply need none.
 const FREE: usize = 1 << 10;
 /// The QUIC error code of a reset pipe. Its value has no meaning.
 const RESET_CODE: VarInt = VarInt::from_u32(0);

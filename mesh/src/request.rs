@@ -62,7 +62,7 @@ pub(crate) struct PendingRequest {
 #[derive(Debug)]
 pub(crate) struct RequestQueue {
     budget: Arc<Semaphore>,
-    /// Bounded indirectly: every queued request holds a share of the budget.
+    /// The channel is unbounded, but its length is limited because every queued request holds a share of `budget`.
     queue: mpsc::UnboundedSender<PendingRequest>,
 }
 

@@ -15,9 +15,10 @@ use hashring::HashRing;
 
 use crate::{NodeId, SLOTS};
 
-/// Points of one node on the ring: 128 keep the busiest of ten nodes within 1.35 times the average.
+/// The number of ring points (virtual nodes) per node. With 128, the busiest of ten nodes owns at most 1.35 times the
+/// average number of slots.
 const VNODES: u16 = 128;
-/// First byte of what is hashed for a point of the ring.
+/// The first byte of the hash input of a ring point.
 const POINT: u8 = b'n';
 /// The first byte hashed for a slot, so that the hash input of a slot never equals that of a point.
 const SLOT: u8 = b's';
@@ -93,7 +94,7 @@ impl std::fmt::Debug for Table {
     }
 }
 
-/// All points of the nodes in ring order, each knowing its position.
+/// The ring points of all `nodes` in ring order, each with its index in `position`.
 fn ring_order(nodes: &[NodeId]) -> Vec<Point> {
     let points = nodes.iter().flat_map(|&node| (0..VNODES).map(move |replica| Point { node, replica, position: 0 }));
     let mut ring = HashRing::new();

@@ -47,7 +47,7 @@ impl TryRng for SplitMix {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-        // The upper half fits by construction.
+        // The upper 32 bits always fit in a `u32`.
         Ok(u32::try_from(self.next() >> 32).unwrap_or(0))
     }
 

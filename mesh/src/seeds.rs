@@ -28,7 +28,7 @@ pub(crate) struct Seeds {
     retry: Duration,
     timings: (Duration, Duration),
     rng: SplitMix,
-    /// A resolution is under way.
+    /// Whether the seed names are being resolved now.
     resolving: bool,
     /// Addresses being dialled.
     dialling: BTreeSet<SocketAddr>,
@@ -92,7 +92,7 @@ impl Seeds {
         dial
     }
 
-    /// The number of other nodes that the seeds name.
+    /// The number of resolved seed addresses that do not belong to this node.
     pub(crate) fn others(&self) -> usize {
         self.resolved.iter().filter(|addr| !self.own_addresses.contains(addr)).count()
     }

@@ -18,7 +18,7 @@ pub(crate) struct Shared {
     pub(crate) view: ArcSwap<View>,
     pub(crate) address: SocketAddr,
     pub(crate) buffers: (usize, usize),
-    /// The number of other nodes that the seeds name.
+    /// The number of resolved seed addresses that do not belong to this node.
     pub(crate) seeded: AtomicUsize,
     pub(crate) counters: Arc<Counters>,
 }

@@ -79,7 +79,7 @@ pub use status::{COPIES, Census, Handover, HandoverWatch};
 pub struct Slots {
     /// Configuration, time, failure detection, output and the store.
     cx: Context,
-    /// The log of each owned slot, and the subscriptions in each other one.
+    /// The open slots: a log for each slot that this node owns, and its subscriptions for each slot owned elsewhere.
     slots: OpenSlots,
     /// This node's term, vote and role in each slot.
     terms: Terms,
@@ -87,7 +87,7 @@ pub struct Slots {
     moves: Moves,
     /// Transfers of history to replicas.
     backfill: Backfill,
-    /// Saved state, and slots that have history but no owner.
+    /// The slot state saved at the last shutdown, and the slots that have stored history but no owner yet.
     cold_start: ColdStart,
     /// Joins and history reads in flight.
     reads: Reads,
@@ -131,7 +131,7 @@ impl Slots {
         self.cold_start.set_expected_peers(peers);
     }
 
-    /// Starts tracking room occupancy for `take_news`.
+    /// Starts recording which rooms become occupied or empty, for `take_news`.
     pub fn keep_news(&mut self) {
         self.occupancy = Occupancy::enabled();
     }
@@ -162,8 +162,8 @@ impl Slots {
         self.cx.outputs.pop()
     }
 
-    /// Returns the next output, for a driver that has not called [`Slots::restore`]: markers are dropped, and every
-    /// write counts as durable at once.
+    /// Returns the next output, for a driver without a durable store (one that has not called [`Slots::restore`]).
+    /// [`Effect::Mark`] is dropped, and every write counts as durable at once.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             match self.poll_effect()? {
@@ -174,8 +174,8 @@ impl Slots {
         }
     }
 
-    /// Sends the messages batched during this turn: acks to owners, commit offsets to replicas, and subscriber lists to
-    /// lease holders.
+    /// Sends the messages batched since the last flush: acks to owners, commit offsets to replicas, and subscriber
+    /// lists to the nodes that send volatile messages directly.
     fn flush_due(&mut self) {
         let (mut acks, committed) = (self.cx.outputs.take_due(Due::Ack), self.cx.outputs.take_due(Due::Commit));
         if self.cx.stores.has_acks_to_release() {
@@ -204,13 +204,13 @@ impl Slots {
         self.cold_start.save(&self.terms, &self.slots, now_ms, &self.cx)
     }
 
-    /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their
-    /// state. A cluster node uses [`Slots::save`].
+    /// The state of each slot that a standalone node saves at a graceful shutdown. Slots that were never opened keep
+    /// their earlier saved state. A cluster node uses [`Slots::save`].
     pub fn to_resume(&self) -> BTreeMap<u16, Resume> {
         self.cold_start.to_resume(&self.slots)
     }
 
-    /// Opens the slot at its first use. A node without a mesh owns it; any other subscribes to it, or becomes its first
+    /// Opens a slot on first use. A standalone node owns the slot; a cluster node subscribes to it or becomes its first
     /// owner.
     fn open(&mut self, number: u16) {
         if self.slots.get(number).is_some() {

@@ -33,14 +33,14 @@ pub struct Member {
     pub addr: SocketAddr,
     /// The member's state as seen by this node.
     pub state: MemberState,
-    /// The member is down after draining, so it left gracefully.
+    /// Whether the member left gracefully, that is, it drained before it went down.
     pub left: bool,
 }
 
 /// The cluster at one moment, as this node sees it.
 #[derive(Debug)]
 pub struct View {
-    /// Counts the views of this process, from 1.
+    /// The sequence number of this view in this process, starting at 1.
     pub version: u64,
     /// The members that own slots (alive or suspect, including this node), sorted by ordinal.
     pub members: Vec<Member>,

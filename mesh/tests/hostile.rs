@@ -122,7 +122,8 @@ fn garbage() -> Vec<Vec<u8>> {
     let mut all: Vec<_> = (0..200).map(|n| noise(n, usize::try_from(n).unwrap() * 7 % 1_450)).collect();
     for (n, datagram) in (0_u64..).zip(&mut all) {
         match n % 4 {
-            // A short header; a first packet of version 1; a first packet of a version that does not exist; noise.
+            // In rotation: a QUIC short header, an Initial packet of version 1, an Initial packet of an unknown
+            // version, and plain noise.
             0 if !datagram.is_empty() => datagram[0] = 0x40 | datagram[0] & 0x3f,
             1 | 2 => {
                 let version: u32 = if n % 4 == 1 { 1 } else { 0xfaca_de00 };

@@ -154,7 +154,7 @@ fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
         }
         since.elapsed() > Duration::from_millis(500)
     });
-    // The bound is one mebibyte per use, plus each pipe's free allowance.
+    // The bound is a budget of 1 MiB for each `PipeUse`, plus the 1 KiB that each pipe may send outside the budget.
     let most = (2 << 20) + 2 * PIPES * 1_024;
     assert!(last > 1 << 20 && last <= most, "{last} bytes in flight, of at most {most}");
 

@@ -279,8 +279,8 @@ fn a_stale_subscription_at_the_owner_is_removed() {
         let (node, now) = (*wants.first().unwrap(), world.now);
         world.at(node).handle_leave(room, 0, now);
     }
-    // The unsubscribes sent after the linger time are lost. Digests are sent every 16 s, so a few rooms are repaired
-    // immediately.
+    // Lose the unsubscribes that are sent after the linger time. A few rooms are still repaired in this period, by the
+    // digests sent every 16 s.
     world.loses_drops = true;
     world.pass(Limits::default().linger + Duration::from_millis(500));
     world.loses_drops = false;

@@ -316,7 +316,7 @@ fn assert_one_unbroken_link_per_pair(nodes: &[Node]) {
 
 #[test]
 fn nodes_that_all_dial_each_other_at_once_end_with_one_link_per_pair() {
-    // Ports that were free a moment ago: every node must know every other before any of them runs.
+    // Pick free ports in advance, because every node must know all addresses before any of them starts.
     let sockets: Vec<_> = (0..5).map(|_| std::net::UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
     let seeds: Vec<_> = sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
     drop(sockets);

@@ -13,8 +13,8 @@ use starling::{
     handler::{Ack, Admission, Args, Event, Handled, Handler, Handshake, Layer, Message, Refused, Socket},
 };
 
-/// With no configuration file and a loopback address, the node runs in development mode and allows every origin and
-/// namespace.
+/// The environment overrides for the test suites. With no configuration file and a loopback address, the node runs in
+/// development mode and allows every origin and namespace.
 const SETTINGS: [(&str, &str); 6] = [
     ("STARLING_SERVER__SHARDS", "1"),
     ("STARLING_SOCKETIO__PING_INTERVAL", "300ms"),
@@ -31,8 +31,8 @@ impl Handler for Echo {
         self.0
     }
 
-    /// Refuses here instead of in `accepts`, whose refusal includes a code. The suite compares the refusal byte for
-    /// byte.
+    /// Refuses unknown namespaces here instead of in `accepts`, whose refusal includes a code. The test suite compares
+    /// the refusal byte for byte.
     fn admit(&self, client: &Handshake<'_>) -> Admission {
         match client.namespace {
             "/" | "/custom" => client.identity().into(),

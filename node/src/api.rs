@@ -89,7 +89,7 @@ pub struct State {
     pub stop: Arc<dyn Stop>,
     /// The API keys.
     pub keys: Arc<Keys>,
-    /// Permits for concurrent room taps, [`TAPS_MAX`] in total.
+    /// Permits for concurrent taps (live streams of a room's events), [`TAPS_MAX`] in total.
     pub taps: Arc<Semaphore>,
     /// Explains access decisions and revokes tokens.
     pub rights: Arc<dyn Rights>,

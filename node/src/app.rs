@@ -84,7 +84,7 @@ pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::R
     preflight::descriptors(&config, &origins)?;
     let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
     loop {
-        // Each attempt has its own runtime, so that its connections end with it.
+        // Each start attempt has its own runtime, so that a failed attempt leaves no connections open.
         let runtime = runtime::single_threaded()?;
         let result = runtime.block_on(run(
             (config.clone(), workers.clone()),
@@ -110,7 +110,7 @@ pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::R
 #[error("the cluster remembers a later generation of this node: {0}")]
 struct GenerationBehind(u64);
 
-/// Runs the node with a generation above `earlier`.
+/// Runs the node until it has shut down. Its generation (process run number) is chosen to be above `earlier`.
 async fn run(
     config: (Config, Workers),
     handler: Arc<dyn Handler>,
@@ -167,7 +167,8 @@ async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
     stop(&context, webhooks.as_deref(), &end, shards, mesh, bridge).await
 }
 
-/// Cleans up when the mesh stopped before any client was served, for example because another process runs as this node.
+/// Cleans up when the mesh stopped before any client was served, for example because another process already runs with
+/// this node's identity.
 fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
     let closed = context.store.close().context("the store was not closed cleanly");
     let ended = node.mesh.map_or(Ok(()), join_mesh);

@@ -45,7 +45,7 @@ fn fan_out_to_a_hundred() -> impl FnMut() {
     }
 }
 
-/// Repeats the call `COUNTED_CALLS` times.
+/// Runs `call` as often as the environment variable `COUNTED_CALLS` specifies; once by default.
 fn repeat(mut call: impl FnMut()) {
     (0..std::env::var("COUNTED_CALLS").ok().and_then(|calls| calls.parse().ok()).unwrap_or(1)).for_each(|_| call());
 }

@@ -346,7 +346,8 @@ pub fn run(serve: Serve) -> ExitCode {
     .into()
 }
 
-/// Parses `--data-dir` as strictly as `store.dir`. A shell does not expand the `~` in `--data-dir=~/data`.
+/// Parses `--data-dir` with the same checks as `store.dir`, which catch a `~` that the shell did not expand, as in
+/// `--data-dir=~/data`.
 fn directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| check_path(&path).map(|()| path))
 }

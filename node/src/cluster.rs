@@ -53,7 +53,7 @@ pub(crate) fn node_stats(context: &Context) -> Figures {
     Figures { connections, slots, open: open(&context.metrics), version: env!("CARGO_PKG_VERSION").to_owned() }
 }
 
-/// The slot counts by role, which the shards update about once per second.
+/// Reads this node's slot counts by role from the gauges that the shards update about once per second.
 fn open(metrics: &metrics::Metrics) -> OpenSlots {
     let count = |gauge: &Gauge| u32::try_from(gauge.get()).unwrap_or(0);
     OpenSlots {
@@ -268,7 +268,7 @@ impl Sampler {
         metrics.mesh_reconnects.inc_by(now.links_down - before.links_down);
         metrics.gossip_probe_failures.inc_by(now.probes_failed - before.probes_failed);
         metrics.mesh_udp_receive_buffer_bytes.set(i64::try_from(now.receive_buffer).unwrap_or(i64::MAX));
-        // The value drops if the kernel's UDP table could not be read. Keep the highest value seen.
+        // The count can decrease if the kernel's UDP table could not be read, so keep the highest count seen.
         let drops = process::udp_drops(mesh.address().port());
         metrics.mesh_udp_drops.inc_by(drops.saturating_sub(self.udp_drops));
         self.udp_drops = self.udp_drops.max(drops);

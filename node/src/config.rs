@@ -76,27 +76,27 @@ pub struct Config {
     /// Development mode, with permissive defaults: there is no configuration file, and clients are served on loopback
     /// only.
     pub development: bool,
-    /// `[server]`
+    /// The `[server]` section.
     pub server: Server,
-    /// `[socketio]`
+    /// The `[socketio]` section.
     pub socketio: SocketIo,
-    /// `[admin]`
+    /// The `[admin]` section.
     pub admin: Admin,
-    /// `[cluster]`
+    /// The `[cluster]` section.
     pub cluster: Cluster,
-    /// `[store]`
+    /// The `[store]` section.
     pub store: Store,
-    /// `[auth]`
+    /// The `[auth]` section.
     pub auth: Auth,
-    /// `[backend]`
+    /// The `[backend]` section.
     pub backend: Backend,
-    /// `[limits]`
+    /// The `[limits]` section.
     pub limits: Limits,
-    /// `[bridge]`
+    /// The `[bridge]` section.
     pub bridge: Bridge,
-    /// `[drain]`
+    /// The `[drain]` section.
     pub drain: Drain,
-    /// `[log]`
+    /// The `[log]` section.
     pub log: Log,
     /// Every `[[namespace]]`, in file order. Empty only in development mode, where every namespace exists and allows
     /// everything.
@@ -177,7 +177,8 @@ pub struct Cluster {
     pub key_file: Option<PathBuf>,
     /// How long the room members of an unreachable node stay listed in presence.
     pub presence_ghost: Duration,
-    /// How this node handles publishes during a partition, for rooms that a larger part of the cluster may still serve.
+    /// How this node handles publishes while it is on the minority side of a partition, for rooms that the majority may
+    /// still serve.
     pub minority: Minority,
 }
 

@@ -1,9 +1,9 @@
 //! Features that are built on the handler API.
 //!
-//! Three are handlers that wrap the embedding program. From the outside in:
+//! Three are handlers that wrap the embedding program's handler. From the outside in:
 //! - `admin_ui` serves the Socket.IO Admin UI in a namespace of its own.
 //! - `builtin` handles the `room:*` events.
-//! - `hooks` lets the application backend decide what the program leaves open.
+//! - `hooks` passes to the application backend the decisions that the embedding program does not make.
 //!
 //! Two run on their own threads: `backend` makes the hook calls and sends webhooks, and `redis` is the Redis bridge.
 

@@ -30,7 +30,7 @@ use crate::{
 };
 
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 4_000, name_bytes: 64, json_depth: 64 };
-/// Limits for replies, which hold many events.
+/// Decoder limits for history replies, which hold many events and so exceed `LIMITS`.
 const WIDE: DecoderLimits = DecoderLimits { attachments: 1 << 16, bytes: 1 << 22, name_bytes: 64, json_depth: 128 };
 
 /// Verifies the text as a token, then signs it as a set of claims and verifies the result.
@@ -115,7 +115,7 @@ fn publish(name: &str, args: &Args) -> Bytes {
     envelope::payload("/", name, None, &args)
 }
 
-/// Checks an unvalidated payload. It may be omitted from a list of items, but the list must be valid JSON.
+/// Treats arbitrary bytes as a stored payload. A history reply may omit the payload, but must remain valid JSON.
 fn any_payload(payload: Bytes) {
     for namespace in ["/", "/chat"] {
         let frame = frame(namespace, 1, payload.clone());
@@ -256,7 +256,8 @@ pub fn history_file(text: &str) {
         }
         let _ = Line::read(line);
         if let Ok(line) = reading.handle_line(&in_agreement(line).unwrap_or_else(|| line.to_owned())) {
-            // A message whose payload is not an event has fewer fields, but still parses to the same record.
+            // A line whose payload is not an event is written with fewer fields, but must still parse to the same
+            // record.
             let Some(written) = line.text() else { panic!("{line:?} cannot be written") };
             assert_eq!(Line::read(&written), Ok(line), "{written}");
         }

@@ -150,8 +150,8 @@ impl Policy {
         self.development || self.namespaces.get(namespace).is_some()
     }
 
-    /// Counts a new socket of a namespace. Returns false if its pattern already has `max_names` other namespaces in use
-    /// on this node. After true, the caller calls [`Policy::leave_namespace`] once when the socket is gone.
+    /// Counts a new socket in a namespace. Returns `false` if the namespace's pattern already has `max_names` other
+    /// namespaces in use on this node. After `true`, call [`Policy::leave_namespace`] once when the socket is gone.
     #[must_use]
     pub(crate) fn enter_namespace(&self, namespace: &str) -> bool {
         let rules = self.namespaces.by_pattern(namespace).and_then(|_| self.namespaces.get(namespace));
@@ -236,7 +236,7 @@ impl Policy {
         }
         let Some(rules) = self.namespaces.get(namespace) else { return self.history.clone() };
         let matching = rules.rooms.iter().filter(|compiled| compiled.pattern.matches_shape(room));
-        // Each key is taken from the most specific rule that sets it.
+        // `size` and `ttl` each come from the most specific rule that sets them.
         let merged = matching.fold(HistoryRule::default(), |merged, Compiled { rule, .. }| HistoryRule {
             size: merged.size.or(rule.history.size),
             ttl: merged.ttl.or(rule.history.ttl),

@@ -65,7 +65,7 @@ const RETRY_ELSEWHERE: &str = "1";
 /// The smallest header buffer that hyper accepts.
 const HEADER_BYTES_MIN: usize = 8 * 1024;
 
-/// What the client port serves with, besides the shards.
+/// The static files and TLS configuration of the client port, shared by all shards.
 pub(crate) struct ClientPort {
     /// The client bundle and the demo page.
     pub(crate) assets: assets::Assets,
@@ -83,8 +83,8 @@ async fn serve(
 ) {
     let settings = shard.context().settings().clone();
     let limits = &settings.config.limits;
-    // hyper's header timeout also covers the idle time before a request. A proxy must be the one that closes an idle
-    // connection.
+    // hyper's header timeout also covers the idle time between requests. A trusted proxy gets `keep_alive` instead, so
+    // that the proxy, not this node, closes an idle connection.
     let is_proxy = settings.config.server.trusted_proxies.contains(remote.address);
     let idle_timeout = if is_proxy { limits.keep_alive } else { limits.header_timeout };
     let served = std::cell::Cell::new(false);

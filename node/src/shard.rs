@@ -114,14 +114,14 @@ impl Shard {
         gateway.clients().message_max(gateway.env(), key)
     }
 
-    /// Reports that more of a long WebSocket message has arrived. It causes no turn. Never call it from inside the
-    /// gateway.
+    /// Records that more of a long WebSocket message has arrived, without waking the event loop. Must not be called
+    /// from inside the gateway.
     pub(crate) fn note_progress(&self, key: ConnKey, now: Instant) {
         self.gateway.borrow_mut().handle_websocket_progress(key, now);
     }
 
-    /// Passes a client message of `bytes` bytes to the gateway. A `late` message is refused and does not count toward
-    /// the turn's input. Not reentrant.
+    /// Passes a client message of `bytes` bytes to the gateway. If `late` is set, the message's requests are refused
+    /// and its bytes do not count toward `TURN_BYTES`. Not reentrant.
     pub(crate) fn receive(&self, bytes: usize, late: bool, message: impl FnOnce(&mut Gateway)) {
         self.with(|gateway| {
             gateway.pending_mut().set_late(late);
@@ -145,7 +145,7 @@ impl Shard {
         self.gateway.borrow_mut().turn(now)
     }
 
-    /// Completes after an input. Cancel safe.
+    /// Completes once the gateway has received an input. Cancel safe.
     pub(crate) async fn woken(&self) {
         self.wake.notified().await;
     }

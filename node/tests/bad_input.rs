@@ -58,7 +58,7 @@ const PASSES: usize = 2;
 /// case to finish on a loaded machine.
 const SETTINGS: [(&str, &str); 4] =
     [("STARLING_SOCKETIO__PING_INTERVAL", "4s"), ("STARLING_SOCKETIO__PING_TIMEOUT", "6s"), PER_IP, PACKETS];
-/// Low enough that a body with too many packets is still within `limits.connect_bytes`.
+/// Sets `limits.packets_per_poll` low enough that a body with too many packets is still within `limits.connect_bytes`.
 const PACKETS: (&str, &str) = ("STARLING_LIMITS__PACKETS_PER_POLL", "4096");
 /// An origin allowlist. Without one, a node that has no configuration file accepts every origin.
 const ORIGINS: (&str, &str) = ("STARLING_SERVER__ALLOWED_ORIGINS", "https://chat.example.com");
@@ -99,8 +99,8 @@ fn bad_input_from_legacy_clients_gets_its_documented_response() {
     node.stop().unwrap();
 }
 
-/// Runs all cases repeatedly alongside a canary room, and checks for leaks. `quick` are the cases that finish
-/// immediately.
+/// Runs all cases repeatedly while well-behaved clients (`Canary`) exchange messages, and checks for leaks. `quick` are
+/// the cases that finish immediately.
 fn run_with_canary(node: &Node, rows: &[Row], quick: &[Row]) {
     let names: BTreeSet<&str> = rows.iter().map(|row| row.name.as_str()).collect();
     assert_eq!(names.len(), rows.len(), "two cases have the same name");

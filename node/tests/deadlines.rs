@@ -48,7 +48,7 @@ fn a_closed_websocket_is_released_even_if_the_client_keeps_sending() {
     let mut seconds = 0;
     while descriptors(&node) >= before + f64::from(CLOSED / 2) {
         assert!(seconds < 15, "closed WebSockets were not released");
-        // Keep sending, so that the sockets are not merely idle.
+        // Keep sending, so that an idle timeout cannot be what releases the sockets.
         sockets.iter_mut().for_each(|socket| socket.text("4x"));
         sleep(Duration::from_secs(1));
         seconds += 1;

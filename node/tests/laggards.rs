@@ -14,7 +14,7 @@ use support::{
     wire::{WebSocket, exchange, get, polling, post},
 };
 
-/// The total size of these messages exceeds a member's send queue limit.
+/// The number of messages to publish. At `BYTES` each, they exceed a member's send queue limit.
 const MESSAGES: usize = 400;
 const BYTES: usize = 16 * 1024;
 /// One in this many messages is not volatile.

@@ -72,7 +72,7 @@ impl Client {
         self.send(&Packet::Event { nsp: "/".into(), id: None, args });
     }
 
-    /// Reads the next echo and returns its number.
+    /// Reads the next event that the `verbs` example echoed, and returns its number.
     fn expect_echo(&mut self) -> usize {
         loop {
             let Some(Packet::Event { args, .. }) = self.receive() else { panic!("expected an echo event") };

@@ -38,8 +38,8 @@ fn send_request(node: &Node, request: &[u8]) -> (Response, Connection) {
     (connection.response().expect("an answer"), connection)
 }
 
-/// Asserts the number of refusals for `reason`. It waits, because metrics are updated at the end of a turn, which may
-/// be after the response.
+/// Asserts the number of refusals for `reason`. It waits for the count, because a shard may update its metrics after it
+/// has sent the response.
 fn assert_rejected(node: &Node, reason: &str, times: f64) {
     until(&format!("{times} of {reason}"), || rejected(node, reason) >= times);
     assert_eq!(rejected(node, reason), times, "{reason}");
@@ -232,7 +232,7 @@ fn polls_and_posts_from_a_foreign_origin_are_refused_without_cors_headers() {
 fn messages_beyond_the_rate_are_delayed_and_a_flood_closes_the_connection() {
     let node = Node::start_with(&[("STARLING_LIMITS__MESSAGES_PER_SECOND", "10")]);
     let mut socket = WebSocket::connected(node.clients);
-    // Twenty pass at once, and the other ten take a second.
+    // The burst allowance admits twenty messages at once. At ten per second, the other ten take a second.
     assert!(time_for_acks(&mut socket, 30, r#""room:leave",{"room":"r"}"#) > Duration::from_millis(900));
     assert_eq!(rejected(&node, "rate_limited"), 0.0);
 
@@ -417,14 +417,15 @@ fn a_client_that_reads_nothing_is_disconnected_after_the_lag_timeout() {
     let mut publisher = WebSocket::connected(node.clients);
     let argument = format!(r#"{{"room":"r","event":"e","args":["{}"]}}"#, "x".repeat(100_000));
     let mut sent = 0;
-    // The first messages may lag for a moment and then fit into the laggard's kernel.
+    // Publish at least five messages, because the first ones may lag only briefly and then fit into the slow client's
+    // kernel buffers.
     while sent < 5 || metric(&node, "starling_lagging_members") == 0.0 {
         publisher.call("room:publish", &argument);
         sent += 1;
         assert!(sent < 300, "the client never started lagging");
     }
     until("the laggard to be disconnected", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
-    // The counter is updated immediately, but these gauges only at the end of the turn.
+    // The counter is updated immediately, but these gauges only at the end of the shard's event loop iteration.
     let gauges = || ["starling_sockets", "starling_lagging_members"].map(|name| metric(&node, name));
     until("only the publisher is left", || gauges() == [1.0, 0.0]);
     publisher.call("room:publish", &argument);

@@ -22,7 +22,7 @@ fn defaults() -> BTreeMap<String, &'static str> {
     values
 }
 
-/// The rows that start with a key, each with its default as written.
+/// Parses the table of limits in `PAGE` into each key and its default as written there.
 fn rows() -> BTreeMap<&'static str, &'static str> {
     let row = |line: &'static str| {
         let (key, rest) = line.strip_prefix("| `")?.split_once('`')?;
@@ -45,7 +45,7 @@ fn every_key_of_the_limits_section_has_a_row() {
 fn every_row_shows_the_default_of_its_key() {
     let defaults = defaults();
     for (key, shown) in rows() {
-        // A default that depends on the machine is described in words.
+        // A default without backticks is described in words, because it depends on the machine.
         if let Some(shown) = shown.strip_prefix('`') {
             assert_eq!(defaults.get(key).copied(), shown.strip_suffix('`'), "the default of {key}");
         } else {

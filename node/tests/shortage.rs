@@ -19,7 +19,8 @@ use support::{
     wire::{Connection, FRESH_WEBSOCKET, Frame, WebSocket, exchange, get, polling, post, upgrade},
 };
 
-/// The pause before each reading of the metrics. About 800 KB of messages are published between two readings.
+/// The pause before each reading of the memory metrics while publishing. About 800 KB of messages are published between
+/// two readings.
 const FLOOD_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
 #[test]
@@ -75,8 +76,9 @@ fn a_node_short_of_memory_sheds_load_in_order_and_stays_alive() {
     let mut levels = vec![0];
     let mut refusals = Vec::new();
     for n in 0.. {
-        // Use many rooms. The laggard's backlog is freed when it is disconnected and history is limited to a quarter of
-        // the memory, but the newest message of each room is retained.
+        // Publish to many rooms, so that memory keeps growing: the newest message of each room is always retained.
+        // Other history is limited to a quarter of the memory, and the slow client's backlog is freed when it is
+        // disconnected.
         let room = if n % 4 == 0 { "r".to_owned() } else { format!("r{n}") };
         let response = publisher.call("room:publish", &flood(&room, false));
         if response.contains("\"overloaded\"") {

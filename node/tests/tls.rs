@@ -160,7 +160,7 @@ fn plain_http_gets_an_explanation_and_a_slow_handshake_times_out() {
 
     let mut slow = socket(node.clients).unwrap();
     slow.write_all(&[22, 3, 1]).unwrap();
-    // The read timeout is longer than the node's handshake timeout.
+    // The node closes the connection first, because its handshake timeout is shorter than this socket's read timeout.
     assert_eq!(slow.read(&mut [0; 16]).expect("the node must close an incomplete handshake"), 0);
     until("its count", || rejected(&node, "tls") == 2.0);
     open(&node, &cert);

@@ -27,7 +27,7 @@ const RELAXED: [(&str, &str); 1] = [("STARLING_SOCKETIO__CONNECT_TIMEOUT", "60s"
 /// The heartbeat settings of the official test suites.
 const FAST_HEARTBEAT: [(&str, &str); 3] =
     [RELAXED[0], ("STARLING_SOCKETIO__PING_INTERVAL", "300ms"), ("STARLING_SOCKETIO__PING_TIMEOUT", "200ms")];
-/// What a loaded machine may add to a deadline.
+/// The margin added to each expected deadline, to allow for a loaded machine.
 const SLACK: Duration = Duration::from_millis(1_500);
 
 fn poll(to: SocketAddr, query: &str) -> Response {
@@ -76,7 +76,7 @@ fn number_of(ack: &str) -> usize {
     digits[..digits.find('[').unwrap()].parse().unwrap()
 }
 
-// Requests and the open packet.
+// Tests of HTTP responses and the Engine.IO open packet.
 
 #[test]
 fn the_open_packet_has_five_keys_and_responses_have_the_reference_headers() {
@@ -95,7 +95,7 @@ fn the_open_packet_has_five_keys_and_responses_have_the_reference_headers() {
     node.stop().unwrap();
 }
 
-// The heartbeat.
+// Tests of the heartbeat.
 
 #[test]
 fn pings_come_300_ms_after_each_pong_and_time_out_after_200_ms() {
@@ -135,7 +135,7 @@ fn a_poll_returns_the_ping_and_an_unresponsive_session_is_closed() {
     node.stop().unwrap();
 }
 
-// The upgrade to WebSocket.
+// Tests of the upgrade from polling to WebSocket.
 
 #[test]
 fn probe_and_upgrade_back_to_back_release_the_open_poll() {
@@ -208,7 +208,7 @@ fn the_switch_loses_and_reorders_nothing_in_either_direction() {
     node.stop().unwrap();
 }
 
-// Overlapping requests and closing.
+// Tests of overlapping requests and of closing a session.
 
 #[test]
 fn a_close_packet_releases_the_open_poll_with_a_noop() {
@@ -266,7 +266,7 @@ fn the_server_closes_a_websocket_with_a_close_frame_and_no_packet() {
     node.stop().unwrap();
 }
 
-// Joining and leaving namespaces.
+// Tests of joining and leaving namespaces.
 
 #[test]
 fn every_namespace_has_its_own_public_id_and_none_is_the_session_id() {
@@ -307,7 +307,7 @@ fn a_protocol_violation_in_one_namespace_closes_the_whole_connection() {
     node.stop().unwrap();
 }
 
-// Socket.IO 1 and 2 clients, which derive their socket id from their session id.
+// Tests of Socket.IO 1 and 2 clients, which derive their socket id from their session id.
 
 #[test]
 fn a_legacy_client_is_reachable_by_its_own_id_and_has_a_different_public_id() {

@@ -14,8 +14,8 @@ use crate::engine::Revision;
 
 /// Length of the signed part: node (16 bits), generation (24), revision (1), shard (7) and 96 random bits, big-endian.
 const SIGNED: usize = 18;
-/// Length of the signed part plus a MAC truncated to 48 bits. That suffices because a guess must be made online and
-/// must also match a live session.
+/// Length of an id in bytes: the signed part plus a MAC truncated to 48 bits. 48 bits suffice because a guess must be
+/// made online and must also match a live session.
 const BYTES: usize = 24;
 /// Marks an Engine.IO v3 session. The flag shares the shard byte, because a node has at most 64 shards.
 const V3_FLAG: u8 = 0x80;
@@ -99,12 +99,13 @@ impl Sid {
         u16::from_be_bytes([self.0[0], self.0[1]])
     }
 
-    /// The low 24 bits of the node's generation. Sessions from an earlier incarnation of the node no longer exist.
+    /// The low 24 bits of the node's generation, which numbers the runs of its process. Sessions from an earlier run no
+    /// longer exist.
     pub fn generation(&self) -> u32 {
         u32::from_be_bytes([0, self.0[2], self.0[3], self.0[4]])
     }
 
-    /// The shard that owns the session.
+    /// The index of the shard (worker thread) that serves the session.
     pub fn shard(&self) -> u8 {
         self.0[5] & !V3_FLAG
     }

@@ -35,8 +35,8 @@ pub fn own_name(sid: &Sid, namespace: &str) -> String {
     if namespace == ROOT_NAMESPACE { sid.to_string() } else { format!("{namespace}#{sid}") }
 }
 
-/// Derives the public socket id from an [`own_name`] result; `None` if `name` is not one. The derivation is one-way:
-/// the public id does not reveal the session id.
+/// Derives the public socket id from the id that a Socket.IO 1 or 2 client computes ([`own_name`]); `None` if `name` is
+/// not such an id. The derivation is one-way: the public id does not reveal the session id.
 pub fn of_own_name(name: &str, key: &SidKey) -> Option<String> {
     let sid = name.rsplit_once('#').map_or(name, |(_, sid)| sid);
     let sid = Sid::parse(sid, key).ok().filter(|sid| sid.revision() == Revision::V3)?;
@@ -47,9 +47,9 @@ pub fn of_own_name(name: &str, key: &SidKey) -> Option<String> {
 /// The node and shard encoded in a socket id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The node's ordinal.
+    /// The node's unique number in the cluster.
     pub node: u16,
-    /// The shard on that node.
+    /// The index of the shard (worker thread) on that node.
     pub shard: u8,
 }
 

@@ -26,8 +26,8 @@ use suite::{Measurement, Scenario, Sharing, Suite};
 
 /// A measurement is repeated if other programs used more cores than this during it.
 const BACKGROUND_CORES_MAX: f64 = 0.3;
-/// The maximum number of attempts per measurement. The attempt with the least background load counts, and the page
-/// reports that load.
+/// The maximum number of attempts per measurement. The attempt with the least background load counts, and the results
+/// page reports that load.
 const TRIES: u32 = 3;
 
 /// Options of `cargo xtask bench`.
@@ -102,7 +102,8 @@ fn is_wanted(name: &str, parts: &[String]) -> bool {
     parts.is_empty() || parts.iter().any(|part| name.contains(part))
 }
 
-/// Measures the peers, and repeats that up to `tries` times in all while other programs load the machine.
+/// Measures the servers in `peers`. Tries up to `tries` times while other programs load the machine, and returns the
+/// least disturbed attempt.
 fn measure_when_quiet(
     suite: &Suite,
     scenario: &'static Scenario,

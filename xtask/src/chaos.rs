@@ -8,7 +8,7 @@ use clap::Args;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The released version, from which `upgrade` starts unless `--from` names a binary.
+/// The git commit of the released version, from which `upgrade` starts unless `--from` names a binary.
 const RELEASED: &str = "439ba1d";
 
 /// Options of `cargo xtask chaos`.
@@ -68,7 +68,7 @@ fn build_released(debug: bool) -> Result<PathBuf> {
     std::fs::create_dir_all(&tree).with_context(|| format!("cannot create {}", tree.display()))?;
     run::check(run::command("git").args(["archive", RELEASED, "--output"]).arg(&archive))
         .with_context(|| format!("cannot export commit {RELEASED}: fetch the full history, or pass --from FILE"))?;
-    // The files get the time of the commit, so cargo builds them only once.
+    // The extracted files have the commit's timestamp, so cargo does not rebuild them on later runs.
     run::check(run::command("tar").arg("-xf").arg(&archive).arg("-C").arg(&tree))?;
     let (profile, output) = if debug { ("dev", "debug") } else { ("release", "release") };
     let mut cargo = run::cargo(&["build", "--profile", profile, "--locked", "-p", "node", "--bin", "starling"]);
@@ -88,7 +88,8 @@ pub(crate) fn short() -> Result<Count> {
     Ok(sum)
 }
 
-/// Every kind of step of `operations`, ordered so that the rolling restart has three nodes, not five, and is short.
+/// The `--kinds` argument of `chaos operations` that lists every kind of step. The rolling restart comes while there
+/// are three nodes instead of five, which keeps it short.
 const EVERY_OPERATION: &str = "restart,crash,full-stop,new-disk,rolling-restart,full-stop-grow,scale-down,scale-up";
 
 /// The arguments of the short scenarios. The time limits are relaxed for debug builds on a busy machine. The kill
@@ -97,7 +98,7 @@ const SHORT: [&[&str]; 6] = [
     &["form", "--three-max", "6000", "--five-max", "10000"],
     &["kill", "--rounds", "3", "--copies", "2", "--pause-max", "6000", "--rate", "150"],
     &["scale", "--pause-max", "6000", "--rate", "100"],
-    // Enough clients that the peak reconnect rate is close to the mean.
+    // The rolling restart needs enough clients for the peak reconnect rate to be close to the mean.
     &[
         "roll",
         "--rooms",

@@ -23,7 +23,7 @@ enum Block {
     File { name: String, text: String },
 }
 
-/// Runs every page that has commands to run; counts the blocks.
+/// Runs the commands of every documentation page. Each block of commands counts as one test.
 pub(crate) fn run() -> Result<Count> {
     install::npm()?;
     install::redis()?;

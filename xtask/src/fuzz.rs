@@ -12,7 +12,7 @@ use std::process::Command;
 
 /// The version of cargo-fuzz that is installed if it is missing.
 const CARGO_FUZZ: &str = "0.13.2";
-/// The folder of the targets, from the root of the tree.
+/// The folder of the fuzz targets, relative to the repository root.
 const FOLDER: &str = "fuzz";
 /// The memory and time limits for one input.
 const LIMITS: [&str; 3] = ["-rss_limit_mb=256", "-malloc_limit_mb=64", "-timeout=2"];
@@ -39,7 +39,7 @@ struct Outcome {
     crashed: bool,
 }
 
-/// Builds and runs the targets; true when none of them found anything.
+/// Builds and runs the fuzz targets. Returns true if none crashed.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let all = targets(&run::root().join(FOLDER).join("fuzz_targets"))?;
     let chosen = choose(all, options.target.as_deref())?;
@@ -115,7 +115,7 @@ fn fuzz(target: String, seconds: u32) -> Result<Outcome> {
     let folder = run::root().join(FOLDER);
     let seeds = folder.join("seeds").join(&target);
     let mut fuzzer = cargo_fuzz("run");
-    // libFuzzer adds new inputs to the first folder.
+    // Pass the corpus before the seeds: libFuzzer writes new inputs to the first folder.
     fuzzer.arg(&target).args([&corpus, &seeds]).arg("--").args(LIMITS);
     fuzzer.arg(format!("-dict={}", folder.join("dictionaries").join(&target).with_extension("dict").display()));
     fuzzer.arg(format!("-artifact_prefix={}/{target}-", artifacts.display()));

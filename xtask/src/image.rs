@@ -38,7 +38,7 @@ pub(crate) fn build() -> Result<PathBuf> {
 /// Creates the folder that the Dockerfile copies, with this binary.
 pub(crate) fn lay_out(binary: &Path, image: &Path) -> Result<()> {
     std::fs::create_dir_all(image.join("data"))?;
-    // An empty folder is not copied by every builder.
+    // Add a file, because some image builders do not copy an empty folder.
     std::fs::write(image.join("data/.keep"), "")?;
     std::fs::copy(binary, image.join("starling"))?;
     std::fs::write(image.join("NOTICES"), notices::of_server(TARGET)?)?;

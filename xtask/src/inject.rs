@@ -30,7 +30,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     check_bugs("node/bugs", &options.only, fails)
 }
 
-/// A copy of the tree with its own target directory.
+/// A copy of the repository with its own target directory, into which bugs are injected.
 pub(crate) struct TreeCopy(PathBuf);
 
 /// A patch that injects a bug, and the test or simulation that must detect it.
@@ -122,7 +122,7 @@ impl TreeCopy {
         let listed = run::output(run::command("git").args(["ls-files", "--cached", "--others", "--exclude-standard"]))?;
         for name in listed.lines() {
             let (from, to) = (run::root().join(name), tree.join(name));
-            // The file was deleted, but the deletion is not committed yet.
+            // Skip a file that git still lists but that has been deleted from the working tree.
             let Ok(content) = fs::read(&from) else { continue };
             // An unchanged file keeps its modification time, so that cargo does not rebuild it.
             if fs::read(&to).is_ok_and(|old| old == content) {

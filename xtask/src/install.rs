@@ -18,7 +18,7 @@ const NODE_MAJOR_MIN: u32 = 20;
 /// Installs everything that `cargo xtask test` needs. All failures are reported together, so that they can be fixed at
 /// once.
 pub(crate) fn everything() -> Result<()> {
-    // The quick ones come first, because building the test runner takes minutes.
+    // Install the quick prerequisites first, because building cargo-nextest takes minutes.
     let outcomes = [
         make(),
         npm(),
@@ -40,9 +40,9 @@ pub(crate) fn everything() -> Result<()> {
     if missing.is_empty() { Ok(()) } else { bail!("some prerequisites are missing:{}", missing.concat()) }
 }
 
-/// `cargo nextest`; built from source when it is missing.
+/// Installs cargo-nextest from source if it is missing.
 pub(crate) fn nextest() -> Result<()> {
-    // Run it through cargo, which also finds subcommands in its own `bin` folder when that is not on the search path.
+    // Check through cargo, which also finds subcommands in its own `bin` folder when that is not on the search path.
     let version = run::cargo(&["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
     if version.is_ok_and(|version| version.success()) {
         return Ok(());
@@ -51,12 +51,12 @@ pub(crate) fn nextest() -> Result<()> {
     run::check(&mut run::cargo(&["install", "--locked", "cargo-nextest", "--version", NEXTEST]))
 }
 
-/// The npm packages of the end-to-end tests.
+/// Installs the npm packages of the end-to-end tests.
 pub(crate) fn npm() -> Result<()> {
     npm_of(&e2e())
 }
 
-/// ESLint and its rules; returns the folder that holds them.
+/// Installs ESLint and its rules, and returns the folder that holds them.
 pub(crate) fn eslint() -> Result<PathBuf> {
     let folder = run::root().join("xtask/lint");
     npm_of(&folder)?;
@@ -84,43 +84,43 @@ pub(crate) fn client() -> Result<PathBuf> {
     Ok(folder)
 }
 
-/// `openssl`, which creates the certificates of the TLS suites and computes signatures in shell examples.
+/// Installs `openssl`, which creates the certificates of the TLS suites and computes signatures in shell examples.
 pub(crate) fn openssl() -> Result<()> {
     programs(&[("openssl", "openssl")])
 }
 
-/// nginx and HAProxy, which the load balancer suite runs in front of the nodes.
+/// Installs nginx and HAProxy, which the load balancer suite runs in front of the nodes.
 pub(crate) fn balancers() -> Result<()> {
     programs(&[("nginx", "nginx"), ("haproxy", "haproxy")])
 }
 
-/// `make`, which builds the allocator.
+/// Installs `make`, which is needed to build the memory allocator.
 fn make() -> Result<()> {
     programs(&[("make", "make")])
 }
 
-/// Valgrind, which counts instructions.
+/// Installs Valgrind, which counts instructions.
 pub(crate) fn valgrind() -> Result<()> {
     programs(&[("valgrind", "valgrind")])
 }
 
-/// The tools that localset needs to build its image and its network namespaces.
+/// Installs the tools that `localset` needs to build its image and its network namespaces.
 pub(crate) fn localset_tools() -> Result<()> {
     programs(&[("buildah", "buildah"), ("nft", "nftables"), ("ip", "iproute2")])
 }
 
-/// `redis-server`, which the Redis bridge suite starts.
+/// Installs `redis-server`, which the Redis bridge suite starts.
 pub(crate) fn redis() -> Result<()> {
     programs(&[("redis-server", "redis-server")])
 }
 
-/// The nats-server that Starling is measured against.
+/// Installs `nats-server`, which the benchmarks compare with Starling, and returns its path.
 pub(crate) fn nats() -> Result<PathBuf> {
     programs(&[("nats-server", "nats-server")])?;
     find_program("nats-server").context("no nats-server found: install one")
 }
 
-/// Prometheus and `promtool`, which check the alerts and the dashboard.
+/// Installs Prometheus and `promtool`, which check the alerts and the dashboard. Returns the path of Prometheus.
 pub(crate) fn prometheus() -> Result<PathBuf> {
     programs(&[("prometheus", "prometheus")])?;
     run::which(&["prometheus"]).context("no Prometheus found: install one with its promtool")
@@ -132,7 +132,7 @@ pub(crate) fn library(package: &str) -> Result<()> {
     if there.is_ok_and(|there| there.success()) { Ok(()) } else { apt(&[package]) }
 }
 
-/// Ruby and PHP, in which the documentation shows how a backend publishes.
+/// Installs Ruby and PHP, which the documentation's backend examples need.
 pub(crate) fn languages() -> Result<()> {
     programs(&[("ruby", "ruby"), ("php", "php-cli")])
 }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 /// The baseline file, relative to the root of the tree.
 const FILE: &str = "xtask/instructions.toml";
-/// The fraction by which a count may rise.
+/// The fraction by which an instruction count may exceed its baseline.
 const TOLERANCE: f64 = 0.10;
 
 /// A hot function whose instructions are counted.
@@ -108,7 +108,8 @@ pub(crate) fn check() -> Result<Count> {
     Ok(Count::of(CASES.len() as u64 - failed, failed))
 }
 
-/// Counts and compares. Returns true if no count rose by more than the tolerance.
+/// Counts the instructions of each case and compares them with the baseline. Returns true if no count rose by more than
+/// the tolerance.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::valgrind()?;
     let cases: Vec<&Case> = CASES.iter().filter(|case| case.what.contains(&options.only)).collect();

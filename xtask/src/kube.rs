@@ -26,8 +26,8 @@ const APPLIED: [&str; 6] = [
 ];
 const PAGE: &str = "docs/how-to/kubernetes.md";
 
-/// Renders, validates, lints and runs the manifests. Each validation, rule, pod start, alert case and the trial counts
-/// as a test.
+/// Renders, validates, lints and runs the manifests. Each schema validation, lint rule, pod configuration check and
+/// alert case counts as a test, and so does running them.
 pub(crate) fn run() -> Result<Count> {
     let folder = run::target().join("k8s");
     example(&folder)?;
@@ -54,7 +54,7 @@ pub(crate) fn run() -> Result<Count> {
         check_objects(name, objects);
         pod::starts(objects, &folder.join("pod")).with_context(|| format!("a pod of {name} would not start"))?;
     }
-    // The samples refer to the base's objects, so they are checked together with the base.
+    // The sample ingress manifests refer to objects of the base kustomization, so they are checked together with it.
     let beside = samples.iter().map(|file| objects(file)).chain(rendered.into_iter().take(1).map(Ok));
     check_objects("samples", &beside.collect::<Result<Vec<_>>>()?.concat());
     if findings > 0 {
@@ -73,7 +73,7 @@ pub(crate) fn run() -> Result<Count> {
 fn example(folder: &Path) -> Result<()> {
     let (checkout, own) = (folder.join("starling"), folder.join("example"));
     std::fs::create_dir_all(&own)?;
-    // Two clones may share the target folder.
+    // Replace an existing link: it may point to another clone that shares the target folder.
     if checkout.is_symlink() {
         std::fs::remove_file(&checkout)?;
     }
@@ -83,7 +83,7 @@ fn example(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes what `kubectl apply -k` would send for this folder.
+/// Renders the kustomization `name` into a YAML file in `folder`, and returns the file's path.
 fn render(name: &str, folder: &Path) -> Result<PathBuf> {
     let file = folder.join(format!("{}.yaml", name.replace('/', "-")));
     kustomize(&folder.join(name), &file)?;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The folder of the overlays that only the trials use.
+/// The folder of the kustomize overlays that only `localset trial` uses.
 const TRIALS: &str = "k8s/localset/overlays";
 
 /// Options of `cargo xtask localset`.

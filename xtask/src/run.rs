@@ -34,7 +34,8 @@ pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut cargo = command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(arguments).env("CARGO_TERM_PROGRESS_WHEN", "never");
-    // Build scripts that read these variables would see a change, and cargo would rebuild half the tree.
+    // Remove the package variables that cargo set for xtask. Build scripts that read them would see a change, and cargo
+    // would rebuild half the workspace.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             cargo.env_remove(name);
@@ -95,7 +96,7 @@ pub(crate) fn build_release() -> Result<()> {
     check(&mut cargo(&["build", "--release", "--locked", "-p", "node", "-p", "loadtest", "--bins"]))
 }
 
-/// The commit that was measured, and whether the tree had changes on top of it.
+/// The short hash of the current commit, followed by "with changes" if tracked files are modified.
 pub(crate) fn commit() -> Result<String> {
     let hash = output(command("git").args(["rev-parse", "--short", "HEAD"]))?;
     let changes = output(command("git").args(["status", "--porcelain", "--untracked-files=no"]))?;

@@ -111,7 +111,7 @@ fn simulate(target: &str, test: &str, arguments: &[(&str, String)]) -> Result<bo
     cargo.args(["--ignored", "--exact", "--nocapture", test]);
     cargo.envs(arguments.iter().map(|(name, value)| (name, value)));
     let finished = run::tee(&mut cargo)?;
-    // A filter that matches no test exits with 0.
+    // Check the output, because `cargo test` exits with 0 if its filter matches no test.
     ensure!(!finished.output.contains("running 0 tests"), "`mesh` has no test called {test}");
     Ok(finished.success)
 }

@@ -77,7 +77,7 @@ pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
     Ok(failure.is_none())
 }
 
-/// Runs steps until one fails; the sum, and the name and error of the step that failed.
+/// Runs steps until one fails. Returns the total test count, and the name and error of the failed step, if any.
 fn run_all<'a>(steps: impl Iterator<Item = &'a Step>) -> (Count, Option<(&'a str, anyhow::Error)>) {
     let mut total = Count::default();
     for step in steps {
@@ -127,8 +127,8 @@ fn tidied() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// Runs cargo-deny without the advisory check, because the advisory database is not available everywhere. The minimum
-/// versions that `tidy` checks replace it.
+/// Runs cargo-deny without the advisory check, because the advisory database is not available everywhere. Instead,
+/// `cargo xtask tidy` enforces minimum versions of crates with known flaws.
 fn deny() -> Result<Count> {
     let mut deny = run::command(install::python()?.with_file_name("cargo-deny"));
     run::check(deny.args(["--locked", "check", "bans", "licenses", "sources"]))?;
@@ -157,7 +157,8 @@ pub(crate) fn binaries() -> PathBuf {
     run::target().join("debug")
 }
 
-/// Builds, then adds to the command what the end-to-end suites read from their environment.
+/// Builds the binaries and passes their paths to the command, in the environment variables that the end-to-end suites
+/// read.
 pub(crate) fn with_binaries(command: &mut Command) -> Result<&mut Command> {
     build()?;
     let folder = binaries();

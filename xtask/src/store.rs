@@ -42,7 +42,8 @@ pub(crate) struct Burst {
     only: Option<String>,
 }
 
-/// Unpaced bursts into a store; true when it never hung and its files stayed within their limit.
+/// Writes bursts into a store as fast as possible. Returns true if the store never hung and its files stayed within
+/// their size limit.
 pub(crate) fn burst(options: &Burst) -> Result<bool> {
     let mut cargo = run::cargo(&["run", "--release", "--locked", "-p", "persistence", "--example", "burst", "--"]);
     cargo

@@ -1,7 +1,7 @@
 //! `cargo xtask joins`, `stalled`, `waiting` and `overload`: tests of guarantees that a steady load does not exercise.
 //!
-//! Each runs the `loadtest` preset of the same name for several rounds. This file builds the binaries, pins server and
-//! generator to one core each, and prints each result with its range, the machine, the commit and the command.
+//! Each runs the `loadtest` subcommand of the same name for several rounds. This file builds the binaries, pins server
+//! and generator to one core each, and prints each result with its range, the machine, the commit and the command.
 //!
 //! Invariants: release builds are used; every round has a new server; the last line counts the rounds that passed.
 
@@ -73,22 +73,22 @@ pub(crate) struct Options {
     load: Vec<String>,
 }
 
-/// Runs `loadtest joins`; true when every round held.
+/// Runs `loadtest joins`. Returns true if every round passed.
 pub(crate) fn joins(options: &Options) -> Result<bool> {
     command("joins", &JOINS, options)
 }
 
-/// Runs `loadtest stalled`; true when every round held.
+/// Runs `loadtest stalled`. Returns true if every round passed.
 pub(crate) fn stalled(options: &Options) -> Result<bool> {
     command("stalled", &STALLED, options)
 }
 
-/// Runs `loadtest waiting`; true when every round held.
+/// Runs `loadtest waiting`. Returns true if every round passed.
 pub(crate) fn waiting(options: &Options) -> Result<bool> {
     command("waiting", &WAITING, options)
 }
 
-/// Runs `loadtest overload`; true when every round held.
+/// Runs `loadtest overload`. Returns true if every round passed.
 pub(crate) fn overload(options: &Options) -> Result<bool> {
     command("overload", &OVERLOAD, options)
 }

@@ -168,7 +168,7 @@ impl<'a> Member<'a> {
         self.begin(&at.epoch, at.offset, at.offset);
     }
 
-    /// Handles a disconnect. The current range continues if the session later recovers.
+    /// Handles a disconnect. If the session later recovers, it must still receive the messages published meanwhile.
     pub(super) fn disconnected(&mut self) {
         self.is_joined = false;
     }

@@ -62,7 +62,7 @@ impl fmt::Display for Findings {
 pub(super) struct Item {
     pub(super) sequence: usize,
     pub(super) offset: u64,
-    /// Its event name and body are those that were published.
+    /// Whether the message's event name and body match what was published.
     pub(super) intact: bool,
 }
 
@@ -71,7 +71,7 @@ pub(super) struct Item {
 pub(super) struct History {
     /// The number of the room's messages that were acknowledged before the read began.
     pub(super) required: usize,
-    /// Oldest first.
+    /// The messages that the read returned, oldest first.
     pub(super) items: Vec<Item>,
     /// The distinct epochs of the pages and their items.
     pub(super) epochs: Vec<String>,
@@ -83,13 +83,13 @@ pub(super) struct History {
 struct Room {
     /// The acknowledged offsets, by sequence number.
     offsets: Vec<u64>,
-    /// The next message was sent and is not acknowledged yet.
+    /// Whether the room's next message has been sent but not yet acknowledged.
     pending: bool,
     /// The distinct epochs of the acknowledgements, oldest first.
     epochs: Vec<String>,
 }
 
-/// What the publishers know about every room.
+/// The acknowledged offsets and epochs of every room, against which its history is checked.
 pub(super) struct Ledger {
     rooms: Vec<Room>,
 }

@@ -23,7 +23,8 @@ use crate::status::Report;
 const PROCESS_POLL: Duration = Duration::from_millis(25);
 /// How often a node's report is requested.
 const REPORT_POLL: Duration = Duration::from_millis(200);
-/// The values in a report are up to two seconds old, so "safe" counts only after it has lasted longer than that.
+/// How long the nodes must keep reporting that the cluster can safely lose a node. It exceeds two seconds, the maximum
+/// age of the values in a report.
 const SAFE_FOR: Duration = Duration::from_millis(2_500);
 
 /// A point in time, with the CPU time that all nodes had used until then.
@@ -45,7 +46,8 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// `timeout` limits each wait for a stop, for readiness and for safety.
+    /// Wraps a cluster. `timeout` limits each wait for a node to stop or become ready, and for the cluster to tolerate
+    /// the loss of a node.
     pub(super) fn new(cluster: Cluster, timeout: Duration) -> Nodes {
         Nodes { throttle: Throttle::default(), cluster, api: Rc::default(), timeout, past_cpu: Duration::ZERO }
     }
@@ -123,8 +125,8 @@ impl Nodes {
         Ok(())
     }
 
-    /// Waits until the nodes have reported without interruption that the cluster can lose one; returns when that period
-    /// began.
+    /// Waits until the nodes have reported for [`SAFE_FOR`] without interruption that the cluster can safely lose a
+    /// node. Returns when that period began.
     pub(super) async fn safe(&self) -> Result<Moment> {
         let (began, running) = (Instant::now(), self.running());
         let mut since = None::<Moment>;
@@ -143,7 +145,8 @@ impl Nodes {
         bail!("no node runs")
     }
 
-    /// Returns at once if a cluster that was safe still is, and otherwise waits until it is safe again.
+    /// Returns at once if every node still reports that the cluster can safely lose a node. Otherwise waits as
+    /// [`Nodes::safe`] does.
     pub(super) async fn still_safe(&self) -> Result<()> {
         for node in self.running() {
             if self.check_safe(node).await.is_err() {

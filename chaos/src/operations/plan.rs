@@ -76,7 +76,7 @@ pub(super) struct Step {
 pub(super) struct Change {
     /// The nodes that stop, all at once.
     pub(super) stop: Vec<usize>,
-    /// They get SIGKILL instead of SIGTERM.
+    /// Whether the nodes in `stop` get SIGKILL instead of SIGTERM.
     pub(super) kill: bool,
     pub(super) pause: Duration,
     /// The nodes whose data directories are deleted.
@@ -160,7 +160,8 @@ impl Planner {
         let all: Vec<usize> = (0..self.nodes).collect();
         let extra: Vec<usize> = (SMALL..LARGE).collect();
         let one = vec![self.rng.pick(&all).copied().unwrap_or(0)];
-        // A node returns sometimes before the others have declared it down, and sometimes after.
+        // Vary the downtime, so that a node restarts sometimes before the others have declared it down, and sometimes
+        // after.
         let pause = Duration::from_millis(self.rng.between(0, 3_000));
         let coin = self.rng.between(0, 2) == 1;
         // A node that was scaled down returns either with its stale disk or with an empty one.

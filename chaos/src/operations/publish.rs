@@ -1,4 +1,5 @@
-//! The publishers: the unpaced fill, and the steady load during the steps.
+//! Publishes the initial history (the *fill*) as fast as possible, and then a steady load while nodes are stopped and
+//! started.
 //!
 //! Invariants: each room belongs to one worker, which sends the room's next message only after the previous one is
 //! acknowledged; a message is sent again with the same `id` until it is acknowledged.
@@ -18,14 +19,15 @@ use super::workload::Workload;
 /// The event name of every message.
 pub(super) const EVENT: &str = "m";
 const WORKERS: usize = 4;
-/// Limits of one batch of the fill.
+/// Limits of one batch request while the initial history is published.
 const BATCH_CALLS: usize = 250;
 const BATCH_BYTES: usize = 1 << 20;
-/// During the steps each worker sends this many messages and then pauses: together at most 100 messages a second.
+/// Under steady load, each worker sends this many messages and then pauses: together at most 100 messages a second.
 const LOAD_CALLS: usize = 2;
 const LOAD_PAUSE: Duration = Duration::from_millis(80);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a message is sent again. A node keeps an `id` for two minutes; a later retry could rightly be stored twice.
+/// How long a publish is retried. A node deduplicates by `id` for two minutes, so a later retry could legitimately be
+/// stored twice.
 const RETRY_LIMIT: Duration = Duration::from_secs(100);
 
 /// The reply to one publish: a position or a refusal.
@@ -51,7 +53,7 @@ impl<'a> Publisher<'a> {
         Publisher { api, workload, ledger }
     }
 
-    /// Publishes the fill as fast as the cluster accepts it.
+    /// Publishes the initial history as fast as the cluster accepts it.
     pub(super) async fn fill(&self) -> Result<()> {
         let workload = self.workload;
         let calls = (BATCH_BYTES / workload.body_bytes()).clamp(1, BATCH_CALLS);

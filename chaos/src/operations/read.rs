@@ -47,11 +47,11 @@ struct ReplyItem<'a> {
     args: Arguments<'a>,
 }
 
-/// The sequence number and the body.
+/// A message's arguments: its sequence number and its body.
 #[derive(Deserialize)]
 struct Arguments<'a>(usize, #[serde(borrow)] Cow<'a, str>);
 
-/// The read of one room.
+/// The progress of reading one room's history, page by page.
 struct RoomRead {
     room: usize,
     history: History,
@@ -113,7 +113,8 @@ impl<'a> Reader<'a> {
         Reader { api, workload, ledger, timeout, next_room: Cell::new(0), result: RefCell::default() }
     }
 
-    /// An error if a room cannot be read; faults in what was read are in the result.
+    /// Reads and checks the history of every room. Fails only if a room cannot be read; wrong content is reported in
+    /// the result.
     pub(super) async fn read_all(self) -> Result<ReadBack> {
         try_join_all((0..WORKERS).map(|_| self.work())).await?;
         Ok(self.result.into_inner())
@@ -184,8 +185,8 @@ mod tests {
 
     use super::*;
 
-    /// Passes the replies to the read of a room with the messages 0 and 1 at the offsets 1 and 2, which they must
-    /// finish. Returns the findings and the last call.
+    /// Feeds `replies` to a read of one room, whose messages 0 and 1 were acknowledged at offsets 1 and 2. The replies
+    /// must complete the read. Returns the findings and the last request.
     fn read(replies: impl Fn(&Workload) -> Vec<Value>) -> Result<(String, String)> {
         let (api, workload, mut ledger) = (Api::default(), Workload::new(400, 200, Some(1)), Ledger::new(1));
         ledger.acknowledge(0, "a", 1);

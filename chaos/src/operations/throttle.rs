@@ -50,7 +50,7 @@ impl Drop for Throttle {
     fn drop(&mut self) {
         if let Some((sender, thread)) = self.thread.take() {
             drop(sender);
-            // A panic of the thread has been printed already.
+            // Ignore the result: if the thread panicked, the panic has already been printed.
             let _ = thread.join();
         }
     }

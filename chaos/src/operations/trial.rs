@@ -1,4 +1,4 @@
-//! Runs the fill and the steps, reads the history back, and prints what each change cost.
+//! Publishes the initial history, runs the steps, reads the history back, and prints what each change cost.
 //!
 //! Invariants: a change begins only while the cluster reports that it can lose a node; the publishers run from the
 //! first step until the last read-back, which therefore covers every message of the run.
@@ -24,7 +24,7 @@ use super::workload::Workload;
 /// Resident memory by node.
 type Memory = BTreeMap<usize, ByteSize>;
 
-/// One run.
+/// The state of one run of `chaos operations` or `chaos upgrade`.
 pub(super) struct Trial {
     workload: Workload,
     ledger: RefCell<Ledger>,
@@ -35,18 +35,19 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    /// With `read_at_end`, the history is read only after the last step.
+    /// Creates a trial. With `read_at_end`, the history is read only after the last step.
     pub(super) fn new(workload: Workload, api: Rc<Api>, timeout: Duration, read_at_end: bool) -> Trial {
         let ledger = RefCell::new(Ledger::new(workload.rooms()));
         Trial { workload, ledger, api, timeout, read_at_end, completed: Cell::new(0) }
     }
 
-    /// How many steps have passed, counting the fill as one.
+    /// How many steps have passed. Publishing the initial history counts as one.
     pub(super) fn completed(&self) -> usize {
         self.completed.get()
     }
 
-    /// Runs everything; the error is the first failure. After a successful run the nodes' data is deleted.
+    /// Publishes the initial history, runs the steps and checks the history. Stops at the first failure. After a
+    /// successful run the nodes' data is deleted.
     pub(super) async fn run(&self, mut nodes: Nodes, steps: &[Step], cpu: Option<f64>) -> Result<()> {
         let publisher = Publisher::new(&self.api, &self.workload, &self.ledger);
         self.fill(&mut nodes, &publisher).await.context("the fill")?;
@@ -84,7 +85,8 @@ impl Trial {
         print_nodes(nodes, &Memory::new(), &Memory::new())
     }
 
-    /// Runs the steps. Each starts with the read-back that concludes the previous one; the caller reads after the last.
+    /// Runs the steps, checking the history before each unless `read_at_end` is set. The caller checks it after the
+    /// last step.
     async fn steps(&self, nodes: &mut Nodes, steps: &[Step]) -> Result<()> {
         for (number, Step { name, changes }) in (1..).zip(steps) {
             if !self.read_at_end {
@@ -99,7 +101,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Applies a change and waits until the cluster is safe again.
+    /// Applies a change and waits until the cluster can safely lose a node again.
     async fn change(&self, nodes: &mut Nodes, change: &Change) -> Result<()> {
         nodes.still_safe().await?;
         println!("  {change}");
@@ -135,8 +137,8 @@ impl Trial {
             );
             print_nodes(nodes, &before, &at_ready)
         };
-        // After a full stop the first node that is ready receives reads at once: it may refuse them, but not reply with
-        // less.
+        // After all nodes were stopped, read as soon as the first is ready. It may refuse reads, but must not return
+        // incomplete history.
         let read = async { if read_at_once { self.read_back(nodes, "right after the start").await } else { Ok(()) } };
         tokio::try_join!(recover, read).map(drop)
     }
@@ -153,7 +155,8 @@ impl Trial {
     }
 }
 
-/// The time, and the CPU time of all nodes, from the beginning of a change until the cluster was safe.
+/// Formats the elapsed time and the CPU time of all nodes, from the beginning of a change until the cluster could
+/// safely lose a node again.
 fn cost(began: Moment, safe: Moment) -> String {
     let (time, cpu) = (safe.time - began.time, safe.cpu.saturating_sub(began.cpu));
     format!("safe after {:.1} s and {:.1} CPU s", time.as_secs_f64(), cpu.as_secs_f64())

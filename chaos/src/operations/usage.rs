@@ -1,4 +1,4 @@
-//! What a node uses: CPU time and memory from Linux's `/proc`, and the size of its files.
+//! A node's resource usage: CPU time and memory from Linux's `/proc`, and the size of its files.
 
 use std::path::Path;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Usage {
         // The fields after the program's name start with the third of proc_pid_stat(5).
         let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
         let ticks = |field: usize| fields.get(field - 3)?.parse::<u32>().ok();
-        // A process that has exited has no such line.
+        // A process that has exited has no `VmRSS` line.
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
         let resident = ByteSize::kib(resident.unwrap_or("0").trim().parse().ok()?);
         Some(Usage { exited: *fields.first()? == "Z", cpu: TICK * (ticks(14)? + ticks(15)?), resident })

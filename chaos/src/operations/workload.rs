@@ -9,13 +9,14 @@ use crate::rng::Rng;
 const ROOMS: usize = 1_000;
 /// The number of positions in the random text at which a body can start.
 const STARTS: u64 = 1 << 20;
-/// The body size of most messages after the fill.
+/// The body size of most messages published after the initial history.
 const SMALL_BODY: usize = 200;
-/// After the fill, full-size bodies are so rare that they add this many bytes to the mean. The history then grows
-/// slowly.
+/// After the initial history, one message in `body_bytes / LARGE_BYTES_PER_MESSAGE` has a full-size body. That adds
+/// about this many bytes to the mean size, so the history grows slowly.
 const LARGE_BYTES_PER_MESSAGE: usize = 2_000;
 
-/// Rooms are numbered from 0, and so are the messages of each room. The fill writes to the rooms in turn.
+/// Defines the messages of a run. Rooms are numbered from 0, and so are the messages of each room. The initial history
+/// (the *fill*) is written to the rooms round-robin.
 pub(super) struct Workload {
     rooms: usize,
     fill_messages: usize,
@@ -24,7 +25,8 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    /// A fill of `history_bytes` in bodies of `body_bytes`, or more if a room would otherwise stay empty.
+    /// Creates a workload whose initial history has `history_bytes` in bodies of `body_bytes`, or more if a room would
+    /// otherwise stay empty.
     pub(super) fn new(history_bytes: usize, body_bytes: usize, rooms: Option<usize>) -> Workload {
         const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let messages = history_bytes / body_bytes;
@@ -47,12 +49,12 @@ impl Workload {
         self.fill_messages as u64 * self.body_bytes as u64
     }
 
-    /// The size of each body of the fill.
+    /// The size of each message body in the initial history.
     pub(super) fn body_bytes(&self) -> usize {
         self.body_bytes
     }
 
-    /// Whether this message belongs to the fill.
+    /// Whether this message belongs to the initial history.
     pub(super) fn is_fill(&self, room: usize, sequence: usize) -> bool {
         sequence.saturating_mul(self.rooms).saturating_add(room) < self.fill_messages
     }

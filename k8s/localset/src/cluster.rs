@@ -86,7 +86,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Replaces the objects, as `kubectl apply` does. The replica count is not changed.
+    /// Replaces the Kubernetes objects, as `kubectl apply` does. The replica count is not changed.
     pub(crate) fn apply(&self, objects: Objects) -> Result<()> {
         self.image(&objects.revision)?;
         for made in secrets::make(&objects, &self.store)? {
@@ -241,7 +241,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The revision's image. The index is read on each call, because images are built while the cluster runs.
+    /// The container image of a pod template revision. `images.json` is read on each call, because images are built
+    /// while the cluster runs.
     pub(crate) fn image(&self, revision: &Revision) -> Result<Image> {
         let name = &revision.container().image;
         let text = std::fs::read(self.store.dir.join("images.json")).context("there are no images")?;

@@ -45,7 +45,7 @@ impl Container {
     }
 }
 
-/// The pod's process, which is the only child of its `unshare`.
+/// The id of the pod's process, which is the only child of the `unshare` process with id `number`.
 fn inner(number: u32) -> Option<Pid> {
     let children = fs::read_to_string(format!("/proc/{number}/task/{number}/children")).ok()?;
     Pid::from_raw(children.split_whitespace().next()?.parse().ok()?)
@@ -64,7 +64,7 @@ pub(crate) fn signal(number: u32, signal: Signal) {
     }
 }
 
-/// Runs a program of the image beside the pod's process, as its user.
+/// Runs a program from the image in the pod's namespaces, as `user`.
 pub(crate) async fn exec(number: u32, user: &User, words: &[String]) -> Result<Output> {
     let pid = inner(number).context("no process runs in the pod")?.as_raw_nonzero();
     let mut command = Command::new("nsenter");

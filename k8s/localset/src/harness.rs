@@ -35,7 +35,7 @@ const REBALANCE: &str = "5";
 /// The target number of clients per room. The number of rooms is clamped to `ROOMS_MIN..=ROOMS_MAX`.
 const CLIENTS_PER_ROOM: usize = 15;
 const ROOMS_MIN: usize = 10;
-/// With more rooms, a room would get no message for seconds even without a fault.
+/// The maximum number of rooms. With more, a room would get no message for seconds even without a fault.
 const ROOMS_MAX: usize = 50;
 
 /// The client load of a trial.

@@ -27,7 +27,7 @@ pub(crate) struct Objects {
     pub(crate) config_maps: BTreeMap<String, BTreeMap<String, String>>,
     pub(crate) budget: Option<Budget>,
     pub(crate) autoscaler: Option<Autoscaler>,
-    /// `KIND NAME` of what was rendered and is not run.
+    /// The rendered objects that localset ignores, each as `KIND NAME`.
     pub(crate) not_run: Vec<String>,
     rendered: Vec<Value>,
 }
@@ -42,11 +42,11 @@ pub(crate) struct Revision {
 impl Revision {
     /// The pods' only container.
     pub(crate) fn container(&self) -> &Container {
-        // `Objects::of` refuses pods without one.
+        // Indexing cannot panic: `Objects::of` rejects a pod template without a container.
         &self.pod.containers[0]
     }
 
-    /// The number of a port of the container.
+    /// Resolves a container port, given by name or number, to its number.
     pub(crate) fn port(&self, port: &Port) -> Option<u16> {
         match port {
             Port::Number(number) => Some(*number),

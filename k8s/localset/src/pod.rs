@@ -43,9 +43,9 @@ pub(crate) struct Pod {
     pub(crate) ordinal: u32,
     pub(crate) revision: Rc<Revision>,
     pub(crate) address: Ipv4Addr,
-    /// The user of its process.
+    /// The user that the pod's process runs as.
     user: User,
-    /// The control group that limits its memory.
+    /// The control group that limits the pod's memory.
     pub(crate) group: Option<Group>,
     pub(crate) created: Instant,
     pub(crate) ready_since: Cell<Option<Instant>>,
@@ -118,7 +118,7 @@ impl Pod {
         timeout(REQUEST_TIMEOUT, http::get(SocketAddr::from((self.address, port)), path)).await.ok()?.ok()
     }
 
-    /// Runs a program of its image beside its process, as `kubectl exec` does.
+    /// Runs a program inside the pod's container, as `kubectl exec` does.
     pub(crate) async fn exec(&self, words: &[String]) -> Result<Output> {
         let process = self.process.get().with_context(|| format!("{} does not run", self.name))?;
         container::exec(process, &self.user, words).await

@@ -50,7 +50,8 @@ async fn sync(cluster: &Cluster, history: &mut History) -> Result<()> {
         cluster.journal.event("autoscaler", &message);
         wanted = wanted.max(recommended);
     }
-    // A manual change during the reads takes precedence, and the values describe another set of pods.
+    // Do not scale if the replica count was changed manually while the metrics were read: that change takes precedence,
+    // and the values are stale.
     if cluster.replicas() != replicas {
         return Ok(());
     }

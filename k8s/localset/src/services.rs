@@ -34,7 +34,7 @@ impl Service {
     }
 }
 
-/// Where clients connect: the service that has the workload's name.
+/// The address and port to which clients connect: those of the service named like the StatefulSet.
 pub(crate) fn front(objects: &Objects) -> Option<(Ipv4Addr, u16)> {
     let mut services = objects.services.iter().enumerate();
     let (index, service) = services.find(|(_, service)| service.metadata.name == objects.set.metadata.name)?;

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 use crate::objects::{Objects, Revision};
 use crate::sandbox::Bind;
 
-/// Files by name, and their mode.
+/// The contents of a volume's files by name, and their common permission bits.
 type Files = (BTreeMap<String, Vec<u8>>, u32);
 
 /// The host directory that holds localset's claims, secrets and pod files.
@@ -25,7 +25,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// The folder of one claim; `NAME-POD` as in Kubernetes.
+    /// The folder of one persistent volume claim, named `CLAIM-POD` as in Kubernetes.
     pub(crate) fn claim(&self, claim: &str, pod: &str) -> PathBuf {
         self.dir.join("claims").join(format!("{claim}-{pod}"))
     }
@@ -36,7 +36,7 @@ impl Store {
         if claims.exists() { fs::remove_dir_all(claims) } else { Ok(()) }
     }
 
-    /// Where the files of a Secret are taken from.
+    /// The host folder that holds the files of a Secret.
     pub(crate) fn secret(&self, name: &str) -> PathBuf {
         self.dir.join("secrets").join(name)
     }

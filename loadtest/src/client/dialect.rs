@@ -17,7 +17,8 @@ pub(crate) enum Dialect {
     Volatile,
     /// Like `Room`, but publishes request no ack, as with other servers. A refused message counts as lost.
     Unacked,
-    /// `JOIN(room)`, acked with anything, and `PUBLISH(room, payload)`, not acked.
+    /// Application events of any Socket.IO server: `join(room)`, for which any ack means success, and `publish(room,
+    /// payload)`, which is not acked.
     Emit {
         /// Name of the event that joins.
         join: String,
@@ -57,7 +58,7 @@ pub(crate) struct Ack {
 pub(crate) struct PublishTemplate {
     /// The packet's type and the namespace.
     pub(crate) head: Vec<u8>,
-    /// Everything between id and payload.
+    /// The bytes between the ack id and the payload.
     pub(crate) middle: Vec<u8>,
     /// Everything after the payload.
     pub(crate) tail: Vec<u8>,

@@ -113,7 +113,7 @@ pub(crate) enum Event<'a> {
         /// The number of history items in the join ack.
         history: u32,
     },
-    /// An event packet, from its type digit on.
+    /// A message from the server: an event packet with its type prefix (`42…`), a binary message, or a NATS payload.
     Message(&'a [u8]),
     /// The ack of a publish.
     Ack {

@@ -1,7 +1,7 @@
 //! Converts between `socket.io-msgpack-parser` packets and the text packets that a session works with.
 //!
-//! Deliveries are normally not decoded: their marker can be found in raw bytes, and the generator must be faster than
-//! the server.
+//! Delivered messages are normally not decoded, because the load generator must be faster than the server. The marker
+//! that identifies a message can be found in the raw bytes.
 
 use bytes::Bytes;
 use bytestring::ByteString;

@@ -26,7 +26,7 @@ pub(super) struct Polling {
     posting: bool,
     /// A GET is in flight.
     get_in_flight: bool,
-    /// No further request is made.
+    /// Whether polling is paused for an upgrade, so that no new request is sent.
     paused: bool,
     /// The next body to post.
     pending: Vec<u8>,
@@ -45,7 +45,7 @@ struct Open {
 }
 
 impl Polling {
-    /// A session whose handshake is ready to be written.
+    /// Creates the transport, with its handshake request ready to be written.
     pub(super) fn new(host: &str) -> Polling {
         let mut polling = Polling {
             host: host.to_owned(),

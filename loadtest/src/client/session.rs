@@ -9,7 +9,8 @@ use serde::Deserialize;
 use super::dialect::{Dialect, JoinOptions};
 use super::{ClientError, Event, msgpack};
 
-/// The ack id of a join. Members never publish, so it cannot collide with the id of a publish.
+/// The ack id of a join request. A client that joins never publishes, so this cannot collide with the ack id of a
+/// publish.
 const JOIN_ID: u64 = 0;
 
 /// The connect and join packets of a client, shared by all clients with the same server and room.
@@ -98,7 +99,7 @@ struct ConnectReply {
     pid: Option<String>,
 }
 
-/// One client's progress through its script.
+/// The Socket.IO state of one client, which connects and joins with the packets of its [`Script`].
 #[derive(Debug)]
 pub(super) struct Session {
     script: Rc<Script>,

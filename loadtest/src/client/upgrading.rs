@@ -33,7 +33,7 @@ pub(super) struct Upgrading {
 }
 
 impl Upgrading {
-    /// A session whose handshake is ready to be written.
+    /// Creates the transport, with its polling handshake ready to be written.
     pub(super) fn new(host: &str) -> Upgrading {
         Upgrading {
             host: host.to_owned(),

@@ -6,7 +6,8 @@ use protocol::engine::frame::{Opcode, next_frame, put_masked, put_masked_text};
 use super::session::{Outbox, Session};
 use super::{ClientError, Event, HTTP_HEAD_MAX, PATH, read_buffered};
 
-/// A fixed mask is safe: masking protects proxies from browser scripts, and this client runs no scripts.
+/// The masking key of all outgoing WebSocket frames. A fixed key is safe: masking protects proxies from browser
+/// scripts, and this client runs no scripts.
 pub(crate) const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
 /// A fixed `Sec-WebSocket-Key`. The load generator does not verify `Sec-WebSocket-Accept`.
 const KEY: &str = "bG9hZHRlc3Qta2V5LTAwMQ==";

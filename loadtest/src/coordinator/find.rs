@@ -86,7 +86,7 @@ pub(crate) async fn search(
         if coordinator.is_interrupted() {
             break;
         }
-        // Latency is measured from the schedule, so a step that passes despite a late generator is a valid pass.
+        // A late generator can only increase the measured latency, so a step that passes despite one still counts.
         search.record(step.passes());
         steps.push(step);
     }
@@ -154,11 +154,11 @@ fn found(search: &Search, steps: &[Step]) -> Found {
     }
 }
 
-/// Describes the likely bottleneck of a failed step.
+/// Describes the likely bottleneck of a failed measurement.
 fn limit(step: &Step, cores: usize) -> String {
     let generator: f64 = step.generator.cores.iter().sum();
     let server = step.server.map_or(0.0, |server| server.cores);
-    // Refusals point to the server even if the generator was late.
+    // If the server refused messages, it is the bottleneck even if the load generator also sent late.
     if let Some((code, times)) = step.refusals.iter().max_by_key(|(_, times)| **times) {
         return format!("the server, which refused {times} messages with `{code}`");
     }

@@ -31,7 +31,7 @@ use crate::worker::messages::{Phase, PublishResult, RampResult, ReceiveResult, W
 
 pub(crate) use self::fleet::FleetError;
 
-/// Delay before the first message of a phase, so that the `Go` command reaches all workers in time.
+/// Delay before the first message of a measurement, so that the `Go` command reaches all workers in time.
 const LEAD_NS: u64 = 100_000_000;
 /// Interval at which the live view is redrawn and polled for keys.
 const FRAME: Duration = Duration::from_millis(200);
@@ -71,14 +71,15 @@ pub(crate) async fn run(
         match segment {
             Segment::Ramp { to, over } => {
                 coordinator.ramp(*to, *over).await?;
-                // After the first measurement, missing members fail the next step instead of discarding the results.
+                // Abort for lack of members only before the first measurement. Later, aborting would discard earlier
+                // results, so the next measurement fails instead.
                 if steps.is_empty() {
                     coordinator.require_members()?;
                 }
             }
             Segment::Hold { duration } => {
                 if settings.storm.is_some() {
-                    // Members disconnected by the previous storm must not count as absent in this measurement.
+                    // Members dropped by the previous mass disconnect must not count as absent in this measurement.
                     coordinator.await_reconnects().await?;
                 }
                 let step = coordinator.measure(*duration, settings.pace).await?;
@@ -117,7 +118,7 @@ pub(crate) struct Coordinator<'a> {
     next_run: u32,
 }
 
-/// The current ramp, which gives the planned number of members at any time.
+/// A linear change in the number of members, from which the planned number at any time follows.
 #[derive(Clone, Copy, Debug, Default)]
 struct Ramp {
     from: u32,
@@ -278,7 +279,8 @@ impl<'a> Coordinator<'a> {
 
     /// Stops the workers and returns the results of the run.
     pub(crate) async fn finish(self, steps: Vec<Step>) -> Run {
-        // A server that died under load has no final metrics; the steps already show the failure.
+        // A server that died under load has no final metrics. Ignore the error: the measurements already show the
+        // failure.
         let metrics_after = self.servers.metrics().unwrap_or_default();
         let interrupted = self.is_interrupted();
         let metrics = change(&self.metrics_before, &metrics_after);
@@ -305,7 +307,7 @@ impl<'a> Coordinator<'a> {
         Ok(picked.into_values().collect())
     }
 
-    /// Handles one worker event, timer or interrupt. Events other than ticks are passed to `take`.
+    /// Handles one worker event, timer or interrupt. Worker events other than progress ticks are passed to `take`.
     async fn handle_next(&mut self, take: impl FnOnce(usize, WorkerEvent)) -> Result<(), RunError> {
         // Every arm is cancel-safe: a channel, timers and a token.
         tokio::select! {
@@ -350,7 +352,8 @@ impl<'a> Coordinator<'a> {
     }
 }
 
-/// A random first phase id, so that runs against the same room do not mix. Falls back to the clock.
+/// A random id for the first measurement, so that concurrent load tests in one room can tell their messages apart.
+/// Falls back to the clock.
 fn run_id() -> u32 {
     let mut bytes = [0; 4];
     match getrandom::fill(&mut bytes) {

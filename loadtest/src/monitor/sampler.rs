@@ -123,7 +123,7 @@ async fn sample_every_second(source: Source, out: watch::Sender<Option<Sample>>)
     seconds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !out.is_closed() {
         seconds.tick().await;
-        // A scrape blocks until the server responds or the timeout expires.
+        // Use a blocking thread: a scrape blocks until the server responds or the timeout expires.
         let result = tokio::task::spawn_blocking(move || sample(source)).await;
         out.send_replace(result.ok().and_then(Result::ok));
     }

@@ -165,7 +165,7 @@ fn scrape(address: SocketAddr) -> io::Result<String> {
     }
 }
 
-/// Name (with labels) and value of every sample; anything else is skipped.
+/// Parses Prometheus text into the name (with labels) and value of each sample. Other lines are skipped.
 pub(crate) fn parse(text: &str) -> impl Iterator<Item = (&str, f64)> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {

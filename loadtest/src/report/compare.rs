@@ -113,7 +113,7 @@ fn change(before: &[f64], after: &[f64], more_is_better: bool) -> Change {
     let (Some(least), Some(most)) = (before.first(), before.last()) else { return Change::Noise };
     let (rose, fell) = (after.first() > Some(most), after.last() < Some(least));
     match (rose, fell) {
-        // With so few windows, ranges often fail to overlap by chance.
+        // With fewer than three medians on one side, the ranges often fail to overlap by chance.
         _ if before.len().min(after.len()) < 3 => Change::Noise,
         (false, false) => Change::Noise,
         (true, _) if more_is_better => Change::Better,
@@ -122,7 +122,7 @@ fn change(before: &[f64], after: &[f64], more_is_better: bool) -> Change {
     }
 }
 
-/// The median of each time window of a step.
+/// Splits measurement number `step` into time windows, and returns the median of the metric `of` in each.
 fn window_medians(report: &Value, step: usize, of: fn(&Value) -> Option<f64>) -> Vec<f64> {
     let span = &step_at(report, step)["span_s"];
     let (begin, end) = (span[0].as_f64().unwrap_or(0.0), span[1].as_f64().unwrap_or(0.0));

@@ -46,7 +46,7 @@ struct Tool {
 }
 
 impl<'a> Document<'a> {
-    /// The document of `run`.
+    /// Builds the JSON report of `run`.
     pub(crate) fn new(
         settings: &'a Settings,
         run: &'a Run,
@@ -88,7 +88,7 @@ fn without_secrets(arguments: impl Iterator<Item = String>) -> Vec<String> {
     shown.collect()
 }
 
-/// The JSON Schema of the document.
+/// The JSON Schema of the report.
 pub(crate) fn schema() -> String {
     let schema = schemars::schema_for!(Document<'static>);
     serde_json::to_string_pretty(&schema).unwrap_or_default() + "\n"

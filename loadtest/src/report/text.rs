@@ -86,7 +86,7 @@ pub(crate) fn second_line(second: &Second) -> String {
     )
 }
 
-/// The summary line for a finished step.
+/// The summary line for a finished measurement.
 pub(crate) fn step_line(settings: &Settings, step: &Step) -> String {
     let multiple = match settings.preset.as_str() {
         "baseline" => {

@@ -19,7 +19,7 @@ pub(crate) struct Run {
     pub(crate) interrupted: bool,
     /// Server counters over the whole run.
     pub(crate) metrics: Metrics,
-    /// The per-second record.
+    /// The measurements of each second of the run.
     pub(crate) timeline: Timeline,
 }
 

@@ -16,12 +16,12 @@ use crate::settings::Settings;
 use crate::util::stats::{Latency, Summary};
 use crate::worker::messages::{PublishResult, RampResult, ReceiveResult, SlowReaders};
 
-/// A step is invalid if the generator's p99 send delay exceeds this.
+/// A measurement is invalid if the load generator sends later than scheduled by more than this, at the 99th percentile.
 const SLIP_MAX_MS: f64 = 5.0;
-/// A step is invalid if a worker uses more than this share of a core, because the worker may be the bottleneck.
+/// A measurement is invalid if a worker uses more than this share of a core, because the worker may be the bottleneck.
 const CORE_MAX: f64 = 0.95;
 
-/// The results of a ramp, merged over all workers.
+/// The results of a ramp (a period in which members join or leave), merged over all workers.
 #[derive(Debug, Default)]
 pub(crate) struct RampTotals {
     /// Members joined at the end of the ramp.
@@ -39,7 +39,7 @@ pub(crate) struct RampTotals {
 pub(crate) struct Measured<'a> {
     /// The planned number of members.
     pub(crate) members: u32,
-    /// The publish rate or closed-loop window.
+    /// The publish rate, or in a closed loop the number of messages in flight per publisher.
     pub(crate) pace: Pace,
     /// Start and end, in seconds since the run began.
     pub(crate) span_s: (f64, f64),
@@ -356,7 +356,7 @@ fn per_second(number: u64, window_ns: u64) -> f64 {
 fn generator(pace: Pace, published: &[&PublishResult], slip: Summary) -> Generator {
     let cores: Vec<f64> = published.iter().map(|one| per_second(one.cpu_ns, one.window_ns) / 1e9).collect();
     let mut invalid = Vec::new();
-    // A closed loop has no schedule to be late for.
+    // Send delays matter only in an open loop, because a closed loop has no send schedule.
     if matches!(pace, Pace::Open { .. }) && slip.p99_ms > SLIP_MAX_MS {
         invalid
             .push(format!("the generator published late: slip p99 {:.1} ms, more than {SLIP_MAX_MS} ms", slip.p99_ms));

@@ -67,7 +67,7 @@ pub(crate) enum MarkKind {
     User,
 }
 
-/// Builds a [`Timeline`] from worker ticks.
+/// Builds a [`Timeline`] from the workers' periodic progress reports.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     started_ns: u64,
@@ -76,7 +76,7 @@ pub(crate) struct Recorder {
     timeline: Timeline,
 }
 
-/// A worker's latest tick, and its rates since the previous tick.
+/// A worker's latest progress report, and its message rates since the previous report.
 #[derive(Debug)]
 struct LatestTick {
     tick: Tick,
@@ -103,14 +103,14 @@ impl Recorder {
         let seconds = before.map_or(1.0, |before| tick.at_ns.saturating_sub(before.at_ns).max(1) as f64 / 1e9);
         let rate = |of: fn(&Tick) -> u64| {
             let (now, before) = (of(&tick), before.map_or(0, of));
-            // A new phase counts from 0 again.
+            // A worker resets its counters for each measurement, so a lower value is the count since that reset.
             now.checked_sub(before).unwrap_or(now) as f64 / seconds
         };
         let (published, delivered) = (rate(|tick| tick.published), rate(|tick| tick.delivered));
         *latest = Some(LatestTick { tick, published, delivered });
     }
 
-    /// Closes the second that ends at `now_ns`.
+    /// Appends the second that ends at `now_ns` to the timeline.
     pub(crate) fn close_second(&mut self, planned: u32, nodes: Vec<NodeSecond>, now_ns: u64) {
         let ticks = || self.workers.iter().flatten();
         let sum = |of: fn(&Tick) -> u64| ticks().map(|latest| of(&latest.tick)).sum();
@@ -139,7 +139,7 @@ impl Recorder {
         self.timeline.marks.push(Mark { at_s: self.seconds_at(now_ns), kind, text });
     }
 
-    /// The number of joined members according to the latest ticks.
+    /// The number of joined members according to the workers' latest progress reports.
     pub(crate) fn members(&self) -> u32 {
         self.workers.iter().flatten().map(|latest| latest.tick.joined).sum()
     }

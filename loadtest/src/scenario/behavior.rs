@@ -14,7 +14,8 @@ use crate::client::Transport;
 
 /// Fractional part of the golden ratio. Its multiples form a low-discrepancy sequence in [0, 1).
 const GOLDEN: f64 = 0.618_033_988_749_894_9;
-/// Step of a second low-discrepancy sequence, so that slow readers are independent of transport and room.
+/// Fractional part of the silver ratio. Slow readers are chosen by its multiples, so that the choice is independent of
+/// transport and room, which use [`GOLDEN`].
 const SILVER: f64 = 0.414_213_562_373_095_1;
 
 /// Maps `index` to a point in [0, 1). Any run of consecutive indexes is spread evenly.
@@ -173,7 +174,7 @@ impl Reconnect {
                 let base = FIRST_S * f64::from(1_u32 << attempts.min(16));
                 Some(Duration::from_secs_f64((base * (1.0 + JITTER * (2.0 * random - 1.0))).min(LONGEST_S)))
             }
-            // A server that refuses at once must not make the generator spin.
+            // Pause between retries, so that a server that refuses immediately does not cause a busy loop.
             Reconnect::AtOnce => Some(Duration::from_millis(if attempts == 0 { 0 } else { 100 })),
             Reconnect::Never => None,
         }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use crate::client::Dialect;
 
-/// Expectations implied for every dialect.
+/// Expectations that apply by default, whatever the kind of server.
 const ALWAYS: [&str; 4] = ["absent==0", "disconnects==0", "lost==0", "duplicated==0"];
 /// Expectations implied for dialects that guarantee a single message order per room.
 const ORDERED: [&str; 4] = ["reordered==0", "orders<=1", "refused==0", "offsets_back==0"];
@@ -36,7 +36,7 @@ pub(crate) enum Metric {
     Count(Counter),
 }
 
-/// The latency distributions of a step.
+/// The latency distributions of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Series {
     /// Intended send time to the arrival at a member.
@@ -55,7 +55,7 @@ pub(crate) enum Series {
     Slip,
 }
 
-/// The percentiles that have a name.
+/// The percentiles that an expectation can refer to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quantile {
     P50,
@@ -66,7 +66,7 @@ pub(crate) enum Quantile {
     Max,
 }
 
-/// The counts and rates of a step.
+/// The counts and rates of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counter {
     Lost,
@@ -114,7 +114,7 @@ pub(crate) enum ExpectationError {
     BadBound(String),
 }
 
-/// Longest first, so that `<=` is not read as `<` and `=`.
+/// The comparison operators, longest first, so that `<=` is not read as `<` and `=`.
 const COMPARISONS: [(&str, Comparison); 5] = [
     ("<=", Comparison::AtMost),
     (">=", Comparison::AtLeast),

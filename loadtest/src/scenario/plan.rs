@@ -17,7 +17,7 @@ pub(crate) struct Plan {
     pub(crate) segments: Vec<Segment>,
 }
 
-/// One ramp or hold of a plan.
+/// One part of a plan: a change in the number of members, or a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Segment {
     /// Members join or leave at a steady rate until there are `to`.
@@ -69,7 +69,7 @@ pub(crate) enum PlanError {
         /// The number of members after the previous segment.
         members: u32,
     },
-    /// A hold with zero members.
+    /// A `hold` (a measurement) at a point where there are no members.
     #[error("`{0}` measures without members; put a ramp such as `0..100@1s` before it")]
     NoMembers(String),
     /// The plan consists only of ramps.

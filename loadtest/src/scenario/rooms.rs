@@ -4,7 +4,7 @@
 
 use super::behavior::spread;
 
-/// The rooms of a test.
+/// The assignment of members to rooms.
 #[derive(Clone, Debug)]
 pub(crate) struct Rooms {
     count: u32,

@@ -10,10 +10,10 @@ pub(crate) enum UsageError {
     /// The scenario cannot be loaded.
     #[error(transparent)]
     Scenario(#[from] ScenarioError),
-    /// Not `http://host:port`.
+    /// A URL is not of the form `http://host:port`.
     #[error("`{0}` is not a URL like http://127.0.0.1:3000")]
     Url(String),
-    /// `https://` or `wss://`.
+    /// A URL uses `https://` or `wss://`, which is not supported.
     #[error("`{0}` needs TLS, which loadtest does not support; use the server's http:// address, behind any TLS proxy")]
     Tls(String),
     /// A name that does not resolve.
@@ -45,9 +45,9 @@ pub(crate) enum UsageError {
     Ports {
         /// Members at the peak.
         members: u32,
-        /// Members that one address has ports for.
+        /// The number of members that the local ports of one source address allow.
         ports: u32,
-        /// Addresses needed.
+        /// The number of source addresses needed.
         needed: u32,
         /// Final octet of the last suggested address.
         last: u32,

@@ -22,7 +22,8 @@ use crate::scenario::behavior::{Reconnect, Slow, Storm, TransportMix};
 use crate::scenario::expect::{self, Expectation};
 use crate::scenario::plan::{Pace, Plan};
 
-/// Maximum number of publishers. Every index fits the payload marker, and the connections fit beside the members.
+/// Maximum number of publishers. It is low enough that every publisher index fits in the payload's marker, and that
+/// their connections fit alongside those of the members.
 const PUBLISHERS_MAX: u16 = 10_000;
 const MEMBERS: u32 = 1000;
 const ARRIVALS: u32 = 1000;

@@ -19,7 +19,7 @@ use super::{EVENT, Outcome, ROOM, Target, TrialError};
 use crate::util::clock;
 use crate::util::stats::{Latency, Summary};
 
-/// The share of the requested rate that must be acked for the trial to pass.
+/// The trial passes only if the rate of acked publishes reaches this share of the requested rate.
 const RATE_MIN: f64 = 0.95;
 
 /// Arguments of `joins`.
@@ -59,7 +59,7 @@ pub(crate) struct Joins {
     acked_per_second: f64,
     asked_per_second: u32,
     refused: u64,
-    /// Join request to its ack.
+    /// Latency from a join request to its ack.
     join: Summary,
     /// The errors of the first few clients that failed.
     failures: Vec<String>,

@@ -42,7 +42,8 @@ const AT_ONCE_MAX: u64 = 1_000;
 const PONG: Duration = Duration::from_secs(10);
 /// After the overload, the publish rate is the capacity divided by this.
 const RECOVERY_LOAD_DIVISOR: u64 = 10;
-/// The server has recovered after the first second with no refusals and a p99 latency of at most this.
+/// The server counts as recovered after the first second with no refusals and a p99 latency of at most this many
+/// milliseconds.
 const RECOVERED_P99_MS: f64 = 50.0;
 const RECOVERY_MAX_S: u64 = 10;
 const RECOVERY_TIMEOUT_S: u64 = 30;
@@ -77,8 +78,8 @@ pub(crate) struct OverloadArgs {
 pub(crate) struct Overload {
     /// Messages per second that the server accepts.
     capacity: u64,
-    /// Messages due during the overload. Each is `accepted` (accepted), `refused` (as `overloaded` with a retry delay),
-    /// `unexpected` (any other reply) or `held_back` (not written or not yet acked).
+    /// Messages due during the overload. Each counts as `taken` (accepted), `refused` (as `overloaded` with a retry
+    /// delay), `strange` (any other reply) or `held_back` (not written or not yet acked).
     offered: u64,
     taken: u64,
     refused: u64,
@@ -250,7 +251,8 @@ async fn join_and_measure(to: SocketAddr, shared: &Shared) -> Result<(), TrialEr
     }
 }
 
-/// Seconds from `since_ns` to the end of the first healthy second; `None` on timeout.
+/// Waits for a second with no refusals and low latency. Returns the seconds from `since_ns` to its end, or `None` on
+/// timeout.
 async fn recover(shared: &Shared, since_ns: u64) -> Option<u64> {
     let passed_s = || (clock::now_ns() - since_ns).div_ceil(1_000_000_000);
     while passed_s() < RECOVERY_TIMEOUT_S {

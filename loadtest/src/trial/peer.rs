@@ -1,4 +1,4 @@
-//! An async WebSocket client for trials, which reads and writes only on request. Worker clients always do both.
+//! An async WebSocket client for trials. Unlike the clients of a worker, it reads and writes only on request.
 //!
 //! It returns only complete packets, replies to pings only while packets are being read, and never reads in the
 //! background.
@@ -59,12 +59,12 @@ impl Peer {
         self.flush().await
     }
 
-    /// Adds a packet to what the next `flush` writes.
+    /// Queues a packet for the next `flush`.
     pub(super) fn queue(&mut self, packet: &str) {
         put_masked_text(&mut self.out, &[packet.as_bytes()], MASK);
     }
 
-    /// Writes what was queued.
+    /// Writes the queued packets.
     pub(super) async fn flush(&mut self) -> Result<(), TrialError> {
         self.tcp.write_all(&self.out).await?;
         self.out.clear();

@@ -193,7 +193,7 @@ async fn stall(mut peer: Peer, state: &Shared) -> Result<(), TrialError> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    // A close arrives only after all data that the kernel still buffers.
+    // Read repeatedly: a close by the server becomes visible only after all data that the kernel still buffers.
     for _ in 0..FINAL_POLLS {
         tokio::time::sleep(POLL_INTERVAL).await;
         peer.discard(&mut state.scratch.borrow_mut())?;

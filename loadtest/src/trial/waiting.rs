@@ -48,7 +48,7 @@ pub(crate) struct Waiting {
     kib_each: f64,
     /// Clients that recovered their session and the missed message.
     back: usize,
-    /// Start of the new connection to the arrival of the missed message.
+    /// Latency from the start of the new connection to the arrival of the missed message.
     returned: Summary,
 }
 

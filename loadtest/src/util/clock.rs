@@ -25,7 +25,7 @@ pub(crate) fn cpu_ns() -> u64 {
     nanoseconds(clock_gettime(ClockId::ProcessCPUTime))
 }
 
-/// Seconds since 1970.
+/// The current Unix time, in seconds.
 pub(crate) fn unix_seconds() -> u64 {
     nanoseconds(clock_gettime(ClockId::Realtime)) / 1_000_000_000
 }

@@ -19,7 +19,8 @@ use tokio::time::{sleep, timeout};
 use crate::results::timeline::Second;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// Time limit for one scrape. Scrapes are served one at a time, which leaves the file descriptors to the load.
+/// Time limit for one scrape. Scrapes are served one at a time, so that they do not use up the file descriptors that
+/// clients need.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves the latest value of `seconds` on every request until the runtime shuts down.

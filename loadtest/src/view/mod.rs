@@ -34,7 +34,7 @@ impl View {
         View { live, newest: watch::Sender::default() }
     }
 
-    /// Subscribes to the latest second, for the Prometheus exporter.
+    /// Subscribes to the measurements of the latest second, for the Prometheus exporter.
     pub(crate) fn seconds(&self) -> watch::Receiver<Second> {
         self.newest.subscribe()
     }
@@ -49,7 +49,7 @@ impl View {
         self.live.as_mut().is_some_and(|live| live.frame(timeline))
     }
 
-    /// Shows the second that has just ended.
+    /// Passes the measurements of the latest second to the exporter, and prints them unless the live view is active.
     pub(crate) fn second(&mut self, timeline: &Timeline) {
         let Some(second) = timeline.seconds.last() else { return };
         self.newest.send_replace(second.clone());

@@ -30,7 +30,7 @@ pub(super) struct Churn {
     storm: Option<Storm>,
     reconnect: Reconnect,
     random: fastrand::Rng,
-    /// When churn stops; 0 before the first phase.
+    /// When churn stops; 0 before the first measurement.
     end_ns: u64,
     next_leave_ns: u64,
     storm_ns: u64,
@@ -62,7 +62,7 @@ impl Churn {
         }
     }
 
-    /// Schedules churn and the storm for a phase with `members` members in this worker.
+    /// Schedules member replacements and the mass disconnect for a measurement with `members` members in this worker.
     pub(super) fn start(&mut self, members: u32, start_ns: u64, end_ns: u64) {
         self.end_ns = end_ns;
         self.storm_ns = self
@@ -72,7 +72,7 @@ impl Churn {
         self.plan_leave(members);
     }
 
-    /// Stops churn and cancels the storm. Reconnects continue.
+    /// Stops replacing members and cancels a pending mass disconnect. Reconnects continue.
     pub(super) fn halt(&mut self) {
         self.end_ns = 0;
     }
@@ -107,7 +107,7 @@ impl Churn {
         self.last_ns
     }
 
-    /// Decides randomly whether the storm disconnects the next member, and counts it if so.
+    /// Decides randomly whether the mass disconnect drops the next member, and counts the member if so.
     pub(super) fn storm_hits(&mut self) -> bool {
         let point = self.random.f64();
         let struck = self.storm.is_some_and(|storm| storm.hits(point));
@@ -192,7 +192,7 @@ mod tests {
             assert_eq!(churn.poll_action(100, churn.next_due()), Some(ChurnAction::Replace));
             left += 1;
         }
-        // 100 members for 100 seconds, 10 seconds each.
+        // Expect about 1,000 departures: 100 members for 100 seconds, each staying 10 seconds on average.
         assert!((900..1100).contains(&left), "{left}");
     }
 

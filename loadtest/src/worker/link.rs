@@ -7,7 +7,8 @@ use rustix::io::Errno;
 
 use super::messages::{WorkerCommand, WorkerEvent};
 
-/// Maximum length of a command line. A `Settle` for ten thousand publishers with refusals is far smaller.
+/// Maximum length of one command from the coordinator. Even a `Settle` that lists the refusals of ten thousand
+/// publishers is far smaller.
 const COMMAND_BYTES_MAX: usize = 256 << 20;
 
 /// Reads commands from stdin.
@@ -87,7 +88,8 @@ pub(super) fn send(event: &WorkerEvent) -> io::Result<()> {
         match rustix::io::write(&out, rest) {
             Ok(written) => rest = &rest[written..],
             Err(Errno::INTR) => {}
-            // On a remote worker, stdout shares its socket with the non-blocking stdin.
+            // Wait until stdout is writable. On a remote worker it is non-blocking, because it shares a socket with
+            // stdin.
             Err(Errno::AGAIN) => drop(poll(&mut [PollFd::new(&out, PollFlags::OUT)], None)?),
             Err(error) => return Err(error.into()),
         }

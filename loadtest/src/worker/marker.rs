@@ -15,11 +15,11 @@ const PADDING: u8 = b'.';
 /// The identity of one published message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marker {
-    /// Identifies the phase, so that late messages of an earlier phase are not counted.
+    /// The id of the measurement, so that late messages of an earlier one are not counted.
     pub(crate) run: u32,
     /// The publisher's index across all workers.
     pub(crate) publisher: u16,
-    /// The publisher's sequence number, from 0 in every phase.
+    /// The publisher's sequence number, which starts at 0 in every measurement.
     pub(crate) seq: u32,
     /// The scheduled send time ([`crate::util::clock::now_ns`]).
     pub(crate) intended_ns: u64,

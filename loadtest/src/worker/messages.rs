@@ -22,16 +22,16 @@ pub(crate) enum WorkerCommand {
     Clock,
     /// Configures the worker. Sent once, before any ramp.
     Setup(Box<Spec>),
-    /// Starts a ramp to a total of `members` members.
+    /// Makes members join or leave at a steady rate until there are `members` in total.
     Grow {
-        /// Members in the whole test; each worker knows its share.
+        /// The number of members across all workers. Each worker computes its own share.
         members: u32,
         /// The duration of the ramp.
         over_ns: u64,
     },
-    /// Resets the counters and prepares a new phase.
+    /// Resets the counters and prepares a new measurement.
     Begin(Phase),
-    /// Publish from `start_ns` on.
+    /// Starts publishing at `start_ns`.
     Go {
         /// The scheduled time of the first message ([`crate::util::clock::now_ns`]).
         start_ns: u64,
@@ -47,12 +47,12 @@ pub(crate) enum WorkerCommand {
 pub(crate) enum WorkerEvent {
     /// The reply to `Clock`.
     Clock {
-        /// [`crate::util::clock::now_ns`] of the worker.
+        /// The worker's clock reading ([`crate::util::clock::now_ns`]).
         at_ns: u64,
     },
     /// The reply to `Grow`, once every client has joined, left or given up.
     Grown(Box<RampResult>),
-    /// The reply to `Begin`.
+    /// The reply to `Begin`: the worker has reset its counters and is ready for `Go`.
     Armed,
     /// A progress report, sent once per second.
     Tick(Box<Tick>),
@@ -107,20 +107,20 @@ pub(crate) struct Spec {
     pub(crate) slow: Option<Slow>,
     /// Seconds that a member stays on average while messages are published.
     pub(crate) churn_s: Option<f64>,
-    /// The disconnect storm in each phase.
+    /// The mass disconnect that occurs in each measurement, if any.
     pub(crate) storm: Option<Storm>,
     /// How clients reconnect.
     pub(crate) reconnect: Reconnect,
 }
 
 impl Spec {
-    /// The target of member or publisher `index`.
+    /// The index of the server to which member or publisher `index` connects.
     pub(crate) fn target(&self, index: u32) -> usize {
         index as usize % self.targets.len().max(1)
     }
 
-    /// The position of member `index` among its target's members. Consecutive members use different targets, so every
-    /// room has members on every target.
+    /// The position of member `index` among the members of its server. Rooms are assigned by this position, so every
+    /// room has members on every server.
     pub(crate) fn rank_on_target(&self, index: u32) -> u32 {
         index / u32::try_from(self.targets.len()).unwrap_or(1).max(1)
     }
@@ -151,23 +151,23 @@ impl Spec {
     }
 }
 
-/// One measurement: a hold of the plan.
+/// The parameters of one measurement, a period of publishing.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Phase {
-    /// The phase's id, which every payload carries.
+    /// The measurement's id, which every payload carries.
     pub(crate) run: u32,
-    /// The publish rate or closed-loop window.
+    /// The publish rate, or in a closed loop the number of messages in flight per publisher.
     pub(crate) pace: Pace,
     /// How long to publish.
     pub(crate) duration_ns: u64,
 }
 
-/// One worker's results of a ramp.
+/// One worker's results of a ramp (a period in which members join or leave).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RampResult {
     /// Members of this worker that are joined now.
     pub(crate) joined: u32,
-    /// Members and publishers that gave up.
+    /// Members and publishers that gave up connecting.
     pub(crate) failed: u32,
     /// Connection attempts that were repeated.
     pub(crate) retries: u64,
@@ -175,9 +175,9 @@ pub(crate) struct RampResult {
     pub(crate) joins_resent: u64,
     /// Failed connection attempts by reason.
     pub(crate) reasons: BTreeMap<String, u64>,
-    /// Start of the TCP connection to the Socket.IO CONNECT reply.
+    /// Latency from the start of the TCP connection to the Socket.IO CONNECT reply.
     pub(crate) connect: Latency,
-    /// Join request to its ack.
+    /// Latency from a join request to its ack.
     pub(crate) join: Latency,
     /// The fewest and most history items in a join ack.
     pub(crate) history: Option<(u32, u32)>,
@@ -190,21 +190,21 @@ pub(crate) struct Tick {
     pub(crate) at_ns: u64,
     /// Members joined now.
     pub(crate) joined: u32,
-    /// Messages published in this phase.
+    /// Messages published in the current measurement.
     pub(crate) published: u64,
-    /// Messages received for the first time in this phase.
+    /// Messages received in the current measurement, excluding duplicates.
     pub(crate) delivered: u64,
     /// Unexpected disconnects since the run began.
     pub(crate) disconnects: u64,
-    /// Duplicates in this phase.
+    /// Duplicate deliveries in the current measurement.
     pub(crate) duplicated: u64,
-    /// Out-of-order deliveries in this phase.
+    /// Out-of-order deliveries in the current measurement.
     pub(crate) reordered: u64,
-    /// Intended send time to arrival, since the last tick.
+    /// Latency from intended send time to arrival, for the messages received since the previous report.
     pub(crate) deliver: Latency,
 }
 
-/// The messages that one publisher sent in a phase.
+/// The messages that one publisher sent in a measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PublisherTotals {
     /// The publisher's index across all workers.
@@ -215,14 +215,14 @@ pub(crate) struct PublisherTotals {
     pub(crate) refused: Vec<u32>,
 }
 
-/// One worker's publishing results for a phase.
+/// One worker's publishing results for a measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PublishResult {
-    /// One per publisher of this worker.
+    /// The totals of each of this worker's publishers.
     pub(crate) accounts: Vec<PublisherTotals>,
-    /// Intended to actual send time.
+    /// The load generator's send delay: from the intended to the actual send time.
     pub(crate) slip: Latency,
-    /// Intended send time to the publish ack.
+    /// Latency from the intended send time to the publish ack.
     pub(crate) publish: Latency,
     /// Messages that were never acked.
     pub(crate) unanswered: u64,
@@ -238,28 +238,28 @@ pub(crate) struct PublishResult {
     pub(crate) cpu_ns: u64,
     /// Time spent publishing and waiting for acks.
     pub(crate) window_ns: u64,
-    /// Messages received for the first time while it published.
+    /// Messages that this worker's members received during publishing, excluding duplicates.
     pub(crate) delivered: u64,
 }
 
-/// Churn and reconnects during a phase.
+/// Statistics on member replacements and reconnects during a measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ChurnStats {
     /// Members that left through churn; each was replaced.
     pub(crate) left: u64,
     /// Connections dropped by the disconnect storm.
     pub(crate) struck: u64,
-    /// Members that were back in their room after losing their connection.
+    /// Members that got back into their room after losing their connection.
     pub(crate) returned: u64,
-    /// Returned members whose session was recovered, and which must therefore receive missed messages.
+    /// Reconnected members whose session was recovered, and which must therefore receive missed messages.
     pub(crate) recovered: u64,
     /// Failed connection attempts.
     pub(crate) failed: u64,
-    /// Start of the TCP connection to the Socket.IO CONNECT reply, for replacements and reconnects.
+    /// Latency from the start of the TCP connection to the Socket.IO CONNECT reply, for replacements and reconnects.
     pub(crate) connect: Latency,
-    /// Join request to its ack, for replacements and reconnects.
+    /// Latency from a join request to its ack, for replacements and reconnects.
     pub(crate) join: Latency,
-    /// Connection loss until the member is back in its room.
+    /// Time from the loss of a connection until the member is back in its room.
     pub(crate) reconnect: Latency,
 }
 
@@ -275,7 +275,7 @@ pub(crate) struct SlowReaders {
     pub(crate) cut: u64,
 }
 
-/// One worker's receiving results for a phase.
+/// One worker's receiving results for a measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReceiveResult {
     /// Members that were joined at the start.
@@ -288,9 +288,9 @@ pub(crate) struct ReceiveResult {
     pub(crate) slow: SlowReaders,
     /// Presence notifications received.
     pub(crate) notices: u64,
-    /// Members that stayed for the whole phase.
+    /// Members that stayed for the whole measurement.
     pub(crate) members: u32,
-    /// Messages that were new to their member.
+    /// Messages that members received, excluding duplicates.
     pub(crate) delivered: u64,
     /// Messages that never arrived, summed over the members that stayed.
     pub(crate) lost: u64,
@@ -298,16 +298,17 @@ pub(crate) struct ReceiveResult {
     pub(crate) duplicated: u64,
     /// Messages that came after a later one of the same publisher.
     pub(crate) reordered: u64,
-    /// Messages from an earlier phase, another room or an unknown publisher.
+    /// Messages from an earlier measurement, another room or an unknown publisher.
     pub(crate) foreign: u64,
-    /// Connections that ended during the phase.
+    /// Connections that ended unexpectedly during the measurement.
     pub(crate) disconnects: u64,
-    /// Latency where member and publisher have the same target.
+    /// Delivery latency where member and publisher use the same server.
     pub(crate) local: Latency,
-    /// Latency where member and publisher use different targets.
+    /// Delivery latency where member and publisher use different servers.
     pub(crate) remote: Latency,
-    /// Per room, the number of members with each order hash.
+    /// For each room, how many members observed each message order. An order is identified by a hash.
     pub(crate) orders: BTreeMap<u32, BTreeMap<u64, u32>>,
-    /// Per publisher and message, microseconds until the last of this worker's members had it.
+    /// For each publisher and sequence number, the message's latency to the slowest of this worker's members, in
+    /// microseconds.
     pub(crate) slowest: BTreeMap<u16, Vec<u32>>,
 }

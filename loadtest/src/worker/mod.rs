@@ -42,7 +42,7 @@ use crate::util::clock;
 
 /// Socket events taken from the kernel at a time.
 const EVENTS_MAX: usize = 1024;
-/// The publish schedule is checked after this many sockets, about every 30 microseconds.
+/// The publish schedule is checked after handling this many ready sockets, which is about every 30 microseconds.
 const SOCKETS_BETWEEN_PUBLISHES: usize = 16;
 /// Size of the read buffer. Large enough for a burst of several hundred messages.
 const SCRATCH: usize = 128 * 1024;
@@ -94,14 +94,14 @@ struct Worker {
     slow: Vec<usize>,
     /// The publish packet template of each publisher.
     templates: Vec<PublishTemplate>,
-    /// Shared member scripts, keyed by server and room.
+    /// The connect and join packets that members share, keyed by server and room.
     member_scripts: BTreeMap<(usize, u32), Rc<Script>>,
     ramp: Option<Ramp>,
     churn: Churn,
     publishing: Option<Publishing>,
     receiving: Receiving,
     settling: Option<Settling>,
-    /// Members that were joined when the phase began.
+    /// Members that were joined when the measurement began.
     present: u32,
     cpu_at_start_ns: u64,
     disconnects: u64,
@@ -109,7 +109,7 @@ struct Worker {
     next_housekeeping_ns: u64,
 }
 
-/// The end of a phase, while the worker waits for the remaining deliveries.
+/// The state at the end of a measurement, while the worker waits for the remaining deliveries.
 struct Settling {
     accounts: Vec<PublisherTotals>,
     since_ns: u64,
@@ -205,7 +205,8 @@ impl Worker {
     }
 
     fn start_ramp(&mut self, members: u32, over_ns: u64, now_ns: u64) {
-        // The first ramp also connects the publishers.
+        // Start after the last peer that should already be connected. Initially there is none, so the publishers
+        // connect too.
         let from = self.peers.iter().rposition(|peer| peer.wanted).map_or(0, |last| last + 1);
         let to = self.own_publishers + self.spec.share(members) as usize;
         while self.peers.len() < to {

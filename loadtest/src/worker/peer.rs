@@ -32,7 +32,7 @@ pub(super) enum State {
 /// Why a peer connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// A ramp added the peer.
+    /// The plan's number of members rose, or the run has just started.
     Planned,
     /// The peer replaces a member that left through churn.
     Replacement,
@@ -45,7 +45,7 @@ pub(super) enum Reason {
 pub(super) struct Peer {
     /// The peer's room and server.
     pub(super) placement: Placement,
-    /// Join requests that were repeated since it connected.
+    /// Join requests that were resent in the current connection attempt.
     pub(super) joins_resent: u32,
     /// The current lifecycle state.
     pub(super) state: State,
@@ -55,11 +55,11 @@ pub(super) struct Peer {
     pub(super) reason: Reason,
     /// When `state` began.
     pub(super) since_ns: u64,
-    /// Attempts to connect since it was last ready.
+    /// Connection attempts since the peer was last in [`State::Ready`].
     pub(super) attempts: u32,
-    /// Whether the member has kept its session since the phase began, so that it must receive every message.
+    /// Whether the member has kept its session since the measurement began, so that it must receive every message.
     pub(super) stayed: bool,
-    /// The messages received in this phase.
+    /// Tracks the sequence numbers received in the current measurement.
     pub(super) tracker: Tracker,
     route: Route,
     script: Rc<Script>,

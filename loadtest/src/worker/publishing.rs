@@ -17,7 +17,7 @@ use crate::util::stats::Latency;
 
 /// How long a closed loop waits for a message before abandoning it.
 const STALL_NS: u64 = 2_000_000_000;
-/// How long to wait for acks after the phase has ended.
+/// How long to wait for acks after publishing has ended.
 const ACK_TIMEOUT_NS: u64 = 5_000_000_000;
 /// Maximum number of in-flight messages tracked per publisher; older ones count as unanswered.
 const IN_FLIGHT_MAX: usize = 65_536;
@@ -35,7 +35,7 @@ pub(super) struct Publication {
     pub(super) intended_ns: u64,
 }
 
-/// One phase of publishing.
+/// The publish schedule and ack accounting of one worker for one measurement.
 #[derive(Debug)]
 pub(super) struct Publishing {
     phase: Phase,
@@ -66,7 +66,7 @@ struct Publisher {
     /// The number of this worker's members in the publisher's room.
     audience: u32,
     sent: u32,
-    /// Messages with consecutive sequence numbers, starting at the oldest unreleased one.
+    /// Messages with consecutive sequence numbers, starting at the oldest that still awaits an ack or a delivery.
     in_flight: VecDeque<InFlight>,
     refused: Vec<u32>,
     position: Option<(String, u64)>,
@@ -117,7 +117,7 @@ impl Publishing {
         }
     }
 
-    /// The first message is due at `start_ns`.
+    /// Starts the schedule, with the first message due at `start_ns`.
     pub(super) fn start(&mut self, start_ns: u64) {
         self.start_ns = start_ns;
         self.end_ns = start_ns.saturating_add(self.phase.duration_ns);
@@ -220,7 +220,7 @@ impl Publishing {
         self.release(index, seq);
     }
 
-    /// A member of this worker received message `seq` of `publisher` for the first time.
+    /// Records that a member of this worker received message `seq` of `publisher` for the first time.
     pub(super) fn handle_delivery(&mut self, publisher: u16, seq: u32) {
         if u32::from(publisher) % self.workers != self.worker {
             return;
@@ -252,14 +252,14 @@ impl Publishing {
         }
     }
 
-    /// Whether the phase has ended and all in-flight messages have completed or timed out.
+    /// Whether the schedule has ended and all in-flight messages have completed or timed out.
     pub(super) fn is_finished(&self, now_ns: u64) -> bool {
         let ended = now_ns >= self.end_ns;
         let deadline = self.end_ns.saturating_add(ACK_TIMEOUT_NS);
         ended && (now_ns >= deadline || self.own_publishers.iter().all(|index| index.in_flight.is_empty()))
     }
 
-    /// Returns the results of the phase. `cpu_ns` and `delivered` are the worker's totals since the phase started.
+    /// Returns the publishing results. `cpu_ns` and `delivered` are the worker's totals since publishing started.
     pub(super) fn finish(mut self, cpu_ns: u64, delivered: u64, now_ns: u64) -> PublishResult {
         for index in 0..self.own_publishers.len() {
             while !self.own_publishers[index].in_flight.is_empty() {
@@ -297,7 +297,8 @@ impl Publishing {
         Some((index, self.start_ns.saturating_add(seconds_to_ns(message as f64 / per_second))))
     }
 
-    /// If message `seq` is done, lets its publisher send the next one.
+    /// Stops tracking message `seq` if it awaits no ack or delivery. In a closed loop, its publisher may then send the
+    /// next message.
     fn release(&mut self, index: usize, seq: u32) {
         let entry = &mut self.own_publishers[index];
         let Some(in_flight) = entry.find(seq).filter(|in_flight| in_flight.is_done() && !in_flight.released) else {

@@ -1,4 +1,5 @@
-//! The sans-I/O state of one ramp: when each peer connects, retries or leaves, and when the ramp is complete.
+//! The sans-I/O state of one ramp, a gradual change in the number of clients: when each peer connects, retries or
+//! leaves, and when the ramp is complete.
 //!
 //! Peers are indexed with a worker's publishers first, then its members. At most [`HANDSHAKES_MAX`] handshakes run at a
 //! time, even if that delays the ramp, because an overflowing listen queue would measure the kernel instead of the
@@ -28,7 +29,7 @@ pub(super) enum RampAction {
     Leave(usize),
 }
 
-/// The progress of one ramp in one worker.
+/// One worker's progress in connecting or closing peers to reach a new number of members.
 #[derive(Debug)]
 pub(super) struct Ramp {
     from: usize,

@@ -1,7 +1,8 @@
-//! Counts the messages that this worker's members receive in one phase.
+//! Counts the messages that this worker's members receive in one measurement.
 //!
-//! Every message is counted exactly once: as delivered (new to its member), duplicated, or foreign. Latency is measured
-//! from the intended send time, separately for members on the publisher's server and on other servers.
+//! Every message is counted exactly once: as delivered (new to its member), duplicated, or foreign (from another
+//! measurement, room or publisher). Latency is measured from the intended send time, separately for members on the
+//! publisher's server and on other servers.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(super) struct Placement {
 /// The start of Starling's presence notifications, after the packet type and namespace.
 const PRESENCE_PREFIX: &[u8] = b"[\"room:";
 
-/// A worker's member counts at the end of a phase.
+/// A worker's member counts at the end of a measurement.
 #[derive(Debug)]
 pub(super) struct MemberCounts {
     /// Members that were joined at the start.
@@ -42,7 +43,7 @@ pub(super) struct MemberCounts {
     pub(super) moves: ChurnStats,
 }
 
-/// Delivery counters and latencies for one phase.
+/// Delivery counters and latencies for one measurement.
 #[derive(Debug)]
 pub(super) struct Receiving {
     run: Option<u32>,
@@ -63,7 +64,7 @@ pub(super) struct Receiving {
 }
 
 impl Receiving {
-    /// Counts messages of `run` from now on; without a run, every message is foreign.
+    /// Creates the counters for the measurement with id `run`. With `None`, no message counts as delivered.
     pub(super) fn new(run: Option<u32>, keeps_slowest: bool) -> Receiving {
         Receiving {
             run,
@@ -93,7 +94,7 @@ impl Receiving {
         packet: &[u8],
         now_ns: u64,
     ) -> Option<Marker> {
-        // A slow reader may still be reading messages of an earlier phase.
+        // Only count a slow reader's messages, without checking them: they may belong to an earlier measurement.
         if placement.slow {
             self.slow.delivered += 1;
             return None;
@@ -133,12 +134,12 @@ impl Receiving {
         *(if placement.slow { &mut self.slow.cut } else { &mut self.disconnects }) += 1;
     }
 
-    /// The id of the current phase, if any.
+    /// The id of the current measurement, if any.
     pub(super) fn run(&self) -> Option<u32> {
         self.run
     }
 
-    /// New messages so far.
+    /// The number of messages received so far, excluding duplicates.
     pub(super) fn delivered(&self) -> u64 {
         self.delivered
     }
@@ -153,7 +154,7 @@ impl Receiving {
         self.reordered
     }
 
-    /// When the last message of this phase arrived.
+    /// When the latest message of this measurement arrived.
     pub(super) fn last_ns(&self) -> u64 {
         self.last_ns
     }
@@ -164,7 +165,7 @@ impl Receiving {
         std::mem::replace(&mut self.recent, Latency::new())
     }
 
-    /// Returns the results of the phase, comparing each member that `stayed` with what the publishers sent.
+    /// Returns the results of the measurement, comparing each member that `stayed` with what the publishers sent.
     pub(super) fn settle<'a>(
         self,
         spec: &Spec,

@@ -1,4 +1,5 @@
-//! A worker's timed work: ramps, churn, timeouts, slow reading, the final count of a phase and progress ticks.
+//! A worker's timed work: connecting and replacing members, timeouts, slow reading, the final count of a measurement,
+//! and progress reports.
 
 use super::churn::ChurnAction;
 use super::messages::{Tick, WorkerEvent};
@@ -9,7 +10,8 @@ use super::receiving::{MemberCounts, Receiving, missing};
 use super::{Worker, link};
 use crate::util::clock;
 
-/// Interval for checking timeouts, serving slow readers and detecting the end of a ramp or phase.
+/// Interval for checking timeouts, serving slow readers, and detecting that members have finished joining or that
+/// publishing has ended.
 const HOUSEKEEPING_NS: u64 = 50_000_000;
 /// Interval of progress reports.
 const TICK_NS: u64 = 1_000_000_000;
@@ -23,7 +25,7 @@ const FIRST_JOIN_NS: u64 = 5_000_000_000;
 const QUIET_COMPLETE_NS: u64 = 150_000_000;
 /// Idle time after which missing messages count as lost.
 const QUIET_INCOMPLETE_NS: u64 = 2_000_000_000;
-/// After this long, the final count no longer waits for duplicates.
+/// This long after publishing has ended, the worker stops waiting for duplicates before it reports its final counts.
 const SETTLE_MAX_NS: u64 = 60_000_000_000;
 /// Maximum number of random picks to find a joined member to replace; after that, the replacement is skipped.
 const PICKS_MAX: usize = 16;

@@ -66,7 +66,7 @@ impl Tracker {
         self.streams.iter_mut().for_each(|stream| stream.was_away = true);
     }
 
-    /// The order hash of all messages received since the last reset.
+    /// A hash of the order in which messages arrived since the last reset.
     pub(crate) fn order(&self) -> u64 {
         self.order
     }

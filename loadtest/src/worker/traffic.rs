@@ -73,8 +73,8 @@ impl Worker {
         }
     }
 
-    /// Handles a lost connection or failed attempt. The ramp retries the peers it is adding; all others follow the
-    /// reconnect policy.
+    /// Handles a lost connection or failed attempt. [`Ramp`](super::ramp::Ramp) retries peers that are connecting for
+    /// the first time; all others follow the reconnect policy.
     pub(super) fn handle_closed(&mut self, index: usize, reason: &str, now_ns: u64) {
         let Some(peer) = self.peers.get_mut(index).filter(|peer| peer.state != State::Disconnected) else { return };
         if peer.state == State::Ready {

@@ -51,7 +51,7 @@ const BUSY: (usize, Duration) = (10, Duration::from_millis(250));
 struct Room {
     members: Vec<TcpStream>,
     offset: u64,
-    /// Held back for the first member, when two messages are to be swapped.
+    /// The frame withheld from the first member, for [`Fault::Swap`].
     held: Option<Vec<u8>>,
     /// The frame of the server's very first message.
     first: Option<Vec<u8>>,
@@ -127,7 +127,7 @@ fn handle_event(stream: &mut TcpStream, packet: &str, fault: Fault, room: &Mutex
 
 /// Delivers a message to the members, subject to the fault. Returns the ack, or null for no ack.
 fn publish(room: &mut Room, payload: &str, fault: Fault) -> Option<Value> {
-    // The marker is `~#`, run (8), publisher (4), sequence number (8).
+    // The payload starts with `~#`, then in hex digits the run id (8), publisher (4) and sequence number (8).
     let seq = u64::from_str_radix(payload.get(14..22)?, 16).ok()?;
     let hit = seq == HIT;
     #[expect(clippy::disallowed_methods, reason = "the rate limit must use real time")]

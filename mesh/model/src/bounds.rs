@@ -9,7 +9,7 @@ pub(crate) struct Bounds {
     /// The number of terms, including the first one and those that are only proposed.
     pub(crate) terms: u8,
     pub(crate) crashes: u8,
-    /// How often a node may start a new lineage without a quorum.
+    /// The maximum number of times that a node starts a new epoch without a quorum.
     pub(crate) forks: u8,
     pub(crate) changes: Changes,
 }

@@ -29,17 +29,17 @@ pub(crate) enum Bug {
     SealedOwnerContinues,
     /// A new owner commits inherited frames before its replica has acknowledged the new term.
     CommitBeforeFirstAck,
-    /// Frames that an earlier owner may have committed are assumed to be on the replica.
+    /// A new owner assumes that its replica already holds the frames that an earlier owner may have committed.
     InheritedCountsAsReplicated,
     /// A new owner starts with its local log even if that log is not in sync.
     NewOwnerWithoutLog,
-    /// The commit position sent in a handover omits the frames that the old owner inherited as committed.
+    /// The commit position that an owner sends in a handover omits the frames that earlier owners may have committed.
     InheritanceForgotten,
     /// A replica that skipped a term counts as in sync in the next one.
     SkippedTermCountsAsInSync,
     /// On a term change, a replica whose log has a missing range drops the frames after that range.
     TailDropped,
-    /// After a partition, the losing side joins the other lineage without merging its frames.
+    /// After a partition, the losing side joins the other epoch without merging its frames.
     MergeDropsFrames,
 }
 

@@ -1,7 +1,7 @@
-//! Failure steps of the term model: a node crashes, or starts a new lineage without a quorum.
+//! Failure steps of the term model: a node crashes, or starts a new epoch without a quorum.
 //!
 //! A crash erases the node's memory but not the messages that it already sent. A node that continues without a quorum
-//! always starts a new lineage (the slot's epoch).
+//! always starts a new epoch (`lineage` in the code).
 
 use crate::{
     ring,
@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl Rules {
-    /// Adds the steps in which `node` restarts with empty memory or starts a new lineage alone.
+    /// Adds the steps in which `node` restarts with empty memory or starts a new epoch alone.
     pub(crate) fn fail(&self, state: &State, node: u8, steps: &mut Steps) {
         if state.crashes < self.bounds.crashes {
             let mut next = *state;
@@ -29,7 +29,7 @@ impl Rules {
         }
     }
 
-    /// Starts a new lineage in term `number`, with `node` as its only member and without a vote.
+    /// Starts a new epoch in term `number`, with `node` as its only member and without a vote.
     fn fork(&self, state: &State, node: u8, number: u8, steps: &mut Steps) {
         let mut next = *state;
         next.forks += 1;

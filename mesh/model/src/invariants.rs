@@ -59,9 +59,9 @@ impl Model for Rules {
 /// A violated invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Violation {
-    /// Two different frames were committed at the same lineage and offset.
+    /// Two different frames were committed at the same epoch and offset.
     TwoFrames,
-    /// A committed frame is missing from the log of a later owner in the same lineage.
+    /// A committed frame is missing from the log of a later owner in the same epoch.
     NotInherited,
     /// Two terms were elected as successors of the same term (split brain).
     TwoBranches,
@@ -131,7 +131,8 @@ pub(crate) enum Goal {
     WitnessTakeover,
     /// An owner handed over to another node, which committed a frame.
     Handoff,
-    /// The target of a handover crashed before it started, and the lineage continued.
+    /// The target of a handover crashed before it started its term, and a later owner committed a frame in the same
+    /// epoch.
     HandoffSurvived,
     /// The witness became the replica and is in sync.
     ReplicaChange,
@@ -139,9 +140,9 @@ pub(crate) enum Goal {
     WitnessChange,
     /// A restarted node is the replica again and is in sync.
     Rejoin,
-    /// A new lineage committed a frame.
+    /// A new epoch committed a frame.
     NewLineage,
-    /// A node with frames of another lineage joined the lineage that contains all of their messages.
+    /// A node that holds frames of one epoch joined another epoch, which contains all of their messages.
     Merge,
 }
 
@@ -223,7 +224,7 @@ fn took_over(term: &Term, old: &Term) -> bool {
     !term.sealed && old.replica_set[REPLICA].is_some() && term.replica_set[OWNER] == old.replica_set[REPLICA]
 }
 
-/// Whether the member with that role in `term` has crashed since.
+/// Whether the member that had `role` in `term` has crashed since.
 fn is_dead(state: &State, term: &Term, role: usize) -> bool {
     term.replica_set[role].is_some_and(|member| state.node(member.node).generation > member.generation)
 }

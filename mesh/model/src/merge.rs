@@ -1,7 +1,8 @@
-//! Model of the merge after a partition: the lineages (epochs) of one slot, written on both sides, become one again.
+//! Model of the merge after a partition: the epochs of one slot (`lineage` in the code), written on both sides, become
+//! one again.
 //!
 //! This search is separate from the term model because it checks a different property: which messages clients receive.
-//! It assumes what the term model verifies, so a lineage is only a number here, and votes and term numbers are omitted.
+//! It assumes what the term model verifies, so an epoch is only a number here, and votes and term numbers are omitted.
 //! The split keeps both state spaces small enough to search exhaustively.
 //!
 //! Not modelled:

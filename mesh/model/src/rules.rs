@@ -83,7 +83,7 @@ impl Rules {
             self.begin(state, node, steps);
             self.fail(state, node, steps);
         }
-        // Obsolete messages can be dropped only if the injected bug does not act on them.
+        // `normalize` erases obsolete messages, so it is skipped if the injected bug acts on them.
         if !self.bug.is_some_and(Bug::uses_obsolete_messages) {
             steps.iter_mut().for_each(|(_, next)| next.normalize());
         }
@@ -175,7 +175,8 @@ impl Rules {
         } else {
             Held { of: at, len: from, hole: common, end: from }
         };
-        // An in-sync replica stays in sync: nothing after `from` is committed before the replica holds it.
+        // An in-sync replica stays in sync unless its log now has a missing range: no frame after `from` is committed
+        // before the replica holds it.
         me.in_sync &= me.held.hole == NONE;
     }
 
@@ -211,8 +212,9 @@ impl Rules {
         }
     }
 
-    /// An owner or an in-sync replica proposes the next term, and thereby votes for it. A replica that has received
-    /// nothing from its owner instead proposes the witness, which may have been the previous replica.
+    /// Adds the steps in which an owner or an in-sync replica proposes the next term, and thereby votes for it. A
+    /// replica that is not in sync and has received nothing from its owner proposes the witness as owner, because the
+    /// witness may have been the previous replica.
     fn propose(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { at, voted, leading, in_sync, .. } = *state.node(node);
         let Some(role) = self.role(state, at, node) else { return };
@@ -275,8 +277,8 @@ impl Rules {
         }
     }
 
-    /// A node enters a newer term that it learns of: always within its own lineage, and in another lineage only if none
-    /// of its messages would be lost.
+    /// A node enters a newer term that it learns of: always within its own epoch, and in another epoch only if none of
+    /// its messages would be lost.
     fn enter(&self, state: &State, node: u8, steps: &mut Steps) {
         let at = state.node(node).at;
         for index in (0..state.count()).filter(|index| *index != at && state.decided(*index)) {
@@ -294,9 +296,9 @@ impl Rules {
         }
     }
 
-    /// Moves `node` into `term`. It stays in sync only if `term` directly follows its current term and it is the owner,
-    /// an in-sync replica, or a witness that was one of the two. For the witness, the replica's proposal must show that
-    /// nothing was committed since.
+    /// Moves `node` into `term`. The node stays in sync only if `term` directly follows its current term, and it was
+    /// either that term's owner or replica, or its witness and now takes over without a handover. The replica proposes
+    /// such a takeover only if nothing was committed in the old term.
     fn enter_term(&self, state: &mut State, node: u8, term: u8) {
         let Node { at, in_sync, .. } = *state.node(node);
         let Term { sealed, replica_set, .. } = *state.term(term);
@@ -347,8 +349,8 @@ impl Rules {
             }
         }
         for from in (0..self.bounds.nodes).filter(|from| *from != node) {
-            // An in-sync member of this term has left the previous one, so its log cannot change until this term is
-            // active.
+            // Reading another member's log is safe here: the member has left the previous term, so its log cannot
+            // change until this term is active.
             let member = state.node(from);
             let led = term.parent != NONE && self.role(state, term.parent, from) == Some(OWNER);
             if member.at == at && member.in_sync && !led {

@@ -87,17 +87,18 @@ impl Log {
 /// A term: a proposal until it has a quorum, then the replica set and the messages of its owner and replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Term {
-    /// Increases along a lineage; a node never returns to a lower number.
+    /// The term number. It increases within an epoch, and a node never returns to a lower number.
     pub(crate) number: u8,
     pub(crate) lineage: u8,
-    /// The term whose members vote for this one; [`NONE`] if this term starts a lineage.
+    /// The term whose members vote for this one; [`NONE`] if this term starts an epoch.
     pub(crate) parent: u8,
     pub(crate) replica_set: ReplicaSet,
     /// Bit set of the parent's roles that voted for this term.
     pub(crate) votes: u8,
-    /// The old owner stopped and handed over; `log` and `base` are the data that it sent.
+    /// Whether this term is a handover. If so, the old owner has stopped, and `log` and `base` hold the data that it
+    /// sent.
     pub(crate) sealed: bool,
-    /// The owner has started the term. It writes all of the following fields except `acked`.
+    /// Whether the owner has started the term. The owner writes all of the following fields except `acked`.
     pub(crate) active: bool,
     /// The frames that the owner appended and sent, starting at the slot's first frame.
     pub(crate) log: Log,
@@ -168,10 +169,10 @@ pub(crate) struct Node {
     pub(crate) at: u8,
     /// The proposal that the node voted for in its current term.
     pub(crate) voted: u8,
-    /// The node started its current term as the owner and has not stopped.
+    /// Whether the node started its current term as the owner and has not stopped.
     pub(crate) leading: bool,
-    /// The node holds every frame committed in its lineage before its term and, as a replica, every frame it acked
-    /// since.
+    /// Whether the node holds every frame committed in earlier terms of its epoch and, as a replica, every frame it has
+    /// acked in this term.
     pub(crate) in_sync: bool,
     pub(crate) held: Held,
 }

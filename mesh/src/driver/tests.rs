@@ -191,7 +191,7 @@ async fn an_oversized_request_is_refused() {
     case.linked(9).await;
     let (mut send, mut recv) = case.connection.open_bi().await.unwrap();
     let request = frame(Kind::Request, &vec![0; crate::MAX_REQUEST + 100]);
-    // The driver may stop reading before all of it went out.
+    // The write may fail, because the driver stops reading once it sees that the request is too large.
     let _ = send.write_all(&request).await;
     assert_eq!(recv.read_to_end(100).await.unwrap(), frame(Kind::Refused, &[]));
     case.stop.cancel();

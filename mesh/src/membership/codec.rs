@@ -19,7 +19,7 @@ use crate::wire::control::{
 #[derive(Debug)]
 pub(crate) struct PacketCodec;
 
-/// Codes of messages; a new message takes a new code.
+/// The wire codes of SWIM messages. Codes are never renumbered or reused.
 mod code {
     pub(super) const PING: u8 = 0;
     pub(super) const ACK: u8 = 1;

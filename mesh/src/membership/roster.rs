@@ -16,7 +16,7 @@ use foca::{Member as Record, State};
 use super::Identity;
 use crate::{Member, MemberState, NodeId, Table, View};
 
-/// Further changes delay a view by at most this many settle times.
+/// The most that continuous changes can delay a new view, as a multiple of the debounce time `Timings::settle`.
 const MAX_UNSETTLED: u32 = 5;
 
 /// The published view and the debounce state of pending changes.
@@ -46,7 +46,7 @@ impl Roster {
         self.unsettled = Some((first, now));
     }
 
-    /// When the changes will have settled.
+    /// When the debounce period of the unpublished changes ends; `None` if there are no such changes.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.unsettled.map(|(first, last)| (last + self.settle).min(first + self.settle * MAX_UNSETTLED))
     }

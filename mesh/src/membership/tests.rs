@@ -87,7 +87,7 @@ pub(super) struct Death {
     pub(super) at: Instant,
     pub(super) of: u16,
     pub(super) by: u16,
-    /// The process was in fact alive.
+    /// Whether node `of` was in fact alive.
     pub(super) false_positive: bool,
 }
 
@@ -189,7 +189,7 @@ impl World {
         self.net.paused.remove(&node);
         let peers: Vec<u16> = dead.links.keys().copied().collect();
         for peer in peers {
-            // Idle time counts from the last packet, which came at most a keep-alive ago.
+            // The idle timeout runs from the last packet, which arrived at most one keep-alive interval ago.
             let quiet = self.rng.between(Duration::ZERO, self.timings.keep_alive);
             let event_kind = EventKind::Idle { peer: (node, dead.process), since: None };
             self.push_to(peer, self.timings.idle - quiet, event_kind);
@@ -473,8 +473,8 @@ impl World {
         true
     }
 
-    /// Handles a link to an earlier incarnation of the other node. That process is dead, so its probe fails and the
-    /// dial completes later.
+    /// Handles a dial where one side still has a link to an earlier incarnation of the other. That process is dead, so
+    /// the old link is closed and the handshake is repeated after a delay.
     fn probe_earlier(&mut self, dialler: u16, there: u16) -> bool {
         for (me, peer) in [(dialler, there), (there, dialler)] {
             let (now, process) = (self.now, self.nodes[&peer].process);

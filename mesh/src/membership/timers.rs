@@ -33,7 +33,7 @@ struct Entry {
 
 impl Ord for Entry {
     fn cmp(&self, other: &Entry) -> Ordering {
-        // foca orders timers that are due together; the rest is first come, first served.
+        // Timers with the same due time run in foca's order, and then in insertion order.
         self.due.cmp(&other.due).then_with(|| self.timer.cmp(&other.timer)).then(self.order.cmp(&other.order))
     }
 }

@@ -9,12 +9,13 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{FREE, PipeUse, WINDOW};
 
-/// The number of pipes of each use that a node may open to one peer. Most brief pipes are waiting long-polls.
+/// The maximum number of open pipes from this node to one peer, for each [`PipeUse`]. Most brief pipes carry waiting
+/// long-polls.
 const BRIEF: usize = 2_048;
 const LASTING: usize = 1_024;
 /// Pipes a peer may have open.
 pub(crate) const PIPES: usize = BRIEF + LASTING;
-/// The bytes that all pipes of one use may owe, beyond their free allowance.
+/// The unacknowledged bytes that all pipes of one [`PipeUse`] may have together, in addition to [`FREE`] bytes each.
 const BUDGET: usize = 1 << 20;
 /// The most bytes that pipes can have in flight in one direction of a link.
 pub(crate) const WORST: usize = 2 * BUDGET + PIPES * FREE;
@@ -41,7 +42,7 @@ impl Pipes {
         self.open[purpose as usize].clone().try_acquire_owned().ok()
     }
 
-    /// The byte budget shared by the pipes of this use.
+    /// The byte budget shared by all pipes with this `purpose`.
     pub(super) fn budget(&self, purpose: PipeUse) -> Arc<Semaphore> {
         self.budgets[purpose as usize].clone()
     }
@@ -72,7 +73,7 @@ impl Account {
             self.acknowledged.notified().await;
         }
         let more = self.debt().lacking(bytes);
-        // The budget is never closed.
+        // Acquiring cannot fail, because the semaphore is never closed.
         let permit = self.budget.clone().acquire_many_owned(more).await.ok();
         let mut debt = self.debt();
         debt.owed += bytes;
@@ -83,7 +84,8 @@ impl Account {
         debt.release_surplus();
     }
 
-    /// Applies the body of an acknowledgement frame. Returns `false` if it is malformed, zero, or more than is owed.
+    /// Applies the body of an acknowledgement frame. Returns `false` if it is malformed, or acknowledges no bytes or
+    /// more than are outstanding.
     pub(super) fn acknowledge(&self, body: &[u8]) -> bool {
         let Some(bytes) = body.try_into().ok().map(u32::from_be_bytes).and_then(|bytes| usize::try_from(bytes).ok())
         else {
@@ -101,7 +103,7 @@ impl Account {
     }
 
     fn debt(&self) -> MutexGuard<'_, Debt> {
-        // Every change is complete before anything that could panic.
+        // A poisoned lock is safe to use: no update of the state can panic halfway.
         self.debt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -111,7 +113,7 @@ impl Debt {
         self.held.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
-    /// The additional reservation needed to owe `bytes` more; at most one window.
+    /// The additional budget to reserve before `bytes` more are sent; at most one window.
     fn lacking(&self, bytes: usize) -> u32 {
         let due = (self.owed + bytes).saturating_sub(FREE);
         u32::try_from(due.saturating_sub(self.held())).unwrap_or(u32::MAX)

@@ -89,7 +89,7 @@ pub enum Output {
     Presence {
         /// The shard that has the members.
         shard: u8,
-        /// The room with the gap.
+        /// The room whose presence list changed.
         room: RoomKey,
         /// The member that joined or left.
         change: Change,
@@ -102,7 +102,7 @@ pub enum Output {
         answer: Answer,
     },
     /// Queue the bytes on a lane to the peer. Call `handle_send_failed` if the lane is full, and `look_at_lanes` after
-    /// the last send of the turn.
+    /// the last send of each event loop iteration.
     Send {
         /// The peer to send to.
         to: NodeId,
@@ -133,7 +133,7 @@ pub enum Output {
     Read {
         /// The id of this request.
         read: u64,
-        /// The room with the gap.
+        /// The room whose frames to read.
         room: RoomKey,
         /// The offset to read after, exclusive.
         after: u64,
@@ -167,7 +167,7 @@ pub enum Output {
     },
     /// Delete all of the slot's frames that were appended so far.
     Forget {
-        /// The slot to scan.
+        /// The slot whose frames to delete.
         slot: u16,
     },
     /// Reply to a peer's request.
@@ -187,7 +187,7 @@ pub enum Effect {
     /// Store `marker` for the slot until it is replaced or the slot is forgotten, and return it in
     /// [`StoredSlot::marker`](super::StoredSlot::marker) at the next start.
     Mark {
-        /// The slot to scan.
+        /// The slot that the marker describes.
         slot: u16,
         /// A few opaque bytes.
         marker: Bytes,

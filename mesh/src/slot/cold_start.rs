@@ -30,23 +30,23 @@ mod saved;
 use dormant::Dormant;
 use saved::{Saved, decode_saved, save_term_state};
 
-/// Ticks between two advertisements of an unchanged holding.
+/// The ticks between two announcements of what this node stores of an ownerless slot, while that data is unchanged.
 const ADVERTISE_TICKS: u32 = 20;
 /// Ticks for which an unused slot waits for its last owner and replica before it is replicated in a new epoch.
 const ABSENT_TICKS: u32 = 300;
-/// Dormant slots are opened only while fewer store scans than this are running, because each new epoch begins with a
-/// scan.
+/// Ownerless slots with stored history are opened only while fewer store scans than this are running, because each new
+/// epoch begins with a scan.
 const SCANS_MAX: usize = 64;
 
 /// The stored state of one slot at startup.
 #[derive(Clone, Debug, Default)]
 pub struct StoredSlot {
-    /// The highest offset of its retained frames; 0 = there are none.
+    /// The highest offset among the slot's retained frames; 0 if there are none.
     pub last: u64,
-    /// The value of its last [`Effect::Mark`](super::Effect::Mark).
+    /// The value of the slot's last [`Effect::Mark`](super::Effect::Mark).
     pub marker: Option<Bytes>,
-    /// What [`Slots::save`](super::Slots::save) returned for it, if the previous process closed the store cleanly. The
-    /// store must hand this out once.
+    /// What [`Slots::save`](super::Slots::save) returned for the slot, if the previous process closed the store
+    /// cleanly. The store must return these bytes at one startup only.
     pub saved: Option<Bytes>,
 }
 
@@ -54,7 +54,8 @@ pub struct StoredSlot {
 #[derive(Debug)]
 pub(crate) struct ColdStart {
     dormant: Dormant,
-    /// What the previous process saved at its graceful shutdown, until a later term outdates it.
+    /// The state of each slot that the previous process saved at its graceful shutdown. An entry is dropped when this
+    /// node enters a later term.
     saved: BTreeMap<u16, Saved>,
     /// The state that a node without a mesh saved, until the slot is opened.
     resume: BTreeMap<u16, Resume>,
@@ -65,9 +66,9 @@ pub(crate) struct ColdStart {
 /// How this node becomes the owner of an ownerless slot.
 #[derive(Debug)]
 pub(crate) enum Opening {
-    /// It continues the saved epoch in this term, with the saved log.
+    /// This node continues the saved epoch in the given term, with the saved log.
     Resume(Term, Box<SlotLog>),
-    /// It starts a new epoch.
+    /// This node starts a new epoch.
     NewLineage,
 }
 
@@ -80,7 +81,8 @@ impl ColdStart {
         self.expected_peers = peers;
     }
 
-    /// Reads the markers and the saved state that the store lists. A slot with frames or saved state becomes dormant.
+    /// Loads the markers and the saved state that the store lists. A slot with frames or saved state is recorded as
+    /// dormant: it has history but no owner yet.
     pub(super) fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>, cx: &mut Context) {
         cx.stores.attach();
         let Some(stored) = stored else { return };
@@ -136,10 +138,11 @@ impl ColdStart {
         }
     }
 
-    /// Discards the slot's saved state if a running owner is still in the saved term, and the previous process of this
-    /// node held no copy in it. No cold start needs that state, and it must not be saved again: the owner may make this
-    /// process its replica just before both exit, and only a state of this process then proves that it did not take
-    /// over.
+    /// Discards the slot's saved state if a running owner is still in the saved term, and this node's previous process
+    /// was not the replica in it.
+    ///
+    /// No cold start needs that state, and saving it again would do harm: the owner may make this process its replica
+    /// just before both exit, and only state saved by this process can then prove that it did not take over.
     pub(super) fn discard_unneeded_saved(&mut self, number: u16, term: &Term, cx: &Context) {
         let is_unneeded = |Saved { stopped, .. }: &Saved| {
             let previous = Incarnation { node: cx.config.node, generation: stopped.generation };
@@ -150,14 +153,14 @@ impl ColdStart {
         }
     }
 
-    /// The advertisements of all nodes.
+    /// What each node has advertised about the dormant slots, which have history but no owner.
     pub(super) fn dormant(&self) -> &Dormant {
         &self.dormant
     }
 
-    /// Records a peer's advertisement.
+    /// Records a peer's advertisement of what it stores of an ownerless slot.
     pub(super) fn handle_holding(&mut self, from: NodeId, slot: u16, holding: Holding, terms: &Terms, cx: &Context) {
-        // A peer repeats its holding for as long as it sees no owner.
+        // Ignoring the advertisement is safe: the peer repeats it for as long as it sees no owner.
         if cx.liveness.is_linked(from) && terms.is_ownerless(slot, cx) {
             self.dormant.note(slot, from, holding);
         }
@@ -167,7 +170,8 @@ impl ColdStart {
         self.dormant.forget_node(node);
     }
 
-    /// A slot has lost its owner and its replica: advertises what this node holds of it, if that is new.
+    /// Handles a slot that has lost its owner and its replica: advertises what this node stores of it, unless that was
+    /// already advertised.
     pub(super) fn handle_orphaned(&mut self, number: u16, cx: &mut Context) {
         if self.note_own_holding(number, cx) {
             self.send_holding(&cx.current_peers(), number, cx);
@@ -180,13 +184,14 @@ impl ColdStart {
         (last > 0 || stopped.is_some()).then(|| Holding { last, complete: cx.disk.is_complete(number), stopped })
     }
 
-    /// Marks an ownerless slot as dormant if this node has anything of it, and returns whether its holding is new.
+    /// Marks an ownerless slot as dormant if this node has frames or saved state for it. Returns whether that differs
+    /// from what was recorded before.
     fn note_own_holding(&mut self, number: u16, cx: &Context) -> bool {
         let holding = self.own_holding(number, cx).filter(|_| cx.stores.is_attached());
         holding.is_some_and(|holding| self.dormant.note(number, cx.config.node, holding))
     }
 
-    /// Advertises to a peer what this node holds of the selected dormant slots.
+    /// Advertises to a peer what this node stores of each ownerless slot that `selects` accepts.
     pub(super) fn advertise(&self, node: NodeId, selects: impl Fn(u16) -> bool, cx: &mut Context) {
         for slot in self.dormant.slots().filter(|slot| selects(*slot)) {
             self.send_holding(&[node], slot, cx);
@@ -214,7 +219,8 @@ impl ColdStart {
         }
         let age = self.dormant.age(number);
         if age >= ABSENT_TICKS && !cx.disk.holds(number) && !peers.is_empty() {
-            // No history depends on this state, and the node that it waits for has not returned.
+            // Drop the saved state: this disk has no frames of the slot, and its last owner or replica has not returned
+            // in time.
             self.saved.remove(&number);
         }
         if self.note_own_holding(number, cx) || age.wrapping_add(u32::from(number)).is_multiple_of(ADVERTISE_TICKS) {
@@ -225,7 +231,7 @@ impl ColdStart {
             && self.is_due(number, terms, cx)
     }
 
-    /// Whether to open a dormant slot that no client is waiting for.
+    /// Whether to open a dormant slot (one with history but no owner) now, although no client is waiting for it.
     pub(super) fn is_due(&self, number: u16, terms: &Terms, cx: &Context) -> bool {
         let waited =
             self.holders_are_present(number, terms, cx) != Some(false) || self.dormant.age(number) >= ABSENT_TICKS;
@@ -245,7 +251,7 @@ impl ColdStart {
         )
     }
 
-    /// Decides how to open an ownerless slot; `None` while other nodes may still bring better evidence.
+    /// Decides how to open an ownerless slot; `None` while other nodes may still report a better log or a saved term.
     pub(super) fn opening(
         &mut self,
         number: u16,
@@ -275,7 +281,8 @@ impl ColdStart {
         may_start.then_some(Opening::NewLineage)
     }
 
-    /// This node starts a new epoch, so the slot is no longer dormant. Returns its saved log, if that is usable.
+    /// Removes the slot from the dormant ones, because this node starts a new epoch in it. Returns the saved log, if it
+    /// is usable.
     pub(super) fn claim(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<SlotLog> {
         self.dormant.remove(number);
         self.take_saved_log(number, now, now_ms, cx)

@@ -41,7 +41,8 @@ use stores::Stores;
 use timers::Timers;
 pub(crate) use timers::{RETRY, Sweep};
 
-/// The shared services of one shard. Each guards its own state.
+/// The services that all protocol components of one shard share, such as timers, failure detection and the output
+/// queue.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) config: Config,
@@ -118,7 +119,8 @@ impl Context {
         }
     }
 
-    /// Begins a tick if one is due, and returns whether it did. Sends the heartbeats and notices of that tick.
+    /// Begins a tick if one is due, and returns whether it did. Also sends the heartbeats and [`Notice`] messages that
+    /// are due.
     pub(super) fn begin_tick(&mut self, now: Instant) -> bool {
         let Some(tick) = self.timers.begin_tick(now) else { return false };
         if tick.is_late {
@@ -135,7 +137,8 @@ impl Context {
         true
     }
 
-    /// Sends the notices that are due at this tick.
+    /// Sends the periodic [`Notice`] messages that are due: the state of the store, and backfill progress for draining
+    /// peers.
     fn send_notices(&mut self) {
         let (state_due, advanced) = (self.stores.tick(), self.stats.progress.take_unreported());
         let lane_slot = u16::from(self.config.shard);
@@ -149,14 +152,14 @@ impl Context {
         }
     }
 
-    /// Sends the state of the store in the lane of `slot`.
+    /// Reports to `node` whether this node's store has failed, in the lane of `slot`.
     pub(super) fn send_store_state(&mut self, node: NodeId, slot: u16) {
         if self.stores.is_attached() {
             self.send(node, slot, Notice::Store { failed: self.stores.has_failed() }.encode());
         }
     }
 
-    /// The linked peers that read notices.
+    /// The linked peers whose version understands [`Notice`] messages.
     pub(super) fn current_peers(&self) -> Vec<NodeId> {
         self.liveness.linked().filter(|node| self.stores.is_current(*node)).collect()
     }

@@ -79,8 +79,8 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// Handles a frame that was dropped because the lane to `node` is full. For the lane's slots that `node` owns,
-    /// pending publishes are resent in order at the next retry. For those that it subscribes to, it is notified to
+    /// Handles a frame that was dropped because the lane to `node` is full. In the lane's slots that `node` owns,
+    /// pending publishes are resent in order at the next retry. For the slots that this node owns, `node` is asked to
     /// resubscribe.
     pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
         self.slots.handle_overflow(node, lane, now, &mut self.cx);
@@ -90,8 +90,8 @@ impl Slots {
         self.cx.timers.sweep_soon(now);
     }
 
-    /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats
-    /// may be queued behind a large frame, so any bytes from it count as one.
+    /// Counts any bytes from a peer as a heartbeat, because its real heartbeats may be queued behind a large frame.
+    /// `received` returns the peer's total so far. Call this before [`Slots::handle_timeout`].
     pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
         self.cx.liveness.note_traffic(received, now);
     }
@@ -157,7 +157,7 @@ impl Slots {
             Control::Published { slot, shard: MERGED, oseq, .. } => {
                 self.handle_merged(slot, from, oseq, now, now_ms);
             }
-            // The merge sends the frame again.
+            // A refused frame of an epoch merge needs no handling: the merge resends it.
             Control::Refused { shard: MERGED, .. } => {}
             Control::Published { slot, oseq, lineage, n, shard: _ } => {
                 self.slots.handle_published(from, slot, oseq, Ok(Position { lineage, n }), &mut self.cx);
@@ -248,7 +248,7 @@ impl Slots {
         }
     }
 
-    /// The owner has committed the frames up to `n`.
+    /// On a replica: handles the owner's notice that the frames up to offset `n` are committed.
     fn handle_commit(&mut self, number: u16, from: Incarnation, id: TermId, n: u64, now: Instant, now_ms: u64) {
         if let Some(state) = self.terms.get_mut(number).filter(|state| state.trusts(from, id)) {
             state.commit_copy(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
@@ -265,7 +265,8 @@ impl Slots {
         }
     }
 
-    /// Resubscribes to the rooms of one shard and lane of an owner that dropped frames for this node.
+    /// Handles an owner's report that it dropped frames for this node: resubscribes to the rooms in that shard and
+    /// lane.
     fn handle_resync(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant, now_ms: u64) {
         let of = u16::from(of.max(1));
         let selects = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
@@ -318,7 +319,7 @@ impl Slots {
         }
     }
 
-    /// The store's reply to `Output::Scan`; `None` = it could not read.
+    /// Handles the store's reply to `Output::Scan`; `None` if the read failed.
     pub fn handle_scanned(&mut self, scan: u64, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         match self.cx.scans.finish(scan) {
             Some(ScanPurpose::Peer(request, slot)) => serve_scanned(request, slot, scanned, &mut self.cx),
@@ -328,7 +329,7 @@ impl Slots {
         }
     }
 
-    /// The store's reply to [`Effect::Confirm`](super::Effect::Confirm).
+    /// Handles the store's reply to [`Effect::Confirm`](super::Effect::Confirm).
     pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
         for ((node, _), reply) in self.cx.durable_replies.confirm(slot, id, durable, &mut self.cx.outputs) {
             self.cx.send(node, slot, reply);
@@ -336,8 +337,8 @@ impl Slots {
         self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);
     }
 
-    /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand
-    /// theirs over to a replica that is in sync.
+    /// Handles the loss of an unknown part of the store's content. This node backfills the slots that it replicates
+    /// again, and hands those that it owns over to an in-sync replica.
     pub fn handle_store_loss(&mut self) {
         self.backfill.handle_store_loss(&mut self.terms, &mut self.cx);
     }

@@ -40,9 +40,9 @@ pub(crate) use term_state::{BackfillStep, Durability, OwnerState, ReplicaState, 
 use terms::Previous;
 pub(crate) use terms::{Terms, Transition};
 
-/// The backfill step and fence of a copy that has no holes.
+/// The `step` and `fence` of a [`ReplicaState`] whose log has no missing frames.
 const NO_HOLES: (BackfillStep, u64) = (BackfillStep::Done, u64::MAX);
-/// How long a new owner keeps a slot that the ring assigns to another node.
+/// How long a node that took over a slot keeps it, even if the ring assigns the slot to another node.
 const MIN_OWNERSHIP: Duration = Duration::from_millis(500);
 
 impl Slots {
@@ -115,8 +115,8 @@ impl Slots {
                 (slot_log, complete, NO_HOLES)
             }
             Some(Role::Replica(copy)) => (copy.slot_log, copy.complete && is_parent, (copy.step, copy.fence)),
-            // If the replica proposed this witness as owner, nothing was committed since it was the replica itself, so
-            // its copy is complete.
+            // A replica proposes the witness as owner only if nothing was committed in the term. The copy that the
+            // witness kept as the previous replica is then complete.
             Some(Role::Observer(kept)) => (kept, is_parent && next.triple.owner == me, NO_HOLES),
             None => (None, false, NO_HOLES),
         };
@@ -222,7 +222,7 @@ impl Slots {
         }
     }
 
-    /// Starts a term as the owner: announces it to all peers and sends the tail to the replica.
+    /// Starts a term as the owner: announces it to all peers and sends the uncommitted frames to the replica.
     pub(super) fn begin_term(&mut self, number: u16, now_ms: u64) {
         let Some(mut owner) = self.owner(number) else { return };
         owner.begin_term();
@@ -322,8 +322,8 @@ impl Slots {
         }
     }
 
-    /// A replica has caught up: its slot takes the next step and waiting slots start, without waiting for the next
-    /// tick.
+    /// Continues the planned replica set changes after the replica of slot `number` has caught up: that slot takes its
+    /// next step and queued slots start, without waiting for the next tick.
     pub(super) fn continue_moves(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.moves.finish(number);
         let mut next = Some(number);

@@ -71,8 +71,8 @@ impl Slots {
 
         match self.slots.get_mut(number) {
             Some(Slot::Owner(owned)) => {
-                // Drop unreachable subscribers even if their link is still up. They then receive no frame of this
-                // epoch, so a merge can deliver its frames to them as new. A node that is reachable after all
+                // Drop unresponsive subscribers even if their link is still up. They then receive no frame of this
+                // epoch, so a later merge can still deliver its frames to them live. A node that is reachable after all
                 // resubscribes.
                 owned.drop_nodes(|node| !self.cx.liveness.is_responsive(node, now));
                 self.cx.outputs.schedule(Due::Leases, number);
@@ -130,7 +130,8 @@ impl Slots {
         }
     }
 
-    /// After the disk scan: merges the frames that only memory has, then opens the slot for publishes.
+    /// Finishes the disk scan at the start of a new epoch: appends the earlier frames that exist only in memory, then
+    /// accepts publishes.
     fn finish_recovery_scan(&mut self, number: u16, now: Instant, now_ms: u64) {
         let (me, base) = (self.cx.me(), self.cx.scans.merge_base(number));
         let Some(owner_state) = self.terms.as_owner_mut(number) else { return };
@@ -155,7 +156,8 @@ impl Slots {
         self.commit_tail(number, now_ms);
     }
 
-    /// Advances a merge: sends the next frames, reads more from the store, or finishes.
+    /// Advances the merge of this node's frames into another owner's log: sends the next frames, reads more from the
+    /// store, or finishes.
     pub(super) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
         let Some(owner_state) = self.terms.as_owner_mut(number) else {
             return self.backfill.continue_merge(number, &mut self.terms, &mut self.cx);

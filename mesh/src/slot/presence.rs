@@ -96,13 +96,14 @@ pub(crate) struct Presence {
     grace_deadlines: BTreeMap<NodeId, Instant>,
     /// The nodes in the current view.
     view_nodes: BTreeSet<NodeId>,
-    /// The generation of each node at its last link.
+    /// The generation of each peer when it last established a link.
     generations: BTreeMap<NodeId, u64>,
     lists: HashMap<RoomKey, MemberList>,
     /// Slots recently taken over from another owner, each with the time until which other nodes may know members that
     /// this node does not.
     taken_over: BTreeMap<u16, Instant>,
-    /// Until this time, this node withholds the lists that it owns, while other nodes resend their members.
+    /// Until this time, the presence lists that this node owns may be incomplete and are withheld, while other nodes
+    /// resend their members.
     settle_at: Option<Instant>,
     /// Rooms in which a join or the subscription is waiting for the owner.
     waiting: BTreeSet<RoomKey>,
@@ -276,7 +277,7 @@ impl Presence {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        // No grace period ends while the lists are withheld.
+        // No grace period ends before `settle_at`, because nodes may still be resending their members until then.
         let leave_at =
             self.grace_deadlines.values().min().map(|at| self.settle_at.map_or(*at, |settle_at| settle_at.max(*at)));
         [self.wake_at, self.settle_at, leave_at].into_iter().flatten().min()

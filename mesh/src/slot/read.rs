@@ -39,11 +39,12 @@ pub(crate) use deferred::DeferredRequest;
 pub(crate) use pending::{PendingJoin, Reads};
 use pending::{PendingPage, PendingRead, Requester};
 
-/// A join fails if the room outruns its history read this many times.
+/// How often a join may read again because newer frames were committed and evicted from memory during its last read.
+/// After that, the join fails.
 const ATTEMPTS_MAX: u8 = 8;
 
 impl Slots {
-    /// Joins a socket on `ask.shard` to `room`. The reply is `Answer::Joined`.
+    /// Joins a socket on `request_id.shard` to `room`. The reply is `Answer::Joined`.
     pub fn handle_join(&mut self, room: &RoomKey, want: Want, request_id: RequestId, now: Instant, now_ms: u64) {
         let deadline = now + self.cx.config.limits.join_timeout(want);
         self.join(room, PendingJoin::new(request_id, want, deadline, false), now, now_ms);
@@ -78,7 +79,8 @@ impl Slots {
         }
     }
 
-    /// The owner has acknowledged a subscription: serves the joins that waited, or fetches what is missing first.
+    /// Handles the owner's ack of a subscription: serves the joins that waited for it, or first fetches the missing
+    /// frames.
     pub(super) fn handle_subscribe_ack(
         &mut self,
         from: NodeId,
@@ -95,7 +97,7 @@ impl Slots {
         }
     }
 
-    /// Reads the history of `room` for a client on `ask.shard`. The reply is `Answer::History`.
+    /// Reads the history of `room` for a client on `request_id.shard`. The reply is `Answer::History`.
     pub fn handle_history(&mut self, room: &RoomKey, want: Want, request_id: RequestId, now_ms: u64) {
         let deadline = self.cx.timers.now().map(|now| now + self.cx.config.limits.patience);
         self.read_page(room, PendingPage { ask: request_id, want, deadline }, now_ms);
@@ -128,7 +130,8 @@ impl Slots {
             Requester::Join(join) => self.join(room, join, now, now_ms),
             Requester::Page(page) => self.read_page(room, page, now_ms),
             Requester::Peer(request) => self.cx.outputs.respond(request, HistoryReply::Unavailable.encode()),
-            // The new owner's reply to the subscription shows which frames are still missing.
+            // A catch-up read is not restarted: the new owner's reply to the subscription shows which frames are still
+            // missing.
             Requester::Stream => {}
         }
     }
@@ -162,7 +165,8 @@ impl Slots {
     }
 }
 
-/// Carries a read from the choice of its source to its reply. It opens no slot and changes no role.
+/// The state needed to run a history read, from choosing its source to sending the reply. A reader opens no slot and
+/// changes no role.
 pub(super) struct Reader<'a> {
     reads: &'a mut Reads,
     slots: &'a mut OpenSlots,
@@ -329,7 +333,8 @@ impl Reader<'_> {
         self.dispatch(pending);
     }
 
-    /// Trims the frames to the requested range and replies. A join becomes a member here.
+    /// Trims the frames to the requested range and replies. For a join, the requesting shard receives the room's live
+    /// frames from this point on.
     fn finish(&mut self, room: &RoomKey, requester: Requester, room_state: RoomState, mut found: Found, now_ms: u64) {
         let Some(want) = requester.want() else { return };
         let range = want.range(self.cx.config.limits.readable_by(want, room), now_ms);

@@ -31,8 +31,8 @@ pub const COPIES: u8 = 2;
 pub struct Census {
     /// Slots that this node owns.
     pub owned: u32,
-    /// Slots whose history the loss of one node could damage: owned ones without two durable copies, copies whose owner
-    /// is gone, and frames on this disk that no owner has.
+    /// Slots whose history could be lost if one node fails: owned slots without two durable copies, replicated slots
+    /// whose owner is gone, and slots with frames on this disk that no owner has.
     pub single_copy: u32,
     /// Slots for which this node is an in-sync replica, ready to take over.
     pub replica_in_sync: u32,
@@ -48,9 +48,9 @@ pub struct Census {
 pub struct Handover {
     /// Slots in which the cluster still relies on this node's copy.
     pub held: u32,
-    /// Of these, the slots with history of which no node that stays is known to have a complete copy.
+    /// The slots among `held` that have history of which no remaining node is known to have a complete copy.
     pub at_risk: u32,
-    /// Rises whenever history is copied, here or on another node.
+    /// A counter that rises whenever history is copied, on this node or another.
     pub progress: u64,
 }
 
@@ -64,7 +64,8 @@ impl std::ops::Add for Handover {
 }
 
 impl Slots {
-    /// Counts the slots of this shard. It visits each, so it is too slow for every turn.
+    /// Counts this shard's slots by role. It visits every slot, so it is too slow to call in every event loop
+    /// iteration.
     pub fn census(&self) -> Census {
         let mut census = Census { single_copy: self.count_unreplicated(), ..Census::default() };
         for (number, _) in self.slots.logs() {
@@ -85,7 +86,7 @@ impl Slots {
         census
     }
 
-    /// What the cluster still needs from this shard. As slow as a census.
+    /// Counts the slots for which the cluster still relies on this shard. Like [`Slots::census`], it visits every slot.
     pub fn handover(&self) -> Handover {
         let unreplicated = self.count_unreplicated();
         let mut handover =
@@ -158,8 +159,8 @@ impl Slots {
         self.cx.pace.waiting()
     }
 
-    /// The publish time of the oldest message that is waiting for the replica's ack, in Unix milliseconds. As slow as a
-    /// census.
+    /// The publish time of the oldest message that is waiting for the replica's ack, in Unix milliseconds. It visits
+    /// every owned slot.
     pub fn waits_since(&self) -> Option<u64> {
         let oldest = |(number, slot_log): (u16, &SlotLog)| {
             let acked = self.terms.as_owner(number).and_then(|owner_state| owner_state.acked).unwrap_or(0);
@@ -181,8 +182,8 @@ impl Slots {
         std::mem::take(&mut self.cx.stats.undeliverable)
     }
 
-    /// The pause of each slot that this node handed over since the last call. A pause lasts from this node's last frame
-    /// until the successor contacts it as its replica, after which the successor can commit.
+    /// How long each slot that this node handed over since the last call could not commit. The pause lasts from this
+    /// node's last frame until the new owner contacts this node as its replica.
     pub fn take_freezes(&mut self) -> Vec<Duration> {
         std::mem::take(&mut self.cx.stats.handover_pauses)
     }

@@ -79,7 +79,8 @@ impl Slots {
         let transition = match state.role {
             Role::Owner(_) => check_owner(number, terms, slots, now, cx),
             Role::Replica(_) => check_replica(number, terms, backfill, now, cx),
-            // No other node has these frames.
+            // The owner and the replica are gone, so the copy that this witness kept is the last one. Continue from it
+            // in a new epoch.
             Role::Observer(Some(_)) if terms.is_ownerless(number, cx) => Transition::NewLineage,
             Role::Observer(Some(_)) => Transition::Stay,
             Role::Observer(None) => {
@@ -100,7 +101,7 @@ impl Slots {
         self.apply(number, transition, now, now_ms);
     }
 
-    /// Advertises the dormant slots, and opens those for which this node is the chosen opener.
+    /// Advertises the slots that have history but no owner, and opens those that this node was chosen to own.
     fn tick_dormant(&mut self, now: Instant, now_ms: u64) {
         let peers = self.cx.current_peers();
         for number in self.cold_start.begin_tick() {
@@ -110,7 +111,8 @@ impl Slots {
         }
     }
 
-    /// Retries what waits for the owner of a slot, and serves the joins whose subscription is live again.
+    /// Retries the requests that are waiting for the slot's owner, and serves the joins whose subscription is live
+    /// again.
     fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
         let lineage = self.terms.lineage_of(number);
         if let Some(subscriber) = self.slots.subscriber_mut(number) {
@@ -139,9 +141,9 @@ impl Slots {
         }
     }
 
-    /// Updates the lane backlogs. Call this at the end of a turn, after its frames were queued. `queued` returns the
-    /// bytes waiting in a lane, or 0 if there is no link. Slots that were waiting for capacity continue, so there may
-    /// be new outputs.
+    /// Updates the lane backlogs. Call this at the end of each event loop iteration, after its frames were queued.
+    /// `queued` returns the bytes waiting in a lane, or 0 if there is no link. Slots that were waiting for capacity
+    /// continue, so there may be new outputs.
     pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
         for (number, served) in self.cx.pace.begin_round(queued, now) {
             let outputs = self.cx.outputs.len();

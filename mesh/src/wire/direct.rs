@@ -19,7 +19,7 @@ use crate::room::RoomKey;
 
 /// The kind byte of a direct event.
 const KIND: u8 = 0x22;
-/// Version of the layout.
+/// The version of a direct event's layout.
 const VERSION: u8 = 1;
 /// Bytes before the variable parts.
 const HEADER: usize = 6;

@@ -45,7 +45,8 @@ impl std::fmt::Debug for Errand<'_> {
 /// A reply from the node that has the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Word {
-    /// The session exists on this node: its WebSocket may start, or its poll has no packets yet.
+    /// An interim reply: the session exists on this node, so its WebSocket may start or its poll is waiting for
+    /// packets.
     Heard,
     /// The HTTP response. Its body follows until the end of the pipe.
     Answer {

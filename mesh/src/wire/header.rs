@@ -21,7 +21,7 @@ pub(crate) const MAY_IGNORE: u16 = 1;
 pub(crate) enum Kind {
     /// The first frame of a control stream: the sender's identity and protocol versions.
     Hello = 0x01,
-    /// The lower ordinal declares this connection the link.
+    /// Sent by the node with the lower ordinal to select this connection as the link between the two nodes.
     Open = 0x02,
     /// The first frame of a lane's stream: the lane number.
     Lane = 0x03,
@@ -35,7 +35,8 @@ pub(crate) enum Kind {
     Refused = 0x07,
     /// A request for the receiver's roster, carrying the sender's.
     PushPull = 0x08,
-    /// The first frame of a pipe: its use and its head.
+    /// The first frame of a pipe (an application byte stream): its `PipeUse`, then the application data that describes
+    /// it.
     Pipe = 0x09,
     /// Bytes of a pipe.
     Piece = 0x0a,
@@ -86,9 +87,9 @@ pub(crate) enum FrameError {
     /// A known frame type with an unknown layout version.
     #[error("frame type {kind:#04x} has unknown version {version}")]
     UnknownVersion {
-        /// The type.
+        /// The frame type.
         kind: u8,
-        /// Its version.
+        /// The layout version in the header.
         version: u8,
     },
     /// The body is invalid for its frame type.

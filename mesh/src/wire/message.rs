@@ -44,10 +44,10 @@ const CONTROL_LIMIT: usize = 64 * 1024;
 pub const FLAG_VOLATILE: u16 = 1;
 /// The message may also exist in another epoch of the slot: it was resent, or was merged from that epoch.
 pub(crate) const FLAG_MAYBE_DUPLICATE: u16 = 2;
-/// Members may have received the message in another epoch. It is stored as history, and members get a gap instead of
-/// it.
+/// Members may have received the message in another epoch. It is stored as history, and members get a gap notice in its
+/// place.
 pub(crate) const FLAG_HISTORY_ONLY: u16 = 4;
-/// The term of a volatile message that is ready for delivery. No owner assigned it an offset.
+/// The `term` of a volatile message that is ready for delivery. Such a message has no offset, so no real term applies.
 pub(crate) const NO_TERM: u32 = u32::MAX;
 
 /// Identifies a publish by its source and sequence number, so that the owner can deduplicate resends.
@@ -57,7 +57,7 @@ pub struct Origin {
     pub node: NodeId,
     /// The node's generation; a restarted node is a different origin.
     pub generation: u64,
-    /// The publishing shard, whose counter `oseq` is.
+    /// The publishing shard. Each shard has its own `oseq` counter.
     pub shard: u8,
     /// The origin's sequence number; it increases by one per publish of that shard.
     pub oseq: u64,
@@ -78,7 +78,7 @@ pub struct Frame {
     /// The position in the slot's log, which clients see as `offset`; 0 until it is assigned.
     pub n: u64,
     /// The offset of the room's previous frame, or an upper bound for it, used to detect gaps. On the way to the owner:
-    /// the `oseq` of the origin's previous pending publish in this slot, or 0, used to detect lost publishes.
+    /// the sequence number of the origin's previous pending publish in this slot, or 0, used to detect lost publishes.
     pub prev: u64,
     /// The source of the publish.
     pub origin: Origin,
@@ -243,7 +243,7 @@ pub enum Control<'a> {
         /// The offset of the room's last frame, or an upper bound for it.
         last: u64,
     },
-    /// Owner → origin: the publish `oseq` was accepted at offset `n`.
+    /// Owner → publishing node: the publish with the sequence number `oseq` was accepted at offset `n`.
     Published {
         /// The slot of the publish.
         slot: u16,
@@ -256,7 +256,7 @@ pub enum Control<'a> {
         /// The assigned offset.
         n: u64,
     },
-    /// Owner → origin: the publish `oseq` was refused and will never get an offset.
+    /// Owner → publishing node: the publish with the sequence number `oseq` was refused and will never get an offset.
     Refused {
         /// The slot of the publish.
         slot: u16,
@@ -328,8 +328,8 @@ pub enum Control<'a> {
     Lease {
         /// `RoomKey` bytes.
         room: &'a [u8],
-        /// The owner has forwarded the origin's messages in this slot up to this `oseq`; 0 in an unrequested update of
-        /// the list.
+        /// The owner has forwarded the origin's messages in this slot up to this sequence number; 0 in an unrequested
+        /// update of the list.
         upto: u64,
         /// The subscribers other than the origin, as big-endian ordinals; `None` if there is no subscriber and
         /// therefore no lease.

@@ -29,7 +29,7 @@ pub(crate) enum Notice {
 /// One node's stored data for a slot that has no owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
 pub(crate) struct Holding {
-    /// The highest offset on its disk; 0 = the disk has no message of the slot.
+    /// The highest offset of the slot on the node's disk; 0 if the disk has none of its messages.
     pub(crate) last: u64,
     /// The disk has no holes below `last`.
     pub(crate) complete: bool,
@@ -40,15 +40,15 @@ pub(crate) struct Holding {
 /// The term and vote of a process at its graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub(crate) struct Stopped {
-    /// The generation of that process.
+    /// The generation of the process that shut down.
     pub(crate) generation: u64,
-    /// The last term it entered.
+    /// The last term that the process entered.
     pub(crate) term: Term,
-    /// The highest term number it entered or voted for.
+    /// The highest term number that the process entered or voted for.
     pub(crate) highest: u32,
-    /// As the replica, it proposed the witness as the next owner.
+    /// Whether the process, as the replica, proposed the witness as the next owner.
     pub(crate) deserted: bool,
-    /// It was the owner or an in-sync replica, and saved the slot's state.
+    /// Whether the process can continue the epoch: it was the owner or an in-sync replica, and saved the slot's log.
     pub(crate) resumable: bool,
 }
 

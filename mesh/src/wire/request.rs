@@ -139,7 +139,8 @@ pub struct Load {
     pub published: u64,
     /// Events handed to clients, one for each recipient.
     pub delivered: u64,
-    /// A histogram of the slowest delivery in each turn that had events. The buckets are 1, 2, 4 … 2048 ms and longer.
+    /// A histogram of delivery times, which counts the slowest delivery of each event loop iteration that had events.
+    /// The buckets are 1, 2, 4 … 2048 ms and longer.
     pub delivery_times: [u64; 13],
     /// Members whose connection cannot keep up with their messages.
     pub lagging: u64,

@@ -42,12 +42,12 @@ pub enum Deed<'a> {
     },
     /// Joins the sockets to these rooms. The reply is sent when they have joined.
     Join {
-        /// The rooms to include; empty selects the whole namespace.
+        /// The rooms to join.
         rooms: Vec<&'a [u8]>,
     },
     /// Removes the sockets from these rooms.
     Leave {
-        /// The rooms to include; empty selects the whole namespace.
+        /// The rooms to leave.
         rooms: Vec<&'a [u8]>,
     },
     /// Disconnects the sockets from their namespace.
@@ -60,7 +60,7 @@ pub enum Deed<'a> {
     Rooms {
         /// The exclusive lower bound; empty for the first page.
         after: &'a [u8],
-        /// The maximum number of sockets to list.
+        /// The maximum number of rooms to list.
         limit: u32,
     },
 }

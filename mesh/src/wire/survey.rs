@@ -68,9 +68,9 @@ pub struct Report {
 pub enum What {
     /// The number of clients that got the event. Each of the node's `shards` sends this once, before its other reports.
     Asked {
-        /// Clients of this shard.
+        /// The number of clients on the reporting shard that got the event.
         clients: u32,
-        /// Shards of the node.
+        /// The reporting node's number of shards.
         shards: u8,
     },
     /// A client acknowledged the event.
@@ -80,7 +80,7 @@ pub enum What {
         /// The binary attachments that the placeholders in `json` refer to.
         attachments: Vec<Bytes>,
     },
-    /// A client did not acknowledge the event and no longer will.
+    /// A client did not acknowledge the event, and its ack is no longer awaited.
     Silence,
 }
 

@@ -30,7 +30,7 @@ pub(crate) const REPLICATE_HEADER: usize = 2 + 4 + 8;
 pub struct Incarnation {
     /// The node.
     pub node: NodeId,
-    /// Its generation.
+    /// The generation of the node's process, which increases with every restart.
     pub generation: u64,
 }
 
@@ -46,11 +46,11 @@ pub struct TermId {
 /// The replica set of a term. In a cluster of fewer than three nodes, the last roles are empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, BorrowDecode)]
 pub struct ReplicaSet {
-    /// Assigns offsets.
+    /// The slot's leader, which assigns offsets.
     pub owner: Incarnation,
-    /// Must hold a frame before the owner commits it.
+    /// The node that must hold a frame before the owner commits it.
     pub replica: Option<Incarnation>,
-    /// Only votes in elections.
+    /// The node that only votes in elections.
     pub witness: Option<Incarnation>,
 }
 
@@ -108,7 +108,7 @@ pub enum TermMessage {
     /// Owner → owner of another epoch, after a partition: the sender yields and requests to merge into the receiver's
     /// epoch.
     Yield {
-        /// The term that ends.
+        /// The sender's current term, which the merge ends.
         term: Term,
     },
     /// Accepts a `Yield`. The surviving term's number is above that of the yielding one.
@@ -123,8 +123,8 @@ pub enum TermMessage {
 /// The epochs that a slot's log has frames of, oldest first, each with its last offset; padded with zeros.
 pub type Known = [(u64, u64); KNOWN];
 
-/// The number of epochs in [`Known`]. Each additional epoch needs a failure of two nodes within the history's
-/// retention.
+/// The number of epochs that [`Known`] lists. A log rarely spans more, because each new epoch takes a failure of two
+/// nodes within the history's retention.
 pub const KNOWN: usize = 8;
 
 impl ReplicaSet {

@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Seen {
     /// Members of each view.
     pub(crate) views: Vec<Vec<u16>>,
-    /// `(node, generation, up)` in order.
+    /// The link events in order, as `(node, generation, up)`.
     pub(crate) links: Vec<(u16, u64, bool)>,
     /// Frames per sender and lane, in order.
     pub(crate) frames: BTreeMap<(u16, u8), Vec<Bytes>>,
@@ -154,7 +154,7 @@ impl Node {
         Node { addr: mesh.address(), mesh, recorder, task: Path::new("/proc").join(task), stop, thread: Some(thread) }
     }
 
-    /// A node of a cluster with these seeds.
+    /// Starts a node that joins the cluster through `seeds`.
     pub(crate) fn join(node: u16, generation: u64, seeds: &[SocketAddr]) -> Node {
         Node::start(config(node, generation, seeds))
     }

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 /// The queue size of the bandwidth limit, in bytes.
 const BUFFER: f64 = 32_768.0;
 
-/// Datagrams that are kept for a replay.
+/// The number of datagrams that the proxy records for a replay.
 const RECORDED: usize = 200;
 
 /// The faults that the proxy applies; the default is a perfect network.
@@ -215,7 +215,7 @@ fn happens(random: &mut u64, per_mille: u64) -> bool {
     next(random) % 1_000 < per_mille
 }
 
-/// `SplitMix64`.
+/// The next value of the `SplitMix64` random number generator.
 fn next(random: &mut u64) -> u64 {
     *random = random.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *random;

@@ -75,7 +75,8 @@ impl Keys {
     /// As for [`Keys::read`]. The previous keys stay in use.
     pub(crate) fn set_files(&self, files: &[KeyRow]) -> Result<(), String> {
         let known = self.load_files(files)?;
-        // The order of the stores ensures that a request between them is refused rather than admitted.
+        // Store `files` and `known` in an order that makes a request between the two stores fail authentication rather
+        // than skip it.
         if files.is_empty() {
             self.known.store(known.into());
             self.files.store(Arc::default());
@@ -156,7 +157,7 @@ impl Keys {
 /// The context string from which an API key derives its token signing key.
 const TOKEN_CONTEXT: &[u8] = b"starling: passes of the Admin UI";
 
-/// Never returns `None`, because HMAC accepts keys of any length.
+/// Creates an HMAC from `key`. Never returns `None`, because HMAC accepts keys of any length.
 fn hmac(key: &[u8]) -> Option<Hmac<Sha256>> {
     Hmac::new_from_slice(key).ok()
 }
@@ -254,7 +255,7 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// The context of a call: the admin port's state and the caller's role.
+/// The context of an API call: the admin port's state and the caller's role.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) state: Shared,

@@ -17,16 +17,16 @@ use crate::{
     util::log_limit::warn_limited,
 };
 
-/// A body of this size is always allowed, because a batch holds many calls. A larger one needs a permit.
+/// A request body up to this size is always accepted, because a batch holds many calls. A larger body needs a permit.
 const SMALL_BYTES: usize = 8 * 1024 * 1024;
-/// How many larger bodies are held at a time.
+/// The maximum number of bodies above `SMALL_BYTES` that are in memory at a time.
 const LARGE_BODIES: usize = 4;
 /// How long a large body waits for a permit.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a body may make no progress.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The lowest average rate after the first `IDLE_TIMEOUT`, so that a slow sender cannot hold a connection or a permit
-/// forever.
+/// The minimum average upload rate of a body, enforced after a grace period of `IDLE_TIMEOUT`, so that a slow sender
+/// cannot hold a connection or a permit forever.
 const BYTES_PER_SECOND_MIN: usize = 64 * 1024;
 
 /// The body reader of one admin port.
@@ -46,11 +46,11 @@ impl BodyReader {
         mut body: Body,
         max_payload: usize,
     ) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
-        // Binary arguments are a third longer in base64.
+        // Allow twice `max_payload`, because binary arguments are a third longer in base64.
         let limit = max_payload.saturating_mul(2).max(SMALL_BYTES);
         let (mut bytes, mut permit, mut start) = (Vec::new(), None, Instant::now());
         loop {
-            // With a Content-Length this is the final size, before anything is read.
+            // If the request has a Content-Length, `expected` is the full body size even before the first read.
             let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX).saturating_add(bytes.len());
             if expected > limit {
                 let message =

@@ -44,7 +44,7 @@ fn operation(call: &Call, schemas: &mut Schemas, refusal: &Schema) -> Value {
     let mut operation = json!({
         "operationId": call.name,
         "summary": call.summary,
-        // OpenAPI 3.1 allows role names in this list.
+        // OpenAPI 3.1 allows a security requirement to list role names.
         "security": [{"key": [call.role.as_str()]}],
         "responses": {
             "200": {"description": "Done.", "content": {kind: {"schema": written}}},

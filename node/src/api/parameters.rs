@@ -67,7 +67,7 @@ impl Names {
     }
 }
 
-/// Selects the sockets that a call applies to. At most one field may be set.
+/// Selects the sockets that an API call applies to. At most one field may be set.
 #[derive(Default)]
 pub(super) struct Selector {
     pub(super) socket: Option<String>,

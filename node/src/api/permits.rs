@@ -116,7 +116,7 @@ mod tests {
         let [first, second, third] = [(); 3].map(|()| table.acquire().unwrap());
         let request = first.begin_request();
         drop(second.begin_request());
-        // The first connection is busy, and the second was active after the third connected.
+        // The third connection is evicted: the first is busy, and the second was active more recently.
         let fourth = table.acquire().unwrap();
         let gone = |place: &ConnectionPermit| place.activity.evict.is_cancelled();
         assert_eq!([&first, &second, &third].map(gone), [false, false, true]);

@@ -173,9 +173,9 @@ pub(super) async fn emit(caller: Caller, emit: Emit) -> Result<EmitAnswer, ApiEr
             return Err(ApiError::bad_request("timeout_ms: requires ack"));
         }
         emitter.clone().publish(&event, &args).await?;
-        // Count the sockets with a leave of no rooms, which is ordered after the event. So once the caller has the
-        // response, it can disconnect them through any node without overtaking the event. The event was sent, so a
-        // failed count is not an error.
+        // Count the recipients with a `sockets_leave` of no rooms, which changes nothing but is ordered after the
+        // event. So once the caller has the response, it can disconnect the sockets through any node without overtaking
+        // the event. The event was already sent, so a failed count is not an error.
         let counted = emitter.sockets_leave(&[], NODE_TIMEOUT).await.ok();
         let (delivered, unreachable) = counted.map(|counted| (counted.sockets, counted.unheard)).unzip();
         return Ok(EmitAnswer { delivered, acks: None, partial: unreachable.unwrap_or_default().into() });

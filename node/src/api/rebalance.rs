@@ -20,7 +20,7 @@ pub trait Rebalance: Send + Sync {
 /// The body of `POST /api/rebalance`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[schemars(rename = "RebalanceOrder")] // Generated API clients use the schema's name.
+#[schemars(rename = "RebalanceOrder")] // Keeps the old schema name, which generated API clients use.
 pub struct RebalanceRequest {
     /// The most connections to move, over all nodes. By default, each node's excess over the mean.
     pub limit: Option<u64>,

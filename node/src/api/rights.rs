@@ -27,7 +27,7 @@ pub trait Rights: Send + Sync {
 /// The body of `POST /api/explain`: a client and the action to check.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(rename = "RightsQuestion")] // Generated API clients use the schema's name.
+#[schemars(rename = "RightsQuestion")] // Keeps the old schema name, which generated API clients use.
 pub struct RightsRequest {
     /// The namespace. Defaults to `/`.
     pub namespace: Option<String>,
@@ -64,7 +64,7 @@ pub struct RightsReport {
 /// The body of `POST /api/revoke`. Set exactly one of `user`, `token` and `everybody`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[schemars(rename = "RevokeOrder")] // Generated API clients use the schema's name.
+#[schemars(rename = "RevokeOrder")] // Keeps the old schema name, which generated API clients use.
 pub struct RevokeRequest {
     /// Revoke the tokens of this user (`sub`).
     #[serde(default, deserialize_with = "optional_name")]
@@ -104,7 +104,7 @@ pub(super) async fn revoke(caller: Caller, request: RevokeRequest) -> Result<Rev
     if given.into_iter().filter(|given| *given).count() != 1 {
         return Err(ApiError::bad_request("give exactly one of user, token and everybody"));
     }
-    // A value in milliseconds would also revoke all future tokens, and a revocation cannot be undone.
+    // A time given in milliseconds by mistake would revoke all future tokens too, and a revocation cannot be undone.
     if request.issued_before.is_some_and(|time| time >= MILLISECONDS.start) {
         return Err(ApiError::bad_request("issued_before: must be in Unix seconds, not milliseconds"));
     }

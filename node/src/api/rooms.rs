@@ -83,7 +83,7 @@ pub(super) async fn room(caller: Caller, params: Room) -> Result<RoomAnswer, Api
     let members = timeout(NODE_TIMEOUT, emitter.clone().count_sockets(NODE_TIMEOUT));
     let place = async {
         let placement = caller.state.cluster.placement(&namespace, &room).await;
-        // Without an owner, skip the read: it would activate an unused slot.
+        // If the room's slot has no owner, skip the history read, which would activate the unused slot.
         let head = match &placement.owner {
             Some(_) => {
                 timeout(NODE_TIMEOUT, emitter.history(Page { limit: 0, since: None, reverse: false })).await.ok()
@@ -188,7 +188,8 @@ pub(super) struct ForgetAnswer {
 pub(super) async fn forget(caller: Caller, params: Room) -> Result<ForgetAnswer, ApiError> {
     let Room { room, namespace } = params;
     let emitter = caller.emitter(&namespace)?.to(&room);
-    // Take the cutoff from the room's own messages, so that later messages survive regardless of clock skew.
+    // Take the deletion cutoff from the timestamps of the room's messages, not from this node's clock, so that later
+    // messages survive regardless of clock skew.
     let newest = emitter.clone().history(Page { limit: 1_000, since: None, reverse: true }).await?;
     let until_ms = newest.items.iter().map(|item| item.time_ms + 1).max().unwrap_or(0);
     let unreachable = caller.state.node.delete_history(&RoomKey::new(&namespace, &room), until_ms).await?;

@@ -36,7 +36,7 @@ use crate::{
     util::key_file::BOM,
 };
 
-/// The overall timeout of a call. It is a backstop: each call has a shorter timeout of its own.
+/// The overall timeout of an API call. It is a backstop: each call has a shorter timeout of its own.
 const CALL_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// One endpoint of the HTTP API.
@@ -150,7 +150,7 @@ impl Call {
                 return self.invoke(caller, form(&path, query)).await;
             }
             let (body, _permit) = bodies.read(body, caller.state.node.max_payload()).await?;
-            // Ignoring `?room=` would publish to the whole namespace.
+            // Refuse a query on a POST: silently ignoring `?room=` would publish to the whole namespace.
             if !query.is_empty() {
                 return Err(ApiError::bad_request("a POST takes no query: put the parameters into the JSON body"));
             }

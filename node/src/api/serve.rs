@@ -79,7 +79,7 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
 
 /// Serves the requests of one connection.
 async fn serve_connection(stream: TcpStream, router: Router, permit: &Arc<ConnectionPermit>) {
-    // Disable Nagle's algorithm, so that each line of a tap is sent immediately.
+    // Disable Nagle's algorithm, so that each line of a streamed response is sent immediately.
     let _ = stream.set_nodelay(true);
     let service = service_fn(|request: hyper::Request<hyper::body::Incoming>| {
         let (mut router, guard) = (router.clone(), permit.begin_request());

@@ -28,8 +28,8 @@ use crate::{
 
 /// The extra time after the drain window for the last connections to close.
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
-/// How long the node stays up after its last slot has moved, to reply to presence queries. New owners send these within
-/// a second.
+/// How long the node stays up after handing over its last slot, to reply to the new owners' presence queries, which
+/// arrive within a second.
 const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
 /// How long forwarded requests have to finish after all connections have closed.
 const REQUESTS_MAX: Duration = Duration::from_secs(2);
@@ -202,7 +202,8 @@ fn remaining(context: &Context) -> usize {
     remaining
 }
 
-/// Records the time since which this node has held no slots.
+/// Sets `gone` to the time since which this node has held no slots. `held` is the current slot count, or `None` if it
+/// is unknown.
 fn record_slots_gone(gone: &Cell<Option<Instant>>, held: Option<u32>) {
     match held {
         Some(0) => gone.set(gone.get().or_else(|| Some(Instant::now()))),
@@ -211,8 +212,8 @@ fn record_slots_gone(gone: &Cell<Option<Instant>>, held: Option<u32>) {
     }
 }
 
-/// Stays up until the new owners have queried presence and learned that this node has no members. Otherwise, members
-/// that left would stay listed for the presence grace period.
+/// Waits until the slots' new owners have queried presence and learned that this node has no room members. Otherwise,
+/// disconnected clients would stay listed for the presence grace period.
 async fn wait_for_presence_queries(context: &Context, gone: &Cell<Option<Instant>>) {
     if context.shutdown.disconnected() > 0
         && let Some(gone) = gone.get()

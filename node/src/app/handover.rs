@@ -25,7 +25,7 @@ use crate::{
 
 /// How often the shards are polled.
 const POLL: Duration = Duration::from_millis(50);
-/// The end of `drain.grace` that is reserved for leaving the cluster and closing the store.
+/// The final part of `drain.grace`, which is reserved for leaving the cluster and closing the store.
 const RESERVE: Duration = Duration::from_secs(10);
 
 /// Why the wait ended before all slots were handed over.
@@ -50,14 +50,14 @@ impl Unfinished {
 
 /// Waits for the slot handover of a drain.
 pub(super) struct HandoverWait {
-    /// The other members when the drain began.
+    /// The other cluster members at the start of the drain.
     successors: Vec<NodeId>,
     /// The deadline derived from `drain.grace`, if that is set.
     deadline: Option<Instant>,
 }
 
 impl HandoverWait {
-    /// Call this when the drain begins.
+    /// Records the other cluster members and computes the deadline. Call this when the drain begins.
     pub(super) fn begin(context: &Context) -> HandoverWait {
         let grace = context.settings().config.drain.grace;
         let deadline = (!grace.is_zero()).then(|| Instant::now() + grace.saturating_sub(RESERVE));
@@ -75,7 +75,8 @@ impl HandoverWait {
             let mut handover = state(context).await;
             let unfinished = if !has_successors(context) {
                 if !self.successors_have_failed(context) || handover.held == 0 {
-                    // The whole cluster is stopping, and every disk keeps what it has.
+                    // No node remains to take over, because the whole cluster is stopping. Each node keeps its history
+                    // on its own disk.
                     return Ok(false);
                 }
                 // The replicas have failed, so every slot is at risk regardless of their last reports.
@@ -98,7 +99,7 @@ impl HandoverWait {
         }
     }
 
-    /// Whether one of the other members went down without draining.
+    /// Whether a node in `successors` went down without draining.
     fn successors_have_failed(&self, context: &Context) -> bool {
         let Some(view) = context.mesh.as_ref().map(mesh::Mesh::view) else { return false };
         let has_failed = |node: &NodeId| {

@@ -85,7 +85,7 @@ impl Peers {
         }
     }
 
-    /// Routes a broadcast that expects acks to all shards, or a report on one to the shard that started it.
+    /// Routes a broadcast that expects acks to all shards, and an ack report to the shard that started the broadcast.
     fn broadcast_ack(&self, from: mesh::NodeId, frame: Bytes) {
         match Said::decode(frame) {
             Ok(Said::Survey(survey)) => {
@@ -136,7 +136,7 @@ impl Peers {
         }
     }
 
-    /// Handles a peer's request. An undecodable one is refused by dropping its responder.
+    /// Handles a peer's request. An undecodable request is refused by dropping its responder.
     fn request(&self, from: mesh::NodeId, body: &Bytes, responder: Responder) {
         match Request::decode(body) {
             Ok(Request::Figures) => {
@@ -151,8 +151,8 @@ impl Peers {
                     directory::KIND => directory::reply(&self.context),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),
                     Revoked::KIND => replicated_set::handle(&Revocations(&self.context), update),
-                    // Without webhooks this node would not report the backed-up sockets, so it confirms without storing
-                    // them.
+                    // A node without webhooks never reports a failed peer's sockets, so it confirms the backup without
+                    // storing it.
                     socket_backup::KIND => {
                         self.webhooks.as_ref().map_or(Some(Vec::new()), |hooks| hooks.receive_backup(from, update))
                     }
@@ -176,7 +176,7 @@ impl Peers {
             }
             Ok(Request::Sockets { audience, deed: action }) => {
                 let command = Command::from_wire(from, &audience, &action);
-                // Any shard will do, since it only collects the results of all shards.
+                // Any shard can take the command: it only passes the command to all shards and collects their results.
                 if let (Some(command), Some(shard)) = (command, self.context.shards.first()) {
                     shard.send(Message::Peer(PeerMessage::Command { command, responder }));
                 }
@@ -201,7 +201,7 @@ impl Peers {
     }
 }
 
-/// Converts a peer's broadcast ack for this node's shards.
+/// Converts a peer's broadcast that expects acks from its wire form into the form that shards handle.
 fn from_wire(from: mesh::NodeId, survey: survey::Survey) -> BroadcastAck {
     let survey::Survey { shard, survey, id, timeout_ms, namespace, rooms, except, payload } = survey;
     BroadcastAck {
@@ -275,7 +275,8 @@ mod tests {
                     let has = slots.any(|slot| usize::from(slot) % shards == shard);
                     assert_eq!(lane_reaches_shard(lane, shard, shards), has, "lane {lane}, shard {shard} of {shards}");
                 }
-                // A frame addressed to one shard uses the lane of that shard's number.
+                // A frame addressed to a shard rather than a slot travels in the lane `shard % 4`, which must reach
+                // that shard.
                 assert!(
                     (0..shards)
                         .filter(|shard| shard % 4 == usize::from(lane))

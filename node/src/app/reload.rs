@@ -33,7 +33,7 @@ pub(crate) struct ConfigReloader {
     sources: Option<Sources>,
     set_filter: SetFilter,
     api_keys: Arc<Keys>,
-    /// The retention time with which the store was opened.
+    /// The history retention with which the store was opened. Raising it needs a restart.
     store_retention: Duration,
 }
 

@@ -1,8 +1,10 @@
-//! A shard's thread: its runtime, its turn loop, and the tasks that turns start.
+//! A shard's thread: its runtime, its event loop, and the tasks that the loop starts. A *turn* is one iteration of the
+//! loop.
 //!
 //! Invariants:
 //! - A turn covers all inputs that arrived before it, so output is batched under load and sent immediately when idle.
-//! - Members that a turn did not reach are served by the next turn, which starts as soon as new input has been read.
+//! - Room members that a turn did not write to are served by the next turn, which starts as soon as new input has been
+//!   read.
 //! - A turn runs at least once a second, and is the thread's heartbeat.
 
 use std::{
@@ -37,7 +39,7 @@ use crate::{
     util::{clock, conn_key::ConnKey, mailbox, runtime},
 };
 
-/// The longest time between two turns.
+/// The longest time between two iterations of the shard's event loop.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The timeout for a peer's reply about a slot. A backfill page may wait for a busy disk. A dead peer is detected
 /// sooner, when its link fails.
@@ -54,7 +56,7 @@ pub(crate) struct Start {
     pub(crate) inbox: mailbox::Receiver<Message>,
     pub(crate) listener: std::net::TcpListener,
     pub(crate) end: CancellationToken,
-    /// The number of shards that are not serving yet. The last one marks the node as listening.
+    /// The number of shards that are not serving yet. The last shard to start marks the node as listening.
     pub(crate) starting: Arc<AtomicUsize>,
 }
 
@@ -82,7 +84,8 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
         let metrics = shard.context().metrics.clone();
         shard.spawn(async move { log_refusals(&metrics).await });
     }
-    // The first turn counts the slots on disk, so a node that is ready never reports that it has none.
+    // Run the event loop once before reporting readiness. That run counts the slots on disk, so a ready node never
+    // wrongly reports having none.
     shard.turn(clock::now()).into_iter().for_each(|task| self::start(&shard, task));
     if starting.fetch_sub(1, Ordering::AcqRel) == 1 {
         shard.context().health.set(Condition::Listening, true);
@@ -92,7 +95,7 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
     Ok(shard.with(|gateway| gateway.save_slots()))
 }
 
-/// Runs turns until the shard ends. Cancel safe, because a turn never awaits.
+/// Runs the shard's event loop until the shard stops. Cancel safe, because `Shard::turn` never awaits.
 async fn turns(shard: &Rc<Shard>) {
     let thread = usize::from(shard.number());
     loop {
@@ -112,8 +115,9 @@ async fn turns(shard: &Rc<Shard>) {
         for task in shard.turn(now) {
             start(shard, task);
         }
-        // There is one shard per core, and each message crosses the mesh thread several times, so that thread must not
-        // wait behind the fan-out of a large room. The call returns immediately if no other thread needs this core.
+        // Yield the core to the mesh thread. Shards occupy every core, and each message crosses the mesh thread several
+        // times, so it must not wait behind the fan-out of a large room. The call returns immediately if no other
+        // thread needs this core.
         if shard.context().mesh.is_some() && shard.has_more() {
             std::thread::yield_now();
         }
@@ -146,7 +150,7 @@ async fn read_mailbox(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
     }
 }
 
-/// Runs a future of the handler, then resumes the gateway with its result.
+/// Awaits a future that the handler returned, then resumes the gateway with its result.
 async fn resume(shard: Rc<Shard>, awaited: Awaited) {
     let resume = awaited.0.await;
     shard.with(|gateway| resume(gateway, clock::now()));

@@ -220,7 +220,8 @@ fn open_store(config: &Config) -> anyhow::Result<Opened> {
 fn listen(address: SocketAddr, shards: usize) -> anyhow::Result<Vec<std::net::TcpListener>> {
     let mut address = address;
     let mut listeners = Vec::with_capacity(shards);
-    // Without this probe a second process could share the port silently: SO_REUSEPORT is for our own shards only.
+    // Bind once without SO_REUSEPORT to detect another process on the port. The shards' listeners set that option, and
+    // so would share the port silently.
     if address.port() != 0 {
         std::net::TcpListener::bind(address).with_context(|| format!("cannot listen on {address} for clients"))?;
     }

@@ -86,7 +86,7 @@ pub(super) fn probe(admin: &str, path: &str) -> Result<bool, AdminError> {
     Ok(get_without_key(admin, path)?.status == StatusCode::OK)
 }
 
-/// The response to `GET path`, whatever its status. The timeout is that of a probe.
+/// Sends `GET path` without an API key, within `PROBE_TIMEOUT`, and returns the response whatever its status.
 pub(super) fn get_without_key(admin: &str, path: &str) -> Result<HttpResponse, AdminError> {
     let (runtime, client) = client(admin, path, PROBE_TIMEOUT)?;
     Ok(runtime.block_on(client.get(HeaderMap::new()))?)

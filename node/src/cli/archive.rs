@@ -48,7 +48,7 @@ pub(crate) enum Line {
     End(Totals),
 }
 
-/// The origin of a history file.
+/// The first line of a history file, which describes the export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     /// Version of the program that wrote the file.
@@ -120,7 +120,7 @@ impl Line {
     /// Parses a line.
     ///
     /// # Errors
-    /// The reason why the line is invalid. It completes the sentence "line 3 …".
+    /// The reason why the line is invalid, phrased to follow the words "line N".
     pub(crate) fn read(text: &str) -> Result<Line, String> {
         let fields: Fields = serde_json::from_str(text).map_err(|error| format!("cannot be read: {error}"))?;
         match &fields {
@@ -207,7 +207,7 @@ impl FileValidator {
     /// Parses the next line and checks that it is allowed at this position.
     ///
     /// # Errors
-    /// The reason why the line is refused. It completes the sentence "line 3 …".
+    /// The reason why the line is refused, phrased to follow the words "line N".
     pub(crate) fn handle_line(&mut self, text: &str) -> Result<Line, String> {
         let line = Line::read(text)?;
         if self.ended {

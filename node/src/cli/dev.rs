@@ -52,12 +52,12 @@ fn run_nodes(arguments: DevArgs) -> anyhow::Result<Exit> {
 async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    // SIGHUP means that the terminal was closed. The nodes would otherwise keep running.
+    // Stop the nodes on SIGHUP too: the terminal was closed, and they would otherwise keep running.
     let mut hangup = signal(SignalKind::hangup())?;
     let (phase, _) = watch::channel(Phase::Run);
     let nodes = Arc::new(Nodes::new(plan.nodes));
     print_line(format_args!("starting {} node(s), data in {}, Ctrl-C stops them", plan.nodes, plan.dir.display()));
-    // Dropping the set aborts its tasks.
+    // Dropping this `JoinSet` aborts the demo server's tasks.
     let mut services = JoinSet::new();
     let demo = demo::serve(&plan, &nodes, &mut services).await;
     let mut running = JoinSet::new();

@@ -35,7 +35,7 @@ pub(super) fn run(command: &HistoryCommand) -> Exit {
     match summary {
         Ok(summary) => {
             let text = format_summary(verb, dir, &summary);
-            // Standard output may hold the export itself.
+            // If the export went to standard output, print the summary to standard error.
             if to_stdout {
                 print_error(text);
             } else {

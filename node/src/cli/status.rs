@@ -52,8 +52,8 @@ pub(super) fn problems(ready: bool, report: &ClusterReport) -> Vec<String> {
         problems.push(format!("the link to {} is {}", link.node, link.state.as_str()));
     }
     problems.extend(report.silent.iter().map(|node| format!("{node} did not answer")));
-    // A cluster of one or two nodes can never lose a node safely, so that is not a problem. Two nodes out of three is
-    // one, because a rolling restart must not continue.
+    // A cluster of one or two nodes can never lose a node safely, so that is not reported. A three-node cluster with
+    // one node missing is reported, because a rolling restart must then pause.
     if let (true, Some(why)) = (problems.is_empty() && report.could_lose_one(), &report.unsafe_because) {
         problems.push(format!("not safe to lose a node: {why}"));
     }

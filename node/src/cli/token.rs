@@ -213,7 +213,7 @@ fn inspect(arguments: &Inspect) -> Exit {
 /// Formats a claim for people. Times are shown as a date and relative to now.
 fn format_claim(name: &str, value: &Value, now_ms: u64) -> String {
     let time = value.as_u64().filter(|_| ["exp", "iat", "nbf"].contains(&name));
-    // Later times, such as those in milliseconds, cannot be formatted as dates.
+    // A larger value, such as a time in milliseconds, cannot be formatted as a date.
     let time = time.filter(|time| *time < auth::MILLISECONDS.start);
     let time = time.and_then(|time| std::time::UNIX_EPOCH.checked_add(Duration::from_secs(time)).zip(Some(time)));
     match (time, value) {

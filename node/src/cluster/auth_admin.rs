@@ -28,7 +28,8 @@ impl Rights for AuthAdmin {
         let namespace = namespace.as_deref().unwrap_or("/");
         let identity = match token {
             Some(token) => {
-                // This call does not wait for the issuer, but the next one finds the key.
+                // If the token's signing key is unknown, start fetching it from the issuer without waiting, so that a
+                // later `explain` finds it.
                 drop(self.0.authenticator.fetch_key_for(token, 0));
                 self.0.authenticator.verify(token, clock::wall_ms())
             }
@@ -73,8 +74,8 @@ impl Rights for AuthAdmin {
             }
             let longest = (now + LEEWAY).saturating_add(self.0.settings().config.auth.jwt.max_lifetime.as_secs());
             let until = request.expires_at.map_or(longest, |at| at.min(longest));
-            // Include the current second: a token issued later in this second cannot be distinguished from the old
-            // ones.
+            // By default, also revoke tokens issued in the current second, because `iat` cannot show whether they
+            // predate this request.
             let issued_before = request.issued_before.unwrap_or(now + 1);
             let entry = (scope, Span { issued_before, until });
             let Some(silent) = anti_entropy::broadcast(&self.0, &Revocations(&self.0), entry).await else {

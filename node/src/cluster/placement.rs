@@ -64,7 +64,8 @@ impl Cluster {
     }
 }
 
-/// This node's term state for a slot. `None` if the slot's shard does not reply in time.
+/// Fetches what this node knows of a slot's current term and replica set. `None` if the slot's shard does not reply in
+/// time.
 async fn local_term_state(context: &Context, slot: u16) -> Option<Seats> {
     let (reply, replied) = oneshot::channel();
     let shard = context.shard_of_slot(slot);
@@ -72,7 +73,8 @@ async fn local_term_state(context: &Context, slot: u16) -> Option<Seats> {
     timeout(STATUS_TIMEOUT, replied).await.ok()?.ok()
 }
 
-/// Fills the report from a slot's term state. `mark` is the room's tombstone, which changes its epoch.
+/// Fills in the report from a slot's term and replica set. `mark` is XORed into the slot's epoch, so that a room whose
+/// history was deleted has a new epoch.
 fn fill_report(report: PlacementReport, state: Seats, mark: u64, name: impl Fn(NodeId) -> String) -> PlacementReport {
     let Some(Term { id, triple, .. }) = state.term else { return report };
     let replica_whole = match state.part {

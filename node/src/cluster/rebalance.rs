@@ -45,7 +45,7 @@ impl Rebalance for Coordinator {
 }
 
 impl Coordinator {
-    /// `local` carries out this node's part.
+    /// Creates a coordinator. `local` carries out this node's part of a rebalance.
     pub(crate) fn new(context: Arc<Context>, local: Arc<Rebalancer>) -> Coordinator {
         Coordinator { cluster: Cluster::new(context.clone()), context, local }
     }

@@ -62,8 +62,8 @@ impl Shedder {
     }
 }
 
-/// Splits `count` among the shards, fullest first, so that they empty together. If no connections are known, the first
-/// shard gets the whole count, because new ones may have arrived.
+/// Splits `count` disconnects among the shards, fullest first, so that they empty together. If `left` shows no
+/// connections, the first shard gets the whole count, because new connections may have arrived.
 fn shares(left: &[usize], count: usize) -> Vec<usize> {
     let total: usize = left.iter().sum();
     if total == 0 {

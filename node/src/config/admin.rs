@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{read_key_file, value::choice};
 
-/// `[admin]`
+/// The `[admin]` section: API keys and the Admin UI.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Admin {
     /// Keys of the HTTP API. Without any, the API is served on loopback only, with full access for every caller.
@@ -13,7 +13,7 @@ pub struct Admin {
     pub ui: bool,
 }
 
-/// One of `admin.keys`.
+/// One entry of `admin.keys`: an API key's file and its role.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiKey {
     /// The role that the key grants.

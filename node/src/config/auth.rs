@@ -10,7 +10,7 @@ use super::{Config, Url};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// `[auth]`
+/// The `[auth]` section: how clients authenticate.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Auth {
     /// Whether clients without a token may connect.
@@ -34,7 +34,7 @@ pub struct Jwt {
     pub jwks: Option<KeySet>,
     /// The accepted `aud`, or the first of several. [`Jwt::audiences`] returns all of them.
     pub audience: Option<String>,
-    /// The accepted values of `aud` after the first.
+    /// The accepted values of the `aud` claim other than `audience`.
     pub other_audiences: Vec<String>,
     /// The claim that holds the user's name.
     pub user_claim: String,
@@ -111,7 +111,7 @@ impl Audiences {
 
 impl Setting for Audiences {
     fn read(raw: &Raw) -> Result<Self, String> {
-        // An audience may contain a comma (an LDAP name does), so text is never split.
+        // A single string is never split at commas, because an audience such as an LDAP name may contain them.
         let names = match text(raw) {
             Some("") => Some(Vec::new()),
             Some(name) => Some(vec![name.to_owned()]),

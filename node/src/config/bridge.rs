@@ -13,11 +13,11 @@ use super::value::{Raw, Setting, choice, list, quote, text};
 /// `[bridge]`: message exchange with external systems.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Bridge {
-    /// `[bridge.redis]`
+    /// The `[bridge.redis]` section.
     pub redis: Redis,
 }
 
-/// `[bridge.redis]`
+/// The `[bridge.redis]` section: the Redis server, and which messages are exchanged through it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Redis {
     /// The Redis server. The bridge runs only if this is set.
@@ -109,9 +109,10 @@ pub struct RedisUrl {
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 impl RedisUrl {
-    /// Refuses every part that would be ignored, except a database number: channels are shared by all databases.
+    /// Parses a Redis URL. Parts that the bridge would ignore are refused, except a database number, because all Redis
+    /// databases share their channels.
     ///
-    /// The error is the rule that the text breaks, as a clause of the message.
+    /// The error is a clause that states the broken rule, for use in a longer message.
     fn parse(text: &str) -> Result<RedisUrl, String> {
         let url = Url::parse(text).map_err(|error| format!("its password in a file of its own ({error})"))?;
         let is_plain = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
@@ -162,11 +163,11 @@ impl Setting for RedisUrl {
 /// The commands of the Socket.IO Redis adapter that the bridge executes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Commands {
-    /// `socketsJoin`
+    /// Whether `socketsJoin` is executed.
     pub join: bool,
-    /// `socketsLeave`
+    /// Whether `socketsLeave` is executed.
     pub leave: bool,
-    /// `disconnectSockets`
+    /// Whether `disconnectSockets` is executed.
     pub disconnect: bool,
 }
 

@@ -69,7 +69,7 @@ impl Checker<'_> {
         self.problems.push(if hint.is_empty() { problem } else { problem.hint(hint) });
     }
 
-    /// The path of `key` in the row `at`, or the path of the row itself if the key is not set.
+    /// The path to report a problem at: that of `key` in the table row `at`, or that of the row if the key is not set.
     fn nearest(&self, at: &str, key: &str) -> String {
         let path = format!("{at}.{key}");
         if self.origins.contains_key(&path) { path } else { at.to_owned() }

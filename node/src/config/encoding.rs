@@ -4,10 +4,10 @@
 
 use crate::util::key_file::BOM;
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes for `>`.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes when output is redirected with `>`.
 ///
 /// # Errors
-/// Why the bytes are neither.
+/// The reason why the bytes are in neither encoding.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
@@ -35,7 +35,8 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     text.ok_or_else(|| "it is not valid UTF-16; save it as UTF-8".to_owned())
 }
 
-/// A hint if this line, which is not valid TOML, has a character that looks like valid syntax or is invisible.
+/// Returns a hint if a line that failed to parse as TOML has an invisible character, or a look-alike of a quote or a
+/// space.
 pub(super) fn lookalike(line: &str) -> Option<String> {
     line.chars().find_map(|character| {
         let (what, remedy) = match character {

@@ -38,7 +38,7 @@ fn ignored_hint(name: &str) -> Option<String> {
     resembled(name).map(|key| format!("did you mean {}, with two underscores?", key.variable()))
 }
 
-/// The key whose variable has the same letters as `name`.
+/// Finds the key whose environment variable equals `name` when separators and letter case are ignored.
 fn resembled(name: &str) -> Option<&'static Key> {
     let letters = |text: &str| text.replace(['_', '.', '-', ' '], "").to_ascii_lowercase();
     let name = letters(name);
@@ -47,11 +47,11 @@ fn resembled(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| !key.repeats && (letters(key.path) == wanted || Some(key.path) == renamed))
 }
 
-/// The key that a variable sets, and its value. `None` if it sets nothing: templates write an empty value for "not
-/// set".
+/// Returns the key that a variable sets, and its value. `None` if the variable is not configuration or is empty, which
+/// is how deployment templates write "not set".
 ///
 /// # Errors
-/// As [`key_of`], or an error for a value that has swallowed a comment or further lines of an environment file.
+/// As [`key_of`], or the value accidentally includes a comment or further lines of an environment file.
 pub(super) fn read(name: &str, value: &str) -> Result<Option<(&'static Key, Raw)>, Problem> {
     let Some(key) = key_of(name)? else { return Ok(None) };
     let value = value.trim();
@@ -75,12 +75,12 @@ fn value_of(text: &str) -> Option<Raw> {
     if text.is_empty() {
         return None;
     }
-    // An IPv6 address begins with a bracket too, but is no valid list.
+    // Text that does not parse as a list is a single value, such as an IPv6 address, which also begins with a bracket.
     let list = if text.starts_with(['"', '\'']) { list_of(&format!("[{text}]")) } else { list_of(text) };
     Some(list.map_or_else(|| Raw::Word(text.to_owned()), Raw::List))
 }
 
-/// The text inside one pair of quotes.
+/// Strips one pair of enclosing quotes, if the text has one.
 fn unquoted(text: &str) -> &str {
     let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inside| !inside.contains(quote));
     inside('"').or_else(|| inside('\'')).unwrap_or(text)

@@ -38,7 +38,7 @@ pub struct Key<T: 'static = Config> {
 /// The value of a key, rendered as text.
 #[derive(Clone, Debug)]
 pub(super) enum Rendered {
-    /// A TOML literal; two quotes for an optional value that is not set.
+    /// The value as a TOML literal; `""` for an optional value that is not set.
     Value(String),
     /// The rows of a repeated table.
     Rows(Vec<Vec<Line>>),

@@ -99,15 +99,16 @@ impl Limits {
         }
     }
 
-    /// Unless it is set, `bytes_per_second` allows at least one message of the largest size per second.
+    /// Raises the default of `bytes_per_second` to at least `max_payload`, so that one message of the largest size per
+    /// second is allowed.
     pub(super) fn follow_max_payload(&mut self, max_payload: Size, origins: &BTreeMap<String, Origin>) {
         if !origins.contains_key("limits.bytes_per_second") {
             self.bytes_per_second = Size(self.bytes_per_second.0.max(max_payload.0));
         }
     }
 
-    /// Disables the per-client rate limits that are not set explicitly. In development, fast scripts connect from one
-    /// address.
+    /// Disables the per-client limits that are not set explicitly. Used in development mode, where fast scripts connect
+    /// from one address.
     pub(super) fn lift(&mut self, origins: &BTreeMap<String, Origin>) {
         let unset = |name: &str| !origins.contains_key(&format!("limits.{name}"));
         let counts = [

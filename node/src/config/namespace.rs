@@ -14,7 +14,7 @@ pub(crate) const RECOVERY_WINDOW: Duration = Duration::from_secs(120);
 /// How many namespaces that match one pattern may be in use on a node by default.
 pub(super) const MAX_NAMES: usize = 10_000;
 
-/// One `[[namespace]]`.
+/// One `[[namespace]]` table: a namespace's access rules and features.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Namespace {
     /// The unique name, beginning with `/`. With `*`, which matches any text, it is a pattern for many namespaces.
@@ -53,8 +53,8 @@ impl Namespace {
         self.name.contains('*')
     }
 
-    /// Whether a name could match both entries. Only the text before the first `*` and after the last is compared, so
-    /// false positives are possible but false negatives are not.
+    /// Whether some namespace name could match both `self` and `other`. Only the text before the first `*` and after
+    /// the last is compared, so false positives are possible but false negatives are not.
     pub(super) fn may_overlap(&self, other: &Namespace) -> bool {
         let ((head, tail), (other_head, other_tail)) = (self.ends(), other.ends());
         let covers = |entry: &Namespace, fits: bool| entry.is_pattern() && fits;

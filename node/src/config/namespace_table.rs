@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::HashMap};
 
 use super::{ADMIN_UI_NAMESPACE, Config, Namespace, pattern::Pattern};
 
-/// One `T` for each `[[namespace]]`.
+/// A lookup table from a namespace name to one `T` per `[[namespace]]` entry.
 #[derive(Debug)]
 pub(crate) struct Namespaces<T> {
     exact: HashMap<String, T>,
@@ -36,7 +36,7 @@ impl<T> Namespaces<T> {
         self.exact.get(name).or_else(|| self.by_pattern(name))
     }
 
-    /// The most specific pattern that matches, even if an exact entry wins over it.
+    /// The entry of the most specific pattern that matches `name`, ignoring entries with exact names.
     pub(crate) fn by_pattern(&self, name: &str) -> Option<&T> {
         if name.len() > self.name_bytes_max || (self.has_admin_ui && name == ADMIN_UI_NAMESPACE) {
             return None;

@@ -57,7 +57,7 @@ fn parse(text: &str) -> Result<String, &'static str> {
     if has_user || !matches!(url.path(), "" | "/") || url.query().is_some() || url.fragment().is_some() {
         return Err("needs origins with only a scheme, a host and a port, without a path, a query or a user");
     }
-    // The parser keeps the letter case of hosts in schemes that it does not know.
+    // Lowercase the host, because the URL parser does so only for schemes that it knows.
     let host = url.host_str().unwrap_or_default().to_ascii_lowercase();
     if !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._*[]:".contains(&byte)) {
         return Err(EXPECTED);

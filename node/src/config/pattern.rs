@@ -66,7 +66,7 @@ impl Pattern {
         Fit::NamesAnother
     }
 
-    /// Whether the room matches when `{user}` is treated as `*`.
+    /// Whether the room name matches the pattern when `{user}` is treated as `*`.
     pub(crate) fn matches_shape(&self, room: &str) -> bool {
         let Some((first, more)) = self.texts.split_first() else { return false };
         let Some(mut rest) = room.strip_prefix(first.as_str()) else { return false };

@@ -76,7 +76,7 @@ pub(crate) fn claim_volume(config: &Config) {
     }
 }
 
-/// Only clustered nodes with a disk store need the data directory's owner check.
+/// Whether the data directory records its owning node, which is so only for a clustered node with a disk store.
 fn has_volume(config: &Config) -> bool {
     config.is_clustered() && config.store.kind == StoreKind::Sled
 }

@@ -43,7 +43,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The kind of a problem; stable, so that people can search for it.
+/// The kind of a configuration problem. Its printed code is stable, so that people can search for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Code {
     /// The file could not be read.

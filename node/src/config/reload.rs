@@ -13,10 +13,10 @@ use super::{
     key::{Line, Rendered, lines},
 };
 
-/// Returns `running` with the reloadable keys taken from `found`.
+/// Returns the `running` configuration with its reloadable keys taken from the newly loaded one, `found`.
 ///
 /// # Errors
-/// The problems of the merged configuration. A restart would apply all of `found`.
+/// The merged configuration is invalid, even if `found` as a whole is valid and a restart would apply it.
 pub(crate) fn merge_reloadable(running: &Config, workers: &Workers, found: &Loaded) -> Result<Config, Vec<Problem>> {
     let new = found.config.clone();
     let (socketio, jwt) = (running.socketio.clone(), running.auth.jwt.clone());
@@ -59,8 +59,8 @@ fn namespaces(running: &[Namespace], found: Vec<Namespace>) -> Vec<Namespace> {
     renewed.chain(kept).collect()
 }
 
-/// A new entry can take namespaces with connected sockets from a running pattern. That must not change their class or
-/// their recovery.
+/// Reports each new `[[namespace]]` entry that overlaps a running pattern but has another `class` or `recovery`. Such
+/// an entry would change those settings for sockets that are already connected.
 fn takeovers(running: &[Namespace], renewed: &[Namespace]) -> Vec<Problem> {
     let added = renewed.iter().filter(|new| running.iter().all(|old| old.name != new.name));
     let conflict = |new: &Namespace| {
@@ -86,7 +86,7 @@ pub(crate) fn changes(before: (&Config, &Workers), after: (&Config, &Workers)) -
     let changed = after.iter().filter_map(|(path, value)| match (before.get(path), value) {
         (Some(old), Some(new)) if old.as_ref() != Some(new) => Some(format!("{path} = {new}")),
         (None, None) => Some(format!("{path} is new")),
-        // Unchanged, or part of a new row.
+        // The key is unchanged, or belongs to a new table row, which is listed as a whole.
         (Some(_) | None, _) => None,
     });
     changed.chain(removed).collect()

@@ -118,11 +118,11 @@ struct TomlLine {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// `[section]`
+    /// A section header: `[section]`.
     Section,
-    /// `[[table]]`
+    /// The header of one row of a repeated table: `[[table]]`.
     Row,
-    /// `key = value`
+    /// An assignment: `key = value`.
     Value,
 }
 

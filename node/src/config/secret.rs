@@ -16,7 +16,7 @@ pub const KEY_BYTES_MIN: usize = 32;
 /// Minimum number of distinct bytes in a key. A random key has more, whether it is hexadecimal, base64 or raw.
 const DIFFERENT_BYTES_MIN: usize = 8;
 
-/// Maximum size of a key file. A longer file is the wrong file.
+/// Maximum size of a key file. A longer file was probably named by mistake.
 const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Reads a key file: its raw bytes, without a byte order mark and surrounding white space.
@@ -43,7 +43,7 @@ fn read_trimmed(path: &Path) -> Result<Vec<u8>, String> {
 /// Checks that a key is long and varied enough.
 ///
 /// # Errors
-/// The reason. It continues a sentence that begins with the key's source.
+/// The reason, phrased to follow the name of the key's file or source.
 pub(crate) fn check_key(key: &[u8]) -> Result<(), String> {
     if key.len() < KEY_BYTES_MIN {
         return Err(format!("holds {} bytes, a key needs {KEY_BYTES_MIN}", key.len()));

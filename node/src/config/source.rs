@@ -18,7 +18,7 @@ pub struct Sources {
     /// The configuration file, if one was named.
     pub file: Option<File>,
     /// Environment variables. Those with the prefix `STARLING_` and a `__` set keys. Others are ignored, with a warning
-    /// if they resemble one.
+    /// if they resemble a key's variable.
     pub environment: Vec<(String, String)>,
     /// Flags that were given.
     pub flags: Vec<Flag>,
@@ -35,7 +35,7 @@ pub struct File {
     pub text: Result<String, String>,
 }
 
-/// Maximum size of a configuration file. A larger file is the wrong file.
+/// Maximum size of a configuration file. A larger file was probably named by mistake.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 impl File {
@@ -72,7 +72,7 @@ impl Sources {
 pub struct Flag {
     /// The flag, for example `--listen`.
     pub name: &'static str,
-    /// The key it sets.
+    /// The path of the configuration key that the flag sets.
     pub path: &'static str,
     /// The flag's value.
     pub raw: Raw,

@@ -1,6 +1,6 @@
-//! Values with several accepted spellings are rewritten to one, so that the checks and the node see only that one.
+//! Normalizes values that have several accepted spellings, so that the checks and the node see a single form.
 //!
-//! Invariant: rewriting is idempotent, so what `config show` prints loads to the same configuration.
+//! Invariant: normalizing is idempotent, so the output of `config show` loads to the same configuration.
 
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
@@ -35,7 +35,7 @@ fn level(name: &str) -> &str {
     }
 }
 
-/// Whether a log filter does what it appears to do.
+/// Whether `filter` is a valid log filter that does not look like a misspelt level.
 ///
 /// The filter syntax takes any unknown word for the name of a module. Without a level beside it, a misspelt level would
 /// therefore turn the whole log off, errors included.

@@ -641,7 +641,7 @@ fn the_example_file_is_current_and_every_line_of_it_is_the_default() {
         .lines()
         .filter(|line| !line.starts_with("# "))
         .fold(String::new(), |text, line| text + line.strip_prefix('#').unwrap_or(line) + "\n");
-    // The only file that the example names.
+    // The example names one API key file, which must exist for the configuration to load.
     let dir = tempfile::tempdir().unwrap();
     let key_file = dir.path().join("api.key");
     fs::write(&key_file, "0123456789abcdefghijklmnopqrstuvwxyz").unwrap();

@@ -25,21 +25,21 @@ use crate::{
 #[derive(Debug, PartialEq)]
 pub(crate) struct Keys {
     algorithm: Algorithm,
-    /// `None` until the issuer's set has been fetched.
+    /// The keys; `None` until the JSON Web Key Set has been fetched from the issuer's URL.
     keys: Option<Vec<Key>>,
 }
 
 /// The result of reading keys. A running node uses the keys even if there is a problem, which it logs.
 pub(crate) struct LoadedKeys {
     pub(crate) keys: Keys,
-    /// Why the set has no usable key, or why one was skipped.
+    /// Why the key set has no usable key, or why a key was skipped.
     pub(crate) problem: Option<String>,
 }
 
 /// Why a signature is not accepted.
 #[derive(Debug)]
 pub(crate) enum Unverified {
-    /// The issuer's set has not been fetched yet.
+    /// The issuer's key set has not been fetched yet.
     NoKeys,
     /// No key has the token's `kid`.
     UnknownKey,
@@ -91,7 +91,7 @@ impl Keys {
         LoadedKeys::in_set(text, algorithm, "the set")?.complete()
     }
 
-    /// Whether the issuer's set has not been fetched yet.
+    /// Whether the issuer's key set has not been fetched yet.
     pub(crate) fn is_pending(&self) -> bool {
         self.keys.is_none()
     }
@@ -211,7 +211,8 @@ fn of_file(path: &Path, algorithm: Algorithm) -> Result<Vec<Key>, String> {
 
 #[derive(Deserialize)]
 struct Set {
-    /// Parsed one by one, so that a key that is not understood does not invalidate the set (RFC 7517, 5).
+    /// The keys, left as JSON and parsed one by one, so that an unsupported key does not invalidate the set (RFC 7517,
+    /// 5).
     keys: Vec<serde_json::Value>,
 }
 

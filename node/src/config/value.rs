@@ -66,9 +66,9 @@ impl fmt::Display for Raw {
     }
 }
 
-/// A type that a key can have.
+/// A type that a configuration key can have.
 pub(super) trait Setting: Sized {
-    /// Reads a value; the error completes the sentence "KEY …".
+    /// Parses a raw value. The error is phrased to follow the key's name, as in "needs true or false".
     fn read(raw: &Raw) -> Result<Self, String>;
     /// The value as a TOML literal. An unset optional value is an empty string.
     fn literal(&self) -> String;
@@ -86,7 +86,7 @@ pub(super) fn word(raw: &Raw) -> Option<String> {
     text(raw).map(|text| text.trim().to_ascii_lowercase())
 }
 
-/// A TOML basic string.
+/// Quotes text as a TOML string.
 pub(super) fn quote(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
@@ -154,7 +154,7 @@ impl Setting for String {
 /// Refuses a path that was meant for a shell to expand. Taken literally, it would create a folder named `~` or `$HOME`.
 ///
 /// # Errors
-/// The end of a sentence that begins with the name of the setting.
+/// The reason, phrased to follow the name of the setting.
 pub(crate) fn check_path(path: &Path) -> Result<(), &'static str> {
     let path = path.to_string_lossy();
     if path.starts_with(['~', '$']) || path.contains("${") || path.contains("$(") {
@@ -191,7 +191,7 @@ impl Setting for SocketAddr {
 
 impl Setting for Duration {
     fn read(raw: &Raw) -> Result<Self, String> {
-        // humantime reads `M` as months, while its author may have meant minutes.
+        // Refuse the unit `M`: humantime reads it as months, but the operator may have meant minutes.
         if text(raw).is_some_and(|text| text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")) {
             return Err("needs \"m\" for minutes or \"months\": \"M\" is ambiguous".to_owned());
         }
@@ -234,7 +234,7 @@ impl Setting for Vec<String> {
 pub struct Size(pub u64);
 
 impl Size {
-    /// The amount as an index type; saturates on machines that cannot hold it.
+    /// The number of bytes as a `usize`, saturating at `usize::MAX`.
     pub fn bytes(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }

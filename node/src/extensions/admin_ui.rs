@@ -49,7 +49,7 @@ pub(crate) struct AdminUi {
     others: Arc<dyn Handler>,
 }
 
-/// The newly connected pages, and the signal that wakes the polling task.
+/// The Admin UI pages that have just connected, and the signal that wakes the task that polls the cluster for them.
 #[derive(Default)]
 pub(crate) struct AdminUiClients {
     new_sockets: Mutex<Vec<String>>,

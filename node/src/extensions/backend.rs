@@ -37,9 +37,10 @@ use breaker::{Breaker, CallPermit, State};
 use budget::Budget;
 use client::BackendClient;
 
-/// A reply may have twice `socketio.max_payload`, for base64 or for an event and its acknowledgement, plus this much.
+/// Added to the size limit of a hook reply. The rest of the limit is twice `socketio.max_payload`, to allow for base64
+/// or for an event plus its acknowledgement.
 const REPLY_SPARE_BYTES: usize = 64 * 1024;
-/// The size limit of a reply is never below this.
+/// The minimum size limit of a hook reply, however low `socketio.max_payload` is.
 const REPLY_BYTES_MIN: usize = 1024 * 1024;
 
 /// Makes the hook calls of a node.
@@ -176,7 +177,7 @@ impl Backend {
     fn note_failure(&self, hook: Hook, failure: &Failure) {
         self.sender.metrics.backend_calls.of(hook, failure.result()).inc();
         let (hook, hint) = (hook.as_str(), failure.hint());
-        // Calls that were never sent have a rate limit of their own, so that they cannot hide the cause.
+        // Log unsent calls under a separate rate limit, so that they cannot crowd out the failure that caused them.
         if matches!(failure, Failure::Overloaded | Failure::BreakerOpen) {
             warn_limited!(hook, why = %failure, hint, "a hook call was not sent");
         } else {

@@ -152,7 +152,8 @@ impl Builtin {
         ack: &mut Option<Ack>,
         decided: Option<Decision>,
     ) -> Result<(), NotExecuted> {
-        // Checked first, so that a flood costs neither parsing nor backend calls.
+        // Check first that the publish has not waited too long, so that a flood costs neither parsing nor backend
+        // calls.
         socket.check_in_time()?;
         let PublishArgs { room, room_is_null, event: name, args, echo, volatile, id } = PublishArgs::read(event)?;
         if room_is_null {
@@ -284,7 +285,8 @@ impl Handler for Builtin {
         Admission::Later(Deferred::new(fetch, move |socket, fetched| match fetched {
             Ok(()) => program.admit(&saved.restore(socket.authenticator())),
             Err(why) => {
-                // The token may be valid. A stock client gives up after a CONNECT_ERROR, but reconnects after a close.
+                // The issuer's keys could not be fetched, so the token may be valid. Close the connection: a stock
+                // client gives up after a CONNECT_ERROR, but reconnects after a close.
                 socket.close();
                 Admission::Refuse(why.into())
             }
@@ -332,7 +334,7 @@ impl Handler for Builtin {
     }
 }
 
-/// Handles `auth:refresh`. A token with an unknown key waits for the issuer's keys.
+/// Handles `auth:refresh`. If the token's signing key is unknown, the event waits until the issuer's keys are fetched.
 fn refresh(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
     let token = token_of(event);
     let fetch = token.as_ref().ok().and_then(|token| socket.authenticator().fetch_key_for(token, token.len()));

@@ -1,4 +1,5 @@
-//! Hooks: passes the decisions and events that the embedding program leaves open to the backend.
+//! Hooks: calls the backend for the decisions that the embedding program does not make and the events that it does not
+//! handle.
 //!
 //! Invariants:
 //! - `Hooks` is an ordinary handler that wraps the embedding program's handler, whose decisions take precedence.
@@ -43,7 +44,7 @@ impl Hooks {
         self.backend.call_hook(call, self.live.load().session.max_payload)
     }
 
-    /// Calls the `connect` hook for a client that the program has admitted.
+    /// Calls the `connect` hook for a client that the embedding program has admitted.
     fn admission(&self, admission: Admission, call: Call<Hook>) -> Admission {
         let (identity, on_connect) = match admission {
             Admission::Admit(identity) => (identity, Box::new(|_: &mut Socket<'_>| {}) as OnConnect),
@@ -59,7 +60,8 @@ impl Hooks {
         Admission::Later(Deferred::new(pending, move |socket, reply| match reply {
             Ok(reply) => reply.admission(identity, on_connect, anonymous),
             Err(failure) => {
-                // A stock client gives up after a CONNECT_ERROR, but reconnects after a closed connection.
+                // After a temporary failure, close the connection: a stock client gives up after a CONNECT_ERROR, but
+                // reconnects after a close.
                 if failure.is_temporary() {
                     socket.close();
                 }
@@ -68,7 +70,7 @@ impl Hooks {
         }))
     }
 
-    /// Calls the backend if the program leaves the decision open.
+    /// Calls the backend if the embedding program's decision is `Decision::Default`.
     fn decision(&self, decision: Decision, call: Call<Hook>) -> Decision {
         match decision {
             Decision::Default => Decision::Later(Deferred::new(self.call_backend(call), |socket, reply| match reply {
@@ -113,7 +115,7 @@ impl Hooks {
     }
 }
 
-/// Starts a hook call with a socket's namespace, id, user and data.
+/// Begins building a hook call, with a socket's namespace, id, user and data.
 fn socket_call(hook: Hook, socket: &Socket<'_>) -> Call<Hook> {
     let call = Call::new(hook, socket.namespace()).text("socket", socket.id());
     call.optional_text("user", socket.user()).value("data", socket.data())

@@ -70,7 +70,7 @@ use outbox::Outbox;
 const PAUSE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 /// A connection that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// The size limit of a reply to a probe.
+/// The size limit of a Redis reply during the connection test in `probe`.
 const PROBE_BYTES_MAX: usize = 4_096;
 /// How long the last messages may take to reach Redis at shutdown.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
@@ -91,7 +91,8 @@ struct Bridge {
     pending_replies: Cell<usize>,
     responses: mailbox::Sender<responses::Response>,
     listings: mailbox::Sender<listings::Job>,
-    /// The publishing connection has found a new primary, and the subscribing one should follow.
+    /// Notified when the publishing connection has reached a new Redis primary, so that the subscribing connection
+    /// reconnects too.
     failed_over: Notify,
     state: RefCell<State>,
 }
@@ -214,7 +215,7 @@ impl Bridge {
         }
     }
 
-    /// Publishes a time-sensitive message ahead of the queued ones.
+    /// Publishes a time-sensitive message to Redis, ahead of the queued messages.
     fn publish_now(&self, channel: &str, body: &[u8]) {
         self.outbox.borrow_mut().push_urgent(&[b"PUBLISH", channel.as_bytes(), body]);
         self.filled.notify_one();
@@ -235,7 +236,7 @@ impl Bridge {
         self.count_dropped(if why.code == Code::TooLarge { BridgeDrop::TooLarge } else { BridgeDrop::Refused }, 1);
     }
 
-    /// Whether servers wait for this node's response to the requests of a namespace.
+    /// Whether Socket.IO servers expect this node to respond to their Redis adapter requests in `namespace`.
     fn responds_in(&self, namespace: &str) -> bool {
         self.settings().mode == BridgeMode::Both && self.namespaces().iter().any(|name| name == namespace)
     }
@@ -247,8 +248,8 @@ impl Bridge {
         exists && (named.is_empty() || named.iter().any(|name| name == namespace))
     }
 
-    /// The namespaces whose requests get responses: `bridge.redis.namespaces`, or else the configured namespaces, or
-    /// else `/`.
+    /// The namespaces in which the bridge responds to adapter requests: `bridge.redis.namespaces`, or else the
+    /// configured namespaces, or else `/`.
     fn namespaces(&self) -> Vec<String> {
         let named = self.settings().namespaces.clone();
         let settings = self.context.settings();

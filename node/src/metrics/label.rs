@@ -8,7 +8,7 @@ pub trait Label: Copy + 'static {
     const NAME: &'static str;
     /// Every value, in the order of `index`.
     const ALL: &'static [Self];
-    /// Position in `ALL`.
+    /// This value's index in `ALL`.
     fn index(self) -> usize;
     /// The value as it is exported.
     fn as_str(self) -> &'static str;

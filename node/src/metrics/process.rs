@@ -8,7 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-/// Reads `/proc/self`.
+/// The collector of the `process_*` metrics, which reads `/proc/self`.
 #[derive(Debug)]
 pub(super) struct Process;
 

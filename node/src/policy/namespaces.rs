@@ -20,7 +20,7 @@ struct Counts {
 
 #[derive(Debug)]
 struct Occupied {
-    /// The pattern that it counts against. A reload does not change it.
+    /// The pattern whose `max_names` this namespace counts against. A reload does not change it.
     pattern: String,
     sockets: usize,
 }

@@ -180,7 +180,7 @@ async fn read_proxy_header(
         .await
     {
         Ok(address) => return Some((tcp, address)),
-        // A load balancer's TCP health check.
+        // A connection that closes without data is a load balancer's TCP health check, not a rejection.
         Err(proxy_protocol::ProxyError::Closed) => return None,
         Err(why) => why,
     };
@@ -211,9 +211,8 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
     });
 }
 
-/// Waits briefly for the first bytes of a request and returns the time waited. HTTP state takes many times the memory
-/// of a WebSocket, and the allocator retains its peak, so that state is only created once the request can be handled at
-/// once.
+/// Waits briefly for the first bytes of a request, and returns the time waited. This delays allocating hyper's state,
+/// which takes many times the memory of a WebSocket and whose peak the allocator would retain.
 async fn wait_for_request(shard: &Shard, tcp: &TcpStream) -> Duration {
     let (user_timeout, begin) = (shard.context().settings().config.limits.header_timeout / 10, clock::now());
     let _ = timeout(user_timeout, tcp.readable()).await;

@@ -67,7 +67,7 @@ const DEMO: [(&str, &str, &[u8]); 3] = [
     ("/demo/style.css", STYLE, include_bytes!("../../assets/demo/style.css")),
 ];
 
-/// The file names carry no version, so a cached copy must be revalidated before use.
+/// The `Cache-Control` value. The file names carry no version, so a cached copy must be revalidated before use.
 const CACHE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
 
 /// The demo page's content security policy. It allows connections to loopback ports, where `starling dev` runs its

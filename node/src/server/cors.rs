@@ -32,8 +32,8 @@ fn is_origin_allowed(allowed: &Origins, origin: &str, client: &ClientInfo) -> bo
     is_allowed(origin) || as_page_origin(origin).is_some_and(|origin| is_allowed(&origin))
 }
 
-/// The origin as a page of the same site would send it. Native WebSocket libraries, such as the Swift client's, send
-/// the address that they dial: `ws://` or `wss://`, sometimes with a trailing slash.
+/// Normalizes an origin to the form that a web page sends. Native WebSocket libraries, such as the Swift client's, send
+/// the address that they dial instead: `ws://` or `wss://`, sometimes with a trailing slash.
 fn as_page_origin(origin: &str) -> Option<String> {
     let origin = canonical_origin(origin)?;
     let dialled = origin.strip_prefix("ws").filter(|rest| rest.starts_with("://") || rest.starts_with("s://"));

@@ -17,6 +17,6 @@ mod relay;
 
 use std::time::Duration;
 
-/// The timeout for steps that the other node can perform immediately. It covers a dead node whose failure has not been
-/// detected yet.
+/// The timeout for a forwarding step that the other node should perform immediately. It ends the wait for a dead node
+/// whose failure has not been detected yet.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! The TLS certificate of the client port, reloaded while the node runs.
 //!
-//! The files are checked by the `reload` watcher. Open connections are unaffected by a reload, and the next handshake
-//! uses the new certificate.
+//! `watch` polls the files for changes. Open connections are unaffected by a reload, and the next handshake uses the
+//! new certificate.
 
 use std::{
     fmt,

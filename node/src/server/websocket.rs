@@ -46,7 +46,8 @@ pub(super) fn accept<B>(request: &Request<B>) -> Result<Response<Body>, Invalid>
     Ok(response)
 }
 
-/// The one `Sec-WebSocket-Key`: 16 bytes in base64. Like the reference server, this ignores the unused last four bits.
+/// Returns the request's `Sec-WebSocket-Key`, which must occur once and hold 16 bytes in base64. Like the reference
+/// server, this ignores the unused last four bits.
 fn key(headers: &HeaderMap) -> Result<&[u8], &'static str> {
     let mut keys = headers.get_all(header::SEC_WEBSOCKET_KEY).iter();
     let key = keys.next().ok_or("Sec-WebSocket-Key is missing")?.as_bytes();

@@ -23,7 +23,8 @@ use crate::{shard::poll_reply::PollReply, state::client_limits::Limits, util::ra
 
 /// Queued bytes above which the node stops accepting input from the client.
 const QUEUE_BYTES_MAX: usize = 256 * 1024;
-/// Queued input up to this size is copied. Only a few larger ones fit in the queue, so they keep few buffers alive.
+/// Queued input up to this size is copied out of its read buffer. Larger input keeps its buffer alive, but only a few
+/// such inputs fit in the queue.
 const COPY_BYTES_MAX: usize = QUEUE_BYTES_MAX / 4;
 /// How long queued input is still processed after the client has disconnected.
 const LINGER_MAX: Duration = Duration::from_secs(60);
@@ -97,7 +98,7 @@ struct State {
 struct Backlog {
     queue: VecDeque<Input>,
     weight: usize,
-    /// Inputs that were queued, including those that have been processed since.
+    /// The number of inputs ever queued in this backlog, including those already processed.
     received: u64,
     resume_at: Instant,
     /// The POST whose reply waits for room in the queue.

@@ -46,8 +46,8 @@ pub(crate) enum DisconnectScope {
     Connection,
 }
 
-/// On the wire, a flush is a leave whose first room is this invalid name, followed by each room with the same prefix. A
-/// node that does not know flushes finds no such rooms, and changes nothing.
+/// Marks a flush command in the mesh protocol. A flush is encoded as a leave of this invalid room name and of each
+/// flushed room prefixed with it. An older node finds no such rooms, and changes nothing.
 const FLUSH: &str = "\0";
 
 /// The action that a command applies to each selected socket.
@@ -228,8 +228,8 @@ async fn execute_locally(context: &Context, command: &Arc<Command>) -> Done {
     merged(all, command.limit())
 }
 
-/// Merges partial results: sums the counts, and combines the listings into one page that ends at the lowest last id of
-/// any truncated part.
+/// Merges the results of several shards or nodes: sums the counts, and combines the listings into one page. The page
+/// stops where the earliest truncated listing stops, so that paging skips nothing.
 pub(crate) fn merged(parts: Vec<Done>, limit: usize) -> Done {
     merged_within(parts, limit, PAGE_BYTES_MAX)
 }

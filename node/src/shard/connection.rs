@@ -64,11 +64,11 @@ pub(crate) struct Connection {
     pub(crate) poll: Option<oneshot::Sender<PollReply>>,
     /// When the connection was opened. `None` once it has connected to a namespace.
     pub(crate) connecting_since: Option<Instant>,
-    /// When the first token of its sockets expires, or `None` if none does.
+    /// When the first auth token of the connection's sockets expires, or `None` if none expires.
     pub(crate) auth_deadline: Option<Instant>,
     /// Whether the client was notified of an expired token. `auth_deadline` is then the end of the grace period.
     pub(crate) expiry_notified: bool,
-    /// The deadline for the latest upgrade candidate to become the transport.
+    /// The deadline for the newest WebSocket to complete its upgrade from polling.
     pub(crate) upgrade_by: Option<Instant>,
     /// The client's rate limits and delayed input.
     pub(crate) limiter: ClientLimiter,
@@ -80,7 +80,8 @@ pub(crate) struct Connection {
     pub(crate) timer_at: Option<Instant>,
     /// Whether the connection has output to flush at the end of the turn.
     pub(crate) dirty: bool,
-    /// Whether the connection was shed. A polling client gets the close with its next poll.
+    /// Whether the node has closed the connection to shed load. A polling client gets the close packet with its next
+    /// poll.
     pub(crate) shed: bool,
 }
 

@@ -53,7 +53,7 @@ impl Context {
     }
 }
 
-/// The low 24 bits of a generation, which a session id carries.
+/// The low 24 bits of a node's generation (its run number), which is the part that a session id holds.
 pub(crate) fn low_generation(generation: u64) -> u32 {
     // The upper bits are dropped on purpose.
     u32::try_from(generation & 0xff_ffff).unwrap_or(0)

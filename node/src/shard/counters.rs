@@ -19,8 +19,8 @@ use mesh::wire::message::DecodeError;
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) deliveries: u64,
-    /// Deliveries to subtract. `deliveries` counts all members when a round begins, but some are skipped later,
-    /// possibly in another turn.
+    /// Deliveries to subtract. `deliveries` counts all of a room's members when a fan-out begins, but some are skipped
+    /// later, possibly in another turn.
     pub(crate) skipped: u64,
     pub(crate) writes: u64,
     pub(crate) bytes_sent: u64,

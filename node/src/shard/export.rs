@@ -19,7 +19,7 @@ pub(crate) trait WebhookSink: Send + Sync {
     /// Whether events of this kind are configured.
     fn wants(&self, kind: Webhook) -> bool;
 
-    /// Registers a socket, so that its disconnect is reported even if this node fails.
+    /// Registers a socket, so that its disconnect webhook is sent even if this node fails.
     fn expect_end(&self, socket: &ByteString, namespace: &ByteString, user: Option<&str>);
 
     /// Starts an event with the current time. `id` identifies an event that several nodes may report.

@@ -3,7 +3,7 @@
 use mesh::{Pipe, wire::forward::What};
 use protocol::sid::Sid;
 
-/// A client request that an edge forwarded to this node.
+/// A client request that arrived at another node, and was forwarded to this node because it holds the session.
 #[derive(Debug)]
 pub(crate) struct Forwarded {
     pub(crate) what: What,

@@ -109,7 +109,8 @@ pub(crate) use overload::ShedResult;
 pub(crate) use pending::{JoinParams, PendingRequests, Requester};
 pub(crate) use workers::Subscription;
 
-/// Rounds in one turn. Each round performs the work that the previous one caused; the rest waits for the next turn.
+/// The maximum number of passes of polling slots, delivering and flushing in one turn. Each pass does the work that the
+/// previous one caused; the rest waits for the next turn.
 const ROUNDS_MAX: usize = 8;
 
 /// Coordinates the components of one shard.
@@ -179,7 +180,8 @@ impl Gateway {
             }
         }
         self.flush_batches(now);
-        // The node may exit when no slot is held, so the reply waits until all frames for other nodes have been sent.
+        // A draining node may exit once it holds no slot, so the handover is reported only after all frames for other
+        // nodes have been sent.
         if self.slots.is_handover_requested() && !self.has_more() {
             self.slots.report_handover();
         }
@@ -289,7 +291,7 @@ impl Gateway {
         self.resolve(asker, then, outcome);
     }
 
-    /// Hands each batch to the thread that consumes it.
+    /// Sends the batched webhook events, store writes and messages to the threads that consume them.
     fn flush_batches(&mut self, now: Instant) {
         self.webhooks.flush(&self.env, &mut self.slots, now);
         self.slots.flush(&mut self.tally);
@@ -307,7 +309,7 @@ impl Gateway {
     }
 }
 
-/// Access for the handler API and the transports, and the views.
+/// Accessors for the handler API and the transports, and constructors of the views that borrow several components.
 impl Gateway {
     pub(crate) fn env(&self) -> &Env {
         &self.env

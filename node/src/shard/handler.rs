@@ -195,7 +195,7 @@ pub enum Decision {
     Default,
     /// Allows the action, regardless of the configuration.
     Allow,
-    /// Refuses the client and sends it the reason.
+    /// Refuses the action and sends the client the reason.
     Refuse(Refused),
     /// Decides asynchronously. Later events of the same socket wait for the decision.
     Later(Deferred<Decision>),

@@ -82,7 +82,7 @@ impl ListenerTx {
         self.to.is_closed()
     }
 
-    /// Ignores a closed channel: a dropped listener is removed from the room separately.
+    /// Sends an item. A closed channel is ignored, because a dropped listener is removed from the room separately.
     fn send(&self, item: ListenerItem) {
         let _ = self.to.send(item);
     }

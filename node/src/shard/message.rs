@@ -45,7 +45,7 @@ pub(crate) enum Message {
     Worker(WorkerMessage),
 }
 
-/// From the task that serves an HTTP request of one of this shard's sessions. The task may run on any shard.
+/// A message from the task that serves an HTTP request for one of this shard's sessions. The task may run on any shard.
 pub(crate) enum HttpMessage {
     /// A polling GET.
     Get { sid: Sid, reply: oneshot::Sender<PollReply> },
@@ -61,13 +61,13 @@ pub(crate) enum HttpMessage {
     PostProgress { sid: Sid },
     /// The body of the POST never arrived or was too large.
     PostAborted { sid: Sid },
-    /// Requests whether the session exists on this shard.
+    /// Checks whether the session exists on this shard.
     Find { sid: Sid, reply: oneshot::Sender<bool> },
     /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.
     WebSocket { sid: Sid, tcp: Detached, rest: Bytes },
 }
 
-/// From another shard, for a slot that this shard runs.
+/// A request from another shard to a slot that this shard runs.
 pub(crate) enum SlotRequest {
     /// Publishes a message.
     Publish { publish: Publish, ask: RequestId },
@@ -85,7 +85,7 @@ pub(crate) enum SlotRequest {
     History { room: RoomKey, want: Want, ask: RequestId },
 }
 
-/// From a slot, for this shard's sockets. Only the events of slots on other shards pass through the mailbox.
+/// An event from a slot for this shard's sockets. It passes through the mailbox only if the slot is on another shard.
 pub(crate) enum SlotEvent {
     /// A frame to deliver to the members of its room.
     Deliver { frame: Arc<Frame> },
@@ -97,7 +97,7 @@ pub(crate) enum SlotEvent {
     Answer { token: u64, answer: Answer },
 }
 
-/// From a user of the handler API, on any thread or node.
+/// A message from code that uses the handler API, on any thread or node.
 pub(crate) enum HandlerMessage {
     /// An event for one socket of this shard.
     Direct(Direct),
@@ -115,7 +115,7 @@ pub(crate) enum HandlerMessage {
     SocketlessTask { requester: Requester, task: SocketTask },
 }
 
-/// From the mesh thread.
+/// A message from the thread that runs the links to other nodes.
 pub(crate) enum PeerMessage {
     /// The new cluster membership and slot assignment.
     View(Arc<View>),
@@ -133,21 +133,21 @@ pub(crate) enum PeerMessage {
     Forwarded(Forwarded),
 }
 
-/// From the store's thread.
+/// A result from the thread of the on-disk store.
 pub(crate) enum StoreMessage {
     /// The result of a history read.
     Read { read: u64, found: Option<Found> },
     /// One page of the scan of a slot.
     Scanned { scan: u64, scanned: Option<Scanned> },
-    /// The reply to `Effect::Confirm`.
+    /// Whether the slot's writes are durable, in reply to `Effect::Confirm`.
     Confirmed { slot: u16, id: u64, durable: bool },
 }
 
-/// From the admin API or the shutdown sequence.
+/// A message from the admin API or the shutdown sequence.
 pub(crate) enum AdminMessage {
     /// More tokens have been revoked.
     Revoked,
-    /// Requests what this shard still has to hand over; the reply follows all pending output.
+    /// Requests the progress of this shard's slot handover during a drain. The reply is sent after all pending output.
     Handover { reply: oneshot::Sender<Handover> },
     /// Requests the replica set of a slot, as this node knows it.
     Seats { slot: u16, reply: oneshot::Sender<Seats> },

@@ -69,7 +69,7 @@ impl Outbox {
         self.lag.as_ref().map_or(0, |lag| lag.bytes())
     }
 
-    /// Whether the connection lags.
+    /// Whether there is a backlog of output that the kernel has not accepted.
     pub(crate) fn is_lagging(&self) -> bool {
         self.lag.is_some()
     }
@@ -96,9 +96,10 @@ impl Outbox {
         })
     }
 
-    /// Writes a stream's turn, which starts at log position `start`, or queues a cursor to the unwritten part.
+    /// Writes `turn`, the part of a room's log from position `start` on. Bytes that the kernel does not accept are
+    /// queued as a cursor into the log.
     ///
-    /// The flag is set if a new cursor was created. The log must then be kept until `Rooms::release`.
+    /// The returned flag is set if a new cursor was created. The log must then be kept until `Rooms::release`.
     #[inline(always)]
     pub(crate) fn write_turn(&mut self, tcp: &Tcp, stream: StreamId, start: u64, turn: &[u8]) -> (Progress, bool) {
         let mut cursor = false;
@@ -221,7 +222,7 @@ mod tests {
         (Tcp::plain(near), far)
     }
 
-    /// Writes a turn to the single member, as the fan-out does.
+    /// Appends `bytes` to the room's log and writes them to its only member, as the fan-out does.
     fn turn(outbox: &mut Outbox, tcp: &Tcp, rooms: &mut Rooms, stream: StreamId, bytes: &[u8]) -> Progress {
         rooms
             .append(stream.room, &Bytes::copy_from_slice(bytes), DeliveryOptions::default(), |_| Bytes::new())

@@ -57,9 +57,9 @@ impl Socket {
         }
     }
 
-    /// Calls `send` directly, because checking tokio's readiness state would touch more memory for each of thousands of
-    /// members. A full socket is retried through tokio, which must see `WouldBlock` before a task can wait for
-    /// writability.
+    /// Writes without blocking. Calls `send` directly, because checking tokio's readiness state would touch more memory
+    /// for each of thousands of members. A full socket is retried through tokio, which must see `WouldBlock` before a
+    /// task can wait for writability.
     #[inline(always)]
     pub(super) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {

@@ -30,7 +30,7 @@ pub(crate) const ROOMS_MAX: usize = 32;
 /// Bytes of missed messages that a recovered session receives at most.
 pub(crate) const MISSED_BYTES_MAX: usize = 4 << 20;
 
-/// The length of a private id in bytes.
+/// The length in bytes of a session's private id (`pid`), which a client presents to recover the session.
 const PID_BYTES: usize = 16;
 
 /// The room that holds a session's record.
@@ -38,7 +38,7 @@ pub(crate) fn room_of(namespace: &str, pid: &str) -> RoomKey {
     RoomKey::new(namespace, &format!("{RECORDS}{pid}"))
 }
 
-/// Encodes random bytes as a private id.
+/// Encodes random bytes as a session's private id.
 pub(crate) fn pid(random: [u8; PID_BYTES]) -> String {
     URL_SAFE_NO_PAD.encode(random)
 }

@@ -37,11 +37,11 @@ pub(crate) struct Room {
     pub(crate) joining: usize,
     /// The stream for the default encoding, which most clients use.
     plain: Stream,
-    /// The streams for other encodings, each kept while it has members or cursors.
+    /// The streams for other encodings. Each is kept while it has members, or a lagging client still reads its log.
     others: Vec<(Encoding, Stream)>,
     /// The recoverable members, if there are any.
     recoverable: Option<Box<RecoverableMembers>>,
-    /// The companion room of the members that receive presence notices, if there are any.
+    /// The internal room that holds those members that receive this room's presence notices, if there are any.
     notices: Option<RoomId>,
     /// Listeners, which receive the room's frames without being members.
     pub(crate) listeners: Vec<ListenerTx>,
@@ -143,7 +143,7 @@ impl Room {
         was || recoverable
     }
 
-    /// The stream for this encoding, if it has members or cursors.
+    /// The stream for this encoding. Only the stream for the default encoding exists while it is unused.
     pub(crate) fn stream(&self, encoding: Encoding) -> Option<&Stream> {
         if encoding == Encoding::default() {
             return Some(&self.plain);
@@ -336,17 +336,20 @@ impl Rooms {
         self.stream_mut(id).filter(|stream| stream.pending_bytes() > 0).map(Stream::lend)
     }
 
-    /// The stream's next member to serve and its log position, or `None` when the round is over.
+    /// The stream's next member to deliver to, with its log position, or `None` at the end of the current pass over the
+    /// members.
     pub(crate) fn next_member(&mut self, id: StreamId, end: u64) -> Option<(ConnKey, u64)> {
         self.stream_mut(id)?.next(end)
     }
 
-    /// Marks one member as served, and returns its previous log position if it was behind `end`.
+    /// Marks one member as having been sent the log up to `end`. Returns its previous log position if that was before
+    /// `end`.
     pub(crate) fn take_member(&mut self, id: StreamId, member: &ConnKey, end: u64) -> Option<u64> {
         self.stream_mut(id)?.take(member, end)
     }
 
-    /// Returns a lent log, registers the new cursors into it, and ends the round if `is_over`.
+    /// Puts back a log taken with `lend`, and registers the cursors that lagging clients now hold into it. `is_over`
+    /// ends the current pass over the members.
     pub(crate) fn give_back(&mut self, id: StreamId, log: Log, new_cursors: usize, is_over: bool) {
         let log_bytes_max = self.log_bytes_max;
         let Some(stream) = self.stream_mut(id) else { return };
@@ -361,7 +364,8 @@ impl Rooms {
         self.stream(id)?.read(from..to)
     }
 
-    /// Releases one cursor into a stream's log.
+    /// Releases a lagging client's cursor into a stream's log, and removes the stream and the room if they are now
+    /// unused.
     pub(crate) fn release(&mut self, id: StreamId) {
         if let Some(stream) = self.stream_mut(id) {
             stream.release();

@@ -23,9 +23,9 @@ use tokio_rustls::rustls::ServerConnection;
 
 use super::raw_socket::Socket;
 
-/// The most unsent bytes that the kernel queues for a client before it starts no further segment. By default it buffers
-/// megabytes for each member that does not read, invisible to limits and metrics. Bytes in flight do not count, so a
-/// high-latency link stays full.
+/// The kernel starts no further segment for a client once this many bytes are unsent. By default it buffers megabytes
+/// for each client that does not read, invisible to limits and metrics. Bytes in flight do not count, so a high-latency
+/// link stays full.
 const UNSENT_BYTES: u32 = 16 * 1024;
 
 /// Limits the unsent bytes that the kernel buffers (`TCP_NOTSENT_LOWAT`). The socket still works if this fails.
@@ -75,7 +75,8 @@ impl Tcp {
 
     /// Wraps a TLS connection whose handshake is complete.
     pub(crate) fn tls(socket: TcpStream, connection: ServerConnection) -> Tcp {
-        // Decrypted bytes may remain after the HTTP request. The first read finds out.
+        // rustls may still hold decrypted bytes that followed the HTTP request, so assume that it does until the first
+        // read.
         let tls = Tls { connection, encrypted: 0, decrypted: true };
         Tcp { socket: Socket::Kernel(socket), tls: Some(Box::new(RefCell::new(tls))) }
     }

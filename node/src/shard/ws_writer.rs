@@ -32,7 +32,7 @@ use crate::shard::{
 pub(crate) struct WireHandle {
     tcp: Tcp,
     ended: Cell<bool>,
-    /// Notified once, when the wire ends.
+    /// Notified once, when the `Wire` is dropped.
     end: Notify,
     /// The socket must not be read for now.
     paused: Cell<bool>,
@@ -64,17 +64,17 @@ impl WireHandle {
         self.paused.get()
     }
 
-    /// Whether the wire has ended.
+    /// Whether the `Wire` has been dropped.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended.get()
     }
 
-    /// Completes when the wire ends; never, if it has ended already. Cancel safe.
+    /// Completes when the `Wire` is dropped. Never completes if it was dropped before this call. Cancel safe.
     pub(crate) fn end(&self) -> Notified<'_> {
         self.end.notified()
     }
 
-    /// Completes when the wire has ended. Cancel safe.
+    /// Completes once the `Wire` has been dropped, at once if it already was. Cancel safe.
     pub(crate) async fn ended(&self) {
         if !self.has_ended() {
             self.end().await;
@@ -94,7 +94,8 @@ impl WireHandle {
     }
 }
 
-/// A separate function, so that the buffer is not stored in the waiting future.
+/// Reads and discards up to 4 KiB. It is a separate function so that the buffer is not stored in the future of
+/// `discard`.
 fn discard_some(tcp: &Tcp) -> io::Result<usize> {
     tcp.try_read(&mut [0; 4096])
 }
@@ -125,7 +126,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Creates an upgrade candidate that writes to this socket.
+    /// Creates the write side of a WebSocket that is not yet the connection's transport.
     pub(crate) fn new(tcp: Tcp) -> Wire {
         let handle = Rc::new(WireHandle {
             tcp,
@@ -147,7 +148,7 @@ impl Wire {
         self.is_transport
     }
 
-    /// The handle that the wire's tasks hold.
+    /// The state shared with the tasks that wait on this WebSocket.
     pub(crate) fn handle(&self) -> &Rc<WireHandle> {
         &self.handle
     }
@@ -186,9 +187,10 @@ impl Wire {
         self.finish_write(progress, queue_bytes, tally)
     }
 
-    /// Writes a stream's turn, which starts at log position `start`.
+    /// Writes `turn`, the part of a room's log from position `start` on.
     ///
-    /// The flag is set if a new cursor into the log was created. The caller must report it to `Rooms::give_back`.
+    /// The returned flag is set if unwritten bytes were queued as a new cursor into the log. The caller must report
+    /// that to `Rooms::give_back`.
     #[inline(always)]
     pub(crate) fn write_turn(
         &mut self,

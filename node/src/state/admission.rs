@@ -106,7 +106,7 @@ impl AdmissionError {
 pub(crate) struct Permits {
     live: SharedSettings,
     addresses: Addresses,
-    /// Open connections of all shards, the ones being opened included.
+    /// The number of open connections on all shards, including those still being opened.
     connections: AtomicUsize,
     /// The headers of a connection's first request that are kept for the handler.
     headers: Vec<HeaderName>,

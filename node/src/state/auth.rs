@@ -117,8 +117,7 @@ pub(crate) enum BadToken {
 }
 
 impl BadToken {
-    /// Whether the client is not to blame as a guesser: the signature was valid, or could not be checked for lack of
-    /// keys.
+    /// Whether the failure is no sign of guessing: the signature was valid, or could not be checked for lack of keys.
     fn is_genuine(&self) -> bool {
         match self {
             BadToken::TooLong(_)
@@ -271,7 +270,7 @@ impl Authenticator {
         let issuer = self.issuer.as_ref()?;
         credentials::token_of(client, &self.auth.load()).ok()?.filter(|token| self.lacks_key_for(token))?;
         let saved = SavedHandshake::new(client);
-        // The gateway holds another copy of `auth` meanwhile.
+        // Count the size twice, because the gateway holds another copy of `auth` during the wait.
         let fetch = issuer.refetch(2 * saved.bytes());
         Some((saved, fetch))
     }
@@ -319,11 +318,12 @@ impl Authenticator {
         for room in &rooms {
             self.names.room(room).map_err(|why| BadToken::Claims(format!("rooms: {why}").into()))?;
         }
-        // A room listed in the token may also be joined again later.
+        // The token also grants permission to join its listed rooms again later.
         let own = rooms.iter().map(|room| Capability::to_join(room));
         let grant = Grant {
             expires_at: claims.exp.0,
-            // If the issuer's clock is ahead, a revocation must still close this connection.
+            // Cap the issue time at now, so that a later revocation covers this token even if the issuer's clock is
+            // ahead.
             issued_at: claims.iat.map(|issued| issued.0.min(now_ms / 1_000)),
             token: claims.jti.map(String::from),
             capabilities: own.chain(claims.caps.into_iter().flatten()).collect(),

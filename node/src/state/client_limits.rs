@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{config, util::rate::Rate};
 
-/// The burst that passes without delay, in seconds of its rate.
+/// The burst that a client may send without delay, as this many seconds' worth of its rate limit.
 const BURST_SECONDS: u64 = 2;
 /// A backlog that has received this many seconds' worth of messages without ever becoming empty is a flood.
 pub(crate) const FLOOD_SECONDS: u64 = 30;

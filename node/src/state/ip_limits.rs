@@ -30,13 +30,13 @@ use crate::{
 const ADDRESSES_MAX: usize = 65_536;
 /// How often a full table is swept for idle addresses.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// The allowed burst, in seconds of the rate.
+/// The burst of connections allowed per address, as this many seconds' worth of `limits.per_ip_rate`.
 const BURST_SECONDS: u64 = 5;
 /// How long an address is barred after too many failed authentications.
 const BARRED_FOR: Duration = Duration::from_secs(60);
-/// Sockets that a session may hold: a poll, a POST, an upgrade, and one that is closing.
+/// The TCP connections allowed per session: a poll, a POST, an upgrade, and one that is closing.
 const SOCKETS_PER_SESSION: usize = 4;
-/// How long after a forwarded request its address is assumed to have sessions on other nodes.
+/// After this node forwards a request, it assumes for this long that the client's address has sessions on other nodes.
 const FORWARDED_FOR: Duration = Duration::from_secs(60);
 /// The most failures that count for one credential. A client that keeps retrying a stale credential is not guessing.
 const REPEATS_COUNTED: u8 = 5;
@@ -50,7 +50,7 @@ pub(crate) struct Client(NonZeroU64);
 impl From<IpAddr> for Client {
     fn from(address: IpAddr) -> Client {
         let bits = match address.to_canonical() {
-            // No IPv6 network begins with these bits.
+            // No IPv6 /64 begins with 32 one bits, so an IPv4 key cannot collide with an IPv6 key.
             IpAddr::V4(address) => 0xffff_ffff_0000_0000 | u64::from(address.to_bits()),
             IpAddr::V6(address) => (address.to_bits() >> 64) as u64,
         };
@@ -102,8 +102,8 @@ impl Entry {
         }
     }
 
-    /// The number of sessions whose requests need sockets on this node. Sessions on other nodes cannot be counted, so
-    /// the maximum is assumed.
+    /// The number of this address's sessions that may open TCP connections to this node. Sessions on other nodes cannot
+    /// be counted, so after a forwarded request the maximum is assumed.
     fn sessions_served(&self, open_max: Option<usize>, now: Instant) -> usize {
         let forwards = self.forwarded_until.is_some_and(|until| until > now);
         self.sessions.open.max(if forwards { open_max.unwrap_or(1) } else { 0 })

@@ -16,8 +16,8 @@ use crate::{
     util::pressure::{self, Level},
 };
 
-/// jemalloc's background thread returns memory that has been free for ten seconds. glibc's allocator retains almost all
-/// memory of a burst.
+/// Uses jemalloc, whose background thread releases memory that has been free for ten seconds. glibc's allocator would
+/// retain almost all the memory of a burst.
 #[cfg(all(feature = "jemalloc", not(test)))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -89,7 +89,7 @@ fn spare() -> Option<u64> {
     Some(stats::resident::read().ok()?.saturating_sub(used) as u64)
 }
 
-/// No statistics are available for an embedding program's own allocator.
+/// Returns `None`, because without jemalloc there are no allocator statistics.
 #[cfg(not(feature = "jemalloc"))]
 fn spare() -> Option<u64> {
     None
@@ -160,7 +160,7 @@ mod tests {
         let before = spare().unwrap();
         pieces.iter_mut().step_by(2).for_each(|piece| drop(piece.take()));
         let (freed, after) = ((PIECES / 2 * BYTES) as u64, spare().unwrap());
-        // Other tests allocate concurrently.
+        // Expect only half of the freed bytes, because other tests allocate concurrently.
         assert!(after >= before + freed / 2, "{before} bytes were spare, {after} are");
     }
 }

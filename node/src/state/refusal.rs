@@ -142,7 +142,8 @@ impl Refused {
 
     /// The JSON object that is sent as the ack of a refused event.
     pub(crate) fn to_ack_json(&self) -> String {
-        // Serialized directly, without a `Value` tree, because a flooded node does little else.
+        // Serialize directly, without a `Value` tree, because an overloaded node spends most of its time sending
+        // refusals.
         #[derive(Serialize)]
         struct Answer<'a> {
             code: &'a str,

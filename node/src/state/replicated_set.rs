@@ -50,7 +50,7 @@ struct SyncRequest<F> {
     digest: u64,
 }
 
-/// Serialization cannot fail, because all map keys are strings.
+/// Serializes a value as JSON. This cannot fail, because all map keys are strings.
 fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
@@ -63,7 +63,7 @@ pub(super) fn encode_request<T: ReplicatedSet>(set: &T, facts: Vec<T::Entry>) ->
 /// Merges the entries in a peer's request and returns the reply.
 pub(crate) fn handle<T: ReplicatedSet>(set: &T, payload: &[u8]) -> Option<Vec<u8>> {
     let SyncRequest { facts, digest } = serde_json::from_slice(payload).ok()?;
-    // Entries that do not fit here are still held by the sender.
+    // Ignore whether the entries fit in the set: the sender still holds those that do not.
     set.merge(facts);
     Some(json(&if set.digest() == digest { Vec::new() } else { set.all() }))
 }

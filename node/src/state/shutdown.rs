@@ -127,7 +127,7 @@ impl Shutdown {
 
     /// Completes when the urgency is at least `urgency`. Cancel safe.
     pub(crate) async fn reaches(&self, urgency: Urgency) {
-        // The sender lives as long as `self`.
+        // Waiting cannot fail, because the sender lives as long as `self`.
         let _ = self.urgency.subscribe().wait_for(|now| *now >= urgency).await;
     }
 

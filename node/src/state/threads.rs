@@ -21,12 +21,13 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    /// The shards, the admin thread and, in a cluster, the mesh thread. None of them runs yet.
+    /// Creates an entry for each shard, the admin thread and, if `mesh` is set, the mesh thread. Each thread later
+    /// calls `register`.
     pub(crate) fn new(shards: usize, mesh: bool) -> Threads {
         Threads { shards, runtimes: (0..shards + 1 + usize::from(mesh)).map(|_| OnceLock::new()).collect() }
     }
 
-    /// The names that metrics and health checks use.
+    /// The threads' names, as metrics and health checks show them.
     pub(crate) fn names(&self) -> Vec<String> {
         let shards = (0..self.shards).map(|shard| format!("shard-{shard}"));
         shards.chain(["admin", "mesh"].map(str::to_owned)).take(self.runtimes.len()).collect()

@@ -75,7 +75,7 @@ pub(crate) fn open(payload: &Bytes, namespace: &str) -> Option<Args> {
             Ok(Message::Text(_)) | Err(_) => return None,
         }
     }
-    // Placeholders for missing attachments were already refused when the event was received.
+    // Verify that every placeholder has an attachment. The same check ran when the event was first received.
     placeholders(&json, attachments.len()).ok()?;
     Some(Args { json, attachments })
 }
@@ -189,12 +189,12 @@ fn put_binary(items: &mut Items, arg: &str, own: &[Bytes], inline: bool) {
     });
 }
 
-/// Formats a lineage as the epoch string that clients see.
+/// Formats a numeric epoch (`lineage`) as the string that clients see.
 pub(crate) fn epoch(lineage: u64) -> String {
     URL_SAFE_NO_PAD.encode(lineage.to_be_bytes())
 }
 
-/// Parses an epoch string into its lineage. Returns `None` if it is malformed.
+/// Parses a client's epoch string into the numeric epoch. Returns `None` if it is malformed.
 pub(crate) fn lineage(epoch: &str) -> Option<u64> {
     let bytes = URL_SAFE_NO_PAD.decode(epoch).ok()?;
     Some(u64::from_be_bytes(bytes.try_into().ok()?))

@@ -57,7 +57,7 @@ pub(crate) struct Limits {
 pub(crate) struct Client {
     url: Uri,
     pool: legacy::Client<Connector, Full<Bytes>>,
-    /// Opens a connection for every request.
+    /// A client without a pool, for retrying a request whose pooled connection broke.
     unpooled: legacy::Client<Connector, Full<Bytes>>,
     permits: Arc<Semaphore>,
     large_bodies: Arc<Semaphore>,
@@ -179,7 +179,7 @@ impl Client {
 
     async fn within_limits<T>(&self, exchange: impl Future<Output = Result<T, HttpError>>) -> Result<T, HttpError> {
         let response = timeout(self.limits.timeout, async {
-            // The semaphore is never closed.
+            // Acquiring cannot fail, because the semaphore is never closed.
             let _turn = self.permits.acquire().await;
             exchange.await
         });
@@ -195,7 +195,7 @@ impl Client {
         request.headers_mut().insert(header::USER_AGENT, agent);
         let begun = clock::now();
         let response = match self.pool.request(request.clone()).await {
-            // A server may close an idle connection while a request is on its way.
+            // Retry on a new connection, because a server may close an idle one while a request is on its way.
             Err(error) if was_pooled(&error, begun) => self.unpooled.request(request).await,
             response => response,
         };
@@ -205,7 +205,7 @@ impl Client {
     async fn collect(&self, response: Response<Incoming>) -> Result<HttpResponse, HttpError> {
         let (head, body) = response.into_parts();
         let body = match self.read(body).await {
-            // The status names the cause better than the size of an error page does.
+            // Drop an oversized error page, since the status explains the failure better than `TooLong` would.
             Err(HttpError::TooLong(_)) if !head.status.is_success() => Bytes::new(),
             body => body?,
         };
@@ -230,7 +230,7 @@ impl Client {
     }
 }
 
-/// Whether the connection that failed is older than the request, and did not fail because of what the server sent.
+/// Whether a request failed on a reused connection, for a reason other than a malformed response.
 fn was_pooled(error: &legacy::Error, begun: Instant) -> bool {
     let mut extras = Extensions::new();
     if let Some(connection) = error.connect_info() {

@@ -14,7 +14,7 @@ pub(crate) fn check<B>(request: &Request<B>) -> Result<(), &'static str> {
     transfer_encoding(request.headers())
 }
 
-/// RFC 9112, 3.2. HTTP/1.0, which some health checks use, needs no `Host`.
+/// Checks the `Host` header (RFC 9112, 3.2). HTTP/1.0, which some health checks use, needs none.
 fn host(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
     let mut hosts = headers.get_all(header::HOST).iter();
     match (hosts.next(), hosts.next()) {
@@ -35,7 +35,8 @@ fn is_host(value: &HeaderValue) -> bool {
     port.is_empty() || port.strip_prefix(':').is_some_and(|port| port.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// RFC 9112, 6.1. hyper checks only that the last coding is `chunked`, and removes only that one.
+/// Refuses more than one transfer coding (RFC 9112, 6.1). hyper checks only that the last coding is `chunked`, and
+/// decodes only that one.
 fn transfer_encoding(headers: &HeaderMap) -> Result<(), &'static str> {
     let lines = headers.get_all(header::TRANSFER_ENCODING).iter();
     let codings = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));

@@ -1,7 +1,7 @@
 //! Reads files with keys and certificates in the forms in which editors and shells save them.
 //!
-//! A UTF-8 byte order mark is skipped. UTF-16, which PowerShell's `>` writes, is refused by name. No error contains a
-//! key.
+//! A UTF-8 byte order mark is skipped. UTF-16, which PowerShell's `>` writes, is refused with an error that names the
+//! encoding. No error contains a key.
 
 use std::path::Path;
 
@@ -21,8 +21,8 @@ pub(crate) fn without_bom(content: &[u8]) -> Result<&[u8], &'static str> {
     Ok(content.strip_prefix(BOM).unwrap_or(content))
 }
 
-/// Whether the content starts with ASCII text in UTF-16. The byte order mark alone is no proof: a random secret may
-/// start so.
+/// Whether the content starts with ASCII text in UTF-16. A byte order mark alone is no proof, since a random secret may
+/// begin with those bytes.
 fn is_utf16(content: &[u8]) -> bool {
     const UNITS: usize = 8;
     let text = [b"\xff\xfe", b"\xfe\xff"].iter().find_map(|mark| content.strip_prefix(*mark)).unwrap_or(content);
@@ -58,7 +58,8 @@ pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
 
 /// Whether the content is one DER sequence, as binary certificates, keys and PKCS #12 files are.
 pub(crate) fn is_der(content: &[u8]) -> bool {
-    // In text, "0" and a length byte could match by chance; DER structures contain tags below 0x09.
+    // Text that starts with "0" (0x30) could parse as DER by chance, so also require a byte below 0x09, as DER tags
+    // are.
     content.first() == Some(&0x30)
         && content.iter().any(|byte| *byte < 0x09)
         && yasna::parse_der(content, |reader| reader.read_der()).is_ok()

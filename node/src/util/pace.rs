@@ -7,25 +7,25 @@
 
 use std::time::{Duration, Instant};
 
-/// The rate multiplier while catching up after a late poll.
+/// The factor by which the disconnect rate may rise to catch up after a late call to `Pace::due`.
 const CATCH_UP: f64 = 1.25;
-/// The longest interval between polls that adds to the burst allowance.
+/// At most this much of the time between two calls to `Pace::due` counts toward the disconnects allowed at once.
 const LATE: Duration = Duration::from_millis(100);
 
-/// Computes how many disconnects are due at each poll.
+/// Spreads disconnects evenly over a time window. The caller polls `due` for the number to perform.
 #[derive(Debug)]
 pub(crate) struct Pace {
     /// Connections per second.
     rate: f64,
-    /// Disconnects that are scheduled but not yet handed out.
+    /// The number of disconnects that are scheduled but that `due` has not returned yet.
     owed: f64,
-    /// Disconnects that may be handed out at once.
+    /// The most disconnects that `due` may currently return at once.
     burst: f64,
     last_poll: Instant,
 }
 
 impl Pace {
-    /// Spreads `total` over `window`, from `now` on. Without a window everything is due at once.
+    /// Spreads `total` disconnects over `window`, starting at `now`. With a zero window, all are due at once.
     pub(crate) fn new(total: usize, window: Duration, now: Instant) -> Pace {
         let total = count(total);
         let rate = if window.is_zero() { f64::INFINITY } else { total / window.as_secs_f64() };

@@ -24,7 +24,7 @@ struct Ring {
 }
 
 impl SidKeys {
-    /// The key of a node without a cluster.
+    /// Creates the single signing key of a standalone node from `secret`.
     pub(crate) fn alone(secret: &[u8; 32]) -> SidKeys {
         SidKeys(ArcSwap::from_pointee(Ring { signing: Arc::new(SidKey::new(secret)), others: Vec::new() }))
     }

@@ -24,7 +24,7 @@ pub(crate) fn printable(text: impl Display) -> String {
 
 /// Like [`printable`], for JSON text. The result is JSON with the same value.
 pub(crate) fn printable_json(json: impl Display) -> String {
-    // These three can only occur between tokens, where an escape would be invalid.
+    // In JSON, tabs and line breaks occur only between tokens, where an escape would be invalid, so they become spaces.
     printable(json.to_string().replace(['\t', '\r', '\n'], " "))
 }
 

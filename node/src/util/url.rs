@@ -26,7 +26,7 @@ impl Url {
 pub(crate) fn without_password(text: &str) -> Cow<'_, str> {
     let Some((scheme, rest)) = text.split_once("://") else { return Cow::Borrowed(text) };
     let (user, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("…@", rest));
-    // Some Redis clients take the password as a query parameter.
+    // Hide the query too, because some Redis clients take the password as a query parameter.
     let (rest, query) = rest.split_once('?').map_or((rest, ""), |(rest, _)| (rest, "?…"));
     Cow::Owned(format!("{scheme}://{user}{rest}{query}"))
 }
@@ -39,7 +39,8 @@ impl FromStr for Url {
         let uri: Uri = text.parse().map_err(|_| EXPECTED.to_owned())?;
         let host = uri.host().is_some_and(|host| !host.is_empty());
         let has_credentials = uri.authority().is_some_and(|authority| authority.as_str().contains('@'));
-        // `Uri` ignores a port that is not a number, and the request would go to the default port.
+        // Also validate with `url::Url`, because `Uri` ignores a non-numeric port and the request would go to the
+        // default port.
         let usable = matches!(uri.scheme_str(), Some("http" | "https"))
             && url::Url::parse(text).is_ok()
             && host

@@ -9,7 +9,8 @@ use crate::{
 
 const MAX_PAYLOAD: usize = 1_000_000;
 const PACKETS_MAX: usize = 4_096;
-/// The wait for an event that the client cannot observe. The case is retried if the event took longer.
+/// How long to wait for a poll to reach its session, which the client cannot observe. The case is retried if that took
+/// longer.
 const SOON: std::time::Duration = std::time::Duration::from_millis(200);
 const TRIES: usize = 3;
 
@@ -84,7 +85,8 @@ fn bodies() -> Vec<Row> {
     ]
 }
 
-/// A body over the limit is refused with 413; the session stays.
+/// A case with a request whose body exceeds the size limit. It must be refused with 413, and the session must stay
+/// open.
 fn refused_by_size(name: &str, request: impl Fn(&str) -> Vec<u8> + Send + Sync + 'static) -> Row {
     Row::new(&format!("polling: {name}"), move |node| {
         let query = polling(node.clients);

@@ -156,8 +156,8 @@ fn with_origin(origin: &str, request: &[u8]) -> Vec<u8> {
     [line, b"\r\nOrigin: ", origin.as_bytes(), rest].concat()
 }
 
-/// A request with two errors gets the first in the reference server's order: transport, origin, session, method,
-/// version.
+/// Cases with two errors in one request. The node must report the first in the reference Engine.IO server's order:
+/// transport, origin, session, method, version.
 fn order() -> Vec<Row> {
     let evil = |request: Vec<u8>| with_origin("https://evil.example", &request);
     vec![
@@ -186,7 +186,8 @@ fn upgrades() -> Vec<Row> {
             upgrade(&format!("{open}&sid=nobody"), &[]),
             Expected::Bare("Session ID unknown"),
         ),
-        // The reference server writes this error to the socket after a 101.
+        // This node refuses the handshake, whereas the reference Engine.IO server writes the error to the socket after
+        // a 101.
         request("an upgrade with version 3", upgrade("EIO=3&transport=websocket", &[]), bad_version),
         request("an upgrade without a version", upgrade("transport=websocket", &[]), bad_version),
         request("an upgrade without a key", upgrade(open, &["Sec-WebSocket-Key"]), Expected::Status(&[400])),

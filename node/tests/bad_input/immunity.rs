@@ -325,7 +325,7 @@ fn headers() -> Vec<Row> {
     .collect()
 }
 
-/// RUSTSEC-2021-0078 and -0079: lengths that two servers could read differently.
+/// Cases for request smuggling (RUSTSEC-2021-0078 and -0079): body lengths that two servers could read differently.
 fn smuggling() -> Vec<Row> {
     let lengths = [
         ("a plus sign in front", "Content-Length: +2\r\n\r\n4a"),

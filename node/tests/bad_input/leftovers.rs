@@ -21,9 +21,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// leaked permit per case.
 pub(crate) const PER_IP: (&str, &str) = ("STARLING_LIMITS__PER_IP", "400");
 const PERMITS: usize = 400;
-/// The memory growth allowed per pass. It covers allocator noise (up to 0.75 MiB was observed) but not retained input.
+/// The memory growth allowed per pass over all cases. It covers allocator noise (up to 0.75 MiB was observed) but not
+/// retained input.
 const LEAK_PER_PASS_MAX: f64 = 2.0 * 1024.0 * 1024.0;
-/// How often the quick cases are repeated to measure the leak per case. `LEAK_PER_CASE_MAX` is the limit in bytes.
+/// How often the cases that finish immediately are repeated to measure the leak per case. `LEAK_PER_CASE_MAX` is the
+/// limit in bytes.
 const REPEATS: usize = 20;
 const LEAK_PER_CASE_MAX: f64 = 128.0;
 
@@ -31,7 +33,7 @@ const LEAK_PER_CASE_MAX: f64 = 128.0;
 pub(crate) struct LeakCheck<'a> {
     node: &'a Node,
     descriptors: f64,
-    /// Resident bytes after each pass.
+    /// The node's resident bytes after each pass over all cases.
     resident: Vec<f64>,
 }
 
@@ -77,7 +79,8 @@ impl<'a> LeakCheck<'a> {
         );
     }
 
-    /// Runs the repeated quick cases twice, and checks the memory growth per case of the second run.
+    /// Runs the `quick` cases `REPEATS` times, in two rounds, and checks the memory growth per case in the second
+    /// round.
     pub(crate) fn repeat(&self, quick: &[Row]) {
         let quick = vec![quick.to_vec(); REPEATS].concat();
         let each: Vec<f64> = (0..2)

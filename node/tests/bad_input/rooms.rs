@@ -123,7 +123,7 @@ fn publishes() -> Vec<Row> {
     ]
 }
 
-/// Room name validation applies to every event that takes a room.
+/// Cases with invalid room names, for `room:join`, `room:publish` and `room:history`.
 fn names() -> Vec<Row> {
     let mut rows = Vec::new();
     for verb in ["room:join", "room:publish", "room:history"] {
@@ -146,7 +146,8 @@ fn limits() -> Vec<Row> {
             for n in 0..ROOMS_MAX {
                 let reply = call(&mut socket, &json!(["room:join", {"room": format!("r{n}")}]))?;
                 if reply["ok"] != json!(true) {
-                    // The room of the socket's own id may count.
+                    // Tolerate a refusal just below the limit, because the room named by the socket's own id may count
+                    // towards it.
                     return if n + 2 >= ROOMS_MAX { Ok(()) } else { unexpected(format!("room {n}"), reply) };
                 }
             }

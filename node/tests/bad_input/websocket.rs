@@ -10,7 +10,8 @@ use crate::{
 };
 
 const MAX_PAYLOAD: usize = 1_000_000;
-/// The time limit for the node to close the TCP connection. It is below the node's own timeout for the client's close.
+/// The time limit for the node to close the TCP connection after its close frame. It is shorter than the node's wait
+/// for the client to close, so a node that waits fails the test.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time limit for the node to release a closed socket: its five-second linger, plus a margin for a loaded machine.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -27,7 +27,7 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 const START_ATTEMPTS: u32 = 600;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A running `starling`.
+/// A running `starling` process.
 pub(crate) struct Node {
     pub(crate) clients: SocketAddr,
     pub(crate) admin: SocketAddr,

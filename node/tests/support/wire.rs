@@ -15,7 +15,7 @@ const IO_TIMEOUT: Duration = Duration::from_secs(30);
 const HEARTBEATS_MAX: usize = 4;
 const MASK: [u8; 4] = [0x37, 0xfa, 0x21, 0x3d];
 
-/// The query of a WebSocket that opens a session.
+/// The query string of a WebSocket request that opens a new Engine.IO session.
 pub(crate) const FRESH_WEBSOCKET: &str = "EIO=4&transport=websocket";
 
 /// An HTTP response.
@@ -104,14 +104,14 @@ fn unless_closed<T>(read: io::Result<T>) -> Option<T> {
     read.ok()
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection, and returns the response.
 pub(crate) fn exchange(to: SocketAddr, request: &[u8]) -> Option<Response> {
     let mut connection = Connection::try_open(to).ok()?;
     connection.send(request);
     connection.response()
 }
 
-/// Gets a path on a connection of its own.
+/// Sends `GET path` on a new connection, and returns the response.
 pub(crate) fn fetch(to: SocketAddr, path: &str) -> Option<Response> {
     exchange(to, format!("GET {path} HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n").as_bytes())
 }

@@ -20,7 +20,7 @@ use bytestring::ByteString;
 
 pub use self::revision::Revision;
 
-/// Clients write standard base64; some leave the padding out.
+/// The base64 decoder for binary messages: the standard alphabet with optional padding, because some clients omit it.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),

@@ -22,8 +22,8 @@ fn the_layout_is_node_generation_shard_random_and_mac() {
 
 #[test]
 fn the_text_of_a_known_id_never_changes() {
-    // Computed with an independent HMAC implementation. It must not change: during a rolling update, nodes of two
-    // versions parse each other's ids.
+    // The expected id was computed with an independent HMAC implementation. It must not change: during a rolling
+    // update, nodes of two versions parse each other's ids.
     assert_eq!(sid().to_string(), "AQIDBAUGdHdlbHZlIGJ5dGVz2043xn55");
 }
 

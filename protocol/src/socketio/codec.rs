@@ -38,8 +38,8 @@ pub(super) fn parse(text: &ByteString, limits: &DecoderLimits) -> Result<(Packet
     build(kind, nsp, id, data, attachments, limits).map(|packet| (packet, attachments))
 }
 
-/// Builds and validates a packet from the fields that either parser decoded. `data` must be valid JSON. `attachments`
-/// is the expected count; the caller adds the attachments themselves.
+/// Builds and validates a packet from fields decoded from text or msgpack. `data` must be valid JSON. `attachments` is
+/// the expected count; the caller adds the attachments themselves.
 pub(super) fn build(
     kind: u8,
     nsp: ByteString,

@@ -38,7 +38,7 @@ impl DecoderLimits {
 /// Decodes the messages of one session, in their order.
 pub struct Decoder {
     limits: DecoderLimits,
-    /// `None` until the first message arrives.
+    /// The client's packet format; `None` until the first message arrives.
     parser: Option<Parser>,
     /// The incomplete binary packet. Boxed because it is large and rarely present.
     assembly: Option<Box<Assembly>>,

@@ -22,8 +22,8 @@ use crate::engine::{
 /// Query parameters that belong to Engine.IO and are excluded from `auth`.
 const ENGINE_PARAMETERS: [&str; 6] = ["EIO", "transport", "sid", "t", "b64", "j"];
 
-/// Builds the `auth` object that newer clients send from the handshake query and the CONNECT query. The CONNECT query
-/// wins for duplicate names. Returns `None` if there are no parameters.
+/// Builds the equivalent of a newer client's `auth` object from the handshake query (`first`) and the CONNECT query.
+/// The CONNECT query wins for duplicate names. Returns `None` if there are no parameters.
 pub(super) fn auth(first: &str, connect: &str) -> Option<ByteString> {
     let pairs = [first, connect].into_iter().flat_map(|query| form_urlencoded::parse(query.as_bytes()));
     let own = pairs.filter(|(name, _)| !ENGINE_PARAMETERS.contains(&&**name));
@@ -52,7 +52,7 @@ pub(super) fn encode(packet: &Packet) -> Encoded {
     }
 }
 
-/// The `message` of an error, a JSON string.
+/// The `message` field of a connect error object, as raw JSON.
 fn message_in(error: &ByteString) -> Option<ByteString> {
     #[derive(Deserialize)]
     struct Error<'a> {

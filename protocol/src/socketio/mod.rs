@@ -57,7 +57,7 @@ impl Args {
     /// Checks that arrays and objects are nested at most `limit` deep.
     ///
     /// # Errors
-    /// [`JsonError::TooDeep`]; cannot happen to decoded arguments, with the limit of their decoder.
+    /// [`JsonError::TooDeep`] if they are nested more deeply. Decoded arguments always pass with their decoder's limit.
     pub fn check_depth(&self, limit: usize) -> Result<(), JsonError> {
         json::check_depth(self.json.as_bytes(), limit)
     }

@@ -104,7 +104,7 @@ impl Rig {
     }
 }
 
-/// Engine.IO, Handshake: five keys, their types, in the order of the example.
+/// Engine.IO specification, "Handshake": the open packet has the example's five keys, with the same types and order.
 #[test]
 fn the_handshake_is_the_example_with_our_own_id() {
     let config = SessionConfig {
@@ -125,7 +125,7 @@ fn the_handshake_is_the_example_with_our_own_id() {
     assert_eq!(websocket.frames(), [expected("[]")], "there is nothing to upgrade to");
 }
 
-/// Engine.IO, Heartbeat: the server pings, and closes the session if the client does not reply.
+/// Engine.IO specification, "Heartbeat": the server pings, and closes the session if the client does not reply.
 #[test]
 fn the_server_pings_and_waits_for_the_pong() {
     let mut rig = Rig::open(Transport::WebSocket, settings::config());
@@ -148,7 +148,8 @@ fn the_server_pings_and_waits_for_the_pong() {
     assert_eq!(wrong.session.handle_post("2".into(), wrong.now), Err(Refusal::BAD_REQUEST), "From v3 to v4");
 }
 
-/// Engine.IO, Upgrade: probe, pong, a noop for the pending poll, then the upgrade. A second WebSocket is refused.
+/// Engine.IO specification, "Upgrade": probe, pong, a noop for the pending poll, then the upgrade. A second WebSocket
+/// is refused.
 #[test]
 fn the_upgrade_is_the_example() {
     let mut rig = Rig::polling();
@@ -163,7 +164,7 @@ fn the_upgrade_is_the_example() {
     assert_eq!(rig.session.handle_get(rig.now), Err(Refusal::BAD_REQUEST), "polling is over");
 }
 
-/// Engine.IO, Sending data and Receiving data: one GET and one POST at a time, or the session is closed.
+/// Engine.IO specification, "Sending data" and "Receiving data": a second concurrent GET or POST closes the session.
 #[test]
 fn two_requests_of_a_kind_at_once_close_the_session() {
     let mut rig = Rig::polling();
@@ -177,7 +178,7 @@ fn two_requests_of_a_kind_at_once_close_the_session() {
     assert_eq!(rig.session.handle_post_started(), Err(Refusal::UNKNOWN_SID));
 }
 
-/// Socket.IO, Sample session: its six requests, then the WebSocket.
+/// Socket.IO specification, "Sample session": the polling requests, then the WebSocket frames.
 #[test]
 fn the_sample_session_goes_as_it_is_written() {
     let mut rig = Rig::polling();

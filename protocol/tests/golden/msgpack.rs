@@ -36,7 +36,7 @@ fn value(value: &str) -> Bytes {
 fn every_kind_of_packet_is_read_and_written() {
     let vectors = [
         ("CONNECT", hex(&format!("82 {TYPE} 00 {NSP} {ROOT}")), connect("/", None)),
-        // {"token": "123"}: fixmap of one, fixstr 5, fixstr 3.
+        // The data is `{"token": "123"}`: a fixmap with one entry, whose key and value are fixstrs of 5 and 3 bytes.
         (
             "CONNECT with auth",
             hex(&format!("83 {TYPE} 00 {NSP} {ADMIN} {DATA} 81 a5 746f6b656e a3 313233")),
@@ -70,7 +70,7 @@ fn every_kind_of_packet_is_read_and_written() {
             hex(&format!("84 {TYPE} 03 {NSP} {ROOT} {ID} 0f {DATA} 92 a3 626172 c4 04 01020304")),
             ack("/", 15, r#"["bar",{"_placeholder":true,"num":0}]"#, &[&[1, 2, 3, 4]]),
         ),
-        // {"message": "invalid"}
+        // The data is `{"message": "invalid"}`.
         (
             "CONNECT_ERROR",
             packet("04", "81 a7 6d657373616765 a7 696e76616c6964"),
@@ -159,7 +159,7 @@ fn lengths_take_as_many_bytes_as_they_need() {
         assert_round_trip("array", &wire, &format!("[{}]", vec!["0"; length].join(",")), &[]);
     }
     for (head, length) in [("8f", 15), ("de 0010", 16), ("de ffff", 65_535), ("df 00010000", 65_536)] {
-        // Keys of one length, so that nothing depends on an order: 10000, 10001, …
+        // Use keys of equal length (10000, 10001, …), so that their numeric and lexical orders agree.
         let keys: Vec<String> = (10_000..10_000 + length).map(|key| format!("{key:05}")).collect();
         let entries = keys.iter().map(|key| {
             let digits: String = key.bytes().map(|digit| format!("{digit:02x}")).collect();
@@ -176,7 +176,7 @@ fn lengths_take_as_many_bytes_as_they_need() {
 fn notepack_extensions_are_converted_to_json() {
     let vectors = [
         ("fixext 1: undefined", "d4 00 00", "null"),
-        // Milliseconds since 1970 in 64 bits.
+        // A date is encoded as 64-bit milliseconds since 1970.
         ("fixext 8: Date", "d7 00 0000000000000000", r#""1970-01-01T00:00:00.000Z""#),
         ("fixext 8: Date", "d7 00 ffffff9c80e28800", r#""1956-06-17T00:00:00.000Z""#),
         ("fixext 8: Date", "d7 00 000000dfb7629c00", r#""2000-06-13T00:00:00.000Z""#),
@@ -223,7 +223,7 @@ fn extra_fields_from_clients_are_accepted() {
             event("/", None, r#"["a"]"#, &[]),
         ),
         (
-            // {"options": {"compress": true}}
+            // The packet has the extra field `"options": {"compress": true}`.
             "options of the JavaScript client",
             hex(&format!("84 {TYPE} 02 {DATA} 91 a1 61 a7 6f7074696f6e73 81 a8 636f6d7072657373 c3 {NSP} {ROOT}")),
             event("/", None, r#"["a"]"#, &[]),

@@ -18,7 +18,7 @@ fn messages(head: &str, attachments: &[&'static [u8]]) -> Vec<Message> {
     [Message::Text(head.into())].into_iter().chain(binary).collect()
 }
 
-/// Reads the vector and writes it again.
+/// Checks that `head` and its attachments decode to `packet`, and that `packet` encodes back to them.
 fn check(section: &str, head: &str, attachments: &[&'static [u8]], packet: &Packet) {
     let wire = messages(head, attachments);
     assert_eq!(decode(Parser::Json, wire.clone()), Ok(vec![packet.clone()]), "{section}: {head}");

@@ -1,4 +1,5 @@
-//! Measures the CPU time of the nodes' `mesh` threads, which the kernel reports in nanoseconds.
+//! Measures the CPU time of the nodes' `mesh` threads, which handle node-to-node traffic. The kernel reports it in
+//! nanoseconds.
 //!
 //! Invariant: the cost per message is the threads' CPU time under load minus their idle CPU time.
 

@@ -14,10 +14,10 @@ const SERVER_CORE: &str = "0";
 /// The shared library that the uWebSockets package needs.
 const UWEBSOCKETS_NEEDS: &str = "libuv1";
 
-/// The generator's dialect for Socket.IO servers other than Starling.
+/// The `loadtest` options for Socket.IO servers other than Starling, which use the events `join` and `publish`.
 pub(super) const EMIT: &[&str] = &["--dialect", "emit:join,publish"];
 
-/// The program that a peer runs.
+/// The program of a benchmarked server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Program {
     /// Starling.
@@ -42,7 +42,7 @@ pub(super) struct Peer {
     pub(super) options: &'static [&'static str],
 }
 
-/// The running processes of a peer.
+/// The running processes of one benchmarked server or cluster.
 pub(super) struct Deployment {
     /// The servers to which clients connect.
     pub(super) servers: Vec<Server>,
@@ -104,7 +104,7 @@ impl Program {
     }
 }
 
-/// Builds or installs what these peers need. Returns the folder with `starling` and `loadtest`.
+/// Builds or installs what these servers need. Returns the folder with `starling` and `loadtest`.
 pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<PathBuf> {
     let binaries = match given {
         Some(folder) => folder.canonicalize()?,
@@ -169,7 +169,7 @@ fn uwebsockets_folder() -> PathBuf {
     run::root().join("xtask/peers/uwebsockets")
 }
 
-/// Where the workspace of the Rust peers is built.
+/// The target directory of the workspace `xtask/peers`, which holds the other Rust servers.
 fn target() -> PathBuf {
     run::target().join("peers")
 }

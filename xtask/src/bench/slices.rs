@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::Duration;
 
-/// The period in which every group gets one slice.
+/// The period within which each group of server processes runs once.
 const CYCLE: Duration = Duration::from_secs(1);
 
 /// Alternates between the groups of processes until `is_over`. Returns each group's share of the time.

@@ -21,13 +21,13 @@ const EXIT_EXPECTATION: i32 = 99;
 /// The generator options common to all scenarios. The connection rate is one that most servers can accept.
 const COMMON: [&str; 6] = ["--payload", "128", "--procs", "1", "--arrivals", "3000"];
 
-/// A benchmark suite: the scenarios and peers of one page.
+/// A benchmark suite: the scenarios and servers whose results form one Markdown page.
 pub(super) struct Suite {
-    /// The heading of the page.
+    /// The heading of the results page.
     pub(super) title: &'static str,
-    /// The introduction of the page.
+    /// The introduction of the results page.
     pub(super) about: &'static str,
-    /// The path of the page.
+    /// The path of the results page, relative to the repository root.
     pub(super) file: &'static str,
     /// The options of `cargo xtask bench` that select this suite.
     pub(super) options: &'static str,
@@ -53,7 +53,7 @@ pub(super) struct Scenario {
     pub(super) metrics: &'static [Metric],
 }
 
-/// How peers share the machine.
+/// How the benchmarked servers share the machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sharing {
     /// Peers are measured one after another.
@@ -81,7 +81,7 @@ pub(super) const P50: Metric = Metric { heading: "p50 ms", pointer: "/step/laten
 pub(super) const P99: Metric = Metric { heading: "p99 ms", pointer: "/step/latency/deliver/p99_ms" };
 pub(super) const CORES: Metric = Metric { heading: "server cores", pointer: "/step/server/cores" };
 
-/// The results of one peer in one scenario and round.
+/// The results of one benchmarked server in one scenario and round.
 pub(super) struct Measurement {
     pub(super) peer: &'static str,
     pub(super) scenario: &'static str,
@@ -194,7 +194,7 @@ fn measure_peer(
             .map(|metric| measured.pointer(metric.pointer).and_then(Value::as_f64))
             .collect(),
         generator_late: code == Some(EXIT_INVALID) || is_search_ended_by_generator(&report["found"], steps),
-        // A rate search that fails has reached the machine's limit, which is not a violation.
+        // Rate searches are exempt: they fail by reaching the machine's limit, which violates no guarantee.
         violates_guarantee: peer.program == Program::Starling
             && code == Some(EXIT_EXPECTATION)
             && report["found"].is_null(),

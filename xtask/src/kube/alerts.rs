@@ -1,4 +1,5 @@
-//! Checks the alerts with `promtool`, and that each has a firing test case, a quiet one, and a runbook section.
+//! Checks the alerts with `promtool`, and that each has a test case in which it fires, one in which it does not, and a
+//! runbook section.
 //!
 //! Invariant: the list of metrics comes from the reference page, which another test compares with what a node serves.
 
@@ -31,7 +32,7 @@ pub(super) fn check(folder: &Path, metrics: &str) -> Result<usize> {
     Ok(cases.len())
 }
 
-/// The checks that `promtool` does not make.
+/// Checks what `promtool` does not: each alert's test cases, runbook section and link, severity and metric names.
 fn lint(rules: &Value, cases: &[Value], runbook: &str, metrics: &str) -> Vec<String> {
     let mut findings = Vec::new();
     for rule in array(&rules["groups"]).iter().flat_map(|group| array(&group["rules"])) {

@@ -278,7 +278,7 @@ fn privileges(set: &Set<'_>) -> Vec<String> {
     findings
 }
 
-/// Any node can serve any request, so session affinity only unbalances the load.
+/// Reports services with session affinity. Any node can serve any request, so affinity only unbalances the load.
 fn affinity(set: &Set<'_>) -> Vec<String> {
     let sticks = |service: &&Value| service["spec"]["sessionAffinity"] == "ClientIP";
     set.of("Service").filter(sticks).map(|service| format!("`{}` has an affinity", name(service))).collect()

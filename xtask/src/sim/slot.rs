@@ -1,5 +1,5 @@
-//! `cargo xtask sim slot`: simulates clusters of slot state machines from seeds, with `--bugs` also with one injected
-//! bug at a time.
+//! `cargo xtask sim slot`: runs seeded simulations of slot replication in a cluster. With `--bugs`, it injects one bug
+//! at a time and checks that each is detected.
 //!
 //! Invariant: the simulations are tests of `mesh`, so CI and this command apply the same checks.
 
@@ -55,7 +55,8 @@ pub(crate) fn command(options: &Runs) -> Result<bool> {
     Ok(run::tee(&mut cargo)?.success)
 }
 
-/// Runs a simulation, or a unit test if `which` is a path, in the copy. Returns the first violation, if any.
+/// Runs the simulation `which` in the repository copy, or a unit test if `which` is a module path. Returns the first
+/// violation, if any.
 fn explore(copy: &TreeCopy, which: &str, seeds: u64) -> Result<Option<String>> {
     if which.contains("::") {
         return inject::unit_fails(copy, "mesh", which);

@@ -6,7 +6,7 @@
 use crate::{counts::Count, install, run};
 use anyhow::{Context, Result};
 
-/// ESLint's recommended rules. The configuration reads the list of exempt files itself.
+/// Lints JavaScript with ESLint's recommended rules. The configuration reads the list of exempt files itself.
 pub(super) fn eslint() -> Result<Count> {
     let folder = install::eslint()?;
     let mut eslint = run::command(folder.join("node_modules/.bin/eslint"));
@@ -15,7 +15,7 @@ pub(super) fn eslint() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// Ruff's default rules.
+/// Lints Python with Ruff's default rules.
 pub(super) fn ruff() -> Result<Count> {
     let list = run::root().join("xtask/lint/exempt.txt");
     let list = std::fs::read_to_string(&list).with_context(|| format!("cannot read {}", list.display()))?;

@@ -66,7 +66,8 @@ fn tokens(code: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// The items of the crate root that paths name. The file's module is `depth` levels below the root.
+/// The top-level items of the crate that the paths in `tokens` refer to. The file's module is `depth` levels below the
+/// crate root.
 fn root_names<'a>(tokens: &[Token<'a>], depth: usize) -> Vec<Token<'a>> {
     let text = |at: Option<usize>| at.and_then(|at| tokens.get(at)).map(|token| token.text);
     let mut names = Vec::new();
@@ -100,7 +101,7 @@ fn follow<'a>(path: &[Token<'a>], depth: usize, names: &mut Vec<Token<'a>>) {
     }
 }
 
-/// Splits a group at its commas. `group` starts after the opening brace.
+/// Splits a braced `use` group at its top-level commas. `group` starts after the opening brace.
 fn branches<'t, 'a>(group: &'t [Token<'a>]) -> Vec<&'t [Token<'a>]> {
     let (mut branches, mut start, mut nested) = (Vec::new(), 0, 0);
     for (at, token) in group.iter().enumerate() {

@@ -101,7 +101,8 @@ fn item_length(code: &str) -> usize {
             '}' if depth == 1 => return at + 1 + usize::from(code[at + 1..].starts_with([';', ','])),
             ')' | ']' | '}' => depth -= 1,
             ';' if depth == 0 => return at + 1,
-            // In an item, a comma outside brackets separates generic parameters.
+            // A comma outside brackets ends a field, variant or match arm. After a keyword such as `fn`, it only
+            // separates generic parameters.
             ',' if depth == 0 && !code[..at].split([' ', '\n', '<']).any(|word| KEYWORDS.contains(&word)) => {
                 return at + 1;
             }

@@ -1,4 +1,5 @@
-//! Rules about Rust sources: how a file opens, how long it may be, and which crate is named where.
+//! Rules for Rust sources: a file starts with a module doc, its length is limited, and some crates may be used in only
+//! one module.
 //!
 //! All rules but `opening` take production code (see `production`).
 
@@ -11,13 +12,13 @@ const LINES_MAX: usize = 350;
 /// `x/`.
 const CONFINED: [(&str, &str); 2] = [("hashring", "mesh/src/ring"), ("bincode", "mesh/src/wire")];
 
-/// A file opens with its module doc.
+/// Checks that a file starts with a module doc comment.
 pub(super) fn opening(file: &File) -> Option<Finding> {
     let what = "open the file with `//!`: one sentence what it is, then its invariants";
     (!file.text.starts_with("//!")).then(|| Finding::at(&file.path, 1, what))
 }
 
-/// A file has at most `LINES_MAX` lines of code.
+/// Checks that a file has at most `LINES_MAX` lines of code.
 pub(super) fn length(file: &File) -> Option<Finding> {
     let lines = file.text.lines().filter(|line| !line.trim().is_empty()).count();
     let what = format!("{lines} lines of production code, at most {LINES_MAX}: split the state");

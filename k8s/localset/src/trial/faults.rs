@@ -55,7 +55,8 @@ pub(crate) async fn memory(dir: &Path, load: ClientLoad) -> Result<bool> {
     let before = group.kills()?;
     pod.expect_exit();
     std::fs::write(pod.folder()?.join("oom_score_adj"), OOM_SCORE_MAX)?;
-    // The filler goes on to take the memory that the node freed, and is killed next.
+    // The kernel kills the node first. The memory-filling process then takes the freed memory and is killed too, which
+    // ends this wait.
     timeout(EVENT_TIMEOUT, group.filler().kill_on_drop(true).status())
         .await
         .context("the memory limit was not reached in time")??;

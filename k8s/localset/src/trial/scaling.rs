@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::{ClientLoad, Harness, SETTLE_TIMEOUT, until};
 
-/// The time limit for a cold start.
+/// The time limit for pods with empty volumes to form a cluster.
 const COLD_MAX: Duration = Duration::from_secs(10);
 /// The initial number of pods.
 const BASE: u32 = 3;
@@ -23,7 +23,7 @@ const AGREE: Duration = Duration::from_secs(10);
 const SLOTS: f64 = 4096.0;
 /// The largest allowed deviation of a pod's slot count from the mean, as a fraction.
 const SHARE: f64 = 0.25;
-/// The clients in the autoscaler trial, half of which leave later. They need `GROWN` pods.
+/// The number of clients in the autoscaler trial, enough to make it scale to `GROWN` pods. Half of them leave later.
 const HPA_CLIENTS: usize = 100;
 const GROWN: u32 = 5;
 
@@ -41,7 +41,7 @@ pub(crate) async fn short(dir: &Path, load: ClientLoad) -> Result<bool> {
 
 /// Measures how long three and five pods with empty volumes take to form a cluster.
 pub(crate) async fn cold(dir: &Path, load: ClientLoad) -> Result<bool> {
-    // A higher pause limit indicates a slow build or machine, which also starts slowly.
+    // Allow more time if `--pause-max` is high, which indicates a slow build or machine.
     let most = COLD_MAX.max(Duration::from_millis(load.pause_max));
     let mut begun = Instant::now();
     let mut harness = Harness::open(dir, "crowd", load).await?;
@@ -62,7 +62,7 @@ pub(crate) async fn cold(dir: &Path, load: ClientLoad) -> Result<bool> {
         );
         harness.rounds.demand(&what, took <= most);
     }
-    // Clients run only now, because messages written to the first pods would have been deleted with their volumes.
+    // Start clients only now: earlier messages would have been deleted with the volumes, and so reported as lost.
     harness.run_without_fault("no fault, after a cold start").await?;
     harness.finish().await
 }
@@ -105,7 +105,7 @@ async fn scale_to(harness: &mut Harness, pods: u32) -> Result<()> {
     Ok(())
 }
 
-/// Checks that every slot has an owner and every pod has its share.
+/// Checks that every slot has an owner, and that each pod owns about the same number of slots.
 async fn check_slots(harness: &mut Harness) {
     let mean = SLOTS / f64::from(harness.cluster.replicas());
     let near = |owned: f64| (owned - mean).abs() <= mean * SHARE;

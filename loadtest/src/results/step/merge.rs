@@ -6,7 +6,7 @@ use super::RampTotals;
 use crate::util::stats::Latency;
 use crate::worker::messages::{PublishResult, ReceiveResult};
 
-/// Every distribution of a step by its name.
+/// Merges the workers' latency distributions of one measurement, keyed by name.
 pub(super) fn series(
     arrival: &RampTotals,
     published: &[&PublishResult],
@@ -50,7 +50,7 @@ fn last(settled: &[&ReceiveResult]) -> Latency {
     latency
 }
 
-/// The highest number of distinct order hashes in any room.
+/// The highest number of distinct message orders that the members of any one room observed.
 pub(super) fn orders(settled: &[&ReceiveResult]) -> u64 {
     let mut rooms: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
     for (room, orders) in settled.iter().flat_map(|one| &one.orders) {

@@ -32,7 +32,7 @@ pub(crate) enum Action {
     Begin {
         node: u8,
     },
-    /// `node` subscribes to `owner`; `behind` is set if its previous owner joined that lineage first.
+    /// `node` subscribes to `owner`. `behind` is set if `node` follows its previous owner into the epoch of `owner`.
     Subscribe {
         node: u8,
         owner: u8,

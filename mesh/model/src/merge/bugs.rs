@@ -5,19 +5,20 @@
 /// A bug injected into one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// Messages merged from a yielding owner are always delivered as new.
+    /// Messages merged from another epoch are always delivered live, even if clients may have received them already.
     HistoryDeliveredAsNew,
-    /// An owner does not track the nodes that left it for another lineage.
+    /// An owner does not track the nodes that left it for another epoch.
     LeaversAreForgotten,
-    /// An owner delivers a publish as new although it was sent to another lineage before.
+    /// An owner delivers a retried publish live, although an earlier attempt went to another epoch and may have been
+    /// delivered there.
     EarlierSendIsForgotten,
-    /// A node that joins an owner starts at a position before the messages merged into that owner.
+    /// A node that subscribes to an owner starts reading before the messages that were merged into that owner's log.
     JoinBeforeMergedFrames,
     /// A merged message loses its publish id.
     PublishIdIsLost,
     /// An owner steps down as soon as the other owner has appended its messages, before they are committed.
     StepsDownEarly,
-    /// A yielding successor merges only the frames that it committed itself.
+    /// An owner that merges its log into another epoch omits the frames that its predecessor committed.
     InheritedFramesNotMerged,
     /// A node discards the messages on its disk when it subscribes to an owner.
     DiskIsForgotten,

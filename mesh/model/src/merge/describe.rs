@@ -1,4 +1,4 @@
-//! Describes the steps of the merge model for the report. Nodes are letters; messages and lineages are numbers.
+//! Describes the steps of the merge model for the report. Nodes are letters; messages and epochs are numbers.
 
 use super::{action::Action, state::State};
 use crate::describe::name;

@@ -24,8 +24,8 @@ impl MergeRules {
             steps.push((Action::Crash { node, disk: true }, crashed(state, node, disk)));
             if disk != 0 {
                 let mut next = crashed(state, node, 0);
-                // The durability guarantee ends for unreplicated messages on the lost disk, and for messages that no
-                // node holds.
+                // Losing a disk may lose its unreplicated messages and those that no other node holds, so they no
+                // longer count as committed.
                 next.committed &= !(disk & next.unreplicated) & next.held();
                 steps.push((Action::Crash { node, disk: false }, next));
             }

@@ -29,13 +29,14 @@ pub(crate) enum Violation {
 pub(crate) enum Goal {
     /// After a partition with writes on both sides, all nodes subscribe to one owner that has every message.
     Merged,
-    /// A merged message was delivered to a member as new.
+    /// A message merged from another epoch was appended for live delivery, rather than as history only.
     DeliveredAsNew,
-    /// A member received a gap instead of a message that it had received in another lineage.
+    /// A client received a gap notice in place of a message that it had already received in another epoch.
     GapInstead,
-    /// A publish that was lost on its way to another lineage was delivered there as new after the merge.
+    /// A publish was lost on its way to one epoch and retried in another; the merge then appended it to the first epoch
+    /// for live delivery.
     LostPublishDelivered,
-    /// A subscriber followed its owner into the other lineage after the merge.
+    /// A subscriber followed its owner into the other epoch after the merge.
     FollowedOwner,
     /// A message that existed only on the disk of a crashed node reached the owner.
     RecoveredFromDisk,

@@ -1,9 +1,10 @@
-//! The rules of the merge model: every step that any node may take while a slot has several lineages.
+//! The rules of the merge model: every step that any node may take while a slot has several epochs (`lineage` in the
+//! code).
 //!
 //! Assumptions:
-//! - Only one owner per lineage can commit new frames, and its successor has every committed frame. The term model
+//! - Only one owner per epoch can commit new frames, and its successor has every committed frame. The term model
 //!   verifies both.
-//! - A node leaves an owner only if that owner is unreachable, has crashed, or has joined another lineage first.
+//! - A node leaves an owner only if that owner is unreachable, has crashed, or has joined another epoch first.
 
 use super::{
     action::{Action, Steps},
@@ -17,7 +18,7 @@ use super::{
 pub(crate) struct Bounds {
     pub(crate) nodes: u8,
     pub(crate) messages: u8,
-    /// The number of lineages, including the first one.
+    /// The number of epochs, including the first one.
     pub(crate) lineages: u8,
     pub(crate) crashes: u8,
 }
@@ -34,7 +35,7 @@ impl MergeRules {
         self.bug == Some(bug)
     }
 
-    /// The initial state: one lineage with node 0 as owner, node 1 as replica and the other nodes as subscribers.
+    /// The initial state: one epoch with node 0 as owner, node 1 as replica and the other nodes as subscribers.
     pub(super) fn first(&self) -> State {
         let subscriber = Node { lineage: 0, owner: 0, ..Node::EMPTY };
         let mut nodes = [subscriber; NODES];
@@ -111,14 +112,15 @@ impl MergeRules {
         }
     }
 
-    /// The log entry for a publish. It is history if it was also sent to another lineage, which may have delivered it.
+    /// The log entry for a publish. The entry is history only if the publish was also sent to another epoch, which may
+    /// have delivered it.
     fn entry(&self, message: u8, lineage: u8, publish: Publish) -> Entry {
         let others = publish.sent & !(1 << lineage);
         let doubt = if others.count_ones() == 1 { u8::try_from(others.trailing_zeros()).unwrap_or(NONE) } else { NONE };
         Entry { message, history_only: others != 0 && !self.has(Bug::EarlierSendIsForgotten), earlier_lineage: doubt }
     }
 
-    /// A replica takes over within its lineage and picks a subscriber as the new replica.
+    /// A replica takes over within its epoch and picks a subscriber as the new replica.
     fn take_over(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { role, lineage, owner, fenced, log, base, at, .. } = *state.node(node);
         if role != Role::Replica || fenced || log.len() < base || !state.is_orphan(node) {
@@ -156,22 +158,23 @@ impl MergeRules {
         }
     }
 
-    /// A reachable node in the same lineage that is neither owner nor replica.
+    /// A reachable node in the same epoch that is neither owner nor replica.
     fn subscriber(&self, state: &State, node: u8, lineage: u8) -> Option<u8> {
         let follows = |other: &u8| state.node(*other).role == Role::Subscriber && state.node(*other).lineage == lineage;
         (0..self.bounds.nodes).filter(|other| *other != node && state.reaches(node, *other)).find(follows)
     }
 
-    /// A node starts a new lineage alone.
+    /// A node starts a new epoch alone.
     fn begin(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { role, lineage, fenced, merging_into: into, at, .. } = *state.node(node);
         let owners = || (0..self.bounds.nodes).filter(|other| state.leads(*other) && state.reaches(node, *other));
-        // A node that can reach an owner of its lineage stays in that lineage.
+        // A node that can reach an owner of its epoch stays in that epoch.
         let ended = || owners().all(|owner| state.node(owner).lineage != lineage);
         let leads_or_may = |other: &u8| state.node(*other).role != Role::Subscriber && state.reaches(node, *other);
         let may = match role {
             Role::Owner if fenced => ended(),
-            // All other voters may be unreachable.
+            // An owner that has lost its replica may also be unable to reach the witness, so it may continue without a
+            // quorum.
             Role::Owner => into == NONE && state.node(node).replica != Replica::Alone && !state.has_replica(node),
             Role::Replica => (fenced || state.is_orphan(node)) && ended(),
             Role::Subscriber => state.is_orphan(node) && !(0..self.bounds.nodes).any(|other| leads_or_may(&other)),
@@ -205,9 +208,9 @@ impl MergeRules {
         steps.push((Action::Begin { node }, next));
     }
 
-    /// A node subscribes to an owner. This is always allowed within a lineage. Across lineages, the node must hold
-    /// nothing that would be lost, and its previous owner must not be able to merge messages that its member already
-    /// received.
+    /// Adds the step in which `node` subscribes to `owner`, which is always allowed within an epoch. To change epochs,
+    /// the node must hold nothing that would be lost, and its previous owner must be unable to merge messages that the
+    /// node's client has already received.
     fn subscribe(&self, state: &State, node: u8, owner: u8, steps: &mut Steps) {
         let (me, other) = (state.node(node), state.node(owner));
         let same = me.lineage == other.lineage;
@@ -226,7 +229,7 @@ impl MergeRules {
         let mut next = *state;
         self.leave(&mut next, node);
         next.node_mut(node).subscribe(owner, lineage, at);
-        // Pending publishes are resent before anything else is received.
+        // The node resends its pending publishes to the new owner before it receives anything from that owner.
         for publish in next.publishes.iter_mut().filter(|publish| publish.by == node) {
             publish.sent |= 1 << lineage;
         }
@@ -236,8 +239,8 @@ impl MergeRules {
         steps.push((Action::Subscribe { node, owner, behind: went && !same }, next));
     }
 
-    /// Records at the old owner how far the leaving node has read. The owner detects this, or is notified, before it
-    /// yields.
+    /// Records at the old owner how far the leaving `node` has read. A real owner learns this before it merges its log
+    /// into another epoch.
     fn leave(&self, state: &mut State, node: u8) {
         let Node { owner, lineage, at, .. } = *state.node(node);
         if ![NONE, node].contains(&owner) && !self.has(Bug::LeaversAreForgotten) {
@@ -248,7 +251,7 @@ impl MergeRules {
         }
     }
 
-    /// An owner yields to the owner of another lineage: it sends the frames that the other lacks, and steps down once
+    /// An owner yields to the owner of another epoch: it sends the frames that the other lacks, and steps down once
     /// they are all committed there.
     fn merge(&self, state: &State, node: u8, to: u8, steps: &mut Steps) {
         let (me, other) = (state.node(node), state.node(to));

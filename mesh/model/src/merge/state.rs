@@ -1,7 +1,7 @@
-//! The state of the merge model: what each node holds, and which messages its member has received.
+//! The state of the merge model: what each node holds, and which messages its client has received.
 //!
-//! A node's knowledge is in [`Node`], and a lineage is only a number. Each node has exactly one client, which is a
-//! member of the room.
+//! A node's knowledge is in [`Node`], and an epoch (`lineage` in the code) is only a number. Each node has exactly one
+//! client, which is a member of the room.
 
 use std::ops::Range;
 
@@ -9,17 +9,17 @@ use std::ops::Range;
 pub(crate) const NODES: usize = 4;
 /// The maximum number of messages.
 pub(crate) const MESSAGES: usize = 3;
-/// Marks an absent node or lineage.
+/// Marks an absent node or epoch.
 pub(crate) const NONE: u8 = u8::MAX;
 
 /// A message in a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) message: u8,
-    /// The message is history only: members receive a gap instead of it.
+    /// Whether the message is only stored as history. Clients then receive a gap notice in place of it.
     pub(crate) history_only: bool,
-    /// The lineage that the message was sent to before, if there is exactly one. Its owner knows whether it was
-    /// committed there.
+    /// The other epoch to which the message was sent earlier, or [`NONE`] unless there is exactly one. That epoch's
+    /// owner knows whether it committed the message.
     pub(crate) earlier_lineage: u8,
 }
 
@@ -73,7 +73,7 @@ pub(crate) enum Role {
     Owner,
     /// The node stores a copy of its owner's log.
     Replica,
-    /// The node only delivers committed frames to its member.
+    /// The node only delivers committed frames to its client.
     Subscriber,
 }
 
@@ -91,11 +91,12 @@ pub(crate) enum Replica {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Node {
     pub(crate) role: Role,
-    /// The node's lineage; [`NONE`] after a restart.
+    /// The node's epoch; [`NONE`] after a restart.
     pub(crate) lineage: u8,
     /// The owner of the node's term, possibly the node itself; [`NONE`] if that owner has crashed.
     pub(crate) owner: u8,
-    /// The rest of the replica set has moved on without this node, so it gets no votes and no acks.
+    /// Whether the rest of the replica set has entered a later term without this node, which then gets no votes and no
+    /// acks.
     pub(crate) fenced: bool,
     /// The log of an owner or a replica.
     pub(crate) log: Log,
@@ -103,14 +104,14 @@ pub(crate) struct Node {
     pub(crate) committed: u8,
     /// Frames up to this position may have been committed by an earlier owner.
     pub(crate) base: u8,
-    /// For an owner: frames up to this position may have been delivered to members that are now in another lineage.
+    /// For an owner: frames up to this position may have been delivered to members that are now in another epoch.
     pub(crate) delivered_elsewhere: u8,
     pub(crate) replica: Replica,
     /// For an owner: the other owner that it is merging its log into.
     pub(crate) merging_into: u8,
-    /// The member's position in the lineage.
+    /// The log position up to which this node's client has received frames in the current epoch.
     pub(crate) at: u8,
-    /// The messages delivered to the member, as a bit set.
+    /// The messages delivered to this node's client, as a bit set.
     pub(crate) delivered: u8,
     /// Messages on disk that have not been offered to an owner yet, as a bit set.
     pub(crate) disk: u8,
@@ -161,7 +162,7 @@ impl Node {
 pub(crate) struct Publish {
     /// The publishing node; [`NONE`] after the reply, or if the publisher crashed.
     pub(crate) by: u8,
-    /// The lineages whose owners the message was sent to, as a bit set.
+    /// The epochs whose owners the message was sent to, as a bit set.
     pub(crate) sent: u8,
 }
 
@@ -183,11 +184,11 @@ pub(crate) struct State {
     pub(crate) partition: u8,
     pub(crate) partitions: u8,
     pub(crate) crashes: u8,
-    /// The messages committed in any lineage, as a bit set.
+    /// The messages committed in any epoch, as a bit set.
     pub(crate) committed: u8,
     /// The committed messages that were never replicated. They are lost if their owner's disk is lost.
     pub(crate) unreplicated: u8,
-    /// A message was delivered to the same member twice.
+    /// Whether any client has received a message twice.
     pub(crate) repeated: bool,
 }
 
@@ -239,7 +240,7 @@ impl State {
         }
     }
 
-    /// Delivers `entry` to the member of `node` and advances the member's position.
+    /// Delivers `entry` to the client of `node` and advances the client's position.
     pub(crate) fn deliver(&mut self, node: u8, entry: Entry) {
         let me = self.node_mut(node);
         let bit = 1 << entry.message;

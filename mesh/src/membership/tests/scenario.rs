@@ -12,14 +12,16 @@ use crate::rng::SplitMix;
 const FIRST_CONTACT: Duration = Duration::from_secs(90);
 /// After the last fault, all pauses and suspicions end within this time.
 const CALM: Duration = Duration::from_secs(20);
-/// All nodes must then converge within this time. Members that are down are retried every ten seconds.
+/// After [`CALM`], all nodes must converge within this time. It allows for members that are down being retried only
+/// every ten seconds.
 const CONVERGED: Duration = Duration::from_secs(25);
 /// All nodes must detect a crash within this time, even with packet loss.
 const CRASH_DETECTED: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Ten minutes of packet loss, duplication and reordering must cause no false death. A crash must then be detected.
+    /// Ten minutes with this percentage of packet loss, plus duplication and reordering. No live node may be declared
+    /// down, and a crash must then be detected.
     Loss(u64),
     /// Overlapping crashes, restarts, pauses, partitions and packet loss, followed by a quiet period.
     Chaos,
@@ -119,7 +121,7 @@ fn blink(nodes: u16, seed: u64) -> Result<World, String> {
 fn islands(nodes: u16, seed: u64) -> Result<World, String> {
     let mut world = World::empty(0, seed);
     let mut rng = SplitMix::new(seed ^ 0x151a);
-    // One seed is on each side, so both sides form.
+    // Each side of the partition contains a seed, so each forms its own cluster.
     let side: Side = (0..nodes).filter(|node| node % 2 == 0).collect();
     world.net.split(&side, &all_nodes(nodes));
     for node in 0..nodes {

@@ -19,17 +19,17 @@ use crate::{
     },
 };
 
-/// Ticks after which an advertisement expires.
+/// The ticks after which a node's advertisement of what it stores of a slot expires, unless it is repeated.
 const EXPIRY_TICKS: u32 = 60;
 
-/// Evidence that a dormant slot can continue its epoch.
+/// Evidence, from the states saved at shutdown, that an ownerless slot can continue its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Proof {
     /// The node that resumes the slot.
     pub(crate) node: NodeId,
     /// The term that the resuming node saved.
     pub(crate) term: Term,
-    /// No term with a higher number exists.
+    /// An upper bound on the numbers of the slot's terms, including proposed ones.
     pub(crate) highest: u32,
 }
 
@@ -41,7 +41,7 @@ struct Entry {
     holdings: BTreeMap<NodeId, (Holding, u32)>,
 }
 
-/// The dormant slots of one shard.
+/// One shard's dormant slots (those with history but no owner), with what each node stores of them.
 #[derive(Debug, Default)]
 pub(crate) struct Dormant(BTreeMap<u16, Entry>);
 
@@ -90,7 +90,7 @@ impl Dormant {
         });
     }
 
-    /// The highest offset on that node's disk; 0 = it advertised none.
+    /// The highest offset that `node` stores of the slot; 0 if it advertised none.
     pub(super) fn last_on(&self, slot: u16, node: NodeId) -> u64 {
         self.holding(slot, node).map_or(0, |holding| holding.last)
     }
@@ -117,7 +117,8 @@ impl Dormant {
                     let stayed = partner.term.id.number <= own.term.id.number;
                     (stayed || renews(&partner.term, &own)).then_some(partner.highest)?
                 }
-                // The owner shut down before it learned of its term, so nothing was committed in it.
+                // `node` was the replica. It may resume only if the owner shut down before it learned of this term, so
+                // that nothing was committed in it.
                 Some(_) => {
                     let partner = self.saved_by(slot, owner, &own.term)?;
                     let never_led = partner.term.id.number < own.term.id.number;
@@ -157,8 +158,8 @@ impl Dormant {
     }
 }
 
-/// Whether `next` directly follows the term that an owner saved and has the same owner, which then never committed
-/// anything in it.
+/// Whether `next` directly follows the term saved in `owner` and keeps the same owner. That owner shut down before it
+/// entered `next`, so nothing was committed in `next`.
 fn renews(next: &Term, owner: &Stopped) -> bool {
     let was_owner = owner.resumable && owner.term.triple.owner.generation == owner.generation;
     was_owner && next.parent == owner.term.id && next.triple.owner == owner.term.triple.owner

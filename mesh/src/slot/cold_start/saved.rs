@@ -115,8 +115,8 @@ struct Parts {
 /// Reads the saved state of a slot, and checks it against the frames on disk.
 pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<Saved> {
     let Some(saved) = Saved::decode(bytes) else {
-        // A node without a mesh saved this. Version 0.1 also did so in a cluster, where it proves nothing, but wrote no
-        // marker.
+        // The bytes may be a standalone node's saved state, which is valid only if the disk's marker names its epoch.
+        // Version 0.1 also saved this format in a cluster, where it does not prove continuity, but wrote no marker.
         let resume =
             Resume::decode(bytes.clone()).filter(|resume| cx.disk.complete_log(number) == Some(resume.lineage))?;
         let slot_log = SlotLog::resume(resume, cx.config.started_ms);
@@ -140,7 +140,7 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
     Some(saved)
 }
 
-/// The state to save of one slot. `owned` is its log if this node is the owner.
+/// Builds the state to save for one slot at shutdown. `owned` is the slot's log if this node is the owner.
 pub(super) fn save_term_state(term_state: &TermState, owned: Option<&SlotLog>, now_ms: u64, me: Incarnation) -> Saved {
     let stopped = Stopped {
         generation: me.generation,
@@ -163,8 +163,8 @@ pub(super) fn save_term_state(term_state: &TermState, owned: Option<&SlotLog>, n
 }
 
 impl Resume {
-    /// Reads the saved state of a slot for a node without a mesh: that of such a node, or that of the only member of a
-    /// cluster.
+    /// Decodes a slot's saved state for a standalone node. It accepts state saved by a standalone node, or by a cluster
+    /// node that owned the slot without a replica.
     pub fn from_saved(bytes: &Bytes) -> Option<Resume> {
         let Some(saved) = Saved::decode(bytes) else { return Resume::decode(bytes.clone()) };
         let was_alone = saved.stopped.resumable && saved.stopped.term.triple.replica.is_none();

@@ -27,7 +27,7 @@ use crate::{
 /// First byte of a marker: `version u8 | lineage u64 | complete through u64, all ones = no holes`.
 const MARKER_VERSION: u8 = 1;
 
-/// How the stored frames of a slot relate to a log.
+/// Which epoch's log the stored frames of a slot belong to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Content {
     /// There is no marker: the slot is empty, or its frames were imported or written by version 0.1.
@@ -35,7 +35,7 @@ enum Content {
     Unmarked,
     /// The store did not list its slots, and may hold anything.
     Unlisted,
-    /// All frames belong to the log of `lineage`. Frames may be missing after `hole`.
+    /// All frames belong to the log of the epoch `lineage`. Frames may be missing after the offset `hole`.
     Log { lineage: u64, hole: Option<u64> },
 }
 
@@ -53,7 +53,8 @@ struct Entry {
 pub(crate) struct Disk(Vec<Entry>);
 
 impl Disk {
-    /// A store of which only the highest offset that each slot ever had is known.
+    /// Creates the state for a store that has not listed its slots yet. `heads` holds the highest offset ever used in
+    /// each slot.
     pub(crate) fn new(heads: &BTreeMap<u16, u64>) -> Disk {
         let entry = |slot| {
             heads.get(&slot).map_or_else(Entry::default, |last| Entry {
@@ -101,7 +102,8 @@ impl Disk {
         self.complete_log(slot).is_some()
     }
 
-    /// If all stored frames belong to the log of `lineage`: the offset up to which none is missing.
+    /// The offset up to which no frame is missing, if all stored frames of the slot belong to the log of the epoch
+    /// `lineage`.
     pub(crate) fn prefix(&self, slot: u16, lineage: u64) -> Option<u64> {
         let Entry { content, last, .. } = self.entry(slot);
         match content {
@@ -112,8 +114,8 @@ impl Disk {
         }
     }
 
-    /// Assigns the stored frames to the log of `lineage` if that log, which has the `known` frames of earlier epochs,
-    /// contains them all. Returns whether they belong to that log now.
+    /// Marks the slot's stored frames as part of the log of the epoch `lineage`, if that log contains them all. `known`
+    /// lists how far the log includes each earlier epoch. Returns whether the frames now belong to it.
     pub(crate) fn adopt(&mut self, slot: u16, lineage: u64, known: &Known, outputs: &mut Outputs) -> bool {
         let Entry { content: Content::Log { lineage: stored, hole: first_missing }, last, .. } = self.entry(slot)
         else {
@@ -126,7 +128,8 @@ impl Disk {
         contained
     }
 
-    /// Records that the store holds the log of `lineage`, and that frames may be missing after `hole`.
+    /// Records that the store holds the slot's log of the epoch `lineage`, and that frames may be missing after the
+    /// offset `first_missing`.
     pub(crate) fn mark(&mut self, slot: u16, lineage: u64, first_missing: Option<u64>, outputs: &mut Outputs) {
         let content = Content::Log { lineage, hole: first_missing };
         if self.entry(slot).content != content {
@@ -146,7 +149,7 @@ impl Disk {
         outputs.push_back(Output::Forget { slot });
     }
 
-    /// The store lost an unknown part of its content: any frame of any slot may be missing.
+    /// Records that the store lost an unknown part of its content, so any frame of any slot may be missing.
     pub(crate) fn lose(&mut self, outputs: &mut Outputs) {
         for slot in 0..SLOTS {
             if let Content::Log { lineage, .. } = self.entry(slot).content {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::outputs::Outputs;
 use crate::{NodeId, slot::Effect};
 
-/// Encoded replies, by receiver and the `oseq` of the frame.
+/// Encoded replies, keyed by the destination node and the publish sequence number (`oseq`) of the frame.
 type Replies = BTreeMap<(NodeId, u64), Bytes>;
 
 /// The waiting replies of one slot.

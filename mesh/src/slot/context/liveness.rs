@@ -35,7 +35,7 @@ pub(crate) struct Liveness {
     received: BTreeMap<NodeId, u64>,
     /// Per peer: the (shard, lane) pairs for which it has sent all its terms, and its shard count.
     terms_received: BTreeMap<NodeId, (BTreeSet<(u8, u8)>, u8)>,
-    /// Every node that could know a slot's term has sent its terms, or the wait for them has timed out.
+    /// Whether every node that could know a slot's term has sent its terms, or the wait for them has timed out.
     settled: bool,
     unsettled_since: Option<Instant>,
     /// When the first cluster view arrived, and whether the cold-start wait that began then is still running.

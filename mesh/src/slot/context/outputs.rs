@@ -1,8 +1,8 @@
-//! The ordered queue of effects for the driver, and the messages that are held back to be sent as one.
+//! The ordered queue of effects for the driver, and the messages that are held back for batching.
 //!
-//! Acknowledgements, commit notices and lease updates are sent once per slot at the end of a turn. Gap notices
-//! (`room:gap`) are coalesced too: a merge may add hundreds of frames that members must not receive again, and one
-//! notice covers them all.
+//! Acknowledgements, commit notices and lease updates are sent once per slot at the end of an event loop iteration. Gap
+//! notices (`room:gap`) are coalesced too: a merge may add hundreds of frames that members must not receive again, and
+//! one notice covers them all.
 //!
 //! Invariants: a member receives a gap notice before any later frame of the room; a gap notice waits for one tick at
 //! most.
@@ -24,21 +24,22 @@ use crate::{
     wire::message::Frame,
 };
 
-/// A message that is sent at most once per slot, at the end of a turn.
+/// A kind of batched message, sent at most once per slot at the end of an event loop iteration.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Due {
     /// The acknowledgement from a replica or witness to the owner.
     Ack,
     /// The committed offset, from the owner to its replica.
     Commit,
-    /// Changes in the subscribers of the slot's rooms, from the owner to the holders of leases.
+    /// Changes in the subscribers of the slot's rooms, from the owner to the nodes that send volatile messages directly
+    /// to those subscribers.
     Leases,
 }
 
 /// Everything that a shard's slots have produced and the driver has not polled yet.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
-    /// Oldest first.
+    /// The effects to perform, oldest first.
     queue: VecDeque<Effect>,
     /// For each kind of [`Due`] message, the slots that have to send one.
     due: [BTreeSet<u16>; 3],
@@ -104,7 +105,7 @@ impl Outputs {
         read
     }
 
-    /// Schedules a message of the slot for the end of the turn.
+    /// Schedules a `due` message of the slot for the end of the current event loop iteration.
     pub(crate) fn schedule(&mut self, due: Due, slot: u16) {
         self.due[due as usize].insert(slot);
     }

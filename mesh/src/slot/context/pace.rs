@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(crate) struct Pace {
     /// Lanes that are not known to be empty.
     lanes: BTreeMap<(NodeId, u8), Backlog>,
-    /// The waiting slots, each with the number of the last poll at which it could send.
+    /// The slots that wait for lane capacity, each with the value of `polls` when it last sent.
     waiting: BTreeMap<u16, u64>,
     polls: u64,
     poll_at: Option<Instant>,
@@ -73,7 +73,8 @@ impl Pace {
         }
     }
 
-    /// Whether the lane to `node` takes a frame that must not be dropped, however long the lane has been full.
+    /// Whether the lane to `node` has capacity for a frame that must not be dropped. Unlike `space`, this ignores the
+    /// congestion timeout.
     pub(crate) fn has_room(&self, node: NodeId, slot: u16) -> bool {
         self.lanes.get(&(node, lane_of(slot))).is_none_or(|backlog| backlog.bytes < FULL_BYTES)
     }
@@ -88,7 +89,7 @@ impl Pace {
         self.poll_at
     }
 
-    /// Whether the first frame of the tail may be committed: its offset is at most `upto`, and every subscriber's lane
+    /// Whether the oldest uncommitted frame may be committed: its offset is at most `upto`, and every subscriber's lane
     /// has capacity or the wait has timed out.
     pub(crate) fn may_commit(&mut self, number: u16, slot_log: &SlotLog, upto: u64, now_ms: u64) -> bool {
         let Some(next) = slot_log.tail.front().filter(|next| next.frame.n <= upto) else { return false };
@@ -101,8 +102,8 @@ impl Pace {
         may
     }
 
-    /// Measures the lanes, and takes the waiting slots in the order of their turns, each with the round in which it
-    /// last sent.
+    /// Measures the lane backlogs, and takes the waiting slots, each with the round in which it last sent. The slot
+    /// that has waited longest comes first.
     pub(crate) fn begin_round(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant) -> Vec<(u16, u64)> {
         self.lanes.retain(|(node, lane), backlog| {
             backlog.bytes = queued(*node, *lane);
@@ -117,7 +118,7 @@ impl Pace {
         turns
     }
 
-    /// A slot that could send nothing in this round keeps its place in the queue.
+    /// Restores the place in the queue of a slot that could send nothing in this round.
     pub(crate) fn keep_turn(&mut self, slot: u16, served: u64) {
         self.waiting.entry(slot).and_modify(|poll| *poll = served);
     }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use super::outputs::Outputs;
 use crate::slot::Output;
 
-/// The low bits of `oseq` that number the frames within one merge.
+/// The number of low bits of a publish sequence number (`oseq`) that count the frames within one epoch merge.
 const MERGE_BITS: u32 = 32;
 
 /// The purpose of a store scan, which determines where its result goes.
@@ -24,7 +24,7 @@ pub(crate) enum ScanPurpose {
 /// The running scans of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Scans {
-    /// By the id of their `Output::Scan`.
+    /// The purpose of each running scan, by the id in its `Output::Scan`.
     running: HashMap<u64, ScanPurpose>,
     /// The number of merges that this process has started.
     merges: u64,
@@ -47,7 +47,8 @@ impl Scans {
         self.running.len()
     }
 
-    /// Allocates an unused range of `oseq` for a new merge, and cancels the slot's scans for earlier merges.
+    /// Allocates an unused range of publish sequence numbers for a new epoch merge and returns its start. Cancels the
+    /// slot's scans for earlier merges.
     pub(crate) fn merge_base(&mut self, number: u16) -> u64 {
         self.running.retain(|_, purpose| !matches!(purpose, ScanPurpose::Merge(slot) if *slot == number));
         self.merges += 1;

@@ -14,11 +14,11 @@ pub(crate) struct Stats {
     pub(crate) progress: Progress,
 }
 
-/// Counts the steps of backfill here and on other nodes, by which a draining node sees that its handover advances.
+/// Counts backfill steps on this node and its peers, so that a draining node can see that its handover is advancing.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     steps: u64,
-    /// This node has advanced since it last notified the draining nodes.
+    /// Whether this node has made backfill progress since it last notified the draining nodes.
     unreported: bool,
 }
 
@@ -33,7 +33,7 @@ impl Progress {
         self.steps
     }
 
-    /// A peer reported progress of its own.
+    /// Records that a peer reported backfill progress.
     pub(crate) fn note_peer(&mut self) {
         self.steps += 1;
     }

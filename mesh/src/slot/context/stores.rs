@@ -7,19 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{NodeId, wire::message::Refusal};
 
-/// Backfill requests of one shard in flight while the store keeps up.
+/// The most backfill requests that one shard has in flight while the store's write queue is short.
 const REQUESTS_MAX: usize = 8;
 /// Ticks for which the store must refuse writes before its slots move to other nodes.
 const FAILED_AFTER_TICKS: u32 = 10;
-/// Ticks for which one notice of a peer's failure counts.
+/// The ticks for which a peer's store counts as failed after the peer last reported the failure.
 const PEER_FAILED_TICKS: u32 = 30;
 /// Ticks between two notices of this store's failure.
 const REPEAT_TICKS: u32 = 5;
 
-/// Store conditions as one shard knows them.
+/// The state of this node's store and of its peers' stores, as one shard knows it.
 #[derive(Debug)]
 pub(crate) struct Stores {
-    /// The driver has a store with markers and scans by offset, so this node exchanges notices.
+    /// Whether the driver has a durable store, with markers and scans by offset. Only then does this node report its
+    /// store's state to peers.
     attached: bool,
     /// Whether the store takes new publishes, or the refusal for them.
     admission: Result<(), Refusal>,
@@ -30,7 +31,7 @@ pub(crate) struct Stores {
     failing_ticks: u32,
     /// Slots whose acknowledgements wait for the queue to shrink.
     withheld: BTreeSet<u16>,
-    /// Peers that send notices, each with the ticks for which its store still counts as failed.
+    /// The peers that report their store's state, each with the remaining ticks for which that store counts as failed.
     peers: BTreeMap<NodeId, u32>,
 }
 
@@ -65,8 +66,8 @@ impl Stores {
         (self.queued, self.queue_limit) = (queued, limit);
     }
 
-    /// Whether an owner may accept a publish. With an in-sync replica it goes on while its own store is unusable, as
-    /// long as the queue has room: the slot moves to the replica meanwhile.
+    /// Whether an owner may accept a publish. An owner with an in-sync replica continues even if its own disk is full,
+    /// as long as the write queue has room, because the slot is about to move to the replica.
     pub(crate) fn admits(&self, is_replicated: impl FnOnce() -> bool) -> Result<(), Refusal> {
         if self.admission != Err(Refusal::StorageFull) || !is_replicated() {
             return self.admission;
@@ -74,8 +75,8 @@ impl Stores {
         if self.is_backlogged() { Err(Refusal::BUSY) } else { Ok(()) }
     }
 
-    /// How many backfill requests may be in flight. Publishes are refused from half of the limit on, so backfill stays
-    /// below that.
+    /// How many backfill requests may be in flight. Backfill slows down and stops before the write queue is half full,
+    /// which is where publishes are refused.
     pub(crate) fn backfill_window(&self) -> usize {
         if self.admission.is_err() || self.queued > self.queue_limit / 4 {
             0
@@ -112,7 +113,7 @@ impl Stores {
         self.peers.get(&node).is_some_and(|ticks| *ticks > 0)
     }
 
-    /// Whether the peer reads notices and serves backfill from an offset.
+    /// Whether the peer's version understands `Notice` messages and can serve a backfill from a given offset.
     pub(crate) fn is_current(&self, node: NodeId) -> bool {
         self.peers.contains_key(&node)
     }
@@ -125,7 +126,7 @@ impl Stores {
         self.peers.remove(&node);
     }
 
-    /// Advances by one tick, and returns whether the peers are due a notice of this store's state.
+    /// Advances by one tick, and returns whether this store's state must be reported to the peers now.
     pub(crate) fn tick(&mut self) -> bool {
         self.peers.values_mut().for_each(|ticks| *ticks = ticks.saturating_sub(1));
         let had_failed = self.has_failed();

@@ -15,7 +15,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 const LATE_TICK: Duration = Duration::from_millis(500);
 /// The interval between retries for a slot with pending work.
 pub(crate) const RETRY: Duration = Duration::from_millis(250);
-/// How often a share of the slots is swept.
+/// The interval between sweeps, each of which evicts expired data from a share of the slots.
 const SWEEP: Duration = Duration::from_secs(1);
 /// The number of shares into which the slots are divided. Each slot is swept once in this many seconds.
 const SWEEP_TURNS: u16 = 16;
@@ -57,7 +57,7 @@ impl Sweep {
 }
 
 impl Timers {
-    /// The time of the last timeout or view, for inputs that carry none.
+    /// The time of the last tick or view change, for handlers that are not given the current time.
     pub(crate) fn now(&self) -> Option<Instant> {
         self.now
     }

@@ -44,7 +44,7 @@ pub(crate) fn check_owner(
         return if merge.retry(number, cx) { Transition::ContinueMerge } else { Transition::AbortMerge };
     }
     let Some(owner_state) = state.as_owner_mut() else { return Transition::Stay };
-    // While the lane is full, the frames may still be in it.
+    // Do not resend while the lane to the replica is full: the unacknowledged frames may still be queued in it.
     let has_room = term.triple.replica.is_some_and(|replica| cx.pace.has_room(replica.node, number));
     let resends = has_room && owner_state.is_resend_due();
     let unconfirmed = (term.triple.replica.is_some() && owner_state.acked.is_none())
@@ -57,7 +57,8 @@ pub(crate) fn check_owner(
     let in_other_epoch = term.triple.replica.is_some_and(|replica| owner_state.is_in_other_epoch(replica, now));
     let timeout = if other == term.triple.replica || in_other_epoch { REPLICA_SILENT } else { VOTE_TIMEOUT };
     if (other.is_some() || in_other_epoch) && unconfirmed_since.is_some_and(|since| since + timeout <= now) {
-        // The rest of the replica set is in the other epoch by now.
+        // The replica has not acked in time and a competing epoch exists, so the rest of the replica set must have
+        // joined that epoch.
         return Transition::NewLineage;
     }
     if let Some(mut owner) = Owner::of(number, terms, slots, cx) {
@@ -111,7 +112,8 @@ pub(crate) fn check_replica(
     }
     let ReplicaSet { owner, witness, .. } = term.triple;
     if !cx.liveness.is_silent(owner, OWNER_SILENT, now) {
-        // Frames that only this disk has are sent to the owner first, so such a backfill cannot stay with the witness.
+        // Keep backfilling from the witness while it responds, unless this disk is being reconciled: frames that only
+        // this disk has must go to the owner first.
         let witness_serves = from_witness
             && !backfill.is_rewriting(number)
             && witness.is_some_and(|witness| !cx.liveness.is_silent(witness, OWNER_SILENT, now));

@@ -35,7 +35,8 @@ pub(crate) struct Moves {
 }
 
 impl Moves {
-    /// Recounts the running moves, once per tick. The tick then adds the slots that still wait.
+    /// Recounts the replica set changes in progress, once per tick. It also clears `waiting`, which the tick then
+    /// refills.
     pub(crate) fn recount(&mut self, terms: &Terms) {
         let is_running = |state: &TermState| {
             let replica = state.term.triple.replica;
@@ -46,7 +47,7 @@ impl Moves {
         self.waiting.clear();
     }
 
-    /// Returns whether the slot may start a backfill now; if not, it waits for its turn.
+    /// Returns whether the slot may start a backfill now. If not, the slot is queued.
     fn admit(&mut self, slot: u16) -> bool {
         let admitted = self.running.len() < MOVES_MAX || self.running.contains(&slot);
         if admitted { &mut self.running } else { &mut self.waiting }.insert(slot);
@@ -58,7 +59,7 @@ impl Moves {
         if self.running.len() < MOVES_MAX { self.waiting.pop_first() } else { None }
     }
 
-    /// The replica of the slot is in sync, so its move no longer counts.
+    /// Records that the slot's replica is in sync, so its change no longer counts towards [`MOVES_MAX`].
     pub(crate) fn finish(&mut self, slot: u16) {
         self.running.remove(&slot);
     }
@@ -83,7 +84,7 @@ impl Moves {
 enum Change {
     /// The change repairs a failure or needs no backfill, so it starts at once.
     Now(ReplicaSet),
-    /// The change starts a backfill that is not urgent, so it waits for its turn.
+    /// The change starts a backfill that is not urgent, so it waits until fewer than [`MOVES_MAX`] are running.
     Planned(ReplicaSet),
 }
 
@@ -150,8 +151,8 @@ fn with_new_replica(replica_set: ReplicaSet, lost: bool, others: &[Incarnation],
     Some(ReplicaSet { owner, replica: Some(fresh), witness: spare.or(previous) })
 }
 
-/// The next step towards the owner, replica and witness that the ring names, without nodes whose store has failed. The
-/// replica is in sync, or is leaving.
+/// The next change towards the replica set that the ring assigns, skipping nodes whose store has failed. The current
+/// replica must be in sync or leaving.
 fn towards_ring(
     number: u16,
     owner_state: &OwnerState,

@@ -31,10 +31,11 @@ use crate::{
 /// known to be gone.
 const OTHER_EPOCH_TTL: Duration = Duration::from_secs(3);
 
-/// A handover needs an empty tail. A slot whose tail is not empty for this many ticks pauses publishes until it is.
+/// A handover requires all frames to be committed. After waiting this many ticks for that, the owner pauses publishes.
 const BUSY_TICKS: u32 = 10;
 
-/// Ticks between two resends to a replica that acknowledges nothing. One that applies backpressure must not be flooded.
+/// The ticks between two resends to a replica that acknowledges nothing. The replica may be applying backpressure, and
+/// must not be flooded.
 const RESEND_TICKS: u32 = 10;
 
 /// This node's term, vote and role in one slot.
@@ -68,7 +69,8 @@ pub(crate) struct OwnerState {
     pub(crate) witness_confirmed: bool,
     /// The replica considered this owner dead and proposed the witness as owner. It will not ack in this term any more.
     pub(crate) deserted: bool,
-    /// A node that reported being in the replica set of another epoch, and when. It will not replicate for this one.
+    /// A node that reported being in the replica set of another epoch, and the time of its report. That node will not
+    /// replicate for this epoch.
     pub(crate) in_other_epoch: Option<(Incarnation, Instant)>,
     /// Frames up to this offset may have been committed in an earlier term, or in an epoch that was merged into this
     /// one.
@@ -103,7 +105,8 @@ pub(crate) struct OwnerState {
     pub(crate) missing_quorum: Option<ReplicaSet>,
     /// The running merge of this epoch into another. The owner steps down when it completes.
     pub(crate) merge: Option<Merge>,
-    /// The base `oseq` of this owner's merged frames; 0 before its first merge.
+    /// The publish sequence number after which this owner numbers the frames that it merges into another epoch; 0
+    /// before its first merge.
     pub(crate) merge_base: u64,
 }
 
@@ -127,7 +130,7 @@ pub(crate) struct ReplicaState {
     pub(crate) source: Source,
     /// The lane to the owner may have dropped the last acknowledgement.
     pub(crate) ack_lost: bool,
-    /// The witness knows that this copy is in sync.
+    /// Whether the witness has been notified that this copy is in sync.
     pub(crate) witness_notified: bool,
     /// The (epoch, offset) pairs on the owner's disk, collected to find the frames that only this disk has.
     pub(crate) positions: HashSet<(u64, u64)>,
@@ -142,7 +145,7 @@ pub(crate) enum Durability {
     Unknown,
     /// The confirmation with this id is pending.
     Requested(u64),
-    /// The store has confirmed it.
+    /// The store has confirmed that the copy is durable.
     Confirmed,
 }
 
@@ -160,11 +163,13 @@ pub(crate) enum Source {
 /// The current step of a backfill, or of reconciling a disk with the owner's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BackfillStep {
-    /// Not a replica: request the owner's term history, to learn which frames it has of each epoch.
+    /// On a node that has old frames but is not the replica: request the owner's term history, to learn which frames
+    /// the owner has of each epoch.
     Starts,
-    /// Not a replica: check whether the owner's replica is in sync, so that this disk can drop the slot.
+    /// On a node that has old frames but is not the replica: check whether the slot's replica is in sync, so that these
+    /// frames can be deleted.
     CheckReplica,
-    /// Fetch the rooms after this key. The frames on disk follow.
+    /// Fetch the state of the rooms after this key. The stored frames are fetched next.
     Rooms(Bytes),
     /// List the owner's stored frames from this cursor, to find the old frames that only this disk has.
     Compare(u64),

@@ -36,7 +36,7 @@ pub(crate) struct Terms {
     handover_started: BTreeMap<u16, Instant>,
     /// A slot may have changed its owner since the last tick.
     owners_changed: bool,
-    /// The last epoch that this process created, or the random seed.
+    /// The id of the last epoch that this process created; initially the random seed.
     lineage_counter: u64,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Terms {
 pub(crate) enum Transition {
     /// There is nothing to do.
     Stay,
-    /// Enter this term, which exists.
+    /// Enter this term, which has already been elected.
     Enter(Term),
     /// Become the owner of a new epoch, without votes.
     NewLineage,
@@ -113,7 +113,7 @@ impl Terms {
         self.get_mut(number)?.as_replica_mut()
     }
 
-    /// Takes a role in a term, without a vote for the next one.
+    /// Sets the slot's term and this node's role in it, and clears any vote.
     pub(crate) fn assume(&mut self, number: u16, term: Term, role: Role) {
         self.states.insert(number, TermState::new(term, role));
     }
@@ -195,9 +195,9 @@ impl Terms {
         cx.send(to, number, Control::NotOwner { slot: number }.encode());
     }
 
-    /// Sends this node's term to an owner that the term does not name, because the named owner is gone. The new owner
-    /// may be in another epoch. It replies with its term before any room data, so this node can decide whether to
-    /// switch epochs before its members receive a frame.
+    /// Sends the known term to `owner` if that term names another owner, which is gone. `owner` may be in another
+    /// epoch. It replies with its own term before any room data, so this node can decide whether to switch epochs
+    /// before its members receive a frame.
     pub(super) fn check_owner_term(&self, number: u16, owner: NodeId, cx: &mut Context) {
         let known = self.term(number);
         if let Some(term) = known.filter(|term| term.triple.owner.node != owner) {
@@ -213,7 +213,7 @@ impl Terms {
         {
             cx.send_term_message_to_node(*number, node, TermMessage::Exists(term_state.term));
         }
-        // The witness may have missed that it can drop its copy.
+        // The witness may have missed the notice that it can drop its copy, so send it again.
         let witnessed = self.states.iter_mut().filter(|(number, term_state)| {
             meant(**number) && term_state.term.triple.witness.is_some_and(|witness| witness.node == node)
         });
@@ -222,7 +222,8 @@ impl Terms {
             .for_each(|copy| copy.witness_notified = false);
     }
 
-    /// The lane to `node` dropped a frame: owners resend at the next tick, and replicas acknowledge again.
+    /// Handles a frame dropped in a lane to `node`: at the next tick, this node resends as an owner and acknowledges
+    /// again as a replica.
     pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8) {
         for (_, term_state) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
             let ReplicaSet { owner, replica, .. } = term_state.term.triple;

@@ -54,7 +54,7 @@ pub(crate) enum DedupeCheck {
 struct HighWaterMark {
     generation: u64,
     high: u64,
-    /// Recent replies, sorted by `oseq`.
+    /// Recent replies, sorted by the publish's sequence number (`oseq`).
     recent: VecDeque<(u64, Result<Position, Refusal>)>,
 }
 
@@ -67,8 +67,8 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
-    /// Checks whether a publish is a duplicate or out of order. `before` is the `oseq` of the publish that must have
-    /// preceded it.
+    /// Checks whether a publish is a duplicate or out of order. `before` is the sequence number of the publish from the
+    /// same origin that must precede it.
     pub(crate) fn check(&self, origin: Origin, before: u64) -> DedupeCheck {
         let fresh = |high: u64| if before <= high { DedupeCheck::New } else { DedupeCheck::OutOfOrder };
         let Some(mark) = self.marks.get(&(origin.node, origin.shard)) else { return fresh(0) };
@@ -128,8 +128,8 @@ impl Origins {
 }
 
 impl Origins {
-    /// The publishes up to the commit offset, for a backfill. Each origin's list starts with a zero position that
-    /// carries its high-water mark from before those publishes.
+    /// Exports the publishes up to the commit offset `shown`, for a backfill. Each origin's entries start with one that
+    /// has a zero position and holds the origin's high-water mark from before those publishes.
     pub(crate) fn published(&self, shown: u64) -> Vec<(Origin, Position)> {
         let mut published = Vec::new();
         for ((node, shard), mark) in &self.marks {

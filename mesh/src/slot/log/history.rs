@@ -132,7 +132,8 @@ pub struct History {
     pub frames: Vec<Arc<Frame>>,
     /// For `Want::Since` and `Want::Missed`: whether no frame after the requested position is missing.
     pub recovered: Option<bool>,
-    /// No requested frame was left out for its size, and for a page there is nothing further in the reading direction.
+    /// Whether the reply is complete: the size limit omitted no requested frame and, for a page, no frames remain in
+    /// the reading direction.
     pub complete: bool,
     /// Frames after `since` may be missing: the position is older than the retained history, or unknown.
     pub gap: bool,

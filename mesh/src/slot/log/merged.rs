@@ -13,9 +13,9 @@ use crate::{
 /// The reserved shard number in the origin of a merged frame, which a node resends from another epoch.
 pub(crate) const MERGED: u8 = u8::MAX;
 
-/// Packs a merged frame's original origin into the epoch and offset fields, which a publish does not use yet. The
-/// target needs the origin to detect duplicates. An `oseq` counts the publishes of one shard in one incarnation, so 40
-/// bits suffice.
+/// Packs a merged frame's original origin into the epoch and offset fields, which are unused until a publish gets its
+/// position. The receiving owner needs the origin to detect duplicates. The origin's sequence number gets 40 bits,
+/// which suffice because it counts the publishes of one shard in one process.
 fn pack(origin: Origin) -> (u64, u64) {
     (origin.generation, (origin.oseq << 24) | (u64::from(origin.node.0) << 8) | u64::from(origin.shard))
 }

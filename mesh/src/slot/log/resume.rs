@@ -29,7 +29,8 @@ impl Resume {
         out.put_u64(self.n);
         out.put_u64(self.watermark);
         for (room, last) in &self.rooms {
-            // Namespace and room names have at most 256 bytes each. A longer key would only lose its `last`.
+            // Namespace and room names have at most 256 bytes each, so the length fits. Skipping a longer key would
+            // only lose that room's last offset.
             let Ok(len) = u16::try_from(room.as_bytes().len()) else { continue };
             out.put_u16(len);
             out.put_slice(room.as_bytes());

@@ -91,7 +91,7 @@ pub(crate) struct PublishContext<'a> {
     pub(crate) storage: Result<(), Refusal>,
     /// The slot has no replica to wait for, so frames commit at once.
     pub(crate) alone: bool,
-    /// Record the publish for deduplication, because the slot may get another owner.
+    /// Whether to record the publish for deduplication, which is needed if the slot can change its owner.
     pub(crate) remember: bool,
     pub(crate) now: Instant,
     pub(crate) now_ms: u64,
@@ -136,8 +136,8 @@ pub(crate) struct SlotLog {
     /// Frames up to this offset may have been delivered to clients that are, or will be, in another epoch. A merge must
     /// not deliver them again.
     pub(crate) exposed_upto: u64,
-    /// By offset: the other epoch to which a publish was sent first. Only that epoch's owner knows whether it was
-    /// delivered there.
+    /// For each frame whose publish was first sent to another epoch: that epoch, by the frame's offset. Only that
+    /// epoch's owner knows whether the publish was delivered there.
     first_sent_to: BTreeMap<u64, u64>,
     /// On the owner: the leases that let other nodes send a room's volatile messages directly to its subscribers.
     pub(crate) leases: BTreeMap<RoomKey, Granted>,
@@ -213,7 +213,7 @@ impl SlotLog {
                 DedupeCheck::Duplicate(Ok(stamp)) => return self.duplicate(stamp),
                 DedupeCheck::Duplicate(Err(why)) => return PublishOutcome::Refuse(why),
                 DedupeCheck::OutOfOrder => return PublishOutcome::OutOfOrder,
-                // The same incarnation has already merged this frame.
+                // A stale frame of an epoch merge is a duplicate: its sender has already merged it here.
                 DedupeCheck::Stale if origin.shard == MERGED => {
                     return PublishOutcome::Duplicate(Position { lineage: 0, n: 0 });
                 }
@@ -234,12 +234,12 @@ impl SlotLog {
             return self.duplicate(stamp);
         }
         let elsewhere = Some(frame.lineage).filter(|_| !is_merged && self.was_sent_elsewhere(&frame));
-        // The owner that received the publish first may have delivered it.
+        // Store the publish as history only if it was first sent to another epoch, whose owner may have delivered it.
         frame.flags |= elsewhere.map_or(0, |_| FLAG_HISTORY_ONLY);
         let outcome = self.assign_offset(frame, is_merged, context);
         self.note_first_sent_to(elsewhere, &outcome);
         if is_new && !context.remember {
-            // A standalone node never receives this publish again.
+            // Skip the deduplication record: on a standalone node, a publish is never resent.
             return outcome;
         }
         match &outcome {
@@ -296,7 +296,7 @@ impl SlotLog {
         (frame.n, frame.prev) = (stamp.n, std::mem::replace(&mut room.last_assigned, stamp.n));
         let frame = Arc::new(frame);
         if alone && self.tail.is_empty() {
-            // In a room without history, only a later owner would read the frame again.
+            // Cache the frame only if it can be read again: as the room's history, or by a later owner of the slot.
             let is_read = context.remember || context.limits.retention_of(&frame.room).size > 0;
             self.commit(&frame, is_read.then_some(context.limits), now_ms);
             return PublishOutcome::Committed(frame, stamp);

@@ -23,8 +23,8 @@ impl TermStarts {
         TermStarts(VecDeque::from([(0, term)]))
     }
 
-    /// A log that was read from disk: it is that of `lineage` up to offset `last`, in unknown terms, and unknown from
-    /// there to `head`.
+    /// The term history of a log that was read from disk. Offsets up to `last` belong to the epoch `lineage`, in
+    /// unknown terms; the epoch of the later ones up to `head` is unknown.
     pub(crate) fn stored(lineage: u64, last: u64, head: u64) -> TermStarts {
         let mut starts = TermStarts::new(TermId { number: 0, lineage });
         if head > last {
@@ -33,7 +33,7 @@ impl TermStarts {
         starts
     }
 
-    /// Wraps the list that another node sent.
+    /// Wraps the (first offset, term) pairs that another node sent.
     pub(crate) fn from_peer(starts: Vec<(u64, TermId)>) -> TermStarts {
         TermStarts(starts.into())
     }
@@ -87,7 +87,8 @@ impl TermStarts {
         self.0.iter().copied()
     }
 
-    /// Replaces the terms up to `fence` with the owner's list, for a replica whose log starts after `fence`.
+    /// Replaces the terms that start at or before the offset `fence` with the owner's list `starts`, for a replica
+    /// whose log begins after that offset.
     pub(crate) fn import(&mut self, starts: &[(u64, TermId)], fence: u64) {
         let newer: Vec<(u64, TermId)> = self.iter().filter(|(n, _)| *n > fence).collect();
         let older = starts.iter().copied().filter(|(n, _)| *n <= fence);

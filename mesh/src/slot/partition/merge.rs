@@ -39,7 +39,7 @@ pub(crate) struct Merge {
     known: Known,
     /// Further frames that the target has, as (epoch, offset), found by scanning its disk.
     positions: HashSet<(u64, u64)>,
-    /// The `oseq` before that of the first merged frame.
+    /// The publish sequence number (`oseq`) that precedes that of the first merged frame.
     base: u64,
     /// How many frames were read so far.
     read: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Merge {
     after: Option<u64>,
     reading: bool,
     waiting: VecDeque<Frame>,
-    /// Frames that were sent and not yet acked, by `oseq`.
+    /// Frames that were sent and not yet acked, by publish sequence number.
     sent: BTreeMap<u64, Frame>,
     /// The number of queued and unacked frames at the last tick. No change means that the merge has stalled.
     last_pending: usize,
@@ -149,13 +149,14 @@ impl Merge {
         };
 
         self.reading = false;
-        // A scan that failed is repeated at the next tick: the disk is forgotten afterwards, and may hold the last
-        // copy.
+        // A failed scan is repeated at the next tick, not skipped: this disk may hold the last copy of a frame, and the
+        // slot is deleted from it after the merge.
         if let Some(Scanned { frames, next }) = scanned {
             self.after = Some(next).filter(|next| *next != 0);
             let last = if next == 0 { inherited } else { Vec::new() };
             for frame in frames.into_iter().chain(last) {
-                // Count skipped frames too, so that a frame has the same `oseq` for every target.
+                // Count skipped frames too, so that a frame gets the same sequence number whichever owner it is sent
+                // to.
                 self.read += 1;
                 let (n, kept) = (frame.n, limits.retention_of(&frame.room));
                 if self.target_has(&frame) || kept.size == 0 || frame.time_ms < kept.oldest_ms(now_ms) {

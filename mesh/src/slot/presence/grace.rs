@@ -25,15 +25,16 @@ impl Presence {
         }
     }
 
-    /// Starts the grace period for the nodes that left the view, even if their links still seem to be up.
+    /// Updates the set of nodes in the view. Starts the grace period for the members of each node that left it, even if
+    /// its link still seems to be up.
     pub(super) fn handle_members(&mut self, here: BTreeSet<NodeId>, now: Instant) {
         let before = std::mem::replace(&mut self.view_nodes, here);
         let gone: Vec<NodeId> = before.difference(&self.view_nodes).filter(|node| **node != self.me).copied().collect();
         gone.into_iter().for_each(|node| self.start_grace(node, now));
     }
 
-    /// Queries a reconnected node about the rooms in which its members are unconfirmed. If it has no members left in
-    /// such a room, it would not report that unprompted.
+    /// Asks a reconnected node to resend its members of each room in which they are unconfirmed. A node with no members
+    /// left in such a room would otherwise never report that.
     pub(super) fn query_unconfirmed(&mut self, node: NodeId) {
         let me = self.me;
         let owned = self.lists.iter().filter(|(_, list)| list.owner == Some(me));
@@ -75,7 +76,7 @@ impl Presence {
     /// Removes the members whose grace period has ended.
     pub(super) fn expire_grace(&mut self, now: Instant) {
         if self.settle_at.is_some() {
-            // Their nodes may still confirm them while the lists are withheld.
+            // Remove no member yet: nodes may confirm their members until `settle_at`.
             return;
         }
         let over: Vec<NodeId> =

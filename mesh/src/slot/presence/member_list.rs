@@ -30,8 +30,8 @@ pub(super) struct ListFull;
 /// The state of a subscriber's list relative to the owner's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stream {
-    /// Waiting for the full list, and ignoring changes until it arrives. Holds when the local members were sent, or
-    /// `None` if they still have to be.
+    /// Waiting for the full list, and ignoring changes until it arrives. `requested_at` is when the local members were
+    /// sent to the owner; `None` if they still have to be sent.
     Subscribing { requested_at: Option<Instant> },
     /// The list is current, and changes are applied as they arrive.
     Live,

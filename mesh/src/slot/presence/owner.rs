@@ -172,7 +172,8 @@ impl Presence {
         }
     }
 
-    /// Sends the full list to the nodes that are waiting for it, unless the lists are still withheld.
+    /// Sends the full list to the nodes that are waiting for it, unless this owner is still waiting for nodes to resend
+    /// their members.
     fn send_full_list(&mut self, room: &RoomKey) {
         if self.settle_at.is_some() {
             return;

@@ -48,7 +48,7 @@ impl DecodedPart {
 /// Fuzz target: checks that decoded members encode to the same bytes.
 #[cfg(fuzzing)]
 pub(crate) fn assert_one_form(members: &[u8]) {
-    let Ok(part) = Parted::decode(Part { first: true, last: true, members }) else { return };
+    let Ok(part) = DecodedPart::decode(Part { first: true, last: true, members }) else { return };
     let again = in_parts(part.members.into_iter(), |part| Bytes::copy_from_slice(part.members));
     assert_eq!(again.concat(), members);
 }
@@ -60,7 +60,8 @@ pub(super) fn in_parts(
 ) -> Vec<Bytes> {
     let mut parts: Vec<Vec<u8>> = vec![Vec::new()];
     for (node, Member { id, body }) in members {
-        // Both always fit: ids have 20 bytes, and bodies little more than the kilobyte allowed for `info`.
+        // Both lengths always fit: an id has 20 bytes, and a body little more than the kilobyte allowed for a member's
+        // `info`.
         let (Ok(id_len), Ok(body_len)) = (u16::try_from(id.len()), u16::try_from(body.len())) else { continue };
         if parts.last().is_some_and(|part| part.len() + id.len() + body.len() > PART_BYTES) {
             parts.push(Vec::new());

@@ -135,8 +135,8 @@ impl Presence {
 }
 
 impl Slots {
-    /// Joins a socket on `ask.shard` to `room` with presence, as `member`. The reply is `Answer::Joined` with the
-    /// member list. The member counts as present until `handle_depart`, which must be called even if the join is
+    /// Joins a socket on `request_id.shard` to `room` with presence, as `member`. The reply is `Answer::Joined` with
+    /// the member list. The member counts as present until `handle_depart`, which must be called even if the join is
     /// refused.
     pub fn handle_join_present(
         &mut self,
@@ -160,7 +160,7 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// Queries the presence list of `room` for a client on `ask.shard`. The reply is `Answer::Presence`.
+    /// Queries the presence list of `room` for a client on `request_id.shard`. The reply is `Answer::Presence`.
     pub fn handle_presence(&mut self, room: &RoomKey, request_id: RequestId) {
         let owner = self.owner_of(room.slot());
         self.presence.request_roster(room, owner, request_id, &mut self.cx);

@@ -60,7 +60,7 @@ pub(crate) fn handle_digest(
             }
             known
         }
-        // The sender missed a change of owner, and would otherwise wait here forever.
+        // The sender missed a change of owner. Notify it, or it would wait for frames from this node forever.
         Some(Slot::Subscriber(_)) => return terms.send_not_owner(from, number, cx),
         None => (0, 0),
     };

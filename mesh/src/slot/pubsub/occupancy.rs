@@ -24,14 +24,14 @@ pub enum OccupancyChange {
 /// The rooms reported as occupied, by slot, and the changes that have not been collected yet.
 #[derive(Debug, Default)]
 pub(crate) struct Occupancy {
-    /// Without a listener, nothing is tracked.
+    /// Whether occupancy is tracked. It is off unless the driver collects the changes.
     enabled: bool,
     occupied: BTreeMap<u16, HashSet<RoomKey>>,
     changes: Vec<OccupancyChange>,
 }
 
 impl Occupancy {
-    /// Tracks the rooms from now on.
+    /// Creates the state with tracking enabled.
     pub(crate) fn enabled() -> Occupancy {
         Occupancy { enabled: true, ..Occupancy::default() }
     }

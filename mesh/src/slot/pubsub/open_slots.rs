@@ -214,8 +214,8 @@ impl OpenSlots {
         }
     }
 
-    /// A lane to `node` dropped a frame. In the slots of that lane, drops its subscriptions and schedules a resend of
-    /// this node's.
+    /// Handles a frame dropped in a lane to `node`. In that lane's slots, drops the subscriptions of `node` and
+    /// schedules a resend of this node's pending requests to it.
     pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8, now: Instant, cx: &mut Context) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
             match slot {
@@ -229,7 +229,8 @@ impl OpenSlots {
         }
     }
 
-    /// Expires frames, deduplication records and leases in one share of the slots, and sends their owners a digest.
+    /// In one share of the slots: evicts expired frames, deduplication records and leases, and sends each remote owner
+    /// a digest of this node's subscriptions.
     pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &mut Context) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| sweep.includes(**number)) {
             match slot {

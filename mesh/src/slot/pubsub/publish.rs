@@ -113,7 +113,8 @@ impl Slots {
 
         self.open(number);
         if self.terms.get(number).is_some_and(TermState::is_closed) {
-            // The origin resends the publish, to this node or to the next owner.
+            // The slot accepts no publishes for now. Dropping this one is safe: its origin resends it, to this node or
+            // to the next owner.
             return;
         }
         let is_new_to_members = origin.shard == MERGED && !frame.is_history_only();
@@ -124,8 +125,9 @@ impl Slots {
             && let Some(owner_state) = self.terms.as_owner_mut(number)
             && owner_state.deferred.is_empty()
         {
-            // Clients of the old owner already received this frame, and move here if that owner dies. Delay new joins
-            // until it is committed here. Requests that are already deferred do not wait for later frames.
+            // Clients in the other epoch have already received this merged frame, and move here if their owner dies.
+            // Defer new joins until the frame is committed, so that they do not receive it again. Requests that are
+            // already deferred do not wait for later frames.
             owner_state.base = owner_state.base.max(stamp.n);
         }
         if matches!(outcome, PublishOutcome::OutOfOrder) {
@@ -228,7 +230,8 @@ impl Slots {
         }
     }
 
-    /// Publishes the frames that were held while the slot was closed, if it is open again.
+    /// Publishes the frames that were held during a handover, a merge or a recovery scan, if the slot accepts publishes
+    /// again.
     pub(crate) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
         let owner_state =
             self.terms.get_mut(number).filter(|state| !state.is_closed()).and_then(|state| state.as_owner_mut());
@@ -323,7 +326,8 @@ fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes
     }
 }
 
-/// Sends a publisher the result of its publish. `alone`: the owner has no replica.
+/// Sends a publisher the result of its publish. `alone` is set if the owner has no replica; the reply to a merged frame
+/// then waits until the frame is durable.
 fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, alone: bool, cx: &mut Context) {
     match to {
         Waiter::Local(request_id, _) => cx.outputs.send_reply(request_id, Answer::Published(result)),
@@ -340,10 +344,11 @@ fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, alone: bool, 
     }
 }
 
-/// The first publish sequence number (`oseq`) of an incarnation. An owner's reply names no incarnation, so a late reply
-/// to the previous one must not match a publish of this one. `generation` is the start time in milliseconds, and no
-/// shard publishes a thousand messages per millisecond, so the ranges do not overlap. The result fits the 40 bits that
-/// a merged frame has for it.
+/// The first publish sequence number (`oseq`) of the process with this `generation`, its start time in milliseconds.
+///
+/// An owner's reply names no generation, so a late reply to the previous process must not match a publish of this one.
+/// The ranges do not overlap, because no shard publishes a thousand messages per millisecond. The result fits in the 40
+/// bits that a merged frame has for the number.
 pub(crate) fn first_oseq(generation: u64) -> u64 {
     (generation % (1 << 29)) << 10
 }

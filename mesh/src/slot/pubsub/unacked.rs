@@ -43,7 +43,7 @@ struct PendingPublish {
     frame: Frame,
     ask: RequestId,
     deadline: Instant,
-    /// When it was last sent; `None` = never.
+    /// When the publish was last sent; `None` if it has not been sent yet.
     sent_at: Option<Instant>,
     /// The publish must be sent or resent as soon as the lane has capacity.
     is_due: bool,
@@ -61,8 +61,8 @@ impl PendingPublish {
         self.frame.payload.len() + OVERHEAD
     }
 
-    /// Encodes the publish for the owner of epoch `lineage`, and marks it as sent. The owner accepts it only after the
-    /// publish with the `oseq` `before`.
+    /// Encodes the publish for the owner of the epoch `lineage`, and marks it as sent. The owner accepts it only after
+    /// the publish with the sequence number `before`.
     fn send(&mut self, before: u64, lineage: u64, now: Instant) -> Bytes {
         (self.sent_at, self.is_due) = (Some(now), false);
         if self.frame.lineage == 0 {
@@ -136,7 +136,7 @@ impl PublishQueue {
         (due, more)
     }
 
-    /// Removes the publish with this `oseq` and returns its request id.
+    /// Removes the publish with the sequence number `oseq` and returns its request id.
     pub(crate) fn complete(&mut self, oseq: u64) -> Option<RequestId> {
         let at = self.publishes.binary_search_by_key(&oseq, |pending| pending.frame.origin.oseq).ok()?;
         let pending = self.publishes.remove(at)?;
@@ -144,8 +144,8 @@ impl PublishQueue {
         Some(pending.ask)
     }
 
-    /// Removes the oldest publishes whose deadlines passed, and returns their replies. Those behind a large publish
-    /// wait as long as it does.
+    /// Removes the oldest publishes whose deadlines have passed, and returns their replies. A publish never expires
+    /// before an older one, which has a later deadline if it is large.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<(RequestId, Answer)> {
         let count = self.publishes.iter().take_while(|pending| pending.deadline <= now).count();
         self.bytes -= self.publishes.range(..count).map(PendingPublish::bytes).sum::<usize>();

@@ -1,12 +1,14 @@
 //! Volatile messages have no offset, history or replication. Local members receive them at once, other nodes receive
-//! them directly from the origin, and a full lane drops them.
+//! them directly from the origin (the publishing node), and a full lane drops them.
 //!
 //! Only the slot's owner knows which nodes subscribe to a room. So the first messages go through the owner, which
 //! forwards them and replies with a lease: the list of subscribed nodes. With a lease the origin sends directly, in one
 //! hop instead of two, even while the owner is paused or dead. The owner sends every change of the list to the lease
-//! holders at the end of the turn. The origin renews a lease that it uses, and an unused one expires. A lease ends
-//! early when the link to the current or next owner comes up, or when either side detects lost messages. Messages then
-//! go through the owner again. A room without subscribers has no lease.
+//! holders at the end of the event loop iteration.
+//!
+//! The origin renews a lease that it uses, and an unused one expires. A lease ends early when the link to the current
+//! or next owner comes up, or when either side detects lost messages. Messages then go through the owner again. A room
+//! without subscribers has no lease.
 //!
 //! Invariants:
 //! - Either the origin or the owner distributes a message, never both, so no member receives it twice.
@@ -35,7 +37,7 @@ use crate::{
     wire::message::{Control, Frame, NO_TERM},
 };
 
-/// How long an origin uses a lease that is not renewed.
+/// How long a publishing node may use a room's subscriber list (a lease) without renewing it.
 const LEASE: Duration = Duration::from_secs(10);
 /// The age at which an origin renews a lease that it is still using.
 const RENEW: Duration = Duration::from_secs(5);
@@ -45,9 +47,11 @@ const RENEW_AGAIN: Duration = Duration::from_secs(1);
 const GRANT_TTL: Duration = Duration::from_secs(20);
 /// The most leases that one origin holds per slot. Messages to further rooms go through the owner.
 const LEASES_MAX: usize = 256;
-/// The `upto` of an unsolicited lease update, which changes the subscriber list without extending the lease.
+/// The `upto` field of a `Control::Lease` that the owner sends unasked, to change the subscriber list without extending
+/// the lease.
 const UNSOLICITED: u64 = 0;
-/// The `upto` of a reply to a renewal request: the owner has forwarded every message sent before that request.
+/// The `upto` field of a `Control::Lease` that answers a renewal request: the owner has forwarded every message sent
+/// before that request.
 const ALL: u64 = u64::MAX;
 
 /// On the origin: the nodes that subscribe to a room, and for how long that list may be used.
@@ -62,7 +66,7 @@ struct Lease {
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     rooms: BTreeMap<RoomKey, Lease>,
-    /// The `oseq` of the last volatile message that was routed through the owner.
+    /// The sequence number of the last volatile message that was routed through the owner.
     last_via_owner: u64,
 }
 
@@ -114,7 +118,8 @@ impl Leases {
             None if upto >= self.last_via_owner && !full => {
                 self.rooms.insert(room.clone(), Lease::new(nodes, now));
             }
-            // A later message is still in flight to the owner, and its reply will carry another lease.
+            // Do not start the lease: the lease limit is reached, or a later message is still in flight to the owner,
+            // whose reply will carry another lease.
             None => {}
         }
     }
@@ -230,7 +235,7 @@ fn send_lease(to: NodeId, room: &RoomKey, upto: u64, subscribers: &[NodeId], cx:
     cx.send(to, room.slot(), Control::Lease { room: room.as_bytes(), upto, nodes }.encode());
 }
 
-/// Sends lease holders the subscriber lists that changed in this turn.
+/// Sends lease holders the subscriber lists that changed since the last call.
 pub(crate) fn send_lease_updates(slot_log: &mut SlotLog, cx: &mut Context) {
     for (room, subscribers, holders) in slot_log.changed_leases(cx.config.node) {
         for (holder, _) in holders {

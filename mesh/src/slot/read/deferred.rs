@@ -65,7 +65,7 @@ impl DeferredRequest {
     /// Replies that this node cannot serve the request.
     pub(crate) fn refuse(self, outputs: &mut Outputs) {
         match self {
-            // The subscriber retries.
+            // No reply is needed: the subscriber retries.
             DeferredRequest::Subscribe(..) => {}
             DeferredRequest::Local(_, requester) => requester.refuse(outputs),
             DeferredRequest::Read(request, ..) => Requester::Peer(request).refuse(outputs),

@@ -24,7 +24,8 @@ pub(crate) struct PendingJoin {
     pub(crate) deadline: Instant,
     /// The member joins with presence, so the reply includes the member list.
     pub(crate) present: bool,
-    /// The room's position was requested from the owner for this join, because this node may be behind the client.
+    /// Whether the room's position was requested from the owner for this join. That is needed when this node may be
+    /// behind the client.
     pub(crate) checked: bool,
 }
 
@@ -115,7 +116,7 @@ impl PendingRead {
 /// The reads of one shard that have no result yet.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// By the id of their `Output::Read` or `Output::Fetch`.
+    /// The reads in flight, by the id in their `Output::Read` or `Output::Fetch`.
     running: HashMap<u64, PendingRead>,
     /// Local joins and history requests that failed and are retried at the next tick.
     retries: Vec<(RoomKey, Requester)>,

@@ -43,8 +43,8 @@ pub(crate) struct Backfill {
     requests: Requests,
     /// Slots that have frames on this node's disk although this node is neither their owner nor their replica.
     offers: BTreeMap<u16, Offer>,
-    /// Slots for which this replica's disk may hold frames that the owner lacks. Each has the newly committed frames,
-    /// which are buffered until that is resolved.
+    /// The slots for which this replica's disk may hold frames that the owner lacks, each with the newly committed
+    /// frames that are buffered until the disk is reconciled.
     pending_rewrites: BTreeMap<u16, Vec<Arc<Frame>>>,
 }
 
@@ -72,7 +72,7 @@ impl Backfill {
     ) {
         let Some(copy) = terms.as_replica_mut(number) else { return };
         (copy.contacted, copy.base) = (true, base.max(at.0));
-        // The log may extend beyond that offset, but only in the owner's epoch.
+        // The replica's log may extend beyond the owner's commit offset, but only with frames of the owner's epoch.
         let goes_on = |slot_log: &SlotLog| {
             slot_log.starts.term_at(slot_log.last_offset).is_some_and(|last| last.lineage == term.lineage)
         };
@@ -97,10 +97,10 @@ impl Backfill {
             copy.restart();
             self.pending_rewrites.remove(&number);
             if cx.disk.prefix(number, term.lineage).is_none() && cx.disk.holds(number) {
-                // The owner may lack some of these frames.
+                // The disk holds frames that are not known to be in the owner's log, so they must be reconciled first.
                 self.pending_rewrites.insert(number, Vec::new());
             } else if at.0 == 0 {
-                // The slot is new: all its frames arrive in the lane.
+                // The slot is new, so there is nothing to backfill: all its frames arrive through normal replication.
                 copy.step = BackfillStep::Done;
                 cx.disk.mark(number, term.lineage, None, &mut cx.outputs);
             } else {
@@ -213,7 +213,7 @@ impl Backfill {
     fn handle_page(&mut self, request: &Running, page: Page, now: Instant, terms: &mut Terms, cx: &mut Context) {
         let (number, since) = (request.slot, backfill_since(request.slot, terms, cx));
         let copy = terms.as_replica_mut(number);
-        // The backfill may have started again meanwhile.
+        // Ignore the page if the backfill has restarted since it was requested.
         let Some(copy) = copy.filter(|copy| copy.step == request.step) else { return };
         let Some(slot_log) = &mut copy.slot_log else { return };
         match (page, &copy.step) {
@@ -255,7 +255,7 @@ impl Backfill {
                 cx.outputs.schedule(Due::Ack, slot);
             }
         }
-        // The store has just emptied its queue.
+        // A confirmation means that the store's write queue has drained, so more pages can be requested.
         self.request_backfill_pages(terms, cx);
     }
 
@@ -268,7 +268,7 @@ impl Backfill {
             if let Some(copy) = terms.as_replica_mut(number)
                 && let Some(slot_log) = &copy.slot_log
             {
-                // Frames that arrived in the lane may be lost too.
+                // Frames that arrived through normal replication may be lost too, so backfill up to the commit offset.
                 copy.fence = slot_log.committed;
                 if matches!(copy.step, BackfillStep::Disk(_)) {
                     copy.restart();
@@ -279,7 +279,8 @@ impl Backfill {
         }
     }
 
-    /// Cancels the offer and the request of the term that ends. Only a replica keeps the frames that it holds back.
+    /// Cancels the slot's transfers at the end of a term. The buffered frames are kept only if this node is the replica
+    /// in the next term.
     pub(crate) fn end_term(&mut self, number: u16, is_replica: bool) {
         self.offers.remove(&number);
         self.requests.cancel(number);

@@ -26,7 +26,8 @@ pub(crate) struct Owner<'a> {
 }
 
 impl<'a> Owner<'a> {
-    /// `None` if another node owns the slot, or if it has no term, as on a node without a mesh.
+    /// Borrows the state of a slot that this node owns. Returns `None` if another node owns it, or if it has no term,
+    /// as on a standalone node.
     pub(crate) fn of(
         number: u16,
         terms: &'a mut Terms,

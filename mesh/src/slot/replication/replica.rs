@@ -1,8 +1,10 @@
-//! The replica's side of replication: it stores the owner's frames, acknowledges them, and commits them when the owner
-//! has.
+//! The replica's side of replication: it stores the owner's frames, acknowledges them, and commits them once the owner
+//! has done so.
 //!
-//! Invariants: frames arrive in the order of their offsets, in the lane in which the term began; an acknowledgement
-//! counts only in its own term, and one per turn covers all frames; the store receives committed frames only.
+//! Invariants:
+//! - Frames arrive in offset order, in the same lane as the start of the term.
+//! - An acknowledgement counts only in its own term. One per event loop iteration covers all frames received so far.
+//! - The store receives committed frames only.
 
 use std::time::Instant;
 
@@ -22,8 +24,8 @@ use crate::{
 };
 
 impl TermState {
-    /// The owner has announced its term. Schedules the acknowledgement, and returns whether this is a replica's first
-    /// contact with it.
+    /// Handles the owner's announcement of its term and schedules the ack. Returns whether this node is the replica and
+    /// this is the owner's first contact with it.
     pub(crate) fn handle_term_start(&mut self, number: u16, from: Incarnation, term: &Term, cx: &mut Context) -> bool {
         let me = cx.me();
         if self.term != *term || term.triple.owner != from {
@@ -61,7 +63,7 @@ impl TermState {
         }
     }
 
-    /// Whether a commit notice from that node in that term applies to the frames held here.
+    /// Whether a commit notice sent by `from` in the term `id` applies to this node's copy of the log.
     pub(crate) fn trusts(&self, from: Incarnation, id: TermId) -> bool {
         // Until this owner has contacted the replica, the replica's uncommitted frames may differ from the owner's.
         let is_unmet = matches!(&self.role, Role::Replica(copy) if !copy.contacted);

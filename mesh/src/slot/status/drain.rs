@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Handover;
 
-/// Watches the handover of one node.
+/// Detects when a draining node's handover of its slots has stalled.
 #[derive(Debug)]
 pub struct HandoverWatch {
     timeout: Duration,

@@ -254,7 +254,7 @@ fn an_acked_message_is_readable_on_every_node_that_reaches_the_owner() {
         matches!(world.published(0, token), Some(Ok(_))),
         "the publish must be acked while it is still in flight to the third node"
     );
-    // That node's memory holds enough frames for the page, but not the newest one.
+    // The witness's memory holds enough frames for the page, but not the newest frame.
     let page = Want::Page { limit: 2, since: None, reverse: false };
     assert_eq!(payloads(&world.history(witness, &room, page)), texts(1..3));
 }

@@ -59,7 +59,7 @@ impl World {
         let at = &mut self.nodes[usize::from(node)];
         let client = (room.clone(), ByteString::from(id));
         at.observers.views.remove(&client);
-        // A pending join of this member no longer creates a view.
+        // Forget the member's pending joins, so that a late reply does not record a presence list for it.
         at.observers.joining.retain(|_, joining| *joining != client);
         at.slots.handle_depart(room, &id.into(), 0, now, now_ms);
     }
@@ -293,8 +293,8 @@ fn a_node_that_reconnects_before_it_knows_the_owner_causes_no_leave() {
     }
     world.settle();
     (0..3).for_each(|node| drop(world.take_events(node)));
-    // The owner is paused. The others continue without it, and it has noticed nothing when it resumes. Their messages
-    // reach it then.
+    // Simulate a pause of the owner, node 2. The others continue without it, and its view is unchanged when it
+    // reconnects.
     world.view(&[0, 1]);
     world.settle();
     world.cut(0, 2);
@@ -340,7 +340,7 @@ fn a_restart_removes_the_nodes_members() {
 #[test]
 fn a_dead_owners_members_get_a_grace_period_at_its_successor() {
     for (first, shown) in [(true, [0, 1]), (false, [0, 1])] {
-        // With `first`, the next owner has a member of its own.
+        // If `first` is set, the next owner has a presence member of its own.
         let (mut world, room) = (World::settled(), room_of(2, 3));
         let next = Table::build(&[NodeId(0), NodeId(1)]).owner(room.slot()).unwrap().0;
         let members: Vec<u16> = shown.into_iter().filter(|node| first || *node != next).chain([2]).collect();

@@ -341,7 +341,7 @@ fn an_isolated_owners_frames_are_delivered_after_the_merge_even_if_its_links_fai
 #[test]
 fn a_deposed_owner_does_not_report_recovered_for_a_position_beyond_its_log() {
     let (mut world, room) = three(0);
-    // All traffic of node 0 is dropped, and it has not noticed.
+    // Drop all traffic of node 0, which does not notice and still acts as the owner.
     world.wires.retain(|(from, to), _| ![from, to].contains(&&0));
     world.pass(Duration::from_millis(1_500));
     world.publish(1, &room, "elsewhere");
@@ -666,7 +666,8 @@ fn nothing_overtakes_a_publish_that_found_the_lane_full() {
     world.publish(1, &room, "0");
     world.settle();
     world.nodes[0].refuses = 1;
-    // The lane drops the first publish. The second is sent in the same turn, and the third after the drop is known.
+    // The lane drops the first publish. The second is sent before the origin learns of the drop, and the third
+    // afterwards.
     let mut tokens = vec![world.publish(1, &room, "1"), world.publish(1, &room, "2")];
     world.settle();
     tokens.push(world.publish(1, &room, "3"));

@@ -140,7 +140,7 @@ struct Simulation {
     tokens: u64,
     publishing: bool,
     volatile: volatile::VolatileTraffic,
-    /// Every slot has had a full replica set, so from now on a committed frame needs two copies.
+    /// Whether every slot has had a full replica set. From then on, a committed frame must have two copies.
     full: bool,
     checker: Checker,
     archive: operations::Archive,

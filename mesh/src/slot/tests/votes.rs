@@ -3,8 +3,8 @@
 use super::*;
 use crate::wire::triple::{Incarnation, ReplicaSet, Term, TermId, TermMessage};
 
-/// A lagging thread may send a vote request over a newer link, so the request can reach the next incarnation of its
-/// addressee.
+/// A lagging shard may send a vote request over a newer link, so the request can reach a voter that has restarted
+/// since.
 #[test]
 fn a_restarted_member_has_no_vote() {
     for (seated, votes) in [(1, true), (0, false)] {

@@ -62,7 +62,7 @@ async fn every_call_is_for_its_role_and_those_above_it() {
             StatusCode::UNAUTHORIZED,
             "{path}"
         );
-        // Use the order of `roles` instead of `Role::includes`, which is under test.
+        // Find the lower roles from the order of `roles`, not with `Role::includes`, which is under test.
         for role in roles.into_iter().take_while(|role| *role != call.role) {
             let (status, body) = send(&state, &call.method, &path, &key(role), String::new()).await;
             assert_eq!((status, &body["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")), "{path}");

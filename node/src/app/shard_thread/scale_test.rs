@@ -199,8 +199,8 @@ fn a_delivery_allocates_nothing_and_wakes_no_task() {
             until(&counters.events, round * MEMBERS).await;
             costs.push((allocated() - before.0, counters.polls.load(Ordering::Relaxed) - before.1));
         }
-        // Take the minimum: the first round fills long-lived buffers, and other threads may allocate meanwhile. The
-        // smallest allocation is eight bytes.
+        // Take the cheapest round: the first fills long-lived buffers, and other threads may allocate meanwhile. The
+        // smallest allocation is eight bytes, so under two bytes per member rules out an allocation per delivery.
         let (bytes, polls) = costs.iter().min().unwrap();
         println!("bytes allocated and reader polls for {MEMBERS} deliveries: {costs:?}");
         assert!(*bytes < 2 * MEMBERS && *polls <= 2, "{costs:?}");

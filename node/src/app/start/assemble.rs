@@ -51,7 +51,7 @@ use crate::{
 /// The receiving end of each shard's mailbox.
 pub(super) type Inboxes = Vec<mailbox::Receiver<Message>>;
 
-/// The parts of a node that are above the shards. Each is passed to the tasks that use it.
+/// The node's services that are layered on top of the shards. Each is passed to the tasks that use it.
 #[derive(Clone)]
 pub(in crate::app) struct Services {
     pub(in crate::app) port: Arc<ClientPort>,
@@ -137,7 +137,7 @@ fn tls(config: &Config, metrics: &Metrics) -> anyhow::Result<Option<Tls>> {
     Ok(Some(tls))
 }
 
-/// Loads the tombstones of deleted histories.
+/// Loads the tombstones, which record the rooms whose history was deleted.
 fn load_tombstones(store: &Store) -> Tombstones {
     match store.kind {
         StoreKind::Sled => Tombstones::read(&store.dir),

@@ -1,5 +1,5 @@
 //! Builds the chain of handlers. From the innermost: the embedding program, the backend hooks, the built-in events, and
-//! the Admin UI, which has its namespace to itself.
+//! the Admin UI, which alone handles its namespace.
 
 use std::{collections::HashSet, sync::Arc};
 

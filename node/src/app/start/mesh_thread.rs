@@ -26,7 +26,7 @@ use crate::{
 /// How often the thread sends a heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A mesh thread that is bound and waits for the node's context.
+/// A mesh thread that has bound its UDP socket and waits for the node's context before it runs.
 pub(super) struct MeshThread {
     context: mpsc::Sender<(Arc<Context>, Peers)>,
     thread: JoinHandle<anyhow::Result<()>>,
@@ -35,7 +35,7 @@ pub(super) struct MeshThread {
 impl MeshThread {
     /// Passes the node's context to the thread, which starts the mesh.
     pub(super) fn run(self, context: Arc<Context>, peers: Peers) -> JoinHandle<anyhow::Result<()>> {
-        // If the thread has exited, joining it returns its error.
+        // The send fails only if the thread has exited. The caller gets that error when it joins the thread.
         let _ = self.context.send((context, peers));
         self.thread
     }
@@ -63,7 +63,7 @@ pub(super) fn bind(
         let runtime = runtime::single_threaded()?;
         LocalSet::new().block_on(&runtime, async move {
             let driver = mesh::bind(settings)?;
-            // The receiver is on the starting thread. If it is gone, startup was aborted.
+            // The send fails only if the thread that starts the node has aborted startup.
             let _ = bound.send(driver.handle());
             match contexts.recv() {
                 Ok((context, peers)) => run(driver, context, peers, end).await,

@@ -11,7 +11,7 @@ use persistence::Opened;
 
 use crate::{config::Minority, shard::context::Context, state::tombstones::RoomRetention, util::clock};
 
-/// The slots of `shard`, with the store attached.
+/// Builds the slots of `shard` and restores their state from the store.
 pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::Result<Slots> {
     let mine = |slot: u16| context.shard_of_slot(slot) == shard;
     let mut stored: BTreeMap<u16, StoredSlot> = BTreeMap::new();
@@ -32,7 +32,7 @@ pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::
     Ok(slots)
 }
 
-/// The configuration of a shard whose store is empty.
+/// Builds a shard's slot configuration, without any state restored from the store.
 fn config(context: &Context, shard: u8) -> anyhow::Result<slot::Config> {
     let shards = u8::try_from(context.shards.len()).unwrap_or(u8::MAX);
     let mut seed = [0; 8];
@@ -61,8 +61,9 @@ fn config(context: &Context, shard: u8) -> anyhow::Result<slot::Config> {
     })
 }
 
-/// The offset per slot from which new epochs continue. If the disk cannot be read yet, it may hold any offset, so the
-/// clock in microseconds is used. No slot's counter reaches that value, and it stays below 2^53 until the year 2255.
+/// Returns, per slot, the offset from which a new epoch continues: the highest that the store has held. If the disk
+/// cannot be read yet, the Unix time in microseconds is used instead. No slot's offsets reach that value, and it stays
+/// below 2^53 until the year 2255.
 fn heads(opened: &Opened) -> BTreeMap<u16, u64> {
     let unknown = || (0..SLOTS).map(|slot| (slot, clock::wall_ms().saturating_mul(1_000))).collect();
     opened.heads.clone().unwrap_or_else(unknown)

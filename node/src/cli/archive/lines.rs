@@ -9,14 +9,15 @@ use serde::de::IgnoredAny;
 
 use crate::util::key_file::{BOM, without_bom};
 
-/// The first record is the header. Its low limit keeps an unrelated large file out of memory.
+/// The size limit of the first record, which is the header. It is low, so that an unrelated large file is not read into
+/// memory.
 const HEADER_BYTES_MAX: usize = 64 << 10;
-/// A record holds its message twice, in base64 and as JSON. This is enough for the highest `socketio.max_payload`.
+/// The size limit of a record. It fits a message of the highest `socketio.max_payload` twice: in base64 and as JSON.
 const RECORD_BYTES_MAX: usize = 1 << 30;
 /// The last field of a message's record.
 const LAST_FIELD: &[u8] = br#","sum":""#;
 
-/// A reader of records.
+/// Reads the records of an export file, one at a time.
 pub(crate) struct Records<R> {
     input: R,
     line_end: u8,
@@ -24,7 +25,7 @@ pub(crate) struct Records<R> {
     bytes_max: usize,
 }
 
-/// Why a file cannot be split. The message continues the file's name.
+/// Why a file cannot be split into records. The message is phrased to follow the file's name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecordError {
     #[error("cannot be read: {0}")]

@@ -89,7 +89,7 @@ async fn wait_for_exit(
     tokio::pin!(ready);
     let mut starting = true;
     loop {
-        // All are cancel safe; `ready` is pinned outside the loop.
+        // Every arm is cancel safe; `ready` is pinned outside the loop.
         tokio::select! {
             status = child.wait() => return status,
             () = &mut ready, if starting => {
@@ -113,7 +113,7 @@ fn send(child: &Child, signal: Signal) {
     // `id` is `None` once the process was reaped, so the signal cannot reach a reused pid.
     let pid = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // The process may have just exited, which is the intended result.
+        // Ignore a failure: the process may have just exited, which is the signal's purpose.
         let _ = kill_process(pid, signal);
     }
 }

@@ -1,4 +1,5 @@
-//! The data for the demo's map: process states from the supervisor, and cluster state from the nodes.
+//! The data for the demo page's diagram of the cluster: process states from the supervisor, and cluster state from the
+//! nodes.
 //!
 //! Invariants:
 //! - Nodes are polled only while a page is open, and by one task however many pages are open.

@@ -21,7 +21,7 @@ const MIB: u64 = 1 << 20;
 const BASE_DESCRIPTORS: u64 = 128;
 /// The listen backlog that the node requests.
 const BACKLOG: u64 = 4_096;
-/// With a smaller UDP buffer, the kernel drops bursts of frames between nodes.
+/// The recommended minimum UDP buffer size. With less, the kernel drops bursts of traffic between nodes.
 const UDP_BUFFER: u64 = 2 * MIB;
 /// Estimated memory of a node without connections.
 const BASE_MEMORY: u64 = 96 * MIB;

@@ -134,8 +134,8 @@ fn seed(name: &str, own: &[Option<SocketAddr>]) -> Finding {
     )
 }
 
-/// Sends a long-header packet with a reserved version. Every QUIC server replies with Version Negotiation (RFC 9000,
-/// 6.1).
+/// Checks that a QUIC server listens at `address`. The probe is a long-header packet with a reserved version, to which
+/// every server replies with Version Negotiation (RFC 9000, 6.1).
 fn probe_quic(address: SocketAddr) -> Result<(), String> {
     const OURS: [u8; 8] = *b"starling";
     const DATAGRAM_BYTES: usize = 1200;

@@ -25,7 +25,7 @@ const MIB: u64 = 1 << 20;
 const FREE_MIN: u64 = 64 * MIB;
 /// The largest store that is copied for inspection.
 const COPIED_MAX: u64 = 1024 * MIB;
-/// The store's commit interval. A disk that takes longer to sync falls behind.
+/// The longest acceptable disk sync. It equals the store's commit interval, so a slower disk falls behind.
 const SYNC_MAX: Duration = Duration::from_millis(50);
 
 /// Checks the data directory, its file system and its store.

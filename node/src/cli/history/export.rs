@@ -1,4 +1,4 @@
-//! `starling history export`.
+//! `starling history export`: writes the history of a stopped node as JSON Lines.
 
 use std::collections::HashSet;
 use std::fs::{self, OpenOptions};

@@ -1,7 +1,8 @@
-//! `starling history import`.
+//! `starling history import`: loads an export file into the store of a stopped node.
 //!
 //! Invariants: the whole file is validated before the store is opened. Only slots that the store has never used are
-//! filled, because a slot's messages share one counter. If the import fails, the messages already written are deleted.
+//! filled, because a slot's messages share one offset counter. If the import fails, the messages already written are
+//! deleted.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -19,7 +19,7 @@ use crate::util::clock;
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// Approximate bytes read from the store at a time.
 const PAGE_BYTES: usize = 1 << 20;
-/// An import waits while more than this is not yet durable.
+/// An import pauses while more than this many bytes wait in the store's write queue.
 const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// Pause between attempts while the store's queue is full.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -72,7 +72,8 @@ impl OfflineStore {
     }
 
     pub(super) fn append(&self, records: &[Record]) -> anyhow::Result<()> {
-        // The queue of the store would refuse a message that is larger than it, so the backpressure is applied here.
+        // Apply backpressure here and bypass the store's own queue limit, which would refuse any message larger than
+        // that limit.
         retry_while_full(|| {
             if self.store.queued_bytes() > QUEUED_BYTES_MAX {
                 return Err(AppendError::QueueFull);

@@ -18,7 +18,7 @@ use crate::api::LinkState;
 #[derive(Clone, Copy)]
 pub(super) struct Screen<'a> {
     pub(super) dashboard: &'a Dashboard,
-    /// Shows the key help, and holds whether the display is paused; `None` if there is no keyboard.
+    /// Whether the display is paused, for the key help line. `None` omits that line, for output without a keyboard.
     pub(super) keys: Option<bool>,
 }
 
@@ -297,7 +297,7 @@ mod tests {
         let lines: Vec<&str> = screen.lines().collect();
         assert!(lines[3].starts_with("NODE       STATE     CONNS"), "{}", lines[3]);
         assert!(lines.iter().all(|line| line.len() <= 100), "{screen}");
-        // Nothing was delivered yet.
+        // With only one sample, the rates are unknown and no delivery time is shown.
         assert_eq!(lines[0], "3 nodes   38k connections   in ?/s   out ?/s");
     }
 

@@ -62,7 +62,8 @@ pub(super) struct Total {
     pub(super) connections: u64,
     pub(super) published_per_second: Option<f64>,
     pub(super) delivered_per_second: Option<f64>,
-    /// The 99th percentile of delivery time per event loop turn, in milliseconds.
+    /// The 99th percentile of delivery time, in milliseconds. Each event loop iteration contributes its slowest
+    /// delivery.
     pub(super) delivered_within_ms: Option<u64>,
 }
 
@@ -163,7 +164,7 @@ fn change(before: Option<&Sample>, now: &Sample, member: &MemberReport) -> Optio
     let (load, before) = (member.load?, before?);
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
     let same = before.report.members.iter().find(|old| old.node == member.node)?;
-    // A new incarnation counts from zero.
+    // If the node has restarted, its counters began again at zero.
     let old = if same.generation == member.generation { same.load? } else { LoadReport::default() };
     let since = |now: u64, old: u64| now.saturating_sub(old);
     let mut delivery_times = load.delivery_times;

@@ -56,8 +56,8 @@ pub(crate) fn plan(members: &[MemberLoad], limit: Option<u64>) -> Result<Plan, S
     let above = |member: &MemberLoad| if has(member) > target { has(member) - mean } else { 0 };
     let excess: u64 = members.iter().map(above).sum();
     let share = |member: &MemberLoad| match limit {
-        // A limit above the excess helps when clients reconnect to the same node. A node at or below the target
-        // disconnects no clients, whatever its limit.
+        // `limit` may exceed the total excess, which helps when disconnected clients reconnect to the same node. A node
+        // still stops disconnecting once it is at or below the target.
         Some(limit) if excess > 0 => u128::from(limit) * u128::from(above(member)) / u128::from(excess),
         Some(_) | None => u128::from(above(member)),
     };

@@ -157,7 +157,7 @@ impl Rebalancer {
     }
 }
 
-/// The slot-owning members, each with the generation that identifies its incarnation.
+/// The members that own slots, each with its generation, so that a restart counts as a membership change.
 fn members(context: &Context) -> Vec<(NodeId, u64)> {
     let view = context.mesh.as_ref().map(mesh::Mesh::view);
     view.iter().flat_map(|view| &view.members).map(|member| (member.node, member.generation)).collect()

@@ -72,7 +72,7 @@ fn tokens(checker: &mut Checker<'_>) {
     }
 }
 
-/// Checks a JWKS URL. An attacker who can alter its response can impersonate any user.
+/// Checks that a JWKS URL is safe to use. An attacker who can alter its response can impersonate any user.
 fn issuer(checker: &mut Checker<'_>, url: &Url) {
     let host = url.uri().host().unwrap_or_default().trim_matches(['[', ']']);
     let is_local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
@@ -90,7 +90,7 @@ fn issuer(checker: &mut Checker<'_>, url: &Url) {
     }
 }
 
-/// Refuses a claim or query parameter that cannot hold what it is configured for.
+/// Refuses an empty `auth.jwt.user_claim`, and an `auth.query` that is empty or names an Engine.IO parameter.
 fn names(checker: &mut Checker<'_>) {
     let auth = &checker.config.auth;
     if auth.jwt.user_claim.is_empty() {

@@ -108,7 +108,8 @@ fn a_variable_that_resembles_a_key_is_reported_with_the_right_name() {
     }
     let problems = from_environment("STARLING_AUTH__JWT_KEY_FILE", "key").unwrap_err();
     assert!(problems[0].contains("STARLING_AUTH__JWT__KEY_FILE"), "{problems:?}");
-    // Variables used in shell commands, and those that Kubernetes sets for a service named "starling".
+    // No warning for variables that users set for shell commands, or that Kubernetes sets for a service named
+    // "starling".
     for name in ["STARLING_API", "STARLING_KEY", "STARLING_PORT", "STARLING_SERVICE_HOST"] {
         assert_eq!(from_environment(name, "x").unwrap().warnings, [], "{name}");
     }

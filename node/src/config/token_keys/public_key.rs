@@ -68,8 +68,8 @@ fn decode_base64(content: &[u8]) -> Option<Vec<u8>> {
     STANDARD_PAD_INDIFFERENT.decode(text).ok()
 }
 
-/// The SubjectPublicKeyInfo of each public key and certificate. The authorities in a chain are left out: they must not
-/// be able to sign tokens.
+/// The SubjectPublicKeyInfo of each public key and certificate in a PEM file. The certificate authorities of a chain
+/// are left out, because they must not be able to sign tokens.
 fn in_pem(pem: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let not_pem = |error| format!("is not PEM: {error}");
     let mut infos = Vec::new();

@@ -28,7 +28,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The most pages that one node serves at once.
 const PAGES_MAX: usize = 32;
-/// The most namespaces shown of those that exist through a pattern. Each costs one request to every node per poll.
+/// The maximum number of namespaces shown among those that match a `[[namespace]]` pattern. Each costs one request to
+/// every node per poll.
 const MATCHED_NAMESPACES_MAX: usize = 100;
 
 /// Serves the Admin UI pages connected to this node. Never returns.
@@ -67,7 +68,7 @@ async fn take_snapshot(context: &Context, node: &Node, cluster: &Cluster) -> Sna
     let settings = context.settings().clone();
     let written = || settings.config.namespaces.iter().filter(|entry| !entry.is_pattern()).map(|entry| &entry.name);
     let matched = settings.policy.matched_namespaces(MATCHED_NAMESPACES_MAX);
-    // A reload can give an occupied namespace an entry of its own.
+    // Skip duplicates: after a reload, a namespace that matched a pattern can also have its own `[[namespace]]` entry.
     let names = written().chain(matched.iter().filter(|name| !written().any(|written| written == *name)));
     let requests: Vec<_> =
         names.map(|name| (name, node.of(name).fetch_sockets(Listing::default(), NODE_TIMEOUT))).collect();

@@ -101,8 +101,8 @@ impl PageState {
         update.events
     }
 
-    /// Sends the initial socket list, which replaces what the page showed before it reconnected. The page opens the
-    /// first namespace with a socket, so the list is resent until it has one.
+    /// Adds the initial socket list, which replaces what the page showed before it reconnected. The page selects the
+    /// first namespace that has a socket, so the list is sent again in each update until it is not empty.
     fn begin(&mut self, snapshot: &Snapshot, update: &mut Update) {
         let (mut sockets, mut bytes) = (Vec::new(), 0);
         let all = snapshot.namespaces.iter().flat_map(|seen| seen.sockets.iter().map(|socket| (&*seen.name, socket)));
@@ -160,7 +160,7 @@ impl PageState {
 
 /// Builds the `server_stats` of a node. The process id is omitted, because it is unknown for other nodes.
 fn stats(member: &MemberReport, clients: u64, now_ms: u64) -> Value {
-    // A generation is the node's start time, or later if the clock was set back.
+    // A node's generation is its start time in Unix milliseconds, or higher if the clock was set back.
     let uptime = now_ms.saturating_sub(member.generation) / 1_000;
     let host = member.address.as_ref().unwrap_or(&member.node);
     json!({"serverId": member.node, "hostname": host, "uptime": uptime, "clientsCount": clients})

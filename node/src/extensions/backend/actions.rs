@@ -22,16 +22,16 @@ use crate::{
 /// How long other nodes may take to flush rooms or to disconnect a socket.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One step of a reply.
+/// One action that the backend requested in a hook reply.
 pub(super) enum Action {
     Leave(Name),
     Join(Name),
-    /// An event for the socket that the call was about.
+    /// Emits an event to the socket that triggered the hook call.
     Emit {
         event: Name,
         args: Args,
     },
-    /// An event for rooms or sockets.
+    /// Publishes an event to rooms or sockets.
     Publish {
         to: Vec<Name>,
         except: Vec<Name>,
@@ -91,7 +91,8 @@ impl Sequence {
                 Action::Publish { to, except, event, args } => {
                     if !std::mem::take(&mut self.flushed) && self.could_overtake(&to) {
                         let earlier: Vec<ByteString> = self.published.iter().cloned().collect();
-                        // Invalid recipients fail here and again below, where that is logged.
+                        // If the recipients are invalid, skip the flush. The publish below then fails and logs the
+                        // error.
                         if let Ok(flushing) = recipients(socket, &to).flush(&earlier, TIMEOUT) {
                             self.actions.push_front(Action::Publish { to, except, event, args });
                             self.flushed = true;
@@ -136,7 +137,7 @@ fn recipients<'s, 'g>(socket: &'s mut Socket<'g>, to: &[Name]) -> Broadcast<'s, 
     to.iter().fold(socket.broadcast().echo(), |all, room| all.to(room))
 }
 
-/// Disconnects the socket after it has received what was sent to it, by this reply or through any node.
+/// Disconnects the socket once it has received the events already sent to it, by this hook reply or through any node.
 pub(super) fn disconnect(socket: &mut Socket<'_>) {
     let own = socket.id().to_owned();
     match socket.broadcast().echo().to(&own).disconnect_sockets(false, TIMEOUT) {

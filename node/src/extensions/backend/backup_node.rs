@@ -35,7 +35,7 @@ use crate::{
 
 /// How often the backups are checked against the cluster's membership.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A live node that sends no update for this long has switched to another backup node.
+/// A live node that sends no backup update for this long is assumed to have switched to another backup node.
 const STALE_AFTER: Duration = Duration::from_secs(30);
 /// The most sockets in all backups together, about 200 MB. Further sockets get no webhook if their node fails.
 const SOCKETS_MAX: usize = 1_000_000;
@@ -47,7 +47,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct PeerBackups(Mutex<BTreeMap<(NodeId, u64), PeerBackup>>);
 
-/// The socket backup of one incarnation of a node.
+/// The socket list that one run of another node's process has backed up on this node.
 struct PeerBackup {
     sockets: HashMap<String, SocketRecord>,
     updated_at: Instant,
@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(backups.take_lost(&down, GRACE, start), []);
         assert_eq!(backups.take_lost(&alive, GRACE, start + GRACE), [], "the partition healed in time");
         assert_eq!(backups.take_lost(&down, GRACE, start + GRACE), []);
-        // A restarted node is a different incarnation, so the old one still counts as down.
+        // The node has restarted with a new generation, so the generation that made the backup still counts as down.
         let mut lost = backups.take_lost(&view(8, MemberState::Alive), GRACE, start + 2 * GRACE);
         lost.sort_by(|a, b| a.id.cmp(&b.id));
         assert_eq!(lost, [left("b"), left("c")]);

@@ -10,7 +10,8 @@ const LARGE_BYTES: usize = 2 * 1024 * 1024;
 const ORDINARY_BYTES_MAX: usize = 16 * 1024 * 1024;
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The bytes in use. Each budget may be exceeded by one item, so that an item of any size can be admitted.
+/// Counts the bytes in use, in separate budgets for ordinary and large items. Each budget may be exceeded by one item,
+/// so that an item of any size can be admitted.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     ordinary: AtomicUsize,

@@ -1,4 +1,4 @@
-//! Why a hook call has no usable reply, in the terms of the log, the metrics and the client.
+//! The ways in which a hook call can fail, and how each is logged, counted and reported to the client.
 
 use http::StatusCode;
 
@@ -42,14 +42,15 @@ impl Failure {
         }
     }
 
-    /// Whether this counts towards opening the circuit breaker. An error reply or a dropped connection does not: a
-    /// client's event can provoke those, and one client could then cut all others off.
+    /// Whether this failure counts towards opening the circuit breaker. An ordinary error status or a dropped
+    /// connection does not, because one client could provoke those with its events and so block the hook calls of all
+    /// others.
     pub(super) fn is_outage(&self) -> bool {
         matches!(self, Failure::Http(HttpError::Unreachable(_) | HttpError::Timeout(_)))
             || matches!(self, Failure::Status(status) if (502..=504).contains(&status.as_u16()))
     }
 
-    /// Whether this is how a backend fails while it restarts or is overloaded, so that the same call may succeed later.
+    /// Whether this failure is typical of a restarting or overloaded backend, so that the same call may succeed later.
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Failure::Status(status) => matches!(status.as_u16(), 408 | 429 | 502..=504),

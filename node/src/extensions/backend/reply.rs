@@ -42,14 +42,14 @@ pub(crate) struct HookReply {
     expires_at: Option<u64>,
     /// Application data that is included in later calls about this socket.
     data: Option<Box<RawValue>>,
-    /// Permits the request, whatever the configuration specifies.
+    /// If true, permits the client's request even if the configured rules would refuse it.
     allow: Option<bool>,
     #[serde(deserialize_with = "refusal")]
     error: Option<Refused>,
     disconnect: Option<bool>,
 }
 
-/// An event for rooms or sockets; without `to`, for the socket that the call was about.
+/// An event that a hook reply sends to rooms or sockets. Without `to`, it goes to the socket that triggered the call.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Emit {
@@ -84,8 +84,8 @@ impl HookReply {
         self.error.is_some()
     }
 
-    /// Applies the reply to a `connect` call. `so_far` is the identity from the token or the program; `anonymous`
-    /// admits clients without a user.
+    /// Applies the reply to a `connect` call. `so_far` is the identity from the token or the embedding program;
+    /// `anonymous` admits clients without a user.
     pub(crate) fn admission(self, so_far: Identity, on_connect: OnConnect, anonymous: bool) -> Admission {
         if let Some(why) = self.error {
             return Admission::Refuse(why);
@@ -155,8 +155,8 @@ impl HookReply {
         }
     }
 
-    /// Lists the actions in a fixed order of fields, because many JSON encoders sort keys. Each list keeps its own
-    /// order.
+    /// Lists the reply's actions in the order leave, join, emit, ack, disconnect. The order of the JSON keys is not
+    /// used, because many encoders sort them. Each list keeps its own order.
     fn into_actions(self, ack: Option<Action>) -> VecDeque<Action> {
         let leave = self.leave.into_iter().flatten().map(Action::Leave);
         let join = self.join.into_iter().flatten().map(Action::Join);
@@ -173,13 +173,13 @@ impl HookReply {
 }
 
 impl Emit {
-    /// `None` for an empty `to`: it has no recipients, whereas a broadcast without rooms would reach the whole
-    /// namespace.
+    /// Converts the event to an action. `None` if `to` is empty, because a broadcast without rooms would reach the
+    /// whole namespace.
     fn into_action(self) -> Option<Action> {
         let (event, args) = (self.event, self.args.unwrap_or_else(|| Args::text("[]")));
         let Some(mut to) = self.to else { return Some(Action::Emit { event, args }) };
         let mut except = self.except.unwrap_or_default();
-        // An empty name is the zero value of a string in Go, and matches no room.
+        // Drop empty names, which match no room. Go backends send them for unset strings.
         to.retain(|room| !room.is_empty());
         except.retain(|room| !room.is_empty());
         (!to.is_empty()).then_some(Action::Publish { to, except, event, args })

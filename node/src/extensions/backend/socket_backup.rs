@@ -28,7 +28,7 @@ use crate::state::NodeState;
 
 /// The `kind` that identifies backup updates in mesh requests.
 pub(crate) const KIND: &str = "will";
-/// How often the backup node is reselected and sent an update, even an empty one.
+/// How often this node chooses its backup node again and sends it an update, even if nothing changed.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before retrying an update that got no reply.
 const RETRY: Duration = Duration::from_millis(100);
@@ -57,7 +57,8 @@ struct BackupState {
 struct Entry {
     namespace: ByteString,
     user: Option<ByteString>,
-    /// A reference count: a client can recover its socket id before the earlier disconnect has been delivered.
+    /// The number of connects whose disconnect webhook is still outstanding. It can exceed one, because a client can
+    /// recover its socket id before the earlier disconnect has been delivered.
     references: u32,
 }
 
@@ -85,7 +86,7 @@ impl SocketBackup {
         SocketBackup { state: Mutex::default(), changed: Notify::new(), acked: watch::Sender::new(0) }
     }
 
-    /// Adds a socket whose connect is about to be reported.
+    /// Adds a socket that has just connected, before any webhook about it is sent.
     pub(super) fn add(&self, id: &ByteString, namespace: &ByteString, user: Option<&str>) {
         if self.is_disabled() {
             return;

@@ -53,7 +53,7 @@ pub(crate) struct Webhooks {
     pub(super) peer_backups: PeerBackups,
     /// The bytes of the events that are not yet delivered.
     budget: Budget,
-    /// Dropped events that no accepted request has reported yet.
+    /// The number of dropped events that have not yet been reported to the backend.
     lost: AtomicU64,
 }
 

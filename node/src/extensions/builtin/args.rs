@@ -12,8 +12,8 @@ use crate::{
     util::envelope::{self, Name},
 };
 
-/// The `room` field, with the names that are used for it by mistake. If one were ignored, a publish would go to the
-/// whole namespace.
+/// The `room` field, with the names that clients may use for it by mistake. Ignoring such a name would send a publish
+/// to the whole namespace.
 const ROOM: Field = Field::guarded(
     "room",
     &[
@@ -72,7 +72,7 @@ pub(super) struct HistoryOption {
     last: Option<u32>,
     since: Option<u64>,
     epoch: Option<String>,
-    /// Not supported here; it is read so that the error can name it.
+    /// Not supported in a join. It is parsed only so that the error can suggest `last` instead.
     limit: Option<u32>,
 }
 
@@ -91,7 +91,7 @@ pub(super) fn room_of(event: &Event<'_>) -> Result<Name, Refused> {
 /// The arguments of `room:publish`.
 pub(super) struct PublishArgs<'a> {
     pub(super) room: Option<Name>,
-    /// `room` is there, but `null`: probably a variable that was not set.
+    /// Whether `room` is present but `null`, which probably means that the client passed an unset variable.
     pub(super) room_is_null: bool,
     pub(super) event: Name,
     pub(super) args: Option<&'a RawValue>,
@@ -116,7 +116,8 @@ impl<'a> PublishArgs<'a> {
             Field::plain("except"),
         ];
         let fields = Fields::read(event, &FIELDS)?;
-        // The HTTP API has these two. Ignoring one would send the message to other recipients than intended.
+        // Refuse `rooms` and `except`, which only the HTTP API supports. Ignoring them would send the message to
+        // unintended recipients.
         for name in ["rooms", "except"] {
             if fields.optional::<&RawValue>(name)?.is_some() {
                 let why = format!("unknown field {name:?}: a client publishes to all members of one \"room\"");

@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 
 use crate::shard::handler::{Event, Refused};
 
-/// A longer name is no misspelling of a known one.
+/// An unknown field name longer than this is not checked for being a misspelling of a known one.
 const NAME_BYTES_MAX: usize = 32;
 
 /// A known field of a built-in event.
@@ -32,8 +32,8 @@ impl Field {
         Field { name, synonyms, fits: |value| value != "null" }
     }
 
-    /// A field that is off by default. A similar name is refused only with the value `true`: `position: {x, y}` is
-    /// harmless.
+    /// A boolean field that is off by default. A similar name is refused only if its value is `true`, so that a
+    /// client's own `position: {x, y}` is not mistaken for `positions`.
     pub(super) const fn flag(name: &'static str, synonyms: &'static [&'static str]) -> Field {
         Field { name, synonyms, fits: |value| value == "true" }
     }

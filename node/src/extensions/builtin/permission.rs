@@ -1,4 +1,4 @@
-//! Authorizes clients' actions: the application decides first, and the configuration decides what it leaves open.
+//! Authorizes clients' actions: the application decides first, and the configuration applies if it makes no decision.
 //!
 //! Invariants: the configured rules are applied in the order that the policy defines, and a refusal does not reveal
 //! whether the room exists.

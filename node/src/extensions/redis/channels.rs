@@ -12,7 +12,7 @@ pub(crate) struct Channels {
 }
 
 impl Channels {
-    /// Creates the names used by servers whose adapter option `key` is `prefix`.
+    /// Creates the names used by Socket.IO servers whose Redis adapter has the option `key` set to `prefix`.
     pub(crate) fn new(prefix: &str) -> Channels {
         Channels { prefix: prefix.to_owned(), election: format!("{prefix}-starling#") }
     }
@@ -54,7 +54,7 @@ impl Channels {
         format!("{}-response#{namespace}#", self.prefix)
     }
 
-    /// A key that is never set. Writing to it shows whether Redis is a replica.
+    /// The name of a Redis key that is never set. A conditional write to it fails on a replica, which detects one.
     pub(crate) fn probe(&self) -> String {
         format!("{}probe", self.election)
     }

@@ -33,7 +33,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(100);
 /// The size of one read.
 const READ_BYTES: usize = 16 * 1024;
-/// The bytes that Redis must accept within `IDLE_TIMEOUT`.
+/// Writes are split into chunks of this size, each of which Redis must accept within `IDLE_TIMEOUT`.
 const WRITE_BYTES: usize = 256 * 1024;
 
 /// Why a connection to Redis failed.
@@ -129,7 +129,7 @@ impl Link {
         }
     }
 
-    /// Changes the limit for parts of replies.
+    /// Changes the size limit for each part of a reply.
     pub(crate) fn set_limit(&mut self, limit: usize) {
         self.replies.set_limit(limit);
     }
@@ -157,7 +157,8 @@ impl Link {
         for chunk in commands.chunks(WRITE_BYTES) {
             timeout(IDLE_TIMEOUT, self.stream.write_all(chunk)).await.map_err(|_| LinkError::TimedOut)??;
             if chunk.len() == WRITE_BYTES {
-                // Redis cannot reply in the middle of a large command, but it is evidently reading.
+                // Count an accepted chunk as a sign of life, because Redis cannot answer a ping in the middle of a
+                // large command.
                 self.pinged = None;
             }
         }
@@ -166,8 +167,8 @@ impl Link {
 
     /// Sends a ping, or fails if earlier pings have gone unanswered for too long.
     pub(crate) async fn ping(&mut self) -> Result<(), LinkError> {
-        // Time in which this node was too busy to ping does not count. The first ping follows up to a second of
-        // silence.
+        // Measure from the oldest unanswered ping, so that time in which this node was too busy to ping does not count.
+        // Add one second for the silence that may precede that ping.
         let pinged = *self.pinged.get_or_insert_with(clock::now);
         if clock::now().saturating_duration_since(pinged) + Duration::from_secs(1) > IDLE_TIMEOUT {
             // The reply may be waiting unread, because this node paused reading.

@@ -1,7 +1,7 @@
-//! Publishes the messages that the leading node receives from Redis.
+//! Publishes messages from Redis to this cluster's rooms. It runs on the node that is elected bridge leader.
 //!
-//! Writers to Redis are not trusted: names, sizes and depths have the limits of clients, and what breaks them is
-//! counted, logged and dropped. Messages to one room are published in the order in which they came. Unacknowledged
+//! Writers to Redis are not trusted: names, sizes and depths have the same limits as for clients, and a message that
+//! breaks them is counted, logged and dropped. Messages to one room are published in order of arrival. Unacknowledged
 //! publishes are bounded; at the bound the bridge stops reading, and messages wait in Redis.
 
 use std::{borrow::Cow, collections::VecDeque};
@@ -17,8 +17,8 @@ use crate::{
     util::log_limit::{excerpt, warn_limited},
 };
 
-/// The most unacknowledged publishes, counting one per room of a message. A single message may exceed this and the next
-/// limit.
+/// The most unacknowledged publishes, counting one per room of a message. A single message may exceed this limit and
+/// `OPEN_BYTES_MAX`.
 const OPEN_COPIES_MAX: usize = 1_024;
 /// The most bytes of unacknowledged publishes.
 const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -84,7 +84,7 @@ impl<'b> Inbound<'b> {
         }
     }
 
-    /// Waits for the outcome of the oldest message; never returns while there is none. Cancel safe.
+    /// Waits for the outcome of the oldest unacknowledged publish. Never returns while there is none. Cancel safe.
     pub(super) async fn settle(&mut self) {
         let Some(oldest) = self.open.front_mut() else { return std::future::pending().await };
         let outcome = (&mut oldest.outcome).await;
@@ -111,7 +111,8 @@ impl<'b> Inbound<'b> {
         match read {
             // This cluster sent the message, so its clients already have it.
             Ok(broadcast) if bridge.is_ours(&broadcast.uid) => {}
-            // A Redis user may be restricted to the channels of one namespace.
+            // Drop a message whose namespace differs from its channel's, because a Redis ACL may restrict its sender to
+            // the channels of one namespace.
             Ok(broadcast) if plain.is_none() && !bridge.channels.is_of(channel, &broadcast.nsp) => {
                 warn_limited!(channel = %excerpt(channel), "dropping a message from Redis that is for another channel's namespace");
                 bridge.count_dropped(BridgeDrop::Forbidden, 1);
@@ -147,7 +148,8 @@ impl<'b> Inbound<'b> {
     }
 }
 
-/// The limits of clients, with room for the envelope. The event's own size is checked when it is published.
+/// The decoder limits for messages from Redis: those of clients, plus `ENVELOPE_BYTES_MAX`. The event's own size is
+/// checked when it is published.
 pub(super) fn decoder_limits(bridge: &Bridge) -> DecoderLimits {
     let limits = bridge.context.settings().decoder;
     DecoderLimits { bytes: limits.bytes + ENVELOPE_BYTES_MAX, ..limits }

@@ -31,7 +31,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A message that a node publishes on the election channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ElectionMessage {
-    /// The sender is the leader from this position on.
+    /// The sender is the leader from this point in Redis's message order on.
     Claims,
     /// The heartbeat: the sender is still the leader.
     Leads,
@@ -64,9 +64,10 @@ impl ElectionMessage {
 /// An action for the code that drives the election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
-    /// Subscribe to messages, then call `handle_listening`.
+    /// Subscribe to the Redis channels that carry messages, then call `handle_listening`.
     Listen,
-    /// Unsubscribe from messages. Once those already received are acknowledged, publish `rests`.
+    /// Unsubscribe from the message channels. Once the messages already received are acknowledged, publish
+    /// `ElectionMessage::Rests`.
     StepDown,
     /// Publish an election message.
     Publish(ElectionMessage),
@@ -78,9 +79,9 @@ enum State {
     Disconnected,
     /// Another node leads, or none does. This node claims if no heartbeat arrives by the given time.
     Follower(Instant),
-    /// There is no leader, and this node is subscribing to messages in order to claim.
+    /// There is no leader, and this node is subscribing to the message channels before it claims leadership.
     Subscribing,
-    /// Subscribed and waiting to receive its own claim, which is repeated at the given time.
+    /// This node has claimed leadership and waits for Redis to echo the claim. It claims again at the given time.
     Candidate(Instant),
     /// This node leads. The next heartbeat is due at the given time.
     Leader(Instant),
@@ -101,7 +102,8 @@ pub(crate) struct Election {
     state: State,
     /// The other node that leads, or that led most recently.
     last: Option<Peer>,
-    /// The previous leader, while its messages, which precede this node's, are not all acknowledged.
+    /// The previous leader, until it reports that its messages are acknowledged. This node's messages must wait for
+    /// those.
     awaited: Option<Peer>,
     leaving: bool,
     outputs: VecDeque<Output>,
@@ -150,8 +152,8 @@ impl Election {
         due.into_iter().chain(self.awaited.as_ref().map(|other| other.until)).min()
     }
 
-    /// Handles a new subscription to the election channel. A node that `led` when its connection broke claims
-    /// immediately, because the other nodes probably lost theirs too.
+    /// Handles a new subscription to the election channel. If this node `led` when its connection broke, it claims
+    /// leadership immediately, because the other nodes probably lost their connections too.
     pub(crate) fn handle_connected(&mut self, led: bool, now: Instant) {
         self.state = State::Follower(if led { now } else { now + LEADER_TIMEOUT });
     }
@@ -184,7 +186,8 @@ impl Election {
     /// Handles an election message from a node of this cluster, which may be this node.
     pub(crate) fn handle_message(&mut self, message: ElectionMessage, sender: &str, now: Instant) {
         if sender == self.name {
-            // Ignore a stale claim of this node: another node's claim has superseded it.
+            // This node's own claim makes it leader only if it is still a candidate. Otherwise another node's claim has
+            // superseded it.
             if let (ElectionMessage::Claims, State::Candidate(_)) = (message, self.state) {
                 let last = self.last.take().filter(|other| other.until > now);
                 self.awaited = last.map(|other| Peer { until: now + LEADER_TIMEOUT, ..other });
@@ -196,7 +199,7 @@ impl Election {
         self.track_leader(message, sender, now);
         match (self.state, message) {
             (State::Disconnected, _) | (_, ElectionMessage::Rests) => {}
-            // This node's own claim is later in the order and will win.
+            // This node's claim has not come back yet, so it is later in Redis's order and will win.
             (State::Candidate(_), _) => {}
             // Either a partition left two leaders, or the other node has not read this node's claim yet. The node with
             // the lower name claims again.
@@ -215,8 +218,8 @@ impl Election {
         }
     }
 
-    /// Tracks the other leader. Only a claim replaces a live one, because a replaced leader keeps sending heartbeats
-    /// until it reads the claim.
+    /// Records which other node leads. Only a claim replaces a leader that is still alive, because a replaced leader
+    /// keeps sending heartbeats until it reads the claim.
     fn track_leader(&mut self, message: ElectionMessage, sender: &str, now: Instant) {
         if message == ElectionMessage::Rests {
             self.last.take_if(|other| other.name == sender);

@@ -17,7 +17,7 @@ use crate::{
     util::mailbox::{self, Weigh},
 };
 
-/// How long nodes may take to list one page of sockets. Servers wait five seconds by default.
+/// How long nodes may take to list one page of sockets. Socket.IO servers wait five seconds for a response by default.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The most requests that are processed at once; the others wait. A shard allows the bridge 32 open listings.
 const CONCURRENCY: usize = 8;

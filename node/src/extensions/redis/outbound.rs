@@ -16,9 +16,9 @@ use crate::{
     util::{envelope, log_limit::warn_limited, mailbox},
 };
 
-/// A Lua script that publishes the channel and message pairs after the first argument, unless the key was set less than
-/// that many milliseconds ago. If the key cannot be stored, as at `maxmemory`, it publishes anyway and returns the
-/// reason as text.
+/// A Lua script that publishes a message only once per id. `KEYS[1]` records the id for `ARGV[1]` milliseconds, and the
+/// other arguments are pairs of channel and message. If the key cannot be stored, as at `maxmemory`, the script
+/// publishes anyway and returns the reason as text.
 const PUBLISH_ONCE_SCRIPT: &[u8] = b"local new = redis.pcall('SET',KEYS[1],'','NX','PX',ARGV[1]) \
 if not new then return 0 end \
 if new.err and string.find(new.err,'READONLY') then return new end \

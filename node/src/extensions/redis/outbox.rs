@@ -25,7 +25,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The command, if this is a message.
+    /// The encoded command of a `Kind::Message`; `None` for other kinds.
     pub(crate) fn into_message(self) -> Option<Bytes> {
         if let Kind::Message(command) = self { Some(command) } else { None }
     }
@@ -65,7 +65,7 @@ impl Outbox {
         self.urgent.push_back(command);
     }
 
-    /// Returns messages that were taken but not delivered to the front of the queue.
+    /// Puts undelivered messages back at the front of the queue.
     pub(crate) fn put_back(&mut self, messages: Vec<Bytes>) {
         for command in messages.into_iter().rev() {
             self.bytes += command.len();

@@ -18,7 +18,7 @@ use crate::util::envelope::Name;
 #[derive(Serialize, Deserialize)]
 struct Message<'a, Room> {
     channel: Room,
-    /// A string or a number.
+    /// The event name: a JSON string or number.
     #[serde(borrow)]
     event: &'a RawValue,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
@@ -42,8 +42,8 @@ pub(crate) fn read(payload: &Bytes, namespace: &str, limits: &DecoderLimits) -> 
     Ok(Broadcast { uid: message.uid.into(), nsp: namespace.into(), args, rooms, ..Broadcast::default() })
 }
 
-/// Writes a broadcast; `None` unless it is for one room and has one argument of plain JSON. Exceptions are omitted,
-/// because the readers of plain channels have no Socket.IO clients.
+/// Serializes a broadcast as a plain JSON message; `None` unless it is for one room and has one argument without binary
+/// data. Its `except` list is omitted, because the readers of plain channels have no Socket.IO clients.
 pub(crate) fn write(broadcast: &Broadcast) -> Option<String> {
     let [room] = &broadcast.rooms[..] else { return None };
     let elements = broadcast.args.elements().ok().filter(|_| broadcast.args.attachments.is_empty())?;

@@ -61,12 +61,13 @@ impl<'b> Publisher<'b> {
     async fn open(bridge: &'b Bridge) -> Result<Publisher<'b>, LinkError> {
         let name = format!("starling-{}-tells", bridge.context.settings().config.cluster.node);
         let mut link = Link::open(bridge.settings(), &bridge.url, &name, REPLY_BYTES_MAX).await?;
-        // XX sets a key only if it exists, and this one never does.
+        // Detect a replica with a write that changes nothing: `XX` sets a key only if it exists, and this key never
+        // does.
         let key = bridge.channels.probe();
         let args: [&[u8]; 4] = [b"SET", key.as_bytes(), b"", b"XX"];
         let can_probe = match link.request(&args).await {
             Ok(()) => true,
-            // A bridge that only receives works on a replica too.
+            // A replica is an error only if the bridge publishes to Redis. Receiving works on a replica too.
             Err(LinkError::Refused(why)) if is_read_only(&why) && bridge.settings().mode.tells() => {
                 return Err(LinkError::Replica);
             }
@@ -128,7 +129,7 @@ impl<'b> Publisher<'b> {
                 self.bridge.count_dropped(BridgeDrop::Refused, 1);
             }
             (Some(Kind::Message(_)), reply) => {
-                // The script for messages with an id replies with text if it could not record the id.
+                // `PUBLISH_ONCE_SCRIPT` replies with text if it could not record the message's id.
                 if let Some(Part::Bytes(why)) = reply {
                     let why = excerpt(&String::from_utf8_lossy(why));
                     warn_limited!(%why, "Redis published a message but did not store its id (maxmemory?); a retry would be a duplicate");
@@ -156,7 +157,8 @@ impl<'b> Publisher<'b> {
     }
 }
 
-/// Redis 6 wraps the error of a script in a sentence, so the code is not always at the start.
+/// Whether an error reply means that Redis is a replica. Redis 6 wraps a script's error in a sentence, so `READONLY` is
+/// not always at the start.
 fn is_read_only(error: &str) -> bool {
     error.contains("READONLY")
 }

@@ -15,7 +15,7 @@ use crate::{
 
 /// The distinct, valid target rooms of a message. An empty list means the whole namespace.
 pub(super) struct Recipients {
-    /// The namespace without the excluded rooms.
+    /// An emitter for the whole namespace except the excluded rooms.
     everyone: Emitter,
     rooms: Vec<ByteString>,
 }
@@ -39,7 +39,8 @@ impl Recipients {
         self.to(&self.rooms)
     }
 
-    /// The recipients in as few broadcasts as the limits allow for `bytes` of arguments, each with its rooms.
+    /// Splits the recipients into as few broadcasts as the limits allow for arguments of `bytes` bytes. Yields each
+    /// broadcast with its rooms.
     pub(super) fn parts(&self, bytes: usize) -> impl Iterator<Item = (Emitter, &[ByteString])> {
         let whole_namespace = self.rooms.is_empty().then_some(&self.rooms[..]);
         whole_namespace
@@ -53,7 +54,8 @@ impl Recipients {
     }
 }
 
-/// The distinct names that can be rooms. An empty name stands for `null` or `undefined`, and is not worth a warning.
+/// Returns the distinct valid room names, and logs the invalid ones. An empty name stands for `null` or `undefined`,
+/// and is dropped silently.
 pub(super) fn valid_rooms(bridge: &Bridge, names: &[ByteString]) -> Vec<ByteString> {
     let is_valid = |name: &&ByteString| {
         let checked = bridge.context.names.room(name);

@@ -96,8 +96,8 @@ impl Inbound<'_> {
         }
     }
 
-    /// Forwards the number of clients and each acknowledgement as they arrive, so that the caller gets partial results
-    /// too.
+    /// Runs a broadcast that expects acknowledgements. The client count and each acknowledgement are sent to Redis as
+    /// they arrive, so that the requesting server gets partial results too.
     async fn broadcast_with_ack(&mut self, namespace: &str, payload: &Bytes, leads: bool) {
         let bridge = self.bridge;
         let Question { id, timeout_ms, broadcast } = match Question::decode(payload, &decoder_limits(bridge)) {

@@ -38,20 +38,20 @@ pub(crate) struct Request {
 /// The operation of a request. A `String` field is the request id, which the response repeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
-    /// `socketsJoin`
+    /// `socketsJoin`: adds the selected sockets to these rooms.
     Join(Vec<ByteString>),
-    /// `socketsLeave`
+    /// `socketsLeave`: removes the selected sockets from these rooms.
     Leave(Vec<ByteString>),
-    /// `disconnectSockets`
+    /// `disconnectSockets`: disconnects the selected sockets.
     Disconnect {
         /// Whether to close the underlying connection too.
         close: bool,
     },
     /// Lists socket ids, as older servers request.
     Ids(String),
-    /// `allRooms`
+    /// `allRooms`: lists the room names.
     Rooms(String),
-    /// `fetchSockets`
+    /// `fetchSockets`: lists the selected sockets.
     Fetch(String),
     /// A `serverSideEmit` that expects acknowledgements.
     Emit(String),

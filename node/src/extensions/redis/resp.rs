@@ -12,10 +12,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The most parts in a list.
 const PARTS_MAX: i64 = 16;
-/// The longest line: a type with a length, a status or an error.
+/// The maximum length in bytes of a protocol line: a type and length header, a status or an error.
 const LINE_MAX: usize = 4_096;
 
-/// The memory of a larger part is freed with that part, instead of being reused as the read buffer.
+/// After a bulk string larger than this, the read buffer is reallocated, so that the large allocation is freed with the
+/// string.
 const REUSED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// One part of a reply.

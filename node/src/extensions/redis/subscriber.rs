@@ -1,5 +1,5 @@
-//! The subscribing connection. It always receives election messages, and receives application messages while this node
-//! leads.
+//! The bridge's subscribing connection to Redis. It always receives election messages, and receives application
+//! messages while this node is the bridge leader.
 //!
 //! Invariants:
 //! - Messages are processed in the order in which Redis delivers them.
@@ -60,7 +60,8 @@ struct Subscriber<'a, 'b> {
     link: Link,
     election: &'a mut Election,
     inbound: &'a mut Inbound<'b>,
-    /// Whether the next leader is waiting for this node's `rests`, which is due once all its messages are acknowledged.
+    /// Whether this node has stepped down and must still send `ElectionMessage::Rests`, which is due once all its
+    /// messages are acknowledged.
     owes_rests: bool,
 }
 
@@ -93,7 +94,7 @@ impl Subscriber<'_, '_> {
                 () = self.inbound.settle() => {}
                 () = sleep_until(due.unwrap_or_else(Deadline::now)), if due.is_some() => {}
                 _ = second.tick() => {
-                    // A reload may change socketio.max_payload.
+                    // Update the size limit, because a configuration reload may change `socketio.max_payload`.
                     self.link.set_limit(decoder_limits(self.bridge).bytes);
                     self.link.ping().await?;
                 }
@@ -140,7 +141,7 @@ impl Subscriber<'_, '_> {
     /// The patterns and channels that the leader subscribes to.
     ///
     /// Socket.IO servers expect one response per subscriber of a request channel, not counting pattern subscribers. So
-    /// the node subscribes to the channel where it responds, and by pattern where it does not.
+    /// this node subscribes by name to the request channels that it responds to, and by pattern to the rest.
     fn subscriptions(&self) -> (Vec<String>, Vec<String>) {
         let (names, settings) = (&self.bridge.channels, self.bridge.settings());
         let mut patterns = vec![names.broadcasts()];
@@ -180,7 +181,8 @@ impl Subscriber<'_, '_> {
                 self.message(channel, payload).await;
             }
             [Part::Bytes(kind), _, Part::Bytes(channel), payload] if kind == "pmessage" => {
-                // A request for a namespace with a subscription of its own also comes as a `message`.
+                // Skip the pattern's copy of a request if this node also subscribes to its channel by name, because the
+                // request then arrives as a `message` too.
                 let requested =
                     std::str::from_utf8(channel).ok().and_then(|name| self.bridge.channels.request_namespace(name));
                 if !requested.is_some_and(|namespace| self.bridge.responds_in(namespace)) {

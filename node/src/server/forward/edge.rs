@@ -35,7 +35,8 @@ use crate::{
 /// Bounds the size of a poll reply, as a multiple of the maximum packet size. Base64 makes a binary packet a third
 /// larger.
 const REPLY_PACKETS: usize = 32;
-/// The minimum packet size assumed for that bound, because a history reply may be larger than a small `max_payload`.
+/// `max_payload` counts as at least this much when limiting the size of a poll reply, because a history reply may
+/// exceed a small `max_payload`.
 const PACKET_BYTES_MIN: usize = 1 << 20;
 /// How long the session's node may delay its reply to a POST as backpressure.
 const POST_DELAY_MAX: Duration = Duration::from_secs(600);
@@ -86,7 +87,7 @@ pub(crate) async fn poll(shard: &Rc<Shard>, sid: Sid) -> PollReply {
     let polled = async {
         let context = shard.context();
         let pipe = open(context, What::Poll, sid).await?;
-        // A session sends a packet at least once per ping interval.
+        // A session sends a packet at least once per ping interval, which bounds the wait for the reply.
         let session = context.settings().session.clone();
         let longest = session.ping_interval + session.ping_timeout + PATIENCE;
         let mut answer = pin!(receive_reply(context, &pipe, None, longest));
@@ -110,7 +111,7 @@ async fn shutdown_release(context: &Context) {
     context.shutdown.last_call().cancelled().await;
 }
 
-/// Releases a waiting poll. The session replies immediately, with a noop if it has no packets, and the client polls
+/// Asks the session's node to reply to a waiting poll now, with a noop if it has no packets. The client can then poll
 /// again through another node.
 async fn release_poll(
     pipe: &Pipe,
@@ -120,7 +121,7 @@ async fn release_poll(
     pipe.finish().await;
     match timeout(PATIENCE, receive_reply).await {
         Ok(Ok(receive_reply)) => receive_reply,
-        // The owner is gone or unresponsive. The client finds out with its next poll.
+        // The session's node is gone or unresponsive. The client finds out with its next poll.
         Ok(Err(_)) | Err(_) => PollReply::noop(revision),
     }
 }
@@ -137,7 +138,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl BodySource) -> 
         let pipe = open(context, What::Post, sid).await?;
         let early = tokio::select! {
             biased;
-            // The owner can refuse the request before the whole body is sent.
+            // The session's node can refuse the request before the whole body is sent.
             early = pipe.recv() => Some(early?.ok_or(ForwardError::Lost)?),
             sent = send_body(context, &pipe, &mut body) => { sent?; None }
         };
@@ -180,7 +181,8 @@ pub(crate) async fn relay_websocket(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>,
 /// WebSocket closes when this node exits.
 pub(crate) async fn request_disconnect(shard: Rc<Shard>, sid: Sid) {
     match open(shard.context(), What::Leave, sid).await {
-        // Dropping the pipe early would cancel the request. The owner closes it after disconnecting the client.
+        // Dropping the pipe early would cancel the request. The session's node closes it after disconnecting the
+        // client.
         Ok(pipe) => drop(timeout(PATIENCE, pipe.recv()).await),
         Err(error) => {
             tracing::debug!(?error, "could not request that the session's node disconnect a forwarded client");
@@ -203,7 +205,8 @@ async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, ForwardEr
     Ok(timeout(PATIENCE, mesh.open_pipe(node, lasts, head)).await.map_err(|_| ForwardError::TimedOut)??)
 }
 
-/// Sends the request body. If the owner stops reading, it has already replied, so that is not an error.
+/// Sends the request body to the session's node. If that node stops reading, it has already replied, so that is not an
+/// error.
 async fn send_body(
     context: &Context,
     pipe: &Pipe,
@@ -222,8 +225,8 @@ fn body_error(context: &Context) -> impl Fn(BodyError) -> ForwardError {
     |why| ForwardError::Body(why.into_reply(context))
 }
 
-/// Receives the owner's reply. `first` is its first chunk, if already received. After a keep-alive, the reply must
-/// start within `longest`.
+/// Receives the reply of the session's node. `first` is its first chunk, if already received. After a keep-alive, the
+/// reply must start within `longest`.
 async fn receive_reply(
     context: &Context,
     pipe: &Pipe,

@@ -33,13 +33,13 @@ use crate::{
     util::clock,
 };
 
-/// If a request has no reply after this time, a keep-alive shows the edge that the session exists.
+/// If a request has no reply after this time, a keep-alive shows the forwarding node that the session exists.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(1);
 
-/// The edge must accept this much of a reply within `PATIENCE`, however long the reply is.
+/// A reply is sent in chunks of this size, each of which the forwarding node must accept within `PATIENCE`.
 const REPLY_STEP_BYTES: usize = 256 * 1024;
 
-/// Serves a request that an edge forwarded for a session of this shard.
+/// Serves a request that another node forwarded for a session of this shard.
 pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, pipe }: Forwarded) {
     match what {
         What::Poll => poll(&shard, sid, &pipe).await,
@@ -61,7 +61,8 @@ async fn post(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     };
     let reply = tokio::select! {
         reply = &mut posted => reply,
-        // The reply is delayed as backpressure. Without a keep-alive, the edge would treat the session as lost.
+        // The reply is delayed as backpressure. Without a keep-alive, the forwarding node would treat the session as
+        // lost.
         () = delayed => {
             let _ = timeout(PATIENCE, pipe.send(Word::Heard.encode())).await;
             posted.await
@@ -78,7 +79,7 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
             biased;
             reply = poll.wait_reply() => break reply,
             received = pipe.recv(), if !released => match received {
-                // The edge is shutting down and needs the reply now.
+                // The forwarding node is shutting down and needs the reply now.
                 Ok(None) => {
                     released = true;
                     shard.send_to_shard(shard.number(), Message::Http(HttpMessage::GetReleased { sid }));
@@ -96,7 +97,8 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     };
     drop(poll);
     let has_data = reply.has_data();
-    // The edge confirms a complete reply by finishing the pipe. An edge that released the poll has already finished it.
+    // The forwarding node confirms a complete reply by finishing its side of the pipe. If `released`, it has done so
+    // already.
     let mut confirmed = pin!(async { released || matches!(pipe.recv().await, Ok(None)) });
     let mut sent = pin!(send_reply(pipe, reply));
     let arrived = tokio::select! {
@@ -122,7 +124,7 @@ async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     }
 }
 
-/// Sends a complete reply to the edge.
+/// Sends a complete reply to the forwarding node.
 async fn send_reply(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
     let (header, mut body) = reply.into_forwarded();
     let send = async |bytes| timeout(PATIENCE, pipe.send(bytes)).await.unwrap_or(Err(PipeError::Lost));

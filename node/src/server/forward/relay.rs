@@ -16,7 +16,8 @@ use tokio::{
     time::sleep,
 };
 
-/// How long one direction may outlive the other. It is longer than a session waits for a client to close its side.
+/// How long one direction of a relay may outlive the other. It is longer than a session waits for a client to close its
+/// side.
 const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of one read from the socket.
 const READ_BYTES: usize = 4 * 1024;

@@ -16,7 +16,7 @@ const LATE_READS: u8 = 16;
 /// The state of one client's unread input.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// Boxed, so that clients without a backlog pay only for a pointer.
+    /// The current backlog, if there is one. Boxed, so that other clients pay only for a pointer.
     standing: Option<Box<Standing>>,
 }
 
@@ -25,7 +25,7 @@ struct Standing {
     since: Instant,
     /// Whether the last read emptied the socket.
     emptied: bool,
-    /// The number of late reads since the reader last yielded.
+    /// The number of reads since the reader last yielded that found the backlog older than `STANDING_MAX`.
     late_reads: u8,
 }
 

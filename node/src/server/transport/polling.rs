@@ -39,7 +39,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl BodySource) -> PollReply {
     let (reply, started) = oneshot::channel();
     shard.send_to_shard(at, Message::Http(HttpMessage::PostStarted { sid, reply }));
-    // From here on the session may have an open POST, even if this future is dropped before the reply arrives.
+    // Create the guard before awaiting the reply, because the session may already count this POST as open.
     let mut open = OpenPost { shard, at, sid, finished: false };
     let max = match started.await {
         Ok(Ok(max)) => max,

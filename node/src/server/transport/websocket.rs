@@ -106,7 +106,7 @@ impl Inbound {
             return Poll::Ready(ControlFlow::Break(None));
         }
         if line.is_paused(cx.waker()) {
-            // The delay is the node's own, so it counts neither as a stalled message nor as overload.
+            // The node itself paused reading, so the wait must not count as a stalled message or as a backlog.
             self.backlog.clear();
             if let Some(parser) = &mut self.incomplete {
                 parser.deadline = None;
@@ -158,7 +158,8 @@ impl Inbound {
         ControlFlow::Break(Some((false, Some(1008))))
     }
 
-    /// Parses `bytes` and passes each complete message to the shard. `late` means that the bytes waited too long.
+    /// Parses `bytes` and passes each complete message to the shard. `late` means that the bytes waited too long in the
+    /// client's backlog, so their requests are refused.
     fn parse(&mut self, line: &Rc<WireHandle>, bytes: &[u8], late: bool) -> ReadFlow {
         if bytes.is_empty() {
             return ControlFlow::Continue(());
@@ -400,7 +401,8 @@ mod tests {
         assert_eq!(messages, expected);
     }
 
-    /// Every idle client pays for each field of these types. `cargo xtask idle` measures the total memory per client.
+    /// Every idle client costs one read task and one `Connection`. `cargo xtask idle` measures the total memory per
+    /// client.
     #[test]
     fn the_state_of_an_idle_client_is_small() {
         fn size_of_future<A, B, C, F: Future>(_: impl Fn(A, B, C) -> F) -> usize {

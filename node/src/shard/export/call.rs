@@ -44,7 +44,7 @@ impl<K: Label> Call<K> {
 
     /// Adds a field whose value is already JSON.
     pub(crate) fn json(mut self, name: &str, json: &str) -> Self {
-        // The spare bytes keep later fields from doubling the buffer of a large call.
+        // Reserve spare bytes, so that adding a small field after a large one does not double the buffer.
         self.json.reserve(json.len() + 256);
         // Writing to a string cannot fail.
         let _ = write!(self.json, r#","{name}":{json}"#);

@@ -30,8 +30,8 @@ use crate::{
 /// Maximum number of pending acks per connection.
 const OPEN_MAX: usize = 256;
 
-/// The limit per connection for broadcast acks, which other servers send in bursts. It applies while the shard has
-/// fewer than `SHARD_OPEN_MAX` pending acks.
+/// Maximum pending acks per connection when the event is a broadcast, since other servers send those in bursts. It
+/// applies while the shard has fewer than `SHARD_OPEN_MAX` pending acks.
 const BURST_OPEN_MAX: usize = 16_384;
 
 const SHARD_OPEN_MAX: usize = 262_144;
@@ -88,7 +88,8 @@ impl ClientAcks {
     /// Returns an ack id that is unused on this node. The shards' ids interleave, so one id is valid on all shards.
     pub(crate) fn next_id(&mut self) -> u64 {
         let id = self.next * self.shards + u64::from(self.shard);
-        // Clients read the id as a double. When the counter wraps, the id's previous use has long timed out.
+        // The counter wraps because JavaScript clients read the id as a double. By then the id's previous use has long
+        // timed out.
         self.next = (self.next + 1) % (1 << 30);
         if self.beside_workers { (0b110 << 28) | (id % (1 << 28)) } else { id }
     }

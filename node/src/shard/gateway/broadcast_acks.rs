@@ -52,7 +52,7 @@ pub struct Answers {
     pub unheard: Vec<String>,
 }
 
-/// An update for the observer of a broadcast ack.
+/// A progress update on a broadcast that expects acks.
 #[derive(Debug)]
 pub(crate) enum Progress {
     /// The event went to this many clients. Reported once, and only if every node has reported its share.
@@ -91,7 +91,7 @@ pub(crate) struct ReturnAddress {
     pub(crate) broadcast_id: u64,
 }
 
-/// A shard's report on a broadcast ack.
+/// A shard's report to the origin of a broadcast that expects acks.
 #[derive(Debug)]
 pub(crate) enum AckReport {
     /// The event is sent to this many clients. Each of the node's `shards` reports this once.
@@ -121,13 +121,13 @@ impl ReturnAddress {
     }
 }
 
-/// The action when a broadcast ends.
+/// What to do when a broadcast with acks has finished.
 pub(super) enum Purpose {
     /// Calls the collector with this socket.
     Collect(SocketRef, Collector),
-    /// None: the observer already has every ack.
+    /// Does nothing, because each ack was passed to the observer as it arrived.
     Stream,
-    /// Counts an arrival at this command barrier.
+    /// Notifies the barrier with this id, which delays a command, that the probed peer has replied.
     Barrier(u64),
 }
 
@@ -179,8 +179,8 @@ impl BroadcastAcks {
         }
     }
 
-    /// Sends one peer a broadcast without recipients, for a command barrier. The reports of the peer's shards arrive
-    /// behind everything that they have sent to sockets of this shard.
+    /// Sends `node` a broadcast without recipients, on behalf of a command that waits at `barrier`. The node's reports
+    /// arrive after everything that it has already sent to this shard's sockets.
     pub(super) fn probe(&mut self, env: &Env, node: NodeId, barrier: u64, due: Instant, outgoing: &mut Outgoing) {
         let reply_to = self.next_address(env);
         let tally = AckTally::new([node].into_iter(), 1, 0);

@@ -95,7 +95,7 @@ impl Gateway {
         });
     }
 
-    /// Has the shard run a future of the handler, and calls `then` with its result.
+    /// Spawns a future that the handler returned, and calls `then` with its result.
     pub(super) fn await_deferred<T: 'static>(
         &mut self,
         socket_ref: SocketRef,

@@ -47,7 +47,7 @@ pub(crate) struct SocketRef {
 /// All connections and sockets of a shard.
 #[derive(Default)]
 pub(crate) struct Clients {
-    /// Each connection with the serial of its key.
+    /// Each connection with the serial number from its `ConnKey`, which detects a stale key after an index is reused.
     connections: Slab<(u32, Connection)>,
     next_serial: u32,
     by_sid: HashMap<Sid, ConnKey>,
@@ -59,7 +59,7 @@ pub(crate) struct Clients {
     broken: Vec<(ConnKey, CloseReason)>,
 }
 
-/// Connections.
+/// Adding, removing and finding connections.
 impl Clients {
     pub(super) fn insert(&mut self, connection: Connection) -> ConnKey {
         self.next_serial = self.next_serial.wrapping_add(1);
@@ -109,7 +109,7 @@ impl Clients {
     }
 }
 
-/// Sockets.
+/// Adding, removing and finding sockets.
 impl Clients {
     /// Adds a socket that its client does not know of yet. Returns `false` if the connection is gone.
     pub(super) fn insert_socket(&mut self, asker: &SocketRef) -> bool {
@@ -213,7 +213,7 @@ impl Clients {
     }
 }
 
-/// Timers.
+/// The timer of each connection.
 impl Clients {
     /// Sets the connection's timer, if its earliest deadline is earlier than the timer that is set.
     pub(super) fn arm_timer(&mut self, env: &Env, key: ConnKey) {
@@ -248,7 +248,7 @@ impl Clients {
     }
 }
 
-/// Flushing.
+/// Writing the connections' output.
 impl Clients {
     /// Schedules a flush of the connection in this turn.
     pub(super) fn mark_dirty(&mut self, key: ConnKey) {
@@ -273,7 +273,8 @@ impl Clients {
         std::mem::take(&mut self.dirty)
     }
 
-    /// Allows a connection to be marked dirty again. Returns it, unless it is gone.
+    /// Clears a connection's dirty flag, so that it can be scheduled for a flush again. Returns the connection unless
+    /// it is gone.
     pub(super) fn begin_flush(&mut self, key: ConnKey) -> Option<&Connection> {
         let connection = self.get_mut(key)?;
         connection.dirty = false;
@@ -329,6 +330,6 @@ impl Clients {
 }
 
 fn key(index: usize, serial: u32) -> ConnKey {
-    // A process holds far fewer than 2³² descriptors.
+    // The index always fits, because a process holds far fewer than 2³² connections.
     ConnKey { index: u32::try_from(index).unwrap_or(u32::MAX), serial }
 }

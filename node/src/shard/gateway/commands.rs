@@ -37,7 +37,8 @@ use crate::shard::{
 
 pub(super) mod listing;
 
-/// Shorter than a backend waits for a command, and longer than a room is without an owner when a node fails.
+/// How long a command waits at most for earlier messages to be delivered. It is shorter than a backend's timeout for
+/// the command, and longer than the failover of a room's owner.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// A command to execute, and the recipient of its result.
@@ -103,7 +104,7 @@ impl LocalCommand {
 }
 
 struct BulkJoin {
-    /// Joins without a reply.
+    /// The number of joins that have no reply yet.
     left: usize,
     done: Done,
     reply: oneshot::Sender<Done>,
@@ -111,7 +112,7 @@ struct BulkJoin {
 
 struct Barrier {
     command: LocalCommand,
-    /// Rooms and nodes that have not replied.
+    /// The number of rooms and nodes that have not replied yet.
     left: usize,
     deadline: Instant,
 }
@@ -120,7 +121,8 @@ struct Barrier {
 #[derive(Default)]
 pub(super) struct Commands {
     joins: Slab<BulkJoin>,
-    /// By id. Ids rise with time, so the first barrier has the earliest deadline.
+    /// The commands that wait for earlier messages to be delivered, by id. Ids rise with time, so the first has the
+    /// earliest deadline.
     barriers: BTreeMap<u64, Barrier>,
     last_barrier: u64,
 }
@@ -156,7 +158,8 @@ impl Commands {
         (self.last_barrier, deadline)
     }
 
-    /// Counts a room or node that has replied, or never will. Returns the command after the last one.
+    /// Records that one room or node of a barrier has replied, or never will. Returns the waiting command if that was
+    /// the last one.
     pub(super) fn advance_barrier(&mut self, id: u64) -> Option<LocalCommand> {
         let barrier = self.barriers.get_mut(&id)?;
         barrier.left = barrier.left.saturating_sub(1);

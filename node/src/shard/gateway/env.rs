@@ -14,10 +14,10 @@ use crate::{
     util::clock,
 };
 
-/// The surroundings of a shard. Components receive it by shared reference.
+/// The read-only context, settings and number of a shard, which the gateway's components share.
 pub(crate) struct Env {
     pub(crate) context: Arc<Context>,
-    /// A snapshot that is replaced only at the start of a turn.
+    /// A snapshot of the settings, replaced only at the start of a turn.
     pub(crate) settings: Arc<Settings>,
     pub(crate) shard: u8,
     started: Instant,

@@ -18,7 +18,7 @@ use serde_json::json;
 use super::env::Env;
 use crate::util::envelope;
 
-/// Converts the public epochs in a history request to lineages.
+/// Converts the epochs in a history request from those that clients see to the slot's own (lineages).
 pub(super) fn internal_range(env: &Env, room: &RoomKey, want: Want) -> Want {
     let mark = env.context.tombstones.epoch_mask(room);
     let lineage = |epoch: Option<u64>| epoch.map(|epoch| epoch ^ mark);
@@ -27,7 +27,7 @@ pub(super) fn internal_range(env: &Env, room: &RoomKey, want: Want) -> Want {
         Want::Page { limit, since, reverse } => {
             Want::Page { limit, since: since.map(|(at, epoch)| (at, lineage(epoch))), reverse }
         }
-        // `Missed` comes from a session record, which holds a lineage already.
+        // The epoch in `Missed` comes from a session record, so it is already the slot's own.
         Want::Missed { .. } | Want::Nothing | Want::Settled | Want::Last(_) => want,
     }
 }

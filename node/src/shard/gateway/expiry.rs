@@ -55,7 +55,7 @@ pub(super) fn check(unicast: &mut Unicast<'_>, key: ConnKey, now: Instant) -> Re
     });
     let expired: Vec<(SocketRef, u64)> = expired.collect();
     if expired.is_empty() {
-        // The socket has disconnected, or the clock was set back.
+        // No token has expired after all: its socket has disconnected, or the clock was set back.
         schedule(unicast.clients, unicast.env, key, now);
         return Ok(());
     }

@@ -68,7 +68,7 @@ struct Serving {
     new_cursors: usize,
 }
 
-/// A view for delivering to the members of rooms.
+/// Borrows the parts of the gateway that deliver messages to the members of rooms.
 pub(crate) struct Fanout<'a> {
     pub(super) env: &'a Env,
     pub(super) clients: &'a mut Clients,
@@ -91,7 +91,8 @@ impl Fanout<'_> {
             let path = if frame.origin.node == self.env.context.node { Path::Local } else { Path::Remote };
             self.tally.note_delivery(path, frame.time_ms);
         }
-        // Messages to a namespace or a socket id always travel as volatile, so there the flag does not permit a drop.
+        // Messages to a namespace or a socket id are always flagged volatile between nodes, so their flag must not let
+        // a slow client miss them.
         let to_room = |name: &str| name != EVERYONE && self.env.locate_socket(name).is_none();
         let volatile = frame.is_volatile() && to_room(frame.room.room());
         let except = Members::new(self.clients, self.rooms).expand_digests(id, &frame.except);
@@ -138,7 +139,7 @@ impl Fanout<'_> {
         }
     }
 
-    /// Delivers pending room messages, up to the turn's allowance.
+    /// Delivers pending room messages to as many members as `allowance` permits in this turn.
     pub(super) fn deliver_rooms(&mut self, allowance: &mut Allowance) {
         while let Some(limit) = allowance.members()
             && let Some(stream) = self.rooms.next_behind()
@@ -155,7 +156,7 @@ impl Fanout<'_> {
     /// Delivers one room's pending messages to all its members now.
     pub(super) fn deliver_room(&mut self, room: RoomId) {
         for stream in self.streams_of(room) {
-            // Messages appended during a round need another round.
+            // Repeat, because messages appended during a pass over the members need another pass.
             while self.serve_members(stream, usize::MAX).is_some() {}
         }
         recoverable::deliver(self, room);
@@ -265,7 +266,7 @@ impl Fanout<'_> {
 
     /// Sends a member the log from position `given` to the end.
     ///
-    /// Inlined down to the system call, because the CPU mispredicts returns after one.
+    /// Inlined down to the system call, because the CPU mispredicts function returns after a system call.
     #[inline(always)]
     fn serve(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
         let Serving { id, log, skips, has_volatile, new_cursors, .. } = serving;
@@ -376,7 +377,7 @@ fn split(bytes: &[u8], given: u64, parser: Parser) -> Vec<(u64, Message)> {
         let at = given + (bytes.len() - messages.remaining()) as u64;
         match messages.next() {
             Some(Ok(message)) => split.push((at, parser.polled(message))),
-            // On an error the payload came from a peer with another framing, so the rest cannot be decoded.
+            // An error means that a peer framed the payload differently, so the rest cannot be decoded either.
             Some(Err(_)) | None => return split,
         }
     }

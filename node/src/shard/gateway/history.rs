@@ -20,7 +20,7 @@ use super::{
 };
 use crate::shard::handler::{Outcome, Refused};
 
-/// A view for starting reads.
+/// Borrows the parts of the gateway that start history and presence reads.
 pub(crate) struct Reader<'a> {
     pub(super) env: &'a Env,
     pub(super) pending: &'a mut PendingRequests,

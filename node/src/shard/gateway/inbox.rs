@@ -140,7 +140,8 @@ impl Gateway {
 
     fn handle_admin(&mut self, message: AdminMessage, now: Instant) {
         match message {
-            // The clients learn the reason when they reconnect.
+            // Clients with a revoked token are closed without details. They learn the reason when their reconnect is
+            // refused.
             AdminMessage::Revoked => {
                 for key in expiry::revoked(&self.clients, &self.env) {
                     self.close(key, CloseReason::Unauthorized, now);
@@ -233,7 +234,8 @@ impl Gateway {
         if let Some(peer) = peer {
             self.broadcasts.probe(&self.env, peer, barrier, deadline, &mut self.outgoing);
         }
-        // Each room gets a cancelled join. It adds no member, and its reply follows all that the owner has committed.
+        // Send each room a join that is already cancelled. It adds no member, and its reply arrives after every message
+        // that the room's owner has committed.
         let (asker, entry) = (Requester::Barrier.socket_ref(), JoinParams { want: Want::Settled, ..JoinParams::PLAIN });
         for id in rooms {
             let Some(room) = self.rooms.get(id).map(|room| room.key.clone()) else {
@@ -247,14 +249,15 @@ impl Gateway {
         }
     }
 
-    /// Counts a room or node that has nothing more in flight, and executes the barrier's command after the last one.
+    /// Records that one room or node of a barrier has no earlier message in flight. After the last one, executes the
+    /// waiting command.
     pub(super) fn arrive_at_barrier(&mut self, barrier: u64, now: Instant) {
         if let Some(command) = self.commands.advance_barrier(barrier) {
             self.execute_command(command, now);
         }
     }
 
-    /// Executes a command that has passed its barrier.
+    /// Executes a leave, disconnect or flush that has finished waiting for earlier messages.
     pub(super) fn execute_command(&mut self, command: LocalCommand, now: Instant) {
         match &command.order.action {
             CommandAction::Leave(rooms) => {

@@ -98,8 +98,8 @@ pub(super) fn charge(
     connection.limiter.charge(limits, input, is_join, now)
 }
 
-/// More of a long message has arrived, or the node is delaying the client's input: extends the deadlines of everything
-/// that the client can only send afterwards.
+/// Extends the deadlines for a client's pong, upgrade packet and missing attachments. Called when more of a long
+/// message arrives or the node delays the client's input, since the client cannot meet them meanwhile.
 pub(super) fn extend_deadlines(connection: &mut Connection, env: &Env, now: Instant) {
     connection.session.handle_upload_progress(now);
     if connection.limiter.assemble_by().is_some() {

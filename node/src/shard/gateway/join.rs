@@ -161,7 +161,8 @@ impl Gateway {
             JoinRequest { history: true, .. } => HistoryMode::History,
             JoinRequest { .. } => HistoryMode::Nothing,
         };
-        // Session recovery has its own metric, and compares lineages rather than public epochs.
+        // A rejoin during session recovery has its own metric, and needs the slot's epoch rather than the one that
+        // clients see.
         if !matches!(then, Then::Rejoin) {
             if join.history {
                 self.env.context.metrics.history_replays.of(Replay::of(&history)).inc();

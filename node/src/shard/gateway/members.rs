@@ -54,7 +54,8 @@ impl<'a> Members<'a> {
         self.rooms.find(&RoomKey::new(&asker.namespace, room)).is_some_and(|id| ids.contains(&id))
     }
 
-    /// The rooms that a disconnect leaves: those of the socket, or those of all sockets of its connection.
+    /// The rooms that a disconnect would remove a client from: those of the socket, or with
+    /// `DisconnectScope::Connection` those of all sockets of its connection.
     pub(super) fn rooms_left_by(self, asker: &SocketRef, leaving: DisconnectScope) -> Vec<RoomId> {
         let sockets = self.clients.get(asker.key).map_or(&[][..], |connection| &connection.sockets);
         let leaves = |socket: &&Socket| leaving == DisconnectScope::Connection || socket.id == asker.socket;
@@ -79,7 +80,7 @@ impl<'a> Members<'a> {
         selected
     }
 
-    /// Calls `each` for the connection of the socket with this id, or else for those of the members of this room.
+    /// Calls `each` with the connection of every socket that `name` selects. The name is a socket id or else a room.
     pub(super) fn for_each_named(self, namespace: &str, name: &str, each: &mut impl FnMut(&ConnKey)) {
         if let Some(key) = self.clients.connection_of_socket(name) {
             // The id may belong to the connection's socket in another namespace.
@@ -92,13 +93,15 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Whether `except` excludes this socket: by its id, by one of its rooms, or by a digest.
+    /// Whether `except` excludes this socket: by its id, by one of its rooms, or by a digest (a packed list of room
+    /// hashes).
     pub(super) fn is_excluded(self, socket: &SocketRef, except: &[ByteString]) -> bool {
         except.iter().any(|name| *name == socket.socket || self.is_in(socket, name))
             || self.is_in_digests(socket, &Digests::among(except))
     }
 
-    /// Replaces the digests in `except` by the ids of the room's members on this shard that they exclude.
+    /// Replaces each digest (a packed list of room hashes) in `except` with the ids of the local members of `room` that
+    /// it excludes.
     pub(super) fn expand_digests<'e>(self, room: RoomId, except: &'e [ByteString]) -> Cow<'e, [ByteString]> {
         let Some(room) = except.iter().any(|name| is_digest(name)).then(|| self.rooms.get(room)).flatten() else {
             return Cow::Borrowed(except);

@@ -22,7 +22,7 @@ use crate::{
     util::{conn_key::ConnKey, log_limit::warn_limited},
 };
 
-/// Asynchronous work that the shard's driver starts after a turn.
+/// Asynchronous work that the gateway cannot do itself. The shard's event loop spawns it after each turn.
 #[derive(Debug)]
 pub(crate) enum Task {
     /// Runs a future of the handler, then resumes the gateway with its result.
@@ -43,9 +43,9 @@ pub(crate) enum Task {
     ReadWebSocket { key: ConnKey, handle: Rc<WireHandle>, rest: Bytes },
 }
 
-/// Output that waits for the end of the turn.
+/// Messages and tasks that are batched until the end of the event loop's current turn.
 pub(super) struct Outgoing {
-    /// Indexed by shard number.
+    /// Messages for this node's shards, indexed by shard number.
     shards: Vec<Vec<Message>>,
     /// Frames for peers, each with its lane.
     frames: Vec<(NodeId, u8, Bytes)>,

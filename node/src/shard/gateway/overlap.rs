@@ -15,17 +15,18 @@ use xxhash_rust::xxh3::xxh3_64;
 const DIGEST_PREFIX: &str = "\0";
 /// Characters per room in a digest: 48 bits in base64.
 const HASH_CHARS: usize = 8;
-/// A broadcast with more rooms and exceptions than this uses digests.
+/// A broadcast with more rooms and exceptions than this packs its room names into a digest of hashes.
 const NAMES_MAX: usize = 128;
 
-/// The rooms of one broadcast, as exclusions for its copies.
+/// Computes the rooms that each per-room copy of a broadcast excludes, so that no socket receives it twice.
 pub(crate) struct Overlap<'a> {
     rooms: &'a [ByteString],
     digest: Option<ByteString>,
 }
 
 impl<'a> Overlap<'a> {
-    /// `exceptions` is the number of names that every copy excludes anyway.
+    /// Prepares the exclusions for a broadcast to `rooms`. `exceptions` is the number of names that every copy excludes
+    /// anyway.
     pub(crate) fn new(rooms: &'a [ByteString], exceptions: usize) -> Overlap<'a> {
         let digest = (rooms.len() + exceptions > NAMES_MAX).then(|| {
             let hashes: String = rooms.iter().map(|room| hash(room)).collect();
@@ -48,7 +49,7 @@ impl<'a> Overlap<'a> {
     }
 }
 
-/// The room hashes of the digests among some excluded names.
+/// The room hashes unpacked from the digests in a message's list of exclusions.
 pub(super) struct Digests<'a>(HashSet<&'a [u8]>);
 
 impl<'a> Digests<'a> {
@@ -68,7 +69,7 @@ impl<'a> Digests<'a> {
     }
 }
 
-/// Whether an excluded name is a digest.
+/// Whether an excluded name is a digest (a packed list of room hashes) rather than a room or socket id.
 pub(super) fn is_digest(name: &str) -> bool {
     name.starts_with(DIGEST_PREFIX)
 }

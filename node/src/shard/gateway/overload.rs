@@ -25,7 +25,7 @@ use crate::util::{conn_key::ConnKey, pressure::Level};
 /// The interval at which connections are closed under memory pressure.
 const RELIEVE_EVERY: Duration = Duration::from_millis(500);
 
-/// One in this many candidates is closed per step.
+/// Under memory pressure, each step closes one in this many of the eligible connections.
 const RELIEF_SHARE: usize = 8;
 
 /// Minimum backlog of a connection that is closed under memory pressure. A smaller one would free too little.
@@ -43,7 +43,7 @@ pub(crate) struct ShedResult {
 /// The state of load shedding and memory relief.
 #[derive(Debug, Default)]
 pub(crate) struct Overload {
-    /// The connections to shed, the next one last.
+    /// The connections to shed, in reverse order: the last is closed first.
     queue: Vec<ConnKey>,
     forwarded: Slab<ForwardedWebSocket>,
     /// When connections were last closed to free memory.
@@ -97,7 +97,8 @@ impl Overload {
         None
     }
 
-    /// Ends a round. During a drain, forwarded WebSockets make up for missing connections.
+    /// Finishes a request to shed connections. If a drain closed fewer than requested, also closes WebSockets that this
+    /// node forwards to other nodes.
     pub(super) fn end_shedding(
         &mut self,
         mut round: ShedRound,
@@ -160,7 +161,7 @@ fn not_shed(clients: &Clients) -> impl Iterator<Item = (ConnKey, u32)> {
     clients.iter().filter(|(_, connection)| !connection.shed).map(|(key, connection)| (key, connection.last_input))
 }
 
-/// The share of the candidates with the lowest rank.
+/// The `1 / RELIEF_SHARE` of the candidates, rounded up, that have the lowest sort keys.
 fn first_share<T: Ord>(mut candidates: Vec<(T, ConnKey)>) -> impl Iterator<Item = ConnKey> {
     let share = candidates.len().div_ceil(RELIEF_SHARE);
     if share > 0 {

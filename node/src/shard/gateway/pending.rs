@@ -27,13 +27,14 @@ use crate::{
     util::conn_key::{ConnKey, OwnMap},
 };
 
-/// The total weight of one connection's pending requests; a request beyond it is refused.
+/// The maximum total weight of one connection's pending requests. A request that would exceed it is refused.
 const OPEN_MAX: usize = 4_096;
 /// The weight of a request whose reply holds history or a member list: 32 may be pending.
 pub(super) const HISTORY_WEIGHT: usize = 128;
 /// The weight of a command that all nodes execute and whose reply is a count: 256 may be pending.
 const BULK_WEIGHT: usize = 16;
-/// Joins and reads wait above this weight of open requests. The other half is left for the publishes behind them.
+/// A connection's joins and reads are delayed while its pending requests weigh more than this. That reserves half of
+/// `OPEN_MAX` for publishes.
 const READS_WEIGHT_MAX: usize = OPEN_MAX / 2 - HISTORY_WEIGHT;
 
 /// The result of a successful request that has no position in a room's history.
@@ -91,7 +92,7 @@ pub(super) struct JoinRequest {
     pub(super) cancelled: bool,
 }
 
-/// The parameters of a join.
+/// The parameters of a request to join a room.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JoinParams {
     pub(crate) want: Want,
@@ -146,7 +147,8 @@ pub(crate) enum Requester {
     Api,
     /// Other servers, through the Redis bridge.
     Bridge,
-    /// Commands that wait at a barrier. However many there are, they do not use up the program's budget.
+    /// Commands that wait for earlier messages to be delivered. They have their own budget, so that they cannot use up
+    /// that of `Program`.
     Barrier,
 }
 
@@ -176,8 +178,8 @@ impl Requester {
     }
 }
 
-/// The budget that a request is charged to. A sender without a socket stands for many callers, so its reads have a
-/// budget of their own, under the odd serial, and cannot block its publishes.
+/// The key of the budget that a request is charged to. A sender without a socket stands for many callers, so its reads
+/// get a separate key (with an odd serial) and cannot block its publishes.
 fn budget(key: ConnKey, weight: usize) -> ConnKey {
     let is_shared_read = key.index == NO_CONNECTION && weight > 1;
     if is_shared_read { ConnKey { serial: key.serial | 1, ..key } } else { key }
@@ -186,7 +188,7 @@ fn budget(key: ConnKey, weight: usize) -> ConnKey {
 /// The table of pending requests, and admission to it.
 pub(crate) struct PendingRequests {
     shard: u8,
-    /// Indexed by token.
+    /// The pending requests, indexed by request token.
     requests: Slab<PendingRequest>,
     /// The total weight of each connection's requests.
     weights: OwnMap<ConnKey, usize>,
@@ -247,14 +249,14 @@ impl PendingRequests {
         union
     }
 
-    /// Sets where the reply to a request of this turn goes.
+    /// Sets where a request's reply goes. Must be called in the turn in which the request was made.
     pub(crate) fn set_then(&mut self, token: u64, then: Then) {
         if let Some(pending) = self.get_mut(token) {
             pending.then = then;
         }
     }
 
-    /// Makes a request succeed in the next round.
+    /// Marks a request as successful. Its reply is delivered when the gateway next polls its slots.
     pub(super) fn set_ready(&mut self, token: u64) {
         self.ready.push((token, Ok(NO_POSITION)));
     }
@@ -281,7 +283,8 @@ impl PendingRequests {
         Some(pending)
     }
 
-    /// Records the outcome of one part of a union. After the last part, removes the union and returns its outcome.
+    /// Records the outcome of one part of a `Request::Group`. After the last part, removes the group and returns it
+    /// with its outcome.
     pub(super) fn complete_part(
         &mut self,
         union: u64,
@@ -311,8 +314,8 @@ impl PendingRequests {
         join.options.present && !join.cancelled
     }
 
-    /// Makes the copies of a broadcast go out as one message to all its rooms, because other servers cannot read
-    /// digests.
+    /// Makes the Redis bridge send one message to all `rooms` instead of one per part. The parts exclude each other's
+    /// rooms by digests, which other servers cannot read.
     pub(crate) fn merge_outbound(&mut self, parts: &[u64], rooms: &[ByteString]) {
         let mut rooms = Some(rooms);
         for part in parts {

@@ -50,7 +50,7 @@ pub(super) fn describe(clients: &Clients, socket_ref: &SocketRef) -> Member {
     Member { id: socket_ref.socket.clone(), body: body.into() }
 }
 
-/// A view for maintaining presence.
+/// Borrows the parts of the gateway that update presence lists and send their notices.
 pub(super) struct Presence<'a> {
     pub(super) fanout: Fanout<'a>,
     pub(super) slots: &'a mut SlotDriver,
@@ -64,7 +64,7 @@ impl Presence<'_> {
         };
         let Some(parser) = self.fanout.clients.get(socket_ref.key).map(Connection::parser) else { return };
         let Some(notices) = self.fanout.rooms.notices_or_create(id) else { return };
-        // Earlier notices are only for the earlier members.
+        // Deliver the queued notices first, because the new member must not receive them.
         self.fanout.deliver_room(notices);
         if let Some(notices) = self.fanout.rooms.get_mut(notices) {
             if recoverable {

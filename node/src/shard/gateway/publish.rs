@@ -104,8 +104,8 @@ impl Gateway {
         }
     }
 
-    /// Handles a message for a socket that is not where its id points. With recovery, the socket may have reconnected
-    /// anywhere, and has then joined the room that is named after its id. Otherwise the message is dropped.
+    /// Handles a message for a socket that is not on the shard that its id names. With recovery on, the socket may have
+    /// moved and joined a room named after its id, so the message is published there. Otherwise it is dropped.
     fn publish_to_moved_socket(&mut self, direct: Direct) {
         let Direct { room, except, payload, .. } = direct;
         if !self.env.settings.sockets_may_move(room.namespace()) {

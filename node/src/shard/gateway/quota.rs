@@ -10,14 +10,15 @@
 use std::time::{Duration, Instant};
 
 const MEMBERS_MIN: usize = 64;
-/// Maximum members per turn. Serving them is the longest that a new message waits to be read.
+/// Maximum members that one turn delivers to. It bounds how long new client input waits to be read.
 const MEMBERS_MAX: usize = 512;
-/// Each such interval of input processing adds one member to the turn. It is about half the time of a write.
+/// For each such interval spent on processing input, the next turn delivers to one more member. It is about half the
+/// time of a write.
 const INPUT_TIME_PER_MEMBER: Duration = Duration::from_micros(4);
-/// Without input, the turn grows by one member for every this many members served.
+/// While no input arrives, each turn may deliver to one member for every this many allowed since the last input.
 const IDLE_GROWTH_DIVISOR: usize = 8;
 
-/// The number of members that the current turn may still serve.
+/// The number of room members that the current turn of the event loop may still deliver to.
 #[derive(Debug)]
 pub(super) struct Allowance {
     left: usize,

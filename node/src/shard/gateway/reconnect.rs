@@ -48,7 +48,7 @@ use crate::{
 
 mod replay;
 
-/// Maximum attempts to read the record. With the delay between them, they take longer than a failover.
+/// Maximum attempts to read a session's record during recovery. At intervals of `TRY_AGAIN`, they outlast a failover.
 const TRIES: u32 = 20;
 
 const TRY_AGAIN: Duration = Duration::from_millis(250);
@@ -106,8 +106,8 @@ impl Gateway {
         self.release_waiting(socket_ref, result.map(|_| written), now);
     }
 
-    /// Continues the requests that waited for the record up to the `written` version. On an error, releases all of them
-    /// and fails the joins.
+    /// Resumes the requests that waited for the session's record to be written, up to version `written`. If the write
+    /// failed, resumes all of them and fails the joins.
     pub(super) fn release_waiting(&mut self, asker: &SocketRef, written: Result<u64, Refusal>, now: Instant) {
         for act in self.schedule.take_waiting(asker, written.unwrap_or(u64::MAX)) {
             match (act, written) {
@@ -147,8 +147,8 @@ impl Gateway {
         let Some(claim) = recovering.claim else { return };
         let Ok(history) = result else { return self.schedule.set_timer(now + TRY_AGAIN, asker, Timer::ReadAgain) };
         if history.lineage != claim.lineage {
-            // Offsets are comparable only within one epoch. The record was lost with the previous epoch, or will be
-            // claimed there.
+            // The record's room changed epoch after the claim was published, so the claim's offset cannot be compared
+            // with those of the records.
             return self.fail_recovery(asker, RecoveryResult::Unknown, now);
         }
         let seen: Vec<StoredRecord> = history.frames.iter().filter_map(|frame| StoredRecord::of(frame)).collect();
@@ -177,7 +177,8 @@ impl Gateway {
         session.claim = claim;
         let identity = recovering.connect.identity.clone();
         socket.identity = (!identity.is_anonymous()).then(|| Box::new(identity));
-        // One extra for this loop, so that the count cannot reach zero before every room has been started.
+        // This loop holds one extra count, so that `left` cannot reach zero before every room's rejoin has been
+        // started.
         recovering.left = plans.len() + 1;
         for plan in plans {
             // Only the rooms that the client joined itself are authorized again.

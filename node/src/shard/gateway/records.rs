@@ -61,7 +61,7 @@ struct Waiting {
     operation: Operation,
 }
 
-/// The continuation of a request that waited for a record.
+/// What a waiting request does once its session's record has been written.
 pub(super) enum Operation {
     /// Sends a join to its slot.
     Join { room: RoomKey, entry: JoinParams, ask: RequestId },
@@ -113,7 +113,8 @@ impl RecordSchedule {
     }
 }
 
-/// A view for maintaining session records. Its methods do nothing for a socket that is not recoverable.
+/// Borrows the parts of the gateway that read and write the records of recoverable sessions. Its methods do nothing for
+/// a socket that is not recoverable.
 pub(crate) struct Records<'a> {
     pub(super) env: &'a Env,
     pub(super) clients: &'a mut Clients,
@@ -186,7 +187,8 @@ impl Records<'_> {
         self.schedule.set_timer(now + RETRY, socket_ref, Timer::Retry);
     }
 
-    /// Holds a join back until the record lists its room. Returns whether the join is held.
+    /// Delays a recoverable socket's join until its session record lists the room. Returns whether the join was
+    /// delayed.
     pub(super) fn defer_join(
         &mut self,
         socket_ref: &SocketRef,
@@ -233,7 +235,8 @@ impl Records<'_> {
         self.rewrite(socket_ref, now);
     }
 
-    /// Moves the position of a room's recoverable members to a gap: nothing before it can be recovered.
+    /// After a gap in a room's history, moves the recovery position of its members to `stamp`, since nothing before it
+    /// can be recovered.
     pub(super) fn restart_at_gap(&mut self, id: RoomId, stamp: Position) {
         let Some(room) = self.rooms.get(id) else { return };
         for (member, _) in room.recoverable() {

@@ -45,7 +45,7 @@ impl Gateway {
         let worker = new_session.worker;
         let (opened, implied) = connection::open(&self.env, Transport::Polling, new_session, None, now);
         let (sid, key) = (opened.sid, self.clients.insert(opened));
-        // Before the first response, so that the response includes the reply to this CONNECT.
+        // Handle an Engine.IO 3 client's implied CONNECT first, so that the handshake response includes the reply.
         self.begin_connection(key, worker, implied, now);
         self.handle_get(&sid, to, now);
         self.clients.arm_timer(&self.env, key);
@@ -159,7 +159,8 @@ impl Gateway {
         self.drive(key, now);
     }
 
-    /// More of a long WebSocket message has arrived. It does not count on a WebSocket that is only probing.
+    /// Extends a connection's deadlines because more of a long WebSocket message has arrived. Does nothing while the
+    /// session still polls.
     pub(crate) fn handle_websocket_progress(&mut self, key: ConnKey, now: Instant) {
         if let Some(connection) = self.clients.get_mut(key).filter(|connection| !connection.polls()) {
             input_limits::extend_deadlines(connection, &self.env, now);
@@ -342,7 +343,8 @@ impl Gateway {
         if let Some((first_reason, _)) = connection.limiter.lingers() {
             return self.remove_connection(key, first_reason, now);
         }
-        // A polling session stays until its last poll. A deadline that has passed would fire repeatedly until then.
+        // A closed polling session remains until its last poll, so clear its deadlines: an expired one would fire
+        // repeatedly until then.
         connection.auth_deadline = None;
         connection.limiter.end_assembly();
         connection.session.close(reason, now);

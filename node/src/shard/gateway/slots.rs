@@ -37,7 +37,7 @@ use crate::{
 mod gauges;
 mod store;
 
-/// Bytes of history in one reply. As JSON this stays below the 4 MiB that may be queued for a polling session.
+/// Maximum bytes of history in one reply. As JSON this stays below the 4 MiB that may be queued for a polling session.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The slots of a shard, with their connections to the store and the mesh.
@@ -46,9 +46,9 @@ pub(super) struct SlotDriver {
     context: Arc<Context>,
     shard: u8,
     store: StoreClient,
-    /// Peers' requests, by the id under which the slots know them.
+    /// The responders for peers' history requests, indexed by the request id given to `Slots`.
     peer_requests: Slab<Responder>,
-    /// Pending requests for the state of the handover.
+    /// The reply channels of requests for the progress of the slot handover during a drain.
     handover_replies: Vec<oneshot::Sender<Handover>>,
     gauges: Gauges,
 }
@@ -62,7 +62,7 @@ impl SlotDriver {
         }
     }
 
-    /// Subscribes this shard to a room. With a `member`, also adds that to the room's presence list.
+    /// Subscribes this shard to a room. If `member` is given, also adds it to the room's presence list.
     pub(super) fn subscribe(
         &mut self,
         room: &RoomKey,
@@ -198,7 +198,7 @@ impl SlotDriver {
     }
 }
 
-/// The steps of a turn.
+/// Construction, and the steps that the gateway runs in each turn of the event loop.
 impl SlotDriver {
     pub(super) fn new(env: &Env, mut slots: Slots) -> SlotDriver {
         if env.context.webhooks.is_some() {
@@ -215,8 +215,8 @@ impl SlotDriver {
         }
     }
 
-    /// Reports the state of the store to the slots; clients have sent `received` bytes since the last turn. Called
-    /// before every input, because the queue is shared by all shards.
+    /// Reports the store's health and queue length to the slots, counting the `received` bytes of this turn as queued.
+    /// Called before every input, because all shards fill that queue.
     pub(super) fn check_store(&mut self, received: usize) {
         self.store.report_state(&mut self.slots, received);
     }
@@ -321,8 +321,8 @@ impl SlotDriver {
         self.handover_replies.drain(..).for_each(|to| reply(to, handover));
     }
 
-    /// Updates the sampled gauges if that is due, about once a second, and returns whether it was. `held_bytes` of
-    /// events wait for the handler.
+    /// Samples the gauges if a second has passed since the last sample, and returns whether it did. `held_bytes` is the
+    /// size of the events queued for the handler.
     pub(super) fn sample_gauges(&mut self, rooms: &Rooms, held_bytes: usize, tally: &mut Tally, now: Instant) -> bool {
         let is_due = self.gauges.begin_sample(now);
         if is_due {

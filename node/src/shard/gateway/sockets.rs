@@ -115,7 +115,8 @@ impl Gateway {
         let Some(socket) = new_socket_id(&self.env, &connection.sid, &namespace) else {
             return self.close(key, CloseReason::ServerClose, now);
         };
-        // The headers are lent to the handler. Only the handler runs until they are back, or the connection is closed.
+        // Move the headers out of the connection to lend them to the handler. Nothing else can read them before they
+        // are put back or the connection is closed.
         let (headers, address) = (std::mem::take(&mut connection.headers), connection.address);
         let context = self.env.context.clone();
         let client = Handshake {
@@ -203,7 +204,8 @@ impl Gateway {
             return self.close(socket_ref.key, CloseReason::Unauthorized, now);
         }
         self.join(socket_ref, &RoomKey::new(&socket_ref.namespace, EVERYONE), JoinParams::PLAIN, now);
-        // The id of a recovered socket may point to another shard. Messages to it then arrive through this room.
+        // A recovered socket keeps its id, which may name another shard. Messages to it then arrive through a room
+        // named after the id.
         if !self.env.issued(&socket_ref.socket) {
             self.join(socket_ref, &RoomKey::new(&socket_ref.namespace, &socket_ref.socket), JoinParams::PLAIN, now);
         }
@@ -267,7 +269,7 @@ impl Gateway {
         // The handler has not seen a worker's socket.
         if !self.clients.is_connecting(socket_ref) && !self.workers.is_enabled() {
             let context = self.env.context.clone();
-            // After a panic here there is nothing left to close.
+            // A panic in the handler is only counted here, because the socket is already being removed.
             self.catch_panic(|gateway| {
                 context.handler.on_disconnect(&mut Socket::disconnecting(gateway, socket_ref.clone(), now), why);
             });
@@ -301,7 +303,7 @@ pub(super) fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<Byt
     Some(id.unwrap_or_else(|| socket_id::mint(context.node.0, env.shard, random, &context.sid_keys.signing()).into()))
 }
 
-/// Copies a namespace's name for keeping. The name in a packet is a slice that keeps the client's whole buffer alive.
+/// Copies a namespace's name out of a packet, where it is a slice that would keep the client's whole buffer alive.
 pub(super) fn detach(namespace: &str) -> ByteString {
     if namespace == ROOT_NAMESPACE { ByteString::from_static(ROOT_NAMESPACE) } else { namespace.into() }
 }

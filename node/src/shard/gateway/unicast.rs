@@ -36,7 +36,7 @@ impl Sent {
     }
 }
 
-/// A view for sending to single clients.
+/// Borrows the parts of the gateway that send packets to individual clients.
 pub(crate) struct Unicast<'a> {
     pub(super) env: &'a Env,
     pub(super) clients: &'a mut Clients,

@@ -93,7 +93,7 @@ impl WebhookEvents {
         }
     }
 
-    /// Copies what `published` will need, if a webhook reports this publish.
+    /// Copies the parts of a publish that its webhook event needs. Returns `None` if no webhook reports it.
     pub(super) fn copy_message(&self, publish: &Publish) -> Option<Box<PublishedMessage>> {
         let is_reported = self.wants(Webhook::Published) && publish.room.room() != EVERYONE;
         is_reported.then(|| Box::new(PublishedMessage { from: publish.from.clone(), payload: publish.payload.clone() }))

@@ -12,8 +12,8 @@ use smallvec::SmallVec;
 use super::EmitError;
 use crate::util::names::Names;
 
-/// Maximum names that one audience may exclude. A mesh message carries 255, including the sender and an `Overlap`
-/// digest.
+/// Maximum names that one audience may exclude. A mesh message holds 255, and needs room for the sender's id and an
+/// `Overlap` digest.
 const EXCEPT_MAX: usize = 250;
 /// Maximum total bytes of one publish to several rooms. Each room gets its own copy, all at once.
 const COPIES_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -228,7 +228,7 @@ impl Emitter {
         })
     }
 
-    /// Waits until the shard that will run this accepts more work.
+    /// Waits until the shard that will run this emitter's operation has room in its mailbox.
     pub(crate) async fn ready(&self, context: &Context) {
         context.shards[usize::from(context.shard_of_slot(self.first_slot()))].ready().await;
     }

@@ -78,7 +78,7 @@ impl Node {
     /// # Errors
     /// The limit on tombstones is reached. Nothing was deleted.
     pub(crate) async fn delete_history(&self, room: &RoomKey, until_ms: u64) -> Result<Vec<String>, Refused> {
-        // Each deletion must produce a new epoch.
+        // Use a later time than the room's previous deletion, so that each deletion produces a new epoch.
         let until_ms = until_ms.max(self.context.tombstones.deleted_before(room) + 1);
         let tombstone = (room.namespace().to_owned(), room.room().to_owned(), until_ms);
         let unconfirmed = anti_entropy::broadcast(&self.context, &*self.context.tombstones, tombstone).await;

@@ -225,9 +225,9 @@ pub(crate) enum Then {
     Part(u64),
     /// A subscription for the sockets of workers.
     Worker(Box<Subscription>),
-    /// The join command with this index, which this join is part of.
+    /// The bulk join with this index, of which this request is one join.
     Command(usize),
-    /// The barrier with this id, which waits for the room's earlier messages.
+    /// The barrier with this id, at which a command waits for a room's earlier messages to be delivered.
     Barrier(u64),
     /// A session recovery, which is rejoining the room.
     Rejoin,

@@ -196,8 +196,8 @@ impl<'a> Socket<'a> {
         self.gateway.unicast().refuse(ack.into(), why);
     }
 
-    /// Joins the socket to a room, without a permission check. It receives everything published from the outcome on.
-    /// Requested history is returned in the outcome, or is replayed to the client before any new event.
+    /// Joins the socket to a room, without a permission check. The socket receives every event published after the join
+    /// completes. Requested history is returned in the outcome, or is replayed to the client before any new event.
     ///
     /// # Errors
     /// See [`EmitError`]. Nothing was changed.

@@ -18,15 +18,15 @@ use protocol::engine::{burst_allowance, frame::next_frame};
 
 use crate::shard::room::{Rooms, StreamId};
 
-/// The limit for a connection's queued replies: two of the largest history replies. `limits.queue_bytes` applies if it
-/// is larger.
+/// Maximum bytes queued for this connection alone, such as acks: enough for two of the largest history replies.
+/// `limits.queue_bytes` applies if it is larger.
 const OWN_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// This many frames of the size of the largest one may be queued on top of `OWN_BYTES_MAX`.
 const OWN_LARGE_FRAMES: usize = 4;
 /// How far a burst of small messages may push a backlog beyond `limits.queue_bytes`.
 const BURST_BYTES: usize = 4 * 1024 * 1024;
 /// The number of consecutive checks, one per second, at which a backlog may exceed `limits.queue_bytes` without
-/// shrinking. That outlasts a lost packet or a cellular handover.
+/// shrinking. Five seconds outlast a lost packet or a switch of mobile network cells.
 const STRIKES_MAX: u8 = 5;
 
 /// The maximum backlog of room messages, and so the size that room logs retain, before the allowance for large
@@ -40,7 +40,7 @@ pub(crate) fn behind_max(queue_bytes: usize) -> usize {
 enum Segment {
     /// Bytes only this connection gets.
     Own(BytesMut),
-    /// Room messages shared by the recoverable members that are at the same positions.
+    /// Encoded room messages, shared by the recoverable members that have the same recovery positions.
     Shared(Bytes),
     /// A cursor: a range of a room's log.
     Room { stream: StreamId, from: u64, to: u64 },
@@ -56,7 +56,7 @@ pub(super) struct Lag {
     own_bytes: usize,
     /// The size of the largest room frame that was queued.
     largest_in_rooms: usize,
-    /// The size of the largest own frame that was queued.
+    /// The size of the largest frame that was queued for this connection alone.
     largest_own: usize,
     /// The number of leading bytes that complete a partly written frame.
     open: usize,
@@ -66,7 +66,8 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    /// Starts a backlog after only `written` bytes of `frames` were accepted. The caller must push the rest first.
+    /// Creates an empty backlog after the kernel accepted only `written` bytes of `frames`. The caller must push the
+    /// remaining bytes before anything else.
     pub(super) fn after(frames: &[u8], written: usize) -> Lag {
         Lag { open: boundary(frames, 0, written) - written, ..Lag::default() }
     }
@@ -110,7 +111,7 @@ impl Lag {
 
     /// Raises the allowance for large messages to suit these frames of a room, which are about to be added.
     pub(super) fn allow_for(&mut self, frames: &[u8]) {
-        // Most turns are too short to raise it, and need not be parsed.
+        // Parse the frames only if their total size could raise the allowance, which is rare.
         if burst_allowance(frames.len()) > burst_allowance(self.largest_in_rooms) {
             self.largest_in_rooms = self.largest_in_rooms.max(largest_frame(frames));
         }

@@ -10,7 +10,8 @@ use mesh::{room::RoomKey, wire::message::Frame};
 use super::{Kind, Positions, Record, room_hash};
 use crate::{metrics::RecoveryResult, shard::room::JoinOptions};
 
-/// A record or claim read from a record room, with its offset and time.
+/// A session record or a reconnecting client's claim, with its offset and time in the internal room that stores the
+/// session.
 #[derive(Clone, Debug)]
 pub(crate) struct StoredRecord {
     pub(crate) n: u64,
@@ -76,7 +77,7 @@ pub(crate) fn plan(
     if own.is_some_and(|own| record.rooms.iter().all(|room| room.name != own)) {
         return Err(RecoveryResult::Unfenced);
     }
-    // A client without a token has received no events.
+    // A client without a recovery token has received no events.
     let positions = match token {
         Some(token) => Positions::from_token(token).ok_or(RecoveryResult::BadToken)?,
         None => Positions::default(),
@@ -84,7 +85,8 @@ pub(crate) fn plan(
     let plan = record.rooms.iter().map(|recorded| {
         let fence = recorded.fence.ok_or(RecoveryResult::Unfenced)?;
         let room = RoomKey::new(namespace, &recorded.name);
-        // A position from an earlier membership in the room may precede the fence, and is then ignored.
+        // A position from before the session last joined the room (`fence`) is stale, so start no earlier than that
+        // join.
         let after = positions.at(room_hash(&room, fence.lineage)).map_or(fence.n, |n| n.max(fence.n));
         Ok(RejoinPlan { room, lineage: fence.lineage, fence: fence.n, after, options: recorded.manner })
     });

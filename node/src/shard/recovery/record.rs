@@ -1,4 +1,4 @@
-//! The recovery record of a session, stored as the payload of a frame in its record room.
+//! The recovery record of a session, stored as a message in an internal room of its own (its *record room*).
 //!
 //! Invariants: a record is a complete snapshot, never a delta, and fields added by later versions are ignored.
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::shard::room::JoinOptions;
 
-/// The kind of a frame in a record room.
+/// The kind of a session record: the session's state, or a claim on the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Kind {
@@ -32,7 +32,7 @@ pub(crate) struct Fence {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecordedRoom {
     pub(crate) name: String,
-    /// `None` while the join is pending.
+    /// The room's position when the session joined it. `None` while the join is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fence: Option<Fence>,
     #[serde(flatten)]
@@ -60,7 +60,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// A claim by a client of `node`.
+    /// Creates the record with which a client that reconnected to `node` claims its session.
     pub(crate) fn claim(node: u16) -> Record {
         Record {
             kind: Kind::Claim,

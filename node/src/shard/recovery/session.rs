@@ -40,11 +40,11 @@ pub(crate) struct RecoveryAttempt {
     /// The socket id to use if the recovery fails.
     pub(crate) fallback_id: ByteString,
     pub(crate) token: Option<String>,
-    /// The position of this attempt's claim in the record room.
+    /// The position of this attempt's claim in the internal room that stores the session's records.
     pub(crate) claim: Option<Fence>,
     /// The number of attempts to read the record.
     pub(crate) tries: u32,
-    /// The number of rooms that have not replied.
+    /// The number of the session's rooms that have not yet been rejoined or refused.
     pub(crate) left: usize,
     pub(crate) missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
     /// Messages that arrived in the session's rooms during the recovery.

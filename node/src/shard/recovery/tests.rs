@@ -87,7 +87,7 @@ fn late_writes_of_an_earlier_holder_are_ignored() {
         stored(1, record(Kind::Live, 0, vec![])),
         stored(2, Record::claim(2)),
         stored(3, record(Kind::Live, 2, vec![fenced("a", 1)])),
-        // Written by the socket that the claim disconnected.
+        // A late record from the previous socket, which the claim at offset 2 disconnected.
         stored(4, record(Kind::Away, 0, vec![])),
         stored(5, Record::claim(3)),
     ];
@@ -122,7 +122,7 @@ fn a_session_with_too_many_rooms_is_not_recovered() {
 #[test]
 fn a_room_resumes_from_the_token_and_never_before_the_fence() {
     let record = record(Kind::Live, 0, vec![fenced("a", 10), fenced("b", 10), fenced("c", 10)]);
-    // The position in b is from an earlier membership, and the one in c from another lineage.
+    // The position in room b is from before the join, and the one in room c is from another epoch.
     let token = token(&[("a", 7, 15), ("b", 7, 4), ("c", 6, 99), ("left", 7, 3)]);
     let after: Vec<u64> =
         plan("/", &record, Some("ada"), None, Some(&token)).unwrap().iter().map(|plan| plan.after).collect();

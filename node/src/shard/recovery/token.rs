@@ -23,7 +23,7 @@ const VERSION: u8 = 1;
 /// The longest token that is parsed: a room hash and the longest varint for each room.
 const TEXT_MAX: usize = (3 + ROOMS_MAX * (8 + 10)) * 4 / 3 + 4;
 
-/// Hashes a room with a lineage, to identify it in a token.
+/// Hashes a room and its epoch (`lineage`), to identify the room in a recovery token.
 pub(crate) fn room_hash(room: &RoomKey, lineage: u64) -> u64 {
     xxh3_64_with_seed(room.as_bytes(), lineage)
 }

@@ -23,8 +23,8 @@ use crate::util::conn_key::ConnKey;
 /// The capacity that an empty log retains.
 const BYTES_KEPT: usize = 16 * 1024;
 
-/// Up to this many members, a linear search beats a hash lookup: a round reads the entries anyway, while the hash index
-/// is not in the CPU cache.
+/// Up to this many members, a linear search beats a hash lookup: delivery reads the entries anyway, while the hash
+/// index is not in the CPU cache.
 const FEW_MEMBERS: usize = 16;
 
 /// The options with which a socket joined a room.
@@ -67,7 +67,7 @@ pub(crate) struct Skip {
     pub(crate) bytes: Range<u64>,
 }
 
-/// A room's recoverable members, and their messages for this turn.
+/// A room's members that use connection state recovery, and the messages queued for them.
 #[derive(Debug, Default)]
 pub(super) struct RecoverableMembers {
     /// Each member, with whether it gets position notices.
@@ -98,7 +98,8 @@ pub(crate) struct QueuedMessage {
     pub(crate) volatile: bool,
 }
 
-/// The bytes that some member still needs. Positions count all bytes ever appended to the stream.
+/// The encoded frames of a room that some member still needs. A position in the log counts all bytes ever appended to
+/// it.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     start: u64,
@@ -130,10 +131,10 @@ impl Log {
 /// The members of a room that share one encoding, and the log that they are served from.
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
-    /// Each member, with the position up to which it was served, by a write or by a cursor.
+    /// Each member, with the log position up to which its bytes were written or queued in its backlog.
     members: IndexMap<ConnKey, u64>,
-    /// The round's index into `members`. Members from here on are still to be served, or those before it if
-    /// `backwards`.
+    /// How far the current delivery pass is in `members`. Those from this index on are still to be served, or those
+    /// before it if `backwards`.
     round_index: usize,
     backwards: bool,
     /// All members have been served up to this position.
@@ -142,7 +143,7 @@ pub(crate) struct Stream {
     skips: Vec<Skip>,
     /// The byte ranges of the volatile frames in the log.
     volatile: Vec<Range<u64>>,
-    /// The number of frames appended since the log was last lent.
+    /// The number of frames appended since the last call to `lend`, for the delivery metric.
     frames: u64,
     pub(super) cursors: usize,
     /// The largest message since the log was last empty.
@@ -165,7 +166,7 @@ impl Stream {
         self.members.contains_key(member)
     }
 
-    /// Whether the stream has neither members nor cursors.
+    /// Whether the stream has no members, and no lagging client still reads its log.
     pub(super) fn is_unused(&self) -> bool {
         self.members.is_empty() && self.cursors == 0
     }
@@ -214,7 +215,7 @@ impl Stream {
         self.given < self.log.end() && self.members.get(member).is_some_and(|given| *given < self.log.end())
     }
 
-    /// The ranges of the log that exclude some members.
+    /// The ranges of the log that some members must not receive.
     pub(crate) fn skips(&self) -> &[Skip] {
         &self.skips
     }
@@ -224,18 +225,19 @@ impl Stream {
         &self.volatile
     }
 
-    /// The bytes in this range, for a cursor.
+    /// The log's bytes in this range, or `None` if they were already discarded.
     pub(super) fn read(&self, range: Range<u64>) -> Option<&[u8]> {
         self.log.get(range)
     }
 
-    /// Lends the log for serving members, with the number of deliveries not counted yet.
+    /// Moves the log out for a delivery, until `give_back`. Also returns the deliveries to count: new frames times
+    /// members.
     pub(super) fn lend(&mut self) -> (Log, u64) {
         (std::mem::take(&mut self.log), std::mem::take(&mut self.frames) * self.members.len() as u64)
     }
 
-    /// Marks the round's next member that is behind `end` as served, and returns it with its previous position. `None`
-    /// ends the round.
+    /// Advances the next member of the current pass to log position `end`, and returns it with its previous position.
+    /// Skips members that are up to date. `None` means that the pass is over.
     pub(super) fn next(&mut self, end: u64) -> Option<(ConnKey, u64)> {
         loop {
             let at = if self.backwards {
@@ -259,14 +261,14 @@ impl Stream {
         (from < end).then_some(from)
     }
 
-    /// Takes back the lent log, and registers the new cursors into it.
+    /// Puts back the log taken with `lend`, and registers the cursors that lagging clients now hold into it.
     pub(super) fn give_back(&mut self, log: Log, new_cursors: usize) {
         self.log = log;
         self.cursors += new_cursors;
     }
 
-    /// Starts the next round and discards the bytes that are no longer needed. A cursor that lags by more than
-    /// `log_bytes_max`, plus the allowance for large messages, may lose its bytes.
+    /// Ends a delivery pass over the members, and discards the bytes that are no longer needed. A client that lags by
+    /// more than `log_bytes_max`, plus the allowance for large messages, may lose its bytes.
     pub(super) fn end_round(&mut self, log_bytes_max: usize) {
         let log_bytes_max = log_bytes_max + burst_allowance(self.largest);
         let end = self.log.end();
@@ -283,7 +285,8 @@ impl Stream {
         }
     }
 
-    /// Releases one cursor into the log.
+    /// Releases a lagging client's cursor into the log. After the last one, discards the bytes that every member has
+    /// been sent.
     pub(super) fn release(&mut self) {
         self.cursors = self.cursors.saturating_sub(1);
         if self.cursors == 0 {

@@ -22,7 +22,7 @@ pub(crate) const MILLISECONDS: Range<u64> = 100_000_000_000..100_000_000_000_000
 /// The claims that a node uses. Others are ignored.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Claims {
-    /// The user: the value of `auth.jwt.user_claim`.
+    /// The user name, read from the claim that `auth.jwt.user_claim` names.
     #[serde(skip)]
     pub(crate) sub: String,
     /// The expiry time.
@@ -137,7 +137,7 @@ impl Claims {
         if self.nbf.is_some_and(|Seconds(start)| start > now + LEEWAY) {
             return Err(BadToken::Early);
         }
-        // A later `iat` would move the token beyond `max_lifetime` and beyond every revocation.
+        // Reject an `iat` in the future, which would let the token evade `max_lifetime` and every revocation.
         let issued = self.iat.map_or(now, |Seconds(issued)| issued);
         if issued > now + LEEWAY {
             return Err(BadToken::IssuedInFuture);

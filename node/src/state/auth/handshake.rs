@@ -58,7 +58,7 @@ impl<'a> Handshake<'a> {
     /// The decoded query parameters of the request that opened the connection, in order, without those of Engine.IO
     /// itself.
     pub fn query(&self) -> Vec<(String, String)> {
-        // Any text can be read as a list of string pairs.
+        // Parsing cannot fail, because any text is a valid list of string pairs.
         serde_urlencoded::from_str(self.headers.query()).unwrap_or_default()
     }
 }

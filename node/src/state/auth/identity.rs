@@ -20,10 +20,10 @@ pub struct Identity {
     pub(crate) info: Option<Box<RawValue>>,
     /// Application data, which is never shown to clients.
     pub(crate) data: Option<Box<RawValue>>,
-    /// The other claims of the client's token, or `None` if it sent no token.
+    /// The token's claims other than the user name, or `None` if the client sent no token.
     pub(crate) grant: Option<Arc<Grant>>,
-    /// The end, in Unix seconds, of the application session that the client presented instead of, or in addition to, a
-    /// token.
+    /// When the client's login session with the application expires, in Unix seconds. It applies instead of, or in
+    /// addition to, a token's expiry.
     pub(crate) until: Option<u64>,
 }
 

@@ -32,9 +32,10 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How long startup waits for the first key set before serving clients without it.
 const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), response_bytes: 1 << 20, concurrency: 1 };
-/// How long a client waits for a fetch. The one in progress, the pause and the next one take at most 15 seconds.
+/// How long a client waits for a key fetch. A fetch in progress, `PAUSE` and the next fetch together take at most 15
+/// seconds.
 const WAIT_MAX: Duration = Duration::from_secs(16);
-/// The memory that waiting clients may hold.
+/// The total memory that clients waiting for a key fetch may hold, in bytes.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// The estimated memory of a waiting client, excluding its credentials.
 const WAITER_BYTES: usize = 1_024;
@@ -54,7 +55,7 @@ pub(crate) struct Issuer {
 struct Progress {
     started: u64,
     finished: u64,
-    /// The number of the last fetch that returned a set.
+    /// The sequence number of the last successful fetch.
     succeeded: u64,
 }
 
@@ -128,7 +129,7 @@ pub(super) async fn refresh_keys(authenticator: &Authenticator, issuer: &Issuer)
         }
         issuer.progress.send_modify(|progress| progress.finished = progress.started);
         sleep(wait.min(PAUSE)).await;
-        // Ends when the next fetch is due or a client needs it.
+        // Wait until the next fetch is due or a client needs one.
         let _ = timeout(wait.saturating_sub(PAUSE), issuer.needed.notified()).await;
     }
 }

@@ -51,7 +51,7 @@ pub(crate) fn from_text(text: ByteString) -> Result<Args, InlineError> {
         let Some(object) = text[copied..key].trim_ascii_end().strip_suffix('{') else { continue };
         let Some((base64, rest)) = only_value(&text[key + KEY.len()..]) else { continue };
         json.push_str(object);
-        // Some libraries escape slashes.
+        // Some JSON libraries escape slashes, which occur in base64.
         let base64 = base64.replace("\\/", "/");
         json.push_str(&format!(r#"{{"_placeholder":true,"num":{}}}"#, attachments.len()));
         attachments.push(Bytes::from(STANDARD.decode(base64).map_err(|_| InlineError::Base64)?));
@@ -75,7 +75,7 @@ fn only_value(after: &str) -> Option<(&str, &str)> {
     Some((text, rest.trim_ascii_start().strip_prefix('}')?))
 }
 
-/// Writes a binary value.
+/// Appends `bytes` to `out` as the JSON object `{"$base64":"…"}`.
 pub(super) fn put(bytes: &[u8], out: &mut String) {
     out.push_str("{\"$base64\":\"");
     STANDARD.encode_string(bytes, out);

@@ -102,7 +102,7 @@ pub(crate) struct EventName<'a> {
 }
 
 impl<'a> EventName<'a> {
-    /// With `numeric`, the name is encoded as a number, provided that `text` is one.
+    /// Creates an event name. It is encoded as a JSON number if `numeric` is set and `text` is a valid number.
     pub(crate) fn new(text: &'a str, numeric: bool) -> EventName<'a> {
         EventName { text, numeric }
     }

@@ -32,8 +32,8 @@ pub(crate) fn names_each_once<'a>(texts: impl Iterator<Item = &'a str>, attachme
     named.iter().all(|seen| *seen)
 }
 
-/// Whether a client could parse part of this text as a placeholder. It errs toward `true`: any escape of a character of
-/// the key counts, since clients do not normally escape letters.
+/// Whether a client could parse part of this text as an attachment placeholder. It errs toward `true`: any Unicode
+/// escape of a character in `_placeholder` counts, since clients do not normally escape letters.
 pub(super) fn may_occur(text: &str) -> bool {
     text.contains("_placeholder") || text.match_indices("\\u").any(|(at, _)| is_part_of_the_key(text, at))
 }
@@ -69,7 +69,8 @@ mod tests {
         }
     }
 
-    /// Clients check only two keys and ignore all others. Of a duplicate key they use the last value.
+    /// Clients check only `_placeholder` and `num`, and ignore other keys. If a key is repeated, they use its last
+    /// value.
     #[test]
     fn placeholders_are_recognized_as_clients_do() {
         let texts = [

@@ -89,14 +89,15 @@ impl ServerCertVerifier for CaFile {
             Ok(verified) => return Ok(verified),
             Err(error) => error,
         };
-        // webpki checks the validity period first, so this error also means that the certificate is current.
+        // webpki checks the validity period first, so `CaUsedAsEndEntity` implies that the certificate is within it.
         let is_authority = matches!(&error, Error::InvalidCertificate(CertificateError::Other(OtherError(why)))
             if matches!(why.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)));
         if !is_authority || !self.certificates.iter().any(|own| own.as_ref() == certificate.as_ref()) {
             return Err(error);
         }
         match verify_server_name(&ParsedCertificate::try_from(certificate)?, name) {
-            // The operator named this very certificate, and it has no alternative names that could contradict the host.
+            // Accept a certificate without alternative names for any host, since the operator put this exact
+            // certificate in `ca_file`.
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }))
                 if presented.is_empty() => {}
             verdict => verdict?,

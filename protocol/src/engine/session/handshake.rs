@@ -13,15 +13,15 @@ pub struct SessionConfig {
     pub ping_interval: Duration,
     /// How long the client may take to answer a ping.
     pub ping_timeout: Duration,
-    /// How long a candidate WebSocket may take to finish the upgrade.
+    /// How long a client may take to complete the upgrade after opening the WebSocket.
     pub upgrade_timeout: Duration,
-    /// The largest polling body in bytes. The driver applies the same limit to WebSocket messages.
+    /// The largest polling body in bytes. The I/O code applies the same limit to WebSocket messages.
     pub max_payload: usize,
     /// The maximum number of packets in one polling body from a client.
     pub packets_per_payload: usize,
     /// Whether polling clients are offered the WebSocket.
     pub websocket_upgrade: bool,
-    /// How long a session closed by the server waits for one more poll.
+    /// How long a polling session closed by the server waits for the client to fetch its remaining packets.
     pub polling_close_wait: Duration,
 }
 

@@ -76,8 +76,8 @@ impl Heartbeat {
 }
 
 impl Session {
-    /// Part of a long message arrived, or the driver is delaying the client's input. The client's pong and its upgrade
-    /// packet wait behind that input, so their deadlines are extended.
+    /// Records that part of a long message arrived, or that the server is delaying the client's input. The client's
+    /// pong and its upgrade packet wait behind that input, so their deadlines are extended.
     pub fn handle_upload_progress(&mut self, now: Instant) {
         self.uploading = true;
         if let Some(candidate) = &mut self.candidate {
@@ -92,7 +92,8 @@ impl Session {
             Action::Nothing => return,
             Action::Expired if !self.uploading => return self.finish(CloseReason::PingTimeout),
             Action::Expired if self.revision == Revision::V3 => self.heartbeat = Heartbeat::AwaitingPing(now + timeout),
-            // The repeated ping also keeps the client's own timer from expiring.
+            // Send the ping that is due, or repeat it if an upload is delaying the pong. Repeating it also keeps the
+            // client's own ping timeout from expiring.
             Action::Ping | Action::Expired => {
                 self.heartbeat = Heartbeat::AwaitingPong(now + timeout);
                 self.emit(Packet::Ping(ByteString::new()));

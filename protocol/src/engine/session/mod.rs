@@ -33,8 +33,8 @@ use self::{
 use super::{Message, Packet, Revision, payload::Limits};
 use crate::sid::Sid;
 
-/// Bytes that may wait for a poll, in addition to the burst allowance and the message that crosses the limit. Beyond
-/// them the session is closed as a slow consumer.
+/// Maximum bytes buffered for a polling client, not counting the burst allowance and the message that crosses the
+/// limit. Beyond it the session is closed as a slow consumer.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 enum Phase {
@@ -55,7 +55,7 @@ pub struct Session {
     transport: Transport,
     candidate: Option<Candidate>,
     heartbeat: Heartbeat,
-    /// An upload has progressed since the last ping.
+    /// Whether part of a long message has arrived from the client since the last ping.
     uploading: bool,
     polling: Polling,
     outputs: VecDeque<Output>,
@@ -140,7 +140,7 @@ impl Session {
         self.polling.post_open = false;
     }
 
-    /// Handles a WebSocket that was opened with this session's id. It becomes the upgrade candidate.
+    /// Handles a WebSocket that was opened with this session's id, which starts an upgrade from polling.
     ///
     /// # Errors
     /// The session cannot be upgraded and is unchanged. Close the WebSocket immediately.
@@ -250,12 +250,12 @@ impl Session {
         matches!(self.phase, Phase::Closed)
     }
 
-    /// The close reason, from when the session ends until the driver takes `Output::Closed`.
+    /// The close reason, from when the session ends until `poll_output` returns `Output::Closed`.
     pub fn closed_for(&self) -> Option<CloseReason> {
         self.outputs.iter().find_map(|output| if let Output::Closed(reason) = output { Some(*reason) } else { None })
     }
 
-    /// Returns the next action for the driver.
+    /// Returns the next I/O action that the caller must perform.
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.outputs.is_empty()
             && let Some(body) = self.polling.take_response(self.revision, self.config.max_payload)
@@ -296,7 +296,7 @@ impl Session {
     }
 
     fn handle_candidate_packet(&mut self, message: &Message, now: Instant) {
-        // Without a candidate, this message comes from a WebSocket that is already being closed.
+        // If no upgrade is in progress, this message comes from a WebSocket that is already being closed.
         let Some(candidate) = &mut self.candidate else { return };
         match candidate.handle_packet(message, now) {
             Step::Reply(packet) => {
@@ -308,8 +308,8 @@ impl Session {
         }
     }
 
-    /// After the probe, completes an idle poll with a noop so that the client can pause polling. A poll that has
-    /// messages to return completes anyway.
+    /// Once the client's upgrade probe is answered, completes an idle poll with a noop so that the client can pause
+    /// polling. A poll that has messages to return completes anyway.
     fn release_poll_for_candidate(&mut self, now: Instant) {
         if self.polling.has_idle_poll() && self.candidate.as_mut().is_some_and(|candidate| candidate.releases_poll(now))
         {

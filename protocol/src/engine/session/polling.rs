@@ -12,7 +12,8 @@ use bytestring::ByteString;
 use super::{CloseReason, Output, Session};
 use crate::engine::{Packet, Revision, burst_allowance};
 
-/// python-engineio rejects a response with more than 16 packets. The remaining packets go in the next poll.
+/// The default maximum number of packets per poll response, because python-engineio rejects more than 16. The remaining
+/// packets go in the next response.
 const PACKETS_PER_RESPONSE: usize = 16;
 
 impl Session {
@@ -35,8 +36,8 @@ impl Session {
         }
     }
 
-    /// Completes an idle poll with a noop because the driver cannot hold the request any longer. The client then polls
-    /// again.
+    /// Completes an idle poll with a noop, for when the server cannot keep the request open any longer. The client then
+    /// polls again.
     pub fn handle_get_released(&mut self) {
         if self.polling.has_idle_poll() {
             self.release_poll(&Packet::Noop);
@@ -55,7 +56,7 @@ impl Session {
 pub(super) struct Polling {
     buffer: VecDeque<Packet>,
     bytes: usize,
-    /// The largest packet since the buffer was last empty.
+    /// The encoded length of the largest packet since the buffer was last empty.
     largest: usize,
     long_responses: bool,
     pub(super) get_open: bool,

@@ -23,17 +23,18 @@ impl Refusal {
     pub const UNKNOWN_SID: Refusal = Refusal::json(400, 1, "Session ID unknown");
     /// A handshake with a method other than GET.
     pub const BAD_HANDSHAKE_METHOD: Refusal = Refusal::json(400, 2, "Bad handshake method");
-    /// `transport` differs from that of the session, a WebSocket without upgrade, an Origin with invalid bytes.
+    /// The request's `transport` differs from the session's, a WebSocket request is not an HTTP upgrade, or the
+    /// `Origin` header has invalid bytes.
     pub const BAD_REQUEST: Refusal = Refusal::json(400, 3, "Bad request");
     /// The handshake was not allowed.
     pub const FORBIDDEN: Refusal = Refusal::json(403, 4, "Forbidden");
     /// `EIO` is missing or names a version that is not served.
     pub const UNSUPPORTED_PROTOCOL_VERSION: Refusal = Refusal::json(400, 5, "Unsupported protocol version");
-    /// An overlapping poll or POST, or a POST that is not text.
+    /// A 400 with an empty body, for an overlapping poll or POST, or a POST that is not text.
     pub const EMPTY: Refusal = Refusal::empty(400);
     /// A body larger than `maxPayload`. The session stays open.
     pub const TOO_LARGE: Refusal = Refusal::empty(413);
-    /// PUT, DELETE and the like on a live session.
+    /// A method other than GET or POST, such as PUT or DELETE, on a live session.
     pub const BAD_METHOD: Refusal = Refusal::empty(500);
 
     const fn json(status: u16, code: u8, message: &'static str) -> Refusal {

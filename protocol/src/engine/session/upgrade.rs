@@ -19,13 +19,13 @@ pub(super) struct Candidate {
     release_at: Option<Instant>,
 }
 
-/// The session's reaction to a packet from the candidate.
+/// The session's reaction to a packet on a WebSocket whose upgrade is not yet complete.
 pub(super) enum Step {
     /// Reply to the probe with this packet.
     Reply(Packet),
     /// The WebSocket is the transport now.
     Switch,
-    /// Not allowed: close the candidate.
+    /// The packet is not allowed during an upgrade: close the WebSocket.
     Refuse,
 }
 
@@ -77,7 +77,7 @@ impl Candidate {
     }
 }
 
-/// Why a WebSocket cannot upgrade a session. The driver closes that WebSocket immediately; the session is unaffected.
+/// Why a WebSocket cannot upgrade a session. The caller closes that WebSocket immediately; the session is unaffected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeRefused {
     /// Upgrades are switched off.

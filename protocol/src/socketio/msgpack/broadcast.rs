@@ -230,7 +230,7 @@ fn flags(reader: &mut Reader<'_>) -> Result<(bool, u64), MsgPackError> {
     for _ in 0..entries(reader)? {
         match reader.key()? {
             Key::Text("volatile") => volatile = reader.token()? == Token::Bool(true),
-            // Like `setTimeout`, this takes a fraction or a numeric string too.
+            // Accept a fraction or a numeric string as the timeout too, as `setTimeout` does.
             Key::Text("timeout") => {
                 timeout = next_name(reader)?.split('.').next().and_then(|whole| whole.parse().ok()).unwrap_or(0);
             }
@@ -255,7 +255,7 @@ mod tests {
         names.iter().map(|name| ByteString::from(*name)).collect()
     }
 
-    /// Made with `@socket.io/redis-emitter` 5.1.0.
+    /// The input bytes were produced by `@socket.io/redis-emitter` 5.1.0.
     #[test]
     fn broadcasts_from_emitters_are_decoded() {
         let cases = [
@@ -308,7 +308,7 @@ mod tests {
         }
     }
 
-    /// Made with notepack.io 3.0.1, as `@socket.io/redis-adapter` 8.3.0 does.
+    /// The expected bytes were produced by notepack.io 3.0.1, the encoder of `@socket.io/redis-adapter` 8.3.0.
     #[test]
     fn an_ack_request_and_its_response_match_the_redis_adapter() {
         let wire = "85a3756964a6616161616161a9726571756573744964a172a47479706507a67061636b657483a47479706502a46461746192a17101a36e7370a12fa46f70747383a5726f6f6d7391a161a665786365707490a5666c61677382a774696d656f7574cd03e8b465787065637453696e676c65526573706f6e7365c2";

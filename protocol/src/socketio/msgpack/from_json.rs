@@ -14,7 +14,7 @@ use super::{DEPTH_MAX, write};
 use crate::socketio::json::{self, Cursor, Placeholder, Shape};
 
 /// Appends `text` as a msgpack value. Writes nil if the text is not JSON, is nested too deeply or refers to a missing
-/// attachment; decoded arguments never are.
+/// attachment, none of which can happen for decoded arguments.
 pub(super) fn put(out: &mut Vec<u8>, text: &str, attachments: &[Bytes]) {
     let checked = json::check(text, DEPTH_MAX).and_then(|()| json::shapes(text, attachments.len()));
     match checked {
@@ -29,7 +29,7 @@ pub(super) fn put(out: &mut Vec<u8>, text: &str, attachments: &[Bytes]) {
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
     cursor: Cursor<'a>,
-    /// The shapes of the arrays and objects not yet written.
+    /// The kinds and sizes of the arrays and objects not yet written.
     shapes: std::vec::IntoIter<Shape>,
     /// The attachments; `None` for those already written.
     attachments: Vec<Option<&'a Bytes>>,

@@ -253,7 +253,8 @@ fn a_forged_placeholder_is_refused_in_a_packet_with_attachments() {
     let packet = ack_of(&format!("91{forged}05")).unwrap();
     assert_eq!(packet, ack(0, r#"[{"_placeholder":true,"num":5}]"#));
     assert_eq!(parse(&encode(&packet), &LIMITS), Ok(packet));
-    // With attachments it is refused: other clients would fail on a missing index, or see one attachment twice.
+    // With attachments, a forged placeholder is refused: other clients would fail on a missing index, or see one
+    // attachment twice.
     for wire in [format!("92c40101{forged}00"), format!("92c40101{forged}01"), format!("9181a161{forged}c40101")] {
         assert_eq!(ack_of(&wire), Err(JsonError::Placeholder.into()), "{wire}");
     }

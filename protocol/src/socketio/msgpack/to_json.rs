@@ -26,7 +26,7 @@ pub(super) fn read(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLim
     if writer.forged && !writer.attachments.is_empty() {
         return Err(JsonError::Placeholder.into());
     }
-    // Everything written is ASCII or the content of a `str`.
+    // The conversion cannot fail: everything written is ASCII or the content of a `str`.
     let json = ByteString::try_from(writer.json).unwrap_or_default();
     Ok(Args { json, attachments: writer.attachments })
 }

@@ -130,7 +130,8 @@ impl Connection {
     }
 }
 
-/// The payload of the masked frame at the beginning, and the frame's length.
+/// Decodes the masked frame at the start of `bytes`. Returns its payload and its total length, or `None` if it is
+/// incomplete.
 fn unmask(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
     let (start, length) = match bytes.get(1)? & 0x7f {
         126 => (4, usize::from(u16::from_be_bytes(*bytes.get(2..)?.first_chunk()?))),

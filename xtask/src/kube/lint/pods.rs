@@ -23,8 +23,8 @@ pub(super) fn path(probe: &Value) -> Option<&str> {
     Some(request["path"].as_str().unwrap_or("/"))
 }
 
-/// Checks that exactly one pod may be unavailable. Two pods could hold both copies of a room, and zero would block node
-/// drains.
+/// Checks that the disruption budget allows exactly one unavailable pod. Allowing two could take down both copies of a
+/// room, and allowing none would block node drains.
 pub(super) fn budget(set: &Set<'_>) -> Vec<String> {
     let mut findings = Vec::new();
     for budget in set.of("PodDisruptionBudget") {

@@ -53,7 +53,7 @@ impl Terms {
         }
         self.rivals.insert(number, *theirs);
         if !term.outranks(theirs) || state.as_owner().is_some_and(|owner_state| owner_state.scanning_disk) {
-            // The other owner repeats its offer.
+            // Ignoring the offer to merge is safe: the other owner repeats it.
             return Transition::Stay;
         }
         if term.id.number > theirs.id.number {
@@ -90,7 +90,8 @@ impl Terms {
         if !other || into.id.number <= term.id.number || !into.outranks(&term) {
             return false;
         }
-        // A frame keeps its `oseq` if the merge restarts with another target.
+        // Reuse the earlier base, so that each frame keeps its sequence number if the merge restarts with another
+        // target.
         let (named, fresh) = (owner_state.merge_base, cx.scans.merge_base(number));
         if let Some(owner_state) = self.as_owner_mut(number) {
             owner_state.merge_base = if named == 0 { fresh } else { named };

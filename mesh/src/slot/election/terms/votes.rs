@@ -14,7 +14,8 @@ use crate::{
     wire::triple::{Incarnation, ReplicaSet, Term, TermId, TermMessage},
 };
 
-/// The number of left epochs remembered per slot. Each new epoch takes a failure of two nodes.
+/// How many of the epochs that this node has left are remembered per slot. Few are needed, because a new epoch takes a
+/// failure of two nodes.
 const LEFT_MAX: usize = 8;
 
 /// This node's state in the term that it has just left.
@@ -140,8 +141,8 @@ impl Terms {
                         if let Some(slot_log) = slots.log_mut(number)
                             && slot_log.has_subscriber(|node| node == from.node)
                         {
-                            // That subscriber's members continue in another epoch with the frames that they received
-                            // here.
+                            // The sender is a subscriber that has moved to another epoch. Its clients may have received
+                            // this epoch's frames, so a merge must not deliver them again.
                             slot_log.mark_exposed();
                         }
                         if term.triple.owner == from {
@@ -212,9 +213,9 @@ impl Terms {
         Previous { role: old.map(|term_state| term_state.role), is_parent, ended, keeps_copy }
     }
 
-    /// Leaves the current term for the first one of a new epoch, whose number is above `saved` and every other known
-    /// one. Returns that term, the members whose quorum it needs before it takes publishes, and the role that this node
-    /// had.
+    /// Leaves the current term for the first term of a new epoch, numbered above `saved` and every other known term.
+    /// Returns the new term, the replica set from which it needs a quorum before it accepts publishes (if any), and
+    /// this node's previous role.
     pub(crate) fn leave_for_new_lineage(
         &mut self,
         number: u16,
@@ -241,16 +242,16 @@ impl Terms {
         (term, unasked, before.map(|term_state| term_state.role))
     }
 
-    /// The next owner has accepted this node as its replica. If this node handed the slot over, records how long it was
-    /// frozen.
+    /// Called when the next owner has accepted this node as its replica. If this node handed the slot over, records how
+    /// long the slot could not commit.
     pub(crate) fn end_handover(&mut self, number: u16, now: Instant, cx: &mut Context) {
         if let Some(since) = self.handover_started.remove(&number) {
             cx.stats.handover_pauses.push(now.saturating_duration_since(since));
         }
     }
 
-    /// Whether this node left the epoch of `id` in that term or a later one. It never returns, because it could then
-    /// vote twice in a term.
+    /// Whether this node left the epoch of `id` in that term or a later one. A node must not re-enter such a term,
+    /// because it could then vote twice.
     fn has_left(&self, number: u16, id: TermId) -> bool {
         let left = self.left_epochs.get(&number).into_iter().flatten();
         left.into_iter().any(|left| left.lineage == id.lineage && id.number <= left.number)

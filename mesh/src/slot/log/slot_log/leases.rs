@@ -9,10 +9,11 @@ use crate::{NodeId, room::RoomKey};
 
 pub(crate) type Nodes = SmallVec<[NodeId; 4]>;
 
-/// The holders of a room's lease, each with its expiry time.
+/// The nodes that may send a room's volatile messages directly to its subscribers, each with the expiry time of its
+/// lease.
 type LeaseHolders = SmallVec<[(NodeId, Instant); 2]>;
 
-/// On the owner: the lease granted for one room.
+/// On the owner: the lease that lets other nodes send one room's volatile messages directly to its subscribers.
 #[derive(Debug)]
 pub(crate) struct Granted {
     /// The subscriber list that was last sent to the lease holders.
@@ -62,12 +63,13 @@ impl SlotLog {
         });
     }
 
-    /// Records a lease of `room` for `to`, and returns the nodes that subscribe to the room. Without any there is no
-    /// lease.
+    /// Grants node `to` a lease on `room` and returns the nodes that subscribe to the room. If there are none, grants
+    /// no lease and returns `None`.
     pub(crate) fn grant_lease(&mut self, room: &RoomKey, to: NodeId, until: Instant, me: NodeId) -> Option<Nodes> {
         let subscribers = Some(self.subscribed_nodes(room, me)).filter(|subscribers| !subscribers.is_empty())?;
         let granted = self.leases.entry(room.clone());
-        // Existing holders with an outdated list are updated at the end of the turn.
+        // An existing `last_sent` is left as it is, so that `changed_leases` still finds the holders whose list is
+        // outdated.
         let granted = granted.or_insert_with(|| Granted { last_sent: subscribers.clone(), holders: SmallVec::new() });
         granted.holders.retain(|(node, _)| *node != to);
         granted.holders.push((to, until));

@@ -7,7 +7,8 @@ use super::SlotLog;
 use crate::NodeId;
 
 impl SlotLog {
-    /// Records that clients that received the frames committed so far are, or may soon be, in another epoch.
+    /// Records that the frames committed so far may have reached clients that are, or will be, in another epoch, so a
+    /// merge must not deliver them again.
     pub(crate) fn mark_exposed(&mut self) {
         // Never lower the offset: it already covers inherited frames that are not committed here yet.
         self.exposed_upto = self.exposed_upto.max(self.committed);

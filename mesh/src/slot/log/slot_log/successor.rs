@@ -23,7 +23,8 @@ use crate::{
     },
 };
 
-/// The most frames for which the epoch that first received them is remembered. Older ones count as possibly delivered.
+/// The most entries in `SlotLog::first_sent_to`. A frame whose entry was evicted counts as possibly delivered in the
+/// other epoch.
 const FIRST_SENT_TO_MAX: usize = 4_096;
 
 impl SlotLog {
@@ -44,8 +45,8 @@ impl SlotLog {
         }
     }
 
-    /// The offsets of frames that were first sent to epoch `lineage` and were delivered there only if its owner has
-    /// them. A merge may send them to that owner as new messages.
+    /// The offsets of the frames whose publish was first sent to the epoch `lineage`, and which its clients have
+    /// received only if its owner has them. A merge may send these frames to that owner for live delivery.
     pub(crate) fn undelivered_in(&self, lineage: u64) -> HashSet<u64> {
         let candidates =
             self.first_sent_to.iter().filter(|(n, sent_to)| **n > self.exposed_upto && **sent_to == lineage);
@@ -93,8 +94,8 @@ impl SlotLog {
         }
     }
 
-    /// The frames that the previous owner may have committed and this one has not. They are not on this disk, and may
-    /// be the last copies.
+    /// The frames that the previous owner may have committed and this owner has not. They are not on this node's disk,
+    /// and may be the last copies.
     pub(crate) fn inherited(&self) -> Vec<Arc<Frame>> {
         let tail = self.tail.iter().map(|entry| entry.frame.clone());
         tail.take_while(|frame| frame.n <= self.exposed_upto).collect()

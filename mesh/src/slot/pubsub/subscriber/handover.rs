@@ -15,7 +15,7 @@ use crate::{
     wire::message::Frame,
 };
 
-/// The work that a new owner takes over from its time as a subscriber.
+/// The pending work that a node still has to finish when it changes from subscriber to owner of a slot.
 #[derive(Debug, Default)]
 pub(crate) struct Leftovers {
     /// Committed frames that members on these shards have not received yet.

@@ -49,8 +49,8 @@ pub(crate) enum Stream {
     Subscribing {
         /// When the subscription request was last sent; `None` if it still has to be sent.
         requested_at: Option<Instant>,
-        /// No frame is known to be missing, so delivery continues meanwhile. Otherwise frames are ignored until the
-        /// owner replies.
+        /// Whether no frame is known to be missing. If so, delivery continues while waiting; otherwise frames are
+        /// ignored until the owner replies.
         contiguous: bool,
     },
     /// Frames are delivered as they arrive.

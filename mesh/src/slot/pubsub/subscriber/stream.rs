@@ -28,9 +28,9 @@ use crate::{
 /// The next step after the owner has acknowledged a subscription.
 #[derive(Debug)]
 pub(crate) enum Subscribed {
-    /// The stream is open, and these joins waited for it.
+    /// The subscription is live. Holds the joins that were waiting for it.
     Open(Vec<PendingJoin>),
-    /// This range is missing, and has to be fetched from the owner under this id.
+    /// Frames are missing. Holds the request id under which to fetch them from the owner, and their range.
     Missing(u64, Range),
 }
 
@@ -216,7 +216,7 @@ impl Subscriber {
         }
     }
 
-    /// The last member on `shard` left `room`. Without any members, the subscription lingers for a while.
+    /// Records that the last member on `shard` left `room`. A subscription without members ends after `Limits::linger`.
     pub(crate) fn leave(&mut self, room: &RoomKey, shard: u8, now: Instant, cx: &mut Context) {
         let Some(room) = self.rooms.get_mut(room) else { return };
         room.shards.remove(shard);

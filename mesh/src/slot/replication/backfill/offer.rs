@@ -1,8 +1,8 @@
-//! Offers: reconciles the frames on the disk of a node that is neither owner nor replica of their slot.
+//! Offers: a node that is neither owner nor replica of a slot reconciles the slot's frames on its disk with the owner.
 //!
-//! If they may include the last copy of a message, the node sends the owner what it lacks, as a new replica does, and
-//! then deletes the slot. If they are a prefix of the owner's log, the node keeps them while it may become the replica
-//! again, and otherwise deletes them once the slot has two copies elsewhere.
+//! If the frames may include the last copy of a message, the node sends the owner those that it lacks, as a new replica
+//! does, and then deletes the slot. If they are a prefix of the owner's log, the node keeps them while it may become
+//! the replica again, and otherwise deletes them once the slot has two copies elsewhere.
 //!
 //! Invariant: an offer is made to one owner, and restarts when the owner changes.
 
@@ -41,12 +41,12 @@ pub(crate) struct Offer {
 }
 
 impl Backfill {
-    /// Ends the offer of a slot, because this node becomes its owner.
+    /// Stops offering the slot's stored frames to its owner, because this node becomes the owner.
     pub(crate) fn cancel_offer(&mut self, number: u16) {
         self.offers.remove(&number);
     }
 
-    /// Ignores the reply to the slot's request, because this node starts a new epoch.
+    /// Cancels the slot's backfill request in flight, because this node starts a new epoch.
     pub(crate) fn cancel_request(&mut self, number: u16) {
         self.requests.cancel(number);
     }
@@ -56,7 +56,7 @@ impl Backfill {
         self.offers.len()
     }
 
-    /// Advances the offer of a slot that another node owns, if the disk has frames of it.
+    /// Takes the next step in reconciling this disk's frames of a slot with its owner, if the disk has any.
     pub(crate) fn tick_offer(
         &mut self,
         number: u16,
@@ -96,7 +96,7 @@ impl Backfill {
     pub(super) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>, terms: &Terms, cx: &mut Context) {
         let term = terms.term(number);
         let replicated = Seats { term, part: Part::Owner { copied: true } };
-        // Otherwise the next tick starts a new offer.
+        // The offer ends either way. If the frames are kept, the next tick starts a new one.
         if self.offers.remove(&number).is_some()
             && body.is_some_and(|body| Seats::decode(body) == Ok(replicated))
             && !may_need(number, cx)

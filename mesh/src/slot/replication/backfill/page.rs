@@ -163,8 +163,8 @@ impl RoomsPage {
     /// The part of a slot's log that a graceful shutdown saves. It has no frames, because the disk has those.
     pub(crate) fn summary(slot_log: &SlotLog) -> RoomsPage {
         let mut page = RoomsPage::first(slot_log);
-        // Publishers restart too, perhaps with a lower generation, so single publishes are saved and no high-water
-        // marks.
+        // Save individual publishes instead of high-water marks, because the publishing nodes restart too, perhaps with
+        // a lower generation.
         let is_recent =
             |(_, stamp): &(Origin, Position)| stamp.lineage != 0 && stamp.n + SAVED_PUBLISHES > slot_log.committed;
         page.resent.extend(page.published.drain(..).filter(is_recent));

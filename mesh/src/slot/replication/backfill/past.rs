@@ -85,8 +85,8 @@ impl Backfill {
         }
     }
 
-    /// Takes the next step in the merge of a slot that another node owns. When it is complete, the disk forgets the
-    /// slot.
+    /// Takes the next step in merging this disk's frames into the log of the slot's owner. When the merge is complete,
+    /// deletes the slot from this disk.
     pub(crate) fn continue_merge(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         if self.merge_mut(number, terms).is_some_and(|merge| merge.advance(number, cx)) {
             self.rewrite_disk(number, terms, cx);
@@ -151,7 +151,8 @@ impl Backfill {
         }
     }
 
-    /// Salvages a replica's state: its log if that has no holes, and otherwise its individual frames.
+    /// Takes what a replica holds when it starts a new epoch: its log if that has no holes, and its buffered frames.
+    /// The frames of a log with holes are added to the latter.
     pub(crate) fn salvage_replica(
         &mut self,
         number: u16,

@@ -1,4 +1,4 @@
-//! The backfill requests of one shard: slots that wait for their turn, and requests in flight.
+//! The backfill requests of one shard: the slots that are queued to send one, and the requests in flight.
 //!
 //! Invariant: a slot has at most one request in flight.
 
@@ -12,7 +12,7 @@ pub(super) struct Running {
     pub(super) slot: u16,
     /// The backfill step that the request is for.
     pub(super) step: BackfillStep,
-    /// The source pages by offset. The cursor of version 0.1 is opaque.
+    /// Whether the serving node uses offsets as its page cursor. A node of version 0.1 uses an opaque cursor.
     pub(super) by_offset: bool,
 }
 
@@ -32,7 +32,7 @@ impl Requests {
         }
     }
 
-    /// The next slot to send a request for, if fewer than `window` are in flight. Low slots finish first.
+    /// The lowest-numbered queued slot, if fewer than `window` requests are in flight.
     pub(super) fn next(&mut self, window: usize) -> Option<u16> {
         if self.running.len() < window { self.waiting.pop_first() } else { None }
     }
@@ -46,7 +46,7 @@ impl Requests {
         self.running.remove(&id)
     }
 
-    /// Ignores the reply to the slot's request.
+    /// Cancels the slot's request in flight, so that its reply is ignored.
     pub(super) fn cancel(&mut self, slot: u16) {
         self.running.retain(|_, running| running.slot != slot);
     }

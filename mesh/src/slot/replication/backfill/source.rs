@@ -42,7 +42,8 @@ pub(crate) fn serve_page(
         && let Some(owner_state) = terms.as_owner_mut(slot)
         && std::mem::replace(&mut owner_state.refused_replica, true)
     {
-        // After the first refusal the replica turned to the witness, which had no copy. This disk is the best there is.
+        // This owner lost frames and has already refused the replica once. The replica then tried the witness, which
+        // had no copy, so this disk is the best one left.
         accept_store_loss(slot, slots, cx);
     }
     let Some(slot_log) = source_log(slot, fence, backfill, slots, terms, cx) else { return refuse(request, cx) };
@@ -67,15 +68,17 @@ pub(crate) fn serve_scanned(request: u64, slot: u16, scanned: Option<Scanned>, c
     cx.outputs.respond(request, encode_disk(&scanned));
 }
 
-/// If this node owns the slot and its store has lost frames of it, what remains counts as the whole log from now on.
+/// Marks the frames that remain on disk as the slot's whole log, after the store has lost some. Does nothing unless
+/// this node owns the slot.
 pub(crate) fn accept_store_loss(slot: u16, slots: &OpenSlots, cx: &mut Context) {
     if let Some(slot_log) = slots.log(slot) {
         cx.disk.mark(slot, slot_log.term.lineage, None, &mut cx.outputs);
     }
 }
 
-/// This node's log of a slot, if it has everything up to the fence: as the owner, or as the previous replica. The
-/// requester knows that frames up to the fence are committed, so a previous replica commits them here first.
+/// The log from which this node can serve a backfill up to the offset `fence`: its own as the owner, or its copy as the
+/// previous replica. The requester knows that those frames are committed, so a previous replica commits them here
+/// first.
 fn source_log<'a>(
     slot: u16,
     (fence, stamped): (u64, TermId),

@@ -186,7 +186,7 @@ impl Simulation {
         self.schedule(lasts, Event::WakeUp(at));
     }
 
-    /// A pause that is too short to be detected.
+    /// Pauses the process for `lasts`, which is too short for its peers to detect.
     pub(super) fn stall(&mut self, at: usize, lasts: Ms) {
         if self.nodes[at].is_up() && self.nodes[at].paused.is_none() {
             self.nodes[at].paused = Some(self.now + lasts);

@@ -84,7 +84,7 @@ impl Simulation {
             (LinkState::Nothing | LinkState::Up | LinkState::Down, _) => return,
         };
         link.states[side] = what;
-        // A later incarnation at this end never knew of the link.
+        // Notify this end only if it is still the process that opened the link; a restarted one never knew of it.
         let mine = link.generations[side];
         let (gone, pair) = (link.states == [LinkState::Down; 2], pair(at, peer).0);
         if let Some(input) = input.filter(|_| up && mine == self.nodes[at].generation) {

@@ -46,8 +46,8 @@ impl Simulation {
         self.pause(copying.owner, lasts);
     }
 
-    /// Makes a replica that its owner has not contacted propose the witness as owner. The owner's messages then arrive
-    /// before the witness's vote. The owner must not commit on the strength of that replica.
+    /// Makes a replica that its owner has not contacted propose the witness as owner. The owner's messages then reach
+    /// the replica before the witness's vote does, and the replica must not ack them.
     pub(super) fn delay_owner_contact(&mut self, copying: &BackfillProbe) {
         let Some(witness) = copying.witness else { return };
         self.partition(copying.owner, copying.replica, 1_200);
@@ -60,7 +60,7 @@ impl Simulation {
     pub(super) fn drain_witness_unnoticed(&mut self) {
         let [owner, replica, witness] = [OWNER, REPLICA, WITNESS].map(|role| self.node_in_role(role));
         let lane = lane_of(self.rooms[0].slot());
-        // Without heartbeats the replica would consider its owner dead.
+        // Skip the fault if it would block the heartbeat lane, because the replica would then consider its owner dead.
         if lane == HEARTBEAT_LANE || !self.run_random_time() {
             return;
         }
@@ -73,9 +73,9 @@ impl Simulation {
         }
     }
 
-    /// Partitions the replica set from the other nodes, which start the epoch that will win. The owner reconnects
-    /// first, and its merge is delayed. Until the merge completes, no subscriber may switch to the epoch in which those
-    /// frames will be delivered as new.
+    /// Partitions the replica set from the other nodes, which start the epoch that will win the merge. The owner
+    /// reconnects first, and its merge is delayed. No subscriber may switch to the winning epoch before the merge
+    /// completes, or it would receive the merged frames again.
     pub(super) fn partition_in_halves(&mut self) {
         let replica_set = [OWNER, REPLICA, WITNESS].map(|role| self.node_in_role(role));
         let others: Vec<usize> = (0..self.nodes.len()).filter(|at| !replica_set.contains(at)).collect();

@@ -87,7 +87,7 @@ impl Node {
 }
 
 impl Simulation {
-    /// A process starts on the node's volume.
+    /// Starts a new process on node `at`, with the node's existing disk.
     pub(super) fn start(&mut self, at: usize) {
         let (seed, started_ms) = (self.rng.next(), self.wall(at));
         let (peers, node) = (self.plan.ends_with.max(self.plan.begins_with) - 1, &mut self.nodes[at]);
@@ -217,7 +217,7 @@ impl Simulation {
         }
     }
 
-    /// Replies to `Effect::Confirm` when the first `writes` are durable.
+    /// Replies to `Effect::Confirm` if the store's first `writes` writes are durable, and otherwise checks again later.
     pub(super) fn confirm(&mut self, at: usize, incarnation: u64, (slot, id): (u16, u64), writes: u64) {
         let node = &mut self.nodes[at];
         if node.generation != incarnation || !node.is_up() {
@@ -304,7 +304,8 @@ impl Simulation {
         }
     }
 
-    /// Performs the node's pending effects. Full lanes are reported at the end of the turn, as the real driver does.
+    /// Performs the node's pending effects. Like the real driver, it reports full lanes only after all effects were
+    /// polled.
     pub(super) fn perform(&mut self, at: usize) {
         loop {
             let mut refused = Vec::new();

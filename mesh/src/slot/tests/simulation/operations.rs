@@ -12,7 +12,7 @@ const FRAME_COST: Ms = 10;
 /// How long a cluster with slow stores may take to converge.
 const COPIES_WITHIN: Ms = 300_000;
 
-/// The history that must survive, and what the cluster last reported.
+/// The acked messages that must survive the scenario, and whether the cluster last reported that it can lose a node.
 #[derive(Default)]
 pub(super) struct Archive {
     keys: BTreeSet<Key>,
@@ -79,7 +79,7 @@ impl Simulation {
         self.wait_until("the cluster is safe", Simulation::is_safe)
     }
 
-    /// Each node in turn is killed and returns with an empty disk.
+    /// Kills each node in turn and restarts it with an empty disk.
     fn replace_each_disk(&mut self) -> Option<()> {
         for at in 0..3 {
             self.wait_until_safe()?;
@@ -90,9 +90,9 @@ impl Simulation {
         self.converge(COPIES_WITHIN).map(drop)
     }
 
-    /// The nodes get SIGTERM within `skew` of each other, and `starting` nodes start when all have exited.
+    /// Drains all nodes, up to `skew` apart. When all have exited, starts `starting` nodes.
     fn stop_and_start(&mut self, skew: Ms, starting: usize) -> Option<()> {
-        // The last nodes of a cluster commit with one copy.
+        // Stop requiring two copies: the last running node commits without a replica.
         self.full = false;
         for (at, _) in self.alive() {
             self.drain(at, Ms::MAX);
@@ -101,7 +101,7 @@ impl Simulation {
         }
         self.wait_until("all nodes have exited", |sim| sim.alive().is_empty())?;
         self.plan.ends_with = starting;
-        // Nodes with empty disks start faster.
+        // Start the newly added nodes first, because nodes with empty disks start faster in practice.
         for at in (0..starting).rev() {
             self.start(at);
             let wait = self.rng.below(400) + if at == self.plan.begins_with { 1_000 } else { 0 };
@@ -115,7 +115,7 @@ impl Simulation {
         self.replace_each_disk()
     }
 
-    /// No client uses any room between the cold start and the replacement of all disks.
+    /// Stops and restarts the whole cluster, then replaces every disk. No client uses any room in between.
     pub(super) fn replace_disks_after_full_stop(&mut self) -> Option<()> {
         self.fill()?;
         self.publishing = false;
@@ -124,7 +124,7 @@ impl Simulation {
         self.replace_each_disk()
     }
 
-    /// All nodes stop under load, at once or one after the other, and three to five start.
+    /// Stops all nodes under load, at once or one after the other, and then starts three to five.
     pub(super) fn full_stop(&mut self) -> Option<()> {
         self.run_random_time().then_some(())?;
         let skew = [0, 400, 3_000, 9_000][usize::try_from(self.rng.below(4)).unwrap()];
@@ -133,7 +133,8 @@ impl Simulation {
         self.pass(10_000).then_some(())
     }
 
-    /// The last of five nodes restarts. Later all nodes stop, and the others move slots to it while it exits.
+    /// Restarts the last of five nodes. Then stops all nodes, so that the others move slots to that node while it
+    /// exits.
     pub(super) fn full_stop_after_restart(&mut self) -> Option<()> {
         self.converge(CONVERGES_WITHIN)?;
         self.drain(4, Ms::MAX);
@@ -154,7 +155,7 @@ impl Simulation {
         self.pass(10_000).then_some(())
     }
 
-    /// Two of five nodes get SIGTERM at once and never return.
+    /// Drains two of five nodes at once. They never return.
     pub(super) fn shrink(&mut self) -> Option<()> {
         self.fill()?;
         self.plan.ends_with = 3;
@@ -191,7 +192,7 @@ impl Simulation {
         Some(())
     }
 
-    /// A node joins, and the store of an owner loses its content while a slot is being copied from it.
+    /// Adds a node, and wipes an owner's store while a slot is being copied from it.
     pub(super) fn lose_store_while_moving(&mut self) -> Option<()> {
         self.fill()?;
         self.plan.ends_with = 4;
@@ -203,7 +204,7 @@ impl Simulation {
         self.converge(COPIES_WITHIN).map(drop)
     }
 
-    /// One of four stores has failed, and another node drains.
+    /// Drains one of four nodes while the store of another has failed.
     pub(super) fn drain_beside_failed_store(&mut self) -> Option<()> {
         self.fill()?;
         self.set_storage(0, false);
@@ -221,7 +222,7 @@ impl Simulation {
         Some(())
     }
 
-    /// One store takes no writes for long, or loses its content while its node runs.
+    /// Makes one store refuse writes for two minutes, or lose its content while its node runs.
     pub(super) fn break_store(&mut self) -> Option<()> {
         self.fill()?;
         let at = usize::try_from(self.rng.below(3)).unwrap();

@@ -39,7 +39,7 @@ pub(super) struct BackfillProbe {
     pub(super) contacted: bool,
 }
 
-/// A slot for which this node is a replica with an incomplete copy.
+/// Finds a slot for which this node is a replica that is still backfilling, and returns the nodes involved.
 pub(super) fn copying(slots: &Slots) -> Option<BackfillProbe> {
     let at = |incarnation: Incarnation| usize::from(incarnation.node.0);
     slots.terms.iter().map(|(_, state)| state).find_map(|state| match &state.role {

@@ -152,7 +152,7 @@ fn drained() -> Plan {
     Plan { rules: Guarantees { max_wait: Some(1_000), ..STRICT }, ..QUIET }
 }
 
-/// A maximum delay close to the longest silence that triggers no failover. A delayed frame also delays the rest of its
+/// A maximum network delay just short of what would trigger a failover. A delayed frame also delays the rest of its
 /// lane.
 const SLOW: Ms = 400;
 
@@ -317,7 +317,7 @@ impl Simulation {
         }
     }
 
-    /// A rolling update.
+    /// Drains and restarts each node in turn, as in a rolling update.
     fn restart_each(&mut self) {
         for at in 0..self.nodes.len() {
             let away = 500 + self.rng.below(2_000);
@@ -365,7 +365,7 @@ impl Simulation {
     fn while_moving(&mut self, happens: fn(&mut Simulation, usize)) {
         self.plan.ends_with = 4;
         self.start(3);
-        // The other nodes add it to their views 1 to 3 s later.
+        // The other nodes add the new node to their views 1 to 3 s after its start.
         let wait = 800 + self.rng.below(3_000);
         if self.pass(wait) {
             let at = usize::try_from(self.rng.below(4)).unwrap();

@@ -21,7 +21,8 @@ use crate::{
 const COMMIT: Ms = 50;
 /// The number of frames per page of a scan.
 const PAGE: usize = 64;
-/// Queued writes at which replicas must stop acknowledging. The driver refuses publishes from half of it on.
+/// The write queue length at which replicas must stop acknowledging. The driver refuses publishes above half this
+/// length.
 pub(super) const QUEUE_LIMIT: usize = 1_024;
 /// The most queued writes that a node may ever have: the limit, plus the frames in flight when it is reached.
 pub(super) const QUEUE_MAX: usize = QUEUE_LIMIT * 3 / 2;
@@ -33,7 +34,7 @@ struct Content {
     heads: BTreeMap<u16, u64>,
 }
 
-/// One write.
+/// A write to the simulated disk.
 #[derive(Clone)]
 pub(super) enum Write {
     Frame(Arc<Frame>),
@@ -55,14 +56,14 @@ impl Content {
     }
 }
 
-/// The volume and the queue in front of it.
+/// A node's simulated disk, with its queue of writes that are not durable yet.
 #[derive(Default)]
 pub(super) struct Store {
     /// The content that reads see.
     now: Content,
     /// The content that survives a crash.
     durable: Content,
-    /// Writes that are not durable yet, each with the earliest time at which it can be.
+    /// Writes that are not durable yet, each with the earliest time at which it can become durable.
     waiting: VecDeque<(Ms, Write)>,
     accepted: u64,
     /// Until this time no write becomes durable, and reads are slow.

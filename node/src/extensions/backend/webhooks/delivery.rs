@@ -29,12 +29,14 @@ use crate::{
 const BATCH_EVENTS_MAX: usize = 100;
 /// The most bytes of events in one request, unless it has a single event. Express accepts 100 KiB by default.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
-/// Failed attempts after which a batch is searched for a bad event, if the status was not final.
+/// The number of failed attempts after which a batch is bisected to find an event that the backend rejects. A final
+/// status (`Rejection::is_final`) does not wait for this.
 const ATTEMPTS_BEFORE_SEARCH: u32 = 3;
-/// Empty batches rejected with a final status after which the search starts anyway. A shorter fault leaves events in
-/// order.
+/// How often the backend must reject even an empty batch with a final status before the failing batch is bisected
+/// anyway. Waiting keeps events in order through a brief backend fault.
 const REJECTED_PROBES_BEFORE_SEARCH: u32 = 5;
-/// The most bytes of deferred events; beyond that the oldest is dropped. This is half of the queue's budget.
+/// The most bytes of rejected events that wait for a retry; beyond that the oldest is dropped. This is half of the
+/// queue's budget.
 const DEFERRED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The pause after a failure doubles from the first value up to the second.
 const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(30));
@@ -46,7 +48,7 @@ enum Rejection {
     Http(HttpError),
     #[error("HTTP status {0}")]
     Status(StatusCode),
-    /// A final status that an empty batch gets too, so the events may not be the cause.
+    /// The backend returned a non-retryable status for an empty batch too, so the events may not be the cause.
     #[error("HTTP status {0}, and an empty batch is rejected too")]
     Inconclusive(StatusCode),
 }
@@ -71,7 +73,7 @@ impl Rejection {
 pub(super) struct Delivery<'w> {
     webhooks: &'w Webhooks,
     client: Client,
-    /// Starts at `BATCH_BYTES_MAX`, and shrinks when the backend replies 413.
+    /// The current size limit of a batch. It starts at `BATCH_BYTES_MAX`, and shrinks when the backend replies 413.
     batch_bytes: usize,
     deferred: VecDeque<Event>,
     deferred_bytes: usize,
@@ -102,9 +104,10 @@ impl<'w> Delivery<'w> {
         }
     }
 
-    /// Returns when each event is delivered, dropped or deferred.
+    /// Sends the events in batches, and returns when each is delivered, dropped or set aside for a later retry.
     async fn deliver(&mut self, mut events: VecDeque<Event>) {
-        // The first `suspects` events include a bad one.
+        // While bisecting a rejected batch, the first `suspects` events include one that the backend rejects. Otherwise
+        // 0.
         let mut suspects = 0;
         while !events.is_empty() {
             let mut bytes = 0;
@@ -147,7 +150,8 @@ impl<'w> Delivery<'w> {
                 return Err(why);
             }
             let suspicious = !why.is_outage() && (suspected || why.is_final() || attempts >= ATTEMPTS_BEFORE_SEARCH);
-            // The backend may have recovered just now, so the batch gets another attempt after a successful probe.
+            // Test the backend with an empty batch. If that succeeds, retry the real batch once more, because the
+            // backend may have only just recovered.
             let probe = if suspicious { Some(self.send(&[]).await) } else { None };
             backend_works = matches!(probe, Some(Ok(())));
             if let (Rejection::Status(status), Some(Err(probe))) = (&why, &probe)
@@ -168,7 +172,7 @@ impl<'w> Delivery<'w> {
         }
     }
 
-    /// Drops or defers an event that the backend has rejected on its own.
+    /// Handles an event that the backend rejected in a batch of one: drops it, or keeps it for a later retry.
     fn set_aside(&mut self, event: Event, why: &Rejection) {
         if why.is_final() || event.call.weight() > DEFERRED_BYTES_MAX {
             return self.drop_event(&event, &excerpt(why));

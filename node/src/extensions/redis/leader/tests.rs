@@ -25,7 +25,7 @@ struct Node {
     buffered: VecDeque<u32>,
     /// Published messages that have not reached their room, each with its age in steps.
     open: VecDeque<(u32, usize)>,
-    /// Whether the node still has to send `rests`.
+    /// Whether the node still has to send `ElectionMessage::Rests`.
     owes_rests: bool,
     /// Whether the node is paused, so that unread entries accumulate.
     paused: bool,

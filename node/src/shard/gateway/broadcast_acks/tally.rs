@@ -13,7 +13,7 @@ const ANSWERS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Receives replies as they arrive, instead of all at the end.
 pub(crate) type Observer = Box<dyn FnMut(Progress)>;
 
-/// The progress of one broadcast ack.
+/// The acks and reports collected so far for one broadcast.
 pub(super) struct AckTally {
     /// Nodes whose reports are incomplete.
     waiting: BTreeMap<NodeId, Waiting>,
@@ -31,7 +31,8 @@ pub(super) struct AckTally {
 /// The reports that one node still owes.
 #[derive(Default)]
 struct Waiting {
-    /// Outstanding reports of a number of clients; `None` until the first one names the node's number of shards.
+    /// The number of `AckReport::Sent` reports still expected from the node. `None` until the first one states how many
+    /// shards it has.
     counts: Option<usize>,
     /// Clients that have neither replied nor timed out.
     clients: usize,

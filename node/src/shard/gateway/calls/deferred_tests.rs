@@ -1,4 +1,4 @@
-//! Tests of answers that take time, in the world of `calls::tests`.
+//! Tests of deferred handler results, using the fixture of `calls::tests`.
 
 use super::tests::Fixture;
 

@@ -1,7 +1,8 @@
-//! Delivers room events to recoverable members. Each event carries a recovery token as its last argument.
+//! Delivers room events to recoverable members. Each event carries a recovery token as its last argument. A *turn* here
+//! is the batch of events queued for a room since its last delivery.
 //!
 //! Invariants:
-//! - A room's turn is encoded once for all members at the same positions, and each member receives it in one write.
+//! - A turn is encoded once for all members at the same positions, and each member receives it in one write.
 //! - Each event advances the token, so a client that received only part of a turn reports exactly that part.
 //! - Events for a session that is still recovering are buffered until the recovery completes.
 
@@ -25,10 +26,11 @@ use crate::{
     util::conn_key::ConnKey,
 };
 
-/// One event of a turn, prepared so that a recovery token can be appended.
+/// A queued room event, prepared so that a recovery token can be appended.
 struct TurnEvent<'a> {
     message: &'a QueuedMessage,
-    /// The room hash and offset that the event advances a member to.
+    /// The room's hash and the event's offset, which become a member's recovery position. `None` for an unordered
+    /// event.
     at: Option<(u64, u64)>,
     /// `None` if no token can be appended to the payload.
     event: Option<OpenEvent>,
@@ -36,22 +38,22 @@ struct TurnEvent<'a> {
     notice: Option<OpenEvent>,
 }
 
-/// A turn encoded for members that started at the same positions, and their positions afterwards.
+/// A room's queued events, encoded for members that share the same recovery positions, and those positions afterwards.
 struct EncodedTurn {
     positions: Positions,
     frames: Bytes,
 }
 
-/// Encoded turns, by the positions that members had before the turn.
+/// A cache of encoded events, keyed by the recovery positions that members had before receiving them.
 type EncodedTurns = HashMap<Positions, EncodedTurn>;
 
-/// Ascending indexes of the turn's events that one member must not receive.
+/// Ascending indexes of the queued events that one member must not receive.
 type Skipped = SmallVec<[usize; 2]>;
 
 /// Delivers a room's queued events to its recoverable members.
 pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
     let turn = fanout.rooms.take_recoverable_turn(id);
-    // Every join and leave gets here, so a thousand of them in one turn must not iterate the room a thousand times.
+    // Return early: every join and leave calls this function, and must not cost a pass over the room's members.
     if turn.is_empty() {
         return;
     }
@@ -63,7 +65,7 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
     let queue_bytes = env.queue_bytes();
     let volatile = and_volatile(&[], &turn);
     let bytes = turn.iter().map(|message| message.payload.len()).sum();
-    // Keyed by encoding, and by whether the member's queue is full.
+    // The cache of encoded events is keyed by encoding, and by whether the member's queue is full.
     let (namespace, mut cache) = (room.key.namespace(), HashMap::<_, EncodedTurns>::new());
     for (key, positions) in room.recoverable() {
         let Some(connection) = clients.get_mut(key) else { continue };
@@ -111,7 +113,7 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
     }
 }
 
-/// The events of a turn that each recoverable member is excluded from.
+/// For each recoverable member, the indexes of the events in `turn` that exclude it.
 fn exclusions(members: Members<'_>, room: &Room, turn: &[QueuedMessage]) -> HashMap<ConnKey, Skipped> {
     let mut exclusions: HashMap<ConnKey, Skipped> = HashMap::new();
     for (at, message) in turn.iter().enumerate() {
@@ -147,7 +149,7 @@ fn without_skipped<'a>(events: &'a [TurnEvent<'a>], skipped: &'a [usize]) -> imp
     events.iter().enumerate().filter(|(at, _)| skipped.binary_search(at).is_err()).map(|(_, events)| events)
 }
 
-/// Returns a turn's frames for a session, reusing a cached encoding if possible, and advances the session's positions.
+/// Returns the events encoded for a session, from `cache` if possible, and advances the session's recovery positions.
 fn frames_for<'a>(
     session: &mut Session,
     events: impl Iterator<Item = &'a TurnEvent<'a>>,

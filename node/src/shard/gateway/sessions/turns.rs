@@ -1,4 +1,5 @@
-//! Tests of how turns serve many clients. Each is a real session with a socket in a room, and polls without HTTP.
+//! Tests of how delivery to many clients is spread over turns of the event loop. Each client is a real polling session
+//! in a room, driven without HTTP.
 
 use super::*;
 use crate::{

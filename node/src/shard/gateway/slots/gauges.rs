@@ -33,7 +33,8 @@ pub(super) struct Gauges {
 }
 
 impl Gauges {
-    /// Makes the next turn take a sample: "safe to lose a node" must not outlive a membership change.
+    /// Makes the next turn take a sample, so that the gauges do not report full replication after a membership change
+    /// has ended it.
     pub(super) fn invalidate(&mut self) {
         self.next_sample = None;
     }

@@ -44,7 +44,7 @@ impl StoreClient {
         StoreClient { context: env.context.clone(), shard: env.shard, appends: Vec::new(), losses: 0 }
     }
 
-    /// Queues a frame, whose encoding is `body`.
+    /// Queues a frame for the store. `body` is the encoded frame.
     pub(super) fn append(&mut self, frame: &Frame, body: Bytes) {
         let room = frame.room.as_bytes().clone();
         self.appends.push(Record { slot: frame.slot, room, n: frame.n, time_ms: frame.time_ms, body });
@@ -58,7 +58,7 @@ impl StoreClient {
         let count = self.appends.len();
         tally.appends += count as u64;
         if let Err(error) = self.context.store.append_unbounded(std::mem::take(&mut self.appends)) {
-            // The store is closed only after the shards have ended, unless its thread has died.
+            // This fails only if the store's thread has died, because the store is closed after the shards have ended.
             tracing::error!(%error, lost = count, "the store did not accept history");
             tally.dropped.extend(std::iter::repeat_n(DropReason::Store, count));
         }
@@ -134,7 +134,8 @@ impl StoreClient {
     }
 }
 
-/// The store has verified each checksum, so a record that does not decode is from another version, and is skipped.
+/// Decodes stored records into frames. The store has verified each checksum, so a record that does not decode is from
+/// another version, and is skipped.
 fn decode(records: Vec<Record>) -> Vec<Arc<Frame>> {
     records.into_iter().filter_map(|record| Frame::decode(record.body).ok().map(Arc::new)).collect()
 }

@@ -74,7 +74,7 @@ impl Rig {
         rig
     }
 
-    /// A polling session with a candidate whose probe was answered.
+    /// A polling session in the middle of an upgrade: its WebSocket's probe has been answered.
     fn probing() -> Rig {
         let mut rig = Rig::polling();
         rig.session.handle_websocket_opened(rig.now).unwrap();

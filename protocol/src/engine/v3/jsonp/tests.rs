@@ -41,7 +41,8 @@ fn escape(data: &str) -> String {
 proptest! {
     #[test]
     fn a_form_round_trips(text in "([\\\\n\n]|[a-z0-9+&=%é😀]){0,40}") {
-        // The client escapes these two sequences identically. That is harmless, because JSON has no raw line feeds.
+        // Normalize the input: the client escapes a backslash followed by a line feed and a literal `\n` identically.
+        // That is harmless, because JSON has no raw line feeds.
         let text = text.replace("\\\n", "\\n");
         let form: String = form_urlencoded::Serializer::new(String::new()).append_pair("d", &escape(&text)).finish();
         prop_assert_eq!(read(form.as_bytes()), text);
