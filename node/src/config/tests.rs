@@ -1,5 +1,6 @@
 //! Tests of the configuration: error messages, precedence, origins, defaults and rendered output.
 
+mod reference;
 mod spellings;
 
 use std::fs;

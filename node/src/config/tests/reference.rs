@@ -1,0 +1,83 @@
+//! Generates `docs/reference/configuration-keys.md` from the key tables, and checks that the page is current.
+
+use std::{fmt::Write, fs};
+
+use super::host_info;
+use crate::config::{
+    ApiKey, Channel, Config, KEYS, Namespace, RoomRule, Workers,
+    defaults::defaults,
+    key::{Line, Rendered, lines},
+};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration-keys.md");
+const UPDATE: &str = "UPDATE_DOCS";
+const HEAD: &str = "# Configuration keys
+
+This page is generated from the code. [Configuration](configuration.md) describes the sources and the syntax of values.
+The defaults are those of a host named `starling-7` with two cores. `\"\"` means that a key is not set.
+";
+
+#[test]
+fn the_key_reference_is_current() {
+    let page = page();
+    if std::env::var_os(UPDATE).is_some() {
+        fs::write(PAGE, &page).unwrap();
+    }
+    assert!(fs::read_to_string(PAGE).unwrap() == page, "regenerate it: {UPDATE}=1 cargo nextest run key_reference");
+    assert!(KEYS.iter().all(|key| key.repeats || page.contains(&format!("| `{}` |", key.path))));
+}
+
+fn page() -> String {
+    // One default row in each repeated table, so that its keys are rendered.
+    let namespace = Namespace { rooms: vec![RoomRule::default()], ..Namespace::default() };
+    let mut config = Config { namespaces: vec![namespace], ..defaults(&host_info()) };
+    config.admin.keys = vec![ApiKey::default()];
+    config.bridge.redis.channels = vec![Channel::default()];
+    let mut page = HEAD.to_owned();
+    write_tables(&mut page, "", &lines(KEYS, &config, &Workers::default()));
+    page
+}
+
+/// Writes one table for each section and each repeated table. `parent` is the path of the enclosing repeated table.
+fn write_tables(page: &mut String, parent: &str, lines: &[Line]) {
+    let mut section = "";
+    for line in lines {
+        let (path, meaning) = (format!("{parent}{}", line.path), escape(line.doc));
+        match &line.shown {
+            Rendered::Value(default) => {
+                let own = line.path.split('.').next().unwrap();
+                if parent.is_empty() && std::mem::replace(&mut section, own) != own {
+                    write_heading(page, &format!("`[{own}]`"));
+                }
+                writeln!(page, "| `{path}` | {} | `{default}` | {meaning} |", type_of(default)).unwrap();
+            }
+            Rendered::Rows(rows) => {
+                write_heading(page, &format!("`[[{path}]]`\n\n{meaning}"));
+                write_tables(page, &format!("{path}."), &rows[0]);
+            }
+        }
+    }
+}
+
+fn write_heading(page: &mut String, heading: &str) {
+    write!(page, "\n## {heading}\n\n| Key | Type | Default | Meaning |\n|---|---|---|---|\n").unwrap();
+}
+
+/// The type of a key, derived from its default as a TOML literal.
+fn type_of(literal: &str) -> &'static str {
+    let text = literal.trim_matches('"');
+    let has_unit = text.starts_with(|c: char| c.is_ascii_digit()) && text.ends_with(char::is_alphabetic);
+    match literal {
+        "true" | "false" => "boolean",
+        _ if literal.starts_with('[') => "list",
+        _ if !literal.starts_with('"') => "number",
+        _ if has_unit && text.ends_with('B') => "size",
+        _ if has_unit => "duration",
+        _ => "string",
+    }
+}
+
+/// Turns a key's description into one line of Markdown text.
+fn escape(text: &str) -> String {
+    text.replace('\n', " ").replace('|', "\\|").replace('*', "\\*").replace('<', "&lt;")
+}
