@@ -63,10 +63,10 @@ fn moved(told: u64) -> RebalanceReport {
 struct FakeRights;
 
 impl Rights for FakeRights {
-    fn explain(&self, question: &RightsRequest) -> RightsReport {
-        let allowed = question.room != "closed";
+    fn explain(&self, request: &RightsRequest) -> RightsReport {
+        let allowed = request.room != "closed";
         let code = (!allowed).then(|| "forbidden".to_owned());
-        RightsReport { allowed, code, user: question.user.clone(), because: format!("{:?}", question.action) }
+        RightsReport { allowed, code, user: request.user.clone(), because: format!("{:?}", request.action) }
     }
 
     fn revoke(&self, request: RevokeRequest) -> BoxFuture<'_, Result<RevokeReport, String>> {

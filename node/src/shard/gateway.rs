@@ -237,8 +237,8 @@ impl Gateway {
         while let Some(command) = self.commands.take_overdue(now) {
             self.execute_command(command, now);
         }
-        while let Some((asker, due)) = self.schedule.pop_due(now) {
-            self.handle_record_timer(&asker, due, now);
+        while let Some((socket_ref, due)) = self.schedule.pop_due(now) {
+            self.handle_record_timer(&socket_ref, due, now);
         }
         for (key, reason) in self.overload.relieve_memory(&self.env, &self.clients, now) {
             self.tally.rejected.push(RejectReason::Memory);
@@ -249,8 +249,8 @@ impl Gateway {
     /// Replies to the requests that needed no slot, then handles the output of this shard's slots in order.
     fn poll_slots(&mut self) {
         for (token, outcome) in self.pending.take_ready() {
-            if let Some(PendingRequest { socket_ref: asker, then, .. }) = self.pending.take(token) {
-                self.resolve(asker, then, outcome.map(Outcome::Published));
+            if let Some(PendingRequest { socket_ref, then, .. }) = self.pending.take(token) {
+                self.resolve(socket_ref, then, outcome.map(Outcome::Published));
             }
         }
         while let Some(event) = self.slots.poll_event(&mut self.outgoing, &mut self.tally) {
@@ -274,21 +274,23 @@ impl Gateway {
 
     /// Passes a slot's reply to the operation that made the request.
     fn handle_reply(&mut self, token: u64, answer: Answer) {
-        let Some(PendingRequest { socket_ref: asker, then, request: question }) = self.pending.take(token) else {
+        let Some(PendingRequest { socket_ref, then, request }) = self.pending.take(token) else {
             return;
         };
-        let outcome = match (question, answer) {
-            (Request::Publish(publish), Answer::Published(result)) => self.complete_publish(&asker, publish, result),
+        let outcome = match (request, answer) {
+            (Request::Publish(publish), Answer::Published(result)) => {
+                self.complete_publish(&socket_ref, publish, result)
+            }
             (Request::History(room), Answer::History(result)) => history::complete(&self.env, &room, result),
             (Request::Presence, Answer::Presence(roster)) => Ok(Outcome::Presence(roster)),
             (Request::Join(join), Answer::Joined(result)) => {
-                return self.complete_join(asker, then, token, join, result);
+                return self.complete_join(socket_ref, then, token, join, result);
             }
-            (Request::Recovery(step), answer) => return self.handle_record_reply(&asker, step, answer),
+            (Request::Recovery(step), answer) => return self.handle_record_reply(&socket_ref, step, answer),
             // A reply of the wrong kind is a bug, and must not look like success.
             (_, _) => Err(Refusal::Internal.into()),
         };
-        self.resolve(asker, then, outcome);
+        self.resolve(socket_ref, then, outcome);
     }
 
     /// Sends the batched webhook events, store writes and messages to the threads that consume them.

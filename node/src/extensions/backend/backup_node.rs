@@ -150,8 +150,8 @@ async fn recovered_ids(context: &Context, lost: &[SocketRecord]) -> Vec<String> 
     }
     let mut recovered = Vec::new();
     for audience in audiences.into_values() {
-        let deed = CommandAction::List { after: "".into(), limit: u32::try_from(LOOKUP_BATCH).unwrap_or(u32::MAX) };
-        let order = Command { issuer: context.node, audience, action: deed };
+        let action = CommandAction::List { after: "".into(), limit: u32::try_from(LOOKUP_BATCH).unwrap_or(u32::MAX) };
+        let order = Command { issuer: context.node, audience, action };
         let outcome = commands::execute(context, order, LOOKUP_TIMEOUT).await;
         recovered.extend(outcome.done.sockets.into_iter().map(|socket| socket.id.to_string()));
     }

@@ -101,7 +101,7 @@ impl Inbound<'_> {
     async fn broadcast_with_ack(&mut self, namespace: &str, payload: &Bytes, leads: bool) {
         let bridge = self.bridge;
         let Question { id, timeout_ms, broadcast } = match Question::decode(payload, &decoder_limits(bridge)) {
-            Ok(question) => question,
+            Ok(request) => request,
             Err(error) if leads => return drop_undecodable(bridge, &bridge.channels.request(namespace), &error),
             Err(_) => return,
         };

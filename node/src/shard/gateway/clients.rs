@@ -112,47 +112,47 @@ impl Clients {
 /// Adding, removing and finding sockets.
 impl Clients {
     /// Adds a socket that its client does not know of yet. Returns `false` if the connection is gone.
-    pub(super) fn insert_socket(&mut self, asker: &SocketRef) -> bool {
-        let Some(connection) = self.get_mut(asker.key) else { return false };
+    pub(super) fn insert_socket(&mut self, socket_ref: &SocketRef) -> bool {
+        let Some(connection) = self.get_mut(socket_ref.key) else { return false };
         connection.sockets.push(Socket {
-            namespace: asker.namespace.clone(),
-            id: asker.socket.clone(),
+            namespace: socket_ref.namespace.clone(),
+            id: socket_ref.socket.clone(),
             identity: None,
             rooms: SmallVec::new(),
             joining: SmallVec::new(),
             recovery: None,
         });
-        self.by_socket_id.insert(asker.socket.clone(), asker.key);
+        self.by_socket_id.insert(socket_ref.socket.clone(), socket_ref.key);
         true
     }
 
-    pub(super) fn remove_socket(&mut self, asker: &SocketRef) -> Option<Socket> {
-        let sockets = &mut self.get_mut(asker.key)?.sockets;
-        let socket = sockets.swap_remove(sockets.iter().position(|socket| socket.id == asker.socket)?);
+    pub(super) fn remove_socket(&mut self, socket_ref: &SocketRef) -> Option<Socket> {
+        let sockets = &mut self.get_mut(socket_ref.key)?.sockets;
+        let socket = sockets.swap_remove(sockets.iter().position(|socket| socket.id == socket_ref.socket)?);
         self.by_socket_id.remove(&socket.id);
         Some(socket)
     }
 
     /// Gives a socket another id. Fails if the socket is gone, or if another socket of this shard has that id.
-    pub(super) fn rename_socket(&mut self, asker: &SocketRef, id: ByteString) -> Option<SocketRef> {
-        if *id != *asker.socket && self.by_socket_id.contains_key(&id) {
+    pub(super) fn rename_socket(&mut self, socket_ref: &SocketRef, id: ByteString) -> Option<SocketRef> {
+        if *id != *socket_ref.socket && self.by_socket_id.contains_key(&id) {
             return None;
         }
-        self.socket_mut(asker)?.id = id.clone();
-        self.by_socket_id.remove(&asker.socket);
-        self.by_socket_id.insert(id.clone(), asker.key);
-        Some(SocketRef { socket: id, ..asker.clone() })
+        self.socket_mut(socket_ref)?.id = id.clone();
+        self.by_socket_id.remove(&socket_ref.socket);
+        self.by_socket_id.insert(id.clone(), socket_ref.key);
+        Some(SocketRef { socket: id, ..socket_ref.clone() })
     }
 
     /// Returns the socket, unless it is gone or another one has replaced it.
-    pub(crate) fn socket(&self, asker: &SocketRef) -> Option<&Socket> {
-        let socket = self.get(asker.key)?.socket(&asker.namespace)?;
-        (socket.id == asker.socket).then_some(socket)
+    pub(crate) fn socket(&self, socket_ref: &SocketRef) -> Option<&Socket> {
+        let socket = self.get(socket_ref.key)?.socket(&socket_ref.namespace)?;
+        (socket.id == socket_ref.socket).then_some(socket)
     }
 
-    pub(super) fn socket_mut(&mut self, asker: &SocketRef) -> Option<&mut Socket> {
-        let socket = self.get_mut(asker.key)?.socket_mut(&asker.namespace)?;
-        (socket.id == asker.socket).then_some(socket)
+    pub(super) fn socket_mut(&mut self, socket_ref: &SocketRef) -> Option<&mut Socket> {
+        let socket = self.get_mut(socket_ref.key)?.socket_mut(&socket_ref.namespace)?;
+        (socket.id == socket_ref.socket).then_some(socket)
     }
 
     /// Finds the socket that a connection has in a namespace.
@@ -173,25 +173,25 @@ impl Clients {
     }
 
     /// The identity of a socket, or `None` if it is anonymous or gone.
-    pub(crate) fn identity(&self, asker: &SocketRef) -> Option<&Identity> {
-        self.socket(asker)?.identity.as_deref()
+    pub(crate) fn identity(&self, socket_ref: &SocketRef) -> Option<&Identity> {
+        self.socket(socket_ref)?.identity.as_deref()
     }
 
     /// Replaces the data that the handler keeps with a socket.
-    pub(crate) fn set_data(&mut self, asker: &SocketRef, data: Option<Box<RawValue>>) {
-        let Some(socket) = self.socket_mut(asker) else { return };
+    pub(crate) fn set_data(&mut self, socket_ref: &SocketRef, data: Option<Box<RawValue>>) {
+        let Some(socket) = self.socket_mut(socket_ref) else { return };
         let identity = Identity { data, ..socket.identity.take().map(|identity| *identity).unwrap_or_default() };
         socket.identity = (!identity.is_anonymous()).then(|| Box::new(identity));
     }
 
     /// The recovery state of a socket, if it is recoverable.
-    pub(super) fn recovery_mut(&mut self, asker: &SocketRef) -> Option<&mut Session> {
-        self.socket_mut(asker)?.recovery.as_deref_mut()
+    pub(super) fn recovery_mut(&mut self, socket_ref: &SocketRef) -> Option<&mut Session> {
+        self.socket_mut(socket_ref)?.recovery.as_deref_mut()
     }
 
     /// The state of a socket's recovery, while that is in progress.
-    pub(super) fn recovering_mut(&mut self, asker: &SocketRef) -> Option<&mut RecoveryAttempt> {
-        match &mut self.recovery_mut(asker)?.phase {
+    pub(super) fn recovering_mut(&mut self, socket_ref: &SocketRef) -> Option<&mut RecoveryAttempt> {
+        match &mut self.recovery_mut(socket_ref)?.phase {
             Phase::Recovering(recovering) => Some(recovering),
             Phase::Opening(_) | Phase::Live => None,
         }
@@ -203,8 +203,8 @@ impl Clients {
     }
 
     /// Whether the socket's client still waits for the reply to its CONNECT.
-    pub(super) fn is_connecting(&self, asker: &SocketRef) -> bool {
-        self.socket(asker).and_then(|socket| socket.recovery.as_deref()).is_some_and(|session| !session.is_live())
+    pub(super) fn is_connecting(&self, socket_ref: &SocketRef) -> bool {
+        self.socket(socket_ref).and_then(|socket| socket.recovery.as_deref()).is_some_and(|session| !session.is_live())
     }
 
     #[cfg(test)]

@@ -123,7 +123,7 @@ impl Fanout<'_> {
             self.append(id, &notice, DeliveryOptions::default());
         }
         let Some(room) = self.rooms.get(id) else { return };
-        room.listeners.iter().for_each(|ear| ear.send_gap(at));
+        room.listeners.iter().for_each(|sender| sender.send_gap(at));
         // The positions of recoverable members restart at the gap, so they must receive the earlier frames first.
         if room.recoverable().next().is_some() {
             self.deliver_room(id);
@@ -131,9 +131,9 @@ impl Fanout<'_> {
     }
 
     /// Queues a payload for the members of a room.
-    pub(super) fn append(&mut self, id: RoomId, payload: &Bytes, saying: DeliveryOptions<'_>) {
-        let position = |room: &RoomKey| epochs::position_notice(self.env, room, saying.at);
-        if let Err(error) = self.rooms.append(id, payload, saying, position) {
+    pub(super) fn append(&mut self, id: RoomId, payload: &Bytes, delivery: DeliveryOptions<'_>) {
+        let position = |room: &RoomKey| epochs::position_notice(self.env, room, delivery.at);
+        if let Err(error) = self.rooms.append(id, payload, delivery, position) {
             tracing::warn!(%error, "skipped a message that cannot be encoded for msgpack members");
             self.tally.dropped.push(DropReason::Mesh);
         }
@@ -205,9 +205,9 @@ impl Fanout<'_> {
 
     /// Delivers the queued frames of a socket's rooms to it now, so that the next packet to it cannot overtake them.
     /// With `DisconnectScope::Connection`, does so for all sockets of its connection.
-    pub(crate) fn deliver_socket(&mut self, asker: &SocketRef, scope: DisconnectScope) {
-        for room in Members::new(self.clients, self.rooms).rooms_left_by(asker, scope) {
-            self.deliver_member(room, asker.key);
+    pub(crate) fn deliver_socket(&mut self, socket_ref: &SocketRef, scope: DisconnectScope) {
+        for room in Members::new(self.clients, self.rooms).rooms_left_by(socket_ref, scope) {
+            self.deliver_member(room, socket_ref.key);
         }
     }
 

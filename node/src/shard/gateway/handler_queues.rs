@@ -97,8 +97,8 @@ impl HandlerQueues {
     }
 
     /// Registers a CONNECT whose admission is deferred.
-    pub(super) fn begin_connect(&mut self, asker: &SocketRef) {
-        self.connects.entry(asker.key).or_default().push(asker.clone());
+    pub(super) fn begin_connect(&mut self, socket_ref: &SocketRef) {
+        self.connects.entry(socket_ref.key).or_default().push(socket_ref.clone());
     }
 
     /// Cancels a connection's earlier CONNECT to a namespace.
@@ -114,11 +114,12 @@ impl HandlerQueues {
     }
 
     /// Removes a CONNECT that the handler has decided. Returns `false` if it was cancelled in the meantime.
-    pub(super) fn end_connect(&mut self, asker: &SocketRef) -> bool {
-        let Some(connects) = self.connects.get_mut(&asker.key) else { return false };
-        let removed = connects.iter().position(|other| other.socket == asker.socket).map(|at| connects.swap_remove(at));
+    pub(super) fn end_connect(&mut self, socket_ref: &SocketRef) -> bool {
+        let Some(connects) = self.connects.get_mut(&socket_ref.key) else { return false };
+        let removed =
+            connects.iter().position(|other| other.socket == socket_ref.socket).map(|at| connects.swap_remove(at));
         if connects.is_empty() {
-            self.connects.remove(&asker.key);
+            self.connects.remove(&socket_ref.key);
         }
         removed.is_some()
     }
@@ -127,8 +128,8 @@ impl HandlerQueues {
         self.connects.remove(&key);
     }
 
-    pub(super) fn push_disconnect(&mut self, asker: SocketRef, leaving: DisconnectScope) {
-        self.disconnects.push((asker, leaving));
+    pub(super) fn push_disconnect(&mut self, socket_ref: SocketRef, leaving: DisconnectScope) {
+        self.disconnects.push((socket_ref, leaving));
     }
 
     pub(super) fn take_disconnects(&mut self) -> Vec<(SocketRef, DisconnectScope)> {

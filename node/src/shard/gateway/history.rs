@@ -30,22 +30,22 @@ pub(crate) struct Reader<'a> {
 
 impl Reader<'_> {
     /// Starts a history read and returns the token of the request.
-    pub(crate) fn history(&mut self, asker: &SocketRef, room: &RoomKey, want: Want) -> u64 {
-        if let Err(why) = self.pending.admit(asker.key, HISTORY_WEIGHT) {
-            return self.pending.insert_ready(asker, Err(why));
+    pub(crate) fn history(&mut self, socket_ref: &SocketRef, room: &RoomKey, want: Want) -> u64 {
+        if let Err(why) = self.pending.admit(socket_ref.key, HISTORY_WEIGHT) {
+            return self.pending.insert_ready(socket_ref, Err(why));
         }
         let want = epochs::internal_range(self.env, room, want);
-        let ask = self.pending.insert(asker, Request::History(room.clone()));
+        let ask = self.pending.insert(socket_ref, Request::History(room.clone()));
         self.slots.read_history(room, want, ask, self.outgoing);
         ask.token
     }
 
     /// Starts a read of the presence list and returns the token of the request.
-    pub(crate) fn presence(&mut self, asker: &SocketRef, room: &RoomKey) -> u64 {
-        if let Err(why) = self.pending.admit(asker.key, HISTORY_WEIGHT) {
-            return self.pending.insert_ready(asker, Err(why));
+    pub(crate) fn presence(&mut self, socket_ref: &SocketRef, room: &RoomKey) -> u64 {
+        if let Err(why) = self.pending.admit(socket_ref.key, HISTORY_WEIGHT) {
+            return self.pending.insert_ready(socket_ref, Err(why));
         }
-        let ask = self.pending.insert(asker, Request::Presence);
+        let ask = self.pending.insert(socket_ref, Request::Presence);
         self.slots.read_presence(room, ask, self.outgoing);
         ask.token
     }

@@ -97,8 +97,8 @@ impl Gateway {
             }
             HandlerMessage::Command { command, reply: to } => self.handle_command(&command, to, now),
             HandlerMessage::SocketTask { socket, task } => {
-                if let Some(asker) = self.clients.find_socket(&socket) {
-                    self.call_handler(asker, now, |_, socket| task(socket));
+                if let Some(socket_ref) = self.clients.find_socket(&socket) {
+                    self.call_handler(socket_ref, now, |_, socket| task(socket));
                 }
             }
             HandlerMessage::SocketlessTask { requester, task } => {
@@ -162,30 +162,29 @@ impl Gateway {
     /// Starts a command on all nodes and returns the token of the request. It counts against the caller's budget.
     pub(crate) fn submit_command(
         &mut self,
-        asker: &SocketRef,
+        socket_ref: &SocketRef,
         audience: Audience,
-        deed: CommandAction,
-        patience: Duration,
+        action: CommandAction,
+        timeout: Duration,
     ) -> u64 {
-        let is_listing = matches!(deed, CommandAction::List { limit: 1.., .. } | CommandAction::Rooms { .. });
-        let question = if is_listing { Request::List } else { Request::Bulk };
-        if let Err(why) = self.pending.admit(asker.key, question.weight()) {
-            return self.pending.insert_ready(asker, Err(why));
+        let is_listing = matches!(action, CommandAction::List { limit: 1.., .. } | CommandAction::Rooms { .. });
+        let request = if is_listing { Request::List } else { Request::Bulk };
+        if let Err(why) = self.pending.admit(socket_ref.key, request.weight()) {
+            return self.pending.insert_ready(socket_ref, Err(why));
         }
-        let token = self.pending.insert(asker, question).token;
-        let command = Command { issuer: self.env.context.node, audience, action: deed };
-        self.outgoing
-            .spawn(Task::Execute(CommandTask { command, reply_to: ReplyTo::Request { token, timeout: patience } }));
+        let token = self.pending.insert(socket_ref, request).token;
+        let command = Command { issuer: self.env.context.node, audience, action };
+        self.outgoing.spawn(Task::Execute(CommandTask { command, reply_to: ReplyTo::Request { token, timeout } }));
         token
     }
 
     /// Delivers the merged result of a command that `submit_command` started.
     pub(crate) fn complete_command(&mut self, token: u64, carried: CommandResult) {
-        let Some(PendingRequest { socket_ref: asker, then, request: question }) = self.pending.take(token) else {
+        let Some(PendingRequest { socket_ref, then, request }) = self.pending.take(token) else {
             return;
         };
-        let is_listing = matches!(question, Request::List);
-        self.resolve(asker, then, Ok(if is_listing { Outcome::Listed(carried) } else { Outcome::Bulk(carried) }));
+        let is_listing = matches!(request, Request::List);
+        self.resolve(socket_ref, then, Ok(if is_listing { Outcome::Listed(carried) } else { Outcome::Bulk(carried) }));
     }
 
     /// Starts this shard's part of a command.
@@ -236,16 +235,17 @@ impl Gateway {
         }
         // Send each room a join that is already cancelled. It adds no member, and its reply arrives after every message
         // that the room's owner has committed.
-        let (asker, entry) = (Requester::Barrier.socket_ref(), JoinParams { want: Want::Settled, ..JoinParams::PLAIN });
+        let (socket_ref, entry) =
+            (Requester::Barrier.socket_ref(), JoinParams { want: Want::Settled, ..JoinParams::PLAIN });
         for id in rooms {
             let Some(room) = self.rooms.get(id).map(|room| room.key.clone()) else {
                 self.arrive_at_barrier(barrier, now);
                 continue;
             };
             let join = JoinRequest { room: id, history: false, replay: false, options: entry.options, cancelled: true };
-            let ask = self.register_join(&asker, join);
+            let ask = self.register_join(&socket_ref, join);
             self.pending.set_then(ask.token, Then::Barrier(barrier));
-            self.send_join(&asker, &room, entry, ask, now);
+            self.send_join(&socket_ref, &room, entry, ask, now);
         }
     }
 

@@ -106,7 +106,7 @@ impl Gateway {
         join: JoinRequest,
         result: Result<History, Refusal>,
     ) {
-        let JoinRequest { room: id, options: manner, cancelled, .. } = join;
+        let JoinRequest { room: id, options, cancelled, .. } = join;
         // If the socket is a member already, frames that preceded the reply must reach it before the reply.
         self.fanout().deliver_member(id, socket_ref.key);
         if let Some(room) = self.rooms.get_mut(id) {
@@ -118,13 +118,13 @@ impl Gateway {
         match result {
             Ok(history) => {
                 if !cancelled {
-                    self.add_member(&socket_ref, id, manner.positions);
+                    self.add_member(&socket_ref, id, options.positions);
                     if let Some(room) = self.rooms.get(id).filter(|_| self.workers.is_enabled()) {
                         self.workers.connections().notify_joined(&socket_ref, &[room.key.room().into()]);
                     }
                     let fence = Fence { lineage: history.lineage, n: history.head };
                     self.records().record_join(&socket_ref, id, Some(fence), clock::now());
-                    if manner.present {
+                    if options.present {
                         self.presence().subscribe(&socket_ref, id);
                     }
                 }
@@ -178,8 +178,8 @@ impl Gateway {
     }
 
     fn fail_join(&mut self, socket_ref: SocketRef, then: Then, join: JoinRequest, why: Refusal) {
-        let JoinRequest { room: id, options: manner, cancelled, .. } = join;
-        if manner.present && !cancelled {
+        let JoinRequest { room: id, options, cancelled, .. } = join;
+        if options.present && !cancelled {
             let joining = self.clients.socket(&socket_ref).map_or(&[][..], |socket| &socket.joining);
             let has_other_join =
                 joining.iter().any(|(room, token)| *room == id && self.pending.joins_with_presence(*token));
@@ -266,10 +266,10 @@ impl Gateway {
     }
 
     /// Adds a listener. Must be called from the reply to `join_as_listener`, while that still keeps the room alive.
-    pub(crate) fn add_listener(&mut self, room: &RoomKey, ear: ListenerTx) {
+    pub(crate) fn add_listener(&mut self, room: &RoomKey, sender: ListenerTx) {
         let id = self.rooms.find_or_create(room);
         if let Some(room) = self.rooms.get_mut(id) {
-            room.listeners.push(ear);
+            room.listeners.push(sender);
         }
     }
 
@@ -277,7 +277,7 @@ impl Gateway {
     pub(crate) fn remove_closed_listeners(&mut self, room: &RoomKey, now: Instant) {
         let Some(id) = self.rooms.find(room) else { return };
         if let Some(room) = self.rooms.get_mut(id) {
-            room.listeners.retain(|ear| !ear.is_closed());
+            room.listeners.retain(|sender| !sender.is_closed());
         }
         self.release_room(id, now);
     }

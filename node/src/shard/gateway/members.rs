@@ -40,25 +40,25 @@ impl<'a> Members<'a> {
     }
 
     /// The names of a socket's rooms, without the namespace's room and the room of its own id.
-    pub(crate) fn room_names(self, asker: &SocketRef) -> Vec<&'a str> {
-        let names = self.room_ids(asker).iter().filter_map(|id| Some(self.rooms.get(*id)?.key.room()));
-        names.filter(|name| !name.is_empty() && *name != &*asker.socket).collect()
+    pub(crate) fn room_names(self, socket_ref: &SocketRef) -> Vec<&'a str> {
+        let names = self.room_ids(socket_ref).iter().filter_map(|id| Some(self.rooms.get(*id)?.key.room()));
+        names.filter(|name| !name.is_empty() && *name != &*socket_ref.socket).collect()
     }
 
     /// Whether a socket is in a room.
-    pub(crate) fn is_in(self, asker: &SocketRef, room: &str) -> bool {
-        let ids = self.room_ids(asker);
+    pub(crate) fn is_in(self, socket_ref: &SocketRef, room: &str) -> bool {
+        let ids = self.room_ids(socket_ref);
         if ids.len() <= FEW_ROOMS {
             return ids.iter().filter_map(|id| self.rooms.get(*id)).any(|own| own.key.room() == room);
         }
-        self.rooms.find(&RoomKey::new(&asker.namespace, room)).is_some_and(|id| ids.contains(&id))
+        self.rooms.find(&RoomKey::new(&socket_ref.namespace, room)).is_some_and(|id| ids.contains(&id))
     }
 
     /// The rooms that a disconnect would remove a client from: those of the socket, or with
     /// `DisconnectScope::Connection` those of all sockets of its connection.
-    pub(super) fn rooms_left_by(self, asker: &SocketRef, leaving: DisconnectScope) -> Vec<RoomId> {
-        let sockets = self.clients.get(asker.key).map_or(&[][..], |connection| &connection.sockets);
-        let leaves = |socket: &&Socket| leaving == DisconnectScope::Connection || socket.id == asker.socket;
+    pub(super) fn rooms_left_by(self, socket_ref: &SocketRef, leaving: DisconnectScope) -> Vec<RoomId> {
+        let sockets = self.clients.get(socket_ref.key).map_or(&[][..], |connection| &connection.sockets);
+        let leaves = |socket: &&Socket| leaving == DisconnectScope::Connection || socket.id == socket_ref.socket;
         sockets.iter().filter(leaves).flat_map(|socket| &socket.rooms).copied().collect()
     }
 
@@ -117,7 +117,7 @@ impl<'a> Members<'a> {
         !digests.is_empty() && (contains(&socket.socket) || self.room_names(socket).into_iter().any(contains))
     }
 
-    fn room_ids(self, asker: &SocketRef) -> &'a [RoomId] {
-        self.clients.socket(asker).map_or(&[], |socket| &socket.rooms)
+    fn room_ids(self, socket_ref: &SocketRef) -> &'a [RoomId] {
+        self.clients.socket(socket_ref).map_or(&[], |socket| &socket.rooms)
     }
 }

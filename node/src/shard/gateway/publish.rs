@@ -64,11 +64,11 @@ impl Gateway {
     /// Handles the slot's reply and returns the outcome for the publisher.
     pub(super) fn complete_publish(
         &mut self,
-        asker: &SocketRef,
+        socket_ref: &SocketRef,
         request: PendingPublish,
         result: Result<Position, Refusal>,
     ) -> Result<Outcome, Refused> {
-        self.tally.note_published(Requester::source(asker), u64::from(result.is_ok()));
+        self.tally.note_published(Requester::source(socket_ref), u64::from(result.is_ok()));
         self.tally.note_publish_reply(request.started);
         let position = epochs::public_position(&self.env, &request.room, result?);
         if let Some(outward) = request.outbound {
@@ -96,11 +96,11 @@ impl Gateway {
 
     /// Delivers a message to a socket whose id this shard issued.
     pub(super) fn deliver_direct(&mut self, direct: &Direct) {
-        let Some(asker) = self.clients.find_socket(direct.room.room()) else {
+        let Some(socket_ref) = self.clients.find_socket(direct.room.room()) else {
             return self.publish_to_moved_socket(direct.clone());
         };
-        if !self.members().is_excluded(&asker, &direct.except) && asker.namespace == direct.room.namespace() {
-            self.unicast().send_payload(&asker, &direct.payload);
+        if !self.members().is_excluded(&socket_ref, &direct.except) && socket_ref.namespace == direct.room.namespace() {
+            self.unicast().send_payload(&socket_ref, &direct.payload);
         }
     }
 
@@ -147,8 +147,8 @@ fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
     Ok(())
 }
 
-fn copy_for_bridge(env: &Env, asker: &SocketRef, publish: &Publish) -> Option<Box<Outbound>> {
-    env.context.outbound.as_ref().filter(|_| !Requester::Bridge.is(asker))?;
+fn copy_for_bridge(env: &Env, socket_ref: &SocketRef, publish: &Publish) -> Option<Box<Outbound>> {
+    env.context.outbound.as_ref().filter(|_| !Requester::Bridge.is(socket_ref))?;
     let Publish { room, except, id, payload, .. } = publish.clone();
     let volatile = publish.flags & FLAG_VOLATILE != 0;
     Some(Box::new(Outbound { room, all_rooms: Vec::new(), except, id, volatile, payload }))

@@ -64,29 +64,29 @@ impl Gateway {
     }
 
     /// Handles a slot's reply to an operation on a session's record.
-    pub(super) fn handle_record_reply(&mut self, asker: &SocketRef, step: Step, answer: Answer) {
+    pub(super) fn handle_record_reply(&mut self, socket_ref: &SocketRef, step: Step, answer: Answer) {
         let now = clock::now();
         match (step, answer) {
-            (Step::Write, Answer::Published(result)) => self.handle_written(asker, result, now),
+            (Step::Write, Answer::Published(result)) => self.handle_written(socket_ref, result, now),
             (Step::Claim, Answer::Published(result)) => {
-                let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+                let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
                 let Ok(Position { lineage, n }) = result else {
-                    return self.fail_recovery(asker, RecoveryResult::Unreachable, now);
+                    return self.fail_recovery(socket_ref, RecoveryResult::Unreachable, now);
                 };
                 recovering.claim = Some(Fence { lineage, n });
-                self.read_record(asker, now);
+                self.read_record(socket_ref, now);
             }
-            (Step::Read, Answer::History(result)) => self.handle_records(asker, result, now),
+            (Step::Read, Answer::History(result)) => self.handle_records(socket_ref, result, now),
             // Nothing waits for a session's last write, and a slot's reply always matches the request.
             (Step::End | Step::Write | Step::Claim | Step::Read, _) => {}
         }
     }
 
-    pub(super) fn handle_record_timer(&mut self, asker: &SocketRef, due: Timer, now: Instant) {
+    pub(super) fn handle_record_timer(&mut self, socket_ref: &SocketRef, due: Timer, now: Instant) {
         match due {
-            Timer::Renew => self.records().renew(asker, now),
-            Timer::Retry => self.records().write(asker, now),
-            Timer::ReadAgain => self.read_record(asker, now),
+            Timer::Renew => self.records().renew(socket_ref, now),
+            Timer::Retry => self.records().write(socket_ref, now),
+            Timer::ReadAgain => self.read_record(socket_ref, now),
         }
     }
 
@@ -108,10 +108,10 @@ impl Gateway {
 
     /// Resumes the requests that waited for the session's record to be written, up to version `written`. If the write
     /// failed, resumes all of them and fails the joins.
-    pub(super) fn release_waiting(&mut self, asker: &SocketRef, written: Result<u64, Refusal>, now: Instant) {
-        for act in self.schedule.take_waiting(asker, written.unwrap_or(u64::MAX)) {
+    pub(super) fn release_waiting(&mut self, socket_ref: &SocketRef, written: Result<u64, Refusal>, now: Instant) {
+        for act in self.schedule.take_waiting(socket_ref, written.unwrap_or(u64::MAX)) {
             match (act, written) {
-                (Operation::Join { room, entry, ask }, Ok(_)) => self.send_join(asker, &room, entry, ask, now),
+                (Operation::Join { room, entry, ask }, Ok(_)) => self.send_join(socket_ref, &room, entry, ask, now),
                 (Operation::Join { ask, .. }, Err(why)) => self.handle_reply(ask.token, Answer::Joined(Err(why))),
                 (Operation::Resolve { token }, _) => self.pending.set_ready(token),
             }
@@ -131,47 +131,47 @@ impl Gateway {
         self.accept_socket(socket_ref, Some(&pid), connect, now);
     }
 
-    fn read_record(&mut self, asker: &SocketRef, now: Instant) {
-        let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+    fn read_record(&mut self, socket_ref: &SocketRef, now: Instant) {
+        let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
         recovering.tries += 1;
         if recovering.tries > TRIES {
-            return self.fail_recovery(asker, RecoveryResult::Unreachable, now);
+            return self.fail_recovery(socket_ref, RecoveryResult::Unreachable, now);
         }
-        self.records().read(asker);
+        self.records().read(socket_ref);
     }
 
     /// Decides from the session's records whether the client can recover it.
-    fn handle_records(&mut self, asker: &SocketRef, result: Result<History, Refusal>, now: Instant) {
-        let window = self.env.settings.policy.recovery_window(&asker.namespace);
-        let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+    fn handle_records(&mut self, socket_ref: &SocketRef, result: Result<History, Refusal>, now: Instant) {
+        let window = self.env.settings.policy.recovery_window(&socket_ref.namespace);
+        let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
         let Some(claim) = recovering.claim else { return };
-        let Ok(history) = result else { return self.schedule.set_timer(now + TRY_AGAIN, asker, Timer::ReadAgain) };
+        let Ok(history) = result else { return self.schedule.set_timer(now + TRY_AGAIN, socket_ref, Timer::ReadAgain) };
         if history.lineage != claim.lineage {
             // The record's room changed epoch after the claim was published, so the claim's offset cannot be compared
             // with those of the records.
-            return self.fail_recovery(asker, RecoveryResult::Unknown, now);
+            return self.fail_recovery(socket_ref, RecoveryResult::Unknown, now);
         }
         let seen: Vec<StoredRecord> = history.frames.iter().filter_map(|frame| StoredRecord::of(frame)).collect();
         let own = recovering.connect.identity.room();
         let chosen = recovery::choose(&seen, claim.n, window).and_then(|record| {
             let (user, token) = (recovering.connect.identity.name(), recovering.token.as_deref());
-            let plans = recovery::plan(&asker.namespace, &record, user, own.as_deref(), token)?;
+            let plans = recovery::plan(&socket_ref.namespace, &record, user, own.as_deref(), token)?;
             Ok((record, plans))
         });
         match chosen {
-            Ok((record, plans)) => self.take_over(asker, claim.n, &record, plans, now),
-            Err(why) => self.fail_recovery(asker, why, now),
+            Ok((record, plans)) => self.take_over(socket_ref, claim.n, &record, plans, now),
+            Err(why) => self.fail_recovery(socket_ref, why, now),
         }
     }
 
     /// Takes over a claimed session: its socket id, and then each of its rooms.
-    fn take_over(&mut self, asker: &SocketRef, claim: u64, record: &Record, plans: Vec<RejoinPlan>, now: Instant) {
+    fn take_over(&mut self, socket_ref: &SocketRef, claim: u64, record: &Record, plans: Vec<RejoinPlan>, now: Instant) {
         let id = ByteString::from(record.socket.as_str());
-        self.evict(&asker.namespace, &id, NodeId(record.node), now);
-        let Some(asker) = self.clients.rename_socket(asker, id) else {
-            return self.fail_recovery(asker, RecoveryResult::Taken, now);
+        self.evict(&socket_ref.namespace, &id, NodeId(record.node), now);
+        let Some(socket_ref) = self.clients.rename_socket(socket_ref, id) else {
+            return self.fail_recovery(socket_ref, RecoveryResult::Taken, now);
         };
-        let Some(socket) = self.clients.socket_mut(&asker) else { return };
+        let Some(socket) = self.clients.socket_mut(&socket_ref) else { return };
         let Some(session) = socket.recovery.as_deref_mut() else { return };
         let Phase::Recovering(recovering) = &mut session.phase else { return };
         session.claim = claim;
@@ -183,14 +183,14 @@ impl Gateway {
         for plan in plans {
             // Only the rooms that the client joined itself are authorized again.
             if !plan.options.asked {
-                self.rejoin(&asker, plan, now);
-            } else if let Some(decision) =
-                self.call_handler(asker.clone(), now, |handler, socket| handler.on_rejoin(socket, plan.room.room()))
+                self.rejoin(&socket_ref, plan, now);
+            } else if let Some(decision) = self
+                .call_handler(socket_ref.clone(), now, |handler, socket| handler.on_rejoin(socket, plan.room.room()))
             {
-                self.handle_rejoin_decision(&asker, plan, decision, now);
+                self.handle_rejoin_decision(&socket_ref, plan, decision, now);
             }
         }
-        self.count_room_done(&asker, now);
+        self.count_room_done(&socket_ref, now);
     }
 
     /// Closes the connection that holds the socket `id` on `node`.
@@ -213,119 +213,121 @@ impl Gateway {
         });
     }
 
-    fn handle_rejoin_decision(&mut self, asker: &SocketRef, plan: RejoinPlan, decision: Decision, now: Instant) {
-        let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+    fn handle_rejoin_decision(&mut self, socket_ref: &SocketRef, plan: RejoinPlan, decision: Decision, now: Instant) {
+        let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
         match decision {
-            Decision::Allow | Decision::Default => self.rejoin(asker, plan, now),
+            Decision::Allow | Decision::Default => self.rejoin(socket_ref, plan, now),
             Decision::Refuse(why) => {
                 recovering.removed.push((plan.room.room().to_owned(), why));
-                self.count_room_done(asker, now);
+                self.count_room_done(socket_ref, now);
             }
-            Decision::Later(later) => self.await_deferred(asker.clone(), later, |gateway, asker, decision, now| {
-                gateway.handle_rejoin_decision(&asker, plan, decision, now);
-            }),
+            Decision::Later(later) => {
+                self.await_deferred(socket_ref.clone(), later, |gateway, socket_ref, decision, now| {
+                    gateway.handle_rejoin_decision(&socket_ref, plan, decision, now);
+                })
+            }
         }
     }
 
     /// Joins one of the session's rooms, requesting the messages that the client has missed.
-    fn rejoin(&mut self, asker: &SocketRef, plan: RejoinPlan, now: Instant) {
-        let RejoinPlan { room, lineage, fence, after, options: manner } = plan;
+    fn rejoin(&mut self, socket_ref: &SocketRef, plan: RejoinPlan, now: Instant) {
+        let RejoinPlan { room, lineage, fence, after, options } = plan;
         let id = self.rooms.find_or_create(&room);
         let ask = self.register_join(
-            asker,
-            JoinRequest { room: id, history: true, replay: false, options: manner, cancelled: false },
+            socket_ref,
+            JoinRequest { room: id, history: true, replay: false, options, cancelled: false },
         );
         self.pending.set_then(ask.token, Then::Rejoin);
-        let Some(socket) = self.clients.socket_mut(asker) else { return };
+        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         socket.joining.push((id, ask.token));
         if let Some(session) = socket.recovery.as_deref_mut() {
-            session.rooms.push(JoinedRoom { room: id, fence: Some(Fence { lineage, n: fence }), options: manner });
+            session.rooms.push(JoinedRoom { room: id, fence: Some(Fence { lineage, n: fence }), options });
             if after > fence {
                 session.positions.advance(recovery::room_hash(&room, lineage), after);
             }
         }
         self.send_join(
-            asker,
+            socket_ref,
             &room,
-            JoinParams { want: Want::Missed { after, lineage }, replay: false, options: manner },
+            JoinParams { want: Want::Missed { after, lineage }, replay: false, options },
             ask,
             now,
         );
     }
 
     /// Handles the outcome of `rejoin`.
-    pub(super) fn handle_rejoined(&mut self, asker: &SocketRef, outcome: Result<Outcome, Refused>) {
+    pub(super) fn handle_rejoined(&mut self, socket_ref: &SocketRef, outcome: Result<Outcome, Refused>) {
         let now = clock::now();
         let Ok(Outcome::Joined(joined)) = outcome else {
-            return self.fail_recovery(asker, RecoveryResult::Unreachable, now);
+            return self.fail_recovery(socket_ref, RecoveryResult::Unreachable, now);
         };
         let Some(id) = self.rooms.find(&joined.room) else { return };
-        let Some(session) = self.clients.recovery_mut(asker) else { return };
+        let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
         let fence = session.room_mut(id).and_then(|entered| entered.fence);
         let Phase::Recovering(recovering) = &mut session.phase else { return };
         if joined.history.recovered != Some(true) {
             let same = fence.is_some_and(|fence| fence.lineage == joined.history.lineage);
             let why = if same { RecoveryResult::NotRetained } else { RecoveryResult::Lineage };
-            return self.fail_recovery(asker, why, now);
+            return self.fail_recovery(socket_ref, why, now);
         }
         recovering.missed.push((id, joined.history.frames));
         let missed = recovering.missed.iter().flat_map(|(_, frames)| frames);
         let (count, bytes) = missed.fold((0, 0), |(count, bytes), frame| (count + 1, bytes + frame.payload.len()));
         if count > recovery::MISSED_MAX || bytes > recovery::MISSED_BYTES_MAX {
-            return self.fail_recovery(asker, RecoveryResult::TooMuch, now);
+            return self.fail_recovery(socket_ref, RecoveryResult::TooMuch, now);
         }
-        self.count_room_done(asker, now);
+        self.count_room_done(socket_ref, now);
     }
 
     /// Counts a room that was rejoined or refused. After the last, rewrites the record with this node as holder.
-    fn count_room_done(&mut self, asker: &SocketRef, now: Instant) {
-        let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+    fn count_room_done(&mut self, socket_ref: &SocketRef, now: Instant) {
+        let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
         recovering.left = recovering.left.saturating_sub(1);
         if recovering.left == 0 {
-            self.records().rewrite(asker, now);
+            self.records().rewrite(socket_ref, now);
         }
     }
 
     /// Replies to the CONNECT of a recovered session, and sends the messages that its client has missed.
-    fn finish_recovery(&mut self, asker: &SocketRef, now: Instant) {
-        let Some(session) = self.clients.recovery_mut(asker) else { return };
+    fn finish_recovery(&mut self, socket_ref: &SocketRef, now: Instant) {
+        let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
         if matches!(&session.phase, Phase::Recovering(recovering) if recovering.held_bytes > recovery::MISSED_BYTES_MAX)
         {
-            return self.fail_recovery(asker, RecoveryResult::TooMuch, now);
+            return self.fail_recovery(socket_ref, RecoveryResult::TooMuch, now);
         }
         let Phase::Recovering(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
         let RecoveryAttempt { connect: entrance, missed, held, removed, .. } = *recovering;
         session.recovered = true;
         let pid = session.pid.clone();
         self.env.context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
-        tracing::debug!(socket = %asker.socket, rooms = missed.len(), "session recovered");
-        self.records().activate(asker, now);
-        self.unicast().accept_connect(asker, Some(&pid));
-        replay(&mut self.unicast(), asker, missed, held, removed);
-        self.activate_socket(asker, entrance, now);
+        tracing::debug!(socket = %socket_ref.socket, rooms = missed.len(), "session recovered");
+        self.records().activate(socket_ref, now);
+        self.unicast().accept_connect(socket_ref, Some(&pid));
+        replay(&mut self.unicast(), socket_ref, missed, held, removed);
+        self.activate_socket(socket_ref, entrance, now);
     }
 
     /// Undoes a recovery in progress, and gives the client a new session.
-    fn fail_recovery(&mut self, asker: &SocketRef, why: RecoveryResult, now: Instant) {
-        let Some(session) = self.clients.recovery_mut(asker) else { return };
+    fn fail_recovery(&mut self, socket_ref: &SocketRef, why: RecoveryResult, now: Instant) {
+        let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
         let Phase::Recovering(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
         let RecoveryAttempt { connect: entrance, fallback_id: fresh, .. } = *recovering;
-        let Some(socket) = self.clients.socket_mut(asker) else { return };
+        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         socket.recovery = None;
         let joining = socket.joining.iter().filter_map(|(id, _)| Some(self.rooms.get(*id)?.key.room().to_owned()));
         let joining: Vec<String> = joining.collect();
-        let joined: Vec<String> = self.members().room_names(asker).into_iter().map(str::to_owned).collect();
-        joined.into_iter().chain(joining).for_each(|room| self.leave(asker, &room, now));
-        let Some(socket) = self.clients.socket_mut(asker) else { return };
+        let joined: Vec<String> = self.members().room_names(socket_ref).into_iter().map(str::to_owned).collect();
+        joined.into_iter().chain(joining).for_each(|room| self.leave(socket_ref, &room, now));
+        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         socket.identity = None;
-        let Some(asker) = self.clients.rename_socket(asker, fresh) else { return };
+        let Some(socket_ref) = self.clients.rename_socket(socket_ref, fresh) else { return };
         self.env.context.metrics.recoveries.of(why).inc();
         let why = why.as_str();
         tracing::info!(
-            socket = %asker.socket,
+            socket = %socket_ref.socket,
             why,
             "recovery failed: the client could not come back to its session and gets a new one"
         );
-        self.begin_session(&asker, entrance, now);
+        self.begin_session(&socket_ref, entrance, now);
     }
 }

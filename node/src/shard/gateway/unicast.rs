@@ -47,44 +47,44 @@ pub(crate) struct Unicast<'a> {
 
 impl Unicast<'_> {
     /// Sends a packet to a socket.
-    pub(crate) fn send(&mut self, asker: &SocketRef, packet: &Packet) {
-        let Some(connection) = self.clients.get_mut(asker.key) else { return };
-        if connection.socket(&asker.namespace).is_some_and(|socket| socket.id == asker.socket) {
+    pub(crate) fn send(&mut self, socket_ref: &SocketRef, packet: &Packet) {
+        let Some(connection) = self.clients.get_mut(socket_ref.key) else { return };
+        if connection.socket(&socket_ref.namespace).is_some_and(|socket| socket.id == socket_ref.socket) {
             if connection.send_packet_with_token(packet) {
                 self.tally.note_sent(Sent::of(packet));
             }
-            self.clients.mark_dirty(asker.key);
+            self.clients.mark_dirty(socket_ref.key);
         }
     }
 
     /// Sends a packet to a socket unless its connection has queued output. Returns whether it was sent.
-    pub(crate) fn send_volatile(&mut self, asker: &SocketRef, packet: &Packet) -> bool {
-        let busy = self.clients.get_mut(asker.key).is_none_or(|connection| connection.is_busy());
+    pub(crate) fn send_volatile(&mut self, socket_ref: &SocketRef, packet: &Packet) -> bool {
+        let busy = self.clients.get_mut(socket_ref.key).is_none_or(|connection| connection.is_busy());
         if busy {
             self.tally.missed += 1;
         } else {
-            self.send(asker, packet);
+            self.send(socket_ref, packet);
         }
         !busy
     }
 
     /// Sends a socket an event that is encoded as a room's members would receive it.
-    pub(super) fn send_payload(&mut self, asker: &SocketRef, payload: &Bytes) {
-        if let Some(connection) = self.clients.get_mut(asker.key) {
-            match connection.send_payload_with_token(&asker.namespace, payload) {
+    pub(super) fn send_payload(&mut self, socket_ref: &SocketRef, payload: &Bytes) {
+        if let Some(connection) = self.clients.get_mut(socket_ref.key) {
+            match connection.send_payload_with_token(&socket_ref.namespace, payload) {
                 Ok(()) => self.tally.deliveries += 1,
                 Err(error) => {
                     tracing::warn!(%error, "skipped a direct message that cannot be encoded for the client's parser");
                 }
             }
-            self.clients.mark_dirty(asker.key);
+            self.clients.mark_dirty(socket_ref.key);
         }
     }
 
     /// Acknowledges an event of any socket of this node.
     pub(crate) fn ack(&mut self, ack: Ack, args: Args) {
-        if let Some(asker) = self.clients.find_socket(&ack.of) {
-            self.send(&asker, &Packet::Ack { nsp: asker.namespace.clone(), id: ack.id, args });
+        if let Some(socket_ref) = self.clients.find_socket(&ack.of) {
+            self.send(&socket_ref, &Packet::Ack { nsp: socket_ref.namespace.clone(), id: ack.id, args });
         } else if let Some(place) = self.env.locate_socket(&ack.of)
             && place.node == self.env.context.node.0
             && place.shard != self.env.shard
@@ -114,16 +114,19 @@ impl Unicast<'_> {
     }
 
     /// Accepts a CONNECT. `pid` is the private session id of a recoverable socket.
-    pub(super) fn accept_connect(&mut self, asker: &SocketRef, pid: Option<&str>) {
+    pub(super) fn accept_connect(&mut self, socket_ref: &SocketRef, pid: Option<&str>) {
         let body = match pid {
-            Some(pid) => format!(r#"{{"sid":"{}","pid":"{pid}"}}"#, asker.socket),
-            None => format!(r#"{{"sid":"{}"}}"#, asker.socket),
+            Some(pid) => format!(r#"{{"sid":"{}","pid":"{pid}"}}"#, socket_ref.socket),
+            None => format!(r#"{{"sid":"{}"}}"#, socket_ref.socket),
         };
-        let Some(connection) = self.clients.get_mut(asker.key) else { return };
+        let Some(connection) = self.clients.get_mut(socket_ref.key) else { return };
         if let Some(since) = connection.mark_connected() {
             self.env.context.metrics.handshake_duration_seconds.observe(clock::now().saturating_duration_since(since));
         }
-        self.send_to_connection(asker.key, &Packet::Connect { nsp: asker.namespace.clone(), auth: Some(body.into()) });
+        self.send_to_connection(
+            socket_ref.key,
+            &Packet::Connect { nsp: socket_ref.namespace.clone(), auth: Some(body.into()) },
+        );
     }
 
     /// Refuses a CONNECT. The connection stays open.

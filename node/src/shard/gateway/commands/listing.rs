@@ -31,16 +31,17 @@ pub(in crate::shard::gateway) fn sockets(
     limit: usize,
     now: Instant,
 ) -> Vec<Told> {
-    let mut selected: Vec<&SocketRef> = selected.iter().filter(|asker| asker.socket > *after).collect();
+    let mut selected: Vec<&SocketRef> = selected.iter().filter(|socket_ref| socket_ref.socket > *after).collect();
     let wanted = limit.saturating_add(1);
     if selected.len() > wanted {
         selected.select_nth_unstable_by(wanted, |a, b| a.socket.cmp(&b.socket));
         selected.truncate(wanted);
     }
-    let entries = selected.into_iter().filter_map(|asker| {
-        let connection = clients.get(asker.key).map(|connection| connection_info(env, asker.key, connection, now));
-        let body = serde_json::to_string(&socket_info(rooms, clients.socket(asker)?, connection)).ok()?;
-        Some(Told { id: asker.socket.clone(), body: body.into() })
+    let entries = selected.into_iter().filter_map(|socket_ref| {
+        let connection =
+            clients.get(socket_ref.key).map(|connection| connection_info(env, socket_ref.key, connection, now));
+        let body = serde_json::to_string(&socket_info(rooms, clients.socket(socket_ref)?, connection)).ok()?;
+        Some(Told { id: socket_ref.socket.clone(), body: body.into() })
     });
     entries.collect()
 }
@@ -56,7 +57,7 @@ pub(in crate::shard::gateway) fn rooms(
     limit: usize,
 ) -> Vec<Told> {
     let mut members: BTreeMap<&str, u64> = BTreeMap::new();
-    for socket in selected.iter().filter_map(|asker| clients.socket(asker)) {
+    for socket in selected.iter().filter_map(|socket_ref| clients.socket(socket_ref)) {
         let own = socket.rooms.iter().filter_map(|id| rooms.get(*id));
         let own = own.filter(|room| !room.is_namespace() && room.key.namespace() == &*socket.namespace);
         for name in own.map(|room| room.key.room()).filter(|name| *name > &**after) {

@@ -85,8 +85,8 @@ fn the_longest_idle_connection_is_shed_first_and_none_twice() {
 fn a_busy_connection_is_shed_once_idle_or_when_all_are_shed() {
     let mut fixture = Fixture::new(3);
     let [_, token] = [1, 2].map(|number| {
-        let asker = SocketRef { key: fixture.keys[number], namespace: "/".into(), socket: "s".into() };
-        fixture.gateway.pending.insert(&asker, Request::Presence).token
+        let socket_ref = SocketRef { key: fixture.keys[number], namespace: "/".into(), socket: "s".into() };
+        fixture.gateway.pending.insert(&socket_ref, Request::Presence).token
     });
     assert_eq!(fixture.shed(3), ShedResult { closed: 1, left: 2 });
     assert_eq!(fixture.closed(), [0]);

@@ -18,40 +18,40 @@ use crate::{
 /// Sends the `missed` history, then the messages `held` during the recovery, then a notice for each `removed` room.
 pub(super) fn replay(
     unicast: &mut Unicast<'_>,
-    asker: &SocketRef,
+    socket_ref: &SocketRef,
     missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
     held: Vec<(RoomId, QueuedMessage)>,
     removed: Vec<(String, Refused)>,
 ) {
-    for (id, spoken) in merged(missed).into_iter().chain(held) {
-        send_once(unicast, asker, id, &spoken);
+    for (id, message) in merged(missed).into_iter().chain(held) {
+        send_once(unicast, socket_ref, id, &message);
     }
     for (room, why) in removed {
         let body = json!({"room": room, "code": why.code.as_str()});
-        let notice = envelope::notice(&asker.namespace, &unicast.env.context.names.notice("removed"), &body);
-        unicast.send_payload(asker, &notice);
+        let notice = envelope::notice(&socket_ref.namespace, &unicast.env.context.names.notice("removed"), &body);
+        unicast.send_payload(socket_ref, &notice);
     }
 }
 
 /// Sends an event unless the client already has it, and advances the client's position.
-fn send_once(unicast: &mut Unicast<'_>, asker: &SocketRef, id: RoomId, spoken: &QueuedMessage) {
+fn send_once(unicast: &mut Unicast<'_>, socket_ref: &SocketRef, id: RoomId, message: &QueuedMessage) {
     let Some(room) = unicast.rooms.get(id).map(|room| &room.key) else { return };
-    let is_excluded = Members::new(unicast.clients, unicast.rooms).is_excluded(asker, &spoken.except);
-    let Some(session) = unicast.clients.recovery_mut(asker) else { return };
+    let is_excluded = Members::new(unicast.clients, unicast.rooms).is_excluded(socket_ref, &message.except);
+    let Some(session) = unicast.clients.recovery_mut(socket_ref) else { return };
     let positions = session.room_mut(id).is_some_and(|entered| entered.options.positions);
-    let at = spoken.at.map(|at| (recovery::room_hash(room, at.lineage), at.n));
+    let at = message.at.map(|at| (recovery::room_hash(room, at.lineage), at.n));
     if at.is_some_and(|(place, n)| session.positions.at(place).is_some_and(|had| had >= n)) {
         return;
     }
     if positions && !is_excluded {
         // The notice carries the recovery token from before the event, because the event itself may not arrive.
-        unicast.send_payload(asker, &epochs::position_notice(unicast.env, room, spoken.at));
+        unicast.send_payload(socket_ref, &epochs::position_notice(unicast.env, room, message.at));
     }
-    if let (Some((place, n)), Some(session)) = (at, unicast.clients.recovery_mut(asker)) {
+    if let (Some((place, n)), Some(session)) = (at, unicast.clients.recovery_mut(socket_ref)) {
         session.positions.advance(place, n);
     }
     if !is_excluded {
-        unicast.send_payload(asker, &spoken.payload);
+        unicast.send_payload(socket_ref, &message.payload);
     }
 }
 
