@@ -1,0 +1,220 @@
+// The socket.io adapter of one namespace. Its tables hold this worker's sockets; the nodes do the fan-out.
+//
+// Invariant: an operation sends its frame before it returns and before the tables emit their events, so the frames are
+// in the order in which a stock server would apply the operations.
+
+import type { Namespace, Socket } from "socket.io";
+import { Adapter, type BroadcastOptions, type Room, type Session } from "socket.io-adapter";
+import type { Packet as SocketPacket } from "socket.io-parser";
+import { admittedConnection, Connection } from "../engine/connection.js";
+import { namespaceInternals, socketInternals } from "../internals.js";
+import type { Cluster } from "../link/cluster.js";
+import { rethrow } from "../link/link.js";
+import type { Recovery } from "../recovery/recovery.js";
+import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
+import { encodePacket } from "../wire/packet.js";
+import type { Broadcaster } from "./broadcaster.js";
+import { hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
+import type { Peers } from "./peers.js";
+import { flagsOf, namesOf, spellingsOf, targetOf } from "./rooms.js";
+
+const REQUEST_TIMEOUT_MS = 5000;
+
+export interface Services {
+  cluster: Cluster;
+  broadcaster: Broadcaster;
+  peers: Peers;
+  recovery: Recovery | undefined;
+}
+
+export class StarlingAdapter extends Adapter {
+  declare readonly nsp: Namespace;
+  readonly #services: Services;
+
+  constructor(namespace: Namespace, services: Services) {
+    super(namespace);
+    this.#services = services;
+    this.#adoptReservedIds();
+  }
+
+  override serverCount(): Promise<number> {
+    return Promise.resolve(this.#services.peers.count + 1);
+  }
+
+  override addAll(id: string, rooms: Set<Room>): void {
+    const connection = admittedConnection(this.nsp.sockets.get(id));
+    connection?.link.send(frames.join(connection.conn, this.nsp.name, namesOf(rooms)));
+    this.joined(id, rooms);
+  }
+
+  override del(id: string, room: Room): void {
+    this.#sendLeave(id, [room]);
+    this.left(id, [room]);
+  }
+
+  override delAll(id: string): void {
+    this.#sendLeave(id, this.sids.get(id) ?? []);
+    super.delAll(id);
+  }
+
+  /** Records a join that the node already has. */
+  joined(id: string, rooms: Set<Room>): void {
+    void super.addAll(id, rooms);
+  }
+
+  /** Records a leave that the node already has. */
+  left(id: string, rooms: Room[]): void {
+    for (const room of spellingsOf(rooms)) void super.del(id, room);
+  }
+
+  override broadcast(packet: SocketPacket, options: BroadcastOptions): void {
+    packet.nsp = this.nsp.name;
+    if (packet.id !== undefined) return this.#emitWithAck(packet, options);
+    const { broadcaster, recovery } = this.#services;
+    const [target, flags, encoded] = [targetOf(packet.nsp, options), flagsOf(options), encodePacket(packet)];
+    this.#notifyOutgoing(packet, options);
+    const seq = recovery && !(flags & VOLATILE) ? recovery.record(target, flags === LOCAL, encoded) : 0;
+    broadcaster.broadcast(target, flags, seq, encoded);
+  }
+
+  override broadcastWithAck(
+    packet: SocketPacket,
+    options: BroadcastOptions,
+    countClients: (count: number) => void,
+    ack: (...args: unknown[]) => void,
+  ): void {
+    packet.nsp = this.nsp.name;
+    const { broadcaster, peers } = this.#services;
+    const [target, encoded] = [targetOf(packet.nsp, options), encodePacket(packet)];
+    this.#notifyOutgoing(packet, options);
+    // socket.io waits for one count per worker, but the nodes count the clients of all workers together.
+    for (let peer = 0; peer < peers.count; peer++) countClients(0);
+    const listener = { counted: countClients, ack };
+    broadcaster.broadcastWithAck(target, flagsOf(options), encoded, options.flags?.timeout ?? 0, listener);
+  }
+
+  override addSockets(options: BroadcastOptions, rooms: Room[]): void {
+    this.#sendBulk(frames.bulkJoin(targetOf(this.nsp.name, options), flagsOf(options) & LOCAL, namesOf(rooms)));
+    for (const socket of this.select(options)) if (socket.connected) this.joined(socket.id, new Set(rooms));
+  }
+
+  override delSockets(options: BroadcastOptions, rooms: Room[]): void {
+    this.#sendBulk(frames.bulkLeave(targetOf(this.nsp.name, options), flagsOf(options) & LOCAL, namesOf(rooms)));
+    for (const socket of this.select(options)) this.left(socket.id, rooms);
+  }
+
+  override disconnectSockets(options: BroadcastOptions, close: boolean): void {
+    if (!options.flags?.local) this.#sendBulk(frames.bulkDisconnect(targetOf(this.nsp.name, options), close));
+    for (const socket of this.select(options)) socket.disconnect(close);
+  }
+
+  override async fetchSockets(options: BroadcastOptions): Promise<unknown[]> {
+    const local: unknown[] = this.select(options);
+    if (options.flags?.local) return local;
+    const timeout = options.flags?.timeout ?? REQUEST_TIMEOUT_MS;
+    const { results, error } = await this.#services.peers.request(
+      "fetchSockets",
+      targetOf(this.nsp.name, options),
+      timeout,
+    );
+    if (error) throw error;
+    return local.concat(results);
+  }
+
+  override async sockets(rooms: Set<Room>): Promise<Set<string>> {
+    const sockets = (await this.fetchSockets({ rooms })) as { id: string }[];
+    return new Set(sockets.map(({ id }) => id));
+  }
+
+  override serverSideEmit(args: unknown[]): void {
+    const { peers } = this.#services;
+    const namespace = this.nsp.name;
+    const ack = args.at(-1);
+    if (typeof ack !== "function") return peers.send("serverSideEmit", { namespace, args });
+    peers
+      .request("serverSideEmit", { namespace, args: args.slice(0, -1) }, REQUEST_TIMEOUT_MS)
+      .then(({ results, error }) => void ack(error ?? null, results))
+      .catch(rethrow);
+  }
+
+  override persistSession(session: Omit<Session, "missedPackets">): void {
+    this.#services.recovery?.save(this.nsp.name, session);
+  }
+
+  override restoreSession(pid: string, offset: string): Promise<Session> {
+    // The declared type omits the null that stands for an unknown session.
+    return this.#services.recovery?.restore(this.nsp.name, pid, offset) as Promise<Session>;
+  }
+
+  /** This worker's connected sockets that the options address. */
+  select({ rooms, except }: { rooms: Iterable<Room>; except?: Iterable<Room> }): Socket[] {
+    const membersOf = (keys: Set<Room>) => new Set([...keys].flatMap((room) => [...(this.rooms.get(room) ?? [])]));
+    const [wanted, excluded] = [spellingsOf(rooms), membersOf(spellingsOf(except))];
+    const ids = wanted.size > 0 ? membersOf(wanted) : this.nsp.sockets.keys();
+    return [...ids].flatMap((id) => (excluded.has(id) ? [] : (this.nsp.sockets.get(id) ?? [])));
+  }
+
+  /** Gives each new socket the id that the node reserved, before any middleware runs. */
+  #adoptReservedIds(): void {
+    const internals = namespaceInternals(this.nsp);
+    const createSocket = internals._createSocket.bind(this.nsp);
+    internals._createSocket = async (client, auth) => {
+      const connection: unknown = client.conn;
+      if (!(connection instanceof Connection)) return createSocket(client, auth);
+      const entry = connection.entry(this.nsp.name);
+      const socket = await connection.withHeadOnly(() => createSocket(client, auth));
+      trackOutgoingListeners(socket);
+      if (!entry) return socket;
+      entry.socket = socket;
+      if (socket.recovered)
+        this.#services.recovery?.resume(connection, this.nsp.name, String(auth.pid), String(auth.offset));
+      else socketInternals(socket).id = entry.id;
+      return socket;
+    };
+  }
+
+  /** With connection state recovery, `socket.emit` with a callback arrives as a broadcast to the socket's own room. */
+  #emitWithAck(packet: SocketPacket, options: BroadcastOptions): void {
+    for (const id of options.rooms) {
+      const socket = this.nsp.sockets.get(id);
+      if (!socket) continue;
+      socketInternals(socket).notifyOutgoingListeners(packet);
+      socketInternals(socket).packet(packet, options.flags);
+    }
+  }
+
+  #notifyOutgoing(packet: SocketPacket, options: BroadcastOptions): void {
+    if (!hasOutgoingListeners(this.nsp)) return;
+    for (const socket of this.select(options)) socketInternals(socket).notifyOutgoingListeners(packet);
+  }
+
+  #sendLeave(id: string, rooms: Iterable<Room>): void {
+    const connection = admittedConnection(this.nsp.sockets.get(id));
+    connection?.link.send(frames.leave(connection.conn, this.nsp.name, namesOf(rooms)));
+  }
+
+  #sendBulk(frame: Buffer): void {
+    this.#services.cluster.sendToAll(frame);
+    this.#services.peers.requireBarrier();
+  }
+}
+
+export function adapterOf(namespace: Namespace): StarlingAdapter {
+  return namespace.adapter as StarlingAdapter;
+}
+
+/** Responds to other workers, also for namespaces that this worker never created. */
+export function servePeers(peers: Peers, namespaces: Map<string, Namespace>): void {
+  peers.on<Target>("fetchSockets", (target, respond) => {
+    const namespace = namespaces.get(target.namespace);
+    const sockets = namespace ? adapterOf(namespace).select(target) : [];
+    respond?.(
+      sockets.map(({ id, handshake, rooms, data }) => ({ id, handshake, rooms: [...rooms], data: data as unknown })),
+    );
+  });
+  peers.on<{ namespace: string; args: unknown[] }>("serverSideEmit", ({ namespace: name, args }, respond) => {
+    const namespace = namespaces.get(name);
+    if (!namespace) return respond?.([]);
+    namespaceInternals(namespace)._onServerSideEmit(respond ? [...args, (result: unknown) => respond([result])] : args);
+  });
+}

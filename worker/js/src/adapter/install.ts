@@ -1,0 +1,35 @@
+// Makes the worker's adapter that of every present and future namespace.
+
+import type { Namespace, Server } from "socket.io";
+import { type Report, StarlingError } from "../errors.js";
+import { serverInternals } from "../internals.js";
+import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
+
+const BUILT_IN = ["Adapter", "SessionAwareAdapter"];
+
+export function installAdapter(io: Server, services: Services, report: Report): void {
+  const namespaces = serverInternals(io)._nsps;
+  const previous = [...namespaces.values()].map((namespace) => ({ namespace, adapter: namespace.adapter }));
+  const name = io.sockets.adapter.constructor.name;
+  if (!BUILT_IN.includes(name)) {
+    report(
+      new StarlingError("adapter_replaced", `Starling replaces the adapter ${name}: remove it from the application`),
+    );
+  }
+  const factory = function (namespace: Namespace) {
+    return new StarlingAdapter(namespace, services);
+  };
+  io.adapter(factory);
+  for (const { namespace, adapter } of previous) {
+    for (const event of adapter.eventNames()) {
+      for (const listener of adapter.rawListeners(event)) namespace.adapter.on(event, listener as () => void);
+    }
+    void adapter.close();
+  }
+  io.adapter = ((...args: unknown[]) => {
+    if (args.length === 0) return factory;
+    const message = "io.adapter(...) after useStarling would cut the application off from its clients: remove the call";
+    throw new StarlingError("unsupported", message);
+  }) as unknown as Server["adapter"];
+  servePeers(services.peers, namespaces);
+}

@@ -1,0 +1,44 @@
+// Room names. Applications may use numbers, but a node knows only strings: 7 and "7" are the same room.
+
+import type { BroadcastOptions, Room } from "socket.io-adapter";
+import { LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
+
+export function namesOf(rooms: Iterable<Room> | undefined): string[] {
+  const names = [];
+  for (const room of rooms ?? []) names.push(String(room));
+  return names;
+}
+
+/** Every key under which the worker's tables may hold these rooms. */
+export function spellingsOf(rooms: Iterable<Room> | undefined): Set<Room> {
+  const spellings = new Set<unknown>();
+  for (const room of rooms ?? []) {
+    const name = String(room);
+    spellings.add(room).add(name);
+    if (String(Number(name)) === name) spellings.add(Number(name));
+  }
+  return spellings as Set<Room>;
+}
+
+export function targetOf(namespace: string, { rooms, except }: BroadcastOptions): Target {
+  return { namespace, rooms: namesOf(rooms), except: namesOf(except) };
+}
+
+export function flagsOf({ flags }: BroadcastOptions): number {
+  return (flags?.volatile ? VOLATILE : 0) | (flags?.local ? LOCAL : 0);
+}
+
+/** Whether a name matches a pattern in which `*` stands for any run of characters. */
+export function matches(pattern: string, name: string): boolean {
+  const [head = "", ...middle] = pattern.split("*");
+  const tail = middle.pop();
+  if (tail === undefined) return name === head;
+  if (!name.startsWith(head)) return false;
+  let at = head.length;
+  for (const part of middle) {
+    const found = name.indexOf(part, at);
+    if (found < 0) return false;
+    at = found + part.length;
+  }
+  return name.length - at >= tail.length && name.endsWith(tail);
+}

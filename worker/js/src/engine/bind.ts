@@ -1,0 +1,50 @@
+// Binds the worker's engine to a server, and retires the stock engine, whether it is attached earlier or later.
+
+import type { EventEmitter } from "node:events";
+import type { Server, ServerOptions } from "socket.io";
+import { type Report, StarlingError } from "../errors.js";
+import type { Engine } from "./engine.js";
+import type { Middleware } from "./handshake.js";
+
+interface StockEngine extends EventEmitter {
+  opts: Partial<ServerOptions>;
+  middlewares: Middleware[];
+  clients: Record<string, { close(discard: boolean): void }>;
+  generateId: Engine["generateId"];
+}
+
+const DIRECT = "This application runs behind Starling: clients must connect to a node's client port";
+
+/** Calls `reconfigured` when a later `io.attach` has brought new options. */
+export function bindEngine(io: Server, engine: Engine, report: Report, reconfigured: () => void): void {
+  if (io.engine) retire(io.engine as unknown as StockEngine, engine, report);
+  io.bind(engine as never);
+  io.bind = (stock: unknown) => {
+    retire(stock as StockEngine, engine, report);
+    reconfigured();
+    return io;
+  };
+}
+
+/**
+ * Moves the application's settings to the worker's engine. Direct clients would miss all broadcasts, so they are
+ * refused.
+ */
+function retire(stock: StockEngine, engine: Engine, report: Report): void {
+  Object.assign(engine.opts, stock.opts);
+  engine.middlewares.unshift(...stock.middlewares);
+  if (Object.hasOwn(stock, "generateId")) engine.generateId = stock.generateId;
+  for (const event of stock.eventNames()) {
+    // The first listener for `connection` is socket.io's own.
+    const listeners = stock.rawListeners(event).slice(event === "connection" ? 1 : 0);
+    for (const listener of listeners) engine.on(event, listener as () => void);
+  }
+  stock.removeAllListeners();
+  stock.opts.allowRequest = (_request, callback) => {
+    report(
+      new StarlingError("direct_connection", `a client connected to the worker's own port and was refused. ${DIRECT}`),
+    );
+    callback(DIRECT, false);
+  };
+  for (const client of Object.values(stock.clients)) client.close(true);
+}

@@ -1,0 +1,182 @@
+// A client connection that a node holds, with the interface that socket.io expects of an Engine.IO socket.
+
+import { EventEmitter } from "node:events";
+import type { Socket } from "socket.io";
+import { PacketType } from "socket.io-parser";
+import type { Link } from "../link/link.js";
+import { frames, REPLAY, VOLATILE } from "../wire/outbound.js";
+import * as packets from "../wire/packet.js";
+import type { EngineRequest, RequestHead } from "./request.js";
+
+/** The connection's membership of one namespace. */
+export interface Entry {
+  readonly namespace: string;
+  /** The socket id that the node reserved. */
+  readonly id: string;
+  socket: Socket | undefined;
+  /** Whether the node has the socket. Until then its rooms are only in the worker's tables. */
+  admitted: boolean;
+}
+
+/** The node decides whether a volatile event can be written, so a transport is always writable here. */
+const POLLING = Object.freeze({ name: "polling", writable: true });
+const WEBSOCKET = Object.freeze({ name: "websocket", writable: true });
+
+export class Connection extends EventEmitter {
+  id = "";
+  readyState: "opening" | "open" | "closing" | "closed" = "opening";
+  transport: typeof POLLING | typeof WEBSOCKET;
+  upgraded = false;
+  readonly #head: RequestHead;
+  #request: EngineRequest | undefined;
+  #entries: readonly Entry[] = [];
+  /** A binary packet whose attachments socket.io is still writing. */
+  #partial: { text: string; attachments: Buffer[]; count: number } | undefined;
+  #lastTurn = -1;
+  #lastType: PacketType | undefined;
+
+  constructor(
+    readonly link: Link,
+    readonly conn: number,
+    head: RequestHead,
+    transport: string,
+  ) {
+    super();
+    this.#head = head;
+    this.transport = transport === "websocket" ? WEBSOCKET : POLLING;
+  }
+
+  /** The node converts the packets of older clients, so socket.io must treat every client as a current one. */
+  get protocol(): number {
+    return 4;
+  }
+
+  get remoteAddress(): string {
+    return this.#head.remoteAddress;
+  }
+
+  /** Created on first use, because most applications never read it. */
+  get request(): EngineRequest {
+    return (this.#request ??= this.#head.toRequest());
+  }
+
+  /** Runs code that reads only the request's head, without creating the request. */
+  withHeadOnly<T>(work: () => T): T {
+    if (this.#request) return work();
+    this.#request = this.#head as unknown as EngineRequest;
+    try {
+      return work();
+    } finally {
+      this.#request = undefined;
+    }
+  }
+
+  entry(namespace: string): Entry | undefined {
+    return this.#entries.find((entry) => entry.namespace === namespace);
+  }
+
+  /** Called by socket.io with a packet's text, and then with each of its attachments. */
+  write(data: string | packets.Binary, options?: { volatile?: boolean }): this {
+    if (this.readyState !== "open") return this;
+    const flags = options?.volatile ? VOLATILE : 0;
+    if (typeof data !== "string") {
+      const partial = this.#partial;
+      if (partial && partial.attachments.push(packets.toBuffer(data)) === partial.count) {
+        this.#partial = undefined;
+        this.#send(partial, flags);
+      }
+    } else if (packets.typeOf(data) >= PacketType.BINARY_EVENT) {
+      this.#partial = { text: data, attachments: [], count: packets.attachmentCount(data) };
+    } else {
+      this.#send({ text: data, attachments: packets.NO_ATTACHMENTS }, flags);
+    }
+    return this;
+  }
+
+  close(): void {
+    if (this.readyState !== "open") return;
+    this.readyState = "closing";
+    this.link.send(frames.close(this.conn));
+  }
+
+  /**
+   * Whether a frame must wait for the next turn. socket.io handles events, acks and disconnects after different numbers
+   * of ticks, so within one turn a disconnect would overtake the client's last event. Packets of one type keep their
+   * order.
+   */
+  mustWait(packet: packets.Packet | undefined): boolean {
+    return this.#lastTurn === this.link.turn && (!packet || packets.typeOf(packet.text) !== this.#lastType);
+  }
+
+  enter(namespace: string, id: string, packet: packets.Packet): void {
+    this.exit(namespace);
+    this.#entries = this.#entries.concat({ namespace, id, socket: undefined, admitted: false });
+    this.receive(packet);
+  }
+
+  exit(namespace: string): void {
+    this.#entries = this.#entries.filter((entry) => entry.namespace !== namespace);
+  }
+
+  receive({ text, attachments }: packets.Packet): void {
+    this.#lastTurn = this.link.turn;
+    this.#lastType = packets.typeOf(text);
+    if (this.#lastType === PacketType.DISCONNECT) this.exit(packets.namespaceOf(text));
+    this.#deliver(text);
+    for (const attachment of attachments) this.#deliver(attachment);
+  }
+
+  pong(): void {
+    this.emit("packet", { type: "pong" });
+    this.emit("heartbeat");
+  }
+
+  upgrade(): void {
+    this.transport = WEBSOCKET;
+    this.upgraded = true;
+    this.emit("upgrade", this.transport);
+  }
+
+  closed(reason: string): void {
+    if (this.readyState === "closed") return;
+    this.readyState = "closed";
+    this.emit("close", reason);
+  }
+
+  #deliver(data: string | Buffer): void {
+    if (this.readyState !== "open") return;
+    if (this.listenerCount("packet") > 0) this.emit("packet", { type: "message", data });
+    this.emit("data", data);
+  }
+
+  #send(packet: packets.Packet, flags: number): void {
+    const type = packets.typeOf(packet.text);
+    if (type === PacketType.CONNECT) return this.#admit(packet);
+    if (type === PacketType.DISCONNECT || type === PacketType.CONNECT_ERROR)
+      this.exit(packets.namespaceOf(packet.text));
+    this.link.send(frames.write(this.conn, flags, packet), flags === VOLATILE);
+  }
+
+  #admit(packet: packets.Packet): void {
+    const entry = this.entry(packets.namespaceOf(packet.text));
+    // The client left or entered the namespace again while its middleware ran, which the protocol does not allow.
+    if (!entry?.socket) return this.close();
+    entry.admitted = true;
+    const rooms = Array.from(entry.socket.rooms, String).filter((room) => room !== entry.id);
+    this.link.send(frames.admit(this.conn, entry.namespace, entry.socket.recovered ? REPLAY : 0, rooms, packet));
+  }
+}
+
+/** The socket's connection, if the node has the socket. */
+export function admittedConnection(socket: Socket | undefined): Connection | undefined {
+  const connection: unknown = socket?.conn;
+  if (!(connection instanceof Connection) || connection.readyState !== "open") return undefined;
+  const entry = connection.entry(socket!.nsp.name);
+  return entry?.admitted && entry.socket === socket ? connection : undefined;
+}
+
+export function isInMiddleware(socket: Socket): boolean {
+  const connection: unknown = socket.conn;
+  const entry = connection instanceof Connection ? connection.entry(socket.nsp.name) : undefined;
+  return entry?.socket === socket && !entry.admitted;
+}

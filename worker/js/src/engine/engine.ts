@@ -1,0 +1,120 @@
+// Replaces the Engine.IO server: `io.engine`. It owns the connections of all links.
+
+import { randomBytes } from "node:crypto";
+import { EventEmitter } from "node:events";
+import type { IncomingMessage } from "node:http";
+import type { ServerOptions } from "socket.io";
+import { type Link, rethrow } from "../link/link.js";
+import type { Handshake } from "../wire/inbound.js";
+import { frames } from "../wire/outbound.js";
+import { Connection } from "./connection.js";
+import { acceptsUnseen, decide, type Middleware, type Verdict } from "./handshake.js";
+import { RequestHead } from "./request.js";
+
+const ACCEPTED: Verdict = { accepted: true, headers: [] };
+
+const randomId = () => randomBytes(15).toString("base64url");
+
+export class Engine extends EventEmitter {
+  readonly clients: Record<string, Connection> = Object.create(null) as Record<string, Connection>;
+  clientsCount = 0;
+  readonly middlewares: Middleware[] = [];
+  readonly #connections = new Map<Link, Map<number, Connection>>();
+  readonly #onClose: () => void;
+  #onEmpty: (() => void)[] = [];
+  /** The handshakes that wait for `start`. */
+  #held: (() => void)[] | undefined = [];
+
+  constructor(
+    readonly opts: Partial<ServerOptions>,
+    onClose: () => void,
+  ) {
+    super();
+    this.#onClose = onClose;
+  }
+
+  use(middleware: Middleware): void {
+    this.middlewares.push(middleware);
+  }
+
+  /** The id of `socket.conn`. The client's Engine.IO session id is a different one, which never leaves the node. */
+  generateId: (request: IncomingMessage) => string | Promise<string> = randomId;
+
+  /** Begins to decide about handshakes. */
+  start(): void {
+    for (const resume of this.#held ?? []) resume();
+    this.#held = undefined;
+  }
+
+  /** Called by `io.close()`. */
+  close(): this {
+    for (const link of this.#connections.keys()) {
+      for (const connection of this.#connections.get(link)!.values()) connection.close();
+      this.removeAll(link, "forced close");
+    }
+    this.#onClose();
+    return this;
+  }
+
+  find(link: Link, conn: number): Connection | undefined {
+    return this.#connections.get(link)?.get(conn);
+  }
+
+  open(link: Link, conn: number, handshake: Handshake): void {
+    const connection = new Connection(link, conn, new RequestHead(handshake), handshake.transport);
+    const ofLink = this.#connections.get(link) ?? new Map<number, Connection>();
+    this.#connections.set(link, ofLink.set(conn, connection));
+    this.#handshake(connection).catch((error: unknown) => {
+      if (connection.readyState === "opening") {
+        link.send(frames.refuse(conn, 500, [], ""));
+        this.remove(connection, "forced close");
+      }
+      rethrow(error);
+    });
+  }
+
+  remove(connection: Connection, reason: string): void {
+    const ofLink = this.#connections.get(connection.link);
+    if (!ofLink?.delete(connection.conn)) return;
+    if (ofLink.size === 0) this.#connections.delete(connection.link);
+    if (connection.readyState !== "opening") {
+      delete this.clients[connection.id];
+      this.clientsCount--;
+    }
+    if (this.#connections.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
+    connection.closed(reason);
+  }
+
+  removeAll(link: Link, reason: string): void {
+    for (const connection of this.#connections.get(link)?.values() ?? []) {
+      try {
+        this.remove(connection, reason);
+      } catch (error) {
+        rethrow(error);
+      }
+    }
+  }
+
+  /** Resolves when there is no connection. */
+  async empty(): Promise<void> {
+    if (this.#connections.size > 0) await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
+  }
+
+  async #handshake(connection: Connection): Promise<void> {
+    const { link, conn } = connection;
+    if (this.#held) await new Promise<void>((resume) => this.#held!.push(resume));
+    const verdict = acceptsUnseen(this, connection.transport.name) ? ACCEPTED : await decide(this, connection.request);
+    if (verdict.accepted)
+      connection.id = this.generateId === randomId ? randomId() : await this.generateId(connection.request);
+    if (connection.readyState !== "opening") return;
+    if (!verdict.accepted) {
+      link.send(frames.refuse(conn, verdict.status, verdict.headers, verdict.body));
+      return this.remove(connection, "forced close");
+    }
+    link.send(frames.accept(conn, verdict.headers));
+    connection.readyState = "open";
+    this.clients[connection.id] = connection;
+    this.clientsCount++;
+    this.emit("connection", connection);
+  }
+}

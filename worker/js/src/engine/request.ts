@@ -1,0 +1,95 @@
+// Node.js request and response objects for a handshake that a node received.
+
+import { EventEmitter } from "node:events";
+import { IncomingMessage, type OutgoingHttpHeaders, ServerResponse } from "node:http";
+import { isIPv6, type Socket } from "node:net";
+import type { Handshake } from "../wire/inbound.js";
+
+export type EngineRequest = IncomingMessage & { _query: Record<string, string>; res?: ServerResponse | undefined };
+
+/** Stands in for the client's TCP socket, which is in the node. */
+class RemoteEnd extends EventEmitter {
+  constructor(
+    readonly remoteAddress: string,
+    readonly encrypted: boolean,
+  ) {
+    super();
+  }
+
+  get remoteFamily(): string {
+    return isIPv6(this.remoteAddress) ? "IPv6" : "IPv4";
+  }
+
+  get writable(): boolean {
+    return true;
+  }
+}
+
+/** The part of a request that socket.io reads for `socket.handshake`. It is far smaller than an `IncomingMessage`. */
+export class RequestHead {
+  readonly method: string;
+  readonly url: string;
+  readonly headers: Record<string, string> = {};
+  readonly _query: Record<string, string>;
+  readonly remoteAddress: string;
+  readonly encrypted: boolean;
+
+  constructor({ method, url, headers, address, secure }: Handshake) {
+    this.method = method;
+    this.url = url;
+    this.remoteAddress = address;
+    this.encrypted = secure;
+    for (const [spelling, value] of headers) {
+      const name = spelling.toLowerCase();
+      const earlier = Object.hasOwn(this.headers, name) ? `${this.headers[name]}${name === "cookie" ? ";" : ","} ` : "";
+      this.headers[name] = earlier + value;
+    }
+    const query = new URLSearchParams(url.includes("?") ? url.slice(url.indexOf("?")) : "");
+    this._query = Object.setPrototypeOf(Object.fromEntries(query), null) as Record<string, string>;
+  }
+
+  get connection(): this {
+    return this;
+  }
+
+  /** A full request that shares the headers and the query. */
+  toRequest(): EngineRequest {
+    const { method, url, headers, _query } = this;
+    const request = new IncomingMessage(new RemoteEnd(this.remoteAddress, this.encrypted) as unknown as Socket);
+    request.push(null);
+    const version = { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1 };
+    return Object.assign(request, { method, url, headers, _query, complete: true }, version);
+  }
+}
+
+/**
+ * A response that collects what middleware writes, and calls `ended` with the body. The methods are own properties,
+ * because Express replaces the prototype.
+ */
+export function createResponse(request: IncomingMessage, ended: (body: string) => void): ServerResponse {
+  const response = new ServerResponse(request);
+  const writeHead = response.writeHead.bind(response);
+  const chunks: Buffer[] = [];
+  const write = (chunk?: unknown) => {
+    if (!response.headersSent) response.writeHead(response.statusCode);
+    if (typeof chunk === "string" || chunk instanceof Uint8Array) chunks.push(Buffer.from(chunk));
+    return true;
+  };
+  return Object.assign(response, {
+    write,
+    writeHead(status: number, ...rest: unknown[]) {
+      const headers = (rest.find((argument) => typeof argument === "object") ?? {}) as OutgoingHttpHeaders;
+      for (const [name, value] of Object.entries(headers)) if (value !== undefined) response.setHeader(name, value);
+      return writeHead(status);
+    },
+    end(chunk?: unknown) {
+      if (response.finished) return response;
+      write(chunk);
+      response.finished = true;
+      ended(Buffer.concat(chunks).toString());
+      response.emit("finish");
+      response.emit("close");
+      return response;
+    },
+  });
+}

@@ -1,0 +1,49 @@
+// The package's error type, and the default way to report problems that no caller awaits.
+
+export type ErrorCode =
+  | "unsupported"
+  | "invalid_argument"
+  | "link_refused"
+  | "link_lost"
+  | "node_unreachable"
+  | "protocol_error"
+  | "settings_differ"
+  | "adapter_replaced"
+  | "direct_connection"
+  | "overflow"
+  | "volatile_dropped"
+  | "publish_failed"
+  | "request_failed"
+  | "recovery_failed";
+
+export class StarlingError extends Error {
+  override readonly name = "StarlingError";
+
+  constructor(
+    readonly code: ErrorCode,
+    message: string,
+    options?: ErrorOptions,
+  ) {
+    super(message, options);
+  }
+}
+
+export type Report = (warning: StarlingError) => void;
+
+const REPEAT_MS = 5000;
+
+/** Reports through `process.emitWarning`. A message that repeats is printed once every few seconds. */
+export function warningPrinter(): Report {
+  let last = { message: "", at: 0 };
+  return ({ code, message }) => {
+    const at = performance.now();
+    if (message === last.message && at - last.at < REPEAT_MS) return;
+    last = { message, at };
+    process.emitWarning(message, { type: "StarlingWarning", code });
+  };
+}
+
+export function messageOf(error: unknown): string {
+  if (error instanceof AggregateError) return error.errors.map(messageOf).join(", ");
+  return error instanceof Error ? error.message : String(error);
+}

@@ -1,0 +1,45 @@
+// Every member of socket.io that this package uses although it is not public.
+
+import type { Namespace, Server, ServerOptions, Socket } from "socket.io";
+import { StarlingError } from "./errors.js";
+
+interface ServerInternals {
+  _nsps: Map<string, Namespace>;
+  _opts: Partial<ServerOptions>;
+  _parser: { Encoder: unknown };
+  encoder: { encode(packet: object): unknown };
+}
+
+interface NamespaceInternals {
+  _createSocket(client: Socket["client"], auth: Record<string, unknown>): Promise<Socket>;
+  _onServerSideEmit(args: unknown[]): void;
+}
+
+interface SocketInternals {
+  id: string;
+  _onclose(reason: string): void;
+  notifyOutgoingListeners(packet: object): void;
+  packet(packet: object, flags?: object): void;
+}
+
+export const serverInternals = (io: Server) => io as unknown as ServerInternals;
+export const namespaceInternals = (namespace: Namespace) => namespace as unknown as NamespaceInternals;
+export const socketInternals = (socket: Socket) => socket as unknown as SocketInternals;
+
+/** Throws unless `io` is a server of a supported version. */
+export function checkInternals(io: Server): void {
+  const server: Partial<ServerInternals> = serverInternals(io) ?? {};
+  const namespace: Partial<NamespaceInternals> = namespaceInternals(io?.sockets) ?? {};
+  const members = {
+    "Server._nsps": server._nsps,
+    "Server._opts": server._opts,
+    "Server._parser": server._parser,
+    "Namespace._createSocket": namespace._createSocket,
+    "Namespace._onServerSideEmit": namespace._onServerSideEmit,
+  };
+  const missing = Object.entries(members).flatMap(([name, member]) => (member ? [] : [name]));
+  if (missing.length > 0) {
+    const message = `useStarling needs a Server of socket.io 4.6 to 4.8; this object lacks ${missing.join(", ")}`;
+    throw new StarlingError("unsupported", message);
+  }
+}

@@ -1,0 +1,235 @@
+// The links to all nodes: discovery, and reconnects with backoff.
+//
+// Invariant: a node never gets a second HELLO while it has a link, because that would replace the link and close its
+// clients. The configured URL may lead to any node, so it is used only while there is no link at all.
+
+import { setMaxListeners } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+import { messageOf, type Report, StarlingError } from "../errors.js";
+import type { ConnectionFrame, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
+import { frames, type Hello } from "../wire/outbound.js";
+import { dial } from "./dial.js";
+import { Link } from "./link.js";
+
+const BACKOFF_MS = { first: 50, max: 1000 };
+
+export interface ClusterOptions {
+  url: URL;
+  key: string | undefined;
+  bufferMax: number;
+  report: Report;
+}
+
+export interface ClusterHandler {
+  hello(): Hello;
+  welcome(settings: NodeSettings): void;
+  /** Returns false to get the same frame again in the next turn of the event loop. */
+  connectionFrame(link: Link, frame: ConnectionFrame): boolean;
+  relayed(sender: string, bytes: Buffer): void;
+  workersChanged(): void;
+  closed(link: Link): void;
+}
+
+/** What a node has reported on its link. */
+interface View {
+  /** Undefined until a link to the configured URL gets WELCOME. */
+  node: Member["node"] | undefined;
+  members: Member[];
+  workers: string[];
+  /** Whether every thread of the node knows the worker, so that no handshake is refused for lack of one. */
+  ready: boolean;
+  /** Completes the attempt to link; undefined once the link is established. */
+  settle: ((error?: unknown) => void) | undefined;
+}
+
+export class Cluster {
+  readonly #options: ClusterOptions;
+  readonly #handler: ClusterHandler;
+  readonly #views = new Map<Link, View>();
+  /** The nodes that are being dialled, each with the end of its first attempt. */
+  readonly #dialling = new Map<Member["node"], Promise<void>>();
+  readonly #stopped = new AbortController();
+  #lastMembers: Member[] = [];
+  #bootstrapping = false;
+  #onEmpty: (() => void)[] = [];
+
+  constructor(options: ClusterOptions, handler: ClusterHandler) {
+    this.#options = options;
+    this.#handler = handler;
+    setMaxListeners(0, this.#stopped.signal);
+  }
+
+  /** The open links, oldest first. */
+  get links(): Link[] {
+    return [...this.#views.keys()];
+  }
+
+  /** The names of the nodes that assign clients to this worker. */
+  get nodes(): string[] {
+    return [...this.#views].flatMap(([link, view]) => (view.ready ? [link.name] : []));
+  }
+
+  /** The ids of the workers that are linked to any node, including this one. */
+  get workers(): Set<string> {
+    return new Set([...this.#views.values()].flatMap((view) => view.workers));
+  }
+
+  reaches(link: Link, worker: string): boolean {
+    return this.#views.get(link)?.workers.includes(worker) ?? false;
+  }
+
+  sendToAll(frame: Buffer, volatile = false): void {
+    for (const link of this.#views.keys()) link.send(frame, volatile);
+  }
+
+  async sync(): Promise<void> {
+    await Promise.all(this.links.map((link) => link.sync()));
+  }
+
+  /** Resolves when one node is linked and each of the others has been tried once. */
+  async start(timeout: number): Promise<void> {
+    await this.#bootstrap(performance.now() + timeout);
+    await Promise.all(this.#dialling.values());
+  }
+
+  /** Keeps the open links but opens no more. */
+  stopDialling(): void {
+    this.#stopped.abort();
+  }
+
+  /** Ends all links after the frames that were sent. */
+  async close(): Promise<void> {
+    this.stopDialling();
+    if (this.#views.size === 0) return;
+    for (const link of this.links) link.end();
+    await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
+  }
+
+  /** Gets a first link. Without a deadline it retries until the worker closes. */
+  async #bootstrap(deadline?: number): Promise<void> {
+    this.#bootstrapping = true;
+    for (let attempt = 0; !this.#stopped.signal.aborted; attempt++) {
+      const origins = [this.#options.url.origin, ...this.#lastMembers.map((member) => this.#originOf(member))];
+      try {
+        await this.#link(origins[attempt % origins.length]!, undefined);
+        this.#bootstrapping = false;
+        return this.#discover();
+      } catch (error) {
+        if (deadline !== undefined && isPermanent(error)) throw error;
+        const failure = unreachable(`Starling at ${this.#options.url.origin}`, error);
+        if (deadline !== undefined && performance.now() >= deadline) throw failure;
+        if (attempt === origins.length) this.#warn(failure);
+      }
+      await this.#backoff(Math.floor(attempt / origins.length));
+    }
+  }
+
+  #discover(): void {
+    if (this.#bootstrapping || this.#stopped.signal.aborted) return;
+    if (this.#views.size === 0) return void this.#bootstrap();
+    for (const { node } of this.#members()) {
+      if (this.#dialling.has(node) || !this.#missing(node)) continue;
+      this.#dialling.set(node, new Promise((tried) => void this.#redial(node, tried)));
+    }
+  }
+
+  async #redial(node: Member["node"], tried: () => void): Promise<void> {
+    for (let attempt = 0, member; (member = this.#missing(node)); attempt++) {
+      try {
+        await this.#link(this.#originOf(member), node);
+      } catch (error) {
+        if (attempt === 0) this.#warn(unreachable(`${member.name} at ${member.admin}`, error));
+        tried();
+        await this.#backoff(attempt);
+      }
+    }
+    this.#dialling.delete(node);
+    tried();
+  }
+
+  #members(): Member[] {
+    return [...this.#views.values()].flatMap((view) => view.members);
+  }
+
+  /** The member, if it is in the cluster and should be dialled now. */
+  #missing(node: Member["node"]): Member | undefined {
+    if (this.#bootstrapping || this.#stopped.signal.aborted) return undefined;
+    if ([...this.#views.values()].some((view) => view.node === node)) return undefined;
+    return this.#members().find((member) => member.node === node);
+  }
+
+  /** Resolves when the node has listed the cluster and is ready to assign clients. */
+  async #link(origin: string, node: Member["node"] | undefined): Promise<void> {
+    const { key, bufferMax, report } = this.#options;
+    const socket = await dial(origin, key, this.#stopped.signal);
+    if (this.#stopped.signal.aborted || (node !== undefined && !this.#missing(node))) return void socket.destroy();
+    const link = new Link(socket, origin, { frame: this.#frame, closed: this.#closed }, bufferMax, report);
+    await new Promise<void>((resolve, reject) => {
+      // HELLO names the last broadcast before this link, so the link must get every later one.
+      link.send(frames.hello(this.#handler.hello()));
+      this.#views.set(link, {
+        node,
+        members: [],
+        workers: [],
+        ready: false,
+        settle: (error) => (error ? reject(error) : resolve()),
+      });
+    });
+    await link.sync();
+    const view = this.#views.get(link);
+    if (view) view.ready = true;
+  }
+
+  readonly #frame = (link: Link, frame: NodeFrame): boolean => {
+    if ("conn" in frame) return this.#handler.connectionFrame(link, frame);
+    const view = this.#views.get(link)!;
+    if (frame.kind === "relayed") {
+      this.#handler.relayed(frame.sender, frame.bytes);
+    } else if (frame.kind === "welcome") {
+      view.node = frame.body.node;
+      link.name = frame.body.name;
+      this.#handler.welcome(frame.body.settings);
+    } else if (frame.kind === "cluster") {
+      this.#lastMembers = view.members = frame.body.nodes;
+      view.workers = frame.body.workers;
+      view.settle?.();
+      view.settle = undefined;
+      this.#handler.workersChanged();
+      this.#discover();
+    }
+    return true;
+  };
+
+  readonly #closed = (link: Link, reason: StarlingError): void => {
+    const { settle } = this.#views.get(link)!;
+    this.#views.delete(link);
+    if (settle) settle(reason);
+    else this.#warn(reason);
+    this.#handler.closed(link);
+    this.#handler.workersChanged();
+    if (this.#views.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
+    this.#discover();
+  };
+
+  #originOf(member: Member): string {
+    return `${this.#options.url.protocol}//${member.admin}`;
+  }
+
+  #warn(warning: StarlingError): void {
+    if (!this.#stopped.signal.aborted) this.#options.report(warning);
+  }
+
+  /** Ends early when the worker closes. */
+  async #backoff(attempt: number): Promise<void> {
+    const delay = Math.min(BACKOFF_MS.first * 2 ** attempt, BACKOFF_MS.max) * (0.5 + Math.random() / 2);
+    await sleep(delay, undefined, { signal: this.#stopped.signal }).catch(() => {});
+  }
+}
+
+function isPermanent(error: unknown): boolean {
+  return error instanceof StarlingError && error.code === "link_refused";
+}
+
+function unreachable(what: string, cause: unknown): StarlingError {
+  return new StarlingError("node_unreachable", `cannot link to ${what}: ${messageOf(cause)}`, { cause });
+}

@@ -1,0 +1,52 @@
+// Opens the connection for a link: an HTTP upgrade on a node's admin port.
+
+import { request as httpRequest, type IncomingMessage } from "node:http";
+import { request as httpsRequest } from "node:https";
+import type { Socket } from "node:net";
+import { StarlingError } from "../errors.js";
+
+const TIMEOUT_MS = 5000;
+const BODY_CHARS_MAX = 2000;
+
+/** Rejects with the code `link_refused` if a retry cannot succeed, as with a wrong key. */
+export function dial(origin: string, key: string | undefined, signal: AbortSignal): Promise<Socket> {
+  return new Promise((resolve, reject) => {
+    const url = new URL("/api/workers/link", origin);
+    const authorization = key ? { authorization: `Bearer ${key}` } : {};
+    const headers = { connection: "Upgrade", upgrade: "starling-worker/1", ...authorization };
+    const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { headers, agent: false });
+    const abort = () => request.destroy(new Error("the worker is closing"));
+    const timer = setTimeout(() => request.destroy(new Error(`no response in ${TIMEOUT_MS} ms`)), TIMEOUT_MS);
+    signal.addEventListener("abort", abort);
+    request.on("close", () => {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", abort);
+    });
+    request.on("error", reject);
+    request.on("response", (response) => refusal(origin, response).then(reject, reject));
+    request.on("upgrade", (_response, socket, head) => {
+      if (head.length > 0) socket.unshift(head);
+      resolve(socket.setNoDelay(true));
+    });
+    request.end();
+  });
+}
+
+async function refusal(origin: string, response: IncomingMessage): Promise<Error> {
+  let body = "";
+  for await (const chunk of response.setEncoding("utf8")) {
+    body += chunk;
+    if (body.length > BODY_CHARS_MAX) break;
+  }
+  const status = response.statusCode ?? 0;
+  const message = `${origin} replied ${status}: ${reasonIn(body) ?? "is this the admin address of a Starling node?"}`;
+  return status >= 500 || status === 429 ? new Error(message) : new StarlingError("link_refused", message);
+}
+
+function reasonIn(body: string): string | undefined {
+  try {
+    return (JSON.parse(body) as { error?: { message?: string } }).error?.message;
+  } catch {
+    return undefined;
+  }
+}

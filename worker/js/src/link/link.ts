@@ -1,0 +1,241 @@
+// One link to one node: batching, flow control, heartbeats and requests.
+//
+// Invariants: frames are sent and handled in order; the frames of one event-loop turn leave in one write unless they
+// are many; `closed` is called once, after the last frame was handled, and never from within `send`.
+
+import type { Socket } from "node:net";
+import { messageOf, type Report, StarlingError } from "../errors.js";
+import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
+import { frames } from "../wire/outbound.js";
+import { Splitter } from "../wire/reader.js";
+
+/** The credit that a node gets for client packets, in bytes. */
+export const WINDOW = 1024 * 1024;
+const BATCH_BYTES = 256 * 1024;
+const PING_MS = 2000;
+/** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
+const SILENT_TICKS_MAX = 5;
+
+export interface LinkHandler {
+  /** Returns false to get the same frame again in the next turn of the event loop. */
+  frame(link: Link, frame: NodeFrame): boolean;
+  closed(link: Link, reason: StarlingError): void;
+}
+
+/** Receives the responses to one request, or the reason why the link ended. */
+export type Responder = (response: ResponseFrame | StarlingError) => void;
+
+let lastRequest = 0;
+
+/** Request ids are unique across links, so that one encoded request can be sent on all of them. */
+export function nextRequest(): number {
+  return (lastRequest = (lastRequest % 0xffffffff) + 1);
+}
+
+export class Link {
+  /** The node's name, or its address until it has sent WELCOME. */
+  name: string;
+  readonly #socket: Socket;
+  readonly #handler: LinkHandler;
+  readonly #bufferMax: number;
+  readonly #report: Report;
+  readonly #splitter = new Splitter();
+  readonly #requests = new Map<number, Responder>();
+  readonly #heartbeat = setInterval(() => this.#tick(), PING_MS);
+  #batch: Buffer[] = [];
+  #batchBytes = 0;
+  #turn = 0;
+  #scheduled = false;
+  #deferred: NodeFrame | undefined;
+  #consumed = 0;
+  #silentTicks = 0;
+  #dropped = 0;
+  #failure: StarlingError | undefined;
+  #state: "open" | "ended" | "closed" = "open";
+
+  constructor(socket: Socket, name: string, handler: LinkHandler, bufferMax: number, report: Report) {
+    this.name = name;
+    this.#socket = socket;
+    this.#handler = handler;
+    this.#bufferMax = bufferMax;
+    this.#report = report;
+    socket.on("data", (chunk: Buffer) => {
+      this.#silentTicks = 0;
+      this.#splitter.push(chunk);
+      this.#schedule();
+      if (!this.#deferred) this.#receive();
+    });
+    socket.on("error", (error) => this.fail("link_lost", error.message));
+    socket.on("end", () => socket.destroy());
+    socket.on("close", () => {
+      clearInterval(this.#heartbeat);
+      this.#state = "ended";
+      this.#schedule();
+    });
+  }
+
+  /** Changes after all callbacks that the frames handled so far have queued with `process.nextTick`. */
+  get turn(): number {
+    return this.#turn;
+  }
+
+  send(frame: Buffer, volatile = false): void {
+    if (!this.#socket.writable) return;
+    const buffered = this.#batchBytes + this.#socket.writableLength;
+    if (volatile && buffered > this.#bufferMax / 4) {
+      this.#dropped++;
+    } else if (buffered > this.#bufferMax) {
+      this.fail(
+        "overflow",
+        `the node reads too slowly: more than ${this.#bufferMax} bytes (maxBufferSize) are waiting`,
+      );
+    } else {
+      this.#batch.push(frame);
+      this.#batchBytes += frame.length;
+      if (this.#batchBytes >= BATCH_BYTES) this.#flush();
+      else this.#schedule();
+    }
+  }
+
+  /** Passes the responses to a request to `responder` until `forget` is called. */
+  expect(request: number, responder: Responder): void {
+    if (this.#state === "closed") queueMicrotask(() => responder(this.#reason()));
+    else this.#requests.set(request, responder);
+  }
+
+  forget(request: number): void {
+    this.#requests.delete(request);
+  }
+
+  /** Sends a request that has one response. Resolves to an error if the node refuses it or the link ends. */
+  request(frame: Buffer, request: number): Promise<ResponseFrame | StarlingError> {
+    return new Promise((resolve) => {
+      this.expect(request, (response) => {
+        this.forget(request);
+        const error = "kind" in response && response.kind === "reply" ? response.body.error : undefined;
+        resolve(error ? new StarlingError("request_failed", `${error.message} (${error.code})`) : response);
+      });
+      this.send(frame);
+    });
+  }
+
+  /** Resolves when the node has applied all earlier frames, or the link has ended. */
+  async sync(): Promise<void> {
+    const request = nextRequest();
+    await this.request(frames.sync(request), request);
+  }
+
+  /** Ends the link after the frames that were sent. */
+  end(): void {
+    this.#flush();
+    this.#socket.end();
+  }
+
+  /** Ends the link at once. The first reason is the one that is reported. */
+  fail(code: StarlingError["code"], reason: string): void {
+    this.#failure ??= new StarlingError(code, `the link to ${this.name} ended: ${reason}`);
+    this.#socket.destroy();
+  }
+
+  #schedule(): void {
+    if (this.#scheduled) return;
+    this.#scheduled = true;
+    setImmediate(() => this.#endTurn());
+  }
+
+  #endTurn(): void {
+    this.#scheduled = false;
+    this.#turn++;
+    this.#flush();
+    if (this.#deferred) {
+      this.#schedule();
+      this.#socket.resume();
+      this.#receive();
+    } else if (this.#state === "ended") {
+      this.#close();
+    }
+  }
+
+  #flush(): void {
+    const batch = this.#batch;
+    if (batch.length === 0) return;
+    if (this.#socket.writable) this.#socket.write(batch.length === 1 ? batch[0]! : Buffer.concat(batch));
+    this.#batch = [];
+    this.#batchBytes = 0;
+  }
+
+  #receive(): void {
+    let frame = this.#deferred ?? this.#decode();
+    this.#deferred = undefined;
+    for (; frame; frame = this.#decode()) {
+      if (!this.#handle(frame)) {
+        this.#deferred = frame;
+        this.#socket.pause();
+        break;
+      }
+      if (frame.kind === "data" || frame.kind === "enter") this.#consumed += frame.size;
+    }
+    if (this.#consumed >= WINDOW / 4) {
+      this.send(frames.credit(this.#consumed));
+      this.#consumed = 0;
+    }
+  }
+
+  #decode(): NodeFrame | undefined {
+    if (this.#failure?.code === "protocol_error") return undefined;
+    try {
+      const reader = this.#splitter.next();
+      return reader && decodeFrame(reader);
+    } catch (error) {
+      this.fail("protocol_error", messageOf(error));
+      return undefined;
+    }
+  }
+
+  #handle(frame: NodeFrame): boolean {
+    try {
+      if ("request" in frame) this.#requests.get(frame.request)?.(frame);
+      else if (frame.kind === "error") this.fail("link_lost", frame.message);
+      else if (frame.kind !== "ping") return this.#handler.frame(this, frame);
+    } catch (error) {
+      rethrow(error);
+    }
+    return true;
+  }
+
+  #tick(): void {
+    if (++this.#silentTicks > SILENT_TICKS_MAX) {
+      return this.fail("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * PING_MS} ms`);
+    }
+    this.send(frames.ping());
+    this.#reportDropped();
+  }
+
+  #reportDropped(): void {
+    if (this.#dropped === 0) return;
+    const message = `${this.#dropped} volatile events were dropped, because ${this.name} reads too slowly`;
+    this.#dropped = 0;
+    this.#report(new StarlingError("volatile_dropped", message));
+  }
+
+  #reason(): StarlingError {
+    return (this.#failure ??= new StarlingError("link_lost", `the link to ${this.name} ended: the node closed it`));
+  }
+
+  #close(): void {
+    this.#state = "closed";
+    this.#reportDropped();
+    this.#handler.closed(this, this.#reason());
+    for (const responder of this.#requests.values()) responder(this.#reason());
+    this.#requests.clear();
+  }
+}
+
+/**
+ * Makes an exception from an application's handler an uncaught one, as on a stock server, without losing other frames.
+ */
+export function rethrow(error: unknown): void {
+  process.nextTick(() => {
+    throw error;
+  });
+}

@@ -1,0 +1,189 @@
+// Connection state recovery across workers and nodes. Every worker holds all saved sessions and recent broadcasts.
+//
+// Invariants: a broadcast is relayed on each link before it is sent there, so a worker has every entry that a node's
+// token names; a session is restored only if no missed event is unknown; a saved session is restored at most once.
+
+import type { Session } from "socket.io-adapter";
+import type { Peers } from "../adapter/peers.js";
+import { namesOf } from "../adapter/rooms.js";
+import type { Connection } from "../engine/connection.js";
+import { messageOf, type Report, StarlingError } from "../errors.js";
+import type { Cluster } from "../link/cluster.js";
+import { frames, type Target } from "../wire/outbound.js";
+import { type Packet, withLastArgument } from "../wire/packet.js";
+import { formatToken, Log, type LogEntry, parseToken, type Token } from "./log.js";
+
+const SWEEP_MS = 10_000;
+/** Longer than a node holds a broadcast while a room's owner fails over. */
+const FLUSH_TIMEOUT_MS = 5000;
+
+interface Saved {
+  pid: string;
+  /** Rises with each change of the session, because copies arrive through several nodes in any order. */
+  version: number;
+  at: number;
+  /** Undefined once the session has been restored. */
+  state: { worker: string; namespace: string; sid: string; rooms: string[]; data: unknown } | undefined;
+}
+
+/** Workers' clocks differ, so a time is relayed as an age. */
+const invert = <T extends { at: number }>(item: T): T => ({ ...item, at: performance.now() - item.at });
+
+export class Recovery {
+  readonly #id: string;
+  readonly #duration: number;
+  readonly #cluster: Cluster;
+  readonly #peers: Peers;
+  readonly #report: Report;
+  readonly #log = new Log();
+  readonly #sessions = new Map<string, Saved>();
+  /** By namespace, the restored sessions of a connection that wait for the node's token. */
+  readonly #resuming = new WeakMap<Connection, Map<string, { saved: Saved; token: Token }>>();
+  readonly #sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
+  #seq = 0;
+  #lastFlush: Promise<unknown> = Promise.resolve();
+  #nextFlush: Promise<unknown> | undefined;
+
+  constructor(id: string, duration: number, cluster: Cluster, peers: Peers, report: Report) {
+    this.#id = id;
+    this.#duration = duration;
+    this.#cluster = cluster;
+    this.#peers = peers;
+    this.#report = report;
+    peers.onImmediate<LogEntry>("broadcast", (entry) => this.#log.add(invert(entry)));
+    peers.onImmediate<Saved>("session", (saved) => {
+      if (saved.version > (this.#sessions.get(saved.pid)?.version ?? 0)) this.#sessions.set(saved.pid, invert(saved));
+    });
+    peers.on("flush", (_body, respond) => respond?.([]));
+  }
+
+  /** The number of this worker's last recoverable broadcast. */
+  get seq(): number {
+    return this.#seq;
+  }
+
+  /** Returns the broadcast's number. */
+  record(target: Target, local: boolean, { text, attachments }: Packet): number {
+    const packet = { text, attachments: attachments.map((attachment) => Buffer.from(attachment)) };
+    const entry = { worker: this.#id, seq: ++this.#seq, at: performance.now(), target, local, packet };
+    this.#log.add(entry);
+    this.#peers.flood("broadcast", invert(entry));
+    return entry.seq;
+  }
+
+  save(namespace: string, { pid, sid, rooms, data }: Omit<Session, "missedPackets">): void {
+    this.#update(pid, { worker: this.#id, namespace, sid, rooms, data });
+  }
+
+  /** The missed events are not returned here: they follow in `replay`, once the node delivers live events. */
+  async restore(namespace: string, pid: string, offset: string): Promise<Session | null> {
+    const token = parseToken(offset);
+    if (!token) return null;
+    await this.#flush();
+    const { state, at = 0 } = this.#sessions.get(pid) ?? {};
+    if (state?.namespace !== namespace || performance.now() - at > this.#duration) return null;
+    if (!this.#log.missed(token, this.#isLive, () => undefined)) return null;
+    return { pid, sid: state.sid, rooms: state.rooms, data: state.data, missedPackets: [] };
+  }
+
+  /** Notes that socket.io has created a socket from the session. */
+  resume(connection: Connection, namespace: string, pid: string, offset: string): void {
+    const [saved, token] = [this.#sessions.get(pid), parseToken(offset)];
+    if (!saved || !token) return;
+    this.#resuming.set(connection, (this.#resuming.get(connection) ?? new Map()).set(namespace, { saved, token }));
+  }
+
+  /**
+   * Sends the events between the client's token and the node's. The node holds the socket's other output until then.
+   */
+  replay(connection: Connection, namespace: string, nodeToken: string): void {
+    const { link, conn } = connection;
+    const { saved, token } = this.#resuming.get(connection)?.get(namespace) ?? {};
+    this.#resuming.get(connection)?.delete(namespace);
+    if (saved && this.#sessions.get(saved.pid) === saved) this.#update(saved.pid, undefined);
+    const applied = parseToken(nodeToken);
+    const limit = (worker: string) => applied?.get(worker) ?? (this.#cluster.reaches(link, worker) ? 0 : undefined);
+    const missed = token && applied && this.#log.missed(token, this.#isLive, limit);
+    if (!missed || !saved?.state) {
+      this.#report(
+        new StarlingError(
+          "recovery_failed",
+          "a recovering client was disconnected: its missed events could not be determined",
+        ),
+      );
+      // Ending the connection here discards the session, so the client's next connection is a new one.
+      link.send(frames.close(conn));
+      link.send(frames.replay(conn, namespace, []));
+      connection.closed("transport error");
+      if (saved) this.#update(saved.pid, undefined);
+      return;
+    }
+    const rooms = new Set(namesOf(saved.state.rooms));
+    const packets = [];
+    for (const { worker, seq, target, local, packet } of missed) {
+      token.set(worker, seq);
+      if (target.namespace !== namespace || (local && worker !== saved.state.worker) || !addresses(target, rooms))
+        continue;
+      packets.push(withLastArgument(packet, formatToken(token)));
+    }
+    link.send(frames.replay(conn, namespace, packets));
+  }
+
+  /** Sends a new peer what it cannot get from others: this worker's records and those of workers that have left. */
+  backfill(peer: string): void {
+    for (const entry of this.#log.entries) {
+      if (!this.#peers.has(entry.worker)) this.#peers.sendTo(peer, "broadcast", invert(entry));
+    }
+    for (const saved of this.#sessions.values()) {
+      if (saved.state && !this.#peers.has(saved.state.worker)) {
+        this.#share(() => this.#peers.sendTo(peer, "session", invert(saved)));
+      }
+    }
+  }
+
+  close(): void {
+    clearInterval(this.#sweeper);
+  }
+
+  readonly #isLive = (worker: string) => worker === this.#id || this.#peers.has(worker);
+
+  /**
+   * Resolves when every node has applied what all workers had sent before the call. A client's new node may be behind
+   * its old one and would repeat events, and the client may be back before its session was saved. Callers share rounds.
+   */
+  #flush(): Promise<unknown> {
+    this.#nextFlush ??= this.#lastFlush.then(() => {
+      this.#nextFlush = undefined;
+      this.#peers.requireBarrier();
+      return Promise.all([this.#cluster.sync(), this.#peers.request("flush", undefined, FLUSH_TIMEOUT_MS)]);
+    });
+    return (this.#lastFlush = this.#nextFlush);
+  }
+
+  #update(pid: string, state: Saved["state"]): void {
+    const version = Math.max(Date.now(), (this.#sessions.get(pid)?.version ?? 0) + 1);
+    const saved = { pid, version, at: performance.now(), state };
+    this.#sessions.set(pid, saved);
+    this.#share(() => this.#peers.flood("session", invert(saved)));
+  }
+
+  #share(send: () => void): void {
+    try {
+      send();
+    } catch (cause) {
+      const message = `socket.data cannot be sent to other workers: ${messageOf(cause)}`;
+      this.#report(new StarlingError("recovery_failed", message, { cause }));
+    }
+  }
+
+  #sweep(): void {
+    const before = performance.now() - this.#duration;
+    for (const [pid, { at }] of this.#sessions) if (at < before) this.#sessions.delete(pid);
+    // A client's last event is older than its disconnect. A stock server keeps events for up to a minute longer, too.
+    this.#log.expire(before - 60_000);
+  }
+}
+
+function addresses({ rooms, except }: Target, joined: Set<string>): boolean {
+  return (rooms.length === 0 || rooms.some((room) => joined.has(room))) && !except.some((room) => joined.has(room));
+}

@@ -1,0 +1,34 @@
+// Compares the application's Socket.IO options with the node's settings, which are the ones that clients meet.
+
+import type { ServerOptions } from "socket.io";
+import type { NodeSettings } from "./wire/inbound.js";
+
+const STOCK = { pingInterval: 25_000, pingTimeout: 20_000, maxHttpBufferSize: 1e6 };
+
+/** One sentence for each option that the node does not honour. An option at its default is no difference. */
+export function differences(path: string, options: Partial<ServerOptions>, node: NodeSettings): string[] {
+  const found: string[] = [];
+  const compare = (option: string, ours: unknown, theirs: unknown) => {
+    const [here, there] = [JSON.stringify(ours), JSON.stringify(theirs)];
+    if (here !== there) found.push(`${option} is ${here} in the application and ${there} on the node`);
+  };
+  const { pingInterval, pingTimeout, maxHttpBufferSize } = { ...STOCK, ...options };
+  compare("path", (options.path ?? path).replace(/\/$/, ""), node.path.replace(/\/$/, ""));
+  if (pingInterval !== STOCK.pingInterval) compare("pingInterval", pingInterval, node.ping_interval_ms);
+  if (pingTimeout !== STOCK.pingTimeout) compare("pingTimeout", pingTimeout, node.ping_timeout_ms);
+  if (maxHttpBufferSize !== STOCK.maxHttpBufferSize || node.max_payload < maxHttpBufferSize) {
+    compare("maxHttpBufferSize", maxHttpBufferSize, node.max_payload);
+  }
+  compare("allowEIO3", options.allowEIO3 ?? false, node.allow_eio3);
+  if (options.cors) compare("cors.origin", originsOf(options.cors), [...node.cors_origins].sort());
+  for (const option of ["cookie", "perMessageDeflate"] as const) {
+    if (options[option]) found.push(`${option} is set in the application, and the node does not support it`);
+  }
+  return found;
+}
+
+function originsOf(cors: NonNullable<ServerOptions["cors"]>): string[] {
+  const origin = typeof cors === "function" ? cors : (cors.origin ?? "*");
+  const describe = (item: unknown) => (item === true ? "*" : typeof item === "function" ? "a function" : String(item));
+  return [origin || []].flat().map(describe).sort();
+}

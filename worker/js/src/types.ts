@@ -1,0 +1,81 @@
+// The public types of the package.
+
+import type { Socket } from "socket.io";
+import type { StarlingError } from "./errors.js";
+
+export interface StarlingOptions {
+  /** The admin address of any node, such as `http://127.0.0.1:3001`. The worker finds the other nodes. */
+  url: string;
+  /** An admin key with the role `worker`. None is needed on loopback while the node has no keys. */
+  key?: string | undefined;
+  /** A standby worker gets connections only while no other worker is linked. Default: false. */
+  standby?: boolean;
+  /** The worker's name in the node's status and log. Default: host name and process id. */
+  name?: string;
+  /** How long `useStarling` retries while the node is unreachable or starting, in ms. Default: 30,000. */
+  connectTimeout?: number;
+  /**
+   * Bytes buffered for one node before its link is ended. Volatile events are dropped from a quarter of it. Default: 64
+   * MiB.
+   */
+  maxBufferSize?: number;
+  /** Receives problems that no caller awaits, such as a lost link. Default: `process.emitWarning`. */
+  onWarning?: (warning: StarlingError) => void;
+}
+
+/** The last events of a room, or those after an offset that an earlier result gave together with its epoch. */
+export type HistoryRange = { last: number } | { since: number; epoch: string };
+
+export type HistoryQuery = HistoryRange & {
+  /** Default: `/`. */
+  namespace?: string;
+  /** The most events to return after `since`. */
+  limit?: number;
+};
+
+export interface JoinResult {
+  /** The number of old events that were sent to the client. */
+  count: number;
+  /** False if some of the requested events were not available. */
+  complete: boolean;
+  /** The position after which live events follow. Absent if the history could not be read. */
+  epoch?: string;
+  offset?: number;
+}
+
+export interface HistoryEvent {
+  offset: number;
+  /** When the room's owner accepted the event, in ms since 1970. */
+  time: number;
+  event: string;
+  args: unknown[];
+}
+
+export interface HistoryPage {
+  epoch: string;
+  /** Oldest first. */
+  events: HistoryEvent[];
+  /** Whether the range has more events than this page. */
+  more: boolean;
+  /** Whether events after `since` are missing, because they have expired or the epoch has changed. */
+  gap: boolean;
+}
+
+export interface Starling {
+  /** The id under which the nodes know this worker. */
+  readonly id: string;
+  /** The names of the nodes that are linked now. */
+  readonly nodes: string[];
+  /**
+   * Joins a room that matches `workers.history`. The client gets the old events and then the live ones, with no gap and
+   * no repeat. If the history cannot be read, the socket still joins, and the result has `complete: false`.
+   */
+  join(socket: Socket, room: string | number, range: HistoryRange): Promise<JoinResult>;
+  /** Reads stored events of a room that matches `workers.history`. */
+  history(room: string | number, query: HistoryQuery): Promise<HistoryPage>;
+  /**
+   * Stops the worker gracefully: it gets no new clients, and its clients reconnect to other workers over `window` ms
+   * (default: 5,000). Resolves when their `disconnect` handlers have been called and the links are closed.
+   */
+  close(options?: { window?: number }): Promise<void>;
+}

@@ -1,0 +1,115 @@
+// The frames that a node sends to a worker.
+
+import type { Packet } from "./packet.js";
+import type { Reader } from "./reader.js";
+
+export interface NodeSettings {
+  path: string;
+  cors_origins: string[];
+  max_payload: number;
+  ping_interval_ms: number;
+  ping_timeout_ms: number;
+  allow_eio3: boolean;
+  history: string[];
+}
+
+export interface Member {
+  node: string | number;
+  name: string;
+  admin: string;
+}
+
+export interface Handshake {
+  method: string;
+  url: string;
+  headers: [string, string][];
+  address: string;
+  secure: boolean;
+  transport: string;
+  protocol: number;
+}
+
+export interface StoredEvent {
+  offset: number;
+  time: number;
+  packet: Packet;
+}
+
+/** `size` is the credit that the frame used. */
+export type ConnectionFrame =
+  | { kind: "open"; conn: number; handshake: Handshake }
+  | { kind: "enter"; conn: number; namespace: string; id: string; packet: Packet; size: number }
+  | { kind: "data"; conn: number; packet: Packet; size: number }
+  | { kind: "upgraded" | "pong"; conn: number }
+  | { kind: "closed"; conn: number; reason: string }
+  | { kind: "joined" | "left"; conn: number; namespace: string; rooms: string[] }
+  | { kind: "disconnected"; conn: number; namespace: string }
+  | { kind: "admitted"; conn: number; namespace: string; token: string };
+
+export type ResponseFrame =
+  | { kind: "reply"; request: number; body: { error?: { code: string; message: string } } }
+  | { kind: "ack"; request: number; packet: Packet }
+  | { kind: "history"; request: number; body: { epoch: string; more: boolean; gap: boolean }; events: StoredEvent[] };
+
+export type NodeFrame =
+  | ConnectionFrame
+  | ResponseFrame
+  | { kind: "welcome"; body: { node: Member["node"]; name: string; settings: NodeSettings } }
+  | { kind: "cluster"; body: { nodes: Member[]; workers: string[] } }
+  | { kind: "relayed"; sender: string; bytes: Buffer }
+  | { kind: "ping" }
+  | { kind: "error"; message: string };
+
+/** Throws if the frame is malformed. */
+export function decodeFrame(reader: Reader): NodeFrame {
+  const frame = decodeFields(reader);
+  if (reader.remaining > 0) throw new RangeError(`a frame of kind ${frame.kind} has trailing bytes`);
+  return frame;
+}
+
+function decodeFields(r: Reader): NodeFrame {
+  const size = r.remaining;
+  const kind = r.u8();
+  switch (kind) {
+    case 1:
+      return { kind: "welcome", body: r.json() };
+    case 2:
+      return { kind: "cluster", body: r.json() };
+    case 3:
+      return { kind: "open", conn: r.u64(), handshake: r.json() };
+    case 4:
+      return { kind: "enter", conn: r.u64(), namespace: r.str(), id: r.str(), packet: r.packet(), size };
+    case 5:
+      return { kind: "data", conn: r.u64(), packet: r.packet(), size };
+    case 6:
+      return { kind: "upgraded", conn: r.u64() };
+    case 7:
+      return { kind: "pong", conn: r.u64() };
+    case 8:
+      return { kind: "closed", conn: r.u64(), reason: r.str() };
+    case 9:
+      return { kind: "joined", conn: r.u64(), namespace: r.str(), rooms: r.strings() };
+    case 10:
+      return { kind: "left", conn: r.u64(), namespace: r.str(), rooms: r.strings() };
+    case 11:
+      return { kind: "disconnected", conn: r.u64(), namespace: r.str() };
+    case 12:
+      return { kind: "relayed", sender: r.str(), bytes: r.bytes() };
+    case 13:
+      return { kind: "reply", request: r.u32(), body: r.json() };
+    case 14:
+      return { kind: "ack", request: r.u32(), packet: r.packet() };
+    case 15: {
+      const event = () => ({ offset: r.u64(), time: r.u64(), packet: r.packet() });
+      return { kind: "history", request: r.u32(), body: r.json(), events: r.list(event) };
+    }
+    case 16:
+      return { kind: "admitted", conn: r.u64(), namespace: r.str(), token: r.str() };
+    case 17:
+      return { kind: "ping" };
+    case 18:
+      return { kind: "error", message: r.str() };
+    default:
+      throw new RangeError(`unknown frame kind ${kind}`);
+  }
+}

@@ -1,0 +1,91 @@
+// The frames that a worker sends to a node.
+
+import type { Packet } from "./packet.js";
+import { Writer } from "./writer.js";
+
+export const VOLATILE = 1;
+export const LOCAL = 2;
+export const SUBMIT = 4;
+export const RESUBMIT = 8;
+/** The flag of `admit` for a restored session. */
+export const REPLAY = 1;
+
+export interface Target {
+  namespace: string;
+  rooms: readonly string[];
+  except: readonly string[];
+}
+
+export interface Hello {
+  id: string;
+  name: string;
+  window: number;
+  standby: boolean;
+  pongs: boolean;
+  seq: number;
+  number: number;
+}
+
+export interface Publication {
+  number: number;
+  namespace: string;
+  room: string;
+  except: readonly string[];
+  seq: number;
+  packet: Packet;
+}
+
+export type Headers = [string, string][];
+
+const w = new Writer();
+
+function targeted(writer: Writer, { namespace, rooms, except }: Target): Writer {
+  return writer.str(namespace).strings(rooms).strings(except);
+}
+
+export const frames = {
+  hello: (hello: Hello) => w.begin(65).json(hello).finish(),
+  accept: (conn: number, headers: Headers) => w.begin(66).u64(conn).json({ headers }).finish(),
+  refuse: (conn: number, status: number, headers: Headers, body: string) =>
+    w.begin(67).u64(conn).json({ status, headers, body }).finish(),
+  write: (conn: number, flags: number, packet: Packet) => w.begin(68).u64(conn).u8(flags).packet(packet).finish(),
+  admit: (conn: number, namespace: string, flags: number, rooms: readonly string[], packet: Packet) =>
+    w.begin(69).u64(conn).str(namespace).u8(flags).strings(rooms).packet(packet).finish(),
+  join: (conn: number, namespace: string, rooms: readonly string[]) =>
+    w.begin(70).u64(conn).str(namespace).strings(rooms).finish(),
+  leave: (conn: number, namespace: string, rooms: readonly string[]) =>
+    w.begin(71).u64(conn).str(namespace).strings(rooms).finish(),
+  close: (conn: number) => w.begin(72).u64(conn).finish(),
+  broadcast: (target: Target, flags: number, seq: number, packet: Packet) =>
+    targeted(w.begin(73), target).u8(flags).u64(seq).packet(packet).finish(),
+  broadcastAck: (request: number, timeout: number, target: Target, flags: number, packet: Packet) =>
+    targeted(w.begin(74).u32(request).u32(timeout), target).u8(flags).packet(packet).finish(),
+  bulkJoin: (target: Target, flags: number, rooms: readonly string[]) =>
+    targeted(w.begin(75), target).u8(flags).strings(rooms).finish(),
+  bulkLeave: (target: Target, flags: number, rooms: readonly string[]) =>
+    targeted(w.begin(76), target).u8(flags).strings(rooms).finish(),
+  bulkDisconnect: (target: Target, close: boolean) => targeted(w.begin(77), target).u8(Number(close)).finish(),
+  publish(request: number, flags: number, { number, namespace, room, except, seq, packet }: Publication) {
+    w.begin(78).u32(request).u64(number).str(namespace).str(room).strings(except);
+    return w.u8(flags).u64(seq).packet(packet).finish();
+  },
+  joinHistory: (request: number, conn: number, namespace: string, room: string, range: object) =>
+    w.begin(79).u32(request).u64(conn).str(namespace).str(room).json(range).finish(),
+  read: (request: number, namespace: string, room: string, range: object) =>
+    w.begin(80).u32(request).str(namespace).str(room).json(range).finish(),
+  relay: (receiver: string, message: Packet) => w.begin(81).str(receiver).nestedPacket(message).finish(),
+  sync: (request: number) => w.begin(82).u32(request).finish(),
+  replay(conn: number, namespace: string, packets: readonly Packet[]) {
+    w.begin(83).u64(conn).str(namespace).u32(packets.length);
+    for (const packet of packets) w.packet(packet);
+    return w.finish();
+  },
+  credit: (bytes: number) => w.begin(84).u32(bytes).finish(),
+  stop: (window: number) => w.begin(85).u32(window).finish(),
+  ping: () => w.begin(86).finish(),
+};
+
+/** Clamps a duration to what a `u32` field and `setTimeout` accept. */
+export function milliseconds(value: number): number {
+  return Math.min(Math.max(Math.ceil(value) || 0, 0), 2 ** 31 - 1);
+}

@@ -1,0 +1,145 @@
+// Real nodes, workers in this process, and stock clients. Everything that a test starts is stopped after it.
+
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, afterEach, before } from "node:test";
+import { Server } from "socket.io";
+import { io as ioClient } from "socket.io-client";
+import { startCluster } from "../../../../xtask/e2e/lib/cluster.mjs";
+import { until } from "../../../../xtask/e2e/lib/wait.mjs";
+import { useStarling } from "../../dist/index.js";
+
+const WAIT_MS = 20_000;
+const SETTINGS = `
+workers.enabled = true
+workers.history = ["chat:*"]
+drain.window = "500ms"
+`;
+
+let cleanups = [];
+
+/** Runs `cleanup` after the current test, in reverse order of registration. */
+export function defer(cleanup) {
+  cleanups.push(cleanup);
+}
+
+async function cleanUp() {
+  const pending = cleanups.reverse();
+  cleanups = [];
+  for (const cleanup of pending) await cleanup();
+}
+
+/** Waits until `condition` holds. The failure message is its source text. */
+export const eventually = (condition) => until(condition, WAIT_MS, () => String(condition));
+
+/** Resolves to the arguments of the next such event. */
+export function next(emitter, event) {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(reject, WAIT_MS, new Error(`waited ${WAIT_MS} ms for the event ${event}`)).unref();
+    emitter.once(event, (...args) => {
+      clearTimeout(timer);
+      resolve(args);
+    });
+  });
+}
+
+export function temporaryFolder() {
+  const folder = mkdtempSync(join(tmpdir(), "starling-worker-"));
+  process.once("exit", () => rmSync(folder, { recursive: true, force: true }));
+  return folder;
+}
+
+/** Starts a cluster for the tests of the enclosing suite. The returned array holds its nodes while they run. */
+export function sharedNodes(size, settings = "", apiKey = undefined) {
+  const nodes = [];
+  let cluster;
+  before(async () => {
+    const file = join(temporaryFolder(), "starling.toml");
+    writeFileSync(file, SETTINGS + settings);
+    cluster = await startCluster(size, ["--config", file], {}, undefined, undefined, apiKey);
+    nodes.push(...cluster.nodes);
+  });
+  afterEach(cleanUp);
+  after(async () => {
+    await Promise.all(nodes.map((node) => node.stop("SIGKILL")));
+    await cluster?.stop();
+  });
+  return nodes;
+}
+
+/** Links a server to all nodes. `setUp(io)` runs before the link opens. */
+export async function startWorker(nodes, setUp = () => {}, { server = {}, io = new Server(server), ...options } = {}) {
+  const warnings = [];
+  setUp(io);
+  const starling = await useStarling(io, {
+    url: nodes[0].admin,
+    onWarning: (error) => warnings.push(error),
+    ...options,
+  });
+  defer(() => starling.close({ window: 0 }));
+  await eventually(() => starling.nodes.length === nodes.length);
+  return { io, starling, warnings };
+}
+
+/** Waits until each worker knows `count` workers, including itself. */
+export async function seeEachOther(workers, count = workers.length) {
+  for (const { io } of workers) await eventually(async () => (await io.sockets.adapter.serverCount()) === count);
+}
+
+export async function startTwoWorkers(nodes, setUp, options) {
+  const workers = [await startWorker(nodes, setUp, options), await startWorker(nodes, setUp, options)];
+  await seeEachOther(workers);
+  return workers;
+}
+
+/** A client that records its events as `[name, ...arguments]` in `client.events`. */
+export function client({ url }, { namespace = "/", ...options } = {}) {
+  const defaults = { forceNew: true, reconnection: false, reconnectionDelay: 20, reconnectionDelayMax: 200 };
+  const socket = ioClient(url + namespace, { ...defaults, transports: ["websocket"], ...options });
+  socket.events = [];
+  socket.onAny((...args) => socket.events.push(args.filter((argument) => typeof argument !== "function")));
+  defer(() => socket.disconnect());
+  return socket;
+}
+
+export async function connect(node, options) {
+  const socket = client(node, options);
+  const failure = new Promise((_resolve, reject) => {
+    socket.once("connect_error", (error) =>
+      reject(new Error(`cannot connect: ${error.description?.message ?? error}`)),
+    );
+    socket.io.once("close", (reason) => reject(new Error(`closed before the connect: ${reason}`)));
+  });
+  await Promise.race([next(socket, "connect"), failure]);
+  return socket;
+}
+
+/**
+ * Returns a client of this worker and its socket there. A node chooses the worker with the fewest connections, so the
+ * clients that go to other workers stay connected until one reaches this worker.
+ */
+export async function connectTo(worker, node, options = {}) {
+  const others = [];
+  for (;;) {
+    const candidate = await connect(node, options);
+    const socket = worker.io.of(options.namespace ?? "/").sockets.get(candidate.id);
+    if (socket) {
+      await Promise.all(others.map(leave));
+      return [candidate, socket];
+    }
+    others.push(candidate);
+  }
+}
+
+/** Disconnects a client, and waits until the node has closed its transport. */
+async function leave(socket) {
+  const closed = next(socket.io.engine.transport.ws, "close");
+  socket.disconnect();
+  await closed;
+}
+
+export const range = (count, from = 0) => Array.from({ length: count }, (_, index) => from + index);
+
+/** The first arguments of the client's events with this name. */
+export const received = (socket, name) => socket.events.filter(([event]) => event === name).map(([, value]) => value);

@@ -1,0 +1,16 @@
+// A worker in a process of its own, so that a test can kill or suspend it. Arguments: the admin URL, the name, options
+// as JSON.
+
+import { Server } from "socket.io";
+import { useStarling } from "../../dist/index.js";
+
+const [url, name, options = "{}"] = process.argv.slice(2);
+const io = new Server();
+io.on("connection", (socket) => {
+  socket.on("worker", (reply) => reply(name));
+  socket.on("echo", (number, _padding, reply) => reply(number));
+  socket.on("disconnect", (reason) => console.log(`disconnect: ${reason}`));
+});
+const starling = await useStarling(io, { url, name, ...JSON.parse(options) });
+process.once("SIGTERM", () => starling.close({ window: 300 }));
+console.log(`linked to ${starling.nodes.length}`);

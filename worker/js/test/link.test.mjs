@@ -1,0 +1,126 @@
+// The worker against a scripted node, for what a real node cannot be made to do at a chosen moment.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { test } from "node:test";
+import { Server } from "socket.io";
+import { useStarling } from "../dist/index.js";
+import { Splitter } from "../dist/wire/reader.js";
+import { Writer } from "../dist/wire/writer.js";
+import { eventually } from "./lib/harness.mjs";
+
+const [HELLO, ACCEPT, REFUSE, ADMIT, PUBLISH, READ, SYNC] = [65, 66, 67, 69, 78, 80, 82];
+const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, parser: "default", history: ["chat"] };
+const w = new Writer();
+const OPEN = w.begin(3).u64(1).json({ method: "GET", url: "/", headers: [], transport: "websocket" }).finish();
+const text = (packet) => ({ text: packet, attachments: [] });
+
+/** Links a worker to a node that replies to HELLO and SYNC. `script(kind, reader, socket)` gets all but SYNC. */
+async function scripted(t, script = () => {}) {
+  const links = [];
+  const server = createServer().on("upgrade", (_request, socket) => {
+    const splitter = new Splitter();
+    links.push(socket);
+    socket.write("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: starling-worker/1\r\n\r\n");
+    socket.on("error", () => {}).on("end", () => socket.end());
+    socket.on("data", (chunk) => {
+      splitter.push(chunk);
+      for (let reader; (reader = splitter.next());) {
+        const kind = reader.u8();
+        if (kind === SYNC) socket.write(w.begin(13).u32(reader.u32()).json({}).finish());
+        else if (kind !== HELLO) script(kind, reader, socket);
+        else {
+          socket.write(w.begin(1).json({ node: 1, name: "mock", settings: SETTINGS }).finish());
+          socket.write(w.begin(2).json({ nodes: [], workers: [] }).finish());
+          script(kind, reader, socket);
+        }
+      }
+    });
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const [io, warnings] = [new Server(), []];
+  const url = `http://127.0.0.1:${server.address().port}`;
+  const starling = await useStarling(io, { url, onWarning: (warning) => warnings.push(warning) });
+  t.after(async () => {
+    await starling.close({ window: 0 });
+    server.close();
+  });
+  return { io, starling, links, warnings };
+}
+
+test("a malformed frame ends the link with a reason, and the worker links again", async (t) => {
+  const { links, warnings } = await scripted(t);
+  links[0].write(w.begin(99).finish());
+  await eventually(() => links.length === 2);
+  assert.deepEqual(
+    warnings.map(({ code }) => code),
+    ["protocol_error"],
+  );
+  assert.match(warnings[0].message, /the link to mock ended: unknown frame kind 99/);
+});
+
+test("events that arrive in one chunk with the close are handled before the disconnect", async (t) => {
+  const { io, links } = await scripted(t, (kind, _reader, socket) => {
+    if (kind === ACCEPT) socket.write(w.begin(4).u64(1).str("/").str("id").packet(text("0")).finish());
+    if (kind !== ADMIT) return;
+    const data = ['2["n",1]', "30[2]", '2["n",3]'].map((packet) => w.begin(5).u64(1).packet(text(packet)).finish());
+    socket.write(Buffer.concat([...data, w.begin(8).u64(1).str("ping timeout").finish()]));
+  });
+  const seen = [];
+  const record = (value) => seen.push(value);
+  io.on("connection", (socket) => socket.on("n", record).on("disconnect", record).emit("question", record));
+  links[0].write(OPEN);
+  await eventually(() => seen.includes("ping timeout"));
+  assert.deepEqual(seen, [1, 2, 3, "ping timeout"]);
+});
+
+test("a client that arrives while the worker links meets the middleware that is added after the await", async (t) => {
+  let verdict;
+  const { io } = await scripted(t, (kind, _reader, socket) => {
+    if (kind === HELLO) socket.write(OPEN);
+    if (kind === ACCEPT || kind === REFUSE) verdict = kind;
+  });
+  io.engine.use((_request, _response, next) => next(new Error("not allowed")));
+  await eventually(() => verdict);
+  assert.equal(verdict, REFUSE);
+});
+
+test("an event that the room's owner refuses is reported", async (t) => {
+  const { io, warnings } = await scripted(t, (kind, reader, socket) => {
+    const error = { code: "unavailable", message: "no owner" };
+    if (kind === PUBLISH) socket.write(w.begin(13).u32(reader.u32()).json({ error }).finish());
+  });
+  io.to("chat").emit("message");
+  await eventually(() => warnings.length > 0);
+  assert.equal(warnings[0].code, "publish_failed");
+  assert.match(warnings[0].message, /room "chat" of \/ may lack an event: no owner/);
+});
+
+test("a read of history waits for the worker's earlier events, but not for later ones", async (t) => {
+  const replies = [];
+  const { io, starling, links } = await scripted(t, (kind, reader, socket) => {
+    if (kind === PUBLISH) replies.push(w.begin(13).u32(reader.u32()).json({}).finish());
+    if (kind === READ) socket.write(w.begin(15).u32(reader.u32()).json({ more: replies.length }).u32(0).finish());
+  });
+  let page;
+  io.to("chat").emit("earlier");
+  starling.history("chat", { last: 1 }).then((result) => (page = result));
+  io.to("chat").emit("later");
+  await eventually(() => replies.length === 2);
+  links[0].write(replies.shift());
+  await eventually(() => page);
+  assert.equal(page.more, 1, "the node had one unanswered event when it got the read");
+  links[0].write(replies.shift());
+});
+
+test("a port without a node, a wrong URL and an object that is no server are refused", async () => {
+  const server = createServer((_request, response) => response.writeHead(404).end());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const url = `http://127.0.0.1:${server.address().port}`;
+  await assert.rejects(useStarling(new Server(), { url }), { code: "link_refused", message: /404: is this the admin/ });
+  await once(server.close(), "close");
+  await assert.rejects(useStarling(new Server(), { url, connectTimeout: 0 }), { code: "node_unreachable" });
+  await assert.rejects(useStarling(new Server(), { url: "localhost:3001" }), { code: "invalid_argument" });
+  await assert.rejects(useStarling({}, { url }), { code: "unsupported", message: /lacks Server._nsps/ });
+});

@@ -1,0 +1,144 @@
+// The ways in which an application may set up its server, and the mistakes that are reported.
+
+import "reflect-metadata";
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { join } from "node:path";
+import { describe, test } from "node:test";
+import { Module } from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import { SubscribeMessage, WebSocketGateway } from "@nestjs/websockets";
+import { Server } from "socket.io";
+import { Adapter } from "socket.io-adapter";
+import msgpack from "socket.io-msgpack-parser";
+import { Decoder, Encoder } from "socket.io-parser";
+import { useStarling } from "../dist/index.js";
+import { StarlingIoAdapter } from "../dist/nest.js";
+import { client, connect, defer, eventually, next, sharedNodes, startWorker, temporaryFolder } from "./lib/harness.mjs";
+
+const echo = (namespace) => namespace.on("connection", (socket) => socket.on("echo", (value, reply) => reply(value)));
+const codes = ({ warnings }) => warnings.map(({ code }) => code);
+
+async function listening() {
+  const server = createServer((_request, response) => response.end("page"));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  defer(() => server.close().closeAllConnections());
+  return { server, url: `http://127.0.0.1:${server.address().port}` };
+}
+
+describe("setting up a server", () => {
+  const nodes = sharedNodes(1);
+
+  test("namespaces, middleware and listeners from before and after the call are all used", async () => {
+    const { server, url } = await listening();
+    const seen = [];
+    const prepare = (io, name) => {
+      echo(io.of(`/${name}`)).use((_socket, proceed) => proceed(void seen.push(`${name} middleware`)));
+      io.of(`/${name}`).adapter.on("create-room", () => seen.push(`${name} room`));
+      io.engine.use((_request, _response, proceed) => proceed(void seen.push(`${name} engine`)));
+      io.engine.on("connection", () => seen.push(`${name} connection`));
+    };
+    const worker = await startWorker(nodes, (io) => prepare(io, "early"), { io: new Server(server) });
+    prepare(worker.io, "late");
+    for (const name of ["early", "late"]) {
+      assert.equal(await (await connect(nodes[0], { namespace: `/${name}` })).emitWithAck("echo", 1), 1);
+      const engine = ["early engine", "late engine", "early connection", "late connection"];
+      assert.deepEqual(seen.splice(0), [...engine, `${name} middleware`, `${name} room`]);
+    }
+    assert.equal(worker.io.engine.clientsCount, 2);
+    assert.equal(await (await fetch(url)).text(), "page");
+    assert.deepEqual(codes(worker), []);
+  });
+
+  test("an HTTP server may be attached later, and its direct clients are refused with a warning", async () => {
+    const own = await listening();
+    const worker = await startWorker(nodes, echo);
+    worker.io.attach(own.server, { pingInterval: 1234 });
+    await next(client(own), "connect_error");
+    assert.equal(await (await connect(nodes[0])).emitWithAck("echo", 1), 1);
+    assert.deepEqual(codes(worker), ["settings_differ", "direct_connection"]);
+    assert.match(worker.warnings[0].message, /^pingInterval is 1234 in the application and 25000 on the node/);
+  });
+
+  test("another adapter is replaced with a warning before the call, and refused after it", async () => {
+    const worker = await startWorker(nodes, (io) => io.adapter(class RedisAdapter extends Adapter {}));
+    assert.deepEqual(codes(worker), ["adapter_replaced"]);
+    assert.throws(() => worker.io.adapter(Adapter), { code: "unsupported" });
+    await assert.rejects(useStarling(worker.io, { url: nodes[0].admin }), /already called/);
+  });
+
+  test("an application keeps its MessagePack parser", async () => {
+    const worker = await startWorker(nodes, echo, { server: { parser: msgpack } });
+    const ann = await connect(nodes[0], { parser: msgpack });
+    assert.deepEqual(Buffer.from((await ann.emitWithAck("echo", { bytes: Buffer.from([1]) })).bytes), Buffer.from([1]));
+    worker.io.emit("news", { n: 1 });
+    assert.deepEqual(await next(ann, "news"), [{ n: 1 }]);
+    assert.deepEqual(codes(worker), []);
+  });
+
+  test("any other custom parser is refused", async () => {
+    const parser = { Encoder: class extends Encoder {}, Decoder };
+    await assert.rejects(useStarling(new Server({ parser }), { url: nodes[0].admin }), /custom parser/);
+  });
+
+  test("io.close() closes the clients' transports and the links", async () => {
+    const { io, starling } = await startWorker(nodes);
+    const ann = await connect(nodes[0]);
+    const ends = Promise.all([next(io.sockets.sockets.get(ann.id), "disconnect"), next(ann, "disconnect")]);
+    await io.close();
+    assert.deepEqual(
+      (await ends).map(([reason]) => reason),
+      ["server shutting down", "transport close"],
+    );
+    await eventually(() => starling.nodes.length === 0);
+  });
+
+  test("a NestJS gateway runs with the adapter", async () => {
+    class Gateway {
+      double(_socket, n) {
+        return 2 * n;
+      }
+    }
+    class Application {}
+    SubscribeMessage("double")(
+      Gateway.prototype,
+      "double",
+      Object.getOwnPropertyDescriptor(Gateway.prototype, "double"),
+    );
+    WebSocketGateway({ namespace: "/math" })(Gateway);
+    Module({ providers: [Gateway] })(Application);
+    const app = await NestFactory.create(Application, { logger: false });
+    const adapter = new StarlingIoAdapter(app, { url: nodes[0].admin, closeWindow: 100 });
+    await app.useWebSocketAdapter(adapter).init();
+    defer(() => app.close());
+    const starling = await adapter.starling;
+    const ann = await connect(nodes[0], { namespace: "/math" });
+    assert.equal(await ann.emitWithAck("double", 21), 42);
+    await Promise.all([app.close(), next(ann, "disconnect")]);
+    await eventually(() => starling.nodes.length === 0);
+  });
+});
+
+describe("a node with keys", () => {
+  const [key, readKey] = [randomBytes(32).toString("hex"), randomBytes(32).toString("hex")];
+  const rows = Object.entries({ worker: key, read: readKey }).map(([role, secret]) => {
+    const file = join(temporaryFolder(), "key");
+    writeFileSync(file, secret, { mode: 0o600 });
+    return `[[admin.keys]]\nrole = "${role}"\nkey_file = ${JSON.stringify(file)}\n`;
+  });
+  const nodes = sharedNodes(1, rows.join(""), readKey);
+
+  test("a missing key and a key with another role are refused at once", async () => {
+    const url = nodes[0].admin;
+    await assert.rejects(useStarling(new Server(), { url }), { code: "link_refused", message: /401/ });
+    await assert.rejects(useStarling(new Server(), { url, key: readKey }), { code: "link_refused", message: /403/ });
+  });
+
+  test("a worker links with its key", async () => {
+    await startWorker(nodes, echo, { key });
+    assert.equal(await (await connect(nodes[0])).emitWithAck("echo", 1), 1);
+  });
+});
