@@ -1,8 +1,9 @@
-// ESLint's recommended rules for every JavaScript file that exempt.txt does not list. Paths are relative to the repository's
-// root, where `cargo xtask test --only eslint` runs.
+// ESLint's recommended rules for the worker's TypeScript and every JavaScript file that exempt.txt does not list. Paths
+// are relative to the repository's root, where `cargo xtask test --only eslint` runs.
 import { readFileSync } from 'node:fs';
 import js from '@eslint/js';
 import globals from 'globals';
+import typescript from 'typescript-eslint';
 
 /** @type {string[]} */
 const exempt = readFileSync(new URL('exempt.txt', import.meta.url), 'utf8')
@@ -18,6 +19,7 @@ const browserTests = ['xtask/e2e/**/*browser*.mjs'];
 export default [
   { ignores: ['**/target/', '**/dist/', '**/.venv/', ...exempt] },
   js.configs.recommended,
+  ...typescript.configs.recommended.map((config) => ({ ...config, files: ['worker/js/src/**/*.ts'] })),
   { ignores: pages, languageOptions: { globals: globals.node } },
   { files: [...pages, ...browserTests], languageOptions: { globals: globals.browser } },
 ];

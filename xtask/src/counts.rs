@@ -99,6 +99,22 @@ pub(crate) fn unittest(output: &str) -> Result<Count> {
     something_ran(Count::of(ran.saturating_sub(failed + skipped), failed), "unittest")
 }
 
+/// Parses pytest's last line: `1 failed, 12 passed, 2 errors in 41.20s`.
+pub(crate) fn pytest(output: &str) -> Result<Count> {
+    let is_summary = |line: &&str| line.starts_with(|first: char| first.is_ascii_digit()) && line.contains(" in ");
+    let line = output.lines().rev().find(is_summary).context("pytest printed no summary")?;
+    let (mut count, mut previous) = (Count::default(), "");
+    for word in line.split([' ', ',']).filter(|word| !word.is_empty()) {
+        match word {
+            "passed" => count.passed += number(previous)?,
+            "failed" | "error" | "errors" => count.failed += number(previous)?,
+            _ => {}
+        }
+        previous = word;
+    }
+    something_ran(count, "pytest")
+}
+
 fn number(text: &str) -> Result<u64> {
     text.parse().with_context(|| format!("not a number of tests: `{text}`"))
 }
@@ -143,6 +159,13 @@ mod tests {
         assert_eq!(unittest("Ran 12 tests in 3.2s\n\nOK\n").unwrap(), Count::of(12, 0));
         let bad = "Ran 12 tests in 3.2s\n\nFAILED (failures=1, errors=2, skipped=3)\n";
         assert_eq!(unittest(bad).unwrap(), Count::of(6, 3));
+    }
+
+    #[test]
+    fn pytest_errors_are_counted_as_failures() {
+        assert_eq!(pytest("....\n12 passed, 1 warning in 41.20s\n").unwrap(), Count::of(12, 0));
+        assert_eq!(pytest("1 failed, 9 passed, 2 errors in 61.00s (0:01:01)\n").unwrap(), Count::of(9, 3));
+        assert!(pytest("no tests ran in 0.01s\n").is_err());
     }
 
     #[test]

@@ -84,6 +84,19 @@ pub(crate) fn client() -> Result<PathBuf> {
     Ok(folder)
 }
 
+/// Builds `starling-worker` for Node.js and returns its folder.
+pub(crate) fn worker_js() -> Result<PathBuf> {
+    let folder = run::root().join("worker/js");
+    npm_of(&folder)?;
+    run::check(run::command("npm").args(["run", "build"]).current_dir(&folder))?;
+    Ok(folder)
+}
+
+/// Creates the virtual environment for the checks and tests of `worker/python`, and returns its interpreter.
+pub(crate) fn worker_python() -> Result<PathBuf> {
+    environment("worker-venv", &run::root().join("worker/python/requirements-dev.txt"))
+}
+
 /// Installs `openssl`, which creates the certificates of the TLS suites and computes signatures in shell examples.
 pub(crate) fn openssl() -> Result<()> {
     programs(&[("openssl", "openssl")])

@@ -4,6 +4,7 @@
 //! step installs its own prerequisites, so it can run alone with `--only`; no test is retried.
 
 mod lint;
+mod workers;
 
 use crate::counts::{self, Count};
 use crate::run::Finished;
@@ -19,11 +20,11 @@ struct Step {
     run: fn() -> Result<Count>,
 }
 
-const STEPS: [Step; 19] = [
+const STEPS: [Step; 21] = [
     Step { name: "install", description: "what is missing is installed", run: installed },
     Step { name: "fmt", description: "the sources are formatted", run: fmt },
     Step { name: "clippy", description: "no lint warns", run: clippy },
-    Step { name: "eslint", description: "JavaScript passes ESLint's recommended rules", run: lint::eslint },
+    Step { name: "eslint", description: "JavaScript and TypeScript pass ESLint", run: lint::eslint },
     Step { name: "ruff", description: "Python passes Ruff's default rules", run: lint::ruff },
     Step { name: "fuzz-check", description: "the fuzz targets compile, which no other step does", run: fuzz::compiles },
     Step { name: "tidy", description: "the repository conventions hold", run: tidied },
@@ -39,6 +40,8 @@ const STEPS: [Step; 19] = [
     Step { name: "e2e-js", description: "the official JavaScript client on one and on three processes", run: e2e_js },
     Step { name: "client", description: "the client package loses no room messages, also in React", run: client },
     Step { name: "e2e-python", description: "python-socketio on one and on three processes", run: e2e_python },
+    Step { name: "worker-js", description: "socket.io applications run behind real nodes", run: workers::js },
+    Step { name: "worker-py", description: "python-socketio applications run behind real nodes", run: workers::python },
     Step {
         name: "chaos",
         description: "real nodes form a cluster, scale and are killed; all clients see one order, and nothing is lost",
