@@ -61,6 +61,8 @@ struct Publisher {
     early: BTreeSet<u64>,
     /// For each room, the last marker that was delivered without its frame, until that frame is seen.
     unconfirmed: HashMap<RoomKey, Unconfirmed>,
+    /// For each room whose frames keep arriving, the earliest deadline of a marker. A burst may take long to commit.
+    extended: HashMap<RoomKey, Instant>,
 }
 
 /// A publish that may not be committed yet.
@@ -123,9 +125,9 @@ pub(super) struct Sequencer {
 impl Sequencer {
     /// Adds a link whose markers start after the number `before`.
     pub(super) fn link(&mut self, link: LinkId, worker: String, before: u64) {
-        let (open, early, unconfirmed) = Default::default();
+        let (open, early, unconfirmed, extended) = Default::default();
         self.publishers
-            .insert(link, Publisher { worker, before, last: before, linked: true, open, early, unconfirmed });
+            .insert(link, Publisher { worker, before, last: before, linked: true, open, early, unconfirmed, extended });
     }
 
     /// Expects no more markers from a link. Its earlier ones are remembered until [`Sequencer::forget`].
@@ -157,8 +159,11 @@ impl Sequencer {
 
     /// Whether a marker has waited long enough.
     pub(super) fn is_overdue(&self, link: LinkId, number: u64, now: Instant) -> bool {
-        let open = self.publishers.get(&link).and_then(|publisher| publisher.open.get(&number));
-        open.is_none_or(|(_, deadline)| *deadline <= now) || self.queued_bytes > QUEUED_BYTES_MAX
+        let deadline = self.publishers.get(&link).and_then(|publisher| {
+            let (room, deadline) = publisher.open.get(&number)?;
+            Some(deadline.max(publisher.extended.get(room).unwrap_or(deadline)))
+        });
+        deadline.is_none_or(|deadline| *deadline <= now) || self.queued_bytes > QUEUED_BYTES_MAX
     }
 
     /// Records the delivery of a marker. If its frame is the room's oldest, returns that with the members to skip.
@@ -176,7 +181,8 @@ impl Sequencer {
             return None;
         }
         publisher.unconfirmed.remove(&room);
-        let Queued { frame, skip, .. } = self.pop_oldest(&room)?;
+        let Queued { frame, skip, deadline } = self.pop_oldest(&room)?;
+        self.publishers.get_mut(&link)?.extended.insert(room, deadline);
         Some((frame, skip))
     }
 
@@ -209,8 +215,16 @@ impl Sequencer {
             std::iter::successors(waits_for(start), waits_for).take(oldest_markers.len()).any(|link| link == *start)
         };
         let found = oldest_markers.iter().find(|(link, _)| is_in_cycle(link));
-        let marker = found.and_then(|(link, number)| self.publishers.get_mut(link)?.open.get_mut(number));
-        marker.is_some_and(|(_, deadline)| std::mem::replace(deadline, now) > now)
+        let Some((link, number)) = found.filter(|(link, number)| !self.is_overdue(**link, **number, now)) else {
+            return false;
+        };
+        if let Some(publisher) = self.publishers.get_mut(link)
+            && let Some((room, deadline)) = publisher.open.get_mut(number)
+        {
+            *deadline = now;
+            publisher.extended.remove(room);
+        }
+        true
     }
 
     fn marker_of(&self, frame: &Frame) -> Marker {
@@ -311,7 +325,10 @@ impl Sequencer {
 
     /// Drops expired state, and returns the rooms that have queued frames.
     pub(super) fn sweep(&mut self, now: Instant) -> Vec<RoomKey> {
-        self.publishers.values_mut().for_each(|it| it.unconfirmed.retain(|_, publish| now < publish.deadline));
+        for publisher in self.publishers.values_mut() {
+            publisher.unconfirmed.retain(|_, publish| now < publish.deadline);
+            publisher.extended.retain(|_, deadline| now < *deadline);
+        }
         self.rooms.retain(|_, queue| {
             while queue.joiners.pop_front_if(|joiner| joiner.expires <= now).is_some() {}
             !(queue.frames.is_empty() && queue.joiners.is_empty())
@@ -324,7 +341,7 @@ impl Sequencer {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.rooms.is_empty() && self.publishers.values().all(|publisher| publisher.unconfirmed.is_empty())
+        self.rooms.is_empty() && self.publishers.values().all(|it| it.unconfirmed.is_empty() && it.extended.is_empty())
     }
 
     fn pop_oldest(&mut self, room: &RoomKey) -> Option<Queued> {

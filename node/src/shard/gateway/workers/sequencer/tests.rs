@@ -48,7 +48,7 @@ fn markers_are_due_in_the_order_of_their_frames() {
     sequencer.open_marker(B, 11, r.clone(), now);
     assert!(sequencer.is_due(B, 11, &r) && sequencer.close_marker(B, 11, &r).is_some());
     assert!(sequencer.is_due(A, 1, &r) && sequencer.close_marker(A, 1, &r).is_some());
-    assert!(sequencer.sweep(now).is_empty() && sequencer.is_idle());
+    assert!(sequencer.sweep(now + TIMEOUT).is_empty() && sequencer.is_idle());
 }
 
 #[test]
@@ -124,4 +124,15 @@ fn a_marker_without_a_frame_is_unconfirmed_until_the_history_has_it() {
     assert!(sequencer.is_unconfirmed(A, &r, now) && !sequencer.is_unconfirmed(A, &r, now + TIMEOUT));
     sequencer.confirm(A, &r, &[frame("r", 3, "a", 2)], false);
     assert!(!sequencer.is_unconfirmed(A, &r, now));
+}
+
+#[test]
+fn a_marker_does_not_time_out_while_earlier_frames_keep_arriving() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    for number in [1, 2] {
+        sequencer.open_marker(A, number, r.clone(), now);
+    }
+    sequencer.push(frame("r", 1, "a", 1), now + TIMEOUT / 2);
+    sequencer.close_marker(A, 1, &r);
+    assert!(!sequencer.is_overdue(A, 2, now + TIMEOUT) && sequencer.is_overdue(A, 2, now + 2 * TIMEOUT));
 }
