@@ -3,9 +3,11 @@
 import asyncio
 import contextlib
 
+import pytest
 import socketio
 from harness import TIMEOUT, WORKER_KEY, until
 from starling_worker import use_starling
+from starling_worker._incoming import Data
 
 
 @contextlib.asynccontextmanager
@@ -83,3 +85,85 @@ async def test_disconnect_handler_keeps_its_session_after_the_client_has_gone(cl
         await sio.disconnect(client.id)
         assert seen == [{"user": "ada"}]
         await until(lambda: not sio.eio.sockets and not sio.environ)
+
+
+async def test_input_of_a_slow_worker_stays_within_its_credit(cluster, urls, clients):
+    window, chunk, count = 4 << 20, bytes(200_000), 60
+    sio, release, handled, waiting = socketio.AsyncServer(async_handlers=False), asyncio.Event(), [], []
+
+    def waiting_bytes():
+        """Includes the frame of the running handler."""
+        return len(chunk) + sum(frame.cost for frame in connection.inbox if isinstance(frame, Data))
+
+    @sio.event
+    async def step(sid, n, _chunk):
+        await release.wait()
+        # A round trip on every step gives the node time to send all that it may.
+        await starling.history("chat:credit", last=1)
+        waiting.append(waiting_bytes())
+        handled.append(n)
+
+    starling = await use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY)
+    try:
+        client = await clients.connect(urls[0])
+        (connection,) = (each._connection for each in sio.eio.sockets.values())
+        for n in range(count):
+            await client.emit("step", (n, chunk))
+        await until(lambda: waiting_bytes() > window - len(chunk))
+        release.set()
+        await until(lambda: len(handled) == count)
+        assert handled == list(range(count))
+        # The node sends a frame while any credit is left, so the last one can exceed the window.
+        assert max(waiting) <= window + len(chunk) + 100
+    finally:
+        release.set()
+        await starling.close(window=0)
+
+
+async def test_request_to_the_applications_own_port_does_not_block_the_event_loop(cluster, urls, clients):
+    """The request starts Engine.IO's service task, which retries without a pause after an exception."""
+    async with linked(cluster) as sio:
+        await clients.connect(urls[0])
+        sent = []
+
+        async def receive():
+            return {"type": "http.request"}
+
+        async def send(message):
+            sent.append(message)
+
+        def end_task(message):
+            raise AssertionError(message)
+
+        query = b"EIO=4&transport=polling"
+        scope = {"type": "http", "method": "GET", "path": "/socket.io/", "query_string": query, "headers": []}
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(sio.eio.logger, "exception", end_task)
+            await socketio.ASGIApp(sio)(scope, receive, send)
+            await until(lambda: sio.eio.service_task_event)
+            await sio.shutdown()
+        assert sent[0]["status"] == 401
+
+
+async def test_callback_that_raises_cancelled_error_does_not_stall_its_connection(cluster, urls, clients):
+    async with linked(cluster) as sio:
+        sio.on("echo", lambda sid, value: value)
+        client, called = await clients.connect(urls[0]), []
+
+        def callback():
+            called.append(True)
+            raise asyncio.CancelledError
+
+        await sio.emit("question", to=client.id, callback=callback)
+        await until(lambda: called)
+        assert await client.call("echo", 1, timeout=TIMEOUT) == 1
+
+
+async def test_room_name_is_not_taken_for_a_socket_id(cluster, urls, clients):
+    async with linked(cluster) as sio:
+        client = await clients.connect(urls[0])
+        await sio.enter_room(client.id, "lobby")
+        await sio.enter_room("lobby", "admins")
+        await sio.emit("secret", to="admins")
+        await sio.emit("end", to="lobby")
+        assert await client.received(1) == [("end",)]

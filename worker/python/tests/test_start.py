@@ -1,5 +1,6 @@
 """The checks of `use_starling`, and the installed package."""
 
+import asyncio
 import subprocess
 import sys
 import sysconfig
@@ -8,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import socketio
-from harness import PACKAGE, WORKER_KEY, Worker, free_ports, running
+from harness import PACKAGE, WORKER_KEY, Worker, free_ports, running, until
 from starling_worker import StarlingError, use_starling
 
 
@@ -32,6 +33,64 @@ async def test_unreachable_node():
     url = f"http://127.0.0.1:{free_ports(1)[0]}"
     with pytest.raises(StarlingError, match="cannot link to 127.0.0.1"):
         await use_starling(socketio.AsyncServer(), url=url, timeout=0.1)
+
+
+async def test_unexpected_exception_ends_only_one_attempt_to_link(cluster, monkeypatch, caplog):
+    open_connection = asyncio.open_connection
+
+    def fail_once(*_):
+        monkeypatch.setattr(asyncio, "open_connection", open_connection)
+        raise RuntimeError("a deliberate failure")
+
+    monkeypatch.setattr(asyncio, "open_connection", fail_once)
+    starling = await use_starling(socketio.AsyncServer(), url=cluster.nodes[0].admin, key=WORKER_KEY)
+    await starling.close(window=0)
+    assert "a deliberate failure" in caplog.text
+
+
+async def test_cancelled_start_leaves_the_server_usable(cluster):
+    sio, url = socketio.AsyncServer(), cluster.nodes[0].admin
+    starting = asyncio.create_task(use_starling(sio, url=url, key=WORKER_KEY))
+    await asyncio.sleep(0)
+    starting.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await starting
+    await (await use_starling(sio, url=url, key=WORKER_KEY)).close(window=0)
+
+
+def test_late_connect_handler_is_an_error(cluster):
+    class Guarded(socketio.Namespace):
+        def on_connect(self, sid, environ):
+            return False
+
+    sio = server()
+    starling = use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY)
+    try:
+        for namespace in (None, "/", "*"):
+            with pytest.raises(StarlingError, match="register it before use_starling"):
+                sio.on("connect", lambda *_: False, namespace)
+        with pytest.raises(StarlingError, match="register it before use_starling"):
+            sio.register_namespace(Guarded("/"))
+        sio.on("message", print)
+        sio.register_namespace(Guarded("/new"))
+        assert "message" in sio.handlers["/"] and "/new" in sio.namespace_handlers
+    finally:
+        starling.close(window=0)
+
+
+async def test_async_server_accepts_a_connect_handler_until_the_next_await(cluster, urls, clients):
+    sio = socketio.AsyncServer()
+    starling = await use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY)
+    try:
+        sio.on("connect", lambda *_: False)
+        for url in urls:
+            client = clients.create()
+            await client.connect(url, transports=["websocket"], namespaces=["/"], wait=False)
+            assert await until(lambda client=client: client.refusals) == [{"message": "Connection rejected by server"}]
+        with pytest.raises(StarlingError, match="register it before use_starling"):
+            sio.on("connect", lambda *_: True)
+    finally:
+        await starling.close(window=0)
 
 
 def test_differing_settings_are_logged_once(cluster, caplog):

@@ -66,6 +66,8 @@ def use_starling(
 ) -> Coroutine[Any, Any, AsyncStarling] | Starling:
     """Links a server to every node of a cluster. Clients arrive at once, so register the handlers first.
 
+    Registering a connect handler later, for a namespace that already admits clients, raises `StarlingError`.
+
     Args:
         sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).
         url: The admin address of any node, such as `http://127.0.0.1:3001`.

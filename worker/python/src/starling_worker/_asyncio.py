@@ -7,7 +7,6 @@ import logging
 from collections.abc import Coroutine
 
 from ._dispatch import Job
-from ._errors import StarlingError
 from ._history import History, Joined, parse_history, parse_joined, query
 from ._link import TICK_SECONDS, Link
 from ._worker import Worker
@@ -73,8 +72,10 @@ async def start(worker: Worker) -> AsyncStarling:
     try:
         await asyncio.wrap_future(worker.started)
     except BaseException:
-        worker.stop(0)
+        worker.abandon_start()
         raise
+    # The caller can register handlers until its next `await`.
+    asyncio.get_running_loop().call_soon(worker.serve)
     return AsyncStarling(worker)
 
 
@@ -99,15 +100,17 @@ async def _tick(worker: Worker) -> None:
 
 
 async def _run_job(worker: Worker, job: Job) -> None:
-    if not worker.started.done():
-        with contextlib.suppress(StarlingError):
-            await asyncio.wrap_future(worker.started)
+    if not worker.serving.done():
+        await asyncio.wrap_future(worker.serving)
     for call in job:
         try:
             result = call()
             if inspect.iscoroutine(result):
                 await result
-        except Exception:
+        except (Exception, asyncio.CancelledError):
+            # A handler can raise CancelledError although this task is not being cancelled.
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
             log.exception("A handler raised an exception")
         # Lets the task of an event handler start before the next packet, which may be a disconnect.
         await asyncio.sleep(0)
@@ -120,6 +123,9 @@ async def _run_link(worker: Worker, link: Link) -> None:
         await _exchange(worker, link, reader, writer)
     except OSError as error:
         reason = str(error) or "the connection timed out"
+    except Exception as error:
+        log.exception("The link to %s failed unexpectedly", link.address)
+        reason = repr(error)
     _advance(worker, worker.link_ended(link, reason))
 
 

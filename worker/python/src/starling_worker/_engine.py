@@ -10,6 +10,8 @@ from ._connection import Connection
 class _EngineSocket:
     # The entry in `eio.sockets` is removed when the connection has ended.
     closed = False
+    # Engine.IO's service task checks the heartbeat of each socket that is not closing. Here the node does that.
+    closing = True
 
     def __init__(self, server: Any, connection: Connection, lock: RLock) -> None:
         self.session: dict[str, Any] = {}

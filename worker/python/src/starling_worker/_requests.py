@@ -42,8 +42,8 @@ class Requests:
         self._replies[link, request] = on_reply
         link.send(frame)
 
-    def call(self, link: Link, encode: Callable[[int], bytes]) -> "Future[Reply]":
-        future: Future[Reply] = new_future()
+    def call(self, link: Link, encode: Callable[[int], bytes], into: "Future[Reply] | None" = None) -> "Future[Reply]":
+        future: Future[Reply] = into or new_future()
 
         def settle(outcome: Reply | StarlingError) -> None:
             if isinstance(outcome, Reply):

@@ -38,6 +38,30 @@ def install(application: Application, sockets: Sockets, emitter: Emitter, dispat
     return lambda: _assign(originals)
 
 
+def forbid_late_connect_handlers(server: Any) -> None:
+    """A namespace without a connect handler admits every client, so a late handler would let some of them past it."""
+    served = {*server.handlers, *server.namespace_handlers, *server.namespaces}
+    serves_all = server.namespaces == "*"
+    on, register_namespace = server.on, server.register_namespace
+
+    def check(namespace: str) -> None:
+        if serves_all or namespace == "*" or namespace in served:
+            problem = f"clients can already connect to {namespace} without this connect handler"
+            raise StarlingError("unsupported", f"{problem}: register it before use_starling")
+
+    def checked_on(event: str, handler: object = None, namespace: str | None = None) -> object:
+        if event == "connect":
+            check(namespace or "/")
+        return on(event, handler, namespace)
+
+    def checked_register_namespace(namespace_handler: Any) -> None:
+        if hasattr(namespace_handler, "on_connect"):
+            check(namespace_handler.namespace)
+        register_namespace(namespace_handler)
+
+    server.on, server.register_namespace = checked_on, checked_register_namespace
+
+
 def _assign(changes: list[tuple[Any, str, Any]]) -> None:
     for owner, name, value in changes:
         setattr(owner, name, value)

@@ -4,7 +4,8 @@ python-socketio's manager holds the room tables. A change of those tables and th
 one lock, so that the nodes see changes in the same order as the worker.
 """
 
-from collections.abc import Collection, Hashable
+import re
+from collections.abc import Callable, Collection, Hashable
 from concurrent.futures import Future
 from threading import RLock
 from typing import Any
@@ -18,6 +19,8 @@ from ._errors import StarlingError
 from ._incoming import Membership, Reply
 from ._links import Links
 from ._wire import Json, Target
+
+_SOCKET_ID = re.compile(r"[A-Za-z0-9_-]{20}")
 
 
 class Sockets:
@@ -69,7 +72,7 @@ class Sockets:
         with self.lock:
             socket = self.find(sid, namespace)
             if socket is None:
-                self._links.send_all(_outgoing.bulk_join(Target(namespace, [room_name(sid)]), room_name(room)))
+                self._send_for_remote(sid, namespace, lambda to: _outgoing.bulk_join(to, room_name(room)))
                 return
             self._server.manager.basic_enter_room(sid, namespace, room)
             if socket.admission is Admission.PENDING:
@@ -86,7 +89,7 @@ class Sockets:
             if room == sid:
                 return
             if socket is None:
-                self._links.send_all(_outgoing.bulk_leave(Target(namespace, [room_name(sid)]), room_name(room)))
+                self._send_for_remote(sid, namespace, lambda to: _outgoing.bulk_leave(to, room_name(room)))
             elif socket.admission is not Admission.PENDING:
                 socket.connection.link.send(_outgoing.leave(socket.connection.conn, namespace, room_name(room)))
 
@@ -101,7 +104,7 @@ class Sockets:
         with self.lock:
             if self.find(sid, namespace):
                 return bool(self._server.manager.is_connected(sid, namespace))
-            self._links.send_all(_outgoing.bulk_disconnect(Target(namespace, [room_name(sid)])))
+            self._send_for_remote(sid, namespace, _outgoing.bulk_disconnect)
             return False
 
     def apply(self, connection: Connection, change: Membership) -> None:
@@ -142,6 +145,11 @@ class Sockets:
             reply = self._links.requests.call(link, lambda n: _outgoing.join_history(n, conn, namespace, room, query))
             reply.add_done_callback(undo_if_failed)
             return reply
+
+    def _send_for_remote(self, sid: object, namespace: str, frame: Callable[[Target], bytes]) -> None:
+        """A frame addresses another worker's socket by its room, so any other name would select a whole room."""
+        if isinstance(sid, str) and _SOCKET_ID.fullmatch(sid):
+            self._links.send_all(frame(Target(namespace, [sid])))
 
     def _admit(self, socket: Socket, admission: Admission) -> None:
         if socket.admission is Admission.PENDING:

@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable
 
 from ._dispatch import Job
-from ._errors import StarlingError
 from ._history import History, Joined, parse_history, parse_joined, query
 from ._link import TICK_SECONDS, Link
 from ._worker import Worker
@@ -71,8 +70,9 @@ def start(worker: Worker) -> Starling:
     try:
         worker.started.result()
     except BaseException:
-        worker.stop(0)
+        worker.abandon_start()
         raise
+    worker.serve()
     return Starling(worker)
 
 
@@ -95,8 +95,7 @@ def _tick(worker: Worker) -> None:
 
 
 def _run_job(worker: Worker, job: Job) -> None:
-    with contextlib.suppress(StarlingError):
-        worker.started.result()
+    worker.serving.result()
     for call in job:
         try:
             call()
@@ -117,6 +116,9 @@ def _run_link(worker: Worker, link: Link) -> None:
             _exchange(worker, link, stream)
     except OSError as error:
         reason = str(error)
+    except Exception as error:
+        log.exception("The link to %s failed unexpectedly", link.address)
+        reason = repr(error)
     finally:
         _advance(worker, worker.link_ended(link, reason))
 

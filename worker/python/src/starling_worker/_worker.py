@@ -32,12 +32,13 @@ _STOP_GRACE_SECONDS = 5
 class Worker:
     """`started` completes when every known node has been dialed once, and `stopped` when the last link has ended.
 
-    Jobs must wait for `started`, because handlers can use the handle that `use_starling` returns.
+    Jobs must wait for `serving`, because the application can register handlers until then.
     """
 
     def __init__(self, application: Application, options: Options, timeout: float) -> None:
         self.lock = threading.RLock()
         self.started: Future[None] = new_future()
+        self.serving: Future[None] = new_future()
         self.stopped: Future[None] = new_future()
         self.application = application
         self._links = Links(options)
@@ -66,6 +67,12 @@ class Worker:
                 if dialed and self._links.oldest_ready() and all(sync.done() for sync in self._start_syncs):
                     self.started.set_result(None)
             return links
+
+    def serve(self) -> None:
+        """Lets the jobs run. The driver calls this once, after `started`."""
+        with self.lock:
+            _seams.forbid_late_connect_handlers(self.application.server)
+            self._release_jobs()
 
     def receive(self, link: Link, data: bytes) -> list[Job]:
         jobs: list[Job] = []
@@ -105,12 +112,11 @@ class Worker:
 
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
         with self.lock:
-            link = self._links.oldest_ready()
-            if link is None:
+            if self._links.oldest_ready() is None:
                 raise StarlingError("unreachable", "no node is linked")
             if not self._links.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
-            return self._links.requests.call(link, lambda request: _outgoing.read(request, namespace, room, query))
+            return self._links.read(namespace, room, query)
 
     def stop(self, window: float) -> None:
         """Makes the nodes move this worker's clients within `window` seconds. Later ticks complete the stop."""
@@ -119,8 +125,17 @@ class Worker:
             if self._stop_by is None:
                 self._stop_by = time.monotonic() + window + _STOP_GRACE_SECONDS
                 self._links.send_all(frame)
-            if not self.started.done():
-                self.started.set_exception(StarlingError("closed", "the worker was stopped while it started"))
+
+    def abandon_start(self) -> None:
+        """Ends the links and restores the server, unless a failed start has done that."""
+        with self.lock:
+            if not self.serving.done():
+                self._start_failure = StarlingError("closed", "the start was interrupted")
+                self._fail_start()
+
+    def _release_jobs(self) -> None:
+        if not self.serving.done():
+            self.serving.set_result(None)
 
     def _continue_stop(self, overdue: bool) -> None:
         """Waits for the disconnect handlers, then for the nodes to apply their output, and then ends the links."""
@@ -136,7 +151,9 @@ class Worker:
         self._stop_by = time.monotonic()
         self._continue_stop(overdue=True)
         self._restore_server()
-        self.started.set_exception(self._start_failure)
+        self._release_jobs()
+        if not self.started.done():
+            self.started.set_exception(self._start_failure)
 
     def _report(self, link: Link, failure: StarlingError) -> None:
         if not self._discovered and not self.started.done():

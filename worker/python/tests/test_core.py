@@ -1,0 +1,92 @@
+"""The worker's core without I/O, for orders of events that real nodes cannot be made to produce."""
+
+import socketio
+from starling_worker._application import Application
+from starling_worker._errors import StarlingError
+from starling_worker._incoming import Reply
+from starling_worker._links import Links
+from starling_worker._options import Address, Options
+from starling_worker._wire import Packet, Reader, Splitter, Target, document, frame, u32
+from starling_worker._worker import Worker
+
+OPTIONS = Options(Address("127.0.0.1", 1), None, "test", False, 1 << 20, {})
+UPGRADED = b"HTTP/1.1 101 Switching Protocols\r\n\r\n"
+PUBLISH, READ, SYNC = 78, 80, 82
+
+
+def sent(link, kind):
+    """Takes the link's output, and returns a reader of the fields for each frame of one kind."""
+    return [Reader(body[1:]) for body in Splitter().feed(link.take_output()) if body[0] == kind]
+
+
+def submissions(link):
+    """The request id of each event that was submitted on the link, by the event's number. A marker has the id 0."""
+    pairs = [(fields.u32(), fields.u64()) for fields in sent(link, PUBLISH)]
+    return {number: request for request, number in pairs if request}
+
+
+def two_links():
+    """Only the second link is ready."""
+    links = Links(OPTIONS)
+    links.set_history(["chat"])
+    first, second = links.add(Address("127.0.0.1", 1)), links.add(Address("127.0.0.1", 2))
+    for link in (first, second):
+        list(link.receive(UPGRADED))
+    second.node = 2
+    return links, first, second
+
+
+def publish(links):
+    links.broadcast(Target("/", ["chat"]), Packet('2["event"]'))
+
+
+def test_history_events_stay_on_one_link_when_an_older_one_becomes_ready():
+    links, first, second = two_links()
+    publish(links)
+    first.node = 1
+    publish(links)
+    assert (list(submissions(first)), list(submissions(second))) == ([], [1, 2])
+
+
+def test_history_event_does_not_overtake_those_of_a_failed_link():
+    links, first, second = two_links()
+    publish(links)
+    first.node = 1
+    second.fail(StarlingError("timeout", "silent"))
+    publish(links)
+    links.remove(second)
+    publish(links)
+    assert list(submissions(first)) == [1, 2, 3]
+
+
+def test_read_waits_for_earlier_events_but_not_for_later_ones():
+    links, _, link = two_links()
+    publish(links)
+    links.read("/", "chat", {"last": 1})
+    assert sent(link, READ) == []
+    publish(links)
+    links.requests.on_reply(link, Reply(1, {}))
+    assert len(sent(link, READ)) == 1
+
+
+def test_waiting_read_fails_when_the_last_link_ends():
+    links, _, link = two_links()
+    publish(links)
+    reply = links.read("/", "chat", {"last": 1})
+    links.remove(link)
+    assert reply.exception(0).code == "unreachable"
+
+
+def test_start_waits_until_the_node_assigns_clients():
+    """Before its reply to SYNC a node can still refuse a client with 503."""
+    worker = Worker(Application.inspect(socketio.Server(async_mode="threading")), OPTIONS, 30)
+    (link,) = worker.new_links()
+    settings = {"history": [], "ping_interval_ms": 25_000, "ping_timeout_ms": 20_000, "max_payload": 1_000_000}
+    welcome = frame(1, document({"node": 1, "name": "gw", "settings": settings}))
+    worker.receive(link, UPGRADED + welcome + frame(2, document({"nodes": []})))
+    worker.new_links()
+    assert not worker.started.done()
+    (sync,) = sent(link, SYNC)
+    worker.receive(link, frame(13, u32(sync.u32()), document({})))
+    worker.new_links()
+    assert worker.started.done() and not worker.serving.done()
