@@ -11,7 +11,7 @@ use protocol::{
 };
 
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 2000, name_bytes: 64, json_depth: 64 };
-/// A higher size limit for the round trip, because JSON counts a packet's header together with its arguments.
+/// A higher size limit for the round trip through the JSON decoder, whose limit also includes the packet's header.
 const WIDE: DecoderLimits = DecoderLimits { bytes: 1 << 20, ..LIMITS };
 
 fuzz_target!(|data: &[u8]| {

@@ -226,8 +226,8 @@ impl Slots {
         }
     }
 
-    /// The slot's current or expected owner: taken from its term, else from the disk contents that nodes advertise,
-    /// else from the ring.
+    /// The slot's current or expected owner: the one in its term, else the node that advertises the best stored log of
+    /// the slot, else the one that the ring assigns.
     fn owner_of(&self, slot: u16) -> Option<NodeId> {
         let Some(table) = self.cx.liveness.table() else { return Some(self.cx.config.node) };
         let term_states = self.terms.get(slot).map(|state| state.term.triple);

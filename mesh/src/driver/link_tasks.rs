@@ -29,7 +29,8 @@ use crate::{
 /// It is shorter than the handshake timeout, because the later incarnation waits meanwhile.
 const TWIN_PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// Spawns the tasks of a link. `open` is set on the lower ordinal, which sends `Open` to select this connection.
+/// Spawns the tasks of a link. Both nodes may have dialled, so the node with the lower ordinal chooses the connection
+/// to keep: `open` is set on that node, which then sends `Open`.
 pub(super) fn start<H: Handler>(
     context: &Context<H>,
     link: &Arc<Link>,

@@ -82,7 +82,7 @@ fn text(placement: &PlacementReport) -> String {
     let PlacementReport { namespace, room, slot, owner, ring, .. } = placement;
     let (is_in, ring) = (format!("{room} of {namespace} is in slot {slot}"), describe_replica_set(ring));
     let mut lines = match owner {
-        None => vec![format!("{is_in}, which nobody orders yet"), format!("by the ring: {ring}")],
+        None => vec![format!("{is_in}, which has no owner yet"), format!("by the ring: {ring}")],
         Some(_) => vec![is_in, current_roles(placement)],
     };
     let PlacementReport { owner: Some(owner), .. } = placement else { return with_unreachable_nodes(lines, placement) };
@@ -162,7 +162,7 @@ mod tests {
         let text = text(&PlacementReport { silent: vec!["gw-2".to_owned()], ..lobby() });
         assert_eq!(
             text,
-            "lobby of / is in slot 2399, which nobody orders yet\n\
+            "lobby of / is in slot 2399, which has no owner yet\n\
              by the ring: owner gw-0, replica gw-1, witness gw-2\n\
              gw-2 did not answer"
         );

@@ -242,7 +242,7 @@ fn load(arguments: &KeyArgs) -> Result<(Config, Keys), Exit> {
     loaded.warnings.iter().for_each(print_error);
     let config = loaded.config;
     if !config.auth.jwt.is_on() {
-        return Err(fail("nothing says how tokens are checked: give --key-file, or a --config with auth.jwt"));
+        return Err(fail("no token key is configured: give --key-file, or a --config with auth.jwt"));
     }
     let keys = keys(&config.auth.jwt).map_err(|why| fail(&why))?;
     Ok((config, keys))

@@ -256,7 +256,7 @@ impl Checker<'_> {
             return;
         }
         if self.config.admin.keys.is_empty() {
-            let message = "\"admin.ui\" = true needs a key: everybody can reach the client port";
+            let message = "\"admin.ui\" = true needs a key: the client port is open to all clients";
             self.refuse(Code::Conflict, "admin.ui", message, "write an [[admin.keys]]");
         }
         if self.config.namespaces.iter().any(|namespace| namespace.name == ADMIN_UI_NAMESPACE) {

@@ -207,7 +207,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "[auth]\nanonymous = false",
-        r#"error[C021]: "auth.anonymous" = false would let nobody in: no token keys are configured at s.toml:2:1 (set auth.jwt.key_file or auth.jwt.jwks)"#,
+        r#"error[C021]: "auth.anonymous" = false would refuse every client: no token keys are configured at s.toml:2:1 (set auth.jwt.key_file or auth.jwt.jwks)"#,
     ),
     (
         "[auth]\ncookie = \"session\"",
@@ -275,7 +275,7 @@ const REFUSED_NAMESPACES: &[(&str, &str)] = &[
     ),
     (
         "allow_join = \"member\"",
-        r#"error[C021]: "allow_join" = "member" would let nobody in: joining is how one becomes a member at s.toml:3:1 (use "anonymous" or "authenticated")"#,
+        r#"error[C021]: "allow_join" = "member" would refuse every client: a client becomes a member only by joining at s.toml:3:1 (use "anonymous" or "authenticated")"#,
     ),
     (
         "allow_broadcast = \"member\"",
@@ -343,7 +343,7 @@ const REFUSED_NAMESPACES: &[(&str, &str)] = &[
     ),
     (
         "[[namespace.rooms]]\npattern = \"a\"\nallow_join = \"member\"",
-        r#"error[C021]: "allow_join" = "member" would let nobody in: joining is how one becomes a member at s.toml:5:1 (use "anonymous" or "authenticated")"#,
+        r#"error[C021]: "allow_join" = "member" would refuse every client: a client becomes a member only by joining at s.toml:5:1 (use "anonymous" or "authenticated")"#,
     ),
     (
         "rooms = [\"a\"]",

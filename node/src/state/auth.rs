@@ -84,7 +84,7 @@ pub(crate) enum BadToken {
     Expired,
     #[error("token revoked")]
     Revoked,
-    #[error("token revoked, or issued since: it does not say when (iat)")]
+    #[error("token revoked: it has no iat claim to show that it was issued after the revocation")]
     Undated,
     #[error("token invalid: longer than {0} bytes (limits.connect_bytes)")]
     TooLong(usize),

@@ -27,7 +27,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     if checker.workers.enabled || checker.config.backend.hooks.has(Hook::Connect) {
         // The workers, or the backend's `connect` hook, decide which clients may connect.
     } else if !auth.anonymous {
-        let message = "\"auth.anonymous\" = false would let nobody in: no token keys are configured";
+        let message = "\"auth.anonymous\" = false would refuse every client: no token keys are configured";
         checker.refuse(Code::Conflict, "auth.anonymous", message, SET_KEYS_HINT);
     } else if !listen.ip().is_loopback() && !checker.origins.contains_key("auth.anonymous") {
         let message = format!("\"server.listen\" = \"{listen}\" is public and would let everybody in");

@@ -93,7 +93,8 @@ fn check_permissions(checker: &mut Checker<'_>, at: &str, namespace: &Namespace)
 fn check_room_permissions(checker: &mut Checker<'_>, at: &str, namespace: &Namespace, allow: [Option<Access>; 3]) {
     let [join, history, presence] = allow;
     if join == Some(Access::Member) {
-        let message = "\"allow_join\" = \"member\" would let nobody in: joining is how one becomes a member";
+        let message =
+            "\"allow_join\" = \"member\" would refuse every client: a client becomes a member only by joining";
         let hint = "use \"anonymous\" or \"authenticated\"";
         checker.refuse(Code::Conflict, &format!("{at}.allow_join"), message, hint);
     }

@@ -76,7 +76,7 @@ impl Backfill {
         self.continue_merge(number, terms, cx);
     }
 
-    /// The merge that this node runs in the slot, in any role.
+    /// The running transfer of this node's frames of the slot to the owner of another epoch, whatever this node's role.
     pub(crate) fn merge_mut<'a>(&'a mut self, number: u16, terms: &'a mut Terms) -> Option<&'a mut Merge> {
         match &mut terms.get_mut(number)?.role {
             Role::Owner(owner_state) => owner_state.merge.as_mut(),
