@@ -351,7 +351,7 @@ impl Simulation {
             Event::NotifyLink { at, peer, link, what } => self.notify_link(at, peer, link, what),
             Event::Idle { pair, link } => self.idle(pair, link),
             Event::Later { at, life: incarnation, input } if self.nodes[at].generation == incarnation => {
-                self.input(at, input)
+                self.input(at, input);
             }
             Event::Later { .. } => {}
             Event::Reply { name, body } => self.complete_request(name, body),
@@ -363,7 +363,7 @@ impl Simulation {
             Event::Reconnect(pair, since) => self.unblock_direction(pair, since),
             Event::Storage(at) => self.set_storage(at, true),
             Event::Confirm { at, life: incarnation, slot, id, writes } => {
-                self.confirm(at, incarnation, (slot, id), writes)
+                self.confirm(at, incarnation, (slot, id), writes);
             }
             Event::Drained { at, since, away } => self.drained(at, since, away),
             Event::Depart { at, since } => self.depart(at, since),

@@ -224,7 +224,7 @@ impl Gateway {
             Decision::Later(later) => {
                 self.await_deferred(socket_ref.clone(), later, |gateway, socket_ref, decision, now| {
                     gateway.handle_rejoin_decision(&socket_ref, plan, decision, now);
-                })
+                });
             }
         }
     }

@@ -297,7 +297,7 @@ impl Simulation {
         let Some(asked) = self.client_requests.remove(&token) else { return };
         match (asked, answer) {
             (ClientRequest::Publish(client, seq), Answer::Published(result)) => {
-                self.published(node, (client, seq), token, result)
+                self.published(node, (client, seq), token, result);
             }
             (ClientRequest::Join(client), Answer::Joined(result)) => {
                 let Some((_, want)) = self.members[client].joining.take_if(|(open, _)| *open == token) else { return };

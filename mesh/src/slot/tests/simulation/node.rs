@@ -295,11 +295,11 @@ impl Simulation {
                 slots.handle_publish(volatile::publish(&rooms[room], number), volatile::ASK, now, now_ms);
             }
             Input::Join { room, want, ask: request_id } => {
-                slots.handle_join(&rooms[room].clone(), want, request_id, now, now_ms)
+                slots.handle_join(&rooms[room].clone(), want, request_id, now, now_ms);
             }
             Input::Leave { room, shard } => slots.handle_leave(&rooms[room].clone(), shard, now),
             Input::History { room, want, ask: request_id } => {
-                slots.handle_history(&rooms[room].clone(), want, request_id, now_ms)
+                slots.handle_history(&rooms[room].clone(), want, request_id, now_ms);
             }
         }
     }

@@ -73,7 +73,7 @@ const RUNS: &[Run] = &[
         name: "kill-copied",
         plan: |_| Plan { delay: SLOW, ..moving() },
         script: |storm| {
-            storm.during_backfill(|copying| copying.contacted, |storm, copying| storm.kill_any(copying.owner))
+            storm.during_backfill(|copying| copying.contacted, |storm, copying| storm.kill_any(copying.owner));
         },
     },
     Run {
