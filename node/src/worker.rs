@@ -23,6 +23,9 @@ pub(crate) mod registry;
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
+/// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.
+pub(crate) const PUBLISH_ID_PREFIX: char = '\u{1}';
+
 /// Identifies a client connection on a link. It contains the number of the connection's shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ConnId(u64);
@@ -46,6 +49,8 @@ impl ConnId {
 pub(crate) enum ProtocolError {
     #[error("a frame's length must be between 1 byte and 256 MiB, but is {0}")]
     Length(usize),
+    #[error("the first frame's length must be at most 64 KiB, but is {0}")]
+    HelloLength(usize),
     #[error("unknown frame kind {0}")]
     UnknownKind(u8),
     #[error("malformed frame of kind {kind}: {problem}")]

@@ -28,6 +28,7 @@ const ENTER: u8 = 4;
 const DATA: u8 = 5;
 const CLOSED: u8 = 8;
 const JOINED: u8 = 9;
+const RELAYED: u8 = 12;
 const REPLY: u8 = 13;
 const PING: u8 = 17;
 const ERROR: u8 = 18;
@@ -41,10 +42,12 @@ const LEAVE: u8 = 71;
 const BROADCAST: u8 = 73;
 const PUBLISH: u8 = 78;
 const JOIN_HISTORY: u8 = 79;
+const RELAY: u8 = 81;
 const SYNC: u8 = 82;
 const CREDIT: u8 = 84;
 
 const WORKER_MODE: [(&str, &str); 2] = [("STARLING_WORKERS__ENABLED", "true"), ("STARLING_WORKERS__HISTORY", "chat:*")];
+const ONE_SHARD: [(&str, &str); 3] = [WORKER_MODE[0], WORKER_MODE[1], ("STARLING_SERVER__SHARDS", "1")];
 const WINDOW: u32 = 1 << 20;
 
 fn text(value: &str) -> Vec<u8> {
@@ -85,6 +88,7 @@ struct Worker {
 struct Client {
     socket: WebSocket,
     conn: [u8; 8],
+    id: String,
 }
 
 impl Worker {
@@ -145,18 +149,24 @@ impl Worker {
         (connection, self.expect(OPEN)[..8].try_into().unwrap())
     }
 
-    fn connect(&mut self, node: &Node, rooms: &[&str]) -> Client {
+    /// Returns a client whose CONNECT this worker has not replied to.
+    fn entered(&mut self, node: &Node) -> Client {
         let (connection, conn) = self.offered(node);
         self.queue(ACCEPT, &[&conn, &text("{}")]);
         self.flush();
         let mut socket = WebSocket::upgraded(connection).unwrap();
         assert!(socket.next().into_text().starts_with('0'));
         socket.text("40");
-        let connect = format!(r#"0{{"sid":"{}"}}"#, text_at(&self.expect(ENTER), 13));
-        self.queue(ADMIT, &[&conn, &text("/"), &[0], &list(rooms), &packet(&connect)]);
+        Client { socket, conn, id: text_at(&self.expect(ENTER), 13).to_owned() }
+    }
+
+    fn connect(&mut self, node: &Node, rooms: &[&str]) -> Client {
+        let mut client = self.entered(node);
+        let connect = format!(r#"0{{"sid":"{}"}}"#, client.id);
+        self.queue(ADMIT, &[&client.conn, &text("/"), &[0], &list(rooms), &packet(&connect)]);
         self.flush();
-        assert_eq!(socket.packet().into_text(), format!("4{connect}"));
-        Client { socket, conn }
+        assert_eq!(client.socket.packet().into_text(), format!("4{connect}"));
+        client
     }
 
     fn write(&mut self, client: &Client, name: &str) {
@@ -187,10 +197,10 @@ impl Client {
     }
 }
 
-fn post(node: &Node, path: &str, body: &Value) {
+fn post(node: &Node, path: &str, body: &Value) -> u16 {
     let body = body.to_string();
     let request = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    assert_eq!(wire::exchange(node.admin, request.as_bytes()).unwrap().status, 200);
+    wire::exchange(node.admin, request.as_bytes()).unwrap().status
 }
 
 #[test]
@@ -326,8 +336,85 @@ fn the_http_api_reaches_the_sockets_of_workers() {
     let mut worker = Worker::link(&node, "worker01", WINDOW);
     let mut client = worker.connect(&node, &["a"]);
     worker.sync();
-    post(&node, "/api/join", &json!({"room": "a", "rooms": ["b"]}));
+    assert_eq!(post(&node, "/api/join", &json!({"room": "a", "rooms": ["b"]})), 200);
     assert_eq!(text_at(&worker.expect(JOINED), 17), "b");
-    post(&node, "/api/publish", &json!({"room": "a", "event": "room:gap"}));
+    assert_eq!(post(&node, "/api/publish", &json!({"room": "a", "event": "room:gap"})), 200);
     client.receives(&["room:gap"]);
+}
+
+#[test]
+fn the_http_api_cannot_use_the_publish_id_of_a_worker() {
+    let node = Node::start_with(&WORKER_MODE);
+    let publish = |id: &str| post(&node, "/api/publish", &json!({"room": "chat:1", "event": "a", "id": id}));
+    assert_eq!([publish("\u{1}worker01-1"), publish("worker01-1")], [400, 200]);
+}
+
+#[test]
+fn a_disconnect_before_the_reply_to_its_connect_closes_the_connection() {
+    let node = Node::start_with(&WORKER_MODE);
+    let mut worker = Worker::link(&node, "worker01", WINDOW);
+    let mut client = worker.entered(&node);
+    client.socket.text("41");
+    assert_eq!(text_at(&worker.expect(CLOSED), 8), "parse error");
+}
+
+#[test]
+fn a_publish_to_a_socket_id_arrives_once_and_without_a_wait() {
+    let node = Node::start_with(&[WORKER_MODE[0], ("STARLING_WORKERS__HISTORY", "*")]);
+    let mut worker = Worker::link(&node, "worker01", WINDOW);
+    let mut client = worker.connect(&node, &[]);
+    worker.publish(&client.id, "private", 4);
+    worker.write(&client, "end");
+    assert_eq!(worker.reply()["offset"], 0);
+    client.receives(&["private", "end"]);
+    assert_eq!(metric(&node, r#"starling_worker_order_skipped_total{reason="no_commit"}"#), 0.0);
+}
+
+#[test]
+fn a_socket_that_the_http_api_adds_to_a_waiting_room_keeps_the_workers_order() {
+    let node = Node::start_with(&ONE_SHARD);
+    let mut worker = Worker::link(&node, "worker01", WINDOW);
+    let (_member, mut added) = (worker.connect(&node, &["chat:1"]), worker.connect(&node, &["a"]));
+    worker.publish("chat:1", "marker only", 0);
+    worker.write(&added, "at once");
+    worker.flush();
+    added.receives(&["at once"]);
+    assert_eq!(post(&node, "/api/join", &json!({"room": "a", "rooms": ["chat:1"]})), 200);
+    worker.expect(JOINED);
+    worker.write(&added, "later");
+    worker.flush();
+    added.receives(&["marker only", "later"]);
+}
+
+#[test]
+fn exceptions_hold_when_direct_writes_alternate_with_broadcasts() {
+    let node = Node::start_with(&ONE_SHARD);
+    let mut worker = Worker::link(&node, "worker01", WINDOW);
+    let mut clients = [(); 3].map(|()| worker.connect(&node, &["a"]));
+    for (sender, name) in [(0, "1"), (1, "2"), (0, "3"), (1, "4")] {
+        let except = list(&[&clients[sender].id]);
+        worker.queue(BROADCAST, &[&text("/"), &list(&["a"]), &except, &[0], &[0; 8], &event(name)]);
+        worker.write(&clients[sender], "ack");
+    }
+    worker.flush();
+    clients[0].receives(&["ack", "2", "ack", "4"]);
+    clients[1].receives(&["1", "ack", "3", "ack"]);
+    clients[2].receives(&["1", "2", "3", "4"]);
+}
+
+#[test]
+fn relayed_messages_do_not_end_the_link_of_a_slow_receiver() {
+    const MESSAGES: u32 = 128;
+    let node = Node::start_with(&WORKER_MODE);
+    let (mut sender, mut slow) = (Worker::link(&node, "sender01", WINDOW), Worker::link(&node, "receiver", WINDOW));
+    sender.queue(RELAY, &[&text("receiver"), &text(&"x".repeat(1 << 20))]);
+    let frame = std::mem::take(&mut sender.output);
+    (0..MESSAGES).for_each(|_| sender.stream.write_all(&frame).unwrap());
+    sender.sync();
+    let dropped = metric(&node, r#"starling_worker_dropped_total{reason="relay"}"#);
+    assert!(dropped > 0.0);
+    for _ in (0..MESSAGES).filter(|number| f64::from(*number) >= dropped) {
+        slow.expect(RELAYED);
+    }
+    slow.sync();
 }

@@ -20,6 +20,8 @@ use super::{
 
 /// The largest `length` of a frame.
 const FRAME_BYTES_MAX: usize = 256 << 20;
+/// The largest `length` of a link's first frame.
+const HELLO_BYTES_MAX: usize = 64 << 10;
 const ID_LENGTH: usize = 8;
 /// A longer name of a worker is cut off.
 const NAME_CHARS_MAX: usize = 64;
@@ -184,7 +186,7 @@ struct Response {
 
 /// Removes the first frame from `buffer` and decodes it. Returns `None` while the frame is incomplete.
 pub(crate) fn decode(buffer: &mut BytesMut) -> Result<Option<Command>, ProtocolError> {
-    let Some(length) = buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) else { return Ok(None) };
+    let Some(length) = next_length(buffer) else { return Ok(None) };
     if !(1..=FRAME_BYTES_MAX).contains(&length) {
         return Err(ProtocolError::Length(length));
     }
@@ -198,6 +200,22 @@ pub(crate) fn decode(buffer: &mut BytesMut) -> Result<Option<Command>, ProtocolE
     let command = command(kind, &mut fields).map_err(malformed)?.ok_or(ProtocolError::UnknownKind(kind))?;
     fields.finish().map_err(malformed)?;
     Ok(Some(command))
+}
+
+/// As [`decode`], for the first frame of a link.
+pub(crate) fn decode_hello(buffer: &mut BytesMut) -> Result<Option<Hello>, ProtocolError> {
+    if let Some(length) = next_length(buffer).filter(|length| *length > HELLO_BYTES_MAX) {
+        return Err(ProtocolError::HelloLength(length));
+    }
+    match decode(buffer)? {
+        Some(Command::Hello(hello)) => Ok(Some(hello)),
+        Some(_) => Err(ProtocolError::Hello),
+        None => Ok(None),
+    }
+}
+
+fn next_length(buffer: &[u8]) -> Option<usize> {
+    buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
 }
 
 fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError> {

@@ -8,6 +8,9 @@ use serde::de::DeserializeOwned;
 
 use super::{ConnId, packet::Packet};
 
+/// The most items of a list. An item takes up to eight times as much memory as it does in the frame.
+const LIST_ITEMS_MAX: u32 = 1 << 20;
+
 /// Why a field cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FieldError {
@@ -66,7 +69,11 @@ impl Fields {
     }
 
     pub(super) fn list<T>(&mut self, item: impl Fn(&mut Fields) -> Result<T>) -> Result<Vec<T>> {
-        (0..self.u32()?).map(|_| item(self)).collect()
+        let count = self.u32()?;
+        if count > LIST_ITEMS_MAX {
+            return Err(FieldError::Invalid("a list has more than 2^20 items"));
+        }
+        (0..count).map(|_| item(self)).collect()
     }
 
     pub(super) fn json<T: DeserializeOwned>(&mut self) -> Result<T> {

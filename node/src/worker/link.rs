@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - Frames leave in the order in which they were queued, and whole.
-//! - The output queue is bounded. A worker that lets it overflow loses its link, never single frames.
+//! - The output queue is bounded. A worker that lets it overflow loses its link, never single frames. Only
+//!   acks for broadcasts and relayed messages are dropped before they are queued.
 
 use std::sync::{
     Mutex, MutexGuard, OnceLock, PoisonError,
@@ -117,6 +118,11 @@ impl Link {
     /// Whether the queue is so long that optional frames must not be added.
     pub(crate) fn is_congested(&self) -> bool {
         self.queued_bytes() > OUTPUT_BYTES_MAX / 2
+    }
+
+    /// Whether `bytes` more can be queued without congesting the link.
+    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+        self.queued_bytes() + bytes <= OUTPUT_BYTES_MAX / 2
     }
 
     fn output(&self) -> MutexGuard<'_, Vec<u8>> {

@@ -9,7 +9,9 @@ use mesh::room::RoomKey;
 use tokio::sync::Semaphore;
 
 use crate::{
+    metrics::WorkerDrop,
     shard::{context::Context, message::Message},
+    util::log_limit::warn_limited,
     worker::{
         ProtocolError,
         batch::{Batch, Input, JointReply, Share, Shared, WorkerMessage},
@@ -190,7 +192,12 @@ impl<'a> Dispatcher<'a> {
         let Batches { context, link: sender, .. } = &self.batches;
         for link in context.workers.links() {
             if link.hello().id == receiver || (receiver.is_empty() && link.id() != sender.id()) {
-                link.send(Event::Relayed { sender: &sender.hello().id, message });
+                if link.has_room_for(message.len()) {
+                    link.send(Event::Relayed { sender: &sender.hello().id, message });
+                } else {
+                    context.metrics.worker_dropped.of(WorkerDrop::Relay).inc();
+                    warn_limited!("dropping a message between workers: it does not fit into its receiver's queue");
+                }
             }
         }
     }

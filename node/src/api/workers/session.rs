@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - The shards learn of a link before its first command, and of its end after its last.
-//! - Whatever a worker sends, and however slowly it reads, only its own link ends.
+//! - Whatever a worker sends, and however slowly it reads, only its own link ends. The exception is a flood of bulk
+//!   operations: their notifications cannot be dropped, and can overflow the queue of a worker that reads too slowly.
 //! - While the node does not read a link for backpressure, the worker's silence does not count.
 
 use std::{io, sync::Arc, time::Duration};
@@ -26,7 +27,7 @@ use crate::{
     worker::{
         ProtocolError,
         batch::WorkerMessage,
-        command::{self, Command, Hello},
+        command::{self, Hello},
         event::Event,
         link::Link,
     },
@@ -174,9 +175,8 @@ struct Reader<'a> {
 impl Reader<'_> {
     async fn hello(&mut self) -> Result<Hello, End> {
         loop {
-            match command::decode(&mut self.buffer)? {
-                Some(Command::Hello(hello)) => return Ok(hello),
-                Some(_) => return Err(ProtocolError::Hello.into()),
+            match command::decode_hello(&mut self.buffer)? {
+                Some(hello) => return Ok(hello),
                 None => self.read(|_| {}).await?,
             }
         }

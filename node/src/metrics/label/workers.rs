@@ -31,6 +31,7 @@ label! {
         Ack = "ack", "An ack for a broadcast, because too many were outstanding or the worker's link was congested.";
         Encoding = "encoding", "A worker's packet that could not be converted for its client's parser.";
         Replay = "replay", "A recovered connection whose worker sent no replay in time.";
+        Relay = "relay", "A message between workers that did not fit into its receiver's queue.";
     }
 }
 

@@ -175,20 +175,22 @@ impl Fanout<'_> {
     }
 
     /// As `deliver_member` for several members, but few bytes are only added to a member's own output, so that they
-    /// leave in one write with what follows.
+    /// leave in one write with what follows. `members` must be sorted.
     pub(super) fn queue_for_members(&mut self, room: RoomId, members: &[ConnKey]) {
         for stream in self.streams_of(room) {
-            let Some(mut serving) = self.begin_serving(stream) else { continue };
-            for member in members {
-                match self.rooms.take_member(stream, member, serving.log.end()) {
-                    Some(given) if serving.log.end() - given > COPY_BYTES_MAX as u64 => {
-                        self.serve(*member, given, &mut serving);
-                    }
-                    Some(given) => {
-                        self.serve_slow(*member, given, &mut serving);
-                        self.flush_if_large(*member);
-                    }
-                    None => {}
+            let Some(mut serving) = self.lend_log(stream) else { continue };
+            let end = serving.log.end();
+            let take = |member: &ConnKey| Some((*member, self.rooms.take_member(stream, member, end)?));
+            let behind: SmallVec<[(ConnKey, u64); 1]> = members.iter().filter_map(take).collect();
+            // This can run once per packet, so its cost must not depend on what only other members have pending.
+            let from = behind.iter().map(|(_, given)| *given).min().unwrap_or(end);
+            serving.skips = self.skips_by_member(stream, from, |key| members.binary_search(key).is_ok());
+            for (member, given) in behind {
+                if end - given > COPY_BYTES_MAX as u64 {
+                    self.serve(member, given, &mut serving);
+                } else {
+                    self.serve_slow(member, given, &mut serving);
+                    self.flush_if_large(member);
                 }
             }
             self.rooms.give_back(stream, serving.log, serving.new_cursors, false);
@@ -257,11 +259,17 @@ impl Fanout<'_> {
 
     /// Borrows a stream's log, which the caller must return. Returns `None` if all members are up to date.
     fn begin_serving(&mut self, id: StreamId) -> Option<Serving> {
+        let mut serving = self.lend_log(id)?;
+        serving.skips = self.skips_by_member(id, 0, |_| true);
+        Some(serving)
+    }
+
+    /// As `begin_serving`, but the caller has to set the skips.
+    fn lend_log(&mut self, id: StreamId) -> Option<Serving> {
         let (log, deliveries) = self.rooms.lend(id)?;
-        let skips = self.skips_by_member(id);
         self.tally.deliveries += deliveries;
         let has_volatile = self.rooms.stream(id).is_some_and(|stream| !stream.volatile().is_empty());
-        Some(Serving { id, log, skips, has_volatile, polled: None, new_cursors: 0 })
+        Some(Serving { id, log, skips: OwnMap::default(), has_volatile, polled: None, new_cursors: 0 })
     }
 
     /// Sends a member the log from position `given` to the end.
@@ -338,15 +346,16 @@ impl Fanout<'_> {
         skipped
     }
 
-    /// Maps each excluded member to the parts of a stream's log that it must not receive.
-    fn skips_by_member(&self, id: StreamId) -> OwnMap<ConnKey, Skipped> {
+    /// Maps each excluded member that is `wanted` to the parts of a stream's log, from `from` on, that it must skip.
+    fn skips_by_member(&self, id: StreamId, from: u64, wanted: impl Fn(&ConnKey) -> bool) -> OwnMap<ConnKey, Skipped> {
         let mut skips: OwnMap<ConnKey, Skipped> = OwnMap::default();
         let Some(room) = self.rooms.get(id.room) else { return skips };
         let Some(stream) = room.stream(id.encoding) else { return skips };
         let members = Members::new(self.clients, self.rooms);
-        for Skip { except, bytes } in stream.skips() {
+        let first = stream.skips().partition_point(|skip| skip.bytes.start < from);
+        for Skip { except, bytes } in &stream.skips()[first..] {
             let mut skip = |key: &ConnKey| {
-                if stream.contains(key) {
+                if wanted(key) && stream.contains(key) {
                     skips.entry(*key).or_default().push(bytes.clone());
                 }
             };

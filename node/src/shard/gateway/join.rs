@@ -146,6 +146,7 @@ impl Gateway {
         } else {
             room.insert(socket_ref.key, Encoding { parser, positions })
         };
+        self.workers.note_member(&room.key, socket_ref.key);
         if is_new && !room.is_namespace() {
             self.tally.memberships += 1;
             self.webhooks.membership(Webhook::Joined, &room.key, &socket_ref.socket);

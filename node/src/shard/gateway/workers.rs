@@ -158,6 +158,11 @@ impl Workers {
         is_taken
     }
 
+    /// Registers a room's new member with the order of every worker.
+    pub(super) fn note_member(&mut self, room: &RoomKey, member: ConnKey) {
+        self.peers.values_mut().for_each(|peer| peer.scheduler.note_member(room, member));
+    }
+
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.next_tick
     }

@@ -30,6 +30,7 @@ use crate::{
         listeners::listener_channel,
     },
     util::envelope,
+    worker::PUBLISH_ID_PREFIX,
 };
 
 /// Maximum length of an idempotency key in bytes.
@@ -384,6 +385,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         }
         let rooms = &self.audience.rooms;
         let kept = !self.volatile && !rooms.is_empty() && !rooms.iter().any(|room| self.socket.is_socket_id(room));
-        if kept && self.id.len() <= ID_BYTES_MAX { Ok(()) } else { Err(EmitError::Id) }
+        let is_reserved = self.socket.gateway.env().settings.workers.enabled && self.id.starts_with(PUBLISH_ID_PREFIX);
+        if kept && !is_reserved && self.id.len() <= ID_BYTES_MAX { Ok(()) } else { Err(EmitError::Id) }
     }
 }

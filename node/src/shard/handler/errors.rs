@@ -27,8 +27,8 @@ pub enum EmitError {
     #[error("a name is empty, too long or has control characters")]
     Name,
     /// The idempotency key exceeds 64 bytes, or is set on a message that is not stored: one to a single socket, to a
-    /// whole namespace, or a volatile one.
-    #[error("the id is too long, or the message is not stored in history")]
+    /// whole namespace, or a volatile one. In worker mode, a key that starts with U+0001 is reserved.
+    #[error("the id is too long or reserved, or the message is not stored in history")]
     Id,
     /// The message exceeds `socketio.max_payload`, which applies to every sender.
     #[error("larger than socketio.max_payload")]

@@ -89,6 +89,7 @@ fn an_error_names_the_problem() {
         (body(65, &[&text(r#"{"id":"a-b"}"#)]), "the id must be 8 characters"),
         (body(70, &[conn, &[0, 0, 0, 1, 0xff], &list(&[])]), "not UTF-8"),
         (body(70, &[conn, &text("/\0"), &list(&[])]), "zero byte"),
+        (body(70, &[conn, &text("/"), &[0, 0x10, 0, 1]]), "more than 2^20 items"),
         (body(68, &[conn, &[0], &packet("52-[]", &["one"])]), "number of attachments"),
         (body(68, &[conn, &[0], &packet("é", &[])]), "unknown packet type"),
         (body(73, &[target, &[0], conn, &packet("1", &[])]), "only an event"),
@@ -97,6 +98,14 @@ fn an_error_names_the_problem() {
         assert!(error.contains(problem), "{error}");
     }
     assert_eq!(decode(&mut BytesMut::from(&[0x10, 0, 0, 1][..])).unwrap_err(), ProtocolError::Length((256 << 20) + 1));
+}
+
+#[test]
+fn the_first_frame_is_a_short_hello() {
+    assert_eq!(decode_hello(&mut framed(&samples()[0])).unwrap().unwrap().id, "abcdEF12");
+    assert_eq!(decode_hello(&mut framed(&body(86, &[]))).unwrap_err(), ProtocolError::Hello);
+    assert!(decode_hello(&mut BytesMut::from(&[0, 1, 0, 0][..])).unwrap().is_none());
+    assert_eq!(decode_hello(&mut BytesMut::from(&[0, 1, 0, 1][..])).unwrap_err(), ProtocolError::HelloLength(65_537));
 }
 
 #[test]

@@ -44,6 +44,10 @@ pub(super) struct Owned {
 }
 
 impl Owned {
+    pub(super) fn has_reserved(&self, namespace: &str) -> bool {
+        self.reserved.iter().any(|socket| socket.namespace == namespace)
+    }
+
     /// Takes the reservation that a CONNECT or CONNECT_ERROR packet replies to: the one whose id is in the packet's
     /// `body`, or else the oldest.
     pub(super) fn take_reserved(&mut self, namespace: &str, body: &str) -> Option<SocketRef> {

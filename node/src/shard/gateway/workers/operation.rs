@@ -61,7 +61,7 @@ impl Snapshot<'_> {
 
 /// Whether a marker's frame can reach this shard: the message is stored, and the room has members here.
 pub(super) fn awaits_frame(env: &Env, selector: Selector<'_>, room: &RoomKey, publish: &Publish) -> bool {
-    selector.members(room).next().is_some() && storage::check(env, publish).is_ok()
+    selector.members(room).next().is_some() && storage::is_stored(env, publish)
 }
 
 impl World<Operation> for Snapshot<'_> {

@@ -133,6 +133,13 @@ impl<T> Scheduler<T> {
         }
     }
 
+    /// Registers a room's new member. A waiting operation on the room will affect it, so later ones on it must wait.
+    pub(super) fn note_member(&mut self, room: &RoomKey, member: ConnKey) {
+        if self.blocked.audience.contains(room) {
+            self.blocked.connections.insert(member);
+        }
+    }
+
     /// The oldest waiting operation.
     pub(super) fn oldest(&self) -> Option<&T> {
         self.waiting.front().map(|(operation, _)| operation)

@@ -3,7 +3,8 @@
 //! A publish reaches a shard twice: as a marker on the worker's link, and as a committed frame from the room's owner.
 //! The marker carries the message, selects its recipients and delivers it. The frame only decides when: a marker is
 //! ready once its frame is the oldest of its room. A marker whose frame does not arrive is delivered after a timeout,
-//! so members miss nothing even if the owner refuses the message.
+//! so members miss nothing even if the owner refuses the message. Likewise a frame whose marker does not arrive is
+//! delivered after a timeout, without the worker's order, so that one stalled link cannot block a room.
 //!
 //! Invariants:
 //! - A socket receives each message at most once: from its marker, from the history, or as a [`Release`].
@@ -14,7 +15,7 @@
 mod tests;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -24,7 +25,7 @@ use mesh::{room::RoomKey, wire::message::Frame};
 
 use crate::{
     util::{clock, conn_key::ConnKey},
-    worker::link::LinkId,
+    worker::{PUBLISH_ID_PREFIX, link::LinkId},
 };
 
 /// How long a marker waits for its frame, or a frame for its marker. A failover of the room's owner takes less.
@@ -35,16 +36,14 @@ pub(super) const LATE_MAX: Duration = Duration::from_secs(30);
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// The most frames of one worker that are remembered as delivered before their markers.
 const EARLY_MAX: usize = 65_536;
-/// Starts the deduplication id of a worker's publish.
-const ID_PREFIX: char = '\u{1}';
 
 /// The deduplication id of a worker's publish.
 pub(super) fn publish_id(worker: &str, number: u64) -> ByteString {
-    format!("{ID_PREFIX}{worker}-{number}").into()
+    format!("{PUBLISH_ID_PREFIX}{worker}-{number}").into()
 }
 
 fn parse_id(frame: &Frame) -> Option<(&str, u64)> {
-    let (worker, number) = frame.id.strip_prefix(ID_PREFIX)?.split_once('-')?;
+    let (worker, number) = frame.id.strip_prefix(PUBLISH_ID_PREFIX)?.split_once('-')?;
     Some((worker, number.parse().ok()?))
 }
 
@@ -57,8 +56,8 @@ struct Publisher {
     linked: bool,
     /// The markers that are not delivered, each with its room and deadline.
     open: BTreeMap<u64, (RoomKey, Instant)>,
-    /// The numbers of frames that were delivered before their markers arrived.
-    early: BTreeSet<u64>,
+    /// The numbers and rooms of frames that were delivered before their markers arrived.
+    early: BTreeMap<u64, RoomKey>,
     /// For each room, the last marker that was delivered without its frame, until that frame is seen.
     unconfirmed: HashMap<RoomKey, Unconfirmed>,
     /// For each room whose frames keep arriving, the earliest deadline of a marker. A burst may take long to commit.
@@ -145,7 +144,7 @@ impl Sequencer {
     pub(super) fn open_marker(&mut self, link: LinkId, number: u64, room: RoomKey, now: Instant) -> bool {
         let Some(publisher) = self.publishers.get_mut(&link) else { return false };
         publisher.last = publisher.last.max(number);
-        let is_new = !publisher.early.remove(&number);
+        let is_new = publisher.early.remove(&number).is_none_or(|delivered| delivered != room);
         if is_new {
             publisher.open.insert(number, (room, now + TIMEOUT));
         }
@@ -248,7 +247,7 @@ impl Sequencer {
 impl Sequencer {
     /// Whether a frame has to pass through [`Sequencer::push`]: it is a worker's, or must not overtake one.
     pub(super) fn concerns(&self, frame: &Frame) -> bool {
-        frame.id.starts_with(ID_PREFIX) || (frame.n > 0 && self.has_frames(&frame.room))
+        frame.id.starts_with(PUBLISH_ID_PREFIX) || (frame.n > 0 && self.has_frames(&frame.room))
     }
 
     /// Queues a committed frame.
@@ -276,7 +275,7 @@ impl Sequencer {
             }
             Marker::Expected(link, number) if oldest.deadline <= now || self.queued_bytes > QUEUED_BYTES_MAX => {
                 let early = &mut self.publishers.get_mut(&link)?.early;
-                early.insert(number);
+                early.insert(number, RoomKey::new(room.namespace(), room.room()));
                 if early.len() > EARLY_MAX {
                     early.pop_first();
                 }

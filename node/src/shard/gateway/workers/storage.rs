@@ -18,7 +18,7 @@ use serde_json::json;
 use super::sequencer;
 use crate::{
     shard::{
-        gateway::{Gateway, Requester, env::Env},
+        gateway::{Gateway, Requester, env::Env, pending::NO_POSITION},
         handler::{Code, Outcome, Refused, Then},
     },
     util::{envelope, log_limit::warn_limited},
@@ -42,8 +42,13 @@ pub(super) struct Request {
     pub(super) _share: Share,
 }
 
-/// Fails if the cluster cannot store a message. Its markers then deliver it without waiting.
-pub(super) fn check(env: &Env, publish: &Publish) -> Result<(), Refused> {
+/// Whether a message is submitted to its room's owner. If not, its markers deliver it without waiting.
+pub(super) fn is_stored(env: &Env, publish: &Publish) -> bool {
+    env.locate_socket(&publish.room).is_none() && check(env, publish).is_ok()
+}
+
+/// Fails if the cluster cannot store a message.
+fn check(env: &Env, publish: &Publish) -> Result<(), Refused> {
     env.context.names.room(&publish.room).map_err(Refused::bad_request)?;
     if publish.broadcast.packet.frames().len() > env.settings.session.max_payload {
         return Err(Refused::new(Code::TooLarge, "a message larger than socketio.max_payload is not stored"));
@@ -65,6 +70,10 @@ pub(super) fn submit(gateway: &mut Gateway, request: Request, publish: &Publish,
         payload: publish.broadcast.packet.frames().clone(),
     };
     let token = match check(&gateway.env, publish) {
+        // The room of a socket id has no history. The gateway would deliver the message in addition to its marker.
+        _ if gateway.env.locate_socket(&publish.room).is_some() => {
+            gateway.pending.insert_ready(&requester, Ok(NO_POSITION))
+        }
         Ok(()) => gateway.publish(&requester, message, now),
         Err(why) => gateway.pending.insert_ready(&requester, Err(why)),
     };

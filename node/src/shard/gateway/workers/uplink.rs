@@ -1,12 +1,14 @@
 //! Passes a client's packets to its worker.
 //!
 //! The worker decides what a packet means, also if it is out of place. The node only reserves socket ids, keeps its
-//! own tables up to date, and takes the acks that it requested itself.
+//! own tables up to date, and takes the acks that it requested itself. It closes a connection whose DISCONNECT precedes
+//! the reply to its CONNECT, as a stock server does.
 
 use std::time::Instant;
 
 use protocol::{engine::session::CloseReason, socketio::Packet};
 
+use super::executor;
 use crate::{
     metrics::{PacketType, RejectReason, WorkerDrop},
     shard::{
@@ -73,9 +75,10 @@ impl<'a> Uplink<'a> {
                 received.of(PacketType::Disconnect).inc();
                 if let Some(socket) = gateway.clients.socket_in(key, nsp) {
                     gateway.remove_socket(&socket, DisconnectReason::Left, self.now);
-                } else if let Some(owned) = gateway.workers.connections.get_mut(key) {
-                    // An ADMIT that is in flight must not create a socket that the worker is about to remove.
-                    owned.take_reserved(nsp, "");
+                } else if gateway.workers.connections.get(key).is_some_and(|owned| owned.has_reserved(nsp)) {
+                    // An ADMIT that is in flight would create a socket that the worker is about to remove, or take the
+                    // reservation of the client's next CONNECT.
+                    return executor::close(gateway, key, CloseReason::ParseError, self.now);
                 }
             }
             Packet::Event { .. } => gateway.tally.events += 1,

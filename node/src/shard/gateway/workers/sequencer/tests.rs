@@ -69,6 +69,14 @@ fn a_frame_that_outwaits_its_marker_is_delivered_once() {
 }
 
 #[test]
+fn a_frame_of_another_room_does_not_replace_a_marker() {
+    let ((mut sequencer, now), r) = (linked(), room("r"));
+    sequencer.push(frame("r", 1, "a", 1), now);
+    assert!(sequencer.release(&r, now + TIMEOUT).is_some());
+    assert!(sequencer.open_marker(A, 1, room("s"), now));
+}
+
+#[test]
 fn a_frame_from_before_the_link_does_not_wait() {
     let ((mut sequencer, now), r) = (linked(), room("r"));
     sequencer.push(frame("r", 1, "b", 10), now);
