@@ -14,7 +14,8 @@ const UPDATE: &str = "UPDATE_DOCS";
 const HEAD: &str = "# Configuration keys
 
 This page is generated from the code. [Configuration](configuration.md) describes the sources and the syntax of values.
-The defaults are those of a host named `starling-7` with two cores. `\"\"` means that a key is not set.
+Where a default depends on the host or on other keys, the table shows an example and describes the rule.
+`\"\"` means that a key is not set.
 ";
 
 #[test]
@@ -49,7 +50,7 @@ fn write_tables(page: &mut String, parent: &str, lines: &[Line]) {
                 if parent.is_empty() && std::mem::replace(&mut section, own) != own {
                     write_heading(page, &format!("`[{own}]`"));
                 }
-                writeln!(page, "| `{path}` | {} | `{default}` | {meaning} |", type_of(default)).unwrap();
+                writeln!(page, "| `{path}` | {} | `{default}` | {meaning} |", type_of(&path, default)).unwrap();
             }
             Rendered::Rows(rows) => {
                 write_heading(page, &format!("`[[{path}]]`\n\n{meaning}"));
@@ -63,11 +64,16 @@ fn write_heading(page: &mut String, heading: &str) {
     write!(page, "\n## {heading}\n\n| Key | Type | Default | Meaning |\n|---|---|---|---|\n").unwrap();
 }
 
-/// The type of a key, derived from its default as a TOML literal.
-fn type_of(literal: &str) -> &'static str {
+/// The type of a key, derived from its default as a TOML literal. The path decides where the default cannot.
+fn type_of(path: &str, literal: &str) -> &'static str {
     let text = literal.trim_matches('"');
     let has_unit = text.starts_with(|c: char| c.is_ascii_digit()) && text.ends_with(char::is_alphabetic);
     match literal {
+        _ if path.ends_with("history.size") => "number",
+        _ if path.ends_with("history.ttl") => "duration",
+        _ if path == "limits.memory_bytes" => "size",
+        _ if path == "auth.jwt.audience" => "string or list",
+        _ if path == "namespace.recovery" => "boolean or string",
         "true" | "false" => "boolean",
         _ if literal.starts_with('[') => "list",
         _ if !literal.starts_with('"') => "number",
@@ -79,5 +85,10 @@ fn type_of(literal: &str) -> &'static str {
 
 /// Turns a key's description into one line of Markdown text.
 fn escape(text: &str) -> String {
-    text.replace('\n', " ").replace('|', "\\|").replace('*', "\\*").replace('<', "&lt;")
+    let line = text.replace('\n', " ").replace('|', "\\|");
+    // Every second part is a code span, in which an escape would be shown literally.
+    let escape_part = |(index, part): (usize, &str)| {
+        if index.is_multiple_of(2) { part.replace('*', "\\*").replace('<', "&lt;") } else { part.to_owned() }
+    };
+    line.split('`').enumerate().map(escape_part).collect::<Vec<_>>().join("`")
 }
