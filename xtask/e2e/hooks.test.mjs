@@ -223,7 +223,8 @@ allow_join = "nobody"
   });
 
   test("however much clients say while the application stalls, what waits is bounded and no one is left without an answer", async () => {
-    const [sockets, text] = [await Promise.all(range(0, 40).map(() => connect(node.url))), "x".repeat(8 << 10)];
+    const [sockets, text] = [[], "x".repeat(8 << 10)];
+    while (sockets.length < 40) sockets.push(await connect(node.url));
     backend.answer = () => () => {};
     const answers = sockets.flatMap((socket) => range(0, 60).map(() => ask(socket, "x", text)));
     let most = 0;
