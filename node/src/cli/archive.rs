@@ -231,7 +231,7 @@ impl FileValidator {
             Line::End(totals) if *totals == self.seen => self.ended = true,
             Line::End(totals) => {
                 return Err(format!(
-                    "counts {} messages and {} slots, but the file has {} and {}",
+                    "ends {} messages and {} slots, but the file has {} and {}",
                     totals.messages, totals.slots, self.seen.messages, self.seen.slots
                 ));
             }
