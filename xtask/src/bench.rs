@@ -1,8 +1,8 @@
 //! `cargo xtask bench`: measures Starling and other servers alternately, in one run on this machine.
 //!
 //! Absolute results vary with the machine, so only ratios within a run are compared and the peers alternate in every
-//! round. `suite` defines and runs a comparison. `single` and `cluster` hold the scenarios for one and for three
-//! servers; `peers` and `three_servers` start the servers.
+//! round. `suite` defines and runs a comparison. `single`, `cluster` and `workers` hold the scenarios for one
+//! server, three servers and a worker; `peers` and `three_servers` start the servers.
 //!
 //! Invariants: release builds are used; a measurement that the generator reports as invalid is marked, never dropped;
 //! the page is generated from the measurements and states the method.
@@ -16,6 +16,7 @@ mod single;
 mod slices;
 mod suite;
 mod three_servers;
+mod workers;
 
 use crate::run;
 use anyhow::{Result, bail};
@@ -49,6 +50,9 @@ pub(crate) struct Options {
     /// Measure clusters of three servers; writes docs/benchmarks-cluster.md instead of docs/benchmarks.md.
     #[arg(long)]
     cluster: bool,
+    /// Measure one Socket.IO application, stock and behind a node; writes docs/benchmarks-workers.md.
+    #[arg(long, conflicts_with = "cluster")]
+    workers: bool,
     /// Do not repeat measurements on a busy machine. For testing the command, not for measuring.
     #[arg(long)]
     once: bool,
@@ -60,7 +64,13 @@ pub(crate) struct Options {
 /// Builds the servers, runs the suite, and prints and writes the results. Returns true if Starling violated no delivery
 /// guarantee.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    let suite = if options.cluster { &cluster::SUITE } else { &single::SUITE };
+    let suite = if options.cluster {
+        &cluster::SUITE
+    } else if options.workers {
+        &workers::SUITE
+    } else {
+        &single::SUITE
+    };
     let scenarios: Vec<_> =
         suite.scenarios.iter().filter(|one| is_wanted(&format!("{}:", one.name), &options.scenario)).collect();
     let takes_part = |peer: &&Peer| scenarios.iter().any(|scenario| scenario.is_for(peer));

@@ -3,7 +3,7 @@
 //! Invariants: each is a release build or a released package with default settings; the other Socket.IO servers handle
 //! the two events `join` and `publish`.
 
-use crate::server::{Server, free_port};
+use crate::server::{self, Server, free_port};
 use crate::{install, run};
 use anyhow::{Context, Result};
 use std::ffi::{OsStr, OsString};
@@ -26,6 +26,10 @@ pub(super) enum Program {
     Rust(&'static str),
     /// The Socket.IO server for Node.js.
     SocketIo,
+    /// The application of `worker/js/bench`, as a stock Socket.IO server.
+    Application,
+    /// A Starling node with that application as its worker.
+    Worker,
     /// uWebSockets, as a Python extension.
     UWebSockets,
     /// Debian's nats-server.
@@ -46,32 +50,50 @@ pub(super) struct Peer {
 pub(super) struct Deployment {
     /// The servers to which clients connect.
     pub(super) servers: Vec<Server>,
-    /// The broker to which the servers connect, if they need one.
-    pub(super) broker: Option<Server>,
+    /// The servers' broker or worker, if they need one.
+    pub(super) backend: Option<Server>,
+    /// The admin port to which a worker is linked.
+    pub(super) link_port: Option<u16>,
 }
 
 impl Deployment {
     /// The ids of all processes whose CPU time and memory are measured.
     pub(super) fn pids(&self) -> impl Iterator<Item = String> {
-        self.servers.iter().chain(&self.broker).map(Server::pid)
+        self.servers.iter().chain(&self.backend).map(Server::pid)
+    }
+
+    /// The bytes that the node has received from its worker; `None` if there is no worker.
+    pub(super) fn link_bytes(&self) -> Result<Option<f64>> {
+        const SAMPLE: &str = "starling_worker_bytes_total{direction=\"received\"}";
+        let Some(port) = self.link_port else { return Ok(None) };
+        let metrics = server::get(port, "/metrics")?;
+        let value = metrics.lines().find_map(|line| line.strip_prefix(SAMPLE));
+        Ok(Some(value.with_context(|| format!("the node's metrics lack {SAMPLE}"))?.trim().parse()?))
     }
 }
 
 impl Program {
+    /// Whether clients connect to a Starling node.
+    pub(super) fn is_node(self) -> bool {
+        matches!(self, Program::Starling | Program::Worker)
+    }
+
     /// The program's name and version; `None` for programs whose code is all in this tree.
     pub(super) fn version(self) -> Result<Option<String>> {
         let version_of = |program: &OsStr| {
             Ok::<_, anyhow::Error>(run::output(run::command(program).arg("--version"))?.trim().to_owned())
         };
         Ok(match self {
-            Program::Starling | Program::Rust("floor") => None,
+            Program::Starling | Program::Worker | Program::Rust("floor") => None,
             Program::Rust(_) => {
                 let version =
                     pinned(&run::root().join("xtask/peers/Cargo.lock"), "name = \"socketioxide\"\nversion = \"")?;
                 Some(format!("socketioxide {version}"))
             }
-            Program::SocketIo => {
-                let version = pinned(&install::e2e().join("package.json"), "\"socket.io\": \"")?;
+            Program::SocketIo | Program::Application => {
+                let folder = if self == Program::SocketIo { install::e2e() } else { run::root().join("worker/js") };
+                let installed = folder.join("node_modules/socket.io/package.json");
+                let version = pinned(&installed, "\"version\": \"")?;
                 Some(format!("socket.io {version} on Node.js {}", version_of("node".as_ref())?))
             }
             Program::UWebSockets => {
@@ -84,15 +106,17 @@ impl Program {
     /// The command that serves clients at this port.
     pub(super) fn command(self, core: Option<&str>, binaries: &Path, port: u16) -> Result<Command> {
         let mut command = match self {
-            Program::Starling => on_core(core, binaries.join("starling")),
+            Program::Starling | Program::Worker => on_core(core, binaries.join("starling")),
             Program::Rust(binary) => on_core(core, target().join("release").join(binary)),
-            Program::SocketIo => on_core(core, "node"),
+            Program::SocketIo | Program::Application => on_core(core, "node"),
             Program::UWebSockets => on_core(core, uwebsockets()?),
             Program::Nats => on_core(core, install::nats()?),
         };
         match self {
             Program::Starling | Program::Rust(_) => {}
             Program::SocketIo => drop(command.arg(install::e2e().join("socketio_peer.mjs"))),
+            Program::Application => drop(command.arg("worker/js/bench/server.mjs")),
+            Program::Worker => drop(command.env("STARLING_WORKERS__ENABLED", "true")),
             Program::UWebSockets => drop(command.arg(uwebsockets_folder().join("server.py"))),
             Program::Nats => {
                 command.args(["--addr", "127.0.0.1", "--port", &port.to_string()]);
@@ -121,6 +145,9 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
     if takes_part(|program| program == Program::SocketIo) {
         install::npm()?;
     }
+    if takes_part(|program| matches!(program, Program::Application | Program::Worker)) {
+        install::worker_js()?;
+    }
     if takes_part(|program| program == Program::UWebSockets) {
         install::library(UWEBSOCKETS_NEEDS)?;
         uwebsockets()?;
@@ -131,18 +158,27 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
     Ok(binaries)
 }
 
-/// Starts one server, pinned to a core. Starling stores its history in `folder`.
+/// Starts one server and its worker, if any, pinned to one core. Starling stores its history in `folder`.
 pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Deployment> {
-    let port = free_port()?;
+    let (port, admin) = (free_port()?, free_port()?);
     let mut command = peer.program.command(Some(SERVER_CORE), binaries, port)?;
-    if peer.program == Program::Starling {
-        for flag in ["--admin-listen", "--mesh-listen"] {
-            command.args([flag, &format!("127.0.0.1:{}", free_port()?)]);
+    if peer.program.is_node() {
+        for (flag, port) in [("--admin-listen", admin), ("--mesh-listen", free_port()?)] {
+            command.args([flag, &format!("127.0.0.1:{port}")]);
         }
         command.args(["--node", "bench-0", "--data-dir"]).arg(folder).env("STARLING_LOG__FILTER", "warn");
     }
     let server = Server::start(command.args(peer.options), port)?;
-    Ok(Deployment { servers: vec![server], broker: None })
+    let link_port = (peer.program == Program::Worker).then_some(admin);
+    let backend = link_port.map(|admin| start_worker(binaries, admin)).transpose()?;
+    Ok(Deployment { servers: vec![server], backend, link_port })
+}
+
+/// Starts the application behind the node with this admin port. It listens only after it has linked.
+fn start_worker(binaries: &Path, admin: u16) -> Result<Server> {
+    let port = free_port()?;
+    let mut command = Program::Application.command(Some(SERVER_CORE), binaries, port)?;
+    Server::start(command.args(["--starling", &format!("http://127.0.0.1:{admin}")]), port)
 }
 
 /// A command that runs the program, pinned to `core` if one is given.

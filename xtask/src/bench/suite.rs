@@ -1,7 +1,7 @@
 //! The definition of a benchmark suite, and one measurement: start the servers, run the generator, collect the results.
 //!
 //! Invariants: servers run for one measurement and are always stopped; all results come from the generator's report,
-//! except the CPU time of mesh threads and the shares of time slices.
+//! except the CPU time of mesh threads, the traffic of a worker's link and the shares of time slices.
 
 use super::{
     background::BackgroundLoad,
@@ -66,7 +66,8 @@ pub(super) enum Sharing {
 }
 
 /// A table column: its heading and a JSON pointer to its value. `/step` is the last step of the generator's report,
-/// `/found` the result of a rate search, and `/mesh` the CPU time of mesh threads.
+/// `/found` the result of a rate search, `/mesh` the CPU time of mesh threads, and `/message` the rate and cost of
+/// published messages.
 pub(super) struct Metric {
     pub(super) heading: &'static str,
     pub(super) pointer: &'static str,
@@ -184,7 +185,8 @@ fn measure_peer(
     let steps = report["steps"].as_array().map_or(&[][..], Vec::as_slice);
     let step = steps.last().context("the report has no step")?;
     let mesh = mesh.map(|mesh| mesh.results(servers, step["accepted"].as_f64().unwrap_or_default())).transpose()?;
-    let measured = json!({ "step": step, "found": report["found"], "mesh": mesh });
+    let message = per_message(step, servers.link_bytes()?);
+    let measured = json!({ "step": step, "found": report["found"], "mesh": mesh, "message": message });
     Ok(Measurement {
         peer: peer.name,
         scenario: scenario.name,
@@ -195,10 +197,19 @@ fn measure_peer(
             .collect(),
         generator_late: code == Some(EXIT_INVALID) || is_search_ended_by_generator(&report["found"], steps),
         // Rate searches are exempt: they fail by reaching the machine's limit, which violates no guarantee.
-        violates_guarantee: peer.program == Program::Starling
-            && code == Some(EXIT_EXPECTATION)
-            && report["found"].is_null(),
+        violates_guarantee: peer.program.is_node() && code == Some(EXIT_EXPECTATION) && report["found"].is_null(),
         background_cores: 0.0,
+    })
+}
+
+/// The rate of a step's accepted messages, and the CPU time and link traffic of each.
+fn per_message(step: &Value, link_bytes: Option<f64>) -> Value {
+    let messages = step["accepted"].as_f64().filter(|messages| *messages > 0.0);
+    let each = |total: Option<f64>| Some(total? / messages?);
+    json!({
+        "per_second": messages.zip(step["seconds"].as_f64()).map(|(messages, seconds)| messages / seconds),
+        "cpu_us": each(step["server"]["cpu_seconds"].as_f64()).map(|seconds| seconds * 1e6),
+        "link_bytes": each(link_bytes),
     })
 }
 

@@ -29,14 +29,15 @@ pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Deplo
     let broker = match peer.program {
         Program::Starling | Program::Nats => None,
         Program::SocketIo | Program::Rust(_) | Program::UWebSockets => Some(redis()?),
+        Program::Application | Program::Worker => bail!("{} does not run as a cluster", peer.name),
     };
     let key = folder.join("cluster.key");
     run::check(run::command("sh").args(["-c", "umask 077; head -c 32 /dev/urandom | base64 > \"$0\""]).arg(&key))?;
-    let mut deployment = Deployment { servers: Vec::new(), broker };
+    let mut deployment = Deployment { servers: Vec::new(), backend: broker, link_port: None };
     for (number, ports) in all.iter().enumerate() {
         let mut command = peer.program.command(None, binaries, ports.client)?;
         let others: Vec<u16> = all.iter().map(|other| other.mesh).filter(|mesh| *mesh != ports.mesh).collect();
-        match &deployment.broker {
+        match &deployment.backend {
             Some(redis) => drop(command.args(["--redis", &format!("redis://{}", redis.address())])),
             None if peer.program == Program::Nats => add_nats_options(&mut command, ports, &others),
             None => {
@@ -52,7 +53,7 @@ pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Deplo
         deployment.servers.push(Server::start(command.args(peer.options), ports.client)?);
     }
     let begin = clock::now();
-    while deployment.broker.is_none() && !all.iter().all(|ports| sees_all(peer.program, binaries, ports.admin)) {
+    while deployment.backend.is_none() && !all.iter().all(|ports| sees_all(peer.program, binaries, ports.admin)) {
         if begin.elapsed() > FORM_LIMIT {
             bail!("the three servers did not form a healthy cluster in {} s", FORM_LIMIT.as_secs());
         }
