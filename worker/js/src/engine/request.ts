@@ -25,6 +25,20 @@ class RemoteEnd extends EventEmitter {
   }
 }
 
+const SHARED_COUNT_MAX = 1024;
+const SHARED_LENGTH_MAX = 256;
+const recentStrings = new Map<string, string>();
+
+/** Returns an equal string of a recent handshake, so that clients share one copy of values such as the user agent. */
+function shared(text: string): string {
+  if (text.length > SHARED_LENGTH_MAX) return text;
+  const known = recentStrings.get(text);
+  if (known !== undefined) return known;
+  if (recentStrings.size === SHARED_COUNT_MAX) recentStrings.clear();
+  recentStrings.set(text, text);
+  return text;
+}
+
 /** The part of a request that socket.io reads for `socket.handshake`. It is far smaller than an `IncomingMessage`. */
 export class RequestHead {
   readonly method: string;
@@ -36,16 +50,17 @@ export class RequestHead {
 
   constructor({ method, url, headers, address, secure }: Handshake) {
     this.method = method;
-    this.url = url;
+    this.url = shared(url);
     this.remoteAddress = address;
     this.encrypted = secure;
     for (const [spelling, value] of headers) {
       const name = spelling.toLowerCase();
       const earlier = Object.hasOwn(this.headers, name) ? `${this.headers[name]}${name === "cookie" ? ";" : ","} ` : "";
-      this.headers[name] = earlier + value;
+      this.headers[name] = shared(earlier + value);
     }
     const query = new URLSearchParams(url.includes("?") ? url.slice(url.indexOf("?")) : "");
-    this._query = Object.setPrototypeOf(Object.fromEntries(query), null) as Record<string, string>;
+    const entries = Array.from(query, ([name, value]) => [name, shared(value)]);
+    this._query = Object.setPrototypeOf(Object.fromEntries(entries), null) as Record<string, string>;
   }
 
   get connection(): this {
