@@ -10,9 +10,11 @@ import {
   connectTo,
   eventually,
   next,
+  range,
   received,
   sharedNodes,
   startTwoWorkers,
+  startWorker,
 } from "./lib/harness.mjs";
 
 const handshake = (node, headers) => fetch(`${node.url}/socket.io/?EIO=4&transport=polling`, { headers });
@@ -233,6 +235,19 @@ describe("socket.io behind Starling", () => {
     assert.deepEqual(await a.io.fetchSockets(), []);
     await eventually(() => ann.disconnected && bob.disconnected);
     assert.deepEqual([received(ann, "bye"), received(bob, "bye")], [[1], [1]]);
+  });
+
+  test("a broadcast crosses each link once, whatever the number of members", async () => {
+    const worker = await startWorker(nodes, (io) => io.on("connection", (socket) => socket.join("all")));
+    const members = await Promise.all(range(12).map((index) => connect(nodes[index % nodes.length])));
+    const linkBytes = () =>
+      Promise.all(nodes.map((node) => node.metric("starling_worker_bytes_total", { direction: "received" })));
+    const before = await linkBytes();
+    const text = "x".repeat(10_000);
+    worker.io.to("all").emit("text", text);
+    await eventually(() => members.every((member) => received(member, "text").length === 1));
+    const copies = (await linkBytes()).map((bytes, index) => Math.floor((bytes - before[index]) / text.length));
+    assert.deepEqual(copies, [1, 1, 1]);
   });
 
   test("the HTTP API publishes to a worker's rooms and changes its sockets", async () => {
