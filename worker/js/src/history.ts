@@ -48,6 +48,7 @@ export class History {
 
   async read(room: string, query: HistoryQuery): Promise<HistoryPage> {
     const fields = { ...this.#validate(room, query), limit: query.limit };
+    if (query.limit !== undefined && !isU32(query.limit)) throw invalid("limit must be a whole number below 2^32");
     // The page must include this worker's earlier events.
     await this.#broadcaster.confirmed();
     const [link] = this.#cluster.links;
@@ -64,20 +65,29 @@ export class History {
     return { epoch, more, gap, events };
   }
 
+  /** A range often comes from a client, and a value that the node cannot decode would end the link. */
   #validate(room: string, range: HistoryRange): HistoryRange {
     if (!this.#broadcaster.hasHistory(room)) {
       const patterns = JSON.stringify(this.#broadcaster.historyRooms);
       throw invalid(`room ${JSON.stringify(room)} has no history: the node's workers.history is ${patterns}`);
     }
     const { last, since, epoch } = (range ?? {}) as { last?: number; since?: number; epoch?: string };
-    if (isCount(last) && since === undefined) return { last };
-    if (isCount(since) && typeof epoch === "string" && last === undefined) return { since, epoch };
+    if (isU32(last) && since === undefined) return { last };
+    if (isCount(since) && isPrintable(epoch) && last === undefined) return { since, epoch };
     throw invalid("a history range is either { last } or { since, epoch }, with whole numbers that are not negative");
   }
 }
 
 function isCount(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0;
+}
+
+function isU32(value: unknown): value is number {
+  return isCount(value) && value < 2 ** 32;
+}
+
+function isPrintable(value: unknown): value is string {
+  return typeof value === "string" && /^[ -~]*$/.test(value);
 }
 
 function invalid(message: string): StarlingError {

@@ -114,6 +114,17 @@ test("a read of history waits for the worker's earlier events, but not for later
   links[0].write(replies.shift());
 });
 
+test("a history range that a node could not decode is refused", async (t) => {
+  const { starling } = await scripted(t, (kind, reader, socket) => {
+    if (kind === READ) socket.write(w.begin(15).u32(reader.u32()).json({}).u32(0).finish());
+  });
+  const limits = [-1, 1.5, "10", 2 ** 32].map((limit) => ({ since: 0, epoch: "e", limit }));
+  for (const range of [{ last: 2 ** 32 }, { since: 0, epoch: "\ud800" }, ...limits]) {
+    await assert.rejects(starling.history("chat", range), { code: "invalid_argument" }, JSON.stringify(range));
+  }
+  assert.deepEqual((await starling.history("chat", { since: 0, epoch: "e", limit: 10 })).events, []);
+});
+
 test("a port without a node, a wrong URL and an object that is no server are refused", async () => {
   const server = createServer((_request, response) => response.writeHead(404).end());
   await once(server.listen(0, "127.0.0.1"), "listening");
