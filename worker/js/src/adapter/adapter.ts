@@ -14,7 +14,7 @@ import type { Recovery } from "../recovery/recovery.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
 import { encodePacket } from "../wire/packet.js";
 import type { Broadcaster } from "./broadcaster.js";
-import { hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
+import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
 import type { Peers } from "./peers.js";
 import { flagsOf, namesOf, spellingsOf, targetOf } from "./rooms.js";
 
@@ -54,6 +54,8 @@ export class StarlingAdapter extends Adapter {
 
   override delAll(id: string): void {
     this.#sendLeave(id, this.sids.get(id) ?? []);
+    // A socket that middleware refuses never emits `disconnect`.
+    if (!this.nsp.sockets.get(id)?.connected) forgetOutgoingListeners(this.nsp, id);
     super.delAll(id);
   }
 

@@ -21,6 +21,10 @@ export function trackOutgoingListeners(socket: Socket): void {
   }
 }
 
+export function forgetOutgoingListeners(namespace: Namespace, id: string): void {
+  observers.get(namespace)?.delete(id);
+}
+
 export function hasOutgoingListeners(namespace: Namespace): boolean {
   return Boolean(observers.get(namespace)?.size);
 }

@@ -45,7 +45,7 @@ function allows({ transports }: HandshakeRules["opts"], transport: string | unde
 export function decide(rules: HandshakeRules, request: EngineRequest): Promise<Verdict> {
   if (rules.middlewares.length === 0)
     return verify(rules, request).then((failure) => verdict(rules, request, {}, failure));
-  return new Promise((resolve) => {
+  return new Promise((resolve, reject) => {
     let outcome: { failure: Failure | undefined } | undefined;
     const response = createResponse(request, (body) => {
       request.res = undefined;
@@ -54,11 +54,13 @@ export function decide(rules: HandshakeRules, request: EngineRequest): Promise<V
       else resolve({ accepted: false, status: response.statusCode, headers: listed(headers), body });
     });
     request.res = response;
-    void runMiddlewares(rules.middlewares, request, response).then(async (failure) => {
-      outcome = { failure: failure ?? (await verify(rules, request)) };
-      // Session middleware sets its cookie and saves the session when the response ends.
-      response.end();
-    });
+    runMiddlewares(rules.middlewares, request, response)
+      .then(async (failure) => {
+        outcome = { failure: failure ?? (await verify(rules, request)) };
+        // Session middleware sets its cookie and saves the session when the response ends.
+        response.end();
+      })
+      .catch(reject);
   });
 }
 
