@@ -1,7 +1,7 @@
 // Connection state recovery across workers and nodes. Every worker holds all saved sessions and recent broadcasts.
 //
 // Invariants: a broadcast is relayed on each link before it is sent there, so a worker has every entry that a node's
-// token names; a session is restored only if no missed event is unknown; a saved session is restored at most once.
+// token names; a session is restored only if no missed event is unknown.
 
 import type { Session } from "socket.io-adapter";
 import type { Peers } from "../adapter/peers.js";
