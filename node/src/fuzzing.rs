@@ -19,7 +19,7 @@ use serde_json::{Value, json, value::RawValue};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    cli::archive::{Line, Reading},
+    cli::archive::{FileValidator, Line},
     config::{Auth, token_keys::Keys},
     extensions::redis::{
         plain, requests,
@@ -43,11 +43,11 @@ pub fn token(text: &str) {
     const NOW: u64 = 1_700_000_000;
     let jwt = Auth::default().jwt;
     let Ok(keys) = Keys::of_set(SET, jwt.algorithm) else { panic!("the set has a key") };
-    assert!(auth::judge(text, &keys, &jwt, NOW * 1_000).is_err(), "the token is unsigned");
-    let _ = auth::unproven(text);
+    assert!(auth::verify_token(text, &keys, &jwt, NOW * 1_000).is_err(), "the token is unsigned");
+    let _ = auth::decode_unverified(text);
     let Ok(payload) = serde_json::from_str::<Value>(text) else { return };
-    let Some(token) = auth::seal(&payload, &keys) else { panic!("a secret signs") };
-    if let Ok(claims) = auth::judge(&token, &keys, &jwt, NOW * 1_000) {
+    let Some(token) = auth::sign_token(&payload, &keys) else { panic!("a secret signs") };
+    if let Ok(claims) = auth::verify_token(&token, &keys, &jwt, NOW * 1_000) {
         assert!(payload["sub"] == *claims.sub || (payload["sub"].is_number() && claims.sub.parse::<f64>().is_ok()));
         assert!(payload["exp"].as_f64().is_some_and(|end| end > 1.7e9) && payload["aud"].is_null());
     }
@@ -88,7 +88,7 @@ pub fn envelope(data: &[u8]) {
         let items = envelope::items(frames.iter(), parser);
         let shown = elements(&items.json);
         assert_eq!(shown.len(), published.len());
-        let attached = envelope::answer(&items.json, items.attachments.clone());
+        let attached = envelope::ack_args(&items.json, items.attachments.clone());
         assert_eq!(read(&attached, parser), Ok(attached.clone()), "{parser:?}");
         for (item, args) in shown.iter().zip(&published) {
             let (Ok(item), Ok(args_of)) = (serde_json::from_str::<Value>(item), serde_json::from_str(&args.json))
@@ -248,14 +248,14 @@ fn message(payload: &Bytes) {
 /// # Panics
 /// A parsed line does not survive a round trip.
 pub fn history_file(text: &str) {
-    let mut reading = Reading::default();
+    let mut reading = FileValidator::default();
     for line in text.lines() {
         if let Some(state) = line.strip_prefix('r') {
             slot_state(Bytes::copy_from_slice(state.as_bytes()));
             continue;
         }
         let _ = Line::read(line);
-        if let Ok(line) = reading.handle_line(&in_agreement(line).unwrap_or_else(|| line.to_owned())) {
+        if let Ok(line) = reading.handle_line(&with_matching_fields(line).unwrap_or_else(|| line.to_owned())) {
             // A line whose payload is not an event is written with fewer fields, but must still parse to the same
             // record.
             let Some(written) = line.text() else { panic!("{line:?} cannot be written") };
