@@ -14,7 +14,7 @@ use tokio_tungstenite::tungstenite::{
 #[path = "../../node/src/server/transport/frames.rs"]
 mod frames;
 
-use frames::Frames;
+use frames::FrameTracker;
 
 const MESSAGE_MAX: usize = 2_000;
 
@@ -40,19 +40,19 @@ impl Write for Given<'_> {
 /// The WebSocket reader of one client.
 struct Reader {
     context: Option<WebSocketContext>,
-    frames: Frames,
+    frames: FrameTracker,
     seen: Vec<Message>,
     ended: bool,
 }
 
 impl Reader {
     fn new() -> Reader {
-        Reader { context: None, frames: Frames::default(), seen: Vec::new(), ended: false }
+        Reader { context: None, frames: FrameTracker::default(), seen: Vec::new(), ended: false }
     }
 
     fn read(&mut self, bytes: &[u8]) {
         let mut given = Given(bytes);
-        self.frames.pass(bytes);
+        self.frames.advance(bytes);
         let context = self.context.get_or_insert_with(|| {
             let config =
                 WebSocketConfig::default().max_message_size(Some(MESSAGE_MAX)).max_frame_size(Some(MESSAGE_MAX));
@@ -80,14 +80,14 @@ fuzz_target!(|data: &[u8]| {
     for piece in stream.chunks(usize::from(*step).max(1)) {
         kept.read(piece);
         anew.read(piece);
-        if anew.frames.is_at_rest() {
+        if anew.frames.is_at_boundary() {
             anew.context = None;
         }
     }
     assert_eq!((&kept.seen, kept.ended), (&whole.seen, whole.ended), "split every {step} bytes");
     assert_eq!((&anew.seen, anew.ended), (&whole.seen, whole.ended), "parser recreated, split every {step} bytes");
     if !whole.ended {
-        let counts = |frames: &Frames| (frames.most_fragments(), frames.is_at_rest());
+        let counts = |frames: &FrameTracker| (frames.most_fragments(), frames.is_at_boundary());
         assert_eq!(counts(&whole.frames), counts(&kept.frames));
     }
 });

@@ -19,15 +19,15 @@ fuzz_target!(|text: &str| {
     }
     let (pattern, user) = (Pattern::new(written), Some(user).filter(|user| !user.is_empty()));
     let shape = written.replace("{user}", "*");
-    let speaks = matches(shape.as_bytes(), room.as_bytes(), b"");
-    assert_eq!(pattern.speaks_of(room), speaks);
+    let has_shape = matches(shape.as_bytes(), room.as_bytes(), b"");
+    assert_eq!(pattern.matches_shape(room), has_shape);
     let named = match user {
         Some(user) => matches(written.as_bytes(), room.as_bytes(), user.as_bytes()),
-        None => speaks && !written.contains("{user}"),
+        None => has_shape && !written.contains("{user}"),
     };
     let fit = if named {
         Fit::Yes
-    } else if speaks {
+    } else if has_shape {
         Fit::NamesAnother
     } else {
         Fit::No
