@@ -37,6 +37,6 @@ export async function useStarling(io: Server, options: StarlingOptions): Promise
   adoptParser(io);
   Object.defineProperty(io, IN_USE, { value: true });
   const worker = new Worker(io, url, options);
-  await worker.start(options.connectTimeout ?? CONNECT_TIMEOUT_MS);
+  await worker.start(options.connectTimeout ?? CONNECT_TIMEOUT_MS, options.ready);
   return worker;
 }

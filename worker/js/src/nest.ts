@@ -1,5 +1,6 @@
 // The WebSocket adapter for NestJS. Only this entry point needs `@nestjs/platform-socket.io`.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { IoAdapter } from "@nestjs/platform-socket.io";
 import type { Server, ServerOptions } from "socket.io";
 import { type Starling, StarlingError, type StarlingOptions, useStarling } from "./index.js";
@@ -9,16 +10,25 @@ export interface StarlingIoAdapterOptions extends StarlingOptions {
   closeWindow?: number;
 }
 
+const INIT_POLL_MS = 10;
+
+/** Resolves when NestJS has run its startup hooks, which may add middleware. NestJS has no event for that. */
+async function initialized(app: { isInitialized?: boolean }): Promise<void> {
+  while (app.isInitialized === false) await sleep(INIT_POLL_MS, undefined, { ref: false });
+}
+
 /** Use it as `app.useWebSocketAdapter(new StarlingIoAdapter(app, { url }))`. */
 export class StarlingIoAdapter extends IoAdapter {
   /** Resolves when NestJS has created its server and the worker is linked. */
   readonly starling: Promise<Starling>;
+  readonly #app: object;
   readonly #options: StarlingIoAdapterOptions;
   #resolve!: (starling: Promise<Starling>) => void;
   #server: Server | undefined;
 
   constructor(app: object, options: StarlingIoAdapterOptions) {
     super(app);
+    this.#app = app;
     this.#options = options;
     this.starling = new Promise((resolve) => (this.#resolve = resolve));
   }
@@ -29,7 +39,8 @@ export class StarlingIoAdapter extends IoAdapter {
       throw new StarlingError("unsupported", message);
     }
     this.#server = super.createIOServer(port, options) as Server;
-    this.#resolve(useStarling(this.#server, this.#options));
+    const ready = Promise.all([initialized(this.#app), this.#options.ready]);
+    this.#resolve(useStarling(this.#server, { ...this.#options, ready }));
     return this.#server;
   }
 

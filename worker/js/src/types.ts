@@ -14,6 +14,8 @@ export interface StarlingOptions {
   name?: string;
   /** How long `useStarling` retries while the node is unreachable or starting, in ms. Default: 30,000. */
   connectTimeout?: number;
+  /** Clients wait in their handshake until this resolves, for an application that adds middleware later. */
+  ready?: Promise<unknown>;
   /**
    * Bytes buffered for one node before its link is ended. Volatile events are dropped from a quarter of it. Default: 64
    * MiB.

@@ -64,7 +64,7 @@ export class Worker implements Starling {
     return this.#cluster.nodes;
   }
 
-  async start(timeout: number): Promise<void> {
+  async start(timeout: number, ready: Promise<unknown> = Promise.resolve()): Promise<void> {
     try {
       await this.#cluster.start(timeout);
     } catch (error) {
@@ -72,7 +72,7 @@ export class Worker implements Starling {
       throw error;
     }
     // The application registers its middleware and handlers after the `await`, and no client may get past them.
-    setImmediate(() => this.#engine.start());
+    void ready.then(() => setImmediate(() => this.#engine.start()));
   }
 
   join(socket: Socket, room: string | number, range: HistoryRange): Promise<JoinResult> {

@@ -78,7 +78,7 @@ function application(io) {
 /** Runs a sequence, and returns each client's events and the results of the broadcasts with acks. */
 async function transcript(seed, io, clients, requesters) {
   const index = (socket) => socket.handshake.auth.index;
-  const sockets = (await io.fetchSockets()).sort((a, b) => index(a) - index(b));
+  const sockets = (await io.timeout(20_000).fetchSockets()).sort((a, b) => index(a) - index(b));
   assert.equal(sockets.length, CLIENTS);
   const requests = range(4).flatMap((n) => sockets.slice(0, requesters).map((socket) => socket.requests[n]));
   const [random, results] = [generator(seed), []];
@@ -87,7 +87,7 @@ async function transcript(seed, io, clients, requesters) {
     choices[random(choices.length)](n);
     if (random(12) === 0) await nextTurn();
   }
-  const rooms = (await io.fetchSockets()).sort((a, b) => index(a) - index(b)).map(roomsOf);
+  const rooms = (await io.timeout(20_000).fetchSockets()).sort((a, b) => index(a) - index(b)).map(roomsOf);
   const acks = await Promise.all(results);
   io.emit("end");
   io.disconnectSockets();

@@ -8,6 +8,7 @@ import { writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Module } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { SubscribeMessage, WebSocketGateway } from "@nestjs/websockets";
@@ -96,8 +97,19 @@ describe("setting up a server", () => {
     await eventually(() => starling.nodes.length === 0);
   });
 
-  test("a NestJS gateway runs with the adapter", async () => {
+  test("a NestJS gateway runs with the adapter, and admits clients only after its startup hooks", async () => {
+    let connecting;
+    const seen = [];
     class Gateway {
+      afterInit(namespace) {
+        this.namespace = namespace;
+      }
+      async onApplicationBootstrap() {
+        await adapter.starling;
+        connecting = connect(nodes[0], { namespace: "/math" });
+        await Promise.race([connecting, sleep(300)]);
+        this.namespace.use((_socket, proceed) => proceed(void seen.push("middleware")));
+      }
       double(_socket, n) {
         return 2 * n;
       }
@@ -115,7 +127,8 @@ describe("setting up a server", () => {
     await app.useWebSocketAdapter(adapter).init();
     defer(() => app.close());
     const starling = await adapter.starling;
-    const ann = await connect(nodes[0], { namespace: "/math" });
+    const ann = await connecting;
+    assert.deepEqual(seen, ["middleware"]);
     assert.equal(await ann.emitWithAck("double", 21), 42);
     await Promise.all([app.close(), next(ann, "disconnect")]);
     await eventually(() => starling.nodes.length === 0);
