@@ -53,7 +53,7 @@ fn check_untrusted_peer(remote: RemoteAddr, headers: &HeaderMap, trusted: &Netwo
     let mut own = headers.clone();
     ["x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"].iter().for_each(|name| drop(own.remove(*name)));
     let client = ClientInfo::of(remote, headers, trusted);
-    assert_eq!(client.address, remote.address);
+    assert_eq!((client.address, client.is_secure()), (remote.address, remote.secure));
     assert_eq!(client, ClientInfo::of(remote, &own, trusted), "the headers of an untrusted peer were used");
 }
 
