@@ -231,7 +231,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "[admin]\nui = true",
-        r#"error[C021]: "admin.ui" = true needs a key: everybody can reach the client port at s.toml:2:1 (write an [[admin.keys]])"#,
+        r#"error[C021]: "admin.ui" = true needs a key: the client port is open to all clients at s.toml:2:1 (write an [[admin.keys]])"#,
     ),
     (
         "[server]\nproxy_protocol = true",
