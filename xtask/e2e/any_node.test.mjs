@@ -6,6 +6,7 @@ import { after, before, describe, test } from "node:test";
 import { WebSocket } from "ws";
 import { closeAll, connect, done, freshRoom, gets, join, MODES, publish, range, received } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { fetchRaw } from "./lib/raw.mjs";
 import { ordinal, scatter } from "./lib/scatter.mjs";
 import { talk } from "./lib/traffic.mjs";
@@ -185,7 +186,7 @@ describe("behind a balancer without affinity", () => {
     test("an owner that hangs is given up in time", async () => {
       const [, home, away] = cluster.nodes;
       const sid = await open(home);
-      process.kill(home.pid, "SIGSTOP");
+      freeze(home.pid);
       try {
         const start = performance.now();
         const poll = ask(away, `&sid=${sid}`);

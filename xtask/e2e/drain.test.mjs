@@ -7,6 +7,7 @@ import { after, afterEach, describe, test } from "node:test";
 import { balancers, before } from "./lib/balancers.mjs";
 import { closeAll, connect, done, freshRoom, join, publish, range, received } from "./lib/client.mjs";
 import { startCluster, starling } from "./lib/cluster.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { fetchRaw } from "./lib/raw.mjs";
 import { ordinal, scatter } from "./lib/scatter.mjs";
 import { pause, until } from "./lib/wait.mjs";
@@ -174,8 +175,8 @@ describe("three processes, one of which stops", () => {
     const nodes = await start({ WINDOW: "0s", HANDOVER: "3s" });
     const sender = await connect(nodes[0].url, WEBSOCKET);
     for (const room of range(0, 24).map(freshRoom)) await publish(sender, room, "m", [1]);
-    nodes[1].child.kill("SIGSTOP");
-    nodes[0].child.kill("SIGSTOP");
+    freeze(nodes[1].child.pid);
+    freeze(nodes[0].child.pid);
     const end = await nodes[2].stop("SIGTERM");
     assert.deepEqual([end.code, end.signal], [0, null], nodes[2].log.join("\n"));
     assert.ok(end.ms < 12_000, `took ${end.ms} ms`);

@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { after, afterEach, before, describe, test } from "node:test";
 import { ask, closeAll, connect, freshRoom, gets, range, received } from "./lib/client.mjs";
 import { example, startCluster } from "./lib/cluster.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
 const WAIT_MS = 3_000;
@@ -153,7 +154,7 @@ describe("sockets of three nodes", () => {
 
   test("a node that does not answer is named in time, and is heard again later", async () => {
     const all = await people([0, "red"], [1, "red"], [2, "red"], [1]);
-    process.kill(node(2).pid, "SIGSTOP");
+    freeze(node(2).pid);
     try {
       const start = performance.now();
       const answer = await ask(all[3], "who is in red", null);

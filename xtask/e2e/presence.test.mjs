@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { PARSERS, TRANSPORTS, ask, connect, done, freshRoom, gets, join, publish, range, received, refused } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { onClusters, onOneAndThree } from "./lib/suite.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
@@ -200,7 +201,7 @@ test("members of a node that is killed are ghosts for a while, and leave then", 
 
 test("a node that is away for a while and comes back has made nobody leave or come", async (t) => {
   const { cluster, rooms, all, notices } = await haunted(t, "30s");
-  process.kill(cluster.nodes[2].pid, "SIGSTOP");
+  freeze(cluster.nodes[2].pid);
   const alive = async () => (await cluster.nodes[0].cluster()).members.filter(({ state }) => state === "alive").length;
   await until(async () => (await alive()) === 2, 20_000, () => "the node to be missed");
   const someMayBeGone = async () => {

@@ -6,6 +6,7 @@ import { once } from "node:events";
 import { after, describe, test } from "node:test";
 import { closeAll, connect, freshRoom, join, publish, range, received } from "./lib/client.mjs";
 import { startCluster, starling } from "./lib/cluster.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { leastconn } from "./lib/leastconn.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
@@ -122,7 +123,7 @@ describe("three processes, the last of which is new", () => {
   });
 
   test("while a node leaves, or does not answer, it is refused with the reason", async () => {
-    cluster.nodes[1].child.kill("SIGSTOP");
+    freeze(cluster.nodes[1].child.pid);
     const silent = await rebalance(cluster.nodes[0]);
     assert.equal(silent.code, 1);
     assert.match(silent.errors, /gw-1 (did not say how many connections it has|is suspect)/);

@@ -10,6 +10,7 @@ import { join as path } from "node:path";
 import { after, afterEach, before, describe, test } from "node:test";
 import { closeAll, connect, freshRoom, gets, join, publish, range, received } from "./lib/client.mjs";
 import { startCluster, starling } from "./lib/cluster.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { Redis } from "./lib/redis.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
@@ -326,7 +327,7 @@ ${namespace("/")}`);
     const outside = await connect(server.url, { ...WEBSOCKET, auth: { rooms: [room] } });
     const heard = received(outside, "news");
     const stop = traffic(sockets, room);
-    redis.child.kill("SIGSTOP");
+    freeze(redis.child.pid);
     try {
       await until(async () => (await sum("starling_bridge_up")) === 0, PATIENCE_MS, () => "the bridge to notice");
     } finally {

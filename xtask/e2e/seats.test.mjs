@@ -6,6 +6,7 @@ import { afterEach, test } from "node:test";
 import { ask, closeAll, connect, freshRoom, join, publish } from "./lib/client.mjs";
 import { starling } from "./lib/cluster.mjs";
 import { partsOf } from "./lib/frames.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { onClusters } from "./lib/suite.mjs";
 import { until } from "./lib/wait.mjs";
 
@@ -51,7 +52,7 @@ onClusters([3], "seats", (nodes) => {
     const { epoch } = await join(sender, room);
     await until(async () => (await placement(idle, room)).replica_whole, WAIT_MS, () => "a whole copy");
     const { term, ring } = await placement(idle, room);
-    process.kill(owner.pid, "SIGSTOP");
+    freeze(owner.pid);
     try {
       let said;
       const followed = async () => (said = await placement(idle, room)).owner === replica.name && said.leads;

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { after, afterEach, before, describe, test } from "node:test";
 import { closeAll, connect, freshRoom, join, range } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { until } from "./lib/wait.mjs";
 
 /** How long a node that does not answer is waited for, the next owner of a room, and what the rest may take on a busy machine. */
@@ -35,7 +36,7 @@ describe("the HTTP API while the third of three nodes does not answer", () => {
   /** Does it while the third node stands still, and waits until that is back; how long it took. */
   async function without(work) {
     const { pid } = cluster.nodes[2];
-    process.kill(pid, "SIGSTOP");
+    freeze(pid);
     const start = performance.now();
     try {
       await work();

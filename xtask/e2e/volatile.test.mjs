@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { ask, closeAll, connect, freshRoom, gets, join, publish, range, received } from "./lib/client.mjs";
 import { partsOf, roomFrames } from "./lib/frames.mjs";
+import { freeze } from "./lib/freeze.mjs";
 import { onClusters } from "./lib/suite.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
@@ -47,7 +48,7 @@ onClusters([3], "volatile", (nodes) => {
     await publish(sender, room, "m", ["before"], volatile);
     await Promise.all(lists.map((list) => gets(list, 1)));
 
-    process.kill(owner.pid, "SIGSTOP");
+    freeze(owner.pid);
     const since = performance.now();
     const said = [];
     try {
