@@ -35,7 +35,7 @@ describe("behind a balancer without affinity", () => {
     test(`${mode}: everything arrives once and in order`, async () => {
       proxy.refusals.length = 0;
       // Longer than two heartbeats, so that pings and pongs go over other nodes too.
-      const { sent } = await talk(proxy.url, Array(CLIENTS).fill(options), { together: CLIENTS, every: 50, ms: 2_500 });
+      const { sent } = await talk(proxy.url, Array(CLIENTS).fill(options), { together: CLIENTS, every: 50, ms: 2_500, least: 25 });
       assert.ok(sent > 10 * CLIENTS, `only ${sent} messages`);
       assert.deepEqual(proxy.refusals, []);
       closeAll();

@@ -175,6 +175,7 @@ describe("three processes, one of which stops", () => {
     const nodes = await start({ WINDOW: "0s", HANDOVER: "3s" });
     const sender = await connect(nodes[0].url, WEBSOCKET);
     for (const room of range(0, 24).map(freshRoom)) await publish(sender, room, "m", [1]);
+    await until(async () => (await nodes[2].cluster()).safe_to_lose_one, 20_000, () => "every replica to be in sync");
     freeze(nodes[1].child.pid);
     freeze(nodes[0].child.pid);
     const end = await nodes[2].stop("SIGTERM");

@@ -9,9 +9,10 @@ const ARRIVE_MS = 10_000;
 
 /**
  * One client for each of `options`, in rooms of `together`, each saying something every `every` ms until `ms` have passed.
+ * On a slow machine a client continues until it has sent `least` messages.
  * Resolves to what was sent, received, and the clients, which stay connected.
  */
-export async function talk(url, options, { together, every, ms }) {
+export async function talk(url, options, { together, every, ms, least = 0 }) {
   const clients = [];
   // A few at a time: connecting hundreds at once measures something else.
   for (const part of range(0, Math.ceil(options.length / 20))) {
@@ -30,7 +31,7 @@ export async function talk(url, options, { together, every, ms }) {
   const end = performance.now() + ms;
   const talks = clients.map(async (client, number) => {
     await pause(Math.random() * every);
-    while (performance.now() < end && client.connected) {
+    while ((performance.now() < end || said[number] < least) && client.connected) {
       const next = pause(every);
       await publish(client, rooms[roomOf(number)], "say", [`${number}:${said[number]}`]);
       said[number] += 1;
