@@ -115,12 +115,12 @@ async fn shutdown_release(context: &Context) {
 /// again through another node.
 async fn release_poll(
     pipe: &Pipe,
-    receive_reply: impl Future<Output = Result<PollReply, ForwardError>>,
+    reply: impl Future<Output = Result<PollReply, ForwardError>>,
     revision: Revision,
 ) -> PollReply {
     pipe.finish().await;
-    match timeout(PATIENCE, receive_reply).await {
-        Ok(Ok(receive_reply)) => receive_reply,
+    match timeout(PATIENCE, reply).await {
+        Ok(Ok(reply)) => reply,
         // The session's node is gone or unresponsive. The client finds out with its next poll.
         Ok(Err(_)) | Err(_) => PollReply::noop(revision),
     }
