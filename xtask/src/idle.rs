@@ -49,10 +49,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     }
     let binary = match &options.binary {
         Some(binary) => binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?,
-        None => {
-            run::build_release()?;
-            run::target().join("release/starling")
-        }
+        None => run::build_dist()?.join("starling"),
     };
     let mut runs = Vec::new();
     for number in 1..=options.runs {

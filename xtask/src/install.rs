@@ -215,11 +215,10 @@ fn find_program(name: &str) -> Option<PathBuf> {
     run::which(&[name]).or_else(|| Some(Path::new("/usr/sbin").join(name)).filter(|file| file.is_file()))
 }
 
-/// Builds the release binaries and returns a command that runs this end-to-end script with them.
+/// Builds the `dist` binaries and returns a command that runs this end-to-end script with them.
 pub(crate) fn release_script(name: &str) -> Result<Command> {
     npm()?;
-    run::build_release()?;
-    let (mut script, release) = (run::command("node"), run::target().join("release"));
+    let (mut script, release) = (run::command("node"), run::build_dist()?);
     script.arg(e2e().join(name));
     script.env("STARLING_BIN", release.join("starling")).env("LOADTEST_BIN", release.join("loadtest"));
     Ok(script)

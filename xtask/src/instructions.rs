@@ -158,7 +158,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
 
 /// Times every case with divan, in the tests called `timed`.
 pub(crate) fn time() -> Result<bool> {
-    let mut cargo = run::cargo(&["test", "--release", "--locked", "--lib", "--test", "counted"]);
+    let mut cargo = run::cargo(&["test", "--profile", "dist", "--locked", "--lib", "--test", "counted"]);
     let packages: BTreeSet<&str> = CASES.iter().map(|case| case.package).collect();
     cargo.args(packages.iter().flat_map(|package| ["--package", package]));
     run::check(cargo.args(["--", "--ignored", "--nocapture", "--exact", "timed", "benches::timed", "counted::timed"]))?;

@@ -90,10 +90,16 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
         .with_context(|| format!("{} printed bytes that are not UTF-8", command_line(command)))
 }
 
-/// Builds `starling` and `loadtest` in release mode. Both are always built: building one alone changes the features of
-/// shared dependencies and causes minutes of recompilation.
-pub(crate) fn build_release() -> Result<()> {
-    check(&mut cargo(&["build", "--release", "--locked", "-p", "node", "-p", "loadtest", "--bins"]))
+/// Builds `starling` and `loadtest` with the `dist` profile, and returns their folder. Both are always built: building
+/// one alone changes the features of shared dependencies and causes minutes of recompilation.
+pub(crate) fn build_dist() -> Result<PathBuf> {
+    check(&mut cargo(&["build", "--profile", "dist", "--locked", "-p", "node", "-p", "loadtest", "--bins"]))?;
+    Ok(dist_binaries())
+}
+
+/// Where `build_dist` leaves the binaries.
+pub(crate) fn dist_binaries() -> PathBuf {
+    target().join("dist")
 }
 
 /// The short hash of the current commit, followed by "with changes" if tracked files are modified.

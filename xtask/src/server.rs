@@ -38,11 +38,11 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a release build of Starling on free ports, on one core, with these settings; history lives in memory.
+    /// Starts the `dist` build of Starling on free ports, on one core, with these settings; history lives in memory.
     pub(crate) fn starling(core: &str, settings: Vec<(&str, String)>, data: &Path) -> Result<Server> {
         let port = free_port()?;
         let mut command = run::command("taskset");
-        command.args(["-c", core]).arg(run::target().join("release/starling"));
+        command.args(["-c", core]).arg(run::dist_binaries().join("starling"));
         command.args(["--listen", &format!("127.0.0.1:{port}"), "--data-dir"]).arg(data);
         for flag in ["--admin-listen", "--mesh-listen"] {
             command.args([flag, &format!("127.0.0.1:{}", free_port()?)]);

@@ -97,7 +97,7 @@ fn command(trial: &str, results: &[(&str, &str)], options: &Options) -> Result<b
     if run::which(&["taskset"]).is_none() {
         bail!("`taskset` is needed to give server and generator a core each (Debian: util-linux)");
     }
-    run::build_release()?;
+    run::build_dist()?;
     let (mut reports, mut held) = (Vec::new(), 0);
     for _ in 0..options.rounds {
         let (report, holds) = round(trial, options)?;
@@ -131,7 +131,7 @@ fn round(trial: &str, options: &Options) -> Result<(Value, bool)> {
     }
     let server = Server::starling(SERVER_CORE, settings, &data)?;
     let mut load = run::command("taskset");
-    load.args(["-c", GENERATOR_CORE]).arg(run::target().join("release/loadtest")).arg(trial);
+    load.args(["-c", GENERATOR_CORE]).arg(run::dist_binaries().join("loadtest")).arg(trial);
     load.args(["--target", &server.address()]).args(&options.load);
     if trial != "joins" {
         load.args(["--server-pid", &server.pid()]);

@@ -132,10 +132,7 @@ impl Program {
 pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<PathBuf> {
     let binaries = match given {
         Some(folder) => folder.canonicalize()?,
-        None => {
-            run::build_release()?;
-            run::target().join("release")
-        }
+        None => run::build_dist()?,
     };
     let takes_part = |wanted: fn(Program) -> bool| peers.iter().any(|peer| wanted(peer.program));
     if takes_part(|program| matches!(program, Program::Rust(_))) {
