@@ -51,6 +51,12 @@ pub(crate) fn nextest(output: &str) -> Result<Count> {
     something_ran(count, "nextest")
 }
 
+/// Parses the last line of `cargo xtask test`: `12 passed, 1 failed`.
+pub(crate) fn xtask(output: &str) -> Option<Count> {
+    let (passed, failed) = output.lines().next_back()?.strip_suffix(" failed")?.split_once(" passed, ")?;
+    Some(Count::of(passed.parse().ok()?, failed.parse().ok()?))
+}
+
 /// Sums the lines `test result: ok. 3 passed; 0 failed; …` of all crates. The sum may be zero.
 pub(crate) fn libtest(output: &str) -> Result<Count> {
     let (mut count, mut crates) = (Count::default(), 0);

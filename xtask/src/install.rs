@@ -23,6 +23,9 @@ pub(crate) fn everything() -> Result<()> {
         make(),
         npm(),
         eslint().map(drop),
+        npm_of(&run::root().join("client")),
+        npm_of(&run::root().join("worker/js")),
+        worker_python().map(drop),
         openssl(),
         valgrind(),
         balancers(),
@@ -108,7 +111,7 @@ pub(crate) fn balancers() -> Result<()> {
 }
 
 /// Installs `make`, which is needed to build the memory allocator.
-fn make() -> Result<()> {
+pub(crate) fn make() -> Result<()> {
     programs(&[("make", "make")])
 }
 

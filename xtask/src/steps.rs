@@ -1,8 +1,9 @@
-//! `cargo xtask test`: runs every check and test in order, times each step, and stops at the first that fails.
+//! `cargo xtask test`: the steps, and the totals of a run.
 //!
 //! Invariants: the last line is `N passed, N failed`, summed from the runners' output, even when a step fails; each
 //! step installs its own prerequisites, so it can run alone with `--only`; no test is retried.
 
+mod lanes;
 mod lint;
 mod workers;
 
@@ -10,57 +11,56 @@ use crate::counts::{self, Count};
 use crate::run::Finished;
 use crate::{chaos, clock, docs, fuzz, install, instructions, kube, run, tidy};
 use anyhow::{Context, Result, bail};
+use lanes::Lane::{self, Binaries, Compute, Processes, Suites, Tools};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// A step: its name on the command line, a description of what it checks, and its function.
+/// A step of `cargo xtask test`.
 struct Step {
     name: &'static str,
+    lane: Lane,
+    /// What the step checks.
     description: &'static str,
     run: fn() -> Result<Count>,
 }
 
-const STEPS: [Step; 21] = [
-    Step { name: "install", description: "what is missing is installed", run: installed },
-    Step { name: "fmt", description: "the sources are formatted", run: fmt },
-    Step { name: "clippy", description: "no lint warns", run: clippy },
-    Step { name: "eslint", description: "JavaScript and TypeScript pass ESLint", run: lint::eslint },
-    Step { name: "ruff", description: "Python passes Ruff's default rules", run: lint::ruff },
-    Step { name: "fuzz-check", description: "the fuzz targets compile, which no other step does", run: fuzz::compiles },
-    Step { name: "tidy", description: "the repository conventions hold", run: tidied },
-    Step { name: "deny", description: "licences, sources and bans of the dependency tree", run: deny },
-    Step { name: "nextest", description: "unit and integration tests of all crates", run: nextest },
-    Step {
-        name: "instructions",
-        description: "no hot function is 10 % above its instruction baseline",
-        run: instructions::check,
-    },
-    Step { name: "doctest", description: "examples in the documentation of the code", run: doctest },
-    Step { name: "build", description: "the binaries that the next steps start", run: build },
-    Step { name: "e2e-js", description: "the official JavaScript client on one and on three processes", run: e2e_js },
-    Step { name: "client", description: "the client package loses no room messages, also in React", run: client },
-    Step { name: "e2e-python", description: "python-socketio on one and on three processes", run: e2e_python },
-    Step { name: "worker-js", description: "socket.io applications run behind real nodes", run: workers::js },
-    Step { name: "worker-py", description: "python-socketio applications run behind real nodes", run: workers::python },
-    Step {
-        name: "chaos",
-        description: "real nodes form a cluster, scale and are killed; all clients see one order, and nothing is lost",
-        run: chaos::short,
-    },
-    Step {
-        name: "browser",
-        description: "the chat page, the demo, the Admin UI and a report in a headless browser",
-        run: browser,
-    },
-    Step { name: "docs", description: "the commands in README.md and docs/ succeed", run: docs::run },
-    Step { name: "k8s", description: "the manifests render, validate, agree with each other, and run", run: kube::run },
+const fn step(name: &'static str, lane: Lane, description: &'static str, run: fn() -> Result<Count>) -> Step {
+    Step { name, lane, description, run }
+}
+
+const STEPS: [Step; 22] = [
+    step("fmt", Tools, "the sources are formatted", fmt),
+    step("install", Tools, "what is missing is installed", installed),
+    step("tidy", Tools, "the repository conventions hold", tidied),
+    step("eslint", Tools, "JavaScript and TypeScript pass ESLint", lint::eslint),
+    step("ruff", Tools, "Python passes Ruff's default rules", lint::ruff),
+    step("deny", Tools, "licences, sources and bans of the dependency tree", deny),
+    step("build", Binaries, "the binaries that the tests start", build),
+    step("simulation", Compute, "the Rust tests that use no real time: codecs and simulators", simulation),
+    step("clippy", Compute, "no lint warns", clippy),
+    step("instructions", Compute, "no hot function is 10 % above its instruction baseline", instructions::check),
+    step("doctest", Compute, "examples in the documentation of the code", doctest),
+    step("fuzz-check", Compute, "the fuzz targets compile, which no other step checks", fuzz::compiles),
+    step("e2e-js", Suites, "the official JavaScript client on one and on three processes", e2e_js),
+    step("browser", Suites, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
+    step("k8s", Suites, "the chart and the manifests render, validate and agree with each other", kube::run),
+    step("chaos", Processes, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
+    step("client", Processes, "the client package loses no room messages, also in React", client),
+    step("e2e-python", Processes, "python-socketio on one and on three processes", e2e_python),
+    step("worker-js", Processes, "socket.io applications run behind real nodes", workers::js),
+    step("worker-py", Processes, "python-socketio applications run behind real nodes", workers::python),
+    step("docs", Processes, "the commands in README.md and docs/ succeed", docs::run),
+    step("nextest", Processes, "the other unit and integration tests of all crates", nextest),
 ];
+
+/// Starts the last two lines of a run.
+const TOTALS: &str = "\nall steps took";
 
 /// The suites that need a browser.
 const BROWSER: [&str; 5] =
     ["admin_ui.test.mjs", "browser.test.mjs", "demo.test.mjs", "endings_browser.test.mjs", "report.test.mjs"];
 
-/// Runs all steps, or those named; true when none failed.
+/// Runs all steps in their lanes, or the named ones in sequence; true when none failed.
 pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
     if list {
         STEPS.iter().for_each(|step| println!("{:<12} {}", step.name, step.description));
@@ -69,15 +69,33 @@ pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
     if let Some(unknown) = only.iter().find(|name| STEPS.iter().all(|step| step.name != **name)) {
         bail!("no step is called `{unknown}`: see `cargo xtask test --list`");
     }
-    let chosen = STEPS.iter().filter(|step| only.is_empty() || only.iter().any(|name| name == step.name));
     let start = clock::now();
-    let (total, failure) = run_all(chosen);
-    if let Some((step, error)) = &failure {
-        println!("\nstep `{step}` failed: {error:#}\nto run it alone: cargo xtask test --only {step}");
-    }
-    println!("\nall steps took {:.0} s", start.elapsed().as_secs_f64());
+    let total = if only.is_empty() {
+        run_in_lanes()?
+    } else {
+        let (total, failure) = run_all(STEPS.iter().filter(|step| only.iter().any(|name| name == step.name)));
+        if let Some((step, error)) = &failure {
+            println!("\nstep `{step}` failed: {error:#}\nto run it alone: cargo xtask test --only {step}");
+        }
+        total
+    };
+    println!("{TOTALS} {:.0} s", start.elapsed().as_secs_f64());
     println!("{} passed, {} failed", total.passed, total.failed);
-    Ok(failure.is_none())
+    Ok(total.failed == 0)
+}
+
+fn run_in_lanes() -> Result<Count> {
+    // The build needs `make`, and starts at the same time as the `install` step.
+    install::make()?;
+    let children = lanes::Children::new()?;
+    let mut total = Count::default();
+    for outcome in lanes::run_all(&STEPS.map(|step| (step.name, step.lane)), |step, lane| children.run(step, lane)) {
+        total += outcome.count;
+        if let Some(output) = outcome.failure {
+            println!("\n--- the output of the failed step {}\n{output}", outcome.step);
+        }
+    }
+    Ok(total)
 }
 
 /// Runs steps until one fails. Returns the total test count, and the name and error of the failed step, if any.
@@ -138,9 +156,18 @@ fn deny() -> Result<Count> {
     Ok(Count::ONE)
 }
 
+fn simulation() -> Result<Count> {
+    rust_tests("simulation")
+}
+
 fn nextest() -> Result<Count> {
+    rust_tests("ci")
+}
+
+/// Runs the tests that a profile of `.config/nextest.toml` selects.
+fn rust_tests(profile: &str) -> Result<Count> {
     install::nextest()?;
-    let arguments = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--profile", "ci"];
+    let arguments = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--profile", profile];
     counted(&run::tee(&mut run::cargo(&arguments))?, counts::nextest)
 }
 
@@ -151,7 +178,9 @@ fn doctest() -> Result<Count> {
 /// Builds the binaries with the same profile and packages as the tests, so that nothing is compiled twice. Fewer
 /// packages would change the features of shared dependencies.
 pub(crate) fn build() -> Result<Count> {
-    run::check(&mut run::cargo(&["build", "--locked", "--workspace", "--bins", "--examples"]))?;
+    if std::env::var_os(lanes::BUILT).is_none() {
+        run::check(&mut run::cargo(&["build", "--locked", "--workspace", "--bins", "--examples"]))?;
+    }
     Ok(Count::ONE)
 }
 
@@ -232,7 +261,7 @@ mod tests {
     use super::*;
 
     fn step(name: &'static str, run: fn() -> Result<Count>) -> Step {
-        Step { name, description: "something", run }
+        super::step(name, Tools, "something", run)
     }
 
     #[test]
