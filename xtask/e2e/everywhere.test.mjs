@@ -166,7 +166,9 @@ describe("sockets of three nodes", () => {
     } finally {
       process.kill(node(2).pid, "SIGCONT");
     }
-    await until(async () => (await ask(all[3], "who is in red", null)).count === 3, 20_000, () => "the node to be heard");
+    for (const socket of all) {
+      await until(async () => (await ask(socket, "who is in red", null)).count === 3, 20_000, () => "the node to be heard");
+    }
   });
 
   test("a node that dies while its clients are asked is named, and nobody waits longer than for silence", async () => {
