@@ -1,29 +1,44 @@
 //! Finds free loopback ports for the nodes under test.
+//!
+//! Invariant: no other test receives a port, even while its node is stopped. The process reserves blocks of ports by
+//! listening on the first port of each, as `xtask/e2e/lib/ports.mjs` does.
 
 use std::net::{TcpListener, UdpSocket};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
 
-/// Ports that were free a moment ago: for clients, admin (TCP) and the mesh (UDP).
-pub(crate) fn free_ports() -> Result<(u16, u16, u16)> {
-    let tcp = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let udp = |port: u16| UdpSocket::bind(("127.0.0.1", port)).is_ok();
-    Ok((free_port(tcp)?, free_port(tcp)?, free_port(udp)?))
+/// The system assigns ports from 32,768 up to outgoing connections.
+const PORTS: Range<u16> = 10_000..32_700;
+const BLOCK_SIZE: u16 = 100;
+
+/// The blocks of this process.
+struct Reserved {
+    listeners: Vec<TcpListener>,
+    unused: Range<u16>,
 }
 
-/// Returns a free port that was not returned before. Ports from 32,768 up are avoided: the system could assign one to
-/// an outgoing connection before the node binds it.
-fn free_port(is_free: impl Fn(u16) -> bool) -> Result<u16> {
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
-    const PORTS: std::ops::Range<u16> = 10_000..32_768;
-    let first = usize::try_from(std::process::id())? * 101 % PORTS.len();
-    for _ in PORTS {
-        let next = first + usize::from(GIVEN.fetch_add(1, Ordering::Relaxed));
-        let port = PORTS.start + u16::try_from(next % PORTS.len())?;
-        if is_free(port) {
-            return Ok(port);
+static RESERVED: Mutex<Reserved> = Mutex::new(Reserved { listeners: Vec::new(), unused: 0..0 });
+
+/// Free ports for clients, admin (TCP) and the mesh (UDP).
+pub(crate) fn free_ports() -> Result<(u16, u16, u16)> {
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok((reserved.free_port()?, reserved.free_port()?, reserved.free_port()?))
+}
+
+impl Reserved {
+    fn free_port(&mut self) -> Result<u16> {
+        let listen = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
+        let is_free = |port: &u16| listen(*port).is_some() && UdpSocket::bind(("127.0.0.1", *port)).is_ok();
+        loop {
+            if let Some(port) = self.unused.find(is_free) {
+                return Ok(port);
+            }
+            let block = PORTS.step_by(BLOCK_SIZE.into()).find_map(|first| Some((first, listen(first)?)));
+            let (first, listener) = block.context("no block of ports is free")?;
+            self.listeners.push(listener);
+            self.unused = first + 1..first + BLOCK_SIZE;
         }
     }
-    bail!("no port is free")
 }

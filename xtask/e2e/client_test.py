@@ -3,14 +3,11 @@
 Reads STARLING_BIN from the environment. Every node listens on free loopback ports.
 """
 
-import contextlib
 import json
 import os
 import pathlib
-import random
 import secrets
 import signal
-import socket
 import subprocess
 import tempfile
 import threading
@@ -24,19 +21,10 @@ import requests
 import engineio
 import socketio
 
+from ports import free_ports
+
 ANSWER_SECONDS = 8
 READY_SECONDS = 20
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports that were free a moment ago. Those from 32,768 on are lent to outgoing connections, which may take one meanwhile."""
-    free = set()
-    while len(free) < count:
-        port = random.randrange(10_000, 32_768)
-        with socket.socket() as one, contextlib.suppress(OSError):
-            one.bind(("127.0.0.1", port))
-            free.add(port)
-    return list(free)
 
 
 def fetch_json(url: str):

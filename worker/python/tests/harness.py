@@ -4,10 +4,8 @@ import asyncio
 import contextlib
 import json
 import os
-import random
 import secrets
 import select
-import socket
 import subprocess
 import sys
 import time
@@ -15,6 +13,7 @@ import urllib.request
 from pathlib import Path
 
 import socketio
+from ports import free_ports
 
 TIMEOUT = 30
 PACKAGE = Path(__file__).parent.parent
@@ -40,17 +39,6 @@ key_file = "worker.key"
 role = "admin"
 key_file = "admin.key"
 """
-
-
-def free_ports(count):
-    """Ports below the ephemeral range, which an outgoing connection could take before the server listens."""
-    free = set()
-    while len(free) < count:
-        port = random.randrange(10_000, 32_768)
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            free.add(port)
-    return list(free)
 
 
 async def until(condition):

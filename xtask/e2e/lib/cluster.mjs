@@ -3,22 +3,18 @@
 // A node that dies early, or is not ready in time, fails with the tail of its log; `stop` leaves nothing running.
 
 import { spawn } from "node:child_process";
-import { randomBytes, randomInt } from "node:crypto";
-import { createSocket } from "node:dgram";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { Line } from "./line.mjs";
+import { freePort } from "./ports.mjs";
 import { until } from "./wait.mjs";
 
 const READY_MS = 20_000;
 const STOP_MS = 15_000;
 const LOG_LINES_KEPT = 200;
-
-/** From 32,768 on systems lend ports to outgoing connections, also one that a node is about to listen on. */
-const [PORTS_FROM, PORTS_TO] = [10_000, 32_768];
 
 /** What runs now; ended with this process, however it ends. */
 const running = new Set();
@@ -164,25 +160,9 @@ async function sees(node, size) {
 
 /** Ports that were free a moment ago: for each node one for clients and one for admin (TCP), one for the mesh (UDP). */
 export async function freePorts(count) {
-  const held = [];
-  const hold = async (open) => {
-    for (;;) {
-      const holder = open(randomInt(PORTS_FROM, PORTS_TO), "127.0.0.1");
-      try {
-        await once(holder, "listening");
-        held.push(holder);
-        return holder.address().port;
-      } catch (error) {
-        if (error.code !== "EADDRINUSE") throw error;
-      }
-    }
-  };
-  const tcp = () => hold((port, host) => createServer().listen(port, host));
-  const udp = () => hold((port, host) => createSocket("udp4").bind(port, host));
   const ports = [];
   for (let index = 0; index < count; index += 1) {
-    ports.push({ client: await tcp(), admin: await tcp(), mesh: await udp() });
+    ports.push({ client: await freePort(), admin: await freePort(), mesh: await freePort() });
   }
-  await Promise.all(held.map((holder) => new Promise((done) => holder.close(done))));
   return ports;
 }

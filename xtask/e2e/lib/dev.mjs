@@ -7,6 +7,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { starling } from "./cluster.mjs";
+import { reserveBlock } from "./ports.mjs";
 import { until } from "./wait.mjs";
 
 const READY_MS = 20_000;
@@ -44,12 +45,9 @@ export async function startDev(nodes) {
 
 /** A port that is free together with all that `dev` derives from it. */
 export async function portBase(nodes) {
-  for (let port = 20_000 + Math.floor(Math.random() * 8_000); ; port += 37) {
-    const steps = Array.from({ length: nodes }, (_, index) => 10 * index);
-    const wanted = steps.flatMap((step) => [port + step, port + step + 1, port + step + 3]);
-    const free = await Promise.all(wanted.map((candidate) => portIsFree(candidate).then(() => true, () => false)));
-    if (free.every(Boolean)) return port;
-  }
+  const ports = await reserveBlock();
+  if (10 * nodes > ports.length) throw new Error(`the ports of ${nodes} nodes do not fit in a block`);
+  return ports[0];
 }
 
 export async function portIsFree(port) {
