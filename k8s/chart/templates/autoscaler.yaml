@@ -1,0 +1,26 @@
+{{- /* k8s/components/hpa/autoscaler.yaml gives the reasons for these settings. */ -}}
+{{- with .Values.autoscaling }}
+{{- if .enabled }}
+{{- if gt (int .minReplicas) (int .maxReplicas) }}{{ fail "autoscaling.minReplicas exceeds autoscaling.maxReplicas" }}{{ end }}
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  {{- include "starling.metadata" (list $ "") | nindent 2 }}
+spec:
+  scaleTargetRef:
+    apiVersion: apps/v1
+    kind: StatefulSet
+    name: {{ include "starling.name" $ }}
+  minReplicas: {{ .minReplicas }}
+  maxReplicas: {{ .maxReplicas }}
+  metrics:
+    - type: Pods
+      pods:
+        metric:
+          name: starling_connections
+        target:
+          type: AverageValue
+          averageValue: {{ .connections | int | quote }}
+  behavior: {{- toYaml .behavior | nindent 4 }}
+{{- end }}
+{{- end }}

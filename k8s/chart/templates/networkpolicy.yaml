@@ -1,0 +1,45 @@
+{{- /* k8s/components/networkpolicy/networkpolicy.yaml gives the reasons for these rules. */ -}}
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "starling.metadata" (list . "") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "starling.selector" . | nindent 6 }}
+  policyTypes: ["Ingress", "Egress"]
+  ingress:
+    - ports:
+        - port: http
+          protocol: TCP
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: {{ .Values.networkPolicy.monitoringNamespace | quote }}
+        - podSelector:
+            matchLabels:
+              starling-api: "yes"
+      ports:
+        - port: admin
+          protocol: TCP
+    - from:
+        - podSelector:
+            matchLabels: {{- include "starling.selector" . | nindent 14 }}
+      ports:
+        - port: mesh
+          protocol: UDP
+    {{- with .Values.networkPolicy.extraIngress }}{{ toYaml . | nindent 4 }}{{ end }}
+  egress:
+    - to:
+        - podSelector:
+            matchLabels: {{- include "starling.selector" . | nindent 14 }}
+      ports:
+        - port: mesh
+          protocol: UDP
+    - ports:
+        - port: 53
+          protocol: UDP
+        - port: 53
+          protocol: TCP
+    {{- with .Values.networkPolicy.extraEgress }}{{ toYaml . | nindent 4 }}{{ end }}
+{{- end }}

@@ -1,0 +1,175 @@
+# The defaults install what k8s/base installs. values-production.yaml adds tokens, API keys and a network policy.
+# docs/how-to/kubernetes.md is the guide.
+
+# Failover needs two of three votes. 0 stops all nodes and keeps their volumes, even with autoscaling.
+replicas: 3
+
+image:
+  repository: starling
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+# For the nodes and the workers, such as [{name: registry}].
+imagePullSecrets: []
+
+# Replaces the prefix of all object names. Default: the release name, plus "-starling" unless it contains "starling".
+fullnameOverride: ""
+
+# The nodes' configuration, with the sections and keys of starling.toml (docs/reference/configuration-keys.md).
+# The chart sets the addresses, the seeds, the key files and drain.grace, and derives cluster.expected_nodes from the
+# replicas. Without an `auth` section any client may connect, and the chart refuses to create an Ingress or an external
+# Service.
+config:
+  log:
+    format: json
+  # Only the namespaces listed here exist, and actions are denied unless allowed.
+  namespace:
+    - name: /
+      allow_join: anonymous
+      allow_publish: member
+      allow_history: member
+      allow_presence: member
+
+# Whether a changed `config` restarts the nodes one at a time. With false, they apply only the reloadable keys, about a
+# minute later.
+restartOnConfigChange: true
+
+# A Secret of your own, mounted at /etc/starling-key. It needs cluster.key and admin.key, and publish.key, worker.key
+# and jwt.key if you use them. Set it with `helm template` and Argo CD, which cannot see that a Secret already exists.
+# Default: the chart generates NAME-cluster-key with all five, and never changes or deletes it.
+existingSecret: ""
+
+service:
+  type: ClusterIP
+  # Default: 80, or 443 with `tls`.
+  port: null
+  annotations: {}
+
+# The HTTP API for backends in the cluster: http://NAME-admin:3001, with publish.key.
+api:
+  enabled: false
+
+# TLS on the client port, from a Secret of type kubernetes.io/tls. Nodes reload a renewed certificate.
+tls:
+  secretName: ""
+
+# Exposes the Socket.IO path. k8s/samples has the annotations for common controllers. Add the controller's networks to
+# config.server.trusted_proxies.
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  # A Secret with the certificate for `host`.
+  tlsSecretName: ""
+  annotations: {}
+
+# Kubernetes does not allow changing these after the installation.
+persistence:
+  # config.store.max_bytes defaults to 40 % of it: at that limit the store evicts history, whereas a full disk fails
+  # writes.
+  size: 10Gi
+  # Default: the cluster's default class.
+  storageClass: ""
+  accessMode: ReadWriteOnce
+
+resources:
+  requests:
+    cpu: 500m
+    memory: 512Mi
+  # No CPU limit: throttling shows up as tail latency.
+  limits:
+    memory: 1Gi
+
+# Nodes prefer separate zones and machines. With true, a node stays Pending rather than share a machine with another.
+requireSeparateMachines: false
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+
+# 5 s of preStop and the drain. Raise it with config.drain.window.
+terminationGracePeriodSeconds: 120
+# The pause between two pods of a rolling update.
+minReadySeconds: 10
+# A rolling update replaces only the pods with this ordinal or a higher one. Raise it for a canary.
+partition: 0
+
+podAnnotations: {}
+podLabels: {}
+# On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+# For example, to mount the secret of [backend] or a certificate authority.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# Scales by connections. Needs `starling_connections` in the custom metrics API: see
+# k8s/components/hpa/prometheus-adapter.yaml.
+autoscaling:
+  enabled: false
+  minReplicas: 3
+  maxReplicas: 10
+  # Per node: 60 % of the default limits.connections, which leaves room for the clients of a failed node.
+  connections: 12000
+  # Removing a pod disconnects its clients, so scale down late, and one pod at a time.
+  behavior:
+    scaleUp:
+      stabilizationWindowSeconds: 30
+      policies:
+        - type: Percent
+          value: 100
+          periodSeconds: 60
+    scaleDown:
+      stabilizationWindowSeconds: 600
+      policies:
+        - type: Pods
+          value: 1
+          periodSeconds: 300
+
+# Network plugins without policy support ignore it.
+networkPolicy:
+  enabled: false
+  # The admin port is open to this namespace, and to pods labelled `starling-api: "yes"`.
+  monitoringNamespace: monitoring
+  # Further rules. Add egress for [backend], [bridge.redis] and auth.jwt.jwks if you use them.
+  extraIngress: []
+  extraEgress: []
+
+# A PodMonitor, alerts and a Grafana dashboard. Needs the Prometheus Operator.
+monitoring:
+  enabled: false
+  # kube-prometheus-stack selects only monitors and rules with the label `release: ITS-RELEASE-NAME`.
+  labels: {}
+
+# Your own Socket.IO application behind the nodes (docs/how-to/workers.md).
+workers:
+  # Puts the nodes in worker mode.
+  enabled: false
+  # The application's image. Its container gets STARLING_URL and STARLING_KEY, to pass to `useStarling`. Without an
+  # image, you run the workers yourself.
+  image: ""
+  pullPolicy: IfNotPresent
+  replicas: 2
+  command: []
+  args: []
+  env: []
+  envFrom: []
+  # The application's own HTTP port, if it has one. It gets a readiness probe and the Service NAME-worker.
+  port: null
+  resources: {}
+  podAnnotations: {}
+  # The default user is `node` in the official Node.js images.
+  podSecurityContext:
+    runAsNonRoot: true
+    runAsUser: 1000
+    seccompProfile:
+      type: RuntimeDefault
+  nodeSelector: {}
+  tolerations: []
