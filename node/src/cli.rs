@@ -237,7 +237,7 @@ enum HistoryCommand {
     },
     /// Load a file written by `export` into a data directory, all or nothing.
     Import {
-        /// File that `export` wrote.
+        /// File that `export` wrote; `-` for standard input.
         file: PathBuf,
         #[command(flatten)]
         dir: HistoryArgs,

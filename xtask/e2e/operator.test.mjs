@@ -106,6 +106,19 @@ describe("history is carried from a node that stopped to one that starts", () =>
     }
   });
 
+  test("import reads a pipe, all or nothing, and leaves no copy of it", () => {
+    const target = path(cluster.folder, "piped");
+    const piped = (source, name) =>
+      spawnSync("sh", ["-c", `${source} "$1" | "$0" history import ${name} --data-dir "$2"`, starling(), file, target], { encoding: "utf8" });
+    const cut = piped("head -n 5", "-");
+    assert.equal(cut.status, EXIT_FAILED);
+    assert.match(cut.stderr, /^error: standard input: .*no end line/);
+    assert.ok(!existsSync(target));
+    assert.match(piped("cat", "-").stdout, /^imported 32 messages of 3 rooms/);
+    assert.match(piped("cat", "/dev/stdin").stderr, /the store has messages in \d+ of \d+ slots already/);
+    assert.deepEqual([cluster.folder, target].flatMap((folder) => readdirSync(folder)).filter((name) => name.startsWith(".import")), []);
+  });
+
   test("import fills an empty directory, and a node serves from it what the first one served", async () => {
     const target = path(cluster.folder, "moved");
     const { status, stdout, stderr } = run(["history", "import", file, "--data-dir", target, "--json"]);

@@ -8,6 +8,7 @@
 
 mod export;
 mod import;
+mod input;
 mod offline;
 
 use std::path::Path;

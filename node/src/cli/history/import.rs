@@ -5,14 +5,12 @@
 //! deleted.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::BufReader;
 use std::path::Path;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use persistence::Record;
 
+use super::input::Input;
 use super::offline::OfflineStore;
 use super::{Summary, refuse_if_in_use};
 use crate::{
@@ -25,6 +23,7 @@ const GROUP_BYTES: usize = 256 << 10;
 
 pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Summary> {
     refuse_if_in_use(dir)?;
+    let file = &Input::open(file, dir)?;
     let mut slots = BTreeSet::new();
     let (rooms, totals) = each_line(file, |line| {
         match line {
@@ -58,7 +57,7 @@ fn ensure_slots_unused(offline: &OfflineStore, slots: &BTreeSet<u16>) -> anyhow:
 }
 
 /// Appends the file's messages to the store. Returns whether the exported store was closed cleanly.
-fn fill(offline: &mut OfflineStore, file: &Path) -> anyhow::Result<bool> {
+fn fill(offline: &mut OfflineStore, file: &Input) -> anyhow::Result<bool> {
     let mut clean = false;
     let mut group: Vec<Record> = Vec::new();
     let mut bytes = 0;
@@ -94,15 +93,13 @@ fn fill(offline: &mut OfflineStore, file: &Path) -> anyhow::Result<bool> {
 }
 
 /// Validates the file and visits each line. Returns the number of rooms and the totals.
-fn each_line(file: &Path, mut visit: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<(usize, Totals)> {
-    let opened = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let in_file = |error| anyhow::anyhow!("{}, {error}", file.display());
-    let mut records =
-        Records::new(BufReader::new(opened)).map_err(|error| anyhow::anyhow!("{} {error}", file.display()))?;
+fn each_line(file: &Input, mut visit: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<(usize, Totals)> {
+    let in_file = |error| anyhow::anyhow!("{}, {error}", file.name());
+    let mut records = Records::new(file.read()?).map_err(|error| anyhow::anyhow!("{} {error}", file.name()))?;
     let mut validator = FileValidator::default();
     while let Some((number, text)) = records.read().map_err(in_file)? {
         let line = validator.handle_line(&text);
-        visit(line.map_err(|reason| anyhow::anyhow!("{}, line {number} {}", file.display(), printable(reason)))?)?;
+        visit(line.map_err(|reason| anyhow::anyhow!("{}, line {number} {}", file.name(), printable(reason)))?)?;
     }
-    validator.finish().map_err(|reason| anyhow::anyhow!("{}: {reason}", file.display()))
+    validator.finish().map_err(|reason| anyhow::anyhow!("{}: {reason}", file.name()))
 }
