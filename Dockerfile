@@ -1,13 +1,15 @@
-# The image contains a static binary, its licences and an empty data directory. It has no shell or libc.
-# Certificate authorities for HTTPS are built into the binary; SSL_CERT_FILE names a mounted file to use instead.
+# The image contains the server, the shared libraries that it needs, their licences and an empty data directory.
+# It has no shell. Certificate authorities for HTTPS are built into the binary; SSL_CERT_FILE names a mounted file to
+# use instead.
 #
-#   cargo xtask image            builds the static binary and lays out target/image
-#   docker build -t starling:0.1.0 .      (or podman, or buildah)
+#   cargo xtask image                  builds the server and lays out target/image
+#   docker build -t starling:0.1.0 .   (or podman, or buildah)
 #
-# Building the binary outside Docker needs no base image, and the image contains exactly what was tested.
+# `cargo xtask image` also reads this file, and writes the same image as a tar without an image builder.
+# Before you publish the image, read "Publish the image" in docs/how-to/install.md.
 FROM scratch
 
-COPY target/image/starling target/image/NOTICES /
+COPY target/image/root /
 # Owned by the user below, so that a new volume mounted here is writable.
 COPY --chown=10001:10001 target/image/data /var/lib/starling
 

@@ -1,52 +1,115 @@
-//! `cargo xtask image`: the static binary and the folder that the Dockerfile copies.
+//! `cargo xtask image`: the container image, both as the folder that the Dockerfile copies and as a tar file.
 //!
-//! Invariant: the binary has no dynamic section, since the image has no loader and no libc.
+//! Invariants: both forms have the same files and settings, because the tar is made by following the Dockerfile; the
+//! tar needs no image builder, and the same inputs give the same bytes.
 
+mod dockerfile;
+mod libraries;
+
+pub(crate) use libraries::Libraries;
+
+use crate::archive::{self, Owner};
 use crate::{notices, run};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use dockerfile::{CopyStep, Dockerfile};
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// The build target. With `+crt-static` it links its libc statically.
-const TARGET: &str = "x86_64-unknown-linux-gnu";
+/// The name by which the manifests and the compose file refer to the image.
+pub(crate) const NAME: &str = concat!("starling:", env!("CARGO_PKG_VERSION"));
+/// The folder of the build context from which the Dockerfile copies.
+const FOLDER: &str = "target/image";
 
-/// Builds `target/image`. Every failure is an error, so the result is never `Ok(false)`.
-pub(crate) fn command() -> Result<bool> {
-    let binary = build()?;
+/// The options of `cargo xtask image`.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Use this `starling` instead of building one.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+}
+
+/// Writes `target/image` and `target/image.tar`. Every failure is an error, so the result is never `Ok(false)`.
+pub(crate) fn command(options: &Options) -> Result<bool> {
+    let binary = match &options.binary {
+        Some(binary) => std::path::absolute(binary)?,
+        None => build()?,
+    };
     // The Dockerfile expects this path in the tree, regardless of `CARGO_TARGET_DIR`.
-    lay_out(&binary, &run::root().join("target/image"))?;
-    println!(
-        "target/image is ready ({:.1} MiB): docker build -t starling:{} .",
-        mib(binary.metadata()?.len()),
-        env!("CARGO_PKG_VERSION")
-    );
+    lay_out(&binary, &run::root().join(FOLDER))?;
+    follow_dockerfile(&run::root(), &[NAME], &run::root().join("target/image.tar"))?;
+    if let Err(reason) = Libraries::of(&binary)?.check_publishable() {
+        eprintln!("warning: do not publish this image: {reason}");
+    }
+    println!("The image is ready. Run one of:\n  docker load -i target/image.tar\n  docker build -t {NAME} .");
     Ok(true)
 }
 
-/// Builds the static binary and returns its path.
+/// Builds the shipped server and returns its path.
 pub(crate) fn build() -> Result<PathBuf> {
-    let mut build =
-        run::cargo(&["build", "--release", "--locked", "-p", "node", "--bin", "starling", "--target", TARGET]);
-    run::check(build.env("RUSTFLAGS", "-C target-feature=+crt-static"))?;
-    let binary = run::target().join(TARGET).join("release/starling");
-    let bytes = std::fs::read(&binary).with_context(|| format!("cannot read {}", binary.display()))?;
-    if !is_static(&bytes) {
-        bail!("{} needs a dynamic loader, so it would not start in an empty image", binary.display());
-    }
-    Ok(binary)
+    Ok(run::build_dist()?.join("starling"))
+}
+
+/// Writes the image of this server binary to `file`, in the format of `docker save`. Each name needs a tag.
+pub(crate) fn write(binary: &Path, names: &[&str], file: &Path) -> Result<()> {
+    let context = tempfile::tempdir()?;
+    lay_out(&std::path::absolute(binary)?, &context.path().join(FOLDER))?;
+    follow_dockerfile(context.path(), names, file)
 }
 
 /// Creates the folder that the Dockerfile copies, with this binary.
-pub(crate) fn lay_out(binary: &Path, image: &Path) -> Result<()> {
-    std::fs::create_dir_all(image.join("data"))?;
+pub(crate) fn lay_out(binary: &Path, folder: &Path) -> Result<()> {
+    archive::empty(folder)?;
     // Add a file, because some image builders do not copy an empty folder.
-    std::fs::write(image.join("data/.keep"), "")?;
-    std::fs::copy(binary, image.join("starling"))?;
-    std::fs::write(image.join("NOTICES"), notices::of_server(TARGET)?)?;
-    Ok(())
+    archive::put(folder, "data/.keep", "")?;
+    let root = folder.join("root");
+    archive::copy(binary, &root, "starling")?;
+    let libraries = Libraries::of(binary)?;
+    libraries.copy_to(&root)?;
+    archive::put(&root, "NOTICES", format!("{}\n{}", libraries.notice(), notices::of(&["node"])?))?;
+    // The parents of the data directory. An image builder would give missing ones to the directory's owner.
+    std::fs::create_dir_all(root.join("var/lib"))?;
+    run::check(run::command("chmod").args(["-R", archive::MODE]).arg(folder))
 }
 
-fn mib(bytes: u64) -> f64 {
-    bytes as f64 / (1024.0 * 1024.0)
+/// Does what `docker build` and `docker save` would do with this build context.
+fn follow_dockerfile(context: &Path, names: &[&str], file: &Path) -> Result<()> {
+    let text = std::fs::read_to_string(run::root().join("Dockerfile")).context("cannot read the Dockerfile")?;
+    let Dockerfile { copies, settings } = Dockerfile::parse(&text)?;
+    let work = tempfile::tempdir()?;
+    let layer = work.path().join("layer.tar");
+    for CopyStep { from, to, owner } in copies {
+        let rename = format!("--transform=s,^\\.,.{},", to.trim_end_matches('/'));
+        run::check(archive::append(&layer, &context.join(from), owner).args([&rename, "."]))?;
+    }
+    pack(&layer, &settings, names, file)
+}
+
+/// Writes an image of one layer to `file`. `settings` is the `config` object of the OCI image configuration.
+pub(crate) fn pack(layer: &Path, settings: &Value, names: &[&str], file: &Path) -> Result<()> {
+    for name in names {
+        ensure!(name.rsplit('/').next().is_some_and(|last| last.contains(':')), "the image name {name} has no tag");
+    }
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => bail!("images for {other} are not supported"),
+    };
+    let config = json!({
+        "architecture": architecture,
+        "os": "linux",
+        "created": "1970-01-01T00:00:00Z",
+        "config": settings,
+        "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{}", archive::sha256(layer)?)]},
+    });
+    let manifest = json!([{"Config": "config.json", "RepoTags": names, "Layers": ["layer.tar"]}]);
+    let work = tempfile::tempdir()?;
+    archive::copy(layer, work.path(), "layer.tar")?;
+    archive::put(work.path(), "config.json", config.to_string())?;
+    archive::put(work.path(), "manifest.json", manifest.to_string())?;
+    // Truncate an older image, to which tar would append.
+    std::fs::write(file, "").with_context(|| format!("cannot write {}", file.display()))?;
+    let mut tar = archive::append(&std::path::absolute(file)?, work.path(), Owner::ROOT);
+    run::check(tar.args(["manifest.json", "config.json", "layer.tar"]))
 }
 
 /// Whether this ELF file (64 bit, little endian) has no program header that names a loader.
@@ -69,28 +132,46 @@ pub(crate) fn is_static(elf: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// An ELF file with a file header and one program header of this type.
-    fn elf(kind: u8) -> Vec<u8> {
-        let mut file = vec![0; 0x40 + 0x38];
-        file[..6].copy_from_slice(b"\x7fELF\x02\x01");
-        (file[0x20], file[0x36], file[0x38], file[0x40]) = (0x40, 0x38, 1, kind);
-        file
+    /// Writes the image of a small dynamically linked program, and unpacks the outer tar into `folder`.
+    fn unpacked(folder: &Path) {
+        let file = folder.join("image.tar");
+        std::fs::write(&file, "an older image").unwrap();
+        write(&run::which(&["echo"]).unwrap(), &["a:1", "localhost:5000/b:2"], &file).unwrap();
+        run::check(run::command("tar").args(["-xf", "image.tar"]).current_dir(folder)).unwrap();
     }
 
     #[test]
-    fn a_binary_that_names_a_loader_is_not_static() {
-        assert!(is_static(&elf(1)));
-        assert!(!is_static(&elf(3)));
+    fn the_image_has_the_settings_of_the_dockerfile_and_everything_that_its_program_needs() {
+        let work = tempfile::tempdir().unwrap();
+        let folder = work.path();
+        unpacked(folder);
+        let read = |name: &str| serde_json::from_slice::<Value>(&std::fs::read(folder.join(name)).unwrap()).unwrap();
+        assert_eq!(read("manifest.json")[0]["RepoTags"], json!(["a:1", "localhost:5000/b:2"]));
+        let digest = format!("sha256:{}", archive::sha256(&folder.join("layer.tar")).unwrap());
+        assert_eq!(read("config.json")["rootfs"]["diff_ids"], json!([digest]));
+        let settings = json!({
+            "User": "10001:10001", "Entrypoint": ["/starling"], "Cmd": ["serve"], "StopSignal": "SIGTERM",
+            "Volumes": {"/var/lib/starling": {}}, "ExposedPorts": {"3000/tcp": {}, "3001/tcp": {}, "3002/udp": {}},
+        });
+        assert_eq!(read("config.json")["config"], settings);
+
+        let listing = run::output(run::command("tar").args(["-xvvf", "layer.tar"]).current_dir(folder)).unwrap();
+        let has = |start: &str, end: &str| listing.lines().any(|line| line.starts_with(start) && line.ends_with(end));
+        assert!(has("drwxr-xr-x 10001/10001", " ./var/lib/starling/"), "{listing}");
+        assert!(has("-rwxr-xr-x 0/0", " ./starling") && has("drwxr-xr-x 0/0", " ./var/lib/"), "{listing}");
+        assert!(has("-rwxr-xr-x 0/0", "/libc.so.6") && listing.contains("/ld-linux"), "{listing}");
+        let notices = std::fs::read_to_string(folder.join("NOTICES")).unwrap();
+        if run::which(&["dpkg-query"]).is_some() {
+            assert!(notices.contains("apt-get source --download-only glibc=2."), "{notices}");
+            assert!(has("-rw-r--r--", "/libc6/copyright") && has("-rw-r--r--", "/LGPL-2.1"), "{listing}");
+        } else {
+            assert!(notices.contains("licence and source: unknown"), "{notices}");
+        }
     }
 
     #[test]
-    fn a_script_or_a_truncated_file_is_not_static() {
-        assert!(!is_static(b"#!/bin/sh\n"));
-        assert!(!is_static(&elf(1)[..0x40]));
-    }
-
-    #[test]
-    fn this_test_itself_needs_a_loader() {
-        assert!(!is_static(&std::fs::read(std::env::current_exe().unwrap()).unwrap()));
+    fn a_name_without_a_tag_is_an_error() {
+        let error = pack(Path::new("layer.tar"), &json!({}), &["localhost:5000/a"], Path::new("a.tar")).unwrap_err();
+        assert_eq!(error.to_string(), "the image name localhost:5000/a has no tag");
     }
 }

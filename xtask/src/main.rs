@@ -4,6 +4,7 @@
 //! builds and runs without this crate.
 
 mod any_node;
+mod archive;
 mod autobahn;
 mod backend;
 mod bench;
@@ -55,8 +56,8 @@ enum Command {
     },
     /// Check the repository conventions.
     Tidy,
-    /// Build the static binary and lay out what the Dockerfile copies.
-    Image,
+    /// Build the container image: target/image.tar, and the folder that the Dockerfile copies.
+    Image(image::Options),
     /// Benchmark Starling against other servers; writes docs/benchmarks.md.
     Bench(bench::Options),
     /// Count the instructions of the hot functions; fails if a count is 10 % above its baseline.
@@ -112,7 +113,7 @@ fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Test { only, list } => steps::test(&only, list),
         Command::Tidy => tidy::command(),
-        Command::Image => image::command(),
+        Command::Image(options) => image::command(&options),
         Command::Bench(options) => bench::command(&options),
         Command::Instructions(options) => instructions::command(&options),
         Command::Micro => instructions::time(),

@@ -1,4 +1,4 @@
-//! Generates the third-party notices for the binary. Most licences of its dependencies require their text to be
+//! Generates the third-party notices for the binaries. Most licences of their dependencies require their text to be
 //! included.
 //!
 //! Invariants: every linked crate is listed with the location of its source, as the MPL requires; licence texts are
@@ -12,10 +12,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const HEAD: &str = "\
-Starling is given away under the MIT licence or the Apache licence 2.0, as you like. It is made with what follows.
+Starling is licensed under the MIT licence or the Apache licence 2.0, at your option. It includes the following software.
 
 The standard library of Rust: MIT OR Apache-2.0, https://github.com/rust-lang/rust
-In a static build, the C library of the machine that built it; usually glibc: LGPL-2.1-or-later, https://www.gnu.org/software/libc
 ";
 /// Our own code and the code embedded in our crates, each with its licence file.
 const OWN: [(&str, &str); 3] =
@@ -36,14 +35,14 @@ struct Package {
     manifest_path: PathBuf,
 }
 
-/// The notices of the server, built for `target`.
-pub(crate) fn of_server(target: &str) -> Result<String> {
+/// The notices for the programs of these packages, built for this machine.
+pub(crate) fn of(packages: &[&str]) -> Result<String> {
     let mut notices = HEAD.to_owned();
     let mut texts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (name, file) in OWN {
         texts.entry(read(&run::root().join(file))?).or_default().insert(name.to_owned());
     }
-    for Package { name, version, license, manifest_path, .. } in linked(target)? {
+    for Package { name, version, license, manifest_path, .. } in linked(packages)? {
         let license = license.with_context(|| format!("{name} names no licence"))?;
         notices += &format!("{name} {version}: {license}, https://crates.io/crates/{name}/{version}\n");
         // Subfolders hold the licences of code that a crate bundles, such as C sources.
@@ -57,13 +56,13 @@ pub(crate) fn of_server(target: &str) -> Result<String> {
     Ok(notices)
 }
 
-/// The third-party crates that are linked into the binary. Build and test dependencies are excluded.
-fn linked(target: &str) -> Result<Vec<Package>> {
-    let tree = ["tree", "--locked", "-p", "node", "--edges", "normal,no-proc-macro", "--prefix", "none", "--target"];
-    let tree = run::output(run::cargo(&tree).arg(target))?;
+/// The third-party crates that are linked into the binaries. Build and test dependencies are excluded.
+fn linked(packages: &[&str]) -> Result<Vec<Package>> {
+    let mut tree = run::cargo(&["tree", "--locked", "--edges", "normal,no-proc-macro", "--prefix", "none"]);
+    let tree = run::output(tree.args(packages.iter().flat_map(|package| ["-p", package])))?;
     let linked: BTreeSet<&str> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
     let metadata =
-        run::output(&mut run::cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform", target]))?;
+        run::output(&mut run::cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform=host-tuple"]))?;
     let Metadata { mut packages } =
         serde_json::from_str(&metadata).context("cannot parse the output of `cargo metadata`")?;
     packages.retain(|it| it.source.is_some() && linked.contains(format!("{} v{}", it.name, it.version).as_str()));
@@ -95,7 +94,7 @@ mod tests {
 
     #[test]
     fn linked_crates_are_listed_with_their_licence_and_test_dependencies_are_not() {
-        let notices = of_server("x86_64-unknown-linux-gnu").unwrap();
+        let notices = of(&["node"]).unwrap();
         let is_named = |name: &str| notices.lines().any(|line| line.starts_with(&format!("{name} ")));
         assert!(is_named("sled") && is_named("foca") && !is_named("proptest"));
         for words in ["Mozilla Public License", "Jason Evans", "Guillermo Rauch"] {
