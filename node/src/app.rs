@@ -38,7 +38,7 @@ use crate::{
         shard_thread::SavedSlots,
     },
     cluster::{Cluster, Sampler, auth_admin::AuthAdmin, key, rebalance::Coordinator, revocation::Revocations},
-    config::{Config, Loaded, Sources, Workers, preflight},
+    config::{Config, Extra, Loaded, Sources, preflight},
     extensions::{
         admin_ui,
         backend::{Webhooks, backup_node, socket_backup},
@@ -79,7 +79,7 @@ pub fn serve(config: impl Into<Loaded>) -> anyhow::Result<()> {
 /// As for [`serve`].
 pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::Result<()> {
     let loaded = config.into();
-    let (workers, Loaded { config, origins, sources, .. }) = (loaded.workers(), loaded);
+    let (extra, Loaded { config, origins, sources, .. }) = (loaded.extra(), loaded);
     let set_filter = start::log(&config.log)?;
     preflight::descriptors(&config, &origins)?;
     let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
@@ -87,7 +87,7 @@ pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::R
         // Each start attempt has its own runtime, so that a failed attempt leaves no connections open.
         let runtime = runtime::single_threaded()?;
         let result = runtime.block_on(run(
-            (config.clone(), workers.clone()),
+            (config.clone(), extra.clone()),
             handler.clone(),
             sources.clone(),
             set_filter.clone(),
@@ -112,7 +112,7 @@ struct GenerationBehind(u64);
 
 /// Runs the node until it has shut down. Its generation (process run number) is chosen to be above `earlier`.
 async fn run(
-    config: (Config, Workers),
+    config: (Config, Extra),
     handler: Arc<dyn Handler>,
     sources: Option<Sources>,
     set_filter: SetFilter,

@@ -19,6 +19,7 @@ mod defaults;
 mod deprecated;
 mod encoding;
 mod environment;
+mod extra;
 mod key;
 mod limits;
 mod namespace;
@@ -53,6 +54,7 @@ pub use admin::{Admin, ApiKey, Role, read_api_key};
 pub use auth::{Algorithm, Auth, Jwt, KeySet};
 pub use backend::{Backend, EnumSet, Webhooks};
 pub use bridge::{Bridge, BridgeMode, Channel, Commands, Redis, RedisUrl};
+pub(crate) use extra::Extra;
 pub(crate) use key::nearest;
 pub use key::{KEYS, Key};
 pub use limits::Limits;
@@ -68,7 +70,7 @@ pub(crate) use secret::{check_key, previous_of};
 pub use source::{File, Flag, HostInfo, Sources};
 pub(crate) use value::check_path;
 pub use value::{LogFormat, Minority, Networks, Raw, Size, StoreKind, Transports};
-pub(crate) use workers::{KeyRole, KeyRow, Workers};
+pub(crate) use workers::{KeyRole, KeyRow};
 
 /// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq)]
@@ -248,13 +250,14 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// The `[workers]` section of the sources. A configuration without sources has workers off.
-    pub(crate) fn workers(&self) -> Workers {
+    /// The settings that `config` has no fields for; their defaults if there are no sources. This struct cannot gain a
+    /// field either, so they are parsed from the text in `sources`, without reading a file.
+    pub(crate) fn extra(&self) -> Extra {
         let mut diagnostics = Diagnostics::default();
         if let Some(sources) = &self.sources {
             source::apply(sources, &mut defaults::defaults(&sources.facts), &mut diagnostics);
         }
-        diagnostics.workers
+        diagnostics.extra
     }
 }
 
@@ -273,12 +276,12 @@ pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     let mut notes = Diagnostics::default();
     let mut config = defaults::defaults(&sources.facts);
     let file_is_readable = source::apply(sources, &mut config, &mut notes);
-    let Diagnostics { origins, mut problems, workers } = notes;
+    let Diagnostics { origins, mut problems, extra } = notes;
     spelling::normalize(&mut config);
     defaults::apply_dependent_defaults(&mut config, &origins, sources.file.is_some());
     // If the file is not valid TOML, all its values are missing, and cross-key rules would report false problems.
     if file_is_readable {
-        check::check(&config, &workers, &origins, &mut problems);
+        check::check(&config, &extra, &origins, &mut problems);
     }
     if problems.iter().all(|problem| problem.code.is_warning()) {
         Ok(Loaded { config, origins, warnings: problems, sources: Some(sources.clone()) })

@@ -65,7 +65,7 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
 fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {
     request.extensions().get().copied().unwrap_or(CallerRole::NONE).require_worker()?;
     let context = state.node.context();
-    if !context.settings().workers.enabled {
+    if !context.settings().extra.workers.enabled {
         return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
     }
     if request.headers().get(header::UPGRADE).is_none_or(|protocol| protocol != PROTOCOL) {

@@ -98,20 +98,20 @@ impl ConfigReloader {
     fn reload(&self, context: &NodeState, sources: &Sources) -> Result<Reloaded, Vec<String>> {
         let found = load(&sources.reread()).map_err(|problems| error_lines(&problems))?;
         let before = context.settings().clone();
-        let found_workers = found.workers();
-        let workers = before.workers.merge_reloadable(&found_workers);
-        let config = merge_reloadable(&before.config, &workers, &found).map_err(|problems| error_lines(&problems))?;
+        let found_extra = found.extra();
+        let extra = before.extra.merge_reloadable(&found_extra);
+        let config = merge_reloadable(&before.config, &extra, &found).map_err(|problems| error_lines(&problems))?;
         // Run all fallible steps before applying the rest.
         preflight::descriptors(&config, &found.origins).map_err(|why| vec![why.to_string()])?;
-        self.api_keys.set_files(&workers.key_rows(&config)).map_err(|why| vec![format!("admin.keys: {why}")])?;
+        self.api_keys.set_files(&extra.workers.key_rows(&config)).map_err(|why| vec![format!("admin.keys: {why}")])?;
         if config.log.filter != before.config.log.filter {
             (self.set_filter)(&config.log.filter).map_err(|why| vec![why])?;
         }
-        let changed = changes((&before.config, &before.workers), (&config, &workers));
-        let mut needs_restart = changes((&config, &workers), (&found.config, &found_workers));
+        let changed = changes((&before.config, &before.extra), (&config, &extra));
+        let mut needs_restart = changes((&config, &extra), (&found.config, &found_extra));
         context.authenticator.reconfigure(&config);
         context.permits.addresses().set_limits(&config.limits);
-        let mut settings = Settings::new(config, workers);
+        let mut settings = Settings::new(config, extra);
         settings.policy.inherit_occupancy(&before.policy);
         if settings.policy.longest_ttl() > self.store_retention {
             needs_restart

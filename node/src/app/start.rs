@@ -36,7 +36,7 @@ use crate::{
         shard_thread::{self, SavedSlots},
     },
     cluster::key,
-    config::{Config, StoreKind, Workers, preflight},
+    config::{Config, Extra, StoreKind, preflight},
     extensions::redis,
     policy::Policy,
     shard::{
@@ -99,7 +99,7 @@ pub(super) struct Serving {
 
 /// Opens the store, binds every listener and starts the mesh, with a generation above `earlier`.
 pub(super) async fn begin(
-    (config, workers): (Config, Workers),
+    (config, extra): (Config, Extra),
     handler: Arc<dyn Handler>,
     earlier: u64,
 ) -> anyhow::Result<Started> {
@@ -119,7 +119,7 @@ pub(super) async fn begin(
     };
     let mesh = bound.as_ref().map(|(mesh, _)| mesh.clone());
     let (outgoing, outward) = publishes_to_bridge(&config).then(mailbox).unzip();
-    let (context, services, inboxes) = assemble((config, workers), handler, &opened, (mesh, outgoing), keys.as_ref())?;
+    let (context, services, inboxes) = assemble((config, extra), handler, &opened, (mesh, outgoing), keys.as_ref())?;
     context.note_store();
     let peers = Peers::new(context.clone(), services.rebalancer.clone(), services.webhooks.clone());
     let mesh = bound.map(|(_, thread)| thread.run(context.clone(), peers));
@@ -190,7 +190,7 @@ pub(crate) fn parts_alone(
     let config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?.config;
     let opened = open_store(&config)?;
     let (context, _, mut inboxes) =
-        assemble((config, Workers::default()), Arc::new(handler), &opened, (None, None), None)?;
+        assemble((config, Extra::default()), Arc::new(handler), &opened, (None, None), None)?;
     let slots = slots::restore(&context, &opened, 0)?;
     Ok((context, slots, inboxes.remove(0)))
 }

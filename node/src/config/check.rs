@@ -19,8 +19,7 @@ use super::defaults::ordinal_of;
 use super::secret::{is_world_readable, read_key_file};
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
-use super::workers::Workers;
-use super::{Code, Config, Drain, Origin, Problem, Size};
+use super::{Code, Config, Drain, Extra, Origin, Problem, Size};
 use crate::{config::ADMIN_UI_NAMESPACE, util::tls_pair::CertificatePair};
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
@@ -33,13 +32,8 @@ const HISTORY_TTL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 const HISTORY_SIZE_MAX: usize = 100_000;
 
 /// Appends an error for every rule that `config` breaks, and any warnings.
-pub(super) fn check(
-    config: &Config,
-    workers: &Workers,
-    origins: &BTreeMap<String, Origin>,
-    problems: &mut Vec<Problem>,
-) {
-    let mut checker = Checker { config, workers, origins, problems };
+pub(super) fn check(config: &Config, extra: &Extra, origins: &BTreeMap<String, Origin>, problems: &mut Vec<Problem>) {
+    let mut checker = Checker { config, extra, origins, problems };
     checker.times();
     checker.amounts();
     checker.names();
@@ -58,7 +52,7 @@ pub(super) fn check(
 
 struct Checker<'a> {
     config: &'a Config,
-    workers: &'a Workers,
+    extra: &'a Extra,
     origins: &'a BTreeMap<String, Origin>,
     problems: &'a mut Vec<Problem>,
 }
@@ -235,6 +229,10 @@ impl Checker<'_> {
                 "set it to a file with the same 32 random bytes on every node",
             );
         }
+        if self.extra.cluster.expected_nodes > 1 && cluster.key_file.is_none() {
+            let message = "\"cluster.expected_nodes\" needs \"cluster.key_file\": without it the node runs alone";
+            self.refuse(Code::Cluster, "cluster.expected_nodes", message, MAKE_A_KEY);
+        }
         let numbered = self.origins.contains_key("cluster.ordinal") || ordinal_of(&cluster.node).is_some();
         if !cluster.seeds.is_empty() && !numbered {
             let message = format!("the node name {} does not end in its number", quote(&cluster.node));
@@ -266,7 +264,7 @@ impl Checker<'_> {
     }
 
     fn api_keys(&mut self) {
-        for (number, key) in self.workers.key_rows(self.config).iter().enumerate() {
+        for (number, key) in self.extra.workers.key_rows(self.config).iter().enumerate() {
             let path = self.nearest(&format!("admin.keys[{number}]"), "key_file");
             match read_api_key(&key.key_file) {
                 Ok(_) => self.warn_if_world_readable(&path, &key.key_file),

@@ -1,8 +1,8 @@
 //! The tables of configuration keys: each key's path, description, setter and getter.
 //!
-//! To add a key, add a field to [`Config`] with its default, and one line to [`KEYS`]. Add its bounds, if any, to the
-//! checks. Then run `starling config init > node/starling.toml`. Parsing, `config show`, the example file and the
-//! environment variable derive from that line.
+//! To add a key, add a field with its default to [`Extra`], and one line marked `in extra` to [`KEYS`]. Add its bounds,
+//! if any, to the checks. Then run `starling config init > node/starling.toml`. Parsing, `config show`, the example
+//! file and the environment variable derive from that line.
 //!
 //! Invariants:
 //! - Keys are sorted by section, in the order of the example file. Paths are unique.
@@ -16,12 +16,12 @@ mod macros;
 mod notes;
 
 pub(super) use self::notes::{Diagnostics, Entry};
-use super::Config;
 use super::auth::Audiences;
 use super::bridge::Channel;
 use super::namespace::{Namespace, RoomRule};
 use super::value::Setting;
-use super::workers::{KeyRow, Workers};
+use super::workers::KeyRow;
+use super::{Config, Extra};
 
 /// One key of a table that is read into a `T`.
 pub struct Key<T: 'static = Config> {
@@ -32,7 +32,7 @@ pub struct Key<T: 'static = Config> {
     /// Whether the key is a repeated table instead of a value.
     pub repeats: bool,
     pub(super) set: fn(&mut T, &Entry, &mut Diagnostics),
-    pub(super) show: fn(&T, &Workers) -> Rendered,
+    pub(super) show: fn(&T, &Extra) -> Rendered,
 }
 
 /// The value of a key, rendered as text.
@@ -82,12 +82,12 @@ impl<T> Key<T> {
 }
 
 /// Renders every key of `target`.
-pub(super) fn lines<T>(keys: &'static [Key<T>], target: &T, workers: &Workers) -> Vec<Line> {
-    keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target, workers) }).collect()
+pub(super) fn lines<T>(keys: &'static [Key<T>], target: &T, extra: &Extra) -> Vec<Line> {
+    keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target, extra) }).collect()
 }
 
-fn show_rows<R: Row>(rows: &[R], workers: &Workers) -> Rendered {
-    Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row, workers)).collect())
+fn show_rows<R: Row>(rows: &[R], extra: &Extra) -> Rendered {
+    Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row, extra)).collect())
 }
 
 /// Finds a key by its path.
@@ -166,11 +166,16 @@ keys! {
         socketio.builtin_prefix: "Prefix of the built-in events join, leave, publish and history.";
         socketio.serve_client: "Serve the stock client bundle below `path`.";
 
+        compression.enabled in extra: "Compress messages for clients that support it.";
+        compression.threshold in extra: "Smaller messages are sent uncompressed.";
+
         cluster.node: "Name of this node, unique in the cluster. Default: the host name.";
         cluster.ordinal: "Number of this node, unique in the cluster. Default: a trailing `-N` of the name.";
         cluster.mesh_listen: "UDP address for traffic between nodes.";
         cluster.advertise: "Address at which other nodes reach this node, if it differs from `mesh_listen`.";
         cluster.seeds: "Nodes to join, as HOST:PORT. Host names are resolved again periodically.";
+        cluster.expected_nodes in extra: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\
+            until it reaches a majority of the cluster, or a node that already serves. 0: it serves alone after 10 s.";
         cluster.key_file: "File with the key that all nodes share, at least 32 bytes. Without it the node runs alone.\nA file with \
              the same name plus `.previous` holds a second accepted key, for rotation.";
         cluster.presence_ghost: "How long the room members of an unreachable node stay listed. A shorter partition does not affect \
@@ -277,12 +282,12 @@ keys! {
         log.format: "Format of the log on standard error: \"text\" or \"json\".";
         log.filter: "Level, or directives such as \"info,mesh=debug\".";
 
-    (workers.enabled): "Every client connection belongs to a worker: an application process that links to the\n\
-        admin port and decides about namespaces, rooms and events. No [[namespace]] is needed, and the built-in\n\
-        events are off.";
-    (workers.history): "Rooms whose broadcasts get one order across all workers and a history, as patterns such as\n\
-        \"chat:*\". store.history sets how much they keep.";
-    (workers.timeout): "How long a worker may send nothing, not even its pings, before the node ends its link.";
+        workers.enabled in extra: "Every client connection belongs to a worker: an application process that links to the\n\
+            admin port and decides about namespaces, rooms and events. No [[namespace]] is needed, and the built-in\n\
+            events are off.";
+        workers.history in extra: "Rooms whose broadcasts get one order across all workers and a history, as patterns such as\n\
+            \"chat:*\". store.history sets how much they keep.";
+        workers.timeout in extra: "How long a worker may send nothing, not even its pings, before the node ends its link.";
     {admin.keys}: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
          loopback only and needs no key.";
     [[bridge.redis.channels as "bridge.redis.channels"]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \

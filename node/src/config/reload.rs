@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Auth, Code, Config, Jwt, KEYS, Loaded, Log, Namespace, Problem, Server, SocketIo, Store, Workers, check,
+    Auth, Code, Config, Extra, Jwt, KEYS, Loaded, Log, Namespace, Problem, Server, SocketIo, Store, check,
     key::{Line, Rendered, lines},
 };
 
@@ -17,7 +17,7 @@ use super::{
 ///
 /// # Errors
 /// The merged configuration is invalid, even if `found` as a whole is valid and a restart would apply it.
-pub(crate) fn merge_reloadable(running: &Config, workers: &Workers, found: &Loaded) -> Result<Config, Vec<Problem>> {
+pub(crate) fn merge_reloadable(running: &Config, extra: &Extra, found: &Loaded) -> Result<Config, Vec<Problem>> {
     let new = found.config.clone();
     let (socketio, jwt) = (running.socketio.clone(), running.auth.jwt.clone());
     let config = Config {
@@ -45,7 +45,7 @@ pub(crate) fn merge_reloadable(running: &Config, workers: &Workers, found: &Load
         ..running.clone()
     };
     let mut problems = takeovers(&running.namespaces, &config.namespaces);
-    check::check(&config, workers, &found.origins, &mut problems);
+    check::check(&config, extra, &found.origins, &mut problems);
     if problems.iter().all(|problem| problem.code.is_warning()) { Ok(config) } else { Err(problems) }
 }
 
@@ -74,10 +74,10 @@ fn takeovers(running: &[Namespace], renewed: &[Namespace]) -> Vec<Problem> {
 }
 
 /// Lists the differences for the log, such as `limits.per_ip = 5` or `namespace["/chat"] is new`. No value is a secret.
-pub(crate) fn changes(before: (&Config, &Workers), after: (&Config, &Workers)) -> Vec<String> {
-    let flat = |(config, workers)| {
+pub(crate) fn changes(before: (&Config, &Extra), after: (&Config, &Extra)) -> Vec<String> {
+    let flat = |(config, extra)| {
         let mut values = BTreeMap::new();
-        lines(KEYS, config, workers).iter().for_each(|line| flatten(&mut values, "", line));
+        lines(KEYS, config, extra).iter().for_each(|line| flatten(&mut values, "", line));
         values
     };
     let (before, after) = (flat(before), flat(after));
@@ -127,9 +127,9 @@ mod tests {
     /// Returns the changes that a reload applies, and those that need a restart.
     fn renewed(before: &str, after: &str) -> (Vec<String>, Vec<String>) {
         let (before, after) = (loaded(before).config, loaded(after));
-        let workers = Workers::default();
-        let now = merge_reloadable(&before, &workers, &after).unwrap_or_else(|problems| panic!("{problems:?}"));
-        (changes((&before, &workers), (&now, &workers)), changes((&now, &workers), (&after.config, &workers)))
+        let extra = Extra::default();
+        let now = merge_reloadable(&before, &extra, &after).unwrap_or_else(|problems| panic!("{problems:?}"));
+        (changes((&before, &extra), (&now, &extra)), changes((&now, &extra), (&after.config, &extra)))
     }
 
     #[test]
@@ -161,7 +161,7 @@ mod tests {
         let before = "[[namespace]]\nname = \"/tenant-*\"";
         let add = |name: &str, class: &str| {
             let after = format!("{before}\n[[namespace]]\nname = \"{name}\"\nclass = \"{class}\"");
-            merge_reloadable(&loaded(before).config, &Workers::default(), &loaded(&after))
+            merge_reloadable(&loaded(before).config, &Extra::default(), &loaded(&after))
         };
         for name in ["/tenant-1", "/tenant-eu-*", "/*-cursors"] {
             assert!(add(name, "ordered").is_ok(), "{name}");
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_reload_is_refused_if_the_merged_configuration_is_invalid() {
         let before = "[server]\nproxy_protocol = true\ntrusted_proxies = [\"10.0.0.0/8\"]";
-        let problems = merge_reloadable(&loaded(before).config, &Workers::default(), &loaded("")).unwrap_err();
+        let problems = merge_reloadable(&loaded(before).config, &Extra::default(), &loaded("")).unwrap_err();
         assert!(problems[0].message.contains("server.proxy_protocol"), "{problems:?}");
     }
 }

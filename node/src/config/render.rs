@@ -9,12 +9,11 @@ use serde_json::{Map, Value, json};
 
 use super::defaults::defaults;
 use super::key::{Line, Rendered, lines};
-use super::workers::Workers;
-use super::{Admin, ApiKey, Channel, Config, HostInfo, KEYS, Loaded, Namespace, Origin, Role, RoomRule};
+use super::{Admin, ApiKey, Channel, Config, Extra, HostInfo, KEYS, Loaded, Namespace, Origin, Role, RoomRule};
 
 /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
 pub fn show(loaded: &Loaded, origin: bool) -> String {
-    let pieces = toml_lines(lines(KEYS, &loaded.config, &loaded.workers()));
+    let pieces = toml_lines(lines(KEYS, &loaded.config, &loaded.extra()));
     let width = pieces.iter().map(|piece| piece.text.chars().count()).max().unwrap_or(0);
     layout(&pieces, |piece| match piece.kind {
         Kind::Value | Kind::Row if origin => {
@@ -26,9 +25,8 @@ pub fn show(loaded: &Loaded, origin: bool) -> String {
 
 /// The effective configuration as a JSON object from path to `{value, origin}`. Sizes and durations are strings.
 pub fn show_json(loaded: &Loaded) -> Value {
-    let pieces = toml_lines(lines(KEYS, &loaded.config, &loaded.workers()))
-        .into_iter()
-        .filter(|piece| piece.kind == Kind::Value);
+    let pieces =
+        toml_lines(lines(KEYS, &loaded.config, &loaded.extra())).into_iter().filter(|piece| piece.kind == Kind::Value);
     let entry = |piece: TomlLine| {
         let origin = origin_of(&loaded.origins, &piece.path);
         (piece.path, json!({ "value": json_of(&piece.literal), "origin": origin }))
@@ -46,7 +44,7 @@ pub fn example() -> String {
     let key = ApiKey { role: Role::Publish, key_file: "/run/secrets/starling-backend.key".into() };
     let mut config = Config { namespaces: vec![namespace], admin: Admin { keys: vec![key], ui: false }, ..typical() };
     config.bridge.redis.channels = vec![Channel { name: "news".to_owned(), ..Channel::default() }];
-    let body = layout(&toml_lines(lines(KEYS, &config, &Workers::default())), |piece| {
+    let body = layout(&toml_lines(lines(KEYS, &config, &Extra::default())), |piece| {
         let doc: String = piece.doc.lines().map(|line| format!("# {line}\n")).collect();
         let is_needed = piece.kind == Kind::Section || ["namespace[0]", "namespace[0].name"].contains(&&*piece.path);
         format!("{doc}{}{}\n", if is_needed { "" } else { "#" }, piece.text)
@@ -80,7 +78,7 @@ struct Variable {
 }
 
 fn variables() -> impl Iterator<Item = Variable> {
-    let shown = lines(KEYS, &typical(), &Workers::default());
+    let shown = lines(KEYS, &typical(), &Extra::default());
     KEYS.iter().zip(shown).filter_map(|(key, line)| match line.shown {
         Rendered::Value(literal) => Some(Variable { name: key.variable(), path: key.path, doc: key.doc, literal }),
         Rendered::Rows(_) => None,

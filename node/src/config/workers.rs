@@ -1,8 +1,7 @@
 //! `[workers]`: application processes that own the client connections.
 //!
-//! Programs outside this crate build [`Config`] and match on [`Role`], so extending either would break them.
-//! These settings, and the keys with the role `worker`, are therefore read from the same sources into a type of their
-//! own.
+//! Programs outside this crate match on [`Role`], so a new variant would break them. The keys with the role `worker`
+//! are therefore stored here instead of in [`Config`].
 
 use std::{path::PathBuf, time::Duration};
 
@@ -34,7 +33,7 @@ impl Workers {
     }
 
     /// These settings with the values of `found` that can change while a node runs.
-    pub(crate) fn merge_reloadable(&self, found: &Workers) -> Workers {
+    pub(super) fn merge_reloadable(&self, found: &Workers) -> Workers {
         Workers { enabled: self.enabled, history: self.history.clone(), ..found.clone() }
     }
 
@@ -122,7 +121,7 @@ mod tests {
     #[test]
     fn worker_mode_needs_no_namespace_and_no_authentication() {
         let text = "server.listen = '0.0.0.0:3000'\nworkers = { enabled = true, history = ['chat:*'] }";
-        let workers = loaded(text).unwrap().workers();
+        let workers = loaded(text).unwrap().extra().workers;
         assert!(workers.enabled && workers.has_history("chat:1") && !workers.has_history("news"));
     }
 
@@ -146,6 +145,6 @@ mod tests {
         let rows = ["worker", "read"].map(|role| format!("[[admin.keys]]\nrole = '{role}'\nkey_file = {key:?}\n"));
         let first = loaded(&format!("workers.enabled = true\n{}", rows.concat())).unwrap();
         assert_eq!(first.config.admin.keys, [ApiKey { role: Role::Read, key_file: key }]);
-        assert_eq!(loaded(&show(&first, false)).unwrap().workers(), first.workers());
+        assert_eq!(loaded(&show(&first, false)).unwrap().extra(), first.extra());
     }
 }

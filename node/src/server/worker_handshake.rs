@@ -53,7 +53,7 @@ pub(super) async fn offer<B>(
     new_session: &mut NewSession,
 ) -> Result<Option<(Offer, HeaderMap)>, Box<Response<Body>>> {
     let settings = shard.context().settings().clone();
-    if !settings.workers.enabled {
+    if !settings.extra.workers.enabled {
         return Ok(None);
     }
     let count = |result| _ = shard.context().metrics.worker_handshakes.of(result).inc();

@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
 use crate::{
-    config::{Config, Namespace, Recovery, Workers},
+    config::{Config, Extra, Namespace, Recovery},
     policy::Policy,
     state::client_limits,
 };
@@ -22,7 +22,7 @@ const POLLING_CLOSE_WAIT_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) config: Config,
-    pub(crate) workers: Workers,
+    pub(crate) extra: Extra,
     /// Parameters of new Engine.IO sessions.
     pub(crate) session: Arc<SessionConfig>,
     /// Limits for decoding client messages.
@@ -38,20 +38,24 @@ pub(crate) type SharedSettings = Arc<ArcSwap<Settings>>;
 
 impl Settings {
     /// Derives the settings from a validated configuration.
-    pub(crate) fn new(config: Config, workers: Workers) -> Settings {
+    pub(crate) fn new(config: Config, extra: Extra) -> Settings {
         Settings {
             session: Arc::new(session(&config)),
             decoder: decoder(&config),
             client_limits: client_limits::Limits::new(&config),
-            policy: if workers.enabled { Policy::new(&with_any_namespace(&config)) } else { Policy::new(&config) },
+            policy: if extra.workers.enabled {
+                Policy::new(&with_any_namespace(&config))
+            } else {
+                Policy::new(&config)
+            },
             config,
-            workers,
+            extra,
         }
     }
 
     /// Whether a recovered socket can be known by an id that points to another shard or node.
     pub(crate) fn sockets_may_move(&self, namespace: &str) -> bool {
-        self.workers.enabled || self.policy.recovery(namespace) != Recovery::Off
+        self.extra.workers.enabled || self.policy.recovery(namespace) != Recovery::Off
     }
 }
 

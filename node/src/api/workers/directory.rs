@@ -92,7 +92,7 @@ fn with_address(mut entry: NodeWorkers, reachable: Option<IpAddr>) -> NodeWorker
 
 /// The reply to a peer's request, or `None` if this node accepts no workers.
 pub(crate) fn reply(node: &NodeState) -> Option<Vec<u8>> {
-    node.settings().workers.enabled.then(|| serde_json::to_vec(&own(node, None)).ok())?
+    node.settings().extra.workers.enabled.then(|| serde_json::to_vec(&own(node, None)).ok())?
 }
 
 /// One process of another node, with the IP address of its mesh port.
@@ -118,7 +118,7 @@ async fn request(node: &NodeState, peers: impl Iterator<Item = Peer>) -> Vec<(Pe
 
 /// Collects the workers of all nodes.
 pub(super) async fn report(node: &NodeState) -> WorkersReport {
-    if !node.settings().workers.enabled {
+    if !node.settings().extra.workers.enabled {
         return WorkersReport::default();
     }
     let others = request(node, peers(node).into_iter()).await.into_iter().map(|(_, entry)| entry);

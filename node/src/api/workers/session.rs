@@ -129,7 +129,7 @@ fn welcome(context: &Context) -> Value {
             "ping_timeout_ms": socketio.ping_timeout.as_millis(),
             "allow_eio3": socketio.allow_eio3,
             "parser": "default",
-            "history": settings.workers.history,
+            "history": settings.extra.workers.history,
         },
     })
 }
@@ -213,7 +213,7 @@ impl Reader<'_> {
         if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
             self.buffer.reserve(READ_BYTES);
         }
-        let limit = self.context.settings().workers.timeout;
+        let limit = self.context.settings().extra.workers.timeout;
         let mut socket = (&mut self.socket).take(READ_BYTES as u64);
         let mut read = timeout(limit.min(UNRESPONSIVE_AFTER), socket.read_buf(&mut self.buffer)).await;
         if read.is_err() {

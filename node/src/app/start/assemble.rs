@@ -11,7 +11,7 @@ use super::layers::Layers;
 use crate::{
     api::Keys,
     cluster::rebalance::Rebalancer,
-    config::{Config, Store, StoreKind, TlsFiles, Workers},
+    config::{Config, Extra, Store, StoreKind, TlsFiles},
     extensions::{
         admin_ui::AdminUiClients,
         backend::{self, BackendParts, Webhooks},
@@ -66,14 +66,14 @@ pub(in crate::app) struct Services {
 
 /// Reads the keys and certificates that the configuration names, and builds the node's state.
 pub(super) fn assemble(
-    (config, workers): (Config, Workers),
+    (config, extra): (Config, Extra),
     handler: Arc<dyn Handler>,
     opened: &Opened,
     (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Outbound>>),
     keys: Option<&ClusterKeys>,
 ) -> anyhow::Result<(Arc<Context>, Services, Inboxes)> {
     anyhow::ensure!(
-        !workers.enabled || handler.layer() == Layer::SocketIo,
+        !extra.workers.enabled || handler.layer() == Layer::SocketIo,
         "workers.enabled needs a handler at the Socket.IO layer"
     );
     let shards = config.server.shards;
@@ -96,13 +96,13 @@ pub(super) fn assemble(
     let tls = tls(&config, &metrics)?;
     let forgotten = load_tombstones(&config.store);
     let names = Names::new(config.limits.name_bytes, &config.socketio.builtin_prefix);
-    let names = if workers.enabled { names.without_builtins() } else { names };
+    let names = if extra.workers.enabled { names.without_builtins() } else { names };
     let authenticator = Authenticator::new(&config, names.clone(), metrics.clone());
     let authenticator = authenticator.map_err(|error| anyhow::anyhow!("auth.jwt: {error}"))?;
     let behind = backend::start(&config, opened.generation, &metrics);
     let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
-    let live = SharedSettings::new(ArcSwap::from_pointee(Settings::new(config, workers)));
+    let live = SharedSettings::new(ArcSwap::from_pointee(Settings::new(config, extra)));
     let Layers { handler, headers, api_keys, visits } =
         Layers::around(handler, hooks, &authenticator, (&names, &live))?;
     let state = NodeState {

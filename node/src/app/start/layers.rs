@@ -41,7 +41,7 @@ impl Layers {
     ) -> anyhow::Result<Layers> {
         let settings = live.load();
         let config = &settings.config;
-        let api_keys = Keys::from_rows(&settings.workers.key_rows(config))
+        let api_keys = Keys::from_rows(&settings.extra.workers.key_rows(config))
             .map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
         let (api_keys, visits) = (Arc::new(api_keys), Arc::new(AdminUiClients::default()));
         let handler = match hooks {

@@ -24,7 +24,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         names(checker);
         return tokens(checker);
     }
-    if checker.workers.enabled || checker.config.backend.hooks.has(Hook::Connect) {
+    if checker.extra.workers.enabled || checker.config.backend.hooks.has(Hook::Connect) {
         // The workers, or the backend's `connect` hook, decide which clients may connect.
     } else if !auth.anonymous {
         let message = "\"auth.anonymous\" = false would refuse every client: no token keys are configured";

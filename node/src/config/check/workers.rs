@@ -12,7 +12,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// Appends every rule that `[workers]` breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
-    let (config, workers) = (checker.config, checker.workers);
+    let (config, workers) = (checker.config, &checker.extra.workers);
     checker.within("workers.timeout", &workers.timeout, &TIMEOUT_MIN, &HOUR);
     let max = config.limits.name_bytes;
     let is_valid = |pattern: &String| {

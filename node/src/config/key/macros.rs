@@ -1,7 +1,16 @@
 //! The macros that turn one line per key into a table of keys.
 
-/// The `set` and `show` of a key. With `via`, the value has a type of its own, which maps it to several fields.
+/// The `set` and `show` of a key. With `via`, the value has a type of its own, which maps it to several fields. With
+/// `in extra`, the value is stored in `Extra`.
 macro_rules! access {
+    (set $($field:ident).+; extra) => {
+        |_, entry, notes| {
+            let mut value = notes.extra.$($field).+.to_owned();
+            notes.set(&mut value, entry);
+            notes.extra.$($field).+ = value;
+        }
+    };
+    (show $($field:ident).+; extra) => { |_, extra| Rendered::Value(extra.$($field).+.literal()) };
     (set $($field:ident).+) => { |target, entry, notes| notes.set(&mut target.$($field).+, entry) };
     (show $($field:ident).+) => { |target, _| Rendered::Value(target.$($field).+.literal()) };
     (set $($field:ident).+, $via:ident) => {
@@ -14,11 +23,10 @@ macro_rules! access {
     (show $($field:ident).+, $via:ident) => { |target, _| Rendered::Value($via::of(target).literal()) };
 }
 
-/// Defines a table of keys. `(workers.KEY)` and `{admin.keys}` are stored wholly or partly in `Workers`.
+/// Defines a table of keys. The rows of `{admin.keys}` are divided between `Config` and `Extra`.
 macro_rules! keys {
     ($(#[$meta:meta])* $visibility:vis $table:ident: $target:ty {
-        $($first:ident $(. $field:ident)* $(via $via:ident)? : $doc:literal;)*
-        $((workers . $worker_field:ident): $worker_doc:literal;)*
+        $($first:ident $(. $field:ident)* $(via $via:ident)? $(in $place:ident)? : $doc:literal;)*
         $({admin . keys}: $keys_doc:literal;)?
         $([[$rows:ident $(. $rows_field:ident)* as $name:literal]]: $rows_doc:literal;)*
     }) => {
@@ -28,19 +36,8 @@ macro_rules! keys {
                 path: concat!(stringify!($first) $(, ".", stringify!($field))*),
                 doc: $doc,
                 repeats: false,
-                set: access!(set $first $(.$field)* $(, $via)?),
-                show: access!(show $first $(.$field)* $(, $via)?),
-            },)*
-            $(Key {
-                path: concat!("workers.", stringify!($worker_field)),
-                doc: $worker_doc,
-                repeats: false,
-                set: |_, entry, diagnostics| {
-                    let mut value = diagnostics.workers.$worker_field.clone();
-                    diagnostics.set(&mut value, entry);
-                    diagnostics.workers.$worker_field = value;
-                },
-                show: |_, workers| Rendered::Value(workers.$worker_field.literal()),
+                set: access!(set $first $(.$field)* $(, $via)? $(; $place)?),
+                show: access!(show $first $(.$field)* $(, $via)? $(; $place)?),
             },)*
             $(Key {
                 path: "admin.keys",
@@ -49,16 +46,16 @@ macro_rules! keys {
                 set: |config, entry, diagnostics| {
                     let mut rows = Vec::new();
                     diagnostics.set_rows(&mut rows, entry);
-                    diagnostics.workers.set_key_rows(config, rows);
+                    diagnostics.extra.workers.set_key_rows(config, rows);
                 },
-                show: |config, workers| show_rows(&workers.key_rows(config), workers),
+                show: |config, extra| show_rows(&extra.workers.key_rows(config), extra),
             },)?
             $(Key {
                 path: $name,
                 doc: $rows_doc,
                 repeats: true,
                 set: |target, entry, notes| notes.set_rows(&mut target.$rows $(.$rows_field)*, entry),
-                show: |target, workers| show_rows(&target.$rows $(.$rows_field)*, workers),
+                show: |target, extra| show_rows(&target.$rows $(.$rows_field)*, extra),
             },)*
         ];
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{KEYS, Key, Row, find, is_section, suggestion};
 use crate::config::{
-    Code, Origin, Problem, Workers,
+    Code, Extra, Origin, Problem,
     value::{Node, Raw, Setting},
 };
 
@@ -22,7 +22,7 @@ pub(in crate::config) struct Diagnostics {
     pub(in crate::config) origins: BTreeMap<String, Origin>,
     pub(in crate::config) problems: Vec<Problem>,
     /// The values that a `Config` has no fields for.
-    pub(in crate::config) workers: Workers,
+    pub(in crate::config) extra: Extra,
 }
 
 impl Diagnostics {

@@ -4,7 +4,7 @@ use std::{fmt::Write, fs};
 
 use super::host_info;
 use crate::config::{
-    ApiKey, Channel, Config, KEYS, Namespace, RoomRule, Workers,
+    ApiKey, Channel, Config, Extra, KEYS, Namespace, RoomRule,
     defaults::defaults,
     key::{Line, Rendered, lines},
 };
@@ -35,7 +35,7 @@ fn page() -> String {
     config.admin.keys = vec![ApiKey::default()];
     config.bridge.redis.channels = vec![Channel::default()];
     let mut page = HEAD.to_owned();
-    write_tables(&mut page, "", &lines(KEYS, &config, &Workers::default()));
+    write_tables(&mut page, "", &lines(KEYS, &config, &Extra::default()));
     page
 }
 

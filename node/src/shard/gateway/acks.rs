@@ -81,7 +81,7 @@ pub(crate) struct ClientAcks {
 impl ClientAcks {
     pub(super) fn new(env: &Env) -> ClientAcks {
         let (node, shard, shards) = (env.context.node, env.shard, env.context.shards.len() as u64);
-        let beside_workers = env.settings.workers.enabled;
+        let beside_workers = env.settings.extra.workers.enabled;
         ClientAcks { node, shard, shards, next: 0, beside_workers, open: HashMap::new(), due: BTreeSet::new() }
     }
 

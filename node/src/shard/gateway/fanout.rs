@@ -119,7 +119,7 @@ impl Fanout<'_> {
         let body = json!({"room": room.room(), "epoch": envelope::epoch(at.lineage), "offset": at.n});
         let notice = envelope::notice(room.namespace(), &self.env.context.names.notice("gap"), &body);
         // The clients of workers receive only what a stock server would send.
-        if !self.env.settings.workers.enabled {
+        if !self.env.settings.extra.workers.enabled {
             self.append(id, &notice, DeliveryOptions::default());
         }
         let Some(room) = self.rooms.get(id) else { return };

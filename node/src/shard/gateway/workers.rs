@@ -107,7 +107,7 @@ pub(crate) struct Workers {
 impl Workers {
     pub(super) fn new(env: &Env) -> Workers {
         Workers {
-            enabled: env.settings.workers.enabled,
+            enabled: env.settings.extra.workers.enabled,
             rotation: usize::from(env.context.node.0),
             peers: BTreeMap::new(),
             connections: Connections::new(env.shard),

@@ -385,7 +385,8 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         }
         let rooms = &self.audience.rooms;
         let kept = !self.volatile && !rooms.is_empty() && !rooms.iter().any(|room| self.socket.is_socket_id(room));
-        let is_reserved = self.socket.gateway.env().settings.workers.enabled && self.id.starts_with(PUBLISH_ID_PREFIX);
+        let is_reserved =
+            self.socket.gateway.env().settings.extra.workers.enabled && self.id.starts_with(PUBLISH_ID_PREFIX);
         if kept && !is_reserved && self.id.len() <= ID_BYTES_MAX { Ok(()) } else { Err(EmitError::Id) }
     }
 }

@@ -146,7 +146,7 @@ impl Executor<'_> {
         membership.apply(socket, rooms);
         if replay {
             let Gateway { workers, env, .. } = &mut *self.gateway;
-            workers.output.hold(socket.clone(), self.now + env.settings.workers.timeout);
+            workers.output.hold(socket.clone(), self.now + env.settings.extra.workers.timeout);
             let token = workers.token(self.link.id());
             workers.connections.notify(key, |conn| Event::Admitted {
                 conn,

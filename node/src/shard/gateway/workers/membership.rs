@@ -104,7 +104,7 @@ impl<'a> Membership<'a> {
         let is_subscribed = known.is_some_and(|room| !room.is_empty() || room.joining > 0);
         self.add_member(socket, room);
         if !is_subscribed && self.check_name(room).is_ok() {
-            let is_ordered = self.gateway.env.settings.workers.has_history(room.room());
+            let is_ordered = self.gateway.env.settings.extra.workers.has_history(room.room());
             self.subscribe(
                 room.clone(),
                 if is_ordered { Want::Last(LOOK_BACK) } else { Want::Nothing },
