@@ -58,8 +58,7 @@ fn javascript(name: &str) -> Result<Command> {
 }
 
 fn python(name: &str) -> Result<Command> {
-    let interpreter =
-        std::env::var_os("STARLING_PYTHON").context("set STARLING_PYTHON, as `cargo xtask localset` does")?;
+    let interpreter = std::env::var_os("STARLING_PYTHON").context("set STARLING_PYTHON, as `cargo xtask k8s` does")?;
     let mut command = Command::new(interpreter);
     command.arg(script(name)?);
     Ok(command)

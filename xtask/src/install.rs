@@ -30,7 +30,6 @@ pub(crate) fn everything() -> Result<()> {
         valgrind(),
         balancers(),
         redis(),
-        localset_tools(),
         prometheus().map(drop),
         languages(),
         python().map(drop),
@@ -118,11 +117,6 @@ pub(crate) fn make() -> Result<()> {
 /// Installs Valgrind, which counts instructions.
 pub(crate) fn valgrind() -> Result<()> {
     programs(&[("valgrind", "valgrind")])
-}
-
-/// Installs the tools that `localset` needs to build its image and its network namespaces.
-pub(crate) fn localset_tools() -> Result<()> {
-    programs(&[("buildah", "buildah"), ("nft", "nftables"), ("ip", "iproute2")])
 }
 
 /// Installs `redis-server`, which the Redis bridge suite starts.

@@ -1,5 +1,5 @@
-//! The `k8s` step: renders the manifests with kustomize, validates them against three Kubernetes versions, checks them
-//! against each other and the binary, and runs them. It also checks the alerts with `promtool`.
+//! The `k8s` step: renders the manifests with kustomize, validates them against three Kubernetes versions, and checks
+//! them against each other and the binary. It also checks the alerts with `promtool`.
 //!
 //! Invariant: the checks apply to the output of `kubectl kustomize`, never to a single source file.
 
@@ -8,7 +8,7 @@ mod lint;
 mod pod;
 
 use crate::counts::Count;
-use crate::{docs, install, localset, run};
+use crate::{docs, install, run};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -16,18 +16,17 @@ use std::path::{Path, PathBuf};
 /// The oldest supported Kubernetes version, an intermediate one, and the newest with published schemas.
 const VERSIONS: [&str; 3] = ["1.30", "1.33", "1.37"];
 /// The kustomizations that are checked: those in the tree, and the example from the Kubernetes guide.
-const APPLIED: [&str; 6] = [
+const APPLIED: [&str; 5] = [
     "starling/k8s/base",
     "starling/k8s/overlays/local",
     "starling/k8s/overlays/production",
     "starling/k8s/overlays/complete",
-    "starling/k8s/localset/overlays/hpa",
     "example",
 ];
 const PAGE: &str = "docs/how-to/kubernetes.md";
 
-/// Renders, validates, lints and runs the manifests. Each schema validation, lint rule, pod configuration check and
-/// alert case counts as a test, and so does running them.
+/// Renders, validates and lints the manifests. Each schema validation, lint rule, pod configuration check and
+/// alert case counts as a test.
 pub(crate) fn run() -> Result<Count> {
     let folder = run::target().join("k8s");
     example(&folder)?;
@@ -62,10 +61,7 @@ pub(crate) fn run() -> Result<Count> {
     }
     let alerts = alerts::check(&folder, &metrics)?;
     let checks = APPLIED.len() * (VERSIONS.len() + lint::RULE_COUNT + 1) + samples.len() * VERSIONS.len();
-    println!("running them on this machine");
-    let mut count = localset::short()?;
-    count += Count::passed(checks + alerts);
-    Ok(count)
+    Ok(Count::passed(checks + alerts))
 }
 
 /// Recreates the layout from the Kubernetes guide: a checkout of this repository next to a folder with the user's
@@ -93,12 +89,6 @@ fn render(name: &str, folder: &Path) -> Result<PathBuf> {
 fn kustomize(from: &Path, to: &Path) -> Result<()> {
     let yaml = run::output(run::command(install::kubectl()?).arg("kustomize").arg(from))?;
     Ok(std::fs::write(to, yaml)?)
-}
-
-/// Renders a folder into `file` and returns the objects.
-pub(crate) fn rendered(from: &Path, file: &Path) -> Result<Vec<Value>> {
-    kustomize(from, file)?;
-    objects(file)
 }
 
 /// The elements of a JSON array; empty for any other value.

@@ -20,7 +20,6 @@ mod inject;
 mod install;
 mod instructions;
 mod kube;
-mod localset;
 mod model;
 mod notices;
 mod run;
@@ -77,8 +76,12 @@ enum Command {
     Backend(backend::Options),
     /// Kill, suspend, partition and scale real nodes under load, and check what clients saw.
     Chaos(chaos::Options),
-    /// Run the rendered manifests on this machine in Linux namespaces: up, scale, rollout, kill, partition.
-    Localset(localset::Options),
+    /// Points to `k8s`.
+    #[command(hide = true, disable_help_flag = true)]
+    Localset {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        ignored: Vec<String>,
+    },
     /// Model-check the replication protocol of one slot, and check that every injected bug is found.
     Model(model::Options),
     /// Simulate parts of the cluster in virtual time, with more nodes and faults than real processes allow.
@@ -123,7 +126,7 @@ fn main() -> ExitCode {
         Command::DefaultLimits(options) => default_limits::command(&options),
         Command::Backend(options) => backend::command(&options),
         Command::Chaos(options) => chaos::command(&options),
-        Command::Localset(options) => localset::command(&options),
+        Command::Localset { .. } => Err(anyhow::anyhow!("use `cargo xtask k8s`: see docs/testing/kubernetes.md")),
         Command::Model(options) => model::command(&options),
         Command::Sim(options) => sim::command(&options),
         Command::Plant(options) => inject::command(&options),

@@ -8,7 +8,7 @@ use toml::Table;
 
 /// The dependencies that each crate must not have. `protocol`, `mesh` and `persistence` are independent, and `node`
 /// composes them. `protocol` has no runtime or socket dependency, which ensures that it does no I/O.
-const FORBIDDEN: [(&str, &[&str]); 6] = [
+const FORBIDDEN: [(&str, &[&str]); 5] = [
     (
         "protocol",
         &[
@@ -28,7 +28,6 @@ const FORBIDDEN: [(&str, &[&str]); 6] = [
     ("mesh", &["protocol", "persistence", "node", "loadtest", "hyper", "axum", "sled", "serde_json"]),
     ("persistence", &["protocol", "mesh", "node", "loadtest", "quinn", "hyper", "axum"]),
     ("loadtest", &["mesh", "persistence", "node"]),
-    ("localset", &["mesh", "persistence", "node", "loadtest"]),
     // xtask may use `protocol` to act as a client. It runs the other crates as programs.
     ("xtask", &["mesh", "persistence", "node", "loadtest"]),
 ];

@@ -1,9 +1,0 @@
-# The certificate rotation trial.
-apiVersion: kustomize.config.k8s.io/v1beta1
-kind: Kustomization
-
-resources:
-  - ../crowd
-
-components:
-  - ../../../components/tls
