@@ -25,6 +25,8 @@ use crate::{
 
 /// The requested size of the socket's send buffer and of its receive buffer.
 const SOCKET_BUFFER: usize = 8 << 20;
+/// The smallest buffer size to request from a kernel that refuses larger ones.
+const SOCKET_BUFFER_MIN: usize = 64 << 10;
 /// The receive window of one stream, which is also the flow control credit of a lane.
 const STREAM_WINDOW: u32 = 512 << 10;
 /// The bytes that all lanes together may have in flight.
@@ -146,10 +148,39 @@ impl Transport {
 
 fn socket(listen: SocketAddr) -> std::io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(listen), Type::DGRAM, Some(Protocol::UDP))?;
-    // The kernel caps the sizes at its limits without reporting an error.
-    socket.set_recv_buffer_size(SOCKET_BUFFER)?;
-    socket.set_send_buffer_size(SOCKET_BUFFER)?;
+    request_buffer(|bytes| socket.set_recv_buffer_size(bytes))?;
+    request_buffer(|bytes| socket.set_send_buffer_size(bytes))?;
     socket.set_nonblocking(true)?;
     socket.bind(&listen.into())?;
     Ok(socket)
+}
+
+/// Sets a socket buffer to `SOCKET_BUFFER`, or halves the size until the kernel accepts it. Linux caps a size at its
+/// limit, whereas macOS can refuse it with `ENOBUFS`.
+fn request_buffer(mut set: impl FnMut(usize) -> std::io::Result<()>) -> std::io::Result<()> {
+    let mut bytes = SOCKET_BUFFER;
+    loop {
+        match set(bytes) {
+            Err(_) if bytes > SOCKET_BUFFER_MIN => bytes /= 2,
+            result => return result,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_buffer_size_is_halved_until_it_is_accepted() {
+        let granted = |limit: usize| {
+            let mut last = 0;
+            let set = |bytes| {
+                last = bytes;
+                if bytes <= limit { Ok(()) } else { Err(std::io::ErrorKind::OutOfMemory.into()) }
+            };
+            request_buffer(set).ok().map(|()| last)
+        };
+        assert_eq!([usize::MAX, 3 << 20, 1_024].map(granted), [Some(SOCKET_BUFFER), Some(2 << 20), None]);
+    }
 }

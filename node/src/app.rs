@@ -17,6 +17,7 @@ mod shard_thread;
 mod start;
 
 use std::{
+    any::Any,
     sync::{Arc, Mutex, PoisonError},
     thread::JoinHandle,
     time::Duration,
@@ -283,7 +284,7 @@ fn join_shards(shards: Vec<JoinHandle<std::io::Result<SavedSlots>>>) -> anyhow::
     for shard in shards {
         match shard.join() {
             Ok(slots) => saved.extend(slots.context("a shard failed")?),
-            Err(_) => anyhow::bail!("a shard panicked; recent history may be missing"),
+            Err(panic) => anyhow::bail!("a shard panicked; recent history may be missing: {}", panic_message(&*panic)),
         }
     }
     Ok(saved)
@@ -292,8 +293,14 @@ fn join_shards(shards: Vec<JoinHandle<std::io::Result<SavedSlots>>>) -> anyhow::
 fn join_mesh(thread: JoinHandle<anyhow::Result<()>>) -> anyhow::Result<()> {
     match thread.join() {
         Ok(result) => result.context("the mesh failed"),
-        Err(_) => anyhow::bail!("the mesh thread panicked"),
+        Err(panic) => anyhow::bail!("the mesh thread panicked: {}", panic_message(&*panic)),
     }
+}
+
+/// The message of a thread's panic. The final error repeats it, because the log of the shutdown follows the panic.
+fn panic_message(panic: &dyn Any) -> &str {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
 /// Saves the state of every slot. Retries while the store's queue is full, which may last for a commit or two.

@@ -1,7 +1,7 @@
 //! The command line: `starling serve` and the operator commands.
 //!
 //! Each command has a module of its name. `admin_client` calls a running node, `sources` collects the configuration,
-//! and `archive` is the file format of `starling history`.
+//! `fatal` formats the reason why a node failed, and `archive` is the file format of `starling history`.
 //!
 //! Invariants:
 //! - Exit codes are those of [`Exit`].
@@ -15,6 +15,7 @@ mod dev;
 mod doctor;
 mod drain;
 mod explain;
+mod fatal;
 mod history;
 mod publish;
 mod rebalance;
@@ -127,7 +128,7 @@ enum Command {
 }
 
 /// The flags of `serve`. Each overrides the environment and the file.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, PartialEq, Eq, Args)]
 struct ServeArgs {
     /// Configuration file (TOML).
     #[arg(long, value_name = "FILE")]
@@ -355,13 +356,16 @@ fn directory() -> impl TypedValueParser<Value = PathBuf> {
 fn run_serve(arguments: &ServeArgs, serve: Serve) -> Exit {
     let loaded = match sources::load(arguments) {
         Ok(loaded) => loaded,
-        Err(problems) => return report(&problems),
+        Err(problems) => {
+            print_error(fatal::problems(&problems));
+            return Exit::BadConfig;
+        }
     };
     loaded.warnings.iter().for_each(print_error);
     match serve(loaded) {
         Ok(()) => Exit::Ok,
         Err(error) => {
-            print_error(format_args!("error: {error:#}"));
+            print_error(fatal::error(&error));
             Exit::Failed
         }
     }

@@ -29,7 +29,8 @@ use crate::{
         BoxFuture, ClusterInfo, ClusterReport, LinkReport, LinkState, MemberReport, MemberState, OpenReport,
         PlacementReport,
     },
-    metrics::{self, Label as _, Lane, MeshRefusal, process},
+    metrics::{self, Label as _, Lane, MeshRefusal},
+    platform,
     shard::context::Context,
     state::{health::Condition, threads},
     util::clock,
@@ -269,7 +270,7 @@ impl Sampler {
         metrics.gossip_probe_failures.inc_by(now.probes_failed - before.probes_failed);
         metrics.mesh_udp_receive_buffer_bytes.set(i64::try_from(now.receive_buffer).unwrap_or(i64::MAX));
         // The count can decrease if the kernel's UDP table could not be read, so keep the highest count seen.
-        let drops = process::udp_drops(mesh.address().port());
+        let drops = platform::udp_drops(mesh.address().port()).unwrap_or(0);
         metrics.mesh_udp_drops.inc_by(drops.saturating_sub(self.udp_drops));
         self.udp_drops = self.udp_drops.max(drops);
         metrics.mesh_skipped.inc_by(now.frames_skipped - before.frames_skipped);

@@ -8,6 +8,7 @@
 //!
 //! | Layer | Contents |
 //! |---|---|
+//! | `platform` | Calls that differ between Linux and macOS |
 //! | [`metrics`] | Prometheus metrics |
 //! | `util` | Building blocks that hold no node state |
 //! | [`config`] | Parsing and validation of the configuration |
@@ -45,6 +46,7 @@ pub mod policy;
 mod benches;
 mod cluster;
 mod extensions;
+mod platform;
 mod server;
 mod shard;
 mod state;

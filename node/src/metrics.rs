@@ -13,7 +13,7 @@
 mod by;
 mod histogram;
 mod label;
-pub(crate) mod process;
+mod process;
 
 #[cfg(test)]
 mod tests;
@@ -59,6 +59,11 @@ impl Format {
     }
 }
 
+/// Whether this system provides the value of a metric. If not, the metric is omitted instead of staying at 0.
+fn is_measured(name: &str) -> bool {
+    name != "mesh_udp_drops" || crate::platform::COUNTS_UDP_DROPS
+}
+
 macro_rules! metrics {
     ($($field:ident: $kind:ty = $help:literal;)*) => {
         /// Handles to all metrics. Each gauge is updated by the component that it measures; counters only increase.
@@ -83,7 +88,9 @@ macro_rules! metrics {
                 starling.register("build", "Version of this program", build);
                 $(
                     let $field: $kind = Default::default();
-                    starling.register(stringify!($field), $help, $field.clone());
+                    if is_measured(stringify!($field)) {
+                        starling.register(stringify!($field), $help, $field.clone());
+                    }
                 )*
                 let event_loop_lag_seconds = ByThread::new(threads);
                 let help = "How late each thread ran its last tick";

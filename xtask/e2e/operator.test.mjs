@@ -285,6 +285,8 @@ describe("doctor", () => {
     const well = examine(flags);
     assert.match(well("store")[0].found, /closed cleanly/);
     assert.match(examine(flags)("store")[0].found, /closed cleanly/, "looking must not change it");
+    const readOnlyRoot = examine(flags, { TMPDIR: path(cluster.folder, "no-such-directory") });
+    assert.deepEqual([readOnlyRoot.good, readOnlyRoot("store")[0].state], [true, "warn"]);
 
     const store = path(dataOf(sick), "history");
     const main = path(store, "db");

@@ -25,7 +25,7 @@ describe("a node that cannot be what it should", () => {
     const all = ["serve", "--config", config, "--listen", at(ports.client), "--admin-listen", at(ports.admin), "--mesh-listen", at(ports.mesh)];
     const command = [starling(), ...all, "--data-dir", path(folder, "data")];
     const { status, stderr } = spawnSync("sh", ["-c", `${shell} && exec "$@"`, "sh", ...command], { encoding: "utf8", timeout: 20_000 });
-    return { status, said: stderr.trimEnd().split("\n").at(-1) };
+    return { status, stderr, said: stderr.trimEnd().split("\n").at(-1) };
   }
 
   test("is told when its stop would not fit into the time until it is killed", () => {
@@ -38,6 +38,23 @@ describe("a node that cannot be what it should", () => {
     const { status, said } = start("limits.connections = 5000", "ulimit -n 1000");
     assert.equal(status, EXIT_FAILED);
     assert.match(said, /limits\.connections is 5000, and 1000 files may be open.*raise the limit.*or lower limits\.connections/);
+  });
+
+  test("ends its output with a reason that fits into a Kubernetes termination message", () => {
+    const unknown = Array.from({ length: 200 }, (_, n) => `limits.unknown_${n} = 1`).join("\n");
+    const verbose = 'log.format = "json"\nlog.filter = "trace"';
+    for (const [text, exit, reason] of [
+      [unknown, EXIT_BAD_CONFIG, /^error: the configuration has 200 errors.*unknown_0\b.*starling\.toml:2:/],
+      [`${"k".repeat(5000)} = 1`, EXIT_BAD_CONFIG, /^error\[C014\]: .*starling\.toml:2:1/],
+      ["limits = [", EXIT_BAD_CONFIG, /^error\[C011\]: /],
+      [`${verbose}\nlimits.connections = 5000`, EXIT_FAILED, /^error: limits\.connections is 5000/],
+    ]) {
+      const { status, stderr } = start(text, "ulimit -n 1000");
+      // The kubelet keeps the last 80 lines, and of those the last 2,048 bytes.
+      const kept = Buffer.from(stderr.split("\n").slice(-81).join("\n")).subarray(-2048).toString();
+      assert.equal(status, exit, kept);
+      assert.match(kept.trimEnd().split("\n").at(-1), reason);
+    }
   });
 
   test("is told when its volume is another node's", async () => {

@@ -99,7 +99,7 @@ pub struct LoadReport {
     pub lagging: u64,
     /// CPU time in milliseconds.
     pub cpu_ms: u64,
-    /// Resident memory in bytes.
+    /// Resident memory in bytes, or 0 if unknown.
     pub memory_bytes: u64,
     /// Open file descriptors, including one per connection.
     pub files: u64,

@@ -11,7 +11,6 @@ mod mesh_thread;
 mod slots;
 
 use std::{
-    net::SocketAddr,
     sync::{Arc, atomic::AtomicUsize},
     thread::{self, JoinHandle},
 };
@@ -21,7 +20,6 @@ use mesh::ClusterKeys;
 #[cfg(test)]
 use mesh::slot::Slots;
 use persistence::{Kind, Opened};
-use socket2::{Domain, Socket, Type};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use assemble::Services;
@@ -38,6 +36,7 @@ use crate::{
     cluster::key,
     config::{Config, Extra, StoreKind, preflight},
     extensions::redis,
+    platform,
     policy::Policy,
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
@@ -51,10 +50,8 @@ use crate::{
     },
 };
 
-/// Signal number of SIGXFSZ on Linux.
-pub(super) const SIGXFSZ: i32 = 25;
-/// The listen backlog of each shard's socket.
-const BACKLOG: i32 = 4_096;
+/// Signal number of SIGXFSZ.
+pub(super) const SIGXFSZ: i32 = rustix::process::Signal::XFSZ.as_raw();
 
 /// A node whose listeners are bound and whose mesh is running.
 pub(super) struct Started {
@@ -107,7 +104,8 @@ pub(super) async fn begin(
     let mut opened = open_store(&config)?;
     opened.generation = opened.generation.max(earlier.saturating_add(1));
     preflight::claim_volume(&config);
-    let listeners = listen(config.server.listen, config.server.shards)?;
+    let listeners = platform::listen(config.server.listen, config.server.shards)
+        .with_context(|| format!("cannot listen on {} for clients", config.server.listen))?;
     let admin = tokio::net::TcpListener::bind(config.server.admin_listen)
         .await
         .with_context(|| format!("cannot listen on {} for the admin port", config.server.admin_listen))?;
@@ -214,32 +212,6 @@ fn open_store(config: &Config) -> anyhow::Result<Opened> {
         tracing::error!(moved_to = %moved.display(), "the store could not be used and was moved away; history starts empty");
     }
     Ok(opened)
-}
-
-/// Binds one listener per shard to the same address. The kernel spreads connections over them.
-fn listen(address: SocketAddr, shards: usize) -> anyhow::Result<Vec<std::net::TcpListener>> {
-    let mut address = address;
-    let mut listeners = Vec::with_capacity(shards);
-    // Bind once without SO_REUSEPORT to detect another process on the port. The shards' listeners set that option, and
-    // so would share the port silently.
-    if address.port() != 0 {
-        std::net::TcpListener::bind(address).with_context(|| format!("cannot listen on {address} for clients"))?;
-    }
-    for _ in 0..shards {
-        let listener = listen_once(address).with_context(|| format!("cannot listen on {address} for clients"))?;
-        address = listener.local_addr()?;
-        listeners.push(listener);
-    }
-    Ok(listeners)
-}
-
-fn listen_once(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    Ok(socket.into())
 }
 
 fn cluster_keys(config: &Config) -> anyhow::Result<Option<ClusterKeys>> {

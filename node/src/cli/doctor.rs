@@ -5,15 +5,22 @@
 //! - `fail` means that the node cannot start or work, and `warn` that it will have trouble later. Both come with a
 //!   remedy.
 //! - A running node is not disturbed. Its hold on the ports and the data directory is not reported as a problem.
+//! - In a node's container, a call without flags checks the configuration that the node was started with.
 
 mod machine;
 mod network;
 mod storage;
 
+use std::ffi::OsString;
+
+use clap::Parser as _;
 use serde_json::json;
 
-use super::{DoctorArgs, Exit, print_line, sources};
-use crate::config::{Loaded, Problem};
+use super::{Cli, Command, DoctorArgs, Exit, ServeArgs, print_line, sources};
+use crate::{
+    config::{Loaded, Problem},
+    platform,
+};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +66,12 @@ impl Finding {
 }
 
 pub(super) fn run(arguments: &DoctorArgs) -> Exit {
-    let findings = examine(&arguments.serve);
+    let has_flags = arguments.serve != ServeArgs::default();
+    let node = if has_flags { None } else { platform::container_arguments().and_then(serve_flags) };
+    let mut findings = examine(node.as_ref().unwrap_or(&arguments.serve));
+    if node.is_some() {
+        findings.insert(0, Finding::ok("flags", "those of the node that runs in this container"));
+    }
     let fails = findings.iter().any(|finding| finding.state == State::Fail);
     if arguments.json {
         let rows: Vec<_> = findings.iter().map(to_json).collect();
@@ -70,7 +82,14 @@ pub(super) fn run(arguments: &DoctorArgs) -> Exit {
     if fails { Exit::Failed } else { Exit::Ok }
 }
 
-fn examine(arguments: &super::ServeArgs) -> Vec<Finding> {
+/// The flags in a command line of this program; `None` if it does not start a node.
+fn serve_flags(command_line: Vec<OsString>) -> Option<ServeArgs> {
+    let Cli { command, serve } = Cli::try_parse_from(command_line).ok()?;
+    let Command::Serve(flags) = command.unwrap_or(Command::Serve(serve)) else { return None };
+    Some(flags)
+}
+
+fn examine(arguments: &ServeArgs) -> Vec<Finding> {
     let (mut findings, loaded) = match sources::load(arguments) {
         Ok(loaded) => (configuration(&loaded.warnings), Some(loaded)),
         Err(problems) => (configuration(&problems), None),
@@ -102,10 +121,10 @@ fn check_environment(loaded: &Loaded, findings: &mut Vec<Finding>) {
     findings.extend(network::seeds(config));
     findings.extend(network::redis(config));
     findings.extend(storage::directory(config));
-    findings.extend(machine::descriptors(config, &loaded.origins));
+    findings.extend(machine::descriptors(config, &loaded.origins, running));
     findings.extend(machine::kernel(config));
     findings.push(machine::clock(config));
-    findings.extend(machine::resources(config));
+    findings.extend(machine::resources(config, platform::resource_limits(), platform::total_memory()));
 }
 
 fn line(finding: &Finding) -> String {
@@ -119,4 +138,17 @@ fn line(finding: &Finding) -> String {
 fn to_json(finding: &Finding) -> serde_json::Value {
     let Finding { about, state, found, remedy: to_do } = finding;
     json!({ "about": about, "state": state.as_str(), "found": found, "to_do": to_do })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_are_taken_only_from_a_command_line_that_starts_a_node() {
+        let file = |line: &str| serve_flags(line.split(' ').map(OsString::from).collect()).map(|flags| flags.config);
+        assert_eq!(file("/starling serve --config a.toml"), Some(Some("a.toml".into())));
+        assert_eq!(file("/starling --config a.toml"), Some(Some("a.toml".into())));
+        assert_eq!(file("/starling doctor --config a.toml"), None);
+    }
 }

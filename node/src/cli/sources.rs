@@ -3,10 +3,13 @@
 //! Invariants: only this module reads the environment. A variable that is not UTF-8 is converted lossily instead of
 //! being dropped.
 
-use std::{path::Path, thread};
+use std::path::Path;
 
 use super::ServeArgs;
-use crate::config::{self, Code, File, Flag, HostInfo, Loaded, Problem, Raw, Sources};
+use crate::{
+    config::{self, Code, File, Flag, HostInfo, Loaded, Problem, Raw, Sources},
+    platform,
+};
 
 /// The file that users expect to be read without `--config`.
 const CUSTOMARY_FILE: &str = "./starling.toml";
@@ -45,10 +48,7 @@ fn environment() -> Vec<(String, String)> {
 }
 
 fn host_info() -> HostInfo {
-    HostInfo {
-        host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-        cores: thread::available_parallelism().map_or(1, usize::from),
-    }
+    HostInfo { host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(), cores: platform::cores() }
 }
 
 /// The flags that were given, each with the key that it sets.

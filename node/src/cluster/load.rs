@@ -6,14 +6,15 @@ use mesh::wire::request::Load;
 
 use crate::{
     api::LoadReport,
-    metrics::{Counts, Label as _, Path, Source, process},
+    metrics::{Counts, Label as _, Path, Source},
+    platform,
     shard::context::Context,
 };
 
 /// Measures this node's current load.
 pub(crate) fn load(context: &Context) -> Load {
     let metrics = &context.metrics;
-    let process = process::read().ok();
+    let process = platform::process_stats();
     let mut delivery_times = Counts::default();
     for path in Path::ALL {
         let counts = metrics.delivery_seconds.of(*path).counts();
@@ -26,9 +27,9 @@ pub(crate) fn load(context: &Context) -> Load {
         delivered: metrics.deliveries.get(),
         delivery_times,
         lagging: u64::try_from(metrics.lagging_members.get()).unwrap_or(0),
-        cpu_ms: process.as_ref().map_or(0, |process| process.cpu_ms),
-        memory: process.as_ref().map_or(0, |process| process.resident_bytes),
-        files: process.map_or((0, 0), |process| (process.open_fds.unwrap_or(0), process.max_fds.unwrap_or(0))),
+        cpu_ms: process.cpu_ms.unwrap_or(0),
+        memory: process.resident_bytes.unwrap_or(0),
+        files: process.open_files.zip(platform::open_file_limit()).unwrap_or((0, 0)),
     }
 }
 

@@ -255,7 +255,7 @@ keys! {
         limits.keep_alive: "How long an idle HTTP connection from one of server.trusted_proxies stays open. Keep it above the proxy's own idle timeout.";
         limits.tls_timeout: "How long a TLS handshake may take.";
         limits.memory_bytes: "Memory limit for load shedding. Near it the node sheds, in this order: new connections, idle polling \
-             sessions,\nslow consumers, volatile messages, all publishes. Default: 80 % of the cgroup limit, if any. \
+             sessions,\nslow consumers, volatile messages, all publishes. Default: the cgroup limit, if any. \
              \"0B\" means no limit.";
 
         bridge.redis.url: "URL of the Redis server, such as \"redis://10.0.0.5:6379\", or \"rediss://\" for TLS; a user name goes \

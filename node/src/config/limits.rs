@@ -62,7 +62,7 @@ pub struct Limits {
     pub keep_alive: Duration,
     /// How long a TLS handshake may take.
     pub tls_timeout: Duration,
-    /// The memory limit for load shedding. `None` means 80 % of the cgroup limit, if there is one.
+    /// The memory limit for load shedding. `None` means the cgroup limit, if there is one.
     pub memory_bytes: Option<Size>,
 }
 

@@ -4,7 +4,10 @@
 
 use std::{collections::BTreeMap, fs};
 
-use crate::config::{Config, Origin, StoreKind};
+use crate::{
+    config::{Config, Origin, StoreKind},
+    platform,
+};
 
 /// The file that records which node owns a data directory.
 const OWNER_FILE: &str = "node";
@@ -22,10 +25,8 @@ pub(crate) struct PreflightError {
 /// # Errors
 /// `limits.connections` is set explicitly and exceeds the open file limit.
 pub(crate) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -> Result<(), PreflightError> {
-    // If the limit cannot be raised, use the current one.
-    let limit = rlimit::increase_nofile_limit(u64::MAX).or_else(|_| rlimit::Resource::NOFILE.get_soft());
     check_file_limit(
-        limit.unwrap_or(u64::MAX),
+        platform::raise_open_file_limit().unwrap_or(u64::MAX),
         config.limits.connections as u64,
         origins.contains_key("limits.connections"),
     )

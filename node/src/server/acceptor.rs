@@ -17,7 +17,6 @@ use std::{
 };
 
 use http::StatusCode;
-use socket2::SockRef;
 use tokio::{
     io::AsyncWriteExt,
     net::{TcpListener, TcpStream},
@@ -28,6 +27,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use super::{ClientPort, RETRY_AFTER, remote_addr::RemoteAddr, serve};
 use crate::{
     metrics::RejectReason,
+    platform,
     server::tls::Tls,
     shard::{Shard, context::Context, tcp::limit_unsent},
     state::admission::{AdmissionError, HttpPermit},
@@ -66,7 +66,7 @@ struct Acceptor {
 
 impl Acceptor {
     fn new(port: Arc<ClientPort>) -> Acceptor {
-        let limit = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
+        let limit = platform::open_file_limit().unwrap_or(u64::MAX);
         let reserve = limit - (limit / RESERVE_SHARE).min(RESERVE_MAX);
         Acceptor { port, handshakes: Cell::new(0), refusals: Cell::new(0), reserve, last_warning: Cell::new(None) }
     }
@@ -230,7 +230,7 @@ fn user_timeout(context: &Context) -> Duration {
 fn set_socket_options(tcp: &TcpStream, user_timeout: Duration) {
     let _ = tcp.set_nodelay(true);
     limit_unsent(tcp);
-    let _ = SockRef::from(tcp).set_tcp_user_timeout(Some(user_timeout));
+    let _ = platform::set_user_timeout(tcp, user_timeout);
 }
 
 /// Performs the TLS handshake. `None` if it fails, times out or exceeds the concurrency limit.
@@ -290,8 +290,10 @@ async fn send_refusal(acceptor: &Acceptor, mut tcp: TcpStream, (status, why): (u
     let _ = sent.await;
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux", not(feature = "portable")))]
 mod tests {
+    use socket2::SockRef;
+
     use super::*;
 
     #[tokio::test]

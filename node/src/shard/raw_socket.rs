@@ -10,8 +10,10 @@ use std::{
     task::{Context, Poll},
 };
 
-use rustix::{io::Errno, net::SendFlags};
+use rustix::io::Errno;
 use tokio::net::TcpStream;
+
+use crate::platform;
 
 /// A client's socket: a TCP stream, or in tests an in-memory stream.
 #[derive(Debug)]
@@ -63,7 +65,7 @@ impl Socket {
     #[inline(always)]
     pub(super) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Socket::Kernel(socket) => match rustix::net::send(socket, bytes, SendFlags::NOSIGNAL) {
+            Socket::Kernel(socket) => match platform::send(socket, bytes) {
                 Err(Errno::AGAIN) => socket.try_write(bytes),
                 sent => Ok(sent?),
             },

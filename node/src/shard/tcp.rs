@@ -22,6 +22,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::rustls::ServerConnection;
 
 use super::raw_socket::Socket;
+use crate::platform;
 
 /// The kernel starts no further segment for a client once this many bytes are unsent. By default it buffers megabytes
 /// for each client that does not read, invisible to limits and metrics. Bytes in flight do not count, so a high-latency
@@ -30,7 +31,7 @@ const UNSENT_BYTES: u32 = 16 * 1024;
 
 /// Limits the unsent bytes that the kernel buffers (`TCP_NOTSENT_LOWAT`). The socket still works if this fails.
 pub(crate) fn limit_unsent(socket: &TcpStream) {
-    let _ = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES);
+    let _ = platform::set_unsent_limit(socket, UNSENT_BYTES);
 }
 
 /// A client's TCP connection, with optional TLS.
@@ -107,7 +108,7 @@ impl Tcp {
 
     /// Undoes [`limit_unsent`] for the final write before closing, which is not retried.
     pub(crate) fn allow_unsent(&self) {
-        let _ = SockRef::from(self.socket.kernel()).set_tcp_notsent_lowat(i32::MAX.unsigned_abs());
+        let _ = platform::set_unsent_limit(self.socket.kernel(), i32::MAX.unsigned_abs());
     }
 
     /// Reads the available bytes. Returns 0 at the end of the stream.

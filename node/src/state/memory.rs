@@ -6,42 +6,48 @@
 //! - Only the admin thread samples. Shards read `Pressure`.
 //! - Free memory that the allocator retains does not count as used. Otherwise the level would never drop again.
 
-use std::{fs, path::Path, time::Duration};
+use std::time::Duration;
 
 use tokio::time::sleep;
 
 use crate::{
     config::{Config, Size},
+    platform,
     state::NodeState,
-    util::pressure::{self, Level},
+    util::pressure::{self, Level, Limit},
 };
 
 /// Uses jemalloc, whose background thread releases memory that has been free for ten seconds. glibc's allocator would
-/// retain almost all the memory of a burst.
+/// retain almost all the memory of a burst. On macOS jemalloc has no such thread, and releases memory during later
+/// allocations.
 #[cfg(all(feature = "jemalloc", not(test)))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Interval between memory samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
-/// Mount point of the cgroup file system.
-const CGROUP_ROOT: &str = "/sys/fs/cgroup";
-/// cgroup v1 reports at least this value when there is no limit.
-const UNLIMITED: u64 = 1 << 60;
+/// The number of samples after which the cgroup limit is read again, because a running container can be resized.
+const SAMPLES_PER_CGROUP_READ: u64 = 50;
 
 /// Updates the memory pressure level for the lifetime of the node.
 pub(crate) async fn watch(context: &NodeState) {
-    let usual = default_limit();
-    let mut before = Level::Calm;
-    loop {
-        let limit = limit(&context.settings().config, usual);
-        context.metrics.memory_limit_bytes.set(i64::try_from(limit).unwrap_or(i64::MAX));
+    let (mut before, mut cgroup_bytes) = (Level::Calm, None);
+    if resident().is_none() && limit(&context.settings().config, None).is_some() {
+        tracing::warn!("limits.memory_bytes has no effect: the memory use of this process cannot be read");
+    }
+    for sample in 0_u64.. {
+        if sample.is_multiple_of(SAMPLES_PER_CGROUP_READ) {
+            // Keep the last limit if the read fails, as it does when no file descriptor is free.
+            cgroup_bytes = platform::resource_limits().memory_bytes.or(cgroup_bytes);
+        }
+        let limit = limit(&context.settings().config, cgroup_bytes);
+        context.metrics.memory_limit_bytes.set(i64::try_from(limit.map_or(0, Limit::bytes)).unwrap_or(i64::MAX));
         sleep(SAMPLE_EVERY).await;
-        let limit = if limit == 0 { u64::MAX } else { limit };
+        let limit = limit.unwrap_or(Limit::Configured(u64::MAX));
         let Some(resident) = resident() else { continue };
         let short = pressure::level(before, resident, limit) > Level::Calm;
-        let used = if short { resident.saturating_sub(spare().unwrap_or(0)) } else { resident };
-        let level = pressure::level(before, used, limit);
+        let used = if short { resident.saturating_sub(heap().map_or(0, |heap| heap.spare)) } else { resident };
+        let (level, limit) = (pressure::level(before, used, limit), limit.bytes());
         if level == before {
             continue;
         }
@@ -58,91 +64,58 @@ pub(crate) async fn watch(context: &NodeState) {
 
 /// The byte limit for in-memory history: `store.max_bytes`, capped at a quarter of the memory limit.
 pub(crate) fn history_limit(config: &Config) -> u64 {
-    match limit(config, default_limit()) {
-        0 => config.store.max_bytes.0,
-        limit => config.store.max_bytes.0.min(limit / 4),
+    let limit = limit(config, platform::resource_limits().memory_bytes);
+    config.store.max_bytes.0.min(limit.map_or(u64::MAX, |limit| limit.bytes() / 4))
+}
+
+/// The memory limit of the process: `limits.memory_bytes` if it is set, where 0 means no limit, or else the cgroup's.
+fn limit(config: &Config, cgroup_bytes: Option<u64>) -> Option<Limit> {
+    match config.limits.memory_bytes {
+        Some(Size(0)) => None,
+        Some(Size(bytes)) => Some(Limit::Configured(bytes)),
+        None => cgroup_bytes.map(Limit::Cgroup),
     }
 }
 
-/// The memory limit of the process in bytes; 0 means no limit.
-fn limit(config: &Config, default_limit: u64) -> u64 {
-    config.limits.memory_bytes.map_or(default_limit, |Size(limit)| limit)
-}
-
-/// The default memory limit: 80 % of the cgroup limit, or 0 if there is none.
-fn default_limit() -> u64 {
-    cgroup_limit().map_or(0, |allowed| allowed / 5 * 4)
-}
-
-/// The resident set size of this process, in bytes.
+/// The resident bytes of this process, or of its heap if the system does not report them.
 pub(crate) fn resident() -> Option<u64> {
-    let pages = procfs::process::Process::myself().ok()?.statm().ok()?.resident;
-    Some(pages.saturating_mul(procfs::page_size()))
+    platform::resident_bytes().or_else(|| Some(heap()?.resident))
 }
 
-/// Resident bytes that the allocator holds but that are not in use: recently freed memory and fragmentation.
+/// The allocator's statistics, in bytes.
+struct Heap {
+    resident: u64,
+    /// The part of `resident` that is not in use: recently freed memory and fragmentation.
+    spare: u64,
+}
+
 #[cfg(feature = "jemalloc")]
-fn spare() -> Option<u64> {
+fn heap() -> Option<Heap> {
     use tikv_jemalloc_ctl::{epoch, stats};
     epoch::advance().ok()?;
-    let used = stats::allocated::read().ok()? + stats::metadata::read().ok()?;
-    Some(stats::resident::read().ok()?.saturating_sub(used) as u64)
+    let (resident, used) =
+        (stats::resident::read().ok()?, stats::allocated::read().ok()? + stats::metadata::read().ok()?);
+    Some(Heap { resident: resident as u64, spare: resident.saturating_sub(used) as u64 })
 }
 
 /// Returns `None`, because without jemalloc there are no allocator statistics.
 #[cfg(not(feature = "jemalloc"))]
-fn spare() -> Option<u64> {
+fn heap() -> Option<Heap> {
     None
-}
-
-/// The lowest memory limit of this process's cgroup and its ancestors.
-fn cgroup_limit() -> Option<u64> {
-    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    limit_in(Path::new(CGROUP_ROOT), &own)
-}
-
-fn limit_in(root: &Path, own: &str) -> Option<u64> {
-    let number = |path: &Path| fs::read_to_string(path).ok()?.trim().parse().ok();
-    let own = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/");
-    let groups = Path::new(own).ancestors().filter_map(|group| group.strip_prefix("/").ok());
-    let second = groups.filter_map(|group| number(&root.join(group).join("memory.max")));
-    let first = number(&root.join("memory/memory.limit_in_bytes"));
-    second.chain(first).min().filter(|limit| *limit < UNLIMITED)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Sources, load};
 
     #[test]
-    fn the_lowest_limit_among_ancestor_cgroups_applies() {
-        let dir = tempfile::tempdir().unwrap();
-        let write = |path: &str, text: &str| {
-            let path = dir.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        };
-        let limit = |own: &str| limit_in(dir.path(), own);
-        assert_eq!(limit("0::/pod/app\n"), None);
-        write("pod/app/memory.max", "max\n");
-        assert_eq!(limit("0::/pod/app\n"), None);
-        write("pod/memory.max", "1073741824\n");
-        assert_eq!(limit("0::/pod/app\n"), Some(1 << 30));
-        write("memory.max", "536870912\n");
-        assert_eq!(limit("0::/pod/app\n"), Some(1 << 29));
-        assert_eq!(limit(""), Some(1 << 29));
-    }
-
-    #[test]
-    fn a_huge_cgroup_v1_limit_means_no_limit() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::create_dir(dir.path().join("memory")).unwrap();
-        let limit = |text: &str| {
-            fs::write(dir.path().join("memory/memory.limit_in_bytes"), text).unwrap();
-            limit_in(dir.path(), "5:memory:/x\n")
-        };
-        assert_eq!(limit("9223372036854771712\n"), None);
-        assert_eq!(limit("268435456\n"), Some(1 << 28));
+    fn the_whole_cgroup_limit_applies_unless_a_limit_is_configured() {
+        let limit = |text, cgroup_bytes| limit(&load(&Sources::of_text(Some(text))).unwrap().config, cgroup_bytes);
+        assert_eq!(limit("", None), None);
+        assert_eq!(limit("", Some(1 << 30)), Some(Limit::Cgroup(1 << 30)));
+        assert_eq!(limit("limits.memory_bytes = '2GiB'", Some(1 << 30)), Some(Limit::Configured(2 << 30)));
+        assert_eq!(limit("limits.memory_bytes = '0B'", Some(1 << 30)), None);
     }
 
     #[test]
@@ -157,9 +130,9 @@ mod tests {
         const BYTES: usize = 600;
         // Keep every second allocation, so that no page becomes free.
         let mut pieces: Vec<Option<Vec<u8>>> = (0..PIECES).map(|_| Some(vec![1; BYTES])).collect();
-        let before = spare().unwrap();
+        let before = heap().unwrap().spare;
         pieces.iter_mut().step_by(2).for_each(|piece| drop(piece.take()));
-        let (freed, after) = ((PIECES / 2 * BYTES) as u64, spare().unwrap());
+        let (freed, after) = ((PIECES / 2 * BYTES) as u64, heap().unwrap().spare);
         // Expect only half of the freed bytes, because other tests allocate concurrently.
         assert!(after >= before + freed / 2, "{before} bytes were spare, {after} are");
     }

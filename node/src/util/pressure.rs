@@ -5,8 +5,25 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// How far memory use must fall below a level's threshold to leave the level, in percent of the limit.
-const HYSTERESIS: u64 = 5;
+/// How far memory use must fall below a level's threshold to leave the level, in thousandths of the limit.
+const HYSTERESIS: u64 = 50;
+
+/// The memory limit that the levels refer to, in bytes. The first level begins at four fifths of either kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Limit {
+    /// `limits.memory_bytes`. The last level begins at the limit.
+    Configured(u64),
+    /// The limit at which the kernel kills the process. The last level begins at nine tenths, because the kernel also
+    /// counts socket buffers and the allocator's free memory.
+    Cgroup(u64),
+}
+
+impl Limit {
+    pub(crate) fn bytes(self) -> u64 {
+        let (Limit::Configured(bytes) | Limit::Cgroup(bytes)) = self;
+        bytes
+    }
+}
 
 /// A memory pressure level, named after the load that it sheds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,16 +47,13 @@ impl Level {
     const ALL: [Level; 6] =
         [Level::Calm, Level::Newcomers, Level::Polling, Level::Laggards, Level::Volatile, Level::Publishes];
 
-    /// The threshold of this level, in percent of the memory limit.
-    fn threshold(self) -> u64 {
-        match self {
-            Level::Calm => 0,
-            Level::Newcomers => 80,
-            Level::Polling => 85,
-            Level::Laggards => 90,
-            Level::Volatile => 95,
-            Level::Publishes => 100,
-        }
+    /// The threshold of this level, in thousandths of the limit.
+    fn threshold(self, limit: Limit) -> u64 {
+        let step = match limit {
+            Limit::Configured(_) => 50,
+            Limit::Cgroup(_) => 25,
+        };
+        u64::from(self as u8).checked_sub(1).map_or(0, |steps| 800 + steps * step)
     }
 }
 
@@ -59,12 +73,12 @@ impl Pressure {
     }
 }
 
-/// The level for `used` of `limit` bytes, given the previous level `before`.
-pub(crate) fn level(before: Level, used: u64, limit: u64) -> Level {
-    let reached = |percent: u64| u128::from(used) * 100 >= u128::from(limit) * u128::from(percent);
+/// The level for `used` bytes, given the previous level `before`.
+pub(crate) fn level(before: Level, used: u64, limit: Limit) -> Level {
+    let reached = |share: u64| u128::from(used) * 1_000 >= u128::from(limit.bytes()) * u128::from(share);
     let holds = |level: &Level| {
         let margin = if *level <= before { HYSTERESIS } else { 0 };
-        reached(level.threshold().saturating_sub(margin))
+        reached(level.threshold(limit).saturating_sub(margin))
     };
     Level::ALL.into_iter().rev().find(holds).unwrap_or_default()
 }
@@ -77,12 +91,18 @@ mod tests {
     fn levels_are_entered_at_their_share_and_left_five_percent_below() {
         let mut now = Level::Calm;
         let mut at = |used: u64| {
-            now = level(now, used, 1_000);
+            now = level(now, used, Limit::Configured(1_000));
             now
         };
         assert_eq!([799, 800, 790, 750, 749].map(&mut at).map(|level| level as u8), [0, 1, 1, 1, 0]);
         assert_eq!([1_200, 951, 949, 901, 899].map(&mut at).map(|level| level as u8), [5, 5, 4, 4, 3]);
         assert_eq!([851, 849, 0].map(&mut at).map(|level| level as u8), [3, 2, 0]);
+    }
+
+    #[test]
+    fn in_a_cgroup_shedding_begins_at_four_fifths_and_is_complete_before_the_kernel_kills() {
+        let at = |used| level(Level::Calm, used, Limit::Cgroup(1_000)) as u8;
+        assert_eq!([640, 799, 800, 825, 850, 875, 899, 900].map(at), [0, 0, 1, 2, 3, 4, 4, 5]);
     }
 
     #[test]

@@ -5,7 +5,8 @@ use super::{File, Finding};
 const ROOT: &str = "node/src/";
 
 /// The layers, lowest first. `node/src/lib.rs` describes them.
-const LAYERS: [&str; 13] = [
+const LAYERS: [&str; 14] = [
+    "platform",
     "metrics",
     "util",
     "config",

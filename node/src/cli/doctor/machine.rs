@@ -10,17 +10,17 @@ use std::time::{Duration, UNIX_EPOCH};
 use super::Finding;
 use crate::{
     config::{
-        Config, Origin,
+        Config, Origin, Size,
         preflight::{self, PreflightError},
     },
+    platform::{self, ResourceLimits},
     util::clock,
 };
 
+const DESCRIPTORS: &str = "descriptors";
 const MIB: u64 = 1 << 20;
 /// File descriptors that a node needs in addition to its connections.
 const BASE_DESCRIPTORS: u64 = 128;
-/// The listen backlog that the node requests.
-const BACKLOG: u64 = 4_096;
 /// The recommended minimum UDP buffer size. With less, the kernel drops bursts of traffic between nodes.
 const UDP_BUFFER: u64 = 2 * MIB;
 /// Estimated memory of a node without connections.
@@ -31,36 +31,40 @@ const EARLIEST_PLAUSIBLE_MS: u64 = 1_767_225_600_000;
 /// How far a file's modification time may be ahead of the clock.
 const AHEAD: Duration = Duration::from_secs(60);
 
-/// Checks that the open file limit covers `limits.connections`.
-pub(super) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -> Option<Finding> {
-    const ABOUT: &str = "descriptors";
-    if let Err(PreflightError { found, remedy: to_do }) = preflight::descriptors(config, origins) {
-        return Some(Finding::fail(ABOUT, found, to_do));
+/// Checks that the open file limit covers `limits.connections`. `running` is whether the node runs already.
+pub(super) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>, running: bool) -> Option<Finding> {
+    if let Err(PreflightError { found, remedy }) = preflight::descriptors(config, origins) {
+        return Some(Finding::fail(DESCRIPTORS, found, remedy));
     }
-    let (_, hard) = rlimit::getrlimit(rlimit::Resource::NOFILE).ok()?;
-    let wanted = config.limits.connections as u64 + BASE_DESCRIPTORS;
-    if hard >= wanted {
-        return Some(Finding::ok(ABOUT, format!("{hard} files may be open, {wanted} are needed")));
+    // The preflight check has raised the limit, as it does in a node.
+    Some(check_descriptors(platform::open_file_limit()?, config.limits.connections, running))
+}
+
+fn check_descriptors(limit: u64, connections: usize, running: bool) -> Finding {
+    let wanted = connections as u64 + BASE_DESCRIPTORS;
+    if limit >= wanted {
+        return Finding::ok(DESCRIPTORS, format!("{limit} files may be open, {wanted} are needed"));
     }
-    let found = format!("{hard} files may be open, limits.connections = {} needs {wanted}", config.limits.connections);
-    let to_do = format!("raise it (LimitNOFILE={wanted} in systemd, ulimit -Hn), or lower limits.connections");
-    // A limit that covers at least half of the connections is only a warning.
-    Some(if hard < wanted / 2 { Finding::fail(ABOUT, found, to_do) } else { Finding::warn(ABOUT, found, to_do) })
+    let found = format!("{limit} files may be open, limits.connections = {connections} needs {wanted}");
+    let remedy = format!(
+        "raise it (LimitNOFILE={wanted} in systemd or in the container runtime's unit, ulimit -Hn), or lower \
+         limits.connections"
+    );
+    // A running node may have another limit than this process, and its metrics report a shortage.
+    let fails = limit < wanted / 2 && !running;
+    if fails { Finding::fail(DESCRIPTORS, found, remedy) } else { Finding::warn(DESCRIPTORS, found, remedy) }
 }
 
 /// Checks the kernel's backlog and UDP buffer limits.
 pub(super) fn kernel(config: &Config) -> Vec<Finding> {
-    let mut wanted = vec![("net.core.somaxconn", BACKLOG, "connections are refused when many come at once")];
+    let mut wanted =
+        vec![("net.core.somaxconn", u64::from(platform::BACKLOG), "connections are refused when many come at once")];
     if config.is_clustered() {
         for name in ["net.core.rmem_max", "net.core.wmem_max"] {
             wanted.push((name, UDP_BUFFER, "bursts between nodes are dropped and retransmitted"));
         }
     }
-    let read = |name: &str| -> Option<u64> {
-        let path = Path::new("/proc/sys").join(name.replace('.', "/"));
-        fs::read_to_string(path).ok()?.trim().parse().ok()
-    };
-    let check = |(name, wanted, otherwise)| Some(setting(name, read(name)?, wanted, otherwise));
+    let check = |(name, wanted, otherwise)| Some(setting(name, platform::kernel_setting(name)?, wanted, otherwise));
     wanted.into_iter().filter_map(check).collect()
 }
 
@@ -69,7 +73,10 @@ fn setting(name: &str, found: u64, wanted: u64, otherwise: &str) -> Finding {
     if found >= wanted {
         return Finding::ok(ABOUT, format!("{name} is {found}"));
     }
-    let to_do = format!("sysctl -w {name}={wanted}, and the same line in /etc/sysctl.d/");
+    // Each network namespace has its own backlog limit, whereas the buffer limits are those of the host.
+    let container =
+        if name == "net.core.somaxconn" { "in its sysctls (securityContext.sysctls)" } else { "on the host" };
+    let to_do = format!("sysctl -w {name}={wanted}, and the same line in /etc/sysctl.d/; for a container, {container}");
     Finding::warn(ABOUT, format!("{name} is {found}: {otherwise}"), to_do)
 }
 
@@ -99,50 +106,38 @@ fn check_clock(now_ms: u64, newest_file_ms: u64) -> Finding {
 }
 
 /// Checks that memory and cores are sufficient for the configuration.
-pub(super) fn resources(config: &Config) -> Vec<Finding> {
-    let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let group = group.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default().to_owned();
-    let read = |file: &str| {
-        let root = Path::new("/sys/fs/cgroup");
-        // Inside a container, the process's own cgroup is mounted as the root.
-        fs::read_to_string(root.join(&group).join(file)).or_else(|_| fs::read_to_string(root.join(file))).ok()
-    };
-    let limit = read("memory.max").and_then(|text| text.trim().parse().ok());
-    let total = procfs_total();
-    let memory = limit.into_iter().chain(total).min().map(|bytes| memory(config, bytes));
-    let cores = read("cpu.max").and_then(|text| cpu_quota(&text)).map(|quota| cores(config.server.shards, quota));
-    memory.into_iter().chain(cores).collect()
-}
-
-fn procfs_total() -> Option<u64> {
-    let text = fs::read_to_string("/proc/meminfo").ok()?;
-    let kib: u64 =
-        text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?.split_whitespace().next()?.parse().ok()?;
-    Some(kib * 1024)
+pub(super) fn resources(config: &Config, limits: ResourceLimits, total_memory: Option<u64>) -> Vec<Finding> {
+    let available = limits.memory_bytes.into_iter().chain(total_memory).min();
+    let memory = available.map(|bytes| memory(config, bytes));
+    memory.into_iter().chain(limits.millicores.map(|quota| cores(config.server.shards, quota))).collect()
 }
 
 fn memory(config: &Config, available: u64) -> Finding {
     const ABOUT: &str = "memory";
-    let connections = config.limits.connections;
-    let wanted = BASE_MEMORY + MEMORY_PER_CONNECTION * connections as u64;
+    let configured = config.limits.memory_bytes.map(|Size(bytes)| bytes).filter(|bytes| *bytes > 0);
+    if let Some(configured) = configured.filter(|bytes| *bytes > available) {
+        let found = format!("{} MiB may be used, limits.memory_bytes is {} MiB", available / MIB, configured / MIB);
+        return Finding::warn(
+            ABOUT,
+            found,
+            "lower limits.memory_bytes, so that the node sheds load before it is killed",
+        );
+    }
+    let (available, connections) = (configured.unwrap_or(available), config.limits.connections);
+    // The node refuses new sessions at four fifths of its limit.
+    let wanted = (BASE_MEMORY + MEMORY_PER_CONNECTION * connections as u64) / 4 * 5;
     let (available, wanted) = (available / MIB, wanted.div_ceil(MIB));
     if available >= wanted {
         return Finding::ok(ABOUT, format!("{available} MiB may be used, {connections} connections want {wanted} MiB"));
     }
     let found = format!("{available} MiB may be used, limits.connections = {connections} wants {wanted} MiB");
-    Finding::warn(ABOUT, found, "raise the memory limit of the container or machine, or lower limits.connections")
+    Finding::warn(ABOUT, found, "raise the memory limit, or lower limits.connections")
 }
 
-/// The CPU quota in `cpu.max`, in hundredths of a core; `None` without a quota.
-fn cpu_quota(text: &str) -> Option<u64> {
-    let (quota, period) = text.trim().split_once(' ')?;
-    (quota.parse::<u64>().ok()? * 100).checked_div(period.parse().ok()?)
-}
-
-fn cores(shards: usize, quota: u64) -> Finding {
+fn cores(shards: usize, millicores: u64) -> Finding {
     const ABOUT: &str = "cores";
-    let granted = format!("{}.{:02} cores may be used", quota / 100, quota % 100);
-    if quota.div_ceil(100) >= shards as u64 {
+    let granted = format!("{}.{:02} cores may be used", millicores / 1_000, millicores % 1_000 / 10);
+    if millicores.div_ceil(1_000) >= shards as u64 {
         return Finding::ok(ABOUT, format!("{granted} by {shards} shards"));
     }
     let found = format!(
@@ -158,12 +153,24 @@ mod tests {
     use crate::config::{HostInfo, Sources, load};
 
     #[test]
-    fn a_quota_of_cores_is_read_in_hundredths() {
-        assert_eq!(cpu_quota("150000 100000\n"), Some(150));
-        for none in ["max 100000", "", "1 0", "x y"] {
-            assert_eq!(cpu_quota(none), None, "{none}");
-        }
-        assert_eq!((cores(2, 150).state, cores(3, 150).state), (State::Ok, State::Warn));
+    fn the_limits_of_the_container_count_and_not_the_size_of_the_host() {
+        let found = |text: &str| {
+            let config = load(&Sources::of_text(Some(text))).unwrap().config;
+            let limits = ResourceLimits { memory_bytes: Some(1_024 * MIB), millicores: Some(1_500) };
+            let findings = resources(&config, limits, Some(65_536 * MIB));
+            assert!(findings[1].found.starts_with("1.50 cores"), "{findings:?}");
+            (findings[0].state, findings[1].state)
+        };
+        assert_eq!(found("server.shards = 2"), (State::Ok, State::Ok));
+        assert_eq!(found("server.shards = 3\nlimits.connections = 200000"), (State::Warn, State::Warn));
+        assert_eq!(found("server.shards = 1\nlimits.memory_bytes = '2GiB'"), (State::Warn, State::Ok));
+    }
+
+    #[test]
+    fn a_low_file_limit_is_only_a_warning_beside_a_running_node() {
+        let state = |limit, running| check_descriptors(limit, 20_000, running).state;
+        assert_eq!([state(1_024, false), state(1_024, true)], [State::Fail, State::Warn]);
+        assert_eq!([state(20_000, false), state(65_536, false)], [State::Warn, State::Ok]);
     }
 
     #[test]

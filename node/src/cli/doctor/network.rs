@@ -4,7 +4,7 @@
 //! answers without authentication or side effects.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use super::super::resolve::resolve;
@@ -13,6 +13,7 @@ use crate::{
     cli::admin_client,
     config::Config,
     extensions::redis,
+    platform,
     util::{clock, tls_pair::CertificatePair},
 };
 
@@ -22,9 +23,14 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(1);
 /// Whether a node already runs on the admin port of this configuration.
 pub(super) fn is_running(config: &Config) -> bool {
     let address = config.server.admin_listen;
-    let ip = if address.ip().is_unspecified() { "127.0.0.1".to_owned() } else { address.ip().to_string() };
-    let host = if ip.contains(':') { format!("[{ip}]") } else { ip };
-    admin_client::probe(&format!("http://{host}:{}", address.port()), "/livez").unwrap_or(false)
+    let hosts = match address.ip() {
+        ip if !ip.is_unspecified() => vec![ip],
+        IpAddr::V4(_) => vec![Ipv4Addr::LOCALHOST.into()],
+        // A pod may have only one of the two loopback addresses.
+        IpAddr::V6(_) => vec![Ipv6Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()],
+    };
+    let mut urls = hosts.into_iter().map(|ip| format!("http://{}", SocketAddr::new(ip, address.port())));
+    urls.any(|url| admin_client::probe(&url, "/livez").unwrap_or(false))
 }
 
 /// Checks that the node can bind its ports.
@@ -48,7 +54,8 @@ fn port(about: &'static str, address: SocketAddr, bound: std::io::Result<()>, ru
     if kind == ErrorKind::AddrInUse && running {
         Finding::ok(about, format!("{address} is held by the node that runs here"))
     } else if kind == ErrorKind::AddrInUse {
-        let remedy = format!("find the process with ss -lntup 'sport = :{}', or set another port", address.port());
+        let remedy =
+            format!("find the process with {}, or set another port", platform::port_owner_command(address.port()));
         Finding::fail(about, format!("{address} is taken by another process"), remedy)
     } else if kind == ErrorKind::AddrNotAvailable {
         let found = format!("{address} is not an address of this machine");

@@ -86,10 +86,14 @@ fn sync_time(dir: &Path) -> io::Result<Duration> {
     written.and(removed).map(|()| took)
 }
 
+fn free_bytes(dir: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(dir)?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
 fn free_space(existing: &Path, max_bytes: u64) -> Option<Finding> {
     const ABOUT: &str = "disk";
-    let disk = rustix::fs::statvfs(existing).ok()?;
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let free = free_bytes(existing).ok()?;
     let (free_mib, wanted_mib) = (free / MIB, max_bytes / MIB);
     let to_do = "free some space, or lower store.max_bytes";
     Some(if free < FREE_MIN {
@@ -129,7 +133,17 @@ fn unreadable(error: &str) -> Finding {
 
 /// Opens a copy of the store and reports its state.
 fn check_copy(dir: &Path, bytes: u64) -> io::Result<Finding> {
-    let copy = StoreCopy::of(dir)?;
+    let temporary = std::env::temp_dir();
+    let copy = match StoreCopy::create(&temporary, bytes) {
+        Ok(copy) => copy,
+        // A container with a read-only root has no temporary directory, and the node needs none.
+        Err(error) => {
+            let found =
+                format!("{} MiB, not checked: no copy can be made in {}: {error}", bytes / MIB, temporary.display());
+            return Ok(Finding::warn(STORE, found, "set TMPDIR to a writable directory with room for a copy"));
+        }
+    };
+    persistence::copy_store(dir, &copy.0)?;
     // Without limits the copy is neither compacted nor evicted while it is examined.
     let config =
         persistence::Config { retention: Duration::MAX, max_bytes: u64::MAX, ..persistence::Config::new(&copy.0) };
@@ -155,11 +169,14 @@ fn check_copy(dir: &Path, bytes: u64) -> io::Result<Finding> {
 struct StoreCopy(PathBuf);
 
 impl StoreCopy {
-    fn of(dir: &Path) -> io::Result<StoreCopy> {
-        let copy = StoreCopy(std::env::temp_dir().join(format!("starling-doctor-{}", std::process::id())));
-        fs::create_dir(&copy.0)?;
-        persistence::copy_store(dir, &copy.0)?;
-        Ok(copy)
+    /// Creates the empty directory for a copy of `bytes` in `parent`.
+    fn create(parent: &Path, bytes: u64) -> io::Result<StoreCopy> {
+        if free_bytes(parent)? < bytes + FREE_MIN {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let path = parent.join(format!("starling-doctor-{}", std::process::id()));
+        fs::create_dir(&path)?;
+        Ok(StoreCopy(path))
     }
 }
 

@@ -193,7 +193,7 @@ fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Delta>) ->
         delivered_within_ms: change.and_then(|change| p99_bound(&change.load.delivery_times)),
         lagging: load.map(|load| load.lagging),
         cpu_percent: rate(|load| load.cpu_ms / 10).map(rounded),
-        memory_bytes: load.map(|load| load.memory_bytes),
+        memory_bytes: load.map(|load| load.memory_bytes).filter(|bytes| *bytes > 0),
         files_percent: load.and_then(|load| load.files.saturating_mul(100).checked_div(load.files_max)),
         uptime_s: load.map(|load| load.uptime_s),
         link: link.map(|link| Link { state: link.state, rtt_us: link.rtt_us }),

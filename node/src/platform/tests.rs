@@ -1,0 +1,98 @@
+//! The checks that every implementation of the platform functions must pass.
+
+use std::{
+    fs::File,
+    io::{ErrorKind, Read},
+    net::{Shutdown, TcpListener, TcpStream},
+    time::Duration,
+};
+
+use rustix::io::Errno;
+
+/// Both ends of a TCP connection.
+fn connection() -> (TcpStream, TcpStream) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    (TcpStream::connect(listener.local_addr().unwrap()).unwrap(), listener.accept().unwrap().0)
+}
+
+macro_rules! checks {
+    ($system:ident, is_complete: $is_complete:literal) => {
+        mod $system {
+            use super::*;
+            use crate::platform::$system as system;
+
+            #[test]
+            fn every_listener_receives_connections() {
+                let listeners = system::listen("127.0.0.1:0".parse().unwrap(), 3).unwrap();
+                assert_eq!(listeners.len(), 3);
+                let address = listeners[0].local_addr().unwrap();
+                for listener in &listeners {
+                    listener.set_nonblocking(true).unwrap();
+                    let accepted = (0..200).any(|_| {
+                        let _client = TcpStream::connect(address).unwrap();
+                        listener.accept().is_ok()
+                    });
+                    assert!(accepted, "{listener:?} received none of 200 connections");
+                }
+            }
+
+            #[test]
+            fn a_port_that_is_in_use_is_refused() {
+                let first = system::listen("127.0.0.1:0".parse().unwrap(), 2).unwrap();
+                let second = system::listen(first[0].local_addr().unwrap(), 2);
+                assert_eq!(second.unwrap_err().kind(), ErrorKind::AddrInUse);
+                assert!(system::port_owner_command(3_000).contains(":3000"));
+            }
+
+            #[test]
+            fn sending_on_a_closed_connection_is_an_error_and_no_signal() {
+                let (near, mut far) = connection();
+                assert_eq!(system::send(&near, b"abc"), Ok(3));
+                near.shutdown(Shutdown::Write).unwrap();
+                assert_eq!(system::send(&near, b"def"), Err(Errno::PIPE));
+                let mut received = String::new();
+                far.read_to_string(&mut received).unwrap();
+                assert_eq!(received, "abc");
+            }
+
+            #[test]
+            fn cpu_time_and_open_files_are_measured() {
+                let _files: Vec<File> = (0..50).map(|_| File::open("/dev/null").unwrap()).collect();
+                let before = system::process_stats();
+                assert!(before.open_files.unwrap() >= 50, "{before:?}");
+                // Sampling uses CPU time itself.
+                assert!((0..1_000_000).any(|_| system::process_stats().cpu_ms.unwrap() > before.cpu_ms.unwrap()));
+            }
+
+            #[test]
+            fn the_number_of_cores_respects_the_quota() {
+                let quota = system::resource_limits().millicores.unwrap_or(u64::MAX);
+                assert!((1..=quota.div_ceil(1_000)).contains(&(system::cores() as u64)));
+            }
+
+            #[test]
+            fn what_the_system_lacks_is_reported_as_missing() {
+                let ((socket, _peer), stats) = (connection(), system::process_stats());
+                let available = [
+                    system::set_unsent_limit(&socket, 1_024).is_ok(),
+                    system::set_user_timeout(&socket, Duration::from_secs(1)).is_ok(),
+                    stats.start_time_ms.is_some(),
+                    stats.resident_bytes.is_some(),
+                    stats.virtual_bytes.is_some(),
+                    stats.threads.is_some(),
+                    system::resident_bytes().is_some(),
+                    system::total_memory().is_some(),
+                    system::kernel_setting("kernel.pid_max").is_some(),
+                    system::udp_drops(1).is_some(),
+                    system::COUNTS_UDP_DROPS,
+                ];
+                assert_eq!(available, [$is_complete; 11]);
+                assert_eq!(system::container_arguments(), None, "process 1 is not this test");
+            }
+        }
+    };
+}
+
+#[cfg(target_os = "linux")]
+checks!(linux, is_complete: true);
+checks!(portable, is_complete: false);
