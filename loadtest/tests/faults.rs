@@ -248,6 +248,29 @@ fn every_file_of_a_report_can_be_made_again_from_its_json() {
 }
 
 #[test]
+fn compare_shows_the_figures_of_the_report() {
+    let folder = tempfile::tempdir().unwrap();
+    let json = folder.path().join("run.json").display().to_string();
+    for pace in ["--rate 40", "--outstanding 2"] {
+        let (target, pid) = (serve(Fault::None), std::process::id());
+        let line = format!("run broadcast --target http://{target} --members 3 --duration 1s {pace}");
+        let report = String::from_utf8(loadtest(&format!("{line} --server-pid {pid} --json {json}")).stdout).unwrap();
+        let compared = String::from_utf8(loadtest(&format!("compare {json} {json}")).stdout).unwrap();
+        for (name, label, before, after) in [
+            ("deliveries/s", "  deliveries ", "(", "/s)"),
+            ("latency p50", "  deliver ", "p50 ", " "),
+            ("latency p99", "  deliver ", "p99 ", " "),
+            ("server CPU-s", "  server ", "cores  ", " CPU s per million"),
+            ("server memory", "  server ", "RSS ", "  "),
+        ] {
+            let shown = compared.lines().find(|line| line.contains(name)).unwrap()[39..51].trim();
+            let reported = report.lines().find(|line| line.starts_with(label)).unwrap();
+            assert!(reported.contains(&format!("{before}{shown}{after}")), "{name}\n{compared}\n{report}");
+        }
+    }
+}
+
+#[test]
 fn lines_of_the_marks_file_appear_in_the_report() {
     let folder = tempfile::tempdir().unwrap();
     let marks = folder.path().join("marks");

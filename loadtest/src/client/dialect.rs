@@ -25,6 +25,11 @@ pub(crate) enum Dialect {
         /// Name of the event that publishes.
         publish: String,
     },
+    /// One application event, `event(payload)`, which the server broadcasts to all clients. Clients send no join.
+    Send {
+        /// Name of the event.
+        event: String,
+    },
     /// NATS `SUB` and `PUB`. Neither is acked, so a `PING` follows `SUB`, and its `PONG` confirms the subscription.
     Nats,
 }
@@ -78,40 +83,74 @@ struct AckBody {
     history: Vec<IgnoredAny>,
 }
 
+impl PublishTemplate {
+    /// Removes the quotes around the payload, so that a payload of JSON text is sent as a value.
+    pub(crate) fn unquoted(mut self) -> PublishTemplate {
+        if !self.binary && self.middle.pop().is_some() {
+            self.tail.remove(0);
+        }
+        self
+    }
+}
+
 impl Dialect {
     /// Whether the dialect is specific to Starling.
     pub(crate) fn is_starling(&self) -> bool {
         match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => true,
-            Dialect::Emit { .. } | Dialect::Nats => false,
+            Dialect::Emit { .. } | Dialect::Send { .. } | Dialect::Nats => false,
         }
     }
 
     /// The error message for a server that never acks a join.
     pub(crate) fn unacked_join_error(&self) -> String {
-        let event = match self {
-            Dialect::Room | Dialect::Volatile | Dialect::Unacked => "room:join",
-            Dialect::Emit { join, .. } => join,
-            Dialect::Nats => "SUB",
+        match self {
+            Dialect::Emit { join, .. } => format!(
+                "the server does not ack `{join}`; its handler must call the ack callback. Check the name in \
+                 --dialect, or use --dialect send:EVENT if the server itself chooses the room"
+            ),
+            Dialect::Nats => "the server does not confirm `SUB`; check that --target is a NATS server".to_owned(),
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Send { .. } => {
+                "the server does not ack `room:join`; for a worker application or another Socket.IO server, name its \
+                 own events with --dialect emit:JOIN,PUBLISH or --dialect send:EVENT"
+                    .to_owned()
+            }
+        }
+    }
+
+    /// The error message for a server on which publishing has no effect.
+    pub(crate) fn undelivered_error(&self) -> String {
+        let (event, advice) = match self {
+            Dialect::Emit { publish, .. } => (
+                publish.as_str(),
+                "its handler must take (room, payload) and emit the payload to that room. Check the name in \
+                 --dialect, and add --publishers-join if only members may publish",
+            ),
+            Dialect::Send { event } => (
+                event.as_str(),
+                "its handler must take the payload and emit it to all clients. Check the name in --dialect",
+            ),
+            Dialect::Unacked => ("room:publish", "use --dialect room to see the refusals, or add --publishers-join"),
+            Dialect::Room | Dialect::Volatile => {
+                ("room:publish", "if the server has its own events, name them with --dialect emit:JOIN,PUBLISH")
+            }
+            Dialect::Nats => ("PUB", "check the server's permissions"),
         };
-        format!("the server does not ack `{event}`; name the server's own events with --dialect emit:JOIN,PUBLISH")
+        format!("the server does not answer `{event}`, and no member has received a message; {advice}")
     }
 
     /// The packet that connects to `namespace`.
     pub(super) fn connect_packet(&self, namespace: &str) -> Vec<u8> {
         match self {
             Dialect::Nats => b"CONNECT {\"verbose\":false}\r\nPING".to_vec(),
-            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Emit { .. } if namespace == "/" => {
-                b"40".to_vec()
-            }
-            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Emit { .. } => {
-                format!("40{namespace},").into_bytes()
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Emit { .. } | Dialect::Send { .. } => {
+                format!("40{}", prefix(namespace)).into_bytes()
             }
         }
     }
 
-    /// The packet that joins a room, with ack id `id`.
-    pub(super) fn join_packet(&self, namespace: &str, id: u64, options: &JoinOptions<'_>) -> Vec<u8> {
+    /// The packet that joins a room, with ack id `id`; `None` if the dialect has none.
+    pub(super) fn join_packet(&self, namespace: &str, id: u64, options: &JoinOptions<'_>) -> Option<Vec<u8>> {
         let args = match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => {
                 let mut request = serde_json::Map::from_iter([("room".to_owned(), json!(options.room))]);
@@ -124,9 +163,10 @@ impl Dialect {
                 json!(["room:join", request])
             }
             Dialect::Emit { join, .. } => json!([join, options.room]),
-            Dialect::Nats => return format!("SUB {} 1\r\nPING", options.room).into_bytes(),
+            Dialect::Nats => return Some(format!("SUB {} 1\r\nPING", options.room).into_bytes()),
+            Dialect::Send { .. } => return None,
         };
-        format!("42{}{id}{args}", prefix(namespace)).into_bytes()
+        Some(format!("42{}{id}{args}", prefix(namespace)).into_bytes())
     }
 
     /// Builds the template for publishing to `room`. The payload is `bytes` long and must need no JSON escapes; a
@@ -142,6 +182,7 @@ impl Dialect {
                 json!(["room:publish", {"room": room, "event": EVENT, "volatile": true, "args": [payload]}])
             }
             Dialect::Emit { publish, .. } => json!([publish, room, payload]),
+            Dialect::Send { event } => json!([event, payload]),
             Dialect::Nats => {
                 let head = format!("PUB {room} {bytes}\r\n").into_bytes();
                 // NATS does not distinguish binary from text.
@@ -163,7 +204,7 @@ impl Dialect {
     /// Parses the JSON array of an ack. For servers other than Starling, any ack means success.
     pub(crate) fn parse_ack(&self, body: &[u8]) -> Ack {
         match self {
-            Dialect::Emit { .. } | Dialect::Nats => Ack::default(),
+            Dialect::Emit { .. } | Dialect::Send { .. } | Dialect::Nats => Ack::default(),
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => {
                 match serde_json::from_slice::<[AckBody; 1]>(body) {
                     Ok([body]) => Ack {
@@ -187,6 +228,10 @@ impl std::str::FromStr for Dialect {
         let names = text.split_once(':').filter(|(word, _)| word.eq_ignore_ascii_case("emit"));
         let emit =
             names.and_then(|(_, names)| names.split_once(',')).map(|(join, publish)| (join.trim(), publish.trim()));
+        let send = text.split_once(':').filter(|(word, _)| word.eq_ignore_ascii_case("send"));
+        if let Some(event) = send.map(|(_, event)| event.trim()).filter(|event| !event.is_empty()) {
+            return Ok(Dialect::Send { event: event.to_owned() });
+        }
         match emit {
             _ if text.eq_ignore_ascii_case("room") => Ok(Dialect::Room),
             _ if text.eq_ignore_ascii_case("volatile") => Ok(Dialect::Volatile),
@@ -196,7 +241,8 @@ impl std::str::FromStr for Dialect {
                 Ok(Dialect::Emit { join: join.to_owned(), publish: publish.to_owned() })
             }
             Some(_) | None => Err(format!(
-                "unknown dialect `{text}`; expected `room`, `volatile`, `unacked`, `emit:JOIN,PUBLISH` or `nats`"
+                "unknown dialect `{text}`; expected `room`, `volatile`, `unacked`, `emit:JOIN,PUBLISH`, `send:EVENT` \
+                 or `nats`"
             )),
         }
     }
@@ -209,6 +255,7 @@ impl std::fmt::Display for Dialect {
             Dialect::Volatile => f.write_str("volatile"),
             Dialect::Unacked => f.write_str("unacked"),
             Dialect::Emit { join, publish } => write!(f, "emit:{join},{publish}"),
+            Dialect::Send { event } => write!(f, "send:{event}"),
             Dialect::Nats => f.write_str("nats"),
         }
     }
@@ -236,13 +283,13 @@ mod tests {
     fn packets_have_the_form_each_server_expects() {
         let options = |room, history, presence| JoinOptions { room, history, presence };
         assert_eq!(
-            Dialect::Room.join_packet("/", 0, &options("a\"b", 0, false)),
+            Dialect::Room.join_packet("/", 0, &options("a\"b", 0, false)).unwrap(),
             br#"420["room:join",{"room":"a\"b"}]"#
         );
-        let with_all = Dialect::Room.join_packet("/chat", 3, &options("a", 20, true));
+        let with_all = Dialect::Room.join_packet("/chat", 3, &options("a", 20, true)).unwrap();
         let expected = br#"42/chat,3["room:join",{"history":{"last":20},"presence":true,"room":"a"}]"#;
         assert_eq!(with_all, expected);
-        assert_eq!(emit().join_packet("/", 0, &options("a", 9, true)), br#"420["join","a"]"#);
+        assert_eq!(emit().join_packet("/", 0, &options("a", 9, true)).unwrap(), br#"420["join","a"]"#);
         assert_eq!(
             render(&Dialect::Room.publish_template("/chat", "a", 3, false), "7", "xyz"),
             r#"42/chat,7["room:publish",{"args":["xyz"],"event":"m","room":"a"}]"#
@@ -254,7 +301,7 @@ mod tests {
         let unacked = "unacked".parse::<Dialect>().unwrap().publish_template("/", "a", 3, false);
         assert!(!unacked.acked && unacked.middle.starts_with(br#"["room:publish""#));
         assert_eq!(render(&emit().publish_template("/", "a", 3, false), "", "xyz"), r#"42["publish","a","xyz"]"#);
-        assert_eq!(Dialect::Nats.join_packet("/", 0, &options("a", 9, true)), b"SUB a 1\r\nPING");
+        assert_eq!(Dialect::Nats.join_packet("/", 0, &options("a", 9, true)).unwrap(), b"SUB a 1\r\nPING");
         assert_eq!(render(&Dialect::Nats.publish_template("/", "a", 3, true), "", "xyz"), "PUB a 3\r\nxyz");
         let binary = emit().publish_template("/chat", "a", 3, true);
         assert_eq!(render(&binary, "", ""), r#"451-/chat,["publish","a",{"_placeholder":true,"num":0}]"#);
@@ -274,10 +321,10 @@ mod tests {
 
     #[test]
     fn dialects_round_trip_through_text_and_unknown_ones_are_rejected() {
-        for text in ["room", "volatile", "emit:join,publish", "nats"] {
+        for text in ["room", "volatile", "emit:join,publish", "send:message", "nats"] {
             assert_eq!(text.parse::<Dialect>().unwrap().to_string(), text);
         }
-        for bad in ["", "rooms", "emit:", "emit:join", "emit:,publish", "emit:join,"] {
+        for bad in ["", "rooms", "send:", "emit:", "emit:join", "emit:,publish", "emit:join,"] {
             assert!(bad.parse::<Dialect>().is_err(), "{bad}");
         }
     }

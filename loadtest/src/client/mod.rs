@@ -6,7 +6,11 @@
 //! - `handle_bytes` reports every complete event in order, and buffers only a trailing incomplete one.
 //! - After an error the client is unusable, and the worker closes its sockets.
 
+pub(crate) mod advice;
+mod deflate;
 mod dialect;
+mod endpoint;
+mod http;
 mod msgpack;
 mod nats;
 mod polling;
@@ -15,6 +19,7 @@ mod upgrading;
 mod websocket;
 
 pub(crate) use dialect::{Ack, Dialect, JoinOptions, PublishTemplate};
+pub(crate) use endpoint::{Compression, DEFAULT_PATH, Endpoint};
 pub(crate) use session::{RecoveryState, Script};
 pub(crate) use websocket::{MASK, upgrade_request};
 
@@ -29,8 +34,8 @@ use session::Session;
 use upgrading::Upgrading;
 use websocket::WebSocket;
 
-/// Where the server listens for Engine.IO.
-const PATH: &str = "/socket.io/?EIO=4";
+/// Maximum size of a polling response or of an inflated message.
+const MESSAGE_MAX: usize = 256 << 20;
 /// Maximum size of an HTTP response head.
 const HTTP_HEAD_MAX: usize = 16 * 1024;
 
@@ -130,6 +135,12 @@ pub(crate) enum ClientError {
     /// An unexpected HTTP response, or a socket error.
     #[error("http: {0}")]
     Http(String),
+    /// The TLS handshake or session failed.
+    #[error("tls: {0}")]
+    Tls(String),
+    /// A compressed message cannot be inflated.
+    #[error("permessage-deflate: {0}")]
+    Compression(String),
     /// The WebSocket stream is broken.
     #[error("websocket: {0}")]
     Frame(#[from] FrameError),
@@ -142,6 +153,9 @@ pub(crate) enum ClientError {
     /// The server ended the session.
     #[error("closed by the server")]
     Closed,
+    /// The server closed the WebSocket because of an error or a limit.
+    #[error("closed by the server with code {0}")]
+    ClosedWith(String),
 }
 
 /// One Socket.IO connection.
@@ -162,12 +176,17 @@ enum Wire {
 impl Client {
     /// Creates a client that follows `script`, and tries to recover the session of `recovery` if given. Its first
     /// request is ready to be written on the main channel.
-    pub(crate) fn new(transport: Transport, script: Rc<Script>, recovery: Option<Box<RecoveryState>>) -> Client {
+    pub(crate) fn new(
+        transport: Transport,
+        endpoint: &Rc<Endpoint>,
+        script: Rc<Script>,
+        recovery: Option<Box<RecoveryState>>,
+    ) -> Client {
         let wire = match transport {
             _ if script.is_for_nats() => Wire::Nats(Nats::default()),
-            Transport::WebSocket => Wire::WebSocket(WebSocket::new(script.host())),
-            Transport::Polling => Wire::Polling(Box::new(Polling::new(script.host()))),
-            Transport::Upgrade => Wire::Upgrading(Box::new(Upgrading::new(script.host()))),
+            Transport::WebSocket => Wire::WebSocket(WebSocket::new(endpoint)),
+            Transport::Polling => Wire::Polling(Box::new(Polling::new(endpoint))),
+            Transport::Upgrade => Wire::Upgrading(Box::new(Upgrading::new(endpoint))),
         };
         Client { session: Session::new(script, recovery), wire }
     }
@@ -198,18 +217,37 @@ impl Client {
     /// Handles end of stream on `channel`. This is an error unless it is an idle HTTP connection that can be reopened.
     pub(crate) fn handle_end(&mut self, channel: Channel) -> Result<(), ClientError> {
         match &mut self.wire {
-            Wire::WebSocket(_) | Wire::Nats(_) => Err(ClientError::Closed),
+            Wire::WebSocket(websocket) => Err(websocket.end_error()),
+            Wire::Nats(_) => Err(ClientError::Closed),
             Wire::Polling(polling) => polling.handle_end(channel),
             Wire::Upgrading(upgrading) => upgrading.handle_end(channel),
         }
     }
 
-    /// Whether `channel` is no longer needed and can be closed.
-    pub(crate) fn is_done_with(&self, channel: Channel) -> bool {
-        match &self.wire {
-            Wire::WebSocket(_) | Wire::Polling(_) | Wire::Nats(_) => false,
-            Wire::Upgrading(upgrading) => channel != Channel::Upgrade && upgrading.is_done(),
+    /// Whether the connection of `channel` must be closed now. Further output on it needs a new connection.
+    pub(crate) fn take_close(&mut self, channel: Channel) -> bool {
+        match &mut self.wire {
+            Wire::WebSocket(_) | Wire::Nats(_) => false,
+            Wire::Polling(polling) => polling.take_close(channel),
+            Wire::Upgrading(upgrading) => upgrading.take_close(channel),
         }
+    }
+
+    /// Whether the client's WebSocket is open without compression.
+    pub(crate) fn is_uncompressed(&self) -> bool {
+        match &self.wire {
+            Wire::WebSocket(websocket) => websocket.is_uncompressed(),
+            Wire::Polling(_) | Wire::Upgrading(_) | Wire::Nats(_) => false,
+        }
+    }
+
+    /// Makes a connected client without a room follow the member's `script`, and sends its join request.
+    ///
+    /// # Errors
+    /// The request cannot be encoded.
+    pub(crate) fn join(&mut self, script: Rc<Script>) -> Result<(), ClientError> {
+        self.session.start_joining(script);
+        self.session.pending_join().map_or(Ok(()), |join| self.send(&[&join], None))
     }
 
     /// Sends one packet, the concatenation of `parts`, and its attachment.

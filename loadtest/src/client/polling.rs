@@ -1,25 +1,24 @@
 //! The long-polling transport: one connection always has a GET pending, and the other sends one POST at a time.
 //!
-//! While a POST is in flight, outgoing packets are batched into the next body, as in the official client. Only
-//! responses with a `Content-Length` are supported.
+//! While a POST is in flight, outgoing packets are batched into the next body, as in the official client.
+
+use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use memchr::memmem;
 use serde::Deserialize;
 
+use super::http::{Head, NO_RESPONSE};
 use super::session::{Outbox, Session};
-use super::{Channel, ClientError, Event, HTTP_HEAD_MAX, PATH};
+use super::{Channel, ClientError, Endpoint, Event};
 
 /// Separates the packets in a body.
 const SEPARATOR: u8 = 0x1E;
-/// A body longer than this is refused.
-const BODY_MAX: usize = 16 << 20;
 
 /// A session over two HTTP connections.
 #[derive(Debug)]
 pub(super) struct Polling {
-    host: String,
+    endpoint: Rc<Endpoint>,
     sid: Option<String>,
     poll: Exchange,
     post: Exchange,
@@ -37,6 +36,8 @@ pub(super) struct Polling {
 struct Exchange {
     out: Vec<u8>,
     rest: Vec<u8>,
+    /// The last response ended the connection, as proxies do after a number of requests.
+    spent: bool,
 }
 
 #[derive(Deserialize)]
@@ -46,9 +47,9 @@ struct Open {
 
 impl Polling {
     /// Creates the transport, with its handshake request ready to be written.
-    pub(super) fn new(host: &str) -> Polling {
+    pub(super) fn new(endpoint: &Rc<Endpoint>) -> Polling {
         let mut polling = Polling {
-            host: host.to_owned(),
+            endpoint: Rc::clone(endpoint),
             sid: None,
             poll: Exchange::default(),
             post: Exchange::default(),
@@ -73,8 +74,19 @@ impl Polling {
         Outbox { out: &mut self.pending, put: put_packet, put_binary }
     }
 
+    /// Whether the server has announced the end of the connection of `channel` since the previous call.
+    pub(super) fn take_close(&mut self, channel: Channel) -> bool {
+        match channel {
+            Channel::Main => std::mem::take(&mut self.poll.spent),
+            Channel::Post => std::mem::take(&mut self.post.spent),
+            Channel::Upgrade => false,
+        }
+    }
+
     pub(super) fn handle_end(&mut self, channel: Channel) -> Result<(), ClientError> {
         match channel {
+            _ if self.take_close(channel) => Ok(()),
+            Channel::Main if self.sid.is_none() => Err(ClientError::Http(NO_RESPONSE.to_owned())),
             Channel::Post if !self.posting => Ok(()),
             Channel::Main | Channel::Post | Channel::Upgrade => Err(ClientError::Closed),
         }
@@ -159,22 +171,24 @@ impl Polling {
 
     /// Writes the next GET, unless polling is paused.
     fn send_get(&mut self) {
-        let Polling { host, sid, poll, paused: false, get_in_flight, .. } = self else { return };
+        let Polling { endpoint, sid, poll, paused: false, get_in_flight, .. } = self else { return };
         *get_in_flight = true;
-        let sid = sid.as_deref().map(|sid| format!("&sid={sid}")).unwrap_or_default();
-        let request = format!("GET {PATH}&transport=polling{sid} HTTP/1.1\r\nHost: {host}\r\n\r\n");
+        let accept = if endpoint.compression.is_off() { "" } else { "Accept-Encoding: gzip\r\n" };
+        let request = format!("{}{accept}\r\n", endpoint.request_start("GET", "polling", sid.as_deref()));
         poll.out.extend_from_slice(request.as_bytes());
     }
 
     /// Writes a POST with all pending packets, unless one is in flight.
     pub(super) fn flush(&mut self) {
-        let Polling { host, sid: Some(sid), post, posting: false, paused: false, pending, .. } = self else { return };
+        let Polling { endpoint, sid: Some(sid), post, posting: false, paused: false, pending, .. } = self else {
+            return;
+        };
         if pending.is_empty() {
             return;
         }
         let head = format!(
-            "POST {PATH}&transport=polling&sid={sid} HTTP/1.1\r\nHost: {host}\r\n\
-             Content-Type: text/plain;charset=UTF-8\r\nContent-Length: {}\r\n\r\n",
+            "{}Content-Type: text/plain;charset=UTF-8\r\nContent-Length: {}\r\n\r\n",
+            endpoint.request_start("POST", "polling", Some(sid)),
             pending.len()
         );
         post.out.extend_from_slice(head.as_bytes());
@@ -187,28 +201,13 @@ impl Exchange {
     /// Buffers response bytes, and returns the body once it is complete.
     fn read_response(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         self.rest.extend_from_slice(bytes);
-        let Some(end) = memmem::find(&self.rest, b"\r\n\r\n") else {
-            return match self.rest.len() > HTTP_HEAD_MAX {
-                true => Err(ClientError::Http("response head too large".to_owned())),
-                false => Ok(None),
-            };
-        };
-        let head = String::from_utf8_lossy(&self.rest[..end]).into_owned();
-        let start = end + 4;
-        let length =
-            content_length(&head).ok_or_else(|| ClientError::Http("response without Content-Length".to_owned()))?;
-        if length > BODY_MAX {
-            return Err(ClientError::Http("response body too large".to_owned()));
+        let Some(head) = Head::parse(&self.rest)? else { return Ok(None) };
+        if head.status != 200 {
+            return head.refusal(&self.rest).map_or(Ok(None), Err);
         }
-        if self.rest.len() < start + length {
-            return Ok(None);
-        }
-        let status = head.lines().next().unwrap_or_default();
-        let body = self.rest[start..start + length].to_vec();
-        if !status.starts_with("HTTP/1.1 200") {
-            return Err(ClientError::Http(format!("{status}: {}", String::from_utf8_lossy(&body))));
-        }
-        self.rest.drain(..start + length);
+        let Some((body, length)) = head.body(&self.rest)? else { return Ok(None) };
+        self.spent = head.closes;
+        self.rest.drain(..length);
         if self.rest.is_empty() {
             self.rest = Vec::new();
         }
@@ -225,10 +224,4 @@ fn put_packet(out: &mut Vec<u8>, parts: &[&[u8]]) {
 
 fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
     put_packet(out, &[b"b", STANDARD.encode(bytes).as_bytes()]);
-}
-
-fn content_length(head: &str) -> Option<usize> {
-    let mut fields = head.lines().filter_map(|line| line.split_once(':'));
-    let (_, value) = fields.find(|(name, _)| name.trim().eq_ignore_ascii_case("content-length"))?;
-    value.trim().parse().ok()
 }

@@ -9,34 +9,35 @@ use serde::Deserialize;
 use super::dialect::{Dialect, JoinOptions};
 use super::{ClientError, Event, msgpack};
 
-/// The ack id of a join request. A client that joins never publishes, so this cannot collide with the ack id of a
-/// publish.
+/// The ack id of a join request. A client publishes only after it has joined, so publishes can use the same id.
 const JOIN_ID: u64 = 0;
 
-/// The connect and join packets of a client, shared by all clients with the same server and room.
+/// The connect and join packets of a client, shared by all clients of a room.
 #[derive(Debug)]
 pub(crate) struct Script {
-    host: String,
     dialect: Dialect,
     msgpack: bool,
     connect: Vec<u8>,
+    /// Whether the client is in a room once it is ready.
+    is_member: bool,
+    /// `None` for a publisher, and if the server itself chooses the room.
     join: Option<Rc<[u8]>>,
 }
 
 impl Script {
     /// The script of a member: connects to `namespace` and joins a room.
-    pub(crate) fn member(host: &str, dialect: &Dialect, namespace: &str, options: &JoinOptions<'_>) -> Script {
+    pub(crate) fn member(dialect: &Dialect, namespace: &str, options: &JoinOptions<'_>) -> Script {
         let join = dialect.join_packet(namespace, JOIN_ID, options);
-        Script { join: Some(join.into()), ..Script::publisher(host, dialect, namespace) }
+        Script { is_member: true, join: join.map(Into::into), ..Script::publisher(dialect, namespace) }
     }
 
     /// The script of a publisher: only connects to `namespace`.
-    pub(crate) fn publisher(host: &str, dialect: &Dialect, namespace: &str) -> Script {
+    pub(crate) fn publisher(dialect: &Dialect, namespace: &str) -> Script {
         Script {
-            host: host.to_owned(),
             dialect: dialect.clone(),
             msgpack: false,
             connect: dialect.connect_packet(namespace),
+            is_member: false,
             join: None,
         }
     }
@@ -55,11 +56,6 @@ impl Script {
     /// Whether the script is for a NATS server.
     pub(super) fn is_for_nats(&self) -> bool {
         self.dialect == Dialect::Nats
-    }
-
-    /// The value of the `Host` header.
-    pub(super) fn host(&self) -> &str {
-        &self.host
     }
 }
 
@@ -137,6 +133,12 @@ impl Session {
     /// Whether the server has replied to the upgrade probe.
     pub(super) fn is_probed(&self) -> bool {
         self.probed
+    }
+
+    /// Switches to the `script` of a member. The caller sends the [pending join](Session::pending_join).
+    pub(super) fn start_joining(&mut self, script: Rc<Script>) {
+        self.script = script;
+        self.stage = Stage::Joining;
     }
 
     /// The join packet, if its ack is still missing.
@@ -219,6 +221,10 @@ impl Session {
                     Some(join) if !recovered => {
                         self.send(outbox, &[join], None)?;
                         Stage::Joining
+                    }
+                    None if self.script.is_member && !recovered => {
+                        on_event(Event::Joined { history: 0 });
+                        Stage::Ready
                     }
                     Some(_) | None => Stage::Ready,
                 };

@@ -7,9 +7,13 @@ use super::*;
 const UPGRADE: &[u8] = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n";
 const OPEN: &str = r#"0{"sid":"abc","upgrades":[],"pingInterval":300,"pingTimeout":200,"maxPayload":1000000}"#;
 
+fn endpoint() -> Rc<Endpoint> {
+    Rc::new(Endpoint::plain("127.0.0.1:1".parse().unwrap()))
+}
+
 fn member(transport: Transport, namespace: &str) -> Client {
     let options = JoinOptions { room: "r", history: 0, presence: false };
-    Client::new(transport, Rc::new(Script::member("host:1", &Dialect::Room, namespace, &options)), None)
+    Client::new(transport, &endpoint(), Rc::new(Script::member(&Dialect::Room, namespace, &options)), None)
 }
 
 /// A server's text frame.
@@ -167,6 +171,28 @@ fn a_polling_client_survives_the_end_of_an_idle_post_connection_and_of_nothing_e
 }
 
 #[test]
+fn a_polling_client_continues_on_a_new_connection_after_a_response_that_closes_it() {
+    let closing = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{OPEN}", OPEN.len());
+    let mut client = member(Transport::Polling, "/");
+    feed(&mut client, Channel::Main, closing.as_bytes(), 1000).unwrap();
+    assert!(client.take_close(Channel::Main) && !client.take_close(Channel::Main));
+    assert!(!client.output(Channel::Main).is_empty());
+}
+
+#[test]
+fn a_compressed_message_is_received_however_the_bytes_are_split() {
+    let upgrade = b"HTTP/1.1 101 Switching Protocols\r\nSec-WebSocket-Extensions: permessage-deflate\r\n\r\n";
+    let hello = [0xc2, 0x07, 0xf2, 0x48, 0xcd, 0xc9, 0xc9, 0x07, 0x00];
+    let bytes = [&upgrade[..], &hello, &frame("42[]"), &hello].concat();
+    for size in [1, 2, 5, bytes.len()] {
+        let log = feed(&mut member(Transport::WebSocket, "/"), Channel::Main, &bytes, size).unwrap();
+        assert_eq!(log, ["Hello", "42[]", "Hello"], "in pieces of {size}");
+    }
+    let unnegotiated = feed(&mut member(Transport::WebSocket, "/"), Channel::Main, &[UPGRADE, &hello].concat(), 99);
+    assert!(matches!(unnegotiated, Err(ClientError::Frame(_))));
+}
+
+#[test]
 fn an_invalid_polling_response_ends_the_client() {
     for reply in [
         "HTTP/1.1 400 Bad Request\r\nContent-Length: 2\r\n\r\n{}",
@@ -196,11 +222,11 @@ fn an_upgrading_member_switches_to_websocket_after_the_probe() {
 
     // Polling is paused, so the join is buffered for the WebSocket.
     let log = feed(&mut client, Channel::Main, &response("40{\"sid\":\"s\"}"), 1000).unwrap();
-    assert_eq!((log.len(), client.is_done_with(Channel::Main)), (1, false));
+    assert_eq!((log.len(), client.take_close(Channel::Main)), (1, false));
     feed(&mut client, Channel::Post, &response("ok"), 1000).unwrap();
     assert_eq!(written(client.output(Channel::Upgrade)), ["5", "420[\"room:join\",{\"room\":\"r\"}]"]);
     assert_eq!((text(&mut client, Channel::Main), text(&mut client, Channel::Post)), (String::new(), String::new()));
-    assert!(client.is_done_with(Channel::Main) && client.is_done_with(Channel::Post));
+    assert!(client.take_close(Channel::Main) && client.take_close(Channel::Post));
     assert!(client.handle_end(Channel::Main).is_ok() && client.handle_end(Channel::Upgrade).is_err());
 
     let packets = [frame("430[{\"ok\":true}]"), frame("42[\"m\",\"a\"]")].concat();
@@ -210,9 +236,9 @@ fn an_upgrading_member_switches_to_websocket_after_the_probe() {
 #[test]
 fn a_reconnecting_client_sends_pid_and_offset_and_rejoins_only_if_not_recovered() {
     let options = JoinOptions { room: "r", history: 0, presence: false };
-    let script = Rc::new(Script::member("host:1", &Dialect::Room, "/", &options).with_auth(r#"{"recovery":true}"#));
+    let script = Rc::new(Script::member(&Dialect::Room, "/", &options).with_auth(r#"{"recovery":true}"#));
     let connect = |recovery, reply: &str| {
-        let mut client = Client::new(Transport::WebSocket, Rc::clone(&script), recovery);
+        let mut client = Client::new(Transport::WebSocket, &endpoint(), Rc::clone(&script), recovery);
         client.output(Channel::Main).clear();
         let bytes = [UPGRADE, &frame(OPEN), &frame(reply)].concat();
         let log = feed(&mut client, Channel::Main, &bytes, 1000).unwrap();
@@ -238,11 +264,11 @@ fn a_reconnecting_client_sends_pid_and_offset_and_rejoins_only_if_not_recovered(
 #[test]
 fn a_nats_member_subscribes_and_receives_however_the_bytes_are_split() {
     let options = JoinOptions { room: "r", history: 0, presence: false };
-    let script = Rc::new(Script::member("host:1", &Dialect::Nats, "/", &options));
+    let script = Rc::new(Script::member(&Dialect::Nats, "/", &options));
     let bytes =
         b"INFO {\"version\":\"2.9\"} \r\nPONG\r\nPING\r\nPONG\r\nMSG r 1 5\r\na\r\nb!\r\nINFO {}\r\nMSG r 1 0\r\n\r\n";
     for size in [1, 2, 7, bytes.len()] {
-        let mut client = Client::new(Transport::WebSocket, Rc::clone(&script), None);
+        let mut client = Client::new(Transport::WebSocket, &endpoint(), Rc::clone(&script), None);
         assert!(client.output(Channel::Main).is_empty(), "the server sends first");
         assert_eq!(
             feed(&mut client, Channel::Main, bytes, size).unwrap(),
@@ -254,7 +280,7 @@ fn a_nats_member_subscribes_and_receives_however_the_bytes_are_split() {
     for bad in
         ["-ERR 'Parser Error'\r\n", "MSG r 1 many\r\n", "MSG r 1 99999999999\r\n", "HTTP/1.1 400 Bad Request\r\n"]
     {
-        let mut client = Client::new(Transport::WebSocket, Rc::clone(&script), None);
+        let mut client = Client::new(Transport::WebSocket, &endpoint(), Rc::clone(&script), None);
         assert!(feed(&mut client, Channel::Main, bad.as_bytes(), 100).is_err(), "{bad}");
     }
 }

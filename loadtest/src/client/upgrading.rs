@@ -3,10 +3,12 @@
 //! The WebSocket is opened and probed as soon as the session opens. Polling then pauses, and the WebSocket takes over
 //! once the last request has completed. Each packet uses exactly one of the two transports.
 
+use std::rc::Rc;
+
 use super::polling::Polling;
 use super::session::{Outbox, Session};
 use super::websocket::WebSocket;
-use super::{Channel, ClientError, Event};
+use super::{Channel, ClientError, Endpoint, Event};
 
 /// Progress of the upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +26,7 @@ enum Stage {
 /// A transport that starts with polling and upgrades to WebSocket.
 #[derive(Debug)]
 pub(super) struct Upgrading {
-    host: String,
+    endpoint: Rc<Endpoint>,
     polling: Polling,
     websocket: Option<WebSocket>,
     stage: Stage,
@@ -34,10 +36,10 @@ pub(super) struct Upgrading {
 
 impl Upgrading {
     /// Creates the transport, with its polling handshake ready to be written.
-    pub(super) fn new(host: &str) -> Upgrading {
+    pub(super) fn new(endpoint: &Rc<Endpoint>) -> Upgrading {
         Upgrading {
-            host: host.to_owned(),
-            polling: Polling::new(host),
+            endpoint: Rc::clone(endpoint),
+            polling: Polling::new(endpoint),
             websocket: None,
             stage: Stage::Polling,
             no_output: Vec::new(),
@@ -45,8 +47,13 @@ impl Upgrading {
     }
 
     /// Whether polling is over.
-    pub(super) fn is_done(&self) -> bool {
+    fn is_done(&self) -> bool {
         self.stage == Stage::Done
+    }
+
+    /// Whether the connection of `channel` must be closed now.
+    pub(super) fn take_close(&mut self, channel: Channel) -> bool {
+        channel != Channel::Upgrade && (self.is_done() || self.polling.take_close(channel))
     }
 
     pub(super) fn output(&mut self, channel: Channel) -> &mut Vec<u8> {
@@ -96,7 +103,7 @@ impl Upgrading {
     /// Advances the upgrade through every stage whose condition is met.
     fn advance(&mut self, probed: bool) {
         if self.websocket.is_none() {
-            self.websocket = self.polling.sid().map(|sid| WebSocket::for_session(&self.host, sid));
+            self.websocket = self.polling.sid().map(|sid| WebSocket::for_session(&self.endpoint, Some(sid)));
         }
         let Some(websocket) = &mut self.websocket else { return };
         if self.stage == Stage::Polling && websocket.is_open() {

@@ -1,10 +1,11 @@
 //! The WebSocket transport: an HTTP upgrade, then frames.
 
-use memchr::memmem;
-use protocol::engine::frame::{Opcode, next_frame, put_masked, put_masked_text};
+use protocol::engine::frame::{FrameError, Opcode, next_frame, put_masked, put_masked_text};
 
+use super::deflate::{self, Deflate};
+use super::http::{Head, NO_RESPONSE};
 use super::session::{Outbox, Session};
-use super::{ClientError, Event, HTTP_HEAD_MAX, PATH, read_buffered};
+use super::{ClientError, Endpoint, Event, read_buffered};
 
 /// The masking key of all outgoing WebSocket frames. A fixed key is safe: masking protects proxies from browser
 /// scripts, and this client runs no scripts.
@@ -16,6 +17,8 @@ const KEY: &str = "bG9hZHRlc3Qta2V5LTAwMQ==";
 #[derive(Debug)]
 pub(super) struct WebSocket {
     upgraded: bool,
+    /// The compression that the server accepted.
+    deflate: Option<Box<Deflate>>,
     /// Bytes of an incomplete HTTP response or frame; nearly always empty.
     rest: Vec<u8>,
     out: Vec<u8>,
@@ -23,13 +26,13 @@ pub(super) struct WebSocket {
 
 impl WebSocket {
     /// A connection whose upgrade request is ready to be written.
-    pub(super) fn new(host: &str) -> WebSocket {
-        WebSocket::with_query(host, "")
+    pub(super) fn new(endpoint: &Endpoint) -> WebSocket {
+        WebSocket::for_session(endpoint, None)
     }
 
-    /// A connection that upgrades the polling session `sid`.
-    pub(super) fn for_session(host: &str, sid: &str) -> WebSocket {
-        WebSocket::with_query(host, &format!("&sid={sid}"))
+    /// A connection that upgrades the polling session `sid`, if there is one.
+    pub(super) fn for_session(endpoint: &Endpoint, sid: Option<&str>) -> WebSocket {
+        WebSocket { upgraded: false, deflate: None, rest: Vec::new(), out: upgrade_request(endpoint, sid).into_bytes() }
     }
 
     /// Whether the server has accepted the HTTP upgrade.
@@ -37,8 +40,14 @@ impl WebSocket {
         self.upgraded
     }
 
-    fn with_query(host: &str, query: &str) -> WebSocket {
-        WebSocket { upgraded: false, rest: Vec::new(), out: upgrade_request(host, query).into_bytes() }
+    /// Whether the server has accepted the HTTP upgrade, but no compression.
+    pub(super) fn is_uncompressed(&self) -> bool {
+        self.upgraded && self.deflate.is_none()
+    }
+
+    /// The error for a connection that ends now.
+    pub(super) fn end_error(&self) -> ClientError {
+        if self.upgraded { ClientError::Closed } else { ClientError::Http(NO_RESPONSE.to_owned()) }
     }
 
     pub(super) fn output(&mut self) -> &mut Vec<u8> {
@@ -51,6 +60,13 @@ impl WebSocket {
     }
 
     pub(super) fn outbox(&mut self) -> Outbox<'_> {
+        if self.deflate.as_ref().is_some_and(|deflate| deflate.may_compress()) {
+            return Outbox {
+                out: &mut self.out,
+                put: |out, parts| deflate::put(out, Opcode::Text, parts),
+                put_binary: |out, bytes| deflate::put(out, Opcode::Binary, &[bytes]),
+            };
+        }
         Outbox { out: &mut self.out, put: put_text, put_binary }
     }
 
@@ -74,32 +90,73 @@ impl WebSocket {
     ) -> Result<usize, ClientError> {
         let mut used = 0;
         if !self.upgraded {
-            match read_upgrade(bytes)? {
-                Some(length) => used = length,
-                None => return Ok(0),
+            let Some(head) = Head::parse(bytes)? else { return Ok(0) };
+            if head.status != 101 {
+                return head.refusal(bytes).map_or(Ok(0), Err);
             }
-            self.upgraded = true;
+            (self.upgraded, self.deflate, used) =
+                (true, Deflate::accepted(&head.extensions).map(Box::new), head.length);
         }
-        while let Some((opcode, payload, length)) = next_frame(&bytes[used..])? {
-            let payload = &bytes[used..][payload];
+        loop {
+            let (opcode, payload, length) = match next_frame(&bytes[used..]) {
+                Ok(Some(frame)) => frame,
+                Ok(None) => return Ok(used),
+                Err(error) => {
+                    let Some(length) = self.read_compressed(&bytes[used..], error, session, on_event)? else {
+                        return Ok(used);
+                    };
+                    used += length;
+                    continue;
+                }
+            };
+            self.handle_frame(opcode, &bytes[used..][payload], session, on_event)?;
             used += length;
-            match opcode {
-                Opcode::Text => session.handle_packet(payload, self.outbox(), on_event)?,
-                Opcode::Ping => put_masked(&mut self.out, Opcode::Pong, &[payload], MASK),
-                Opcode::Close => return Err(ClientError::Closed),
-                Opcode::Binary => session.handle_binary(payload, self.outbox(), on_event)?,
-                Opcode::Pong => {}
-            }
         }
-        Ok(used)
+    }
+
+    /// Handles a frame that the plain parser rejected with `error`, which stands unless the frame is compressed.
+    /// Returns the frame's length, or `None` while it is incomplete.
+    #[inline(never)]
+    fn read_compressed(
+        &mut self,
+        bytes: &[u8],
+        error: FrameError,
+        session: &mut Session,
+        on_event: &mut impl FnMut(Event<'_>),
+    ) -> Result<Option<usize>, ClientError> {
+        let opcode = bytes.first().copied().and_then(deflate::compressed_opcode);
+        let (Some(opcode), Some(deflate)) = (opcode, &mut self.deflate) else { return Err(error.into()) };
+        let Some(payload) = deflate::frame_payload(bytes)? else { return Ok(None) };
+        let message = deflate.inflate(&bytes[payload.clone()])?;
+        self.handle_frame(opcode, &message, session, on_event)?;
+        Ok(Some(payload.end))
+    }
+
+    #[inline]
+    fn handle_frame(
+        &mut self,
+        opcode: Opcode,
+        payload: &[u8],
+        session: &mut Session,
+        on_event: &mut impl FnMut(Event<'_>),
+    ) -> Result<(), ClientError> {
+        match opcode {
+            Opcode::Text => session.handle_packet(payload, self.outbox(), on_event)?,
+            Opcode::Ping => put_masked(&mut self.out, Opcode::Pong, &[payload], MASK),
+            Opcode::Close => return Err(close_error(payload)),
+            Opcode::Binary => session.handle_binary(payload, self.outbox(), on_event)?,
+            Opcode::Pong => {}
+        }
+        Ok(())
     }
 }
 
-/// The HTTP request that opens an Engine.IO WebSocket. `query` is appended to the query string.
-pub(crate) fn upgrade_request(host: &str, query: &str) -> String {
+/// The HTTP request that opens an Engine.IO WebSocket, for the polling session `sid` if there is one.
+pub(crate) fn upgrade_request(endpoint: &Endpoint, sid: Option<&str>) -> String {
     format!(
-        "GET {PATH}&transport=websocket{query} HTTP/1.1\r\nHost: {host}\r\nConnection: Upgrade\r\n\
-         Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {KEY}\r\n\r\n"
+        "{}Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {KEY}\r\n{}\r\n",
+        endpoint.request_start("GET", "websocket", sid),
+        deflate::offer(endpoint.compression),
     )
 }
 
@@ -111,17 +168,11 @@ fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
     put_masked(out, Opcode::Binary, &[bytes], MASK);
 }
 
-/// The length of the upgrade response, or `None` while it is incomplete.
-fn read_upgrade(bytes: &[u8]) -> Result<Option<usize>, ClientError> {
-    let Some(end) = memmem::find(bytes, b"\r\n\r\n") else {
-        if bytes.len() > HTTP_HEAD_MAX {
-            return Err(ClientError::Http("response head too large".to_owned()));
-        }
-        return Ok(None);
-    };
-    if bytes.starts_with(b"HTTP/1.1 101 ") {
-        return Ok(Some(end + 4));
+/// The error for a close frame. It has the code and reason unless the closure is normal.
+#[cold]
+fn close_error(payload: &[u8]) -> ClientError {
+    match payload.split_first_chunk().map(|(code, reason)| (u16::from_be_bytes(*code), reason)) {
+        None | Some((1000, _)) => ClientError::Closed,
+        Some((code, reason)) => ClientError::ClosedWith(format!("{code} {}", reason.escape_ascii()).trim().to_owned()),
     }
-    let status = bytes.split(|byte| *byte == b'\r').next().unwrap_or_default();
-    Err(ClientError::Http(String::from_utf8_lossy(status).into_owned()))
 }

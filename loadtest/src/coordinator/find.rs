@@ -89,6 +89,9 @@ pub(crate) async fn search(
         // A late generator can only increase the measured latency, so a step that passes despite one still counts.
         search.record(step.passes());
         steps.push(step);
+        if coordinator.nothing_arrives() {
+            break;
+        }
     }
     let found = found(&search, &steps);
     Ok((coordinator.finish(steps).await, found))

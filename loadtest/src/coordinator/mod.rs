@@ -9,7 +9,7 @@ mod fleet;
 mod mark_file;
 mod setup;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -21,13 +21,14 @@ use self::mark_file::MarkFile;
 use crate::monitor::sampler::Sampler;
 use crate::monitor::server::{Metrics, ServerError, Servers, Usage, change};
 use crate::results::outcome::Run;
-use crate::results::step::{Measured, RampTotals, Step};
+use crate::results::ramp::RampTotals;
+use crate::results::step::{Measured, Step};
 use crate::results::timeline::{MarkKind, Recorder};
 use crate::scenario::plan::{Pace, Segment};
 use crate::settings::Settings;
 use crate::util::clock;
 use crate::view::View;
-use crate::worker::messages::{Phase, PublishResult, RampResult, ReceiveResult, WorkerCommand, WorkerEvent};
+use crate::worker::messages::{Alert, Phase, PublishResult, RampResult, ReceiveResult, WorkerCommand, WorkerEvent};
 
 pub(crate) use self::fleet::FleetError;
 
@@ -83,7 +84,7 @@ pub(crate) async fn run(
                     coordinator.await_reconnects().await?;
                 }
                 let step = coordinator.measure(*duration, settings.pace).await?;
-                let stop = settings.stops_at_failure && !step.passes();
+                let stop = (settings.stops_at_failure && !step.passes()) || coordinator.nothing_arrives();
                 steps.push(step);
                 if stop {
                     break;
@@ -109,6 +110,9 @@ pub(crate) struct Coordinator<'a> {
     marks: Option<MarkFile>,
     interrupt: CancellationToken,
     halted: bool,
+    /// The alerts that any worker has raised.
+    alerts: BTreeSet<Alert>,
+    publishers_joined: bool,
     recorder: Recorder,
     view: &'a mut View,
     seconds: Interval,
@@ -177,6 +181,8 @@ impl<'a> Coordinator<'a> {
             marks: settings.marks.clone().map(MarkFile::follow),
             interrupt,
             halted: false,
+            alerts: BTreeSet::new(),
+            publishers_joined: settings.publishers_join,
             recorder,
             view,
             seconds: every(Duration::from_secs(1)),
@@ -192,19 +198,29 @@ impl<'a> Coordinator<'a> {
         self.interrupt.is_cancelled()
     }
 
+    /// Whether the server ignores or refuses all messages, so that further measurements are pointless.
+    pub(crate) fn nothing_arrives(&self) -> bool {
+        self.alerts.contains(&Alert::NothingArrives)
+    }
+
     /// Adds or removes members until there are `to`.
     ///
     /// # Errors
     /// A worker failed.
     pub(crate) async fn ramp(&mut self, to: u32, over: Duration) -> Result<(), RunError> {
         let over_ns = u64::try_from(over.as_nanos()).unwrap_or(u64::MAX);
+        let before = self.servers.usage().ok().flatten();
         self.ramp = Ramp { from: self.ramp.to, to, start_ns: clock::now_ns(), over_ns };
         self.mark(format!("to {to} members"));
         self.fleet.send_all(&WorkerCommand::Grow { members: to, over_ns }).await?;
-        let grown: Vec<Box<RampResult>> =
-            self.gather(|event| if let WorkerEvent::Grown(grown) = event { Some(grown) } else { None }).await?;
-        self.arrival = RampTotals::new(grown.iter().map(AsRef::as_ref));
+        let grown = self.gather_ramps().await?;
+        let usage = before.zip(self.servers.usage().ok().flatten());
+        self.arrival = RampTotals::new(&grown, usage.map(|(before, after)| after.cpu_seconds - before.cpu_seconds));
         Ok(())
+    }
+
+    async fn gather_ramps(&mut self) -> Result<Vec<Box<RampResult>>, RunError> {
+        self.gather(|event| if let WorkerEvent::Grown(grown) = event { Some(grown) } else { None }).await
     }
 
     /// Checks that at least one member joined during the last ramp.
@@ -230,11 +246,31 @@ impl<'a> Coordinator<'a> {
         Ok(())
     }
 
-    /// Publishes for `duration` and accounts for every message.
+    /// Publishes for `duration` and accounts for every message. If the server lets only members publish, the publishers
+    /// join and the measurement starts again.
     ///
     /// # Errors
     /// A worker failed.
     pub(crate) async fn measure(&mut self, duration: Duration, pace: Pace) -> Result<Step, RunError> {
+        let arrival = std::mem::take(&mut self.arrival);
+        let mut step = self.measure_once(duration, pace, arrival.clone()).await?;
+        if self.alerts.contains(&Alert::NotMember) && !self.publishers_joined && !self.is_interrupted() {
+            self.view.note("only members may publish: the publishers join their rooms, and the measurement restarts");
+            self.publishers_joined = true;
+            self.fleet.send_all(&WorkerCommand::JoinPublishers).await?;
+            self.gather_ramps().await?;
+            self.await_reconnects().await?;
+            // An interrupt has halted the workers once, and would not end another measurement.
+            if !self.is_interrupted() {
+                step = self.measure_once(duration, pace, arrival).await?;
+            }
+        }
+        step.publishers_joined = self.publishers_joined;
+        self.view.step(self.settings, &step);
+        Ok(step)
+    }
+
+    async fn measure_once(&mut self, duration: Duration, pace: Pace, arrival: RampTotals) -> Result<Step, RunError> {
         let run = self.next_run;
         self.next_run = self.next_run.wrapping_add(1);
         let duration_ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
@@ -260,21 +296,19 @@ impl<'a> Coordinator<'a> {
             self.gather(|event| if let WorkerEvent::Settled(settled) = event { Some(settled) } else { None }).await?;
         let after = self.servers.usage().ok().flatten();
         let now_ns = clock::now_ns();
-        let step = Step::new(
+        Ok(Step::new(
             self.settings,
             Measured {
                 members: self.ramp.to,
                 pace,
                 span_s: (self.recorder.seconds_at(start_ns), self.recorder.seconds_at(now_ns)),
-                arrival: std::mem::take(&mut self.arrival),
+                arrival,
                 published: published.iter().map(AsRef::as_ref).collect(),
                 settled: settled.iter().map(AsRef::as_ref).collect(),
                 usage: (self.idle, before, after),
                 seconds: now_ns.saturating_sub(start_ns) as f64 / 1e9,
             },
-        );
-        self.view.step(self.settings, &step);
-        Ok(step)
+        ))
     }
 
     /// Stops the workers and returns the results of the run.
@@ -315,6 +349,7 @@ impl<'a> Coordinator<'a> {
                 let (worker, event) = received?;
                 match event {
                     WorkerEvent::Tick(tick) => self.recorder.handle_tick(worker, *tick),
+                    WorkerEvent::Alert(alert) => self.handle_alert(alert).await?,
                     event @ (WorkerEvent::Clock { .. }
                     | WorkerEvent::Grown(_)
                     | WorkerEvent::Armed
@@ -334,6 +369,18 @@ impl<'a> Coordinator<'a> {
                 self.view.note("interrupted: finishing the current measurement");
                 self.fleet.send_all(&WorkerCommand::Halt).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Shows a new warning, or ends the current measurement.
+    async fn handle_alert(&mut self, alert: Alert) -> Result<(), RunError> {
+        if !self.alerts.insert(alert.clone()) {
+            return Ok(());
+        }
+        match alert {
+            Alert::Warning(text) => self.view.warn(&text),
+            Alert::NotMember | Alert::NothingArrives => self.fleet.send_all(&WorkerCommand::Halt).await?,
         }
         Ok(())
     }

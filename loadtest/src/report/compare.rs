@@ -1,6 +1,7 @@
 //! `loadtest compare`: separates real changes between runs from noise.
 //!
-//! Each measurement is split into a few time windows, each with its own median. A metric has changed if the medians of
+//! The values shown are those of the reports, or their median if there are several pairs. To judge a difference, each
+//! measurement is split into a few time windows, each with its own median. A metric has changed if the medians of
 //! all "before" runs and those of all "after" runs do not overlap. With five windows per side, that happens by chance
 //! for less than one metric in a hundred. More pairs of runs add confidence, because two runs vary more than two
 //! windows of one run.
@@ -9,6 +10,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
+use super::figures::{self, Figure};
 use super::files::{FileError, JsonReport};
 use crate::util::format::count;
 
@@ -26,26 +28,6 @@ pub(crate) struct CompareArgs {
     fail_over: Option<f64>,
 }
 
-/// A compared metric.
-struct Metric {
-    name: &'static str,
-    /// Extracts the metric from one second of the timeline.
-    extract: fn(&Value) -> Option<f64>,
-    more_is_better: bool,
-}
-
-const METRICS: [Metric; 5] = [
-    Metric { name: "deliveries/s", extract: |second| second["delivered"].as_f64(), more_is_better: true },
-    Metric { name: "latency p50, ms", extract: |second| second["p50_ms"].as_f64(), more_is_better: false },
-    Metric { name: "latency p99, ms", extract: |second| second["p99_ms"].as_f64(), more_is_better: false },
-    Metric { name: "server CPU-s per million deliveries", extract: cpu_per_million, more_is_better: false },
-    Metric {
-        name: "server memory, MiB",
-        extract: |second| Some(sum_over_nodes(second, "rss_bytes")? / 1048576.0),
-        more_is_better: false,
-    },
-];
-
 /// Error counters that should be zero. A change in them is never treated as noise.
 const FAULTS: [&str; 4] = ["lost", "duplicated", "reordered", "disconnects"];
 
@@ -55,6 +37,8 @@ enum Change {
     Better,
     Worse,
     Noise,
+    /// There are too few samples to distinguish a change from noise.
+    Unknown,
 }
 
 /// Prints the comparison. Returns `false` if a regression exceeds `--fail-over`.
@@ -75,7 +59,7 @@ pub(crate) fn command(args: &CompareArgs) -> anyhow::Result<bool> {
     let mut passed = true;
     for step in 0..steps {
         println!("{} members", count(step_at(before[0], step)["members"].as_f64().unwrap_or_default()));
-        for metric in &METRICS {
+        for metric in &figures::ALL {
             passed &= print_metric(metric, &before, &after, step, args.fail_over);
         }
         for fault in FAULTS {
@@ -91,30 +75,44 @@ pub(crate) fn command(args: &CompareArgs) -> anyhow::Result<bool> {
     Ok(passed)
 }
 
-fn print_metric(metric: &Metric, before: &[&Value], after: &[&Value], step: usize, fail_over: Option<f64>) -> bool {
-    let all = |side: &[&Value]| {
-        side.iter().flat_map(|report| window_medians(report, step, metric.extract)).collect::<Vec<f64>>()
+fn print_metric(metric: &Figure, before: &[&Value], after: &[&Value], step: usize, fail_over: Option<f64>) -> bool {
+    let reported = |side: &[&Value]| -> Vec<f64> {
+        side.iter().filter_map(|report| metric.of_step(step_at(report, step))).collect()
     };
-    let (mut was, mut is) = (all(before), all(after));
-    let (Some(then), Some(now)) = (median(&mut was), median(&mut is)) else { return true };
+    let (Some(then), Some(now)) = (median(&mut reported(before)), median(&mut reported(after))) else { return true };
+    let samples = |side: &[&Value]| {
+        let windows: Vec<f64> = side.iter().flat_map(|report| window_medians(report, step, metric.of_second)).collect();
+        // The timeline of a closed loop has no latencies, so each run is one sample.
+        let mut samples = if windows.is_empty() { reported(side) } else { windows };
+        samples.sort_by(f64::total_cmp);
+        samples
+    };
     let percent = (now - then) / then.abs().max(1e-9) * 100.0;
-    let change = change(&was, &is, metric.more_is_better);
+    let improved = (now > then) == metric.more_is_better;
+    let change = match change(&samples(before), &samples(after), metric.more_is_better) {
+        // The windows and the whole run disagree on the direction.
+        Change::Better if !improved => Change::Noise,
+        Change::Worse if improved => Change::Noise,
+        change @ (Change::Better | Change::Worse | Change::Noise | Change::Unknown) => change,
+    };
     let verdict = match change {
         Change::Better => "better",
         Change::Worse => "worse",
         Change::Noise => "noise",
+        Change::Unknown => "too few samples",
     };
-    println!("  {:<36} {:>12} {:>12} {percent:>+8.1} %  {verdict}", metric.name, short(then), short(now));
+    let (then, now) = ((metric.show)(then), (metric.show)(now));
+    println!("  {:<36} {then:>12} {now:>12} {percent:>+8.1} %  {verdict}", metric.name);
     change != Change::Worse || fail_over.is_none_or(|most| percent.abs() <= most)
 }
 
 /// Classifies two sorted lists of window medians. Overlapping ranges count as noise.
 fn change(before: &[f64], after: &[f64], more_is_better: bool) -> Change {
-    let (Some(least), Some(most)) = (before.first(), before.last()) else { return Change::Noise };
+    let (Some(least), Some(most)) = (before.first(), before.last()) else { return Change::Unknown };
     let (rose, fell) = (after.first() > Some(most), after.last() < Some(least));
     match (rose, fell) {
         // With fewer than three medians on one side, the ranges often fail to overlap by chance.
-        _ if before.len().min(after.len()) < 3 => Change::Noise,
+        _ if before.len().min(after.len()) < 3 => Change::Unknown,
         (false, false) => Change::Noise,
         (true, _) if more_is_better => Change::Better,
         (_, true) if !more_is_better => Change::Better,
@@ -137,16 +135,7 @@ fn window_medians(report: &Value, step: usize, of: fn(&Value) -> Option<f64>) ->
 /// Sorts `values` and returns their median.
 fn median(values: &mut [f64]) -> Option<f64> {
     values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
-}
-
-fn sum_over_nodes(second: &Value, name: &str) -> Option<f64> {
-    second["nodes"].as_array()?.iter().filter_map(|node| node[name].as_f64()).reduce(|sum, value| sum + value)
-}
-
-fn cpu_per_million(second: &Value) -> Option<f64> {
-    let delivered = second["delivered"].as_f64().filter(|delivered| *delivered > 0.0)?;
-    Some(sum_over_nodes(second, "cores")? * 1e6 / delivered)
+    Some(f64::midpoint(*values.get(values.len().checked_sub(1)? / 2)?, values[values.len() / 2]))
 }
 
 fn steps(report: &Value) -> &[Value] {
@@ -160,15 +149,12 @@ fn step_at(report: &Value, step: usize) -> &Value {
 /// Describes the first load parameter that differs between two reports.
 fn different_parameters(before: &Value, after: &Value) -> Option<String> {
     const IRRELEVANT: [&str; 4] = ["targets", "admins", "server_pids", "expectations"];
-    let parameters = before["parameters"].as_object()?;
-    let differs = parameters
-        .iter()
-        .find(|(name, value)| !IRRELEVANT.contains(&name.as_str()) && after["parameters"][name.as_str()] != **value);
-    differs.map(|(name, value)| format!("{name} was {value} and is {}", after["parameters"][name.as_str()]))
-}
-
-fn short(value: f64) -> String {
-    if value.abs() < 100.0 { format!("{value:.2}") } else { count(value) }
+    let (before, after) = (&before["parameters"], &after["parameters"]);
+    // A report omits some parameters that have their default value.
+    let mut names = before.as_object()?.keys().chain(after.as_object()?.keys()).map(String::as_str);
+    let name = names.find(|name| !IRRELEVANT.contains(name) && before[name] != after[name])?;
+    let show = |value: &Value| if value.is_null() { "not set".to_owned() } else { value.to_string() };
+    Some(format!("{name} was {} and is {}", show(&before[name]), show(&after[name])))
 }
 
 #[cfg(test)]
@@ -186,7 +172,7 @@ mod tests {
 
     fn classify(before: &Value, after: &Value, more_is_better: bool) -> Change {
         let sorted = |report| {
-            let mut pieces = window_medians(report, 0, METRICS[0].extract);
+            let mut pieces = window_medians(report, 0, figures::RATE.of_second);
             assert_eq!(pieces.len(), WINDOWS);
             median(&mut pieces);
             pieces
@@ -209,14 +195,14 @@ mod tests {
         let steady = report(|_| 1000.0);
         let noisy_outside = report(|at| if (4..=23).contains(&at) { 1000.0 } else { 9000.0 });
         assert_eq!(
-            window_medians(&steady, 0, METRICS[0].extract),
-            window_medians(&noisy_outside, 0, METRICS[0].extract)
+            window_medians(&steady, 0, figures::RATE.of_second),
+            window_medians(&noisy_outside, 0, figures::RATE.of_second)
         );
     }
 
     #[test]
     fn two_values_prove_nothing() {
-        assert_eq!(change(&[1.0], &[2.0], true), Change::Noise);
+        assert_eq!(change(&[1.0], &[2.0], true), Change::Unknown);
     }
 
     #[test]
@@ -224,5 +210,7 @@ mod tests {
         let with = |rooms| json!({"parameters": {"rooms": rooms, "targets": [rooms]}});
         assert_eq!(different_parameters(&with(1), &with(1)), None);
         assert_eq!(different_parameters(&with(1), &with(2)).unwrap(), "rooms was 1 and is 2");
+        let with_tls = json!({"parameters": {"rooms": 1, "tls": true}});
+        assert_eq!(different_parameters(&with(1), &with_tls).unwrap(), "tls was not set and is true");
     }
 }

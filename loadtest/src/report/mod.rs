@@ -1,6 +1,8 @@
 //! Reports of a run: text, JSON, the files derived from the JSON, and the output of `compare` and `plan`.
 
+mod causes;
 pub(crate) mod compare;
+mod figures;
 mod files;
 mod json;
 mod preview;

@@ -2,17 +2,23 @@
 
 use std::fmt::Write as _;
 
+use super::causes::causes;
+use super::figures::{CPU, MEMORY, RATE};
 use crate::monitor::machine::machine;
 use crate::results::outcome::{Found, Run, Verdict};
 use crate::results::step::Step;
 use crate::results::timeline::Second;
 use crate::scenario::plan::Pace;
 use crate::settings::Settings;
-use crate::util::format::{bytes, count, milliseconds};
+use crate::util::format::{count, milliseconds};
 use crate::util::stats::Summary;
 
 /// The baseline that the `baseline` preset compares against: 2,500 to 3,500 connections per Socket.IO process.
 const BASELINE_CONNECTIONS: (u32, u32) = (2500, 3500);
+/// What the baseline is, for the report of that preset.
+const BASELINE_NOTE: &str = "The baseline, 2,500 to 3,500 connections, is the limit that was reported for one Socket.IO \
+    process on Node.js in 2013.\nIt is a fixed reference, not a result of this run. To measure a current Socket.IO \
+    server, run this preset against it\nwith --dialect emit:JOIN,PUBLISH.";
 
 /// Starling's counter of connections closed for reading too slowly.
 const SLOW_CLOSED: &str = "starling_slow_consumers_closed_total";
@@ -57,7 +63,12 @@ fn behavior(settings: &Settings) -> String {
     let storm = settings.storm.map(|storm| format!("  storm {storm}"));
     let presence = settings.presence.then(|| "  presence".to_owned());
     let msgpack = settings.msgpack.then(|| "  msgpack".to_owned());
-    [msgpack, presence, slow, churn, storm].into_iter().flatten().collect()
+    let tls = settings.tls.then(|| "  TLS".to_owned());
+    let path = settings.path.as_ref().map(|path| format!("  path {path}"));
+    let compression = (!settings.compression.is_off()).then(|| format!("  compression {}", settings.compression));
+    let content = (!settings.content.is_padding()).then(|| "  JSON payloads".to_owned());
+    let join = settings.publishers_join.then(|| "  publishers join".to_owned());
+    [tls, path, compression, content, join, msgpack, presence, slow, churn, storm].into_iter().flatten().collect()
 }
 
 /// The progress line for one second.
@@ -100,8 +111,8 @@ pub(crate) fn step_line(settings: &Settings, step: &Step) -> String {
     };
     let server = step.server.map_or_else(String::new, |server| {
         format!(
-            "  {:.2} CPU-s/M  {:.2} cores  {} B/connection",
-            server.cpu_seconds_per_million,
+            "  {} CPU-s/M  {:.2} cores  {} B/connection",
+            cpu_per_million(step),
             server.cores,
             count(server.rss_bytes_per_connection)
         )
@@ -120,11 +131,17 @@ pub(crate) fn step_line(settings: &Settings, step: &Step) -> String {
         if step.passes() { "ok" } else { "FAILED" },
         count(f64::from(step.members)),
         pace(step.pace),
-        count(step.deliveries_per_second),
+        (RATE.show)(step.deliveries_per_second),
         step.lost,
         step.duplicated,
         step.reordered,
     )
+}
+
+/// The servers' CPU seconds per million deliveries, or a dash without deliveries.
+fn cpu_per_million(step: &Step) -> String {
+    let server = step.server.filter(|_| step.delivered > 0);
+    server.map_or_else(|| "-".to_owned(), |server| (CPU.show)(server.cpu_seconds_per_million))
 }
 
 fn pace(pace: Pace) -> String {
@@ -156,6 +173,9 @@ pub(crate) fn report(settings: &Settings, run: &Run, found: Option<&Found>, verd
     if let Some(closed) = run.metrics.get(SLOW_CLOSED).filter(|closed| **closed > 0.0) {
         let _ = writeln!(out, "the servers closed {} connections that read too slowly", count(*closed));
     }
+    if settings.preset == "baseline" {
+        let _ = writeln!(out, "\n{BASELINE_NOTE}\n");
+    }
     let _ = writeln!(out, "{}", conclusion(run, found, verdict));
     out
 }
@@ -171,15 +191,11 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
         step.unanswered,
         if step.refusals.is_empty() { String::new() } else { format!("  {:?}", step.refusals) },
     )?;
-    if ["not_member", "forbidden", "unauthorized"].iter().any(|code| step.refusals.contains_key(*code)) {
-        let rule = r#"allow_publish = "anonymous" ("authenticated" with a token in --auth)"#;
-        writeln!(out, "              publishers do not join their rooms: the server needs {rule}")?;
-    }
     writeln!(
         out,
         "  deliveries  {}  ({}/s)  lost {}  duplicated {}  reordered {}  foreign {}  disconnects {}",
         count(step.delivered as f64),
-        count(step.deliveries_per_second),
+        (RATE.show)(step.deliveries_per_second),
         step.lost,
         step.duplicated,
         step.reordered,
@@ -203,6 +219,7 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
     write_latency(out, "join", &step.latency.join)?;
     write_latency(out, "reconnect", &step.latency.reconnect)?;
     write_churn(out, step)?;
+    write_connections(out, step)?;
     let history = step.history.map_or_else(String::new, |(fewest, most)| format!("  history items {fewest}-{most}"));
     if step.retries + step.joins_resent > 0 || step.history.is_some() {
         let failures = &step.connect_failures;
@@ -212,12 +229,12 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
     if let Some(server) = step.server {
         writeln!(
             out,
-            "  server      {:.2} CPU s = {:.2} cores  {:.2} CPU s per million deliveries  RSS {}  \
+            "  server      {:.2} CPU s = {:.2} cores  {} CPU s per million deliveries  RSS {}  \
              {} B per connection  {} threads",
             server.cpu_seconds,
             server.cores,
-            server.cpu_seconds_per_million,
-            bytes(server.rss_bytes as f64),
+            cpu_per_million(step),
+            (MEMORY.show)(server.rss_bytes as f64),
             count(server.rss_bytes_per_connection),
             server.threads,
         )?;
@@ -225,7 +242,24 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
     let cores: Vec<_> = step.generator.cores.iter().map(|cores| format!("{cores:.2}")).collect();
     write!(out, "  generator   {} cores  slip p99 {} ms", cores.join(" + "), milliseconds(step.generator.slip.p99_ms))?;
     writeln!(out, "{}", if step.stalls > 0 { format!("  stalls {}", step.stalls) } else { String::new() })?;
-    write_checks(out, step)
+    write_checks(out, step)?;
+    causes(settings, step).iter().try_for_each(|cause| writeln!(out, "  cause       {cause}"))
+}
+
+/// Writes the speed of the ramp, the traffic of the members and the reasons for disconnects, where they apply.
+fn write_connections(out: &mut String, step: &Step) -> std::fmt::Result {
+    if let Some(ramp) = step.ramp {
+        let cost = ramp.server_cpu_seconds_per_thousand.map(|cpu| format!("  {cpu:.2} server CPU s per thousand"));
+        let (connections, rate) = (count(ramp.connections as f64), count(ramp.connections_per_second));
+        writeln!(out, "  ramp        {connections} connections  ({rate}/s){}", cost.unwrap_or_default())?;
+    }
+    if let Some(bytes) = step.bytes_per_delivery {
+        writeln!(out, "  traffic     {} B per delivery", count(bytes))?;
+    }
+    if step.publishers_joined {
+        writeln!(out, "  publishers  joined their rooms; what they receive is not counted")?;
+    }
+    step.disconnect_reasons.iter().try_for_each(|(reason, times)| writeln!(out, "  disconnect  {reason} ({times}×)"))
 }
 
 /// Writes the lines for churn, reconnects, slow readers and presence, where they apply.

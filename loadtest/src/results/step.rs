@@ -9,30 +9,18 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::ramp::{RampFigures, RampTotals};
 use crate::monitor::server::Usage;
 use crate::scenario::expect::{Counter, Expectation, Metric, Quantile, Series};
 use crate::scenario::plan::Pace;
 use crate::settings::Settings;
 use crate::util::stats::{Latency, Summary};
-use crate::worker::messages::{PublishResult, RampResult, ReceiveResult, SlowReaders};
+use crate::worker::messages::{PublishResult, ReceiveResult, SlowReaders};
 
 /// A measurement is invalid if the load generator sends later than scheduled by more than this, at the 99th percentile.
 const SLIP_MAX_MS: f64 = 5.0;
 /// A measurement is invalid if a worker uses more than this share of a core, because the worker may be the bottleneck.
 const CORE_MAX: f64 = 0.95;
-
-/// The results of a ramp (a period in which members join or leave), merged over all workers.
-#[derive(Debug, Default)]
-pub(crate) struct RampTotals {
-    /// Members joined at the end of the ramp.
-    pub(crate) joined: u32,
-    retries: u64,
-    joins_resent: u64,
-    reasons: BTreeMap<String, u64>,
-    connect: Option<Latency>,
-    join: Option<Latency>,
-    history: Option<(u32, u32)>,
-}
 
 /// The raw measurements from which a [`Step`] is built.
 #[derive(Debug)]
@@ -82,6 +70,9 @@ pub(crate) struct Step {
     /// Presence notifications received.
     pub(crate) notices: u64,
     pub(crate) publishers: u16,
+    /// Whether the publishers were in their rooms. What they received is not counted.
+    #[serde(default)]
+    pub(crate) publishers_joined: bool,
     /// Duration of publishing.
     pub(crate) seconds: f64,
     pub(crate) sent: u64,
@@ -89,6 +80,8 @@ pub(crate) struct Step {
     pub(crate) delivered: u64,
     /// Deliveries per second during publishing.
     pub(crate) deliveries_per_second: f64,
+    /// Bytes that members read from their sockets per delivery, including framing and TLS; null without deliveries.
+    pub(crate) bytes_per_delivery: Option<f64>,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
     pub(crate) reordered: u64,
@@ -96,6 +89,9 @@ pub(crate) struct Step {
     pub(crate) orders: u64,
     pub(crate) foreign: u64,
     pub(crate) disconnects: u64,
+    /// Unexpected disconnects by reason.
+    #[serde(default)]
+    pub(crate) disconnect_reasons: BTreeMap<String, u64>,
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,
     pub(crate) refusals: BTreeMap<String, u64>,
@@ -108,6 +104,8 @@ pub(crate) struct Step {
     pub(crate) connect_failures: BTreeMap<String, u64>,
     /// The fewest and most history items in a join ack.
     pub(crate) history: Option<(u32, u32)>,
+    /// The ramp before this measurement; null if no client connected in it.
+    pub(crate) ramp: Option<RampFigures>,
     pub(crate) latency: Latencies,
     pub(crate) generator: Generator,
     pub(crate) server: Option<ServerFigures>,
@@ -173,34 +171,6 @@ pub(crate) struct Check {
     pub(crate) about_time: bool,
 }
 
-impl RampTotals {
-    /// Merges the ramp results of all workers.
-    pub(crate) fn new<'a>(grown: impl Iterator<Item = &'a RampResult>) -> RampTotals {
-        let mut arrival = RampTotals::default();
-        for one in grown {
-            arrival.joined += one.joined;
-            arrival.retries += one.retries;
-            arrival.joins_resent += one.joins_resent;
-            for (reason, times) in &one.reasons {
-                *arrival.reasons.entry(reason.clone()).or_default() += times;
-            }
-            arrival.connect.get_or_insert_with(Latency::new).merge(&one.connect);
-            arrival.join.get_or_insert_with(Latency::new).merge(&one.join);
-            arrival.history = match (arrival.history, one.history) {
-                (Some(all), Some(one)) => Some((all.0.min(one.0), all.1.max(one.1))),
-                (all, one) => all.or(one),
-            };
-        }
-        arrival
-    }
-
-    /// The connection failure reasons with their counts, as one line.
-    pub(crate) fn reasons_text(&self) -> String {
-        let reasons = self.reasons.iter().map(|(reason, times)| format!("{reason} ({times}×)"));
-        reasons.collect::<Vec<_>>().join(", ")
-    }
-}
-
 impl Latencies {
     fn of(series: &BTreeMap<&'static str, Latency>) -> Latencies {
         let summary = |name| series.get(name).map(Latency::summary).unwrap_or_default();
@@ -250,17 +220,20 @@ impl Step {
             },
             notices: sum_settled(|one| one.notices),
             publishers: settings.publishers,
+            publishers_joined: settings.publishers_join,
             seconds: published.iter().map(|one| one.window_ns as f64 / 1e9).fold(0.0, f64::max),
             sent,
             accepted: sent.saturating_sub(refused + unanswered),
             delivered,
             deliveries_per_second: published.iter().map(|one| per_second(one.delivered, one.window_ns)).sum(),
+            bytes_per_delivery: (delivered > 0).then(|| sum_settled(|one| one.bytes) as f64 / delivered as f64),
             lost: sum_settled(|one| one.lost),
             duplicated: sum_settled(|one| one.duplicated),
             reordered: sum_settled(|one| one.reordered),
             orders: merge::orders(&settled),
             foreign: sum_settled(|one| one.foreign),
             disconnects: sum_settled(|one| one.disconnects),
+            disconnect_reasons: merge::disconnect_reasons(&settled),
             refused,
             unanswered,
             refusals: merge::refusals(&published),
@@ -271,6 +244,7 @@ impl Step {
             joins_resent: arrival.joins_resent,
             connect_failures: arrival.reasons,
             history: arrival.history.filter(|_| settings.history > 0 && settings.dialect.is_starling()),
+            ramp: arrival.figures,
             latency: Latencies::of(&series),
             generator: generator(pace, &published, slip),
             server: server(usage, seconds, delivered, connections),

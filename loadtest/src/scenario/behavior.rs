@@ -201,6 +201,24 @@ impl fmt::Display for Share {
     }
 }
 
+/// What a payload holds besides its marker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Content {
+    /// A string of one repeated character.
+    #[default]
+    Padding,
+    /// An object with a list of varying records, which compresses like real data.
+    Json,
+}
+
+impl Content {
+    /// Whether this is the default.
+    pub(crate) fn is_padding(&self) -> bool {
+        *self == Content::Padding
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

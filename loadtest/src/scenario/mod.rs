@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use self::behavior::{Reconnect, Slow, Storm, TransportMix};
+use self::behavior::{Content, Reconnect, Slow, Storm, TransportMix};
 use self::expect::Expectation;
 use self::plan::Plan;
 use self::values::{choice, duration, written};
-use crate::client::Dialect;
+use crate::client::{Compression, Dialect};
 
 pub(crate) use self::values::{Auth, Steps};
 
@@ -60,9 +60,13 @@ pub(crate) struct Load {
     /// New connections per second, unless --plan is given [1000].
     #[arg(long, value_name = "N")]
     pub(crate) arrivals: Option<u32>,
-    /// Number of publishing connections, which do not join rooms [one per room].
+    /// Number of publishing connections [one per room].
     #[arg(long, value_name = "P")]
     pub(crate) publishers: Option<u16>,
+    /// Publishers join their rooms. Without this, they join once Starling refuses a message as `not_member`.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    #[serde(rename = "publishers-join", alias = "publishers_join")]
+    pub(crate) publishers_join: Option<bool>,
     /// Messages per second over all publishers [10]; 0 only holds connections.
     #[arg(long, value_name = "R")]
     pub(crate) rate: Option<f64>,
@@ -72,6 +76,15 @@ pub(crate) struct Load {
     /// Payload size in bytes [128]; at least 38, the size of the message header.
     #[arg(long, value_name = "B")]
     pub(crate) payload: Option<usize>,
+    /// What payloads hold [padding].
+    #[arg(long, value_enum, ignore_case = true)]
+    #[serde(deserialize_with = "choice")]
+    pub(crate) content: Option<Content>,
+    /// Offer permessage-deflate for WebSocket and gzip for polling [off]: `on` as a browser does, or
+    /// `no-context-takeover` to have each message compressed independently. Payloads then default to --content json.
+    #[arg(long, num_args = 0..=1, default_missing_value = "on", value_name = "MODE")]
+    #[serde(deserialize_with = "written")]
+    pub(crate) compression: Option<Compression>,
     /// Send payloads as binary attachments instead of text.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) binary: Option<bool>,
@@ -87,6 +100,9 @@ pub(crate) struct Load {
     /// Zipf exponent of the room sizes [0: equal sizes]; with 1, the n-th largest room is 1/n the size of the largest.
     #[arg(long, value_name = "S")]
     pub(crate) zipf: Option<f64>,
+    /// The server's `path` option [/socket.io/]. It may also be part of the target URL.
+    #[arg(long)]
+    pub(crate) path: Option<String>,
     /// Namespace [/].
     #[arg(long, value_name = "NSP")]
     pub(crate) namespace: Option<String>,
@@ -95,8 +111,8 @@ pub(crate) struct Load {
     #[serde(deserialize_with = "written")]
     pub(crate) auth: Option<Auth>,
     /// How to join and publish [room]: `room` for Starling, `volatile` for Starling's volatile messages, `unacked` for
-    /// Starling publishes without acks, `emit:JOIN,PUBLISH` for application events of any Socket.IO server, `nats` for
-    /// a NATS server.
+    /// Starling publishes without acks, `emit:JOIN,PUBLISH` for application events of a worker or any Socket.IO server,
+    /// `send:EVENT` for an application that broadcasts one event to all its clients, `nats` for a NATS server.
     #[arg(long)]
     #[serde(deserialize_with = "written")]
     pub(crate) dialect: Option<Dialect>,
@@ -183,6 +199,10 @@ impl Load {
             rate: self.rate.or(base.rate.filter(|_| !paced)),
             outstanding: self.outstanding.or(base.outstanding.filter(|_| !paced)),
             payload: self.payload.or(base.payload),
+            publishers_join: self.publishers_join.or(base.publishers_join),
+            content: self.content.or(base.content),
+            compression: self.compression.or(base.compression),
+            path: self.path.or(base.path),
             binary: self.binary.or(base.binary),
             msgpack: self.msgpack.or(base.msgpack),
             room: self.room.or(base.room),

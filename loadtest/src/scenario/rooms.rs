@@ -28,7 +28,7 @@ impl Rooms {
         Rooms { count, ends: ends.collect() }
     }
 
-    /// The room of a server's `index`-th member.
+    /// The room of the member at position `index`.
     pub(crate) fn of(&self, index: u32) -> u32 {
         if self.ends.is_empty() {
             return index % self.count;

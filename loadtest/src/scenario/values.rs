@@ -66,6 +66,7 @@ impl fmt::Debug for Auth {
 #[serde(untagged, expecting = "expected a string, a whole number or a list of whole numbers")]
 enum RawValue {
     Whole(i64),
+    Switch(bool),
     Text(String),
     List(Vec<i64>),
 }
@@ -75,6 +76,7 @@ impl RawValue {
     fn into_text(self) -> String {
         match self {
             RawValue::Whole(number) => number.to_string(),
+            RawValue::Switch(on) => on.to_string(),
             RawValue::Text(text) => text,
             RawValue::List(numbers) => numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
         }

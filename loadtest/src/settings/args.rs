@@ -16,10 +16,14 @@ pub(crate) struct RunArgs {
     /// A preset (see `loadtest scenario`) or a scenario file.
     #[arg(value_name = "PRESET|FILE")]
     pub(crate) scenario: String,
-    /// Server URL, such as http://127.0.0.1:3000; repeatable. Clients are spread over all targets and over all
-    /// addresses of a host name.
+    /// Server URL, such as http://127.0.0.1:3000 or https://chat.example.com (also ws:// and wss://); repeatable.
+    /// Clients are spread over all targets and over all addresses of a host name.
     #[arg(long = "target", value_name = "URL", required = true)]
     pub(crate) targets: Vec<String>,
+    /// PEM file with the authorities to trust for https:// targets, or a self-signed server certificate. Default: the
+    /// system's authorities.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) load: Load,
     /// Number of generator processes. Default: the fewest that the open-file limit allows.

@@ -1,6 +1,7 @@
 //! Errors in the arguments or scenario of a run.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use crate::scenario::ScenarioError;
 
@@ -10,12 +11,17 @@ pub(crate) enum UsageError {
     /// The scenario cannot be loaded.
     #[error(transparent)]
     Scenario(#[from] ScenarioError),
-    /// A URL is not of the form `http://host:port`.
-    #[error("`{0}` is not a URL like http://127.0.0.1:3000")]
+    /// A URL is malformed or has an unknown scheme.
+    #[error("`{0}` is not a URL like http://127.0.0.1:3000 or https://chat.example.com")]
     Url(String),
-    /// A URL uses `https://` or `wss://`, which is not supported.
-    #[error("`{0}` needs TLS, which loadtest does not support; use the server's http:// address, behind any TLS proxy")]
-    Tls(String),
+    /// The file of `--ca` is unusable.
+    #[error("cannot use --ca {file}: {reason}")]
+    Authorities {
+        /// The file.
+        file: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
     /// A name that does not resolve.
     #[error("cannot resolve `{0}`")]
     Resolve(String),

@@ -5,8 +5,9 @@
 pub(crate) mod args;
 mod error;
 mod limits;
+mod target;
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,9 +17,9 @@ use serde::Serialize;
 use self::args::RunArgs;
 use self::error::UsageError;
 use self::limits::{check_ports, local_ports, process_count};
-use crate::client::Dialect;
+use crate::client::{Compression, DEFAULT_PATH, Dialect, Endpoint};
 use crate::scenario::Load;
-use crate::scenario::behavior::{Reconnect, Slow, Storm, TransportMix};
+use crate::scenario::behavior::{Content, Reconnect, Slow, Storm, TransportMix};
 use crate::scenario::expect::{self, Expectation};
 use crate::scenario::plan::{Pace, Plan};
 
@@ -39,6 +40,29 @@ pub(crate) struct Settings {
     pub(crate) preset: String,
     #[schemars(with = "Vec<String>")]
     pub(crate) targets: Vec<SocketAddr>,
+    /// How to reach each of the targets.
+    #[serde(skip)]
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// The certificates of `--ca`, in DER.
+    #[serde(skip)]
+    pub(crate) authorities: Vec<Vec<u8>>,
+    /// Whether any target uses TLS; omitted if none does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) tls: bool,
+    /// The first target's path of Engine.IO; omitted if it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) path: Option<String>,
+    /// The compression that clients offer: `on` or `no-context-takeover`; omitted if it is off.
+    #[serde(default, skip_serializing_if = "Compression::is_off")]
+    #[schemars(with = "String")]
+    pub(crate) compression: Compression,
+    /// `json`; omitted if payloads are padding.
+    #[serde(default, skip_serializing_if = "Content::is_padding")]
+    #[schemars(with = "String")]
+    pub(crate) content: Content,
+    /// Whether publishers join their rooms from the start; omitted if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) publishers_join: bool,
     #[serde(serialize_with = "as_text")]
     #[schemars(with = "String")]
     pub(crate) plan: Plan,
@@ -98,26 +122,15 @@ impl RunArgs {
     /// # Errors
     /// The error names the option or scenario key to change.
     pub(crate) fn check(self, open_files: u64) -> Result<Settings, UsageError> {
-        let base = Load::read(&self.scenario)?;
-        if base.plan.is_some() && (self.load.members.is_some() || self.load.duration.is_some()) {
-            return Err(UsageError::Invalid("this scenario has a plan; use --plan instead of --members or --duration"));
-        }
-        let load = self.load.over(base);
+        let load = self.merged_load()?;
         let rooms = load.rooms.unwrap_or(1);
         let publishers = load.publishers.unwrap_or(u16::try_from(rooms).unwrap_or(u16::MAX));
         check_numbers(&load, rooms, publishers, self.procs)?;
-        let all = |urls: &[String]| urls.iter().map(|url| resolve(url)).collect::<Result<Vec<_>, _>>();
-        let (targets, admins) = (all(&self.targets)?.concat(), all(&self.admins)?.concat());
-        if let Some(remote) = targets.iter().find(|target| !self.allow_remote && !target.ip().is_loopback()) {
-            return Err(UsageError::Remote(*remote));
-        }
+        let (endpoints, authorities) = self.endpoints(&load)?;
+        let targets: Vec<SocketAddr> = endpoints.iter().map(|endpoint| endpoint.address).collect();
+        let admins = self.admins.iter().map(|url| target::admins(url)).collect::<Result<Vec<_>, _>>()?.concat();
+        let compression = load.compression.unwrap_or_default();
         let stops_at_failure = load.members.as_ref().is_some_and(|steps| steps.members.len() > 1);
-        if let Some(steps) = load.members.as_ref().filter(|steps| steps.ambiguous) {
-            eprintln!(
-                "warning: members `{steps}` is read as two steps; write one number without a comma, \
-                 or two with a space after it"
-            );
-        }
         let plan = plan(&load);
         let (sources, transport) =
             (self.source_ips.map(|it| it.0).unwrap_or_default(), load.transport.unwrap_or_default());
@@ -128,6 +141,14 @@ impl RunArgs {
         Ok(Settings {
             preset: self.scenario,
             targets,
+            tls: endpoints.iter().any(|endpoint| endpoint.tls_name.is_some()),
+            path: endpoints.first().map(|endpoint| endpoint.path.clone()).filter(|path| path != DEFAULT_PATH),
+            endpoints,
+            authorities,
+            compression,
+            // Padding compresses far better than real data.
+            content: load.content.unwrap_or(if compression.is_off() { Content::Padding } else { Content::Json }),
+            publishers_join: load.publishers_join.unwrap_or(false),
             plan,
             stops_at_failure,
             pace: match load.outstanding {
@@ -161,6 +182,40 @@ impl RunArgs {
             marks: self.marks,
         })
     }
+
+    /// The scenario, overridden by the command line.
+    fn merged_load(&self) -> Result<Load, UsageError> {
+        let base = Load::read(&self.scenario)?;
+        if base.plan.is_some() && (self.load.members.is_some() || self.load.duration.is_some()) {
+            return Err(UsageError::Invalid("this scenario has a plan; use --plan instead of --members or --duration"));
+        }
+        let load = self.load.clone().over(base);
+        if let Some(steps) = load.members.as_ref().filter(|steps| steps.ambiguous) {
+            eprintln!(
+                "warning: members `{steps}` is read as two steps; write one number without a comma, \
+                 or two with a space after it"
+            );
+        }
+        Ok(load)
+    }
+
+    /// The servers behind all targets, and the certificates of `--ca`.
+    fn endpoints(&self, load: &Load) -> Result<(Vec<Endpoint>, Vec<Vec<u8>>), UsageError> {
+        let of_url = |url: &String| target::endpoints(url, load.path.as_deref(), load.compression.unwrap_or_default());
+        let endpoints = self.targets.iter().map(of_url).collect::<Result<Vec<_>, _>>()?.concat();
+        if let Some(remote) = endpoints.iter().find(|it| !self.allow_remote && !it.address.ip().is_loopback()) {
+            return Err(UsageError::Remote(remote.address));
+        }
+        let tls = endpoints.iter().any(|endpoint| endpoint.tls_name.is_some());
+        if self.ca.is_some() && !tls {
+            return Err(UsageError::Invalid("--ca needs a target that begins with https:// or wss://"));
+        }
+        let needs_http = |it: &Endpoint| it.path != DEFAULT_PATH || !it.compression.is_off();
+        if load.dialect == Some(Dialect::Nats) && (tls || endpoints.iter().any(needs_http)) {
+            return Err(UsageError::Invalid("the nats dialect supports neither TLS nor --path nor --compression"));
+        }
+        Ok((endpoints, self.ca.as_deref().map(target::authorities).transpose()?.unwrap_or_default()))
+    }
 }
 
 /// The explicit plan, or a stepped plan built from `members`, `arrivals` and `duration`.
@@ -192,35 +247,12 @@ fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -
         "the nats dialect supports neither --transport nor --auth"
     } else if load.dialect == Some(Dialect::Nats) && load.msgpack == Some(true) {
         "the nats dialect does not support --msgpack"
+    } else if matches!(load.dialect, Some(Dialect::Send { .. })) && rooms > 1 {
+        "with the send dialect the server chooses the room; use --rooms 1"
     } else {
         return Ok(());
     };
     Err(UsageError::Invalid(message))
-}
-
-#[expect(clippy::disallowed_methods, reason = "the load generator runs on machines that have a C library")]
-fn resolve(url: &str) -> Result<Vec<SocketAddr>, UsageError> {
-    let lowercase = url.trim().to_ascii_lowercase();
-    if lowercase.starts_with("https://") || lowercase.starts_with("wss://") {
-        return Err(UsageError::Tls(url.to_owned()));
-    }
-    let rest = lowercase.strip_prefix("http://").ok_or_else(|| UsageError::Url(url.to_owned()))?;
-    let address = rest.trim_end_matches('/');
-    if address.contains('/') || !address.contains(':') {
-        return Err(UsageError::Url(url.to_owned()));
-    }
-    let servers = address.to_socket_addrs().map(|addresses| servers(addresses.collect())).unwrap_or_default();
-    if servers.is_empty() { Err(UsageError::Resolve(address.to_owned())) } else { Ok(servers) }
-}
-
-/// Sorts and deduplicates the addresses of a host name, so that each server appears once (a headless service has one
-/// address per pod). Only the first address family is kept: the other one lists the same servers again.
-fn servers(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let family = addresses.first().map(SocketAddr::is_ipv4);
-    addresses.retain(|address| Some(address.is_ipv4()) == family);
-    addresses.sort();
-    addresses.dedup();
-    addresses
 }
 
 fn as_text<T: std::fmt::Display, S: serde::Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {

@@ -73,8 +73,15 @@ fn invalid_command_lines_are_rejected() {
         "run broadcast",
         "run nothing --target http://127.0.0.1:3000",
         "run broadcast --target 127.0.0.1:3000",
-        "run broadcast --target http://127.0.0.1",
-        "run broadcast --target http://127.0.0.1:3000/path",
+        "run broadcast --target ftp://127.0.0.1",
+        "run broadcast --target http://127.0.0.1:3000/?EIO=4",
+        "run broadcast --target http://127.0.0.1:3000/a --path /b",
+        "run broadcast --target http://127.0.0.1:3000 --ca Cargo.toml",
+        "run broadcast --target https://127.0.0.1:3000 --ca Cargo.toml",
+        "run broadcast --target https://127.0.0.1:3000 --dialect nats",
+        "run broadcast --target http://127.0.0.1:3000 --admin https://127.0.0.1:3001",
+        "run broadcast --target http://127.0.0.1:3000 --compression brotli",
+        "run rooms --target http://127.0.0.1:3000 --dialect send:message",
         "run broadcast --target http://127.0.0.1:3000 --members 0",
         "run broadcast --target http://127.0.0.1:3000 --rate -1",
         "run broadcast --target http://127.0.0.1:3000 --rate nan",
@@ -96,18 +103,10 @@ fn invalid_command_lines_are_rejected() {
 }
 
 #[test]
-fn letter_case_is_ignored_and_tls_and_months_are_named() {
+fn letter_case_is_ignored_and_months_are_named() {
     let typed = "run broadcast --target HTTP://127.0.0.1:3000 --transport WebSocket --dialect Room --reconnect Never";
     assert_eq!(check(&format!("{typed} --duration 5S")).unwrap().plan.to_string(), "0..1000@1s, hold 5s");
     for flag in ["--duration 1M", "--churn 1M", "--plan 0..1@1M"] {
         assert!(check(&format!("{typed} {flag}")).unwrap_err().contains("minutes"), "{flag}");
     }
-    assert!(check("run broadcast --target https://127.0.0.1:3000").unwrap_err().contains("TLS"));
-}
-
-#[test]
-fn a_host_name_resolves_to_each_server_once() {
-    let parsed = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<SocketAddr>>();
-    let found = parsed(&["10.0.0.2:1", "[fd00::2]:1", "10.0.0.1:1", "10.0.0.2:1"]);
-    assert_eq!(servers(found), parsed(&["10.0.0.1:1", "10.0.0.2:1"]));
 }

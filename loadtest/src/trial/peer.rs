@@ -12,7 +12,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use super::{READ_TIMEOUT, TrialError};
-use crate::client::{MASK, upgrade_request};
+use crate::client::{Endpoint, MASK, upgrade_request};
 
 /// Number of characters of an unexpected packet to include in the error.
 const EXCERPT_CHARS: usize = 120;
@@ -44,7 +44,7 @@ impl Peer {
         let tcp = socket.connect(to).await?;
         tcp.set_nodelay(true)?;
         let mut peer = Peer { tcp, rest: BytesMut::new(), out: Vec::new() };
-        let request = upgrade_request(&to.to_string(), "");
+        let request = upgrade_request(&Endpoint::plain(to), None);
         peer.tcp.write_all(request.as_bytes()).await?;
         peer.upgraded().await?;
         peer.expect("0{", "an open packet").await?;

@@ -73,6 +73,20 @@ impl View {
         }
     }
 
+    /// Shows a warning. The live view gets it in several lines, because its pane cuts long ones off.
+    pub(crate) fn warn(&mut self, text: &str) {
+        const COLUMNS: usize = 50;
+        let Some(live) = &mut self.live else { return eprintln!("warning: {text}") };
+        let mut line = "warning:".to_owned();
+        for word in text.split(' ') {
+            if line.len() + word.len() >= COLUMNS {
+                live.note(&std::mem::take(&mut line));
+            }
+            line.extend([" ", word]);
+        }
+        live.note(&line);
+    }
+
     /// Shows the summary line of a finished measurement.
     pub(crate) fn step(&mut self, settings: &Settings, step: &Step) {
         self.note(&report::step_line(settings, step));

@@ -5,13 +5,13 @@
 //! A worker exits when its stdin closes.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::client::Dialect;
-use crate::scenario::behavior::{Reconnect, Slow, Storm, TransportMix};
+use crate::client::{Dialect, Endpoint};
+use crate::scenario::behavior::{Content, Reconnect, Slow, Storm, TransportMix};
 use crate::scenario::plan::Pace;
 use crate::util::stats::Latency;
 
@@ -29,6 +29,8 @@ pub(crate) enum WorkerCommand {
         /// The duration of the ramp.
         over_ns: u64,
     },
+    /// Makes the publishers join their rooms. The reply is `Grown`.
+    JoinPublishers,
     /// Resets the counters and prepares a new measurement.
     Begin(Phase),
     /// Starts publishing at `start_ns`.
@@ -60,8 +62,21 @@ pub(crate) enum WorkerEvent {
     Published(Box<PublishResult>),
     /// The reply to `Settle`.
     Settled(Box<ReceiveResult>),
+    /// A problem that needs attention before the run ends.
+    Alert(Alert),
     /// The worker failed and is exiting.
     Fatal(String),
+}
+
+/// A problem with the server or the options. A worker reports each one once.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Alert {
+    /// A message for the user.
+    Warning(String),
+    /// The server refused a publish because the publisher is not in the room.
+    NotMember,
+    /// Publishing has had no effect since the run began, so continuing is pointless.
+    NothingArrives,
 }
 
 /// Everything a worker needs to know about the test.
@@ -74,7 +89,9 @@ pub(crate) struct Spec {
     /// How many workers there are. Member and publisher `i` belong to worker `i % workers`.
     pub(crate) workers: u32,
     /// Resolved server addresses. Member and publisher `i` connect to target `i % targets`.
-    pub(crate) targets: Vec<SocketAddr>,
+    pub(crate) targets: Vec<Endpoint>,
+    /// The authorities to trust, in DER; if empty, the system's.
+    pub(crate) authorities: Vec<Vec<u8>>,
     /// Local addresses to connect from, round-robin; if empty, the kernel chooses.
     pub(crate) sources: Vec<IpAddr>,
     /// The events used to join and publish.
@@ -91,8 +108,12 @@ pub(crate) struct Spec {
     pub(crate) rooms: u32,
     /// Zipf exponent of the room sizes; 0 gives equal sizes.
     pub(crate) zipf: f64,
-    /// Publishers across all workers. Each has its own connection and joins no room.
+    /// Publishers across all workers. Each has its own connection.
     pub(crate) publishers: u16,
+    /// Whether publishers join their rooms.
+    pub(crate) publishers_join: bool,
+    /// What payloads hold.
+    pub(crate) content: Content,
     /// Size of every payload in bytes.
     pub(crate) payload: usize,
     /// Whether payloads are sent as binary attachments.
@@ -119,10 +140,14 @@ impl Spec {
         index as usize % self.targets.len().max(1)
     }
 
-    /// The position of member `index` among the members of its server. Rooms are assigned by this position, so every
-    /// room has members on every server.
-    pub(crate) fn rank_on_target(&self, index: u32) -> u32 {
-        index / u32::try_from(self.targets.len()).unwrap_or(1).max(1)
+    /// The position by which member `index` is assigned to a room, such that every room has members on every server.
+    ///
+    /// Equal rooms and servers are both taken in turn, which keeps the sizes exact. If the two cycles would coincide,
+    /// the position is the one among the members of the same server.
+    pub(crate) fn room_position(&self, index: u32) -> u32 {
+        let targets = u32::try_from(self.targets.len()).unwrap_or(1).max(1);
+        let coincide = (2..=targets).any(|factor| targets.is_multiple_of(factor) && self.rooms.is_multiple_of(factor));
+        if coincide || self.zipf > 0.0 { index / targets } else { index }
     }
 
     /// The room of publisher `index`.
@@ -181,6 +206,10 @@ pub(crate) struct RampResult {
     pub(crate) join: Latency,
     /// The fewest and most history items in a join ack.
     pub(crate) history: Option<(u32, u32)>,
+    /// The duration of the ramp.
+    pub(crate) elapsed_ns: u64,
+    /// Processor time of this worker during the ramp.
+    pub(crate) cpu_ns: u64,
 }
 
 /// A worker's progress report: totals, and latencies since the previous tick.
@@ -302,6 +331,10 @@ pub(crate) struct ReceiveResult {
     pub(crate) foreign: u64,
     /// Connections that ended unexpectedly during the measurement.
     pub(crate) disconnects: u64,
+    /// Those connections by the reason for their end.
+    pub(crate) disconnect_reasons: BTreeMap<String, u64>,
+    /// Bytes that members read from their sockets.
+    pub(crate) bytes: u64,
     /// Delivery latency where member and publisher use the same server.
     pub(crate) local: Latency,
     /// Delivery latency where member and publisher use different servers.

@@ -5,8 +5,10 @@
 //! - The state machines (`Ramp`, `Churn`, `Publishing`, `Receiving`, `Client`) have no clock and do no I/O. `clients`
 //!   creates the peers, `traffic` moves bytes, and `timers` runs timed work.
 
+mod alerts;
 mod churn;
 mod clients;
+mod content;
 mod link;
 mod marker;
 pub(crate) mod messages;
@@ -15,7 +17,9 @@ mod publishing;
 mod ramp;
 mod receiving;
 pub(crate) mod remote;
+mod stream;
 mod timers;
+mod tls;
 mod tracker;
 mod traffic;
 
@@ -24,10 +28,12 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use rustix::event::epoll;
 
+use self::alerts::Alerts;
 use self::churn::Churn;
 use self::link::CommandReader;
 use self::messages::{Phase, PublisherTotals, Spec, WorkerCommand, WorkerEvent};
@@ -35,7 +41,7 @@ use self::peer::{Peer, State};
 use self::publishing::Publishing;
 use self::ramp::Ramp;
 use self::receiving::Receiving;
-use crate::client::{Ack, PublishTemplate, Script};
+use crate::client::{Ack, Endpoint, PublishTemplate, Script};
 use crate::scenario::plan::Pace;
 use crate::scenario::rooms::Rooms;
 use crate::util::clock;
@@ -60,6 +66,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
             WorkerCommand::Clock => link::send(&WorkerEvent::Clock { at_ns: clock::now_ns() })?,
             WorkerCommand::Setup(spec) => break spec,
             WorkerCommand::Grow { .. }
+            | WorkerCommand::JoinPublishers
             | WorkerCommand::Begin(_)
             | WorkerCommand::Go { .. }
             | WorkerCommand::Halt
@@ -70,7 +77,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     };
     clock::adjust(spec.clock_offset_ns);
     rustix::io::ioctl_fionbio(io::stdin(), true).context("stdin")?;
-    let mut worker = Worker::new(*spec).context("epoll")?;
+    let mut worker = Worker::new(*spec)?;
     worker.handle_commands(&mut commands)?;
     let outcome = worker.serve(&mut commands);
     if let Err(error) = &outcome {
@@ -82,6 +89,11 @@ pub(crate) fn run() -> anyhow::Result<()> {
 
 struct Worker {
     spec: Spec,
+    /// The targets of `spec`, shared by the peers.
+    endpoints: Vec<Rc<Endpoint>>,
+    /// `None` if no target uses TLS.
+    tls: Option<Arc<rustls::ClientConfig>>,
+    alerts: Alerts,
     rooms: Rooms,
     epoll: OwnedFd,
     scratch: Vec<u8>,
@@ -94,8 +106,8 @@ struct Worker {
     slow: Vec<usize>,
     /// The publish packet template of each publisher.
     templates: Vec<PublishTemplate>,
-    /// The connect and join packets that members share, keyed by server and room.
-    member_scripts: BTreeMap<(usize, u32), Rc<Script>>,
+    /// The connect and join packets that members share, keyed by room.
+    member_scripts: BTreeMap<u32, Rc<Script>>,
     ramp: Option<Ramp>,
     churn: Churn,
     publishing: Option<Publishing>,
@@ -103,6 +115,7 @@ struct Worker {
     settling: Option<Settling>,
     /// Members that were joined when the measurement began.
     present: u32,
+    /// The processor time when the current ramp or measurement began.
     cpu_at_start_ns: u64,
     disconnects: u64,
     next_tick_ns: u64,
@@ -126,10 +139,14 @@ enum Outcome {
 }
 
 impl Worker {
-    fn new(spec: Spec) -> io::Result<Worker> {
+    fn new(spec: Spec) -> anyhow::Result<Worker> {
+        let needs_tls = spec.targets.iter().any(|target| target.tls_name.is_some());
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         epoll::add(&epoll, io::stdin(), epoll::EventData::new_u64(STDIN), epoll::EventFlags::IN)?;
         let mut worker = Worker {
+            endpoints: spec.targets.iter().cloned().map(Rc::new).collect(),
+            tls: needs_tls.then(|| tls::config(&spec.authorities)).transpose().context("cannot set up TLS")?,
+            alerts: Alerts::default(),
             rooms: Rooms::new(spec.rooms, spec.zipf),
             epoll,
             scratch: vec![0; SCRATCH],
@@ -189,6 +206,10 @@ impl Worker {
             match command {
                 WorkerCommand::Setup(_) | WorkerCommand::Clock => anyhow::bail!("received a second setup command"),
                 WorkerCommand::Grow { members, over_ns } => self.start_ramp(members, over_ns, now_ns),
+                WorkerCommand::JoinPublishers => {
+                    self.spec.publishers_join = true;
+                    self.ramp = Some(Ramp::new(0, self.own_publishers, 0, now_ns));
+                }
                 WorkerCommand::Begin(phase) => {
                     self.begin(phase);
                     link::send(&WorkerEvent::Armed)?;
@@ -212,6 +233,7 @@ impl Worker {
         while self.peers.len() < to {
             self.add_member();
         }
+        self.cpu_at_start_ns = clock::cpu_ns();
         self.ramp = Some(Ramp::new(from, to, over_ns, now_ns));
     }
 
@@ -229,6 +251,7 @@ impl Worker {
         self.publishing = Some(Publishing::new(&self.spec, phase, acked, |room| audience[room as usize]));
         self.receiving = Receiving::new(Some(phase.run), open);
         self.settling = None;
+        self.alerts.begin_measurement();
         drop(self.churn.take_stats());
     }
 
@@ -243,10 +266,14 @@ impl Worker {
     fn halt(&mut self, now_ns: u64) -> io::Result<()> {
         self.churn.halt();
         self.publishing.iter_mut().for_each(|publishing| publishing.halt(now_ns));
-        match self.ramp.take() {
-            Some(ramp) => link::send(&WorkerEvent::Grown(Box::new(ramp.finish(self.joined())))),
-            None => Ok(()),
-        }
+        self.finish_ramp(now_ns)
+    }
+
+    /// Reports the results of the current ramp, if there is one.
+    fn finish_ramp(&mut self, now_ns: u64) -> io::Result<()> {
+        let Some(ramp) = self.ramp.take() else { return Ok(()) };
+        let cpu_ns = clock::cpu_ns().saturating_sub(self.cpu_at_start_ns);
+        link::send(&WorkerEvent::Grown(Box::new(ramp.finish(self.joined(), cpu_ns, now_ns))))
     }
 
     fn joined(&self) -> u32 {
@@ -259,7 +286,7 @@ impl Worker {
 mod tests {
     use super::*;
     use crate::client::Dialect;
-    use crate::scenario::behavior::{Reconnect, TransportMix};
+    use crate::scenario::behavior::{Content, Reconnect, TransportMix};
 
     /// A spec with one worker, one target, one room and one publisher.
     pub(super) fn spec() -> Spec {
@@ -267,7 +294,10 @@ mod tests {
             worker: 0,
             clock_offset_ns: 0,
             workers: 1,
-            targets: vec!["127.0.0.1:1".parse().unwrap()],
+            targets: vec![Endpoint::plain("127.0.0.1:1".parse().unwrap())],
+            authorities: Vec::new(),
+            publishers_join: false,
+            content: Content::Padding,
             sources: Vec::new(),
             dialect: Dialect::Room,
             transport: TransportMix::default(),
@@ -286,6 +316,18 @@ mod tests {
             churn_s: None,
             storm: None,
             reconnect: Reconnect::Official,
+        }
+    }
+
+    #[test]
+    fn rooms_on_three_servers_have_equal_sizes_and_members_on_each_server() {
+        for (rooms, size) in [(1000, 10), (30, 9)] {
+            let spec = Spec { rooms, targets: vec![spec().targets.remove(0); 3], ..spec() };
+            let mut members = vec![[0; 3]; rooms as usize];
+            for index in 0..rooms * size {
+                members[Rooms::new(rooms, 0.0).of(spec.room_position(index)) as usize][spec.target(index)] += 1;
+            }
+            assert!(members.iter().all(|room| room.iter().sum::<u32>() == size && !room.contains(&0)), "{rooms} rooms");
         }
     }
 }

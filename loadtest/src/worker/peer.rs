@@ -3,17 +3,19 @@
 //! Sockets are non-blocking and registered once, edge-triggered, for all events. A read that does not fill the buffer
 //! has drained the socket, so a typical message costs one system call.
 
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use rustix::event::epoll;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::receiving::Placement;
+use super::stream::Stream;
 use super::tracker::Tracker;
-use crate::client::{Channel, Client, ClientError, Event, RecoveryState, Script, Transport};
+use crate::client::{Channel, Client, ClientError, Endpoint, Event, RecoveryState, Script, Transport};
 use crate::util::clock;
 
 /// The lifecycle of a connection.
@@ -66,16 +68,18 @@ pub(super) struct Peer {
     /// The state needed to recover the lost session.
     recovery: Option<Box<RecoveryState>>,
     client: Option<Client>,
-    streams: [Option<TcpStream>; Channel::COUNT],
+    streams: [Option<Stream>; Channel::COUNT],
 }
 
 /// The addresses and transport of a peer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Route {
     /// The peer's index in the worker, from which its epoll tokens are derived.
     pub(super) index: usize,
     /// The server.
-    pub(super) target: SocketAddr,
+    pub(super) target: Rc<Endpoint>,
+    /// The configuration for targets that use TLS.
+    pub(super) tls: Option<Arc<rustls::ClientConfig>>,
     /// The local address; `None` lets the kernel choose.
     pub(super) source: Option<IpAddr>,
     /// The Engine.IO transport.
@@ -130,9 +134,31 @@ impl Peer {
         self.abort_attempt();
         self.attempts += 1;
         self.joins_resent = 0;
-        self.client = Some(Client::new(self.route.transport, Rc::clone(&self.script), self.recovery.clone()));
+        let Route { transport, target, .. } = &self.route;
+        self.client = Some(Client::new(*transport, target, Rc::clone(&self.script), self.recovery.clone()));
         self.enter(State::Connecting, clock::now_ns());
         self.open(epoll, Channel::Main)
+    }
+
+    /// Makes a publisher follow a member's `script` from now on. If it is ready, it sends the join request.
+    ///
+    /// # Errors
+    /// The connection failed.
+    pub(super) fn join(&mut self, epoll: &OwnedFd, script: &Rc<Script>) -> Result<(), ClientError> {
+        self.script = Rc::clone(script);
+        let Some(client) = self.client.as_mut().filter(|_| self.state == State::Ready) else {
+            self.close();
+            return Ok(());
+        };
+        client.join(Rc::clone(script))?;
+        self.reason = Reason::Planned;
+        self.enter(State::Joining, clock::now_ns());
+        self.flush(epoll)
+    }
+
+    /// Whether the client offered compression for its WebSocket and the server declined it.
+    pub(super) fn is_compression_declined(&self) -> bool {
+        !self.route.target.compression.is_off() && self.client.as_ref().is_some_and(Client::is_uncompressed)
     }
 
     /// Handles the CONNECT reply. A new session is not expected to receive earlier messages.
@@ -162,7 +188,7 @@ impl Peer {
     }
 
     /// Switches to another server after a failed attempt, as a load balancer would.
-    pub(super) fn switch_target(&mut self, number: usize, target: SocketAddr) {
+    pub(super) fn switch_target(&mut self, number: usize, target: Rc<Endpoint>) {
         self.placement.target = number;
         self.route.target = target;
     }
@@ -202,7 +228,8 @@ impl Peer {
         Ok(resent)
     }
 
-    /// Reads from `channel` and passes each event to `on_event`, with the time of the read.
+    /// Reads from `channel` and passes each event to `on_event`, with the time of the read. Returns the number
+    /// of bytes read.
     ///
     /// # Errors
     /// The connection is closed or failed.
@@ -212,24 +239,23 @@ impl Peer {
         mode: ReadMode,
         scratch: &mut [u8],
         mut on_event: impl FnMut(&mut Tracker, Event<'_>, u64),
-    ) -> Result<(), ClientError> {
+    ) -> Result<usize, ClientError> {
         let Peer { tracker, client, streams, .. } = self;
-        let (Some(client), Some(stream)) = (client, &mut streams[channel.index()]) else { return Ok(()) };
+        let (Some(client), Some(stream)) = (client, &mut streams[channel.index()]) else { return Ok(0) };
+        let mut total = 0;
         loop {
-            let length = match stream.read(scratch) {
-                Ok(0) => {
-                    streams[channel.index()] = None;
-                    return client.handle_end(channel);
-                }
-                Ok(length) => length,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) => return Err(ClientError::Http(error.to_string())),
-            };
-            let now_ns = clock::now_ns();
-            client.handle_bytes(channel, &scratch[..length], &mut |event| on_event(tracker, event, now_ns))?;
+            let read = stream.read(scratch, |bytes| {
+                let now_ns = clock::now_ns();
+                client.handle_bytes(channel, bytes, &mut |event| on_event(tracker, event, now_ns))
+            })?;
+            let Some(length) = read else { return Ok(total) };
+            if length == 0 {
+                streams[channel.index()] = None;
+                return client.handle_end(channel).map(|()| total);
+            }
+            total += length;
             if mode == ReadMode::Once || (length < scratch.len() && mode == ReadMode::All) {
-                return Ok(());
+                return Ok(total);
             }
         }
     }
@@ -242,11 +268,11 @@ impl Peer {
         let Some(client) = &self.client else { return Ok(()) };
         for channel in client.channels().iter().copied() {
             let Some(client) = &mut self.client else { return Ok(()) };
-            if client.is_done_with(channel) {
-                self.streams[channel.index()] = None;
-                continue;
+            let stream = &mut self.streams[channel.index()];
+            if client.take_close(channel) {
+                *stream = None;
             }
-            if client.output(channel).is_empty() {
+            if client.output(channel).is_empty() && !stream.as_ref().is_some_and(Stream::wants_write) {
                 continue;
             }
             if self.streams[channel.index()].is_none() {
@@ -262,15 +288,7 @@ impl Peer {
             return Ok(());
         };
         let out = client.output(channel);
-        let mut written = 0;
-        while written < out.len() {
-            match stream.write(&out[written..]) {
-                Ok(length) => written += length,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(ClientError::Http(error.to_string())),
-            }
-        }
+        let written = stream.write(out)?;
         // Free the empty buffer: thousands of peers write only about once a minute.
         if written == out.len() {
             *out = Vec::new();
@@ -281,7 +299,8 @@ impl Peer {
     }
 
     fn open(&mut self, epoll: &OwnedFd, channel: Channel) -> io::Result<()> {
-        let Route { index, target, source, .. } = self.route;
+        let Route { index, source, .. } = self.route;
+        let target = self.route.target.address;
         let socket = Socket::new(Domain::for_address(target), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_nonblocking(true)?;
         socket.set_tcp_nodelay(true)?;
@@ -301,7 +320,8 @@ impl Peer {
         let everything =
             epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::RDHUP | epoll::EventFlags::ET;
         epoll::add(epoll, &stream, token, everything)?;
-        self.streams[channel.index()] = Some(stream);
+        let tls = self.route.tls.as_ref().zip(self.route.target.tls_name.as_deref());
+        self.streams[channel.index()] = Some(Stream::new(stream, tls)?);
         Ok(())
     }
 }

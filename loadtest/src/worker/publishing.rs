@@ -146,6 +146,18 @@ impl Publishing {
         self.published
     }
 
+    /// Whether no ack has arrived although one is due, or no delivery although this worker has a member that should
+    /// have one. `delivered` is the worker's count of deliveries.
+    pub(super) fn is_unanswered(&self, delivered: u64) -> bool {
+        let has_audience = self.own_publishers.iter().any(|entry| entry.sent > 0 && entry.audience > 0);
+        delivered == 0 && (has_audience || (self.acked && self.publish.count() == 0))
+    }
+
+    /// Whether the server has refused a message.
+    pub(super) fn has_refusals(&self) -> bool {
+        !self.codes.is_empty()
+    }
+
     /// Whether deliveries have to be reported to [`Publishing::handle_delivery`].
     pub(super) fn awaits_deliveries(&self) -> bool {
         matches!(self.phase.pace, Pace::Closed { .. })

@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::messages::RampResult;
+use crate::client::advice;
 use crate::util::stats::Latency;
 
 /// Maximum number of concurrent handshakes.
@@ -18,7 +19,7 @@ pub(super) const ATTEMPTS_MAX: u32 = 5;
 /// The delay after failed attempt `n` is `n` times this.
 const RETRY_NS: u64 = 300_000_000;
 /// Maximum number of distinct failure reasons; further ones are counted as `other`.
-const REASONS_MAX: usize = 16;
+pub(super) const REASONS_MAX: usize = 16;
 
 /// An action that the ramp requires of the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +48,7 @@ pub(super) struct Ramp {
     connect: Latency,
     join: Latency,
     history: Option<(u32, u32)>,
+    abandoned: bool,
 }
 
 impl Ramp {
@@ -67,13 +69,14 @@ impl Ramp {
             connect: Latency::new(),
             join: Latency::new(),
             history: None,
+            abandoned: false,
         }
     }
 
     /// When [`Ramp::poll_action`] next returns an action; `u64::MAX` if none is scheduled or the handshake limit
     /// is reached.
     pub(super) fn next_due(&self) -> u64 {
-        if self.handshakes >= HANDSHAKES_MAX {
+        if self.handshakes >= HANDSHAKES_MAX || self.abandoned {
             return u64::MAX;
         }
         let again = self.retry_queue.peek().map_or(u64::MAX, |Reverse((due, _))| *due);
@@ -125,7 +128,8 @@ impl Ramp {
         self.handshakes = self.handshakes.saturating_sub(1);
     }
 
-    /// Records that attempt number `attempts` (from 1) failed, and schedules a retry if any remain.
+    /// Records that attempt number `attempts` (from 1) failed, and schedules a retry if any remain. If no client has
+    /// succeeded and none is likely to, the ramp ends.
     pub(super) fn handle_failed(&mut self, peer: usize, attempts: u32, reason: &str, now_ns: u64) {
         self.handshakes = self.handshakes.saturating_sub(1);
         let known = self.reasons.len() < REASONS_MAX || self.reasons.contains_key(reason);
@@ -136,6 +140,8 @@ impl Ramp {
         } else {
             self.failed += 1;
         }
+        let is_unreachable = attempts >= ATTEMPTS_MAX && self.connect.count() == 0;
+        self.abandoned |= self.awaits_first_join() && (is_unreachable || advice::is_permanent(reason));
     }
 
     /// Whether this is the first ramp and no join has been acknowledged yet.
@@ -148,17 +154,17 @@ impl Ramp {
         let unfinished = self.total() - self.done + self.handshakes + self.retry_queue.len();
         self.failed += u32::try_from(unfinished).unwrap_or(u32::MAX);
         self.reasons.insert(reason.to_owned(), unfinished as u64);
-        (self.done, self.handshakes) = (self.total(), 0);
-        self.retry_queue.clear();
+        self.abandoned = true;
     }
 
     /// Whether every peer has become ready, left or given up.
     pub(super) fn is_done(&self) -> bool {
-        self.done == self.total() && self.handshakes == 0 && self.retry_queue.is_empty()
+        self.abandoned || (self.done == self.total() && self.handshakes == 0 && self.retry_queue.is_empty())
     }
 
-    /// Returns the results. `joined` is the worker's current number of joined members.
-    pub(super) fn finish(self, joined: u32) -> RampResult {
+    /// Returns the results. `joined` is the worker's current number of joined members, and `cpu_ns` its processor time
+    /// during the ramp.
+    pub(super) fn finish(self, joined: u32, cpu_ns: u64, now_ns: u64) -> RampResult {
         RampResult {
             joined,
             failed: self.failed,
@@ -168,6 +174,8 @@ impl Ramp {
             connect: self.connect,
             join: self.join,
             history: self.history,
+            elapsed_ns: now_ns.saturating_sub(self.start_ns),
+            cpu_ns,
         }
     }
 
@@ -214,6 +222,19 @@ mod tests {
     }
 
     #[test]
+    fn a_permanent_failure_ends_the_ramp_only_before_the_first_join() {
+        for has_joined in [false, true] {
+            let mut ramp = Ramp::new(0, 1000, 1000, 0);
+            steps(&mut ramp, 1);
+            if has_joined {
+                ramp.handle_joined(1, 0);
+            }
+            ramp.handle_failed(0, 1, "http: HTTP/1.1 404 Not Found", 1);
+            assert_eq!((ramp.is_done(), steps(&mut ramp, 2).is_empty()), (!has_joined, !has_joined));
+        }
+    }
+
+    #[test]
     fn a_peer_that_fails_tries_again_later_and_at_last_gives_up() {
         let mut ramp = Ramp::new(0, 1, 0, 0);
         let mut now_ns = 0;
@@ -224,7 +245,7 @@ mod tests {
             now_ns += RETRY_NS * u64::from(ATTEMPTS_MAX);
         }
         assert!(ramp.is_done());
-        let result = ramp.finish(0);
+        let result = ramp.finish(0, 0, now_ns);
         assert_eq!((result.failed, result.retries), (1, u64::from(ATTEMPTS_MAX) - 1));
         assert_eq!(result.reasons["refused"], u64::from(ATTEMPTS_MAX));
     }

@@ -10,6 +10,7 @@ use memchr::memmem;
 
 use super::marker::{Finder, Marker};
 use super::messages::{ChurnStats, PublisherTotals, ReceiveResult, SlowReaders, Spec};
+use super::ramp::REASONS_MAX;
 use super::tracker::{Receipt, Tracker};
 use crate::util::stats::Latency;
 
@@ -55,6 +56,8 @@ pub(super) struct Receiving {
     notices: u64,
     slow: SlowReaders,
     disconnects: u64,
+    disconnect_reasons: BTreeMap<String, u64>,
+    bytes: u64,
     last_ns: u64,
     local: Latency,
     remote: Latency,
@@ -76,6 +79,8 @@ impl Receiving {
             notices: 0,
             slow: SlowReaders::default(),
             disconnects: 0,
+            disconnect_reasons: BTreeMap::new(),
+            bytes: 0,
             last_ns: 0,
             local: Latency::new(),
             remote: Latency::new(),
@@ -130,8 +135,19 @@ impl Receiving {
     }
 
     /// Counts an unexpected disconnect of a member or publisher.
-    pub(super) fn handle_disconnect(&mut self, placement: Placement) {
-        *(if placement.slow { &mut self.slow.cut } else { &mut self.disconnects }) += 1;
+    pub(super) fn handle_disconnect(&mut self, placement: Placement, reason: &str) {
+        if placement.slow {
+            self.slow.cut += 1;
+            return;
+        }
+        self.disconnects += 1;
+        let known = self.disconnect_reasons.len() < REASONS_MAX || self.disconnect_reasons.contains_key(reason);
+        *self.disconnect_reasons.entry(if known { reason } else { "other" }.to_owned()).or_default() += 1;
+    }
+
+    /// Counts bytes that a member read from its socket.
+    pub(super) fn handle_bytes(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
     }
 
     /// The id of the current measurement, if any.
@@ -193,6 +209,8 @@ impl Receiving {
             reordered: self.reordered,
             foreign: self.foreign,
             disconnects: self.disconnects,
+            disconnect_reasons: self.disconnect_reasons,
+            bytes: self.bytes,
             local: self.local,
             remote: self.remote,
             orders,

@@ -1,8 +1,9 @@
 //! A worker's timed work: connecting and replacing members, timeouts, slow reading, the final count of a measurement,
 //! and progress reports.
 
+use super::alerts::{SILENCE_MAX_NS, SILENCE_WARNING_NS};
 use super::churn::ChurnAction;
-use super::messages::{Tick, WorkerEvent};
+use super::messages::{Alert, Tick, WorkerEvent};
 use super::peer::{Peer, Reason, State};
 use super::publishing::Publishing;
 use super::ramp::{Ramp, RampAction};
@@ -19,8 +20,6 @@ const TICK_NS: u64 = 1_000_000_000;
 const HANDSHAKE_NS: u64 = 10_000_000_000;
 /// An unacked join is resent after this long.
 const JOIN_RESEND_NS: u64 = 2_000_000_000;
-/// If no join at all is acked within this time, the server is assumed not to support the join event.
-const FIRST_JOIN_NS: u64 = 5_000_000_000;
 /// Idle time to wait for duplicates once all messages have arrived.
 const QUIET_COMPLETE_NS: u64 = 150_000_000;
 /// Idle time after which missing messages count as lost.
@@ -43,6 +42,9 @@ impl Worker {
         self.publish_due();
         while let Some(step) = self.ramp.as_mut().and_then(|ramp| ramp.poll_action(now_ns)) {
             match step {
+                RampAction::Connect(index) if index < self.own_publishers && self.spec.publishers_join => {
+                    self.join_publisher(index);
+                }
                 RampAction::Connect(index) => {
                     self.peers[index].wanted = true;
                     self.connect(index, Reason::Planned);
@@ -61,6 +63,9 @@ impl Worker {
         if now_ns >= self.next_housekeeping_ns {
             self.next_housekeeping_ns = now_ns + HOUSEKEEPING_NS;
             self.housekeeping(now_ns)?;
+        }
+        if self.ramp.as_ref().is_some_and(Ramp::is_done) {
+            self.finish_ramp(now_ns)?;
         }
         if now_ns >= self.next_tick_ns {
             self.next_tick_ns = now_ns + TICK_NS;
@@ -100,6 +105,16 @@ impl Worker {
         }
     }
 
+    /// Makes a publisher join its room, on its present connection if it has one.
+    fn join_publisher(&mut self, index: usize) {
+        let script = self.publisher_script(self.peers[index].placement.room);
+        let peer = &mut self.peers[index];
+        peer.wanted = true;
+        if peer.join(&self.epoll, &script).is_err() || peer.state == State::Disconnected {
+            self.connect(index, Reason::Planned);
+        }
+    }
+
     fn connect(&mut self, index: usize, reason: Reason) {
         let peer = &mut self.peers[index];
         peer.reason = reason;
@@ -114,11 +129,16 @@ impl Worker {
             self.check_handshakes(now_ns);
         }
         self.read_slowly(HOUSEKEEPING_NS);
-        if let Some(ramp) = self.ramp.take_if(|ramp| ramp.is_done()) {
-            link::send(&WorkerEvent::Grown(Box::new(ramp.finish(self.joined()))))?;
-        }
         if let Some(publishing) = &mut self.publishing {
             publishing.handle_timeout(now_ns);
+            if self.alerts.watches_first_publish() && publishing.published() > 0 {
+                let (unanswered, refused) =
+                    (publishing.is_unanswered(self.receiving.delivered()), publishing.has_refusals());
+                self.alerts.watch_first_publish(unanswered, refused, &self.spec.dialect, now_ns);
+            }
+        }
+        for alert in self.alerts.take() {
+            link::send(&WorkerEvent::Alert(alert))?;
         }
         if let Some(publishing) = self.publishing.take_if(|publishing| publishing.is_finished(now_ns)) {
             let cpu_ns = clock::cpu_ns().saturating_sub(self.cpu_at_start_ns);
@@ -134,10 +154,14 @@ impl Worker {
             let peer = &mut self.peers[index];
             let waited = now_ns.saturating_sub(peer.since_ns);
             if peer.state == State::Joining
-                && waited > FIRST_JOIN_NS
+                && waited > SILENCE_WARNING_NS
                 && let Some(ramp) = self.ramp.as_mut().filter(|ramp| ramp.awaits_first_join())
             {
-                return ramp.abandon(&self.spec.dialect.unacked_join_error());
+                let error = self.spec.dialect.unacked_join_error();
+                if waited > SILENCE_MAX_NS {
+                    return ramp.abandon(&error);
+                }
+                self.alerts.raise(Alert::Warning(error));
             }
             match peer.state {
                 State::Connecting | State::Joining if waited > HANDSHAKE_NS => {

@@ -1,13 +1,21 @@
 //! A worker's socket I/O: reading, publishing due messages, and handling connects and disconnects.
 
+use std::rc::Rc;
+
 use rustix::event::epoll::EventFlags;
 
 use super::marker::Marker;
+use super::messages::Alert;
 use super::peer::{ReadMode, Reason, State};
 use super::publishing::Publication;
-use super::{Outcome, Worker};
+use super::{Outcome, Worker, content};
+use crate::client::advice::PUBLISH_REFUSED;
 use crate::client::{Channel, ClientError, Event};
 use crate::util::clock;
+
+/// The warning for a server that does not accept permessage-deflate.
+const DECLINED: &str = "the server declined permessage-deflate, so WebSocket messages are not compressed; enable \
+                        compression on the server";
 
 impl Worker {
     /// Handles an epoll event for one of a peer's sockets.
@@ -36,12 +44,15 @@ impl Worker {
     }
 
     fn read(&mut self, index: usize, channel: Channel, mode: ReadMode, bytes: usize) {
-        let Worker { spec, scratch, receiving, publishing, outcomes, peers, .. } = self;
+        let Worker { spec, scratch, receiving, publishing, outcomes, peers, own_publishers, .. } = self;
+        let is_member = index >= *own_publishers;
         let peer = &mut peers[index];
         let placement = peer.placement;
         let mut publishing = publishing.as_mut().filter(|publishing| publishing.awaits_deliveries());
         let length = scratch.len().min(bytes);
         let read = peer.read(channel, mode, &mut scratch[..length], |tracker, event, now_ns| match event {
+            // A publisher in a room receives messages too, but only those of members are measured.
+            Event::Message(_) if !is_member => {}
             Event::Message(packet) => {
                 let marker = receiving.handle_message(spec, placement, tracker, packet, now_ns);
                 if let (Some(publishing), Some(marker)) = (&mut publishing, marker) {
@@ -52,7 +63,10 @@ impl Worker {
             Event::Joined { history } => outcomes.push(Outcome::Joined(now_ns, history)),
             Event::Ack { id, body } => outcomes.push(Outcome::Ack(now_ns, id, spec.dialect.parse_ack(body))),
         });
-        let result = read.and_then(|()| peer.flush(&self.epoll));
+        let result = read.and_then(|bytes| {
+            receiving.handle_bytes(if is_member && !placement.slow { bytes } else { 0 });
+            peer.flush(&self.epoll)
+        });
         self.handle_outcomes(index);
         if let Err(error) = result {
             self.handle_closed(index, &error.to_string(), clock::now_ns());
@@ -66,7 +80,9 @@ impl Worker {
             return;
         }
         while let Some(publication) = self.publishing.as_mut().and_then(|it| it.poll_publish(clock::now_ns())) {
-            if let Err(error) = self.publish(&publication) {
+            if self.peers[publication.index].state != State::Ready {
+                self.publishing.iter_mut().for_each(|publishing| publishing.handle_unsent(&publication));
+            } else if let Err(error) = self.publish(&publication) {
                 self.handle_closed(publication.index, &error.to_string(), clock::now_ns());
                 self.publishing.iter_mut().for_each(|publishing| publishing.handle_unsent(&publication));
             }
@@ -77,9 +93,12 @@ impl Worker {
     /// the first time; all others follow the reconnect policy.
     pub(super) fn handle_closed(&mut self, index: usize, reason: &str, now_ns: u64) {
         let Some(peer) = self.peers.get_mut(index).filter(|peer| peer.state != State::Disconnected) else { return };
+        if !(peer.placement.slow && peer.state == State::Ready) {
+            self.alerts.handle_failure(reason);
+        }
         if peer.state == State::Ready {
             self.disconnects += u64::from(!peer.placement.slow);
-            self.receiving.handle_disconnect(peer.placement);
+            self.receiving.handle_disconnect(peer.placement, reason);
             peer.handle_lost(now_ns);
             return self.churn.handle_lost(index, 0, now_ns);
         }
@@ -92,7 +111,7 @@ impl Worker {
             (Reason::Planned, Some(ramp)) => ramp.handle_failed(index, peer.attempts, reason, now_ns),
             (Reason::Planned, None) => {}
             (Reason::Replacement | Reason::Lost(_), _) => {
-                peer.switch_target(next, self.spec.targets[next]);
+                peer.switch_target(next, Rc::clone(&self.endpoints[next]));
                 self.churn.handle_lost(index, peer.attempts, now_ns);
             }
         }
@@ -105,6 +124,11 @@ impl Worker {
                 Outcome::Connected(now_ns, recovered) => self.handle_connected(index, recovered, now_ns),
                 Outcome::Joined(now_ns, history) => self.handle_joined(index, history, now_ns),
                 Outcome::Ack(now_ns, id, ack) => {
+                    match ack.refusal.as_deref() {
+                        None => {}
+                        Some("not_member") if !self.spec.publishers_join => self.alerts.raise(Alert::NotMember),
+                        Some(code) => self.alerts.handle_failure(&format!("{PUBLISH_REFUSED}{code}")),
+                    }
                     if let Some(publishing) = &mut self.publishing {
                         publishing.handle_ack(index, id, ack, now_ns);
                     }
@@ -117,16 +141,19 @@ impl Worker {
     fn handle_connected(&mut self, index: usize, recovered: bool, now_ns: u64) {
         let peer = &mut self.peers[index];
         let elapsed = now_ns.saturating_sub(peer.since_ns);
-        let is_publisher = index < self.own_publishers;
+        let needs_no_room = index < self.own_publishers && !self.spec.publishers_join;
+        if peer.is_compression_declined() {
+            self.alerts.raise(Alert::Warning(DECLINED.to_owned()));
+        }
         peer.handle_connected(recovered);
-        peer.enter(if is_publisher || recovered { State::Ready } else { State::Joining }, now_ns);
-        if is_publisher {
+        peer.enter(if needs_no_room || recovered { State::Ready } else { State::Joining }, now_ns);
+        if needs_no_room {
             peer.attempts = 0;
         }
         match (peer.reason, &mut self.ramp) {
             (Reason::Planned, Some(ramp)) => {
                 ramp.handle_connected(elapsed);
-                if is_publisher {
+                if needs_no_room {
                     ramp.handle_ready();
                 }
             }
@@ -146,6 +173,8 @@ impl Worker {
         peer.enter(State::Ready, now_ns);
         peer.attempts = 0;
         match (peer.reason, &mut self.ramp) {
+            (Reason::Planned, Some(ramp)) if index < self.own_publishers => ramp.handle_ready(),
+            _ if index < self.own_publishers => {}
             (Reason::Planned, Some(ramp)) => {
                 ramp.handle_joined(elapsed, history);
                 ramp.handle_ready();
@@ -162,7 +191,8 @@ impl Worker {
         let Publication { index: slot, publisher, seq, intended_ns } = *publication;
         let Some(run) = self.receiving.run() else { return Ok(()) };
         self.payload.clear();
-        Marker { run, publisher, seq, intended_ns }.put(&mut self.payload, self.spec.payload);
+        let marker = Marker { run, publisher, seq, intended_ns };
+        content::put(&mut self.payload, self.spec.content, &marker, self.spec.payload);
         let template = &self.templates[slot];
         let id = if template.acked { seq.to_string() } else { String::new() };
         let (payload, attachment) =

@@ -67,3 +67,12 @@ pub(super) fn refusals(published: &[&PublishResult]) -> BTreeMap<String, u64> {
     }
     codes
 }
+
+/// The disconnects of all workers, by reason.
+pub(super) fn disconnect_reasons(settled: &[&ReceiveResult]) -> BTreeMap<String, u64> {
+    let mut reasons = BTreeMap::new();
+    for (reason, times) in settled.iter().flat_map(|one| &one.disconnect_reasons) {
+        *reasons.entry(reason.clone()).or_default() += times;
+    }
+    reasons
+}

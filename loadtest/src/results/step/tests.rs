@@ -39,6 +39,8 @@ fn settled(order: u64) -> ReceiveResult {
         moves: ChurnStats { left: 0, struck: 1, returned: 1, recovered: 0, failed: 0, connect, join, reconnect },
         slow: SlowReaders::default(),
         notices: 0,
+        disconnect_reasons: BTreeMap::new(),
+        bytes: 0,
         members: 2,
         delivered: 20,
         lost: 0,

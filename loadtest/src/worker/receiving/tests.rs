@@ -60,7 +60,7 @@ fn a_message_of_another_room_is_foreign() {
 
 #[test]
 fn latency_counts_from_the_intended_time_and_separates_local_from_remote() {
-    let targets = vec!["127.0.0.1:1".parse().unwrap(), "127.0.0.1:2".parse().unwrap()];
+    let targets = ["127.0.0.1:1", "127.0.0.1:2"].map(|at| crate::client::Endpoint::plain(at.parse().unwrap())).to_vec();
     let mut member = Member::new(Spec { targets, publishers: 2, ..spec() }, PLACEMENT);
     member.receive(RUN, 0, 0);
     member.receive(RUN, 1, 0);
@@ -94,7 +94,7 @@ fn between_phases_everything_is_foreign() {
 fn a_slow_reader_is_counted_apart_whatever_it_reads() {
     let mut member = Member::new(spec(), Placement { slow: true, ..PLACEMENT });
     assert!(!member.receive(RUN, 0, 0) && !member.receive(RUN - 1, 0, 5));
-    member.receiving.handle_disconnect(member.placement);
+    member.receiving.handle_disconnect(member.placement, "closed by the server");
     let settled = member.settle(0, &[]);
     assert_eq!((settled.slow.delivered, settled.slow.cut), (2, 1));
     assert_eq!((settled.delivered, settled.foreign, settled.disconnects), (0, 0, 0));

@@ -1,0 +1,141 @@
+// The load generator against servers that are set up as in production: TLS, a path, compression, rules and limits.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:https";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, describe, test } from "node:test";
+import { Server } from "socket.io";
+import { startCluster } from "./lib/cluster.mjs";
+import { failedLoadtest } from "./lib/failed_loadtest.mjs";
+import { loadtest } from "./lib/loadtest.mjs";
+
+const folder = mkdtempSync(join(tmpdir(), "starling-loadtest-"));
+after(() => rmSync(folder, { recursive: true, force: true }));
+
+const MIX = ["--transport", "websocket:1,upgrade:1,polling:1"];
+const SMALL = ["--members", "12", "--rate", "20", "--duration", "500ms"];
+/** A run that would outlast the test, unless the generator ends it. */
+const ENDLESS = ["--members", "4", "--duration", "1h"];
+const EMIT = ["--dialect", "emit:join,publish"];
+
+/** Creates a certificate for `names`, signed by `authority` or by itself. */
+function certificate(name, names, authority) {
+  const [cert, key] = [join(folder, `${name}.pem`), join(folder, `${name}.key`)];
+  const args = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"];
+  args.push("-subj", `/CN=${name}`, "-addext", `subjectAltName=${names}`, "-keyout", key, "-out", cert);
+  if (authority) args.push("-CA", authority.cert, "-CAkey", authority.key, "-addext", "basicConstraints=CA:FALSE");
+  execFileSync("openssl", args, { stdio: "ignore" });
+  return { cert, key };
+}
+
+const authority = certificate("authority", "DNS:authority.example");
+const signed = certificate("signed", "IP:127.0.0.1", authority);
+const selfSigned = certificate("self-signed", "IP:127.0.0.1");
+const TLS = `server.tls = { cert = "${signed.cert}", key = "${signed.key}" }`;
+
+/** Starts a node on which only members may publish. Returns its URL without the scheme. */
+async function startNode(t, settings, publish = "member") {
+  const file = join(mkdtempSync(join(folder, "node-")), "starling.toml");
+  const namespace = `[[namespace]]\nname = "/"\nallow_join = "anonymous"\nallow_publish = "${publish}"`;
+  writeFileSync(file, `auth.anonymous = true\n${settings}\n${namespace}\n`);
+  const { nodes, stop } = await startCluster(1, ["--config", file]);
+  t.after(() => nodes[0].stop("SIGKILL").then(stop));
+  return new URL(nodes[0].url).host;
+}
+
+/** Starts the Socket.IO server of npm with TLS. Returns it and its URL. */
+async function startSocketIo(t, options, { cert, key } = selfSigned) {
+  const https = createServer({ cert: readFileSync(cert), key: readFileSync(key) });
+  const io = new Server(https, options);
+  io.on("connection", (socket) => {
+    socket.on("join", (room, ack) => {
+      socket.join(room);
+      ack();
+    });
+    socket.on("publish", (room, payload) => io.to(room).emit("m", payload));
+  });
+  await once(https.listen(0, "127.0.0.1"), "listening");
+  t.after(() => {
+    https.closeAllConnections();
+    return io.close();
+  });
+  return { io, url: `https://127.0.0.1:${https.address().port}` };
+}
+
+/** Runs a broadcast, asserts that all members received all messages, and returns the step. */
+async function delivers(url, args) {
+  const { steps: [step] } = await loadtest("run broadcast", [url], args);
+  assert.ok(step.sent > 0);
+  assert.deepEqual([step.delivered, step.refused, step.foreign], [step.sent * step.members, 0, 0]);
+  return step;
+}
+
+async function assertFails(url, args, code, pattern) {
+  const run = await failedLoadtest(url, args);
+  assert.match(run.output, pattern);
+  assert.equal(run.code, code, run.output);
+}
+
+describe("loadtest", { concurrency: 3 }, () => {
+  test("uses TLS and a path on every transport, and its publishers join when only members may publish", async (t) => {
+    const host = await startNode(t, `${TLS}\nsocketio.path = "/realtime/"`);
+    const trust = ["--ca", authority.cert];
+    const step = await delivers(`https://${host}`, [...trust, "--path", "/realtime", "--publishers", "2", ...MIX, ...SMALL]);
+    assert.deepEqual([step.sent, step.publishers_joined, step.ramp.connections], [10, true, 14]);
+    const large = ["--members", "3", "--payload", "300000", "--rate", "4", "--duration", "500ms", "--publishers-join"];
+    await delivers(`wss://${host}/realtime/`, [...trust, ...MIX, ...large, "--dialect", "unacked"]);
+    await assertFails(`https://${host}`, [...trust, ...ENDLESS], 3, /404.*--path/);
+    await assertFails(`https://${host}/realtime`, ENDLESS, 3, /not signed by a trusted authority.*--ca/);
+    await assertFails(`http://${host}/realtime`, ENDLESS, 3, /use https:\/\//);
+  });
+
+  test("names the cause of a failed TLS handshake", async (t) => {
+    const other = certificate("other", "DNS:other.example");
+    const { url } = await startSocketIo(t, {}, other);
+    await assertFails(url, ["--ca", other.cert, ...ENDLESS], 3, /not valid for name.*other\.example/);
+    await assertFails(url, ["--ca", selfSigned.cert, ...ENDLESS], 3, /not signed by a trusted authority/);
+    await assertFails(url, ["--ca", other.key, ...ENDLESS], 2, /no certificate in PEM format/);
+    await assertFails(`https://${await startNode(t, "")}`, ENDLESS, 3, /not TLS|port uses TLS/);
+  });
+
+  test("names the limit that refuses its clients", async (t) => {
+    for (const key of ["per_ip", "connections"]) {
+      const host = await startNode(t, `limits.${key} = 5`, "anonymous");
+      const both = new RegExp(`warning: .*\`limits\\.${key}\`[^]*cause .*\`limits\\.${key}\``);
+      await assertFails(`http://${host}`, ["--members", "8", "--duration", "100ms"], 99, both);
+    }
+  });
+
+  test("ends a run in which the rules refuse every message", async (t) => {
+    await assertFails(`http://${await startNode(t, "", "authenticated")}`, ENDLESS, 99, /warning: .*allow_publish/);
+  });
+
+  test("ends a run in which the server ignores the publish event", async (t) => {
+    const { url } = await startSocketIo(t);
+    const args = ["--ca", selfSigned.cert, "--dialect", "emit:join,typo", ...ENDLESS];
+    await assertFails(url, args, 99, /warning: the server does not answer `typo`/);
+  });
+
+  for (const [mode, perMessageDeflate] of [["on", true], ["no-context-takeover", true], ["on", { clientMaxWindowBits: 10 }]]) {
+    test(`receives compressed messages from Socket.IO: ${mode}, ${JSON.stringify(perMessageDeflate)}`, async (t) => {
+      const { io, url } = await startSocketIo(t, { perMessageDeflate });
+      const payloads = [];
+      io.on("connection", (socket) => socket.on("publish", (_room, payload) => payloads.push(payload)));
+      const args = ["--ca", selfSigned.cert, ...EMIT, ...MIX, ...SMALL, "--payload", "20000", "--compression", mode];
+      const step = await delivers(url, args);
+      // One uncompressed transport of the three would make it more than half.
+      assert.ok(step.bytes_per_delivery < 8000, `${step.bytes_per_delivery} B per delivery`);
+      assert.ok(payloads.every((payload) => payload.items.length > 100 && JSON.stringify(payload).length === 20_000));
+    });
+  }
+
+  test("warns if the server declines compression", async (t) => {
+    const { url } = await startSocketIo(t);
+    const { output } = await failedLoadtest(url, ["--ca", selfSigned.cert, ...EMIT, ...SMALL, "--compression"]);
+    assert.match(output, /warning: the server declined permessage-deflate/);
+  });
+});
