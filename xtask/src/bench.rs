@@ -4,7 +4,7 @@
 //! round. `suite` defines and runs a comparison. `single`, `cluster` and `workers` hold the scenarios for one
 //! server, three servers and a worker; `peers` and `three_servers` start the servers.
 //!
-//! Invariants: release builds are used; a measurement that the generator reports as invalid is marked, never dropped;
+//! Invariants: Starling is built with the `dist` profile; a measurement that the generator reports as invalid is marked, never dropped;
 //! the page is generated from the measurements and states the method.
 
 mod background;
@@ -16,6 +16,7 @@ mod single;
 mod slices;
 mod suite;
 mod three_servers;
+mod wire;
 mod workers;
 
 use crate::run;
@@ -56,7 +57,11 @@ pub(crate) struct Options {
     /// Do not repeat measurements on a busy machine. For testing the command, not for measuring.
     #[arg(long)]
     once: bool,
-    /// Take `starling` and `loadtest` from this folder instead of building them.
+    /// Run one short round with a fiftieth of the members, and write no page. For testing the command.
+    #[arg(long)]
+    smoke: bool,
+    /// Take `starling` and `loadtest` from this folder instead of building them, and also `floor` and
+    /// `socketioxide-peer` if they are there.
     #[arg(long, value_name = "FOLDER")]
     binaries: Option<PathBuf>,
 }
@@ -79,22 +84,22 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     if peers.is_empty() || options.rounds == 0 {
         bail!("nothing to measure");
     }
-    let tries = if options.once { 1 } else { TRIES };
+    let rounds = if options.smoke { 1 } else { options.rounds };
     let binaries = peers::prepare(&peers, options.binaries.as_deref())?;
     let mut measurements = Vec::new();
-    for round in 1..=options.rounds {
+    for round in 1..=rounds {
         for scenario in scenarios.iter().filter(|scenario| round == 1 || scenario.sharing != Sharing::Together) {
             let peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
             for group in peers.chunks(if scenario.sharing == Sharing::Alone { 1 } else { peers.len().max(1) }) {
                 let names: Vec<&str> = group.iter().map(|peer| peer.name).collect();
-                println!("--- round {round} of {}: {}, {}", options.rounds, scenario.name, names.join(" and "));
-                measurements.extend(measure_when_quiet(suite, scenario, group, &binaries, tries)?);
+                println!("--- round {round} of {rounds}: {}, {}", scenario.name, names.join(" and "));
+                measurements.extend(measure_when_quiet(suite, scenario, group, &binaries, options)?);
             }
         }
     }
     let tables = report::tables(suite, &measurements)?;
     tables.iter().for_each(|(_, table)| println!("\n{table}"));
-    if !options.dry_run && options.peer.is_empty() {
+    if !options.dry_run && !options.smoke && options.peer.is_empty() {
         let file = run::root().join(suite.file);
         let old = std::fs::read_to_string(&file).unwrap_or_default();
         std::fs::write(file, report::page(suite, &tables, &old))?;
@@ -112,25 +117,26 @@ fn is_wanted(name: &str, parts: &[String]) -> bool {
     parts.is_empty() || parts.iter().any(|part| name.contains(part))
 }
 
-/// Measures the servers in `peers`. Tries up to `tries` times while other programs load the machine, and returns the
+/// Measures the servers in `peers`. Tries up to [`TRIES`] times while other programs load the machine, and returns the
 /// least disturbed attempt.
 fn measure_when_quiet(
     suite: &Suite,
     scenario: &'static Scenario,
     peers: &[&'static Peer],
     binaries: &Path,
-    tries: u32,
+    options: &Options,
 ) -> Result<Vec<Measurement>> {
     let others = |measurements: &[Measurement]| {
         measurements.iter().map(|measurement| measurement.background_cores).fold(0.0, f64::max)
     };
-    let mut measurements = suite::measure(suite, scenario, peers, binaries)?;
+    let mut measurements = suite::measure(suite, scenario, peers, binaries, options.smoke)?;
+    let tries = if options.once || options.smoke { 1 } else { TRIES };
     for _ in 1..tries {
         if others(&measurements) <= BACKGROUND_CORES_MAX {
             break;
         }
         println!("other programs used {:.2} cores; measuring again", others(&measurements));
-        let again = suite::measure(suite, scenario, peers, binaries)?;
+        let again = suite::measure(suite, scenario, peers, binaries, options.smoke)?;
         if others(&again) < others(&measurements) {
             measurements = again;
         }

@@ -5,7 +5,7 @@ Python sees a message once when it is published; its way to the members is uWebS
 
 import argparse
 
-from socketify import App, OpCode
+from socketify import App, AppOptions, OpCode
 
 OPEN = '0{"sid":"uws","upgrades":[],"pingInterval":25000,"pingTimeout":20000,"maxPayload":1000000}'
 # Whoever says nothing for so long is gone. It is asked 16 seconds before, about as often as Socket.IO does.
@@ -29,9 +29,12 @@ def handle(socket, message, _opcode):
 
 parser = argparse.ArgumentParser(description="A room server made with uWebSockets.")
 parser.add_argument("--listen", required=True)
+parser.add_argument("--cert")
+parser.add_argument("--key")
+arguments = parser.parse_args()
 # Only the port is heeded: the extension forgets the address that it is given.
-port = int(parser.parse_args().listen.rsplit(":", 1)[1])
-app = App()
+port = int(arguments.listen.rsplit(":", 1)[1])
+app = App(AppOptions(key_file_name=arguments.key, cert_file_name=arguments.cert) if arguments.cert else None)
 app.ws(
     "/socket.io/",
     {

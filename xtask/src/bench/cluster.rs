@@ -5,6 +5,7 @@
 use super::peers::{EMIT, Peer, Program};
 use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite};
 use super::three_servers;
+use super::wire::Wire;
 
 const SOCKET_IO: &str = "socket.io, Redis";
 const SOCKETIOXIDE: &str = "socketioxide, Redis";
@@ -21,9 +22,10 @@ const STEADY: &[Metric] = &[P50, P99, LOCAL, REMOTE, CPU, LOST, ORDERS, MESH, ID
 pub(super) static SUITE: Suite = Suite {
     title: "Cluster benchmarks",
     about: "Three servers, their Redis if they need one, and the load generator share one machine. The members of \
-            one room and three publishers are spread over the servers. `starling` replicates every message. `orders` \
-            is the number of different message orders that members observed. CPU time includes Redis. The two `µs` \
-            columns are the CPU time of Starling's mesh threads per message, and of one idle node's mesh thread.",
+            each room and the publishers are spread over the servers. `starling` stores and replicates every message. \
+            `orders` is the number of different message orders that members observed. CPU time includes Redis. The \
+            two `µs` columns are the CPU time of Starling's mesh threads per message, and of one idle node's mesh \
+            thread.",
     file: "docs/benchmarks-cluster.md",
     options: " --cluster",
     scenarios: SCENARIOS,
@@ -40,12 +42,31 @@ const PEERS: &[Peer] = &[
     Peer { name: STARLING, program: Program::Starling, generator_options: &[], options: &[] },
 ];
 
+const fn small_rooms(publishers: &'static str, pace: [&'static str; 2]) -> [&'static str; 12] {
+    let [option, value] = pace;
+    [
+        "run",
+        "broadcast",
+        "--members",
+        "10000",
+        "--rooms",
+        "1000",
+        "--publishers",
+        publishers,
+        option,
+        value,
+        "--duration",
+        "5s",
+    ]
+}
+
 const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "10 a second",
-        shows: "one room of 3,000 members, 10 messages a second of 128 B",
+        shows: "one room of 3,000 members and three publishers, 10 messages a second of 128 B",
         peers: &[],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "10", "--duration", "8s"],
         metrics: STEADY,
     },
@@ -54,6 +75,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "the same room, 100 messages a second",
         peers: &[],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "100", "--duration", "8s"],
         metrics: STEADY,
     },
@@ -62,6 +84,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "the same room, each publisher with sixteen messages in flight",
         peers: &[],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &[
             "run",
             "broadcast",
@@ -74,6 +97,34 @@ const SCENARIOS: &[Scenario] = &[
             "--duration",
             "6s",
         ],
+        metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
+    },
+    Scenario {
+        name: "four outstanding",
+        shows: "the same room, each publisher with four messages in flight",
+        peers: &[],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--outstanding", "4", "--duration", "5s"],
+        metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
+    },
+    Scenario {
+        name: "small rooms",
+        shows: "1,000 rooms of 10 members; 30 publishers, each to its own room, send 1,000 messages a second of \
+                128 B in total",
+        peers: &[],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &small_rooms("30", ["--rate", "1000"]),
+        metrics: &[CPU, P50, P99, LOCAL, REMOTE, LOST, ORDERS],
+    },
+    Scenario {
+        name: "small rooms, saturated",
+        shows: "the same rooms, 64 of them with a message in flight",
+        peers: &[],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &small_rooms("64", ["--outstanding", "1"]),
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
     },
 ];

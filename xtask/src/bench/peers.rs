@@ -3,6 +3,7 @@
 //! Invariants: each is a release build or a released package with default settings; the other Socket.IO servers handle
 //! the two events `join` and `publish`.
 
+use super::wire::Wire;
 use crate::server::{self, Server, free_port};
 use crate::{install, run};
 use anyhow::{Context, Result};
@@ -107,6 +108,7 @@ impl Program {
     pub(super) fn command(self, core: Option<&str>, binaries: &Path, port: u16) -> Result<Command> {
         let mut command = match self {
             Program::Starling | Program::Worker => on_core(core, binaries.join("starling")),
+            Program::Rust(binary) if binaries.join(binary).is_file() => on_core(core, binaries.join(binary)),
             Program::Rust(binary) => on_core(core, target().join("release").join(binary)),
             Program::SocketIo | Program::Application => on_core(core, "node"),
             Program::UWebSockets => on_core(core, uwebsockets()?),
@@ -135,7 +137,7 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
         None => run::build_dist()?,
     };
     let takes_part = |wanted: fn(Program) -> bool| peers.iter().any(|peer| wanted(peer.program));
-    if takes_part(|program| matches!(program, Program::Rust(_))) {
+    if peers.iter().any(|peer| matches!(peer.program, Program::Rust(name) if !binaries.join(name).is_file())) {
         let mut build = run::cargo(&["build", "--release", "--locked", "--manifest-path", "xtask/peers/Cargo.toml"]);
         run::check(build.arg("--target-dir").arg(target()))?;
     }
@@ -156,7 +158,7 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
 }
 
 /// Starts one server and its worker, if any, pinned to one core. Starling stores its history in `folder`.
-pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Deployment> {
+pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> Result<Deployment> {
     let (port, admin) = (free_port()?, free_port()?);
     let mut command = peer.program.command(Some(SERVER_CORE), binaries, port)?;
     if peer.program.is_node() {
@@ -165,6 +167,7 @@ pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Deplo
         }
         command.args(["--node", "bench-0", "--data-dir"]).arg(folder).env("STARLING_LOG__FILTER", "warn");
     }
+    wire.configure_server(peer.program, &mut command, folder)?;
     let server = Server::start(command.args(peer.options), port)?;
     let link_port = (peer.program == Program::Worker).then_some(admin);
     let backend = link_port.map(|admin| start_worker(binaries, admin)).transpose()?;

@@ -5,6 +5,7 @@
 
 use super::peers::{self, EMIT, Peer, Program};
 use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite};
+use super::wire::Wire;
 
 const FLOOR: &str = "floor-write";
 const CONTROL: &str = "floor-write again";
@@ -95,12 +96,21 @@ const fn small_rooms(duration: &'static str) -> [&'static str; 12] {
     ]
 }
 
+const TLS_PEERS: &[&str] = &[SOCKET_IO, UWEBSOCKETS, STARLING];
+const TRAFFIC: Metric = Metric { heading: "B per delivery", pointer: "/step/bytes_per_delivery" };
+const GENERATOR: Metric = Metric { heading: "generator cores", pointer: "/step/generator/cores/0" };
+
+const fn one_room(outstanding: &'static str, payload: &'static str) -> [&'static str; 10] {
+    ["run", "broadcast", "--members", "1000", "--outstanding", outstanding, "--payload", payload, "--duration", "4s"]
+}
+
 const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "S2",
         shows: "one room of 3,000 members, 10 messages a second of 128 B",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, RECOVERY],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--rate", "10", "--duration", "8s"],
         metrics: &[P50, P99, LAST, CPU, LOST],
     },
@@ -109,6 +119,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "one room of 3,000 members: the highest rate with a p99 below 50 ms and nothing lost",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["find", "broadcast", "--members", "3000", "--rate", "40", "--each", "2s", "--within", "1.2"],
         metrics: FOUND,
     },
@@ -119,6 +130,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "the same with a p99 below 100 ms",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &[
             "find",
             "broadcast",
@@ -140,6 +152,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "one room of 1,000 members, one message in flight",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "4s"],
         metrics: SATURATED,
     },
@@ -148,6 +161,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "the same, time-sliced; the second baseline shows the measurement error",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, CONTROL, STARLING],
         sharing: Sharing::Sliced,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "30s"],
         metrics: SLICED,
     },
@@ -156,6 +170,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "one room of 1,000 members, sixteen messages in flight",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING, NO_HISTORY, RECOVERY],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "16", "--duration", "4s"],
         metrics: SATURATED,
     },
@@ -164,6 +179,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "the same, time-sliced",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Sliced,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "16", "--duration", "20s"],
         metrics: SLICED,
     },
@@ -172,6 +188,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "the same, time-sliced, with one publisher per message in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Sliced,
+        wire: Wire::Plain,
         load: &[
             "run",
             "broadcast",
@@ -191,6 +208,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "one room of 1,000 members, a hundred messages in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "100", "--duration", "4s"],
         metrics: SATURATED,
     },
@@ -199,6 +217,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "one room of 1,000 members, four hundred messages in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "400", "--duration", "4s"],
         metrics: SATURATED,
     },
@@ -207,6 +226,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "1,000 rooms of 10 members, 64 of them with a message in flight",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &small_rooms("4s"),
         metrics: SATURATED,
     },
@@ -215,6 +235,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "the same, time-sliced",
         peers: &[FLOOR, STARLING, NO_HISTORY, UNACKED, BARE],
         sharing: Sharing::Sliced,
+        wire: Wire::Plain,
         load: &small_rooms("30s"),
         metrics: SLICED,
     },
@@ -223,6 +244,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "one room of 19,000 members, one message a second",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "19000", "--rate", "1", "--duration", "8s"],
         metrics: &[P50, LAST, CPU, MEMORY, LOST],
     },
@@ -232,6 +254,7 @@ const SCENARIOS: &[Scenario] = &[
         // The remaining servers are left out because they send no heartbeats, or fewer.
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Together,
+        wire: Wire::Plain,
         load: &[
             "run",
             "idle",
@@ -248,6 +271,49 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[
             Metric { heading: "CPU-s of heartbeats", pointer: "/step/server/cpu_seconds" },
             Metric { heading: "memory per connection, B", pointer: "/step/server/rss_bytes_per_connection" },
+        ],
+    },
+    Scenario {
+        name: "Compression",
+        shows: "one room of 1,000 members that offer permessage-deflate as browsers do, four messages of 2,048 B of \
+                varying JSON records in flight; Socket.IO has `perMessageDeflate` on",
+        peers: &[SOCKET_IO, STARLING],
+        sharing: Sharing::Alone,
+        wire: Wire::Compressed,
+        load: &one_room("4", "2048"),
+        metrics: &[RATE, CPU, TRAFFIC, MEMORY, CORES, LOST],
+    },
+    Scenario {
+        name: "TLS one outstanding",
+        shows: "one room of 1,000 members with TLS, one message of 128 B in flight",
+        peers: TLS_PEERS,
+        sharing: Sharing::Alone,
+        wire: Wire::Tls,
+        load: &one_room("1", "128"),
+        metrics: &[RATE, CPU, CORES, GENERATOR, LOST],
+    },
+    Scenario {
+        name: "TLS sixteen outstanding",
+        shows: "the same with sixteen messages in flight",
+        peers: TLS_PEERS,
+        sharing: Sharing::Alone,
+        wire: Wire::Tls,
+        load: &one_room("16", "128"),
+        metrics: &[RATE, CPU, CORES, GENERATOR, LOST],
+    },
+    Scenario {
+        name: "TLS connections",
+        shows: "5,000 clients connect, 256 at a time, each with a full TLS handshake (ECDSA P-256), the WebSocket \
+                upgrade and a join; memory is read after 10 idle seconds",
+        peers: TLS_PEERS,
+        sharing: Sharing::Alone,
+        wire: Wire::Tls,
+        load: &["run", "idle", "--rooms", "500", "--publishers", "1", "--plan", "0..5000@1ms, hold 10s, hold 100ms"],
+        metrics: &[
+            Metric { heading: "handshakes/s", pointer: "/ramp/connections_per_second" },
+            Metric { heading: "CPU ms per handshake", pointer: "/ramp/server_cpu_seconds_per_thousand" },
+            Metric { heading: "generator cores", pointer: "/ramp/generator_cores" },
+            Metric { heading: "memory per idle connection, B", pointer: "/step/server/rss_bytes_per_connection" },
         ],
     },
 ];

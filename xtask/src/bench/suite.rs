@@ -8,18 +8,21 @@ use super::{
     mesh::Mesh,
     peers::{Deployment, Peer, Program, on_core},
     slices,
+    wire::Wire,
 };
-use crate::run;
+use crate::{run, server::Server};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
-use std::{path::Path, thread::ScopedJoinHandle};
+use std::{path::Path, process::Command, thread::ScopedJoinHandle};
 
 /// The generator's exit code when it could not keep up. The server may then be faster than measured.
 const EXIT_INVALID: i32 = 98;
 /// The generator's exit code when one of its checks failed, such as message order. The results are still valid.
 const EXIT_EXPECTATION: i32 = 99;
-/// The generator options common to all scenarios. The connection rate is one that most servers can accept.
-const COMMON: [&str; 6] = ["--payload", "128", "--procs", "1", "--arrivals", "3000"];
+/// The generator options of scenarios that do not set them. The connection rate is one that most servers can accept.
+const DEFAULTS: [[&str; 2]; 3] = [["--payload", "128"], ["--procs", "1"], ["--arrivals", "3000"]];
+/// A smoke test divides the numbers of members and rooms by this.
+const SMOKE_DIVISOR: u32 = 50;
 
 /// A benchmark suite: the scenarios and servers whose results form one Markdown page.
 pub(super) struct Suite {
@@ -38,7 +41,7 @@ pub(super) struct Suite {
     /// The core to which the generator is pinned; `None` leaves it unpinned.
     pub(super) generator_core: Option<&'static str>,
     /// Starts a peer's servers, given the folder of the binaries and a working directory.
-    pub(super) start: fn(&Peer, &Path, &Path) -> Result<Deployment>,
+    pub(super) start: fn(&Peer, Wire, &Path, &Path) -> Result<Deployment>,
 }
 
 /// A load, and the metrics that are reported for it.
@@ -48,6 +51,7 @@ pub(super) struct Scenario {
     /// The names of the peers that are measured; empty means all.
     pub(super) peers: &'static [&'static str],
     pub(super) sharing: Sharing,
+    pub(super) wire: Wire,
     /// Command and options of the generator.
     pub(super) load: &'static [&'static str],
     pub(super) metrics: &'static [Metric],
@@ -66,8 +70,8 @@ pub(super) enum Sharing {
 }
 
 /// A table column: its heading and a JSON pointer to its value. `/step` is the last step of the generator's report,
-/// `/found` the result of a rate search, `/mesh` the CPU time of mesh threads, and `/message` the rate and cost of
-/// published messages.
+/// `/ramp` the ramp before its first step, `/found` the result of a rate search, `/mesh` the CPU time of mesh threads,
+/// and `/message` the rate and cost of published messages.
 pub(super) struct Metric {
     pub(super) heading: &'static str,
     pub(super) pointer: &'static str,
@@ -115,6 +119,23 @@ impl Scenario {
     pub(super) fn is_for(&self, peer: &Peer) -> bool {
         self.peers.is_empty() || self.peers.contains(&peer.name)
     }
+
+    /// The generator's command and options; for a smoke test, with few members and short measurements.
+    fn arguments(&self, smoke: bool) -> Vec<String> {
+        let mut arguments: Vec<String> = self.load.iter().map(ToString::to_string).collect();
+        for at in (1..arguments.len()).filter(|_| smoke) {
+            let shrink = |number: &str| (number.parse().unwrap_or(0) / SMOKE_DIVISOR).max(1).to_string();
+            arguments[at] = match self.load[at - 1] {
+                "--members" | "--rooms" => shrink(self.load[at]),
+                "--duration" | "--each" => "1s".to_owned(),
+                "--plan" => "0..100@1ms, hold 1s".to_owned(),
+                _ => continue,
+            };
+        }
+        let defaults = DEFAULTS.iter().filter(|[option, _]| !self.load.contains(option));
+        arguments.extend(defaults.flatten().map(ToString::to_string));
+        arguments
+    }
 }
 
 /// Starts the peers, drives each with its own generator, and stops them.
@@ -123,6 +144,7 @@ pub(super) fn measure(
     scenario: &'static Scenario,
     peers: &[&'static Peer],
     binaries: &Path,
+    smoke: bool,
 ) -> Result<Vec<Measurement>> {
     let folder = run::target().join("bench");
     if folder.exists() {
@@ -134,13 +156,16 @@ pub(super) fn measure(
     for (number, peer) in peers.iter().enumerate() {
         let folder = folder.join(number.to_string());
         std::fs::create_dir_all(&folder)?;
-        let servers = (suite.start)(peer, binaries, &folder).with_context(|| format!("cannot start {}", peer.name))?;
-        deployments.push((*peer, servers, folder.join("report.json")));
+        let servers = (suite.start)(peer, scenario.wire, binaries, &folder)
+            .with_context(|| format!("cannot start {}", peer.name))?;
+        deployments.push((*peer, servers, folder));
     }
     let measurements: Result<Vec<Measurement>> = std::thread::scope(|scope| {
         let mut threads = Vec::new();
-        for (peer, servers, report) in &deployments {
-            threads.push(scope.spawn(move || measure_peer(suite, scenario, peer, servers, binaries, report)));
+        for (peer, servers, folder) in &deployments {
+            let mut load = on_core(suite.generator_core, binaries.join("loadtest"));
+            load.args(scenario.arguments(smoke));
+            threads.push(scope.spawn(move || measure_peer(scenario, peer, servers, load, folder)));
         }
         let shares = if scenario.sharing == Sharing::Sliced {
             let pids: Vec<Vec<String>> = deployments.iter().map(|(_, servers, _)| servers.pids().collect()).collect();
@@ -158,21 +183,20 @@ pub(super) fn measure(
     Ok(measurements)
 }
 
+/// Completes the generator's command `load`, and runs it against one peer, whose files are in `folder`.
 fn measure_peer(
-    suite: &Suite,
     scenario: &'static Scenario,
     peer: &'static Peer,
     servers: &Deployment,
-    binaries: &Path,
-    report: &Path,
+    mut load: Command,
+    folder: &Path,
 ) -> Result<Measurement> {
     let needs_mesh = scenario.metrics.iter().any(|metric| metric.pointer.starts_with("/mesh"));
     let mesh = if needs_mesh && peer.program == Program::Starling { Some(Mesh::watch(servers)?) } else { None };
-    let mut load = on_core(suite.generator_core, binaries.join("loadtest"));
-    load.args(scenario.load).args(COMMON).args(peer.generator_options).arg("--json").arg(report);
-    for server in &servers.servers {
-        load.args(["--target", &format!("http://{}", server.address())]);
-    }
+    let report = folder.join("report.json");
+    load.args(peer.generator_options).arg("--json").arg(&report);
+    let addresses: Vec<String> = servers.servers.iter().map(Server::address).collect();
+    scenario.wire.configure_generator(&mut load, &addresses, folder);
     for pid in servers.pids() {
         load.args(["--server-pid", &pid]);
     }
@@ -186,7 +210,8 @@ fn measure_peer(
     let step = steps.last().context("the report has no step")?;
     let mesh = mesh.map(|mesh| mesh.results(servers, step["accepted"].as_f64().unwrap_or_default())).transpose()?;
     let message = per_message(step, servers.link_bytes()?);
-    let measured = json!({ "step": step, "found": report["found"], "mesh": mesh, "message": message });
+    let ramp = &steps[0]["ramp"];
+    let measured = json!({ "step": step, "ramp": ramp, "found": report["found"], "mesh": mesh, "message": message });
     Ok(Measurement {
         peer: peer.name,
         scenario: scenario.name,
@@ -223,6 +248,17 @@ fn is_search_ended_by_generator(found: &Value, steps: &[Value]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_scenario_overrides_the_default_options_and_a_smoke_test_shrinks_it() {
+        let load = &["run", "idle", "--members", "1000", "--payload", "2048", "--duration", "9s"];
+        let (sharing, wire) = (Sharing::Alone, Wire::Plain);
+        let scenario = Scenario { name: "", shows: "", peers: &[], sharing, wire, load, metrics: &[] };
+        let line = |members, duration| {
+            format!("run idle --members {members} --payload 2048 --duration {duration} --procs 1 --arrivals 3000")
+        };
+        assert_eq!([false, true].map(|smoke| scenario.arguments(smoke).join(" ")), [line(1000, "9s"), line(20, "1s")]);
+    }
 
     #[test]
     fn a_search_is_marked_only_if_the_generator_was_late_where_it_ended() {

@@ -3,6 +3,7 @@
 //! Invariant: a Starling or NATS cluster is measured only after each server sees the other two.
 
 use super::peers::{Deployment, Peer, Program};
+use super::wire::Wire;
 use crate::server::{self, Server, free_port};
 use crate::{clock, install, run};
 use anyhow::{Context, Result, bail};
@@ -23,7 +24,10 @@ struct Ports {
 }
 
 /// Starts three servers of the peer from `binaries`, with their data in `folder`.
-pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Deployment> {
+pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> Result<Deployment> {
+    if wire != Wire::Plain {
+        bail!("clusters are measured without TLS and compression");
+    }
     let free = |_| Ok(Ports { client: free_port()?, admin: free_port()?, mesh: free_port()? });
     let all = (0..SERVERS).map(free).collect::<Result<Vec<Ports>>>()?;
     let broker = match peer.program {

@@ -4,6 +4,7 @@
 
 use super::peers::{self, EMIT, Peer, Program};
 use super::suite::{CORES, CPU, LOST, Metric, RATE, REORDERED, Scenario, Sharing, Suite};
+use super::wire::Wire;
 
 const STOCK: &str = "stock";
 const WORKER: &str = "node and worker";
@@ -62,6 +63,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "one room of 3,000 members, saturated with sixteen messages in flight",
         peers: &[],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &broadcasts("3000", "16"),
         metrics: &[RATE, CPU, CORES, LINK, LOST, REORDERED],
     },
@@ -70,6 +72,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "the same with one message in flight, so that each delivery needs its own system call",
         peers: &[],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &broadcasts("3000", "1"),
         metrics: &[RATE, CPU, CORES, LOST, REORDERED],
     },
@@ -78,6 +81,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "one client sends a request and waits for its ack",
         peers: &[],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &requests("1"),
         metrics: &[ACK_P50, ACK_P99, REQUEST_CPU],
     },
@@ -86,6 +90,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "100 such clients saturate the server",
         peers: &[],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &requests("100"),
         metrics: &[Metric { heading: "requests/s", pointer: "/message/per_second" }, REQUEST_CPU, CORES, ACK_P50],
     },
@@ -94,6 +99,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "10,000 idle members of 1,000 rooms",
         peers: &[],
         sharing: Sharing::Alone,
+        wire: Wire::Plain,
         load: &[
             "run",
             "idle",
