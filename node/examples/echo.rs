@@ -2,8 +2,8 @@
 //!
 //! With `--engine` it echoes bare Engine.IO messages on `/engine.io/`. Otherwise it serves Socket.IO on `/` and
 //! `/custom`. It uses one shard, because the suites expect requests on different TCP connections to be served in the
-//! order sent. `--large` and a port number are for the Autobahn WebSocket cases, which send 16 MiB at once and do not
-//! answer heartbeats.
+//! order sent. `--large` and a port number are for the Autobahn WebSocket cases, which send 16 MiB at once, use
+//! compression and do not answer heartbeats.
 
 use std::time::Duration;
 
@@ -23,6 +23,9 @@ const SETTINGS: [(&str, &str); 6] = [
     ("STARLING_STORE__KIND", "memory"),
     ("STARLING_LOG__FILTER", "warn"),
 ];
+
+const COMPRESSION: [(&str, &str); 2] =
+    [("STARLING_COMPRESSION__ENABLED", "true"), ("STARLING_COMPRESSION__THRESHOLD", "64")];
 
 struct Echo(Layer);
 
@@ -60,15 +63,18 @@ impl Handler for Echo {
 }
 
 fn main() -> anyhow::Result<()> {
-    let environment = SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+    let large = std::env::args().any(|argument| argument == "--large");
+    let settings = SETTINGS.iter().chain(COMPRESSION.iter().filter(|_| large));
+    let environment = settings.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
     let facts = HostInfo { host_name: "echo".to_owned(), cores: 1 };
     let loaded = config::load(&Sources { file: None, environment, flags: Vec::new(), facts });
-    let mut config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?.config;
+    let mut loaded = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?;
+    let config = &mut loaded.config;
     let engine = std::env::args().any(|argument| argument == "--engine");
     if engine {
         config.socketio.path = "/engine.io/".to_owned();
     }
-    if std::env::args().any(|argument| argument == "--large") {
+    if large {
         config.socketio.max_payload = Size(17 << 20);
         config.limits.queue_bytes = Size(64 << 20);
         // Autobahn sends 4 MiB in fragments of 64 bytes.
@@ -79,5 +85,5 @@ fn main() -> anyhow::Result<()> {
         config.server.listen.set_port(port);
         config.server.admin_listen.set_port(0);
     }
-    app::serve_with(config, Echo(if engine { Layer::EngineIo } else { Layer::SocketIo }))
+    app::serve_with(loaded, Echo(if engine { Layer::EngineIo } else { Layer::SocketIo }))
 }

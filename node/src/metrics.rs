@@ -136,6 +136,9 @@ metrics! {
     packets_sent: By<Sent, Counter> = "Socket.IO packets sent";
     bytes_received: Counter = "Bytes received from clients";
     bytes_sent: Counter = "Bytes sent to clients";
+    uncompressed_bytes: By<Direction, Counter> = "Bytes of client messages before compression or after decompression";
+    compressed_bytes: By<Direction, Counter> = "Bytes of client messages after compression or before decompression";
+    compression_skipped_bytes: Counter = "Bytes sent uncompressed because an event loop turn had compressed its maximum";
     events_published: By<Source, Counter> = "Events published";
     deliveries: Counter = "Events delivered to clients, one per recipient";
     publish_seconds: Times = "Time from a publish on this node to its ack; the slowest of each event loop turn";

@@ -2,7 +2,7 @@
 //!
 //! `acceptor` accepts a connection and completes TLS (`tls`). `site` serves the health check and the `assets`. An
 //! Engine.IO request passes `remote_addr` and `cors`, and `websocket` if it is an upgrade. `home` then routes it to
-//! `transport` if its session is on this node, or else to `forward`.
+//! `transport` if its session is on this node, or else to `forward`. `compression` negotiates how replies are compressed.
 //!
 //! Invariants:
 //! - Checks run in the order of the reference server: transport, origin, session, then method, upgrade and version.
@@ -12,6 +12,7 @@
 
 mod acceptor;
 pub mod assets;
+mod compression;
 mod cors;
 pub(crate) mod forward;
 mod handover;
@@ -26,6 +27,7 @@ mod worker_handshake;
 use std::{convert::Infallible, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use compression::Offer;
 use handover::{LocalSession, hand_over};
 use home::SessionLocation;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -161,8 +163,10 @@ async fn handle_engine_io(shard: &Rc<Shard>, remote: RemoteAddr, request: Reques
     }
     match routed {
         Ok(Route::Poll { home, sid, callback }) => {
-            let reply = home::serve(shard, home, sid, request).await;
-            finish(shard, reply.for_callback(callback.as_deref()))
+            let gzip_from = compression::gzip_threshold(shard, request.headers());
+            let reply = home::serve(shard, home, sid, request).await.for_callback(callback.as_deref());
+            count_handshake_error(shard, reply.code);
+            compression::into_response(shard, reply, gzip_from).await
         }
         Ok(Route::OpenPolling { callback }) => open_polling(shard, &client, &request, callback.as_deref()).await,
         Ok(Route::WebSocket(session)) => upgrade(shard, &client, request, session).await,
@@ -318,10 +322,15 @@ async fn upgrade(
             return response;
         }
     };
+    let compresses = shard.context().settings().extra.compression.enabled;
+    let mut deflate = compresses.then(|| Offer::select(request.headers())).flatten();
     let mut target = match session {
         Some((SessionLocation::Shard(at), sid)) => UpgradeTarget::Local(LocalSession::Existing(at, sid)),
-        Some((SessionLocation::Remote, sid)) => match edge::upgrade(shard, sid).await {
-            Ok(pipe) => UpgradeTarget::Forwarded(pipe, sid),
+        Some((SessionLocation::Remote, sid)) => match edge::upgrade(shard, sid, deflate.map(Offer::window)).await {
+            Ok((pipe, compresses)) => {
+                deflate = deflate.filter(|_| compresses);
+                UpgradeTarget::Forwarded(pipe, sid)
+            }
             Err(reply) => return finish(shard, reply.into_plain_text()),
         },
         None => match shard.context().admit(client.address, &request, clock::now()) {
@@ -340,6 +349,9 @@ async fn upgrade(
             Err(response) => return *response,
         }
     }
+    if let Some(deflate) = deflate {
+        deflate.accept(response.headers_mut());
+    }
     let upgraded = hyper::upgrade::on(&mut request);
     let to = shard.clone();
     shard.spawn(async move {
@@ -347,7 +359,7 @@ async fn upgrade(
         // The upgrade fails if the client disconnected before the response was sent.
         let Ok(upgraded) = upgraded.await else { return };
         match target {
-            UpgradeTarget::Local(whose) => hand_over(&to, upgraded, whose),
+            UpgradeTarget::Local(whose) => hand_over(&to, upgraded, whose, deflate.map(Offer::window)),
             UpgradeTarget::Forwarded(pipe, sid) => edge::relay_websocket(to, sid, pipe, TokioIo::new(upgraded)).await,
         }
     });

@@ -6,6 +6,7 @@
 //! - Per connection: `connection`, `client_limiter`, `recovery`, `poll_reply`, and for WebSockets `outbox`,
 //!   `ws_writer`, `tcp` and `raw_socket`.
 //! - Per room: `room` and `listeners`.
+//! - For all connections: `deflate`.
 //! - Beyond the shard: `context`, `commands`, `forwarded`, `export`, `counters`.
 //!
 //! Invariants:
@@ -18,6 +19,7 @@ pub(crate) mod commands;
 pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod counters;
+pub(crate) mod deflate;
 pub(crate) mod export;
 pub(crate) mod forwarded;
 pub(crate) mod gateway;
@@ -39,6 +41,7 @@ use std::{
     time::Instant,
 };
 
+use flate2::Decompress;
 use mesh::slot::Slots;
 use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -67,6 +70,8 @@ pub(crate) struct Shard {
     gateway: RefCell<Gateway>,
     wake: Notify,
     scratch: RefCell<Vec<u8>>,
+    /// The decompressor for the next compressed message from a client.
+    decompressor: Cell<Option<Decompress>>,
     /// Bytes received from clients since the last turn.
     received: Cell<usize>,
     tasks: TaskTracker,
@@ -83,6 +88,7 @@ impl Shard {
             context,
             wake: Notify::new(),
             scratch: RefCell::new(vec![0; SCRATCH_BYTES]),
+            decompressor: Cell::new(None),
             received: Cell::new(0),
             tasks: TaskTracker::new(),
             end,
@@ -191,6 +197,16 @@ impl Shard {
     /// Lends a buffer that all tasks of the thread share. Its contents are not preserved between calls. Not reentrant.
     pub(crate) fn with_scratch<T>(&self, work: impl FnOnce(&mut [u8]) -> T) -> T {
         work(&mut self.scratch.borrow_mut())
+    }
+
+    /// Takes the shard's decompressor, unless it is in use or has never been needed.
+    pub(crate) fn take_decompressor(&self) -> Option<Decompress> {
+        self.decompressor.take()
+    }
+
+    /// Keeps a decompressor for the next message.
+    pub(crate) fn keep_decompressor(&self, decompressor: Decompress) {
+        self.decompressor.set(Some(decompressor));
     }
 
     /// Completes when the shard has to end. Cancel safe.

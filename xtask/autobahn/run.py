@@ -1,5 +1,5 @@
-"""Runs Autobahn's cases against an Engine.IO echo server: `run.py ws://HOST:PORT/engine.io/ [CASE …]`, a case being `6.4.1`
-or `6.*`. Exits 0 when every case is as required; the last line is `N passed, N failed`.
+"""Runs Autobahn's cases against an Engine.IO echo server: `run.py ws://HOST:PORT/engine.io/ MESSAGES [CASE …]`, a case being
+`6.4.1` or `6.*`, and MESSAGES the number that each compression case sends. Exits 0 when every case is as required; the last line is `N passed, N failed`.
 
 The server under test is the product itself, not a bare WebSocket: a text message is an Engine.IO packet and begins with its
 type, so this client writes `4` at the beginning of each text message and takes it off again from what comes back. All other
@@ -21,11 +21,10 @@ TEXT = 1
 MESSAGE = b"4"
 OPEN = b"0"
 
-# `UNIMPLEMENTED` is what a case says that needs an extension which the server did not accept.
-GOOD = {"OK", "INFORMATIONAL", "NON-STRICT", "UNIMPLEMENTED"}
+GOOD = {"OK", "INFORMATIONAL", "NON-STRICT"}
 GOOD_CLOSE = {"OK", "INFORMATIONAL"}
-# The only extension there is: permessage-deflate, which Starling does not offer.
-MAY_BE_UNIMPLEMENTED = ("12.", "13.")
+# The cases of permessage-deflate.
+COMPRESSED = ("12.", "13.")
 # The client's own patience is one second, which a loaded machine may need for a close alone.
 TIMES = {"openHandshakeTimeout": 20, "closeHandshakeTimeout": 10, "serverConnectionDropTimeout": 10}
 # More time than the slowest case takes; a server that never closes must not stop the run.
@@ -41,8 +40,8 @@ class Client(WebSocketClientProtocol):
         self.txFrameStats = Counter()
         self.begin = time.monotonic()
         self.case = self.factory.case(self)
-        self.compressed = number(self.factory.case).startswith(MAY_BE_UNIMPLEMENTED)
-        self.limit = reactor.callLater(PATIENCE, self.transport.abortConnection)
+        self.compressed = number(self.factory.case).startswith(COMPRESSED)
+        self.limit = reactor.callLater(PATIENCE + (self.case.WAITSECS if self.compressed else 0), self.transport.abortConnection)
         super().connectionMade()
 
     # The packet type of text.
@@ -76,7 +75,8 @@ class Client(WebSocketClientProtocol):
     # What the cases send is in letters, and the rules they break are theirs to break.
 
     def sendMessage(self, payload, isBinary=False, **options):
-        return super().sendMessage(octets(payload), isBinary, **options)
+        prefix = MESSAGE if self.compressed and not isBinary else b""
+        return super().sendMessage(prefix + octets(payload), isBinary, **options)
 
     def sendMessageFrameData(self, payload, sync=False):
         return super().sendMessageFrameData(octets(payload), sync)
@@ -173,9 +173,7 @@ class Run(WebSocketClientFactory):
         reactor.stop()
 
 
-def good(name, case):
-    if case.behavior == "UNIMPLEMENTED" and not name.startswith(MAY_BE_UNIMPLEMENTED):
-        return False
+def good(case):
     return case.behavior in GOOD and case.behaviorClose in GOOD_CLOSE
 
 
@@ -184,15 +182,18 @@ def chosen(patterns):
     return [case for case in Cases if any(pattern.match(number(case)) for pattern in wanted)]
 
 
-def main(url, *patterns):
+def main(url, messages, *patterns):
     cases = chosen(patterns)
     if not cases:
         sys.exit(f"no case is called {' or '.join(patterns)}")
+    for case in cases:
+        if number(case).startswith(COMPRESSED):
+            case.COUNT = int(messages)
     run = Run(url, cases)
     begin = time.monotonic()
     connectWS(run)
     reactor.run()
-    bad = {name: case for name, case in run.results.items() if not good(name, case)}
+    bad = {name: case for name, case in run.results.items() if not good(case)}
     for name, case in bad.items():
         print(f"{name}: {case.behavior}, close {case.behaviorClose} {case.p.remoteCloseCode}: {case.result} {case.resultClose}"[:400])
     seen = Counter(case.behavior for case in run.results.values())

@@ -13,9 +13,12 @@ use clap::Args;
 pub(crate) struct Options {
     /// Cases such as `6.4.1` or `9.*` [default: all].
     cases: Vec<String>,
+    /// Messages per compression case (12 and 13). The suite's own number is 1000, which takes hours in a debug build.
+    #[arg(long, default_value_t = 10)]
+    messages: u32,
 }
 
-/// Runs the cases. Returns true if every applicable case conforms to RFC 6455.
+/// Runs the cases. Returns true if every case conforms to RFC 6455 and RFC 7692.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let folder = run::root().join("xtask/autobahn");
     let python = install::environment("autobahn", &folder.join("requirements.txt"))?;
@@ -26,6 +29,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let mut driver = run::command(python);
     // `-B` keeps Python from writing bytecode files into the tree.
     driver.arg("-B").arg(folder.join("run.py"));
-    driver.arg(format!("ws://127.0.0.1:{port}/engine.io/?EIO=4&transport=websocket")).args(&options.cases);
+    driver.arg(format!("ws://127.0.0.1:{port}/engine.io/?EIO=4&transport=websocket"));
+    driver.arg(options.messages.to_string()).args(&options.cases);
     Ok(run::tee(&mut driver)?.success)
 }

@@ -42,6 +42,32 @@ impl std::fmt::Debug for Errand<'_> {
     }
 }
 
+/// The head of a pipe for a WebSocket whose client offers `permessage-deflate`. It takes the place of an [`Errand`] with
+/// [`What::Upgrade`]. A node that does not compress, or does not know this head, resets the pipe.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct CompressedUpgrade<'a> {
+    /// The base-2 logarithm of the largest window that the client accepts.
+    pub window_bits: u8,
+    /// The client's Engine.IO session id, which is a secret.
+    pub sid: &'a str,
+}
+
+impl<'a> CompressedUpgrade<'a> {
+    /// The first byte of the head. No [`What`] may be encoded as it.
+    const TAG: u8 = 0x40;
+
+    /// Encodes the head.
+    pub fn encode(&self) -> Bytes {
+        bincode::encode_to_vec((Self::TAG, self.window_bits, self.sid), config()).unwrap_or_default().into()
+    }
+
+    /// Decodes a head. Returns `None` if it is of another kind, or malformed.
+    pub fn decode(bytes: &'a [u8]) -> Option<CompressedUpgrade<'a>> {
+        let (window_bits, sid) = decode_whole(bytes.strip_prefix(&[Self::TAG])?).ok()?;
+        Some(CompressedUpgrade { window_bits, sid })
+    }
+}
+
 /// A reply from the node that has the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Word {
@@ -123,6 +149,14 @@ mod tests {
             "Errand { what: Poll, .. }",
             "the session id must not appear in logs"
         );
+    }
+
+    #[test]
+    fn the_encoding_of_a_compressed_upgrade_is_stable_and_is_no_errand() {
+        let (head, bytes) = (CompressedUpgrade { window_bits: 15, sid: "abc" }, b"\x40\x0f\x03abc");
+        assert_eq!(head.encode()[..], bytes[..]);
+        assert!(CompressedUpgrade::decode(bytes) == Some(head) && Errand::decode(bytes).is_err());
+        assert!(CompressedUpgrade::decode(b"\x02\x03abc").is_none());
     }
 
     #[test]

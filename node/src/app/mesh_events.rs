@@ -16,7 +16,7 @@ use mesh::{
     wire::{
         address::{Address, Purpose},
         direct::Direct,
-        forward::Errand,
+        forward::{CompressedUpgrade, Errand, What},
         message::DecodeError,
         request::Request,
         survey::{self, Said},
@@ -33,6 +33,7 @@ use crate::{
         commands::Command,
         context::Context,
         counters::note_dropped,
+        deflate::Window,
         forwarded::Forwarded,
         gateway::{AckReport, BroadcastAck, ReturnAddress},
         handler::Audience,
@@ -185,17 +186,25 @@ impl Peers {
         }
     }
 
-    /// Routes a client request that another node forwarded. If the session is not on this node, dropping the pipe
-    /// refuses it.
+    /// Routes a client request that another node forwarded. If the session is not on this node, or the request is for
+    /// compression and that is off, dropping the pipe refuses it.
     fn pipe(&self, from: mesh::NodeId, head: &[u8], pipe: Box<Pipe>) {
-        let forwarded_request = match Errand::decode(head) {
-            Ok(forwarded_request) => forwarded_request,
-            Err(error) => return tracing::debug!(%from, %error, "refused an undecodable forwarded request from a peer"),
+        let (forwarded_request, window) = match (Errand::decode(head), CompressedUpgrade::decode(head)) {
+            (Ok(forwarded_request), _) => (forwarded_request, None),
+            (Err(_), Some(CompressedUpgrade { window_bits, sid })) => match Window::at_most(window_bits) {
+                Some(window) if self.context.settings().extra.compression.enabled => {
+                    (Errand { what: What::Upgrade, sid }, Some(window))
+                }
+                Some(_) | None => return,
+            },
+            (Err(error), None) => {
+                return tracing::debug!(%from, %error, "refused an undecodable forwarded request from a peer");
+            }
         };
         let sid = self.context.sid_keys.find(|key| Sid::parse(forwarded_request.sid, key).ok());
         let shard = sid.and_then(|sid| Some((sid, self.context.shard_of(&sid)?)));
         if let Some((sid, shard)) = shard {
-            let forwarded = Forwarded { what: forwarded_request.what, sid, pipe };
+            let forwarded = Forwarded { what: forwarded_request.what, sid, window, pipe };
             self.context.shards[usize::from(shard)].send(Message::Peer(PeerMessage::Forwarded(forwarded)));
         }
     }

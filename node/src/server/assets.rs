@@ -160,7 +160,7 @@ fn escape(text: &str) -> String {
 }
 
 /// Whether the client accepts gzip: listed with a weight above zero (RFC 9110 12.5.3), or covered by `*`.
-fn accepts_gzip(headers: &HeaderMap) -> bool {
+pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
     let mut any = false;
     for item in values(headers, header::ACCEPT_ENCODING) {
         let (coding, parameters) = item.split_once(';').unwrap_or((item, ""));

@@ -11,6 +11,7 @@ use tokio_rustls::server::TlsStream;
 use crate::{
     shard::{
         Shard,
+        deflate::Window,
         message::{HttpMessage, Message},
         tcp::Tcp,
     },
@@ -25,19 +26,24 @@ pub(super) enum LocalSession {
     New(NewSession),
 }
 
-/// Passes an upgraded connection to the shard of its session.
-pub(super) fn hand_over(shard: &Rc<Shard>, upgraded: hyper::upgrade::Upgraded, session: LocalSession) {
+/// Passes an upgraded connection to the shard of its session. It compresses if it has a `window`.
+pub(super) fn hand_over(
+    shard: &Rc<Shard>,
+    upgraded: hyper::upgrade::Upgraded,
+    session: LocalSession,
+    window: Option<Window>,
+) {
     let Some((tcp, rest)) = into_tcp(upgraded) else { return };
     match session {
         LocalSession::Existing(at, sid) if at == shard.number() => {
-            shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, rest, clock::now()));
+            shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, window, rest, clock::now()));
         }
         LocalSession::Existing(at, sid) => match tcp.detach() {
-            Ok(tcp) => shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, rest })),
+            Ok(tcp) => shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, window, rest })),
             Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
         },
         LocalSession::New(new_session) => {
-            shard.with(|gateway| gateway.open_websocket(new_session, tcp, rest, clock::now()));
+            shard.with(|gateway| gateway.open_websocket(new_session, tcp, window, rest, clock::now()));
         }
     }
 }

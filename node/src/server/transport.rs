@@ -2,6 +2,8 @@
 
 mod backlog;
 mod frames;
+mod inflate;
+mod parser;
 pub(crate) mod polling;
 pub(crate) mod websocket;
 

@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 
 use crate::{
     shard::{
-        client_limiter::ClientLimiter, outbox::behind_max, poll_reply::PollReply, recovery::Session, room::RoomId,
-        ws_writer::Wire,
+        client_limiter::ClientLimiter, deflate::Window, outbox::behind_max, poll_reply::PollReply, recovery::Session,
+        room::RoomId, ws_writer::Wire,
     },
     state::{
         admission::SessionPermit,
@@ -103,6 +103,11 @@ impl Connection {
         self.wire.as_mut().filter(|wire| wire.is_transport())
     }
 
+    /// The compression window, if the transport is a WebSocket that has negotiated one.
+    pub(crate) fn window(&self) -> Option<Window> {
+        self.wire.as_ref().filter(|wire| wire.is_transport())?.handle().window()
+    }
+
     /// Whether output is already queued for the client.
     pub(crate) fn is_busy(&mut self) -> bool {
         let buffered = self.session.buffered_bytes() > 0;
@@ -135,7 +140,7 @@ impl Connection {
     pub(crate) fn send(&mut self, message: Message) {
         let revision = self.sid.revision();
         match self.websocket() {
-            Some(wire) => revision.put_message(wire.own(), &message),
+            Some(wire) => wire.put_messages(|out| revision.put_message(out, &message)),
             None => self.session.send(message),
         }
     }
@@ -150,7 +155,7 @@ impl Connection {
         let parser = self.parser();
         let packet = packet.encode_as(parser);
         match self.websocket() {
-            Some(wire) => packet.put_frames(wire.own()),
+            Some(wire) => wire.put_messages(|out| packet.put_frames(out)),
             None => packet.messages().for_each(|frame| self.session.send(parser.polled(frame))),
         }
     }
@@ -217,7 +222,7 @@ impl Connection {
     pub(crate) fn send_frames(&mut self, frames: &Bytes) -> Result<(), FrameError> {
         let parser = self.parser();
         match self.websocket() {
-            Some(wire) => wire.own().extend_from_slice(frames),
+            Some(wire) => wire.put_messages(|out| out.extend_from_slice(frames)),
             None => {
                 for frame in frame::messages(frames) {
                     self.session.send(parser.polled(frame?));

@@ -60,7 +60,10 @@ use self::{
 };
 use crate::{
     metrics::RejectReason,
-    shard::{context::Context, counters::Tally, handler::Outcome, message::SlotEvent, outbox::behind_max, room::Rooms},
+    shard::{
+        context::Context, counters::Tally, deflate::Deflater, handler::Outcome, message::SlotEvent, outbox::behind_max,
+        room::Rooms,
+    },
     util::clock,
 };
 
@@ -137,9 +140,11 @@ impl Gateway {
     /// Creates a gateway without connections.
     pub(crate) fn new(context: Arc<Context>, shard: u8, slots: Slots) -> Gateway {
         let env = Env::new(context, shard);
+        let rooms = Rooms::new(behind_max(env.queue_bytes()));
+        rooms.deflater().set_threshold(env.compression_threshold());
         Gateway {
             clients: Clients::default(),
-            rooms: Rooms::new(behind_max(env.queue_bytes())),
+            rooms,
             slots: SlotDriver::new(&env, slots),
             pending: PendingRequests::new(shard),
             outgoing: Outgoing::new(&env),
@@ -167,6 +172,7 @@ impl Gateway {
     pub(crate) fn turn(&mut self, now: Instant) -> Vec<Task> {
         if self.env.refresh_settings() {
             self.rooms.set_log_bytes_max(behind_max(self.env.queue_bytes()));
+            self.rooms.deflater().set_threshold(self.env.compression_threshold());
         }
         self.handle_timeouts(now);
         let mut allowance = self.quota.take(now);
@@ -189,6 +195,7 @@ impl Gateway {
             self.clients.check_lagging(&self.env);
             self.webhooks.report_vacated(now);
         }
+        self.rooms.deflater().end_turn(&self.env.context.metrics);
         self.tally.flush(&self.env.context.metrics);
         self.outgoing.take_tasks()
     }
@@ -323,6 +330,10 @@ impl Gateway {
 
     pub(crate) fn clients_mut(&mut self) -> &mut Clients {
         &mut self.clients
+    }
+
+    pub(crate) fn deflater(&self) -> &Deflater {
+        self.rooms.deflater()
     }
 
     pub(crate) fn pending(&self) -> &PendingRequests {

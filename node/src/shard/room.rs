@@ -3,14 +3,17 @@
 //! Invariants:
 //! - A room has one stream per encoding that its members use, and a stream without members costs nothing. Recoverable
 //!   members are in no stream.
-//! - A frame is encoded and appended once per stream, regardless of the number of members.
+//! - A frame is encoded, compressed and appended once per stream, regardless of the number of members.
 //! - A log holds the bytes that some member has not been sent, and those from its oldest cursor on, up to
 //!   `log_bytes_max`.
 //! - A room exists while it has a member, a listener, a pending join, or a cursor into one of its logs.
 
 mod stream;
 
-use std::collections::{HashMap, VecDeque};
+use std::{
+    collections::{HashMap, VecDeque},
+    rc::Rc,
+};
 
 use bytes::Bytes;
 use mesh::room::RoomKey;
@@ -18,7 +21,13 @@ use protocol::socketio::{Parser, TranscodeError, transcode};
 use slab::Slab;
 use smallvec::SmallVec;
 
-use crate::{shard::listeners::ListenerTx, util::conn_key::ConnKey};
+use crate::{
+    shard::{
+        deflate::{Deflater, Window},
+        listeners::ListenerTx,
+    },
+    util::conn_key::ConnKey,
+};
 use stream::RecoverableMembers;
 pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, Log, QueuedMessage, Skip, Stream, StreamId};
 
@@ -103,7 +112,9 @@ impl Room {
     /// them until it leaves.
     pub(crate) fn insert(&mut self, member: ConnKey, encoding: Encoding) -> bool {
         let mut others = self.others.iter();
-        if others.any(|(encoding, stream)| encoding.positions && stream.contains(&member)) {
+        // A connection that has lost its WebSocket no longer has a window, and stays in its compressed stream.
+        let is_final = |current: &Encoding| current.positions || current.window != encoding.window;
+        if others.any(|(current, stream)| is_final(current) && stream.contains(&member)) {
             return false;
         }
         let was = encoding.positions && self.remove(&member);
@@ -111,6 +122,15 @@ impl Room {
             self.others.push((encoding, Stream::default()));
         }
         self.stream_mut(encoding).is_some_and(|stream| stream.insert(member)) && !was
+    }
+
+    /// Moves a member to the stream that is compressed with `window`. It does not get the frames still pending for it.
+    pub(crate) fn set_window(&mut self, member: ConnKey, window: Window) {
+        let is_current = |encoding: &Encoding| self.stream(*encoding).is_some_and(|stream| stream.contains(&member));
+        if let Some(encoding) = self.encodings().into_iter().find(is_current) {
+            self.remove(&member);
+            self.insert(member, Encoding { window: Some(window), ..encoding });
+        }
     }
 
     /// Adds a recoverable member, with position notices if `positions` is set. Returns whether it is new.
@@ -178,6 +198,7 @@ pub(crate) struct Rooms {
     /// Rooms with undelivered messages for recoverable members.
     dirty_recoverable: Vec<RoomId>,
     log_bytes_max: usize,
+    deflater: Rc<Deflater>,
 }
 
 impl Rooms {
@@ -189,6 +210,11 @@ impl Rooms {
     /// Sets how many bytes a client may lag behind.
     pub(crate) fn set_log_bytes_max(&mut self, log_bytes_max: usize) {
         self.log_bytes_max = log_bytes_max;
+    }
+
+    /// The shard's compressor.
+    pub(crate) fn deflater(&self) -> &Rc<Deflater> {
+        &self.deflater
     }
 
     /// The number of rooms on this shard, excluding internal ones.
@@ -283,7 +309,8 @@ impl Rooms {
                 Parser::Json => json.clone(),
                 Parser::MsgPack | Parser::Old => transcode(json, encoding.parser)?,
             };
-            if stream.append(&bytes, delivery) {
+            let compressed = encoding.window.and_then(|window| self.deflater.compress_frames(&bytes, window, 0));
+            if stream.append(compressed.as_deref().unwrap_or(&bytes), delivery) {
                 self.behind.push_back(StreamId { room: id, encoding: *encoding });
             }
         }

@@ -22,6 +22,7 @@ use tokio::sync::{Notify, futures::Notified};
 
 use crate::shard::{
     counters::Tally,
+    deflate::{Deflater, Window},
     outbox::{Outbox, Progress},
     room::{Rooms, StreamId},
     tcp::Tcp,
@@ -31,6 +32,9 @@ use crate::shard::{
 #[derive(Debug)]
 pub(crate) struct WireHandle {
     tcp: Tcp,
+    /// The shard's compressor and the negotiated window, if the client accepted `permessage-deflate`.
+    deflater: Option<Rc<Deflater>>,
+    window: Option<Window>,
     ended: Cell<bool>,
     /// Notified once, when the `Wire` is dropped.
     end: Notify,
@@ -44,6 +48,16 @@ impl WireHandle {
     /// The TCP socket. Only the `Wire` writes to it.
     pub(crate) fn tcp(&self) -> &Tcp {
         &self.tcp
+    }
+
+    /// The window of outgoing messages, if compression was negotiated.
+    pub(crate) fn window(&self) -> Option<Window> {
+        self.window
+    }
+
+    /// As [`Deflater::compress_frames`]. Returns `None` if compression was not negotiated.
+    pub(crate) fn compress(&self, frames: &[u8]) -> Option<Vec<u8>> {
+        self.deflater.as_ref()?.compress_frames(frames, self.window?, 0)
     }
 
     /// Stops or resumes reading. While the socket is not read, TCP flow control slows the client down.
@@ -126,10 +140,13 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Creates the write side of a WebSocket that is not yet the connection's transport.
-    pub(crate) fn new(tcp: Tcp) -> Wire {
+    /// Creates the write side of a WebSocket that is not yet the connection's transport. With a `window`, its
+    /// messages are compressed.
+    pub(crate) fn new(tcp: Tcp, window: Option<Window>, deflater: &Rc<Deflater>) -> Wire {
         let handle = Rc::new(WireHandle {
             tcp,
+            deflater: window.map(|_| deflater.clone()),
+            window,
             ended: Cell::new(false),
             end: Notify::new(),
             paused: Cell::new(false),
@@ -172,6 +189,17 @@ impl Wire {
     /// The buffer for frames that only this client gets. The next `flush` writes them.
     pub(crate) fn own(&mut self) -> &mut Vec<u8> {
         self.outbox.own()
+    }
+
+    /// Adds the messages that `put` encodes to the connection's own frames, compressed if that was negotiated.
+    pub(crate) fn put_messages(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
+        let own = self.outbox.own();
+        let start = own.len();
+        put(own);
+        if let Some(compressed) = self.handle.compress(&own[start..]) {
+            own.truncate(start);
+            own.extend_from_slice(&compressed);
+        }
     }
 
     /// Writes the connection's own frames.

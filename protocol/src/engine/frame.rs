@@ -12,6 +12,8 @@ use bytestring::ByteString;
 use super::{Message, Packet};
 
 const FIN: u8 = 0x80;
+/// The bit RSV1, which marks a compressed message (RFC 7692, 6).
+const COMPRESSED: u8 = 0x40;
 const MASKED: u8 = 0x80;
 /// Payload lengths up to this fit the second header byte.
 const SHORT: usize = 125;
@@ -49,6 +51,13 @@ pub fn put_text(out: &mut Vec<u8>, parts: &[&[u8]]) {
 /// Appends one binary frame whose payload is the concatenation of `parts`.
 pub fn put_binary(out: &mut Vec<u8>, parts: &[&[u8]]) {
     put(out, Opcode::Binary, parts);
+}
+
+/// Appends one frame whose payload, the concatenation of `parts`, is already compressed for `permessage-deflate`.
+pub fn put_compressed(out: &mut Vec<u8>, opcode: Opcode, parts: &[&[u8]]) {
+    let start = out.len();
+    put(out, opcode, parts);
+    out[start] |= COMPRESSED;
 }
 
 /// Appends one packet as a frame: a text frame that starts with the type digit, or a binary frame for a binary message.
@@ -127,8 +136,27 @@ fn put_header(out: &mut Vec<u8>, opcode: Opcode, masked: u8, length: usize) {
 /// The frame is fragmented, masked, too large or of an unknown type. The stream cannot be read any further: close the
 /// connection.
 pub fn next_frame(buf: &[u8]) -> Result<Option<(Opcode, Range<usize>, usize)>, FrameError> {
+    parse(buf, 0)
+}
+
+/// As [`next_frame`], but also accepts a compressed message, whose payload it leaves compressed.
+///
+/// # Errors
+/// As [`next_frame`].
+pub fn next_frame_or_compressed(buf: &[u8]) -> Result<Option<(Opcode, Range<usize>, usize)>, FrameError> {
+    parse(buf, if is_compressed(buf) { COMPRESSED } else { 0 })
+}
+
+/// Whether `buf` starts with an unfragmented, compressed text or binary message.
+pub fn is_compressed(buf: &[u8]) -> bool {
+    matches!(buf.first(), Some(0xC1 | 0xC2))
+}
+
+/// Parses a frame, ignoring the bits of `ignored` in its first byte.
+#[inline(always)]
+fn parse(buf: &[u8], ignored: u8) -> Result<Option<(Opcode, Range<usize>, usize)>, FrameError> {
     let [first, second, rest @ ..] = buf else { return Ok(None) };
-    let opcode = match first {
+    let opcode = match *first & !ignored {
         0x81 => Opcode::Text,
         0x82 => Opcode::Binary,
         0x88 => Opcode::Close,

@@ -121,8 +121,9 @@ impl ScaleTest {
         client.send(&frames(&["40", &format!(r#"420["room:join",{{"room":"r{room}"}}]"#)]));
         let now = clock::now();
         let new_session = self.shard.context().admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
-        self.shard
-            .with(|gateway| gateway.open_websocket(new_session, Tcp::in_memory(client.clone()), Bytes::new(), now));
+        self.shard.with(|gateway| {
+            gateway.open_websocket(new_session, Tcp::in_memory(client.clone()), None, Bytes::new(), now)
+        });
         client
     }
 }

@@ -85,7 +85,7 @@ label! {
 label! {
     /// Direction of a frame.
     Direction as "direction" {
-        In = "received", "From another node.";
-        Out = "sent", "To another node.";
+        In = "received", "Received by this node.";
+        Out = "sent", "Sent by this node.";
     }
 }

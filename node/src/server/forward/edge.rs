@@ -10,7 +10,7 @@ use std::{future::Future, pin::pin, rc::Rc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use mesh::{
     NodeId, Pipe, PipeError, PipeUse,
-    wire::forward::{Errand, What, Word},
+    wire::forward::{CompressedUpgrade, Errand, What, Word},
 };
 use protocol::{
     engine::{Revision, session::Refusal},
@@ -28,6 +28,7 @@ use crate::{
     shard::{
         Shard,
         context::{Context, low_generation},
+        deflate::Window,
         poll_reply::PollReply,
     },
 };
@@ -148,16 +149,31 @@ pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl BodySource) -> 
     counted(shard, ForwardKind::Post, posted).await.unwrap_or_else(PollReply::from)
 }
 
-/// Opens a pipe for the WebSocket of a session on another node, or returns the refusal for the client.
-pub(crate) async fn upgrade(shard: &Rc<Shard>, sid: Sid) -> Result<Box<Pipe>, PollReply> {
-    let opened = async {
-        let context = shard.context();
-        let pipe = open(context, What::Upgrade, sid).await?;
+/// Opens a pipe for the WebSocket of a session on another node, or returns the refusal for the client. Also
+/// returns whether that node compresses with `window`.
+pub(crate) async fn upgrade(
+    shard: &Rc<Shard>,
+    sid: Sid,
+    window: Option<Window>,
+) -> Result<(Box<Pipe>, bool), PollReply> {
+    let context = shard.context();
+    let finish = async |pipe: Pipe, compresses| {
         let first = next_chunk(&pipe, PATIENCE).await?;
         if Word::decode(&first) == Ok(Word::Heard) {
-            return Ok(Ok(Box::new(pipe)));
+            return Ok(Ok((Box::new(pipe), compresses)));
         }
         receive_reply(context, &pipe, Some(first), PATIENCE).await.map(Err)
+    };
+    let opened = async {
+        if let Some(window) = window {
+            let head = CompressedUpgrade { window_bits: window.bits(), sid: &sid.to_string() }.encode();
+            match finish(open_pipe(context, sid, PipeUse::Lasting, head).await?, true).await {
+                // That node does not compress.
+                Err(ForwardError::Lost) => {}
+                result => return result,
+            }
+        }
+        finish(open(context, What::Upgrade, sid).await?, false).await
     };
     counted(shard, ForwardKind::Upgrade, opened).await?
 }
@@ -190,18 +206,21 @@ pub(crate) async fn request_disconnect(shard: Rc<Shard>, sid: Sid) {
     }
 }
 
-/// Opens a pipe to the session's node.
+/// Opens a pipe for a request to the session's node.
 async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, ForwardError> {
+    let lasts = match what {
+        What::Poll | What::Post | What::Leave => PipeUse::Brief,
+        What::Upgrade => PipeUse::Lasting,
+    };
+    open_pipe(context, sid, lasts, Errand { what, sid: &sid.to_string() }.encode()).await
+}
+
+async fn open_pipe(context: &Context, sid: Sid, lasts: PipeUse, head: Bytes) -> Result<Pipe, ForwardError> {
     let mesh = context.mesh.as_ref().ok_or(ForwardError::Gone)?;
     let node = NodeId(sid.node());
     if mesh.generation(node).map(low_generation) != Some(sid.generation()) {
         return Err(ForwardError::Gone);
     }
-    let lasts = match what {
-        What::Poll | What::Post | What::Leave => PipeUse::Brief,
-        What::Upgrade => PipeUse::Lasting,
-    };
-    let head = Errand { what, sid: &sid.to_string() }.encode();
     Ok(timeout(PATIENCE, mesh.open_pipe(node, lasts, head)).await.map_err(|_| ForwardError::TimedOut)??)
 }
 

@@ -25,6 +25,7 @@ use crate::{
     server::transport::polling::{self, BodySource, Broken, OpenPoll},
     shard::{
         Shard,
+        deflate::Window,
         forwarded::Forwarded,
         message::{HttpMessage, Message},
         poll_reply::PollReply,
@@ -40,11 +41,11 @@ const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(1);
 const REPLY_STEP_BYTES: usize = 256 * 1024;
 
 /// Serves a request that another node forwarded for a session of this shard.
-pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, pipe }: Forwarded) {
+pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, window, pipe }: Forwarded) {
     match what {
         What::Poll => poll(&shard, sid, &pipe).await,
         What::Post => post(&shard, sid, &pipe).await,
-        What::Upgrade => upgrade(&shard, sid, &pipe).await,
+        What::Upgrade => upgrade(&shard, sid, window, &pipe).await,
         What::Leave => shard.with(|gateway| {
             let now = clock::now();
             gateway.with_session(&sid, now, |session| session.close(CloseReason::Draining, now));
@@ -110,7 +111,7 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     }
 }
 
-async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
+async fn upgrade(shard: &Rc<Shard>, sid: Sid, window: Option<Window>, pipe: &Pipe) {
     let (reply, found) = oneshot::channel();
     shard.send_to_shard(shard.number(), Message::Http(HttpMessage::Find { sid, reply }));
     let ends = if found.await.unwrap_or(false) { Tcp::pair() } else { Err(std::io::ErrorKind::NotFound.into()) };
@@ -119,7 +120,7 @@ async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
         return;
     };
     if pipe.send(Word::Heard.encode()).await.is_ok() {
-        shard.with(|gateway| gateway.adopt_websocket(&sid, ours, Bytes::new(), clock::now()));
+        shard.with(|gateway| gateway.adopt_websocket(&sid, ours, window, Bytes::new(), clock::now()));
         relay::run(pipe, theirs).await;
     }
 }

@@ -1,11 +1,25 @@
 //! Tracks whether a client's WebSocket stream (RFC 6455, 5.2) is between messages or inside a message.
 //!
 //! Invariants:
-//! - Only frame lengths are read here. Validation, copying and unmasking are left to the parser.
+//! - Only frame types and lengths are read here. Validation, copying and unmasking are left to the parser.
 //! - The result does not depend on how the stream is split into reads.
 
 /// The size of the masking key between a client frame's header and its payload.
 const MASK: u64 = 4;
+
+/// The bit RSV1, which marks the first frame of a compressed message (RFC 7692, 6).
+const COMPRESSED: u8 = 0x40;
+const OPCODE: u8 = 0x0f;
+const TEXT: u8 = 1;
+const BINARY: u8 = 2;
+
+/// How a client has encoded a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Content {
+    Uncompressed,
+    CompressedText,
+    CompressedBinary,
+}
 
 /// The position within a stream of WebSocket frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,6 +63,28 @@ impl FrameTracker {
                 self.header_len = 0;
                 self.settle();
             }
+        }
+    }
+
+    /// As `advance`, for a client that may compress. Calls `begin` for each text or binary message that starts.
+    ///
+    /// The parser rejects RSV1 and validates text as UTF-8, so the first frame of a compressed message is changed into
+    /// that of a plain binary one. On any other frame RSV1 is a violation, and stays for the parser to reject.
+    pub(super) fn advance_compressed(&mut self, mut bytes: &mut [u8], mut begin: impl FnMut(Content)) {
+        while let Some(first) = bytes.first_mut() {
+            if self.header_len == 0 && self.missing == 0 && matches!(*first & OPCODE, TEXT | BINARY) {
+                if *first & COMPRESSED == 0 {
+                    begin(Content::Uncompressed);
+                } else {
+                    begin(if *first & OPCODE == TEXT { Content::CompressedText } else { Content::CompressedBinary });
+                    *first = *first & !(COMPRESSED | OPCODE) | BINARY;
+                }
+            }
+            // One byte of a header, or the rest of a payload.
+            let step = usize::try_from(self.missing).unwrap_or(usize::MAX).clamp(1, bytes.len());
+            let (passed, rest) = bytes.split_at_mut(step);
+            self.advance(passed);
+            bytes = rest;
         }
     }
 
@@ -127,6 +163,17 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn only_the_first_frames_of_compressed_messages_are_changed(step in 1..400_usize, length in 0..300_usize) {
+            let stream = |firsts: [u8; 8]| firsts.map(|first| frame(first, length)).concat();
+            let mut bytes = stream([0xc1, 0x81, 0x42, 0x89, 0xc9, 0xc0, 0x61, 0x80]);
+            let (mut frames, mut begun) = (FrameTracker::default(), Vec::new());
+            bytes.chunks_mut(step).for_each(|piece| frames.advance_compressed(piece, |content| begun.push(content)));
+            prop_assert_eq!(bytes, stream([0x82, 0x81, 0x02, 0x89, 0xc9, 0xc0, 0x22, 0x80]));
+            let (text, binary) = (Content::CompressedText, Content::CompressedBinary);
+            prop_assert_eq!(begun, [text, Content::Uncompressed, binary, text]);
+        }
+
         #[test]
         fn the_result_does_not_depend_on_how_the_stream_is_split(
             lengths in prop::collection::vec((prop::sample::select(vec![0x81, 0x01, 0x00, 0x80, 0x89]), 0..300_usize), 1..8),

@@ -44,6 +44,11 @@ impl Env {
         self.settings.config.limits.queue_bytes.bytes()
     }
 
+    /// The size below which messages are not compressed.
+    pub(super) fn compression_threshold(&self) -> usize {
+        self.settings.extra.compression.threshold.bytes()
+    }
+
     /// Whole seconds since the shard started.
     pub(super) fn uptime_seconds(&self, now: Instant) -> u32 {
         u32::try_from(now.saturating_duration_since(self.started).as_secs()).unwrap_or(u32::MAX)

@@ -213,6 +213,19 @@ impl Fanout<'_> {
         }
     }
 
+    /// Moves a connection that has upgraded to a compressing WebSocket to the compressed streams of its rooms.
+    pub(super) fn start_compressing(&mut self, key: ConnKey) {
+        let Some(connection) = self.clients.get(key) else { return };
+        let Some(window) = connection.window() else { return };
+        let rooms: Vec<RoomId> = connection.sockets.iter().flat_map(|socket| &socket.rooms).copied().collect();
+        for id in rooms {
+            self.deliver_member(id, key);
+            if let Some(room) = self.rooms.get_mut(id) {
+                room.set_window(key, window);
+            }
+        }
+    }
+
     /// Resumes writing to a lagging WebSocket that has become writable. Returns whether it still lags.
     pub(crate) fn handle_writable(&mut self, key: ConnKey, handle: &Rc<WireHandle>) -> bool {
         let Some(wire) = self.clients.get_by_websocket(key, handle).and_then(|connection| connection.wire.as_mut())

@@ -75,8 +75,8 @@ impl Gateway {
                 self.with_session(&sid, now, |session| session.handle_post_aborted(now));
             }
             HttpMessage::Find { sid, reply: to } => reply(to, self.clients.find_session(&sid).is_some()),
-            HttpMessage::WebSocket { sid, tcp, rest } => match tcp.attach() {
-                Ok(tcp) => self.adopt_websocket(&sid, tcp, rest, now),
+            HttpMessage::WebSocket { sid, tcp, window, rest } => match tcp.attach() {
+                Ok(tcp) => self.adopt_websocket(&sid, tcp, window, rest, now),
                 Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
             },
         }

@@ -30,7 +30,6 @@ use super::{
 use crate::{
     metrics::{Replay, Webhook},
     shard::{
-        connection::Connection,
         handler::{Code, HistoryMode, Identity, Joined, Outcome, Refused, Then},
         listeners::ListenerTx,
         recovery::Fence,
@@ -136,7 +135,8 @@ impl Gateway {
     }
 
     pub(super) fn add_member(&mut self, socket_ref: &SocketRef, id: RoomId, positions: bool) {
-        let Some(parser) = self.clients.get(socket_ref.key).map(Connection::parser) else { return };
+        let Some(connection) = self.clients.get(socket_ref.key) else { return };
+        let (parser, window) = (connection.parser(), connection.window());
         let (Some(socket), Some(room)) = (self.clients.socket_mut(socket_ref), self.rooms.get_mut(id)) else { return };
         if !socket.rooms.contains(&id) {
             socket.rooms.push(id);
@@ -144,7 +144,7 @@ impl Gateway {
         let is_new = if socket.recovery.is_some() {
             room.insert_recoverable(socket_ref.key, positions)
         } else {
-            room.insert(socket_ref.key, Encoding { parser, positions })
+            room.insert(socket_ref.key, Encoding { parser, positions, window })
         };
         self.workers.note_member(&room.key, socket_ref.key);
         if is_new && !room.is_namespace() {

@@ -26,6 +26,7 @@ use crate::{
     metrics::{DropReason, RejectReason, UpgradeResult},
     shard::{
         client_limiter::{Flood, Input},
+        deflate::Window,
         handler::DisconnectReason,
         poll_reply::PollReply,
         tcp::Tcp,
@@ -51,9 +52,16 @@ impl Gateway {
         self.clients.arm_timer(&self.env, key);
     }
 
-    /// Opens a session on a new WebSocket.
-    pub(crate) fn open_websocket(&mut self, new_session: NewSession, tcp: Tcp, rest: Bytes, now: Instant) {
-        let mut wire = Wire::new(tcp);
+    /// Opens a session on a new WebSocket, which compresses if it has a `window`.
+    pub(crate) fn open_websocket(
+        &mut self,
+        new_session: NewSession,
+        tcp: Tcp,
+        window: Option<Window>,
+        rest: Bytes,
+        now: Instant,
+    ) {
+        let mut wire = Wire::new(tcp, window, self.rooms.deflater());
         wire.become_transport();
         let handle = wire.handle().clone();
         let worker = new_session.worker;
@@ -74,8 +82,8 @@ impl Gateway {
     }
 
     /// Takes a WebSocket that was opened with the id of a polling session, as the candidate for its upgrade.
-    pub(crate) fn adopt_websocket(&mut self, sid: &Sid, tcp: Tcp, rest: Bytes, now: Instant) {
-        let wire = Wire::new(tcp);
+    pub(crate) fn adopt_websocket(&mut self, sid: &Sid, tcp: Tcp, window: Option<Window>, rest: Bytes, now: Instant) {
+        let wire = Wire::new(tcp, window, self.rooms.deflater());
         if let Some(key) = self.clients.find_session(sid)
             && let Some(connection) = self.clients.get_mut(key)
             && connection.session.handle_websocket_opened(now).is_ok()
@@ -195,7 +203,7 @@ impl Gateway {
     /// Performs a session's outputs until there are none. The session's own WebSocket packets are written at once, not
     /// at the end of the turn: the reply to a probe must not be overtaken by the response to a later poll.
     fn drive(&mut self, key: ConnKey, now: Instant) {
-        let mut wrote = false;
+        let (mut wrote, mut upgraded) = (false, false);
         while let Some(connection) = self.clients.get_mut(key) {
             let Some(output) = connection.session.poll_output() else { break };
             match output {
@@ -203,13 +211,14 @@ impl Gateway {
                 Output::PollAnswer(body) => connection::complete_poll(connection, body, &mut self.tally, now),
                 Output::WebSocket(packet) => {
                     if let Some(wire) = &mut connection.wire {
-                        connection.sid.revision().put_packet(wire.own(), &packet);
+                        wire.put_messages(|out| connection.sid.revision().put_packet(out, &packet));
                         wrote = true;
                     }
                 }
                 Output::Upgraded => {
                     connection::upgrade(connection, &self.env);
                     self.workers.connections().notify_upgraded(key);
+                    upgraded = true;
                 }
                 Output::CloseWebSocket(code) => {
                     connection::close_websocket(connection, code, &self.env, &mut self.rooms, &mut self.tally, now);
@@ -219,6 +228,10 @@ impl Gateway {
                     if connection::is_caused_by_client(reason) && connection.limiter.linger(reason, now) => {}
                 Output::Closed(reason) => return self.remove_connection(key, reason, now),
             }
+        }
+        // Only now, because the packets that the session had buffered precede those that its rooms still hold.
+        if upgraded {
+            self.fanout().start_compressing(key);
         }
         if wrote {
             self.clients.flush(&self.env, key, &mut self.outgoing, &mut self.tally);

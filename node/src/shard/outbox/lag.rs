@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
-use protocol::engine::{burst_allowance, frame::next_frame};
+use protocol::engine::{burst_allowance, frame::next_frame_or_compressed};
 
 use crate::shard::room::{Rooms, StreamId};
 
@@ -189,7 +189,7 @@ impl Lag {
 /// The length of the largest of these frames.
 fn largest_frame(mut frames: &[u8]) -> usize {
     let mut largest = 0;
-    while let Ok(Some((_, _, length))) = next_frame(frames) {
+    while let Ok(Some((_, _, length))) = next_frame_or_compressed(frames) {
         largest = largest.max(length);
         frames = &frames[length..];
     }
@@ -199,7 +199,9 @@ fn largest_frame(mut frames: &[u8]) -> usize {
 /// The first frame boundary at or after `least`, given that a frame begins at `start`.
 fn boundary(bytes: &[u8], mut start: usize, least: usize) -> usize {
     while start < least {
-        let Some(Ok(Some((_, _, length)))) = bytes.get(start..).map(next_frame) else { return bytes.len() };
+        let Some(Ok(Some((_, _, length)))) = bytes.get(start..).map(next_frame_or_compressed) else {
+            return bytes.len();
+        };
         start += length;
     }
     start

@@ -18,7 +18,7 @@ use protocol::{engine::burst_allowance, socketio::Parser};
 use serde::{Deserialize, Serialize};
 
 use super::RoomId;
-use crate::util::conn_key::ConnKey;
+use crate::{shard::deflate::Window, util::conn_key::ConnKey};
 
 /// The capacity that an empty log retains.
 const BYTES_KEPT: usize = 16 * 1024;
@@ -45,11 +45,13 @@ pub(crate) struct Encoding {
     pub(crate) parser: Parser,
     /// Each event is preceded by a `room:position` notice.
     pub(crate) positions: bool,
+    /// Large messages are compressed with this window.
+    pub(crate) window: Option<Window>,
 }
 
 impl From<Parser> for Encoding {
     fn from(parser: Parser) -> Encoding {
-        Encoding { parser, positions: false }
+        Encoding { parser, ..Encoding::default() }
     }
 }
 

@@ -276,3 +276,15 @@ fn members_that_requested_positions_get_them_until_they_leave() {
     assert!(room.remove(&member(2)) && room.insert(member(2), Encoding::default()));
     assert_eq!(room.encodings().len(), 1);
 }
+
+#[test]
+fn a_member_that_starts_to_compress_is_in_exactly_one_stream() {
+    let mut rooms = Rooms::default();
+    let id = room(&mut rooms, &[Parser::Json]);
+    let room = rooms.get_mut(id).unwrap();
+    room.set_window(member(0), Window::Full);
+    // A join that is processed after the WebSocket has closed.
+    assert!(!room.insert(member(0), Encoding::default()));
+    let compressed = Encoding { window: Some(Window::Full), ..Encoding::default() };
+    assert!(room.members().count() == 1 && room.stream(compressed).is_some_and(|stream| stream.contains(&member(0))));
+}

@@ -19,12 +19,16 @@ use smallvec::SmallVec;
 use super::Fanout;
 use crate::{
     shard::{
+        deflate::Deflater,
         gateway::{env::Env, epochs, members::Members},
         recovery::{Phase, Positions, Session, room_hash},
         room::{Encoding, QueuedMessage, Room, RoomId},
     },
     util::conn_key::ConnKey,
 };
+
+/// The bytes of a packet that may follow its token: brackets, or in msgpack the name of the namespace.
+const AFTER_TOKEN_BYTES: usize = 32;
 
 /// A queued room event, prepared so that a recovery token can be appended.
 struct TurnEvent<'a> {
@@ -69,7 +73,7 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
     let (namespace, mut cache) = (room.key.namespace(), HashMap::<_, EncodedTurns>::new());
     for (key, positions) in room.recoverable() {
         let Some(connection) = clients.get_mut(key) else { continue };
-        let encoding = Encoding { parser: connection.parser(), positions };
+        let encoding = Encoding { parser: connection.parser(), positions, window: connection.window() };
         let is_full = !volatile.is_empty() && connection.is_full(bytes, queue_bytes);
         let socket = connection.socket_mut(namespace);
         let Some(session) = socket.and_then(|socket| socket.recovery.as_deref_mut()) else { continue };
@@ -85,13 +89,17 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
                     session,
                     without_skipped(&events, missed),
                     encoding,
+                    rooms.deflater(),
                     cache.entry((encoding, is_full)).or_default(),
                 ),
                 missed.len(),
             )
         } else {
             let without = if is_full { and_volatile(skipped, &turn) } else { skipped.into() };
-            (encode_turn(without_skipped(&events, &without), encoding, &mut session.positions), without.len())
+            (
+                encode_turn(without_skipped(&events, &without), encoding, rooms.deflater(), &mut session.positions),
+                without.len(),
+            )
         };
         tally.missed += (without - skipped.len()) as u64;
         if frames.is_empty() {
@@ -154,6 +162,7 @@ fn frames_for<'a>(
     session: &mut Session,
     events: impl Iterator<Item = &'a TurnEvent<'a>>,
     encoding: Encoding,
+    deflater: &Deflater,
     cache: &mut EncodedTurns,
 ) -> Bytes {
     if let Some(cached) = cache.get(&session.positions) {
@@ -161,7 +170,7 @@ fn frames_for<'a>(
         return cached.frames.clone();
     }
     let before = session.positions.clone();
-    let frames = encode_turn(events, encoding, &mut session.positions);
+    let frames = encode_turn(events, encoding, deflater, &mut session.positions);
     cache.insert(before, EncodedTurn { positions: session.positions.clone(), frames: frames.clone() });
     frames
 }
@@ -169,6 +178,7 @@ fn frames_for<'a>(
 fn encode_turn<'a>(
     events: impl Iterator<Item = &'a TurnEvent<'a>>,
     encoding: Encoding,
+    deflater: &Deflater,
     positions: &mut Positions,
 ) -> Bytes {
     let mut frames = Vec::new();
@@ -190,5 +200,7 @@ fn encode_turn<'a>(
             },
         }
     }
-    frames.into()
+    // Members at other positions get the same events with other tokens, and can share the compression of the rest.
+    let compress = |window| deflater.compress_frames(&frames, window, positions.to_token().len() + AFTER_TOKEN_BYTES);
+    encoding.window.and_then(compress).unwrap_or(frames).into()
 }

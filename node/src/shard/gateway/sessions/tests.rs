@@ -55,7 +55,7 @@ impl Fixture {
         let now = clock::now();
         let new_session = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
         let (server, client) = pair().await;
-        gateway.open_websocket(new_session, server, Bytes::new(), now);
+        gateway.open_websocket(new_session, server, None, Bytes::new(), now);
         (Fixture::of(gateway, now), client)
     }
 
@@ -67,7 +67,7 @@ impl Fixture {
     /// Opens a WebSocket as the candidate for an upgrade.
     async fn candidate(&mut self) -> (Rc<WireHandle>, StdStream) {
         let (server, client) = pair().await;
-        self.gateway.adopt_websocket(&self.sid, server, Bytes::new(), self.now);
+        self.gateway.adopt_websocket(&self.sid, server, None, Bytes::new(), self.now);
         (self.handle(), client)
     }
 

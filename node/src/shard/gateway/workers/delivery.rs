@@ -219,7 +219,8 @@ impl<'a> Delivery<'a> {
         let is_shared = |parser| parser == Parser::Json && frames.len() > COPY_BYTES_MAX;
         match clients.get_mut(key).filter(|it| is_shared(it.parser())).and_then(|connection| connection.websocket()) {
             Some(wire) => {
-                let next = wire.write_shared(frames, env.queue_bytes(), tally);
+                let compressed = wire.handle().compress(frames).map(Bytes::from);
+                let next = wire.write_shared(compressed.as_ref().unwrap_or(frames), env.queue_bytes(), tally);
                 clients.after_write(key, next, outgoing);
             }
             None => self.write(key, frames),
