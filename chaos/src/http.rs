@@ -15,16 +15,24 @@ const GET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The body of the reply to a GET; an error unless the status is 200.
 pub(crate) async fn get(address: SocketAddr, path: &str) -> Result<String> {
-    request(address, &format!("GET {path}"), "", GET_TIMEOUT).await
+    request(address, &format!("GET {path}"), None, "", GET_TIMEOUT).await
 }
 
 /// Sends a request, where `line` is its method and path. Returns the body of the reply; an error unless the status is
 /// 200.
-pub(crate) async fn request(address: SocketAddr, line: &str, body: &str, limit: Duration) -> Result<String> {
+pub(crate) async fn request(
+    address: SocketAddr,
+    line: &str,
+    key: Option<&str>,
+    body: &str,
+    limit: Duration,
+) -> Result<String> {
     let length = body.len();
+    let authorization = key.map(|key| format!("Authorization: Bearer {key}\r\n")).unwrap_or_default();
     // With HTTP/1.0 the reply is never chunked, and it ends with the connection.
     let head = format!(
-        "{line} HTTP/1.0\r\nHost: {address}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
+        "{line} HTTP/1.0\r\nHost: {address}\r\n{authorization}Content-Type: application/json\r\n\
+         Content-Length: {length}\r\n\r\n"
     );
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;

@@ -6,13 +6,14 @@
 //! `sessions`. `load` starts the clients in `publisher`, `subscriber` and `official`; `cluster` and `network` manage
 //! the processes. `operations` is a separate trial that checks stored history through the HTTP API.
 //!
-//! `cargo xtask chaos` builds and runs the program. A program that starts its own nodes uses [`Rounds`].
+//! `cargo xtask chaos` builds and runs the program. `cargo xtask k8s`, which manages its own nodes, uses `clients`.
 //!
 //! Invariants: the exit code is 0 if every guarantee held, 1 if one was violated or the run failed, and 77 if this
 //! machine cannot inject the fault; server logs never affect the verdict.
 
 mod balancer;
 mod check;
+mod clients;
 mod clock;
 mod cluster;
 mod connection;
@@ -80,6 +81,9 @@ enum Command {
     Operations(operations::OperationsArgs),
     /// A cluster of an older binary is upgraded node by node under load; all history is read back after every node.
     Upgrade(operations::UpgradeArgs),
+    /// Run the clients and the checks for `cargo xtask k8s`, which sends requests to standard input.
+    #[command(hide = true)]
+    Clients(clients::ClientsArgs),
 }
 
 /// Parses the command line and runs the scenario.
@@ -123,6 +127,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
             Command::Sessions(args) => sessions::run(args).await,
             Command::Operations(args) => operations::run(args).await,
             Command::Upgrade(args) => operations::upgrade(args).await,
+            Command::Clients(args) => clients::run(args).await,
         }
     })
 }

@@ -12,6 +12,7 @@ mod nodes;
 mod plan;
 mod publish;
 mod read;
+mod stored;
 mod throttle;
 mod trial;
 mod usage;
@@ -28,6 +29,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::cluster::Cluster;
 use nodes::Nodes;
 use plan::{Kind, Planner, Step};
+pub(crate) use stored::StoredHistory;
 use trial::Trial;
 use workload::Workload;
 

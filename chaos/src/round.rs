@@ -158,6 +158,16 @@ impl Rounds {
         self.load.names()
     }
 
+    /// Sets [`Load::crowd`] for the following rounds.
+    pub(crate) fn set_crowd(&mut self, crowd: usize) {
+        self.load.crowd = crowd;
+    }
+
+    /// The number of rounds that have begun and have not ended clean.
+    pub(crate) fn not_clean(&self) -> u32 {
+        self.begun - self.clean
+    }
+
     /// Starts all clients and waits until every member has joined its rooms and messages flow. `publishes(endpoint,
     /// room)` selects the rooms that each endpoint's publishers use.
     ///

@@ -16,9 +16,15 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Api {
     addresses: RefCell<Vec<SocketAddr>>,
     turn: Cell<usize>,
+    key: Option<String>,
 }
 
 impl Api {
+    /// A client that authenticates with this key.
+    pub(super) fn with_key(key: &str) -> Api {
+        Api { key: Some(key.to_owned()), ..Api::default() }
+    }
+
     pub(super) fn add(&self, address: SocketAddr) {
         self.addresses.borrow_mut().push(address);
     }
@@ -34,7 +40,7 @@ impl Api {
             let turn = self.turn.replace(self.turn.get() + 1);
             addresses[turn.checked_rem(addresses.len()).context("no node is ready")?]
         };
-        http::request(address, "POST /api/batch", &format!("[{}]", calls.join(",")), limit).await
+        http::request(address, "POST /api/batch", self.key.as_deref(), &format!("[{}]", calls.join(",")), limit).await
     }
 }
 

@@ -43,6 +43,11 @@ impl Findings {
         self.0.is_empty()
     }
 
+    /// Removes the findings of a fault that is expected.
+    pub(super) fn allow(&mut self, fault: Fault) {
+        self.0.remove(&fault);
+    }
+
     fn add(&mut self, fault: Fault, room: usize, detail: fmt::Arguments<'_>) {
         self.0.entry(fault).or_insert_with(|| (0, format!("room r{room}, {detail}"))).0 += 1;
     }
