@@ -111,7 +111,10 @@ mod tests {
 
     #[test]
     fn the_whole_cgroup_limit_applies_unless_a_limit_is_configured() {
-        let limit = |text, cgroup_bytes| limit(&load(&Sources::of_text(Some(text))).unwrap().config, cgroup_bytes);
+        let limit = |text: &str, cgroup_bytes| {
+            let text = format!("{text}\n[[namespace]]\nname = '/'");
+            limit(&load(&Sources::of_text(Some(&text))).unwrap().config, cgroup_bytes)
+        };
         assert_eq!(limit("", None), None);
         assert_eq!(limit("", Some(1 << 30)), Some(Limit::Cgroup(1 << 30)));
         assert_eq!(limit("limits.memory_bytes = '2GiB'", Some(1 << 30)), Some(Limit::Configured(2 << 30)));

@@ -155,7 +155,8 @@ mod tests {
     #[test]
     fn the_limits_of_the_container_count_and_not_the_size_of_the_host() {
         let found = |text: &str| {
-            let config = load(&Sources::of_text(Some(text))).unwrap().config;
+            let text = format!("{text}\n[[namespace]]\nname = '/'");
+            let config = load(&Sources::of_text(Some(&text))).unwrap().config;
             let limits = ResourceLimits { memory_bytes: Some(1_024 * MIB), millicores: Some(1_500) };
             let findings = resources(&config, limits, Some(65_536 * MIB));
             assert!(findings[1].found.starts_with("1.50 cores"), "{findings:?}");
