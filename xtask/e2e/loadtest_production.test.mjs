@@ -125,13 +125,22 @@ describe("loadtest", { concurrency: 3 }, () => {
       const { io, url } = await startSocketIo(t, { perMessageDeflate });
       const payloads = [];
       io.on("connection", (socket) => socket.on("publish", (_room, payload) => payloads.push(payload)));
-      const args = ["--ca", selfSigned.cert, ...EMIT, ...MIX, ...SMALL, "--payload", "20000", "--compression", mode];
+      const args = ["--ca", selfSigned.cert, ...EMIT, ...MIX, ...SMALL, "--payload", "8000", "--compression", mode];
       const step = await delivers(url, args);
       // One uncompressed transport of the three would make it more than half.
-      assert.ok(step.bytes_per_delivery < 8000, `${step.bytes_per_delivery} B per delivery`);
-      assert.ok(payloads.every((payload) => payload.items.length > 100 && JSON.stringify(payload).length === 20_000));
+      assert.ok(step.bytes_per_delivery < 3600, `${step.bytes_per_delivery} B per delivery`);
+      assert.ok(payloads.every((payload) => payload.items.length > 30 && JSON.stringify(payload).length === 8000));
     });
   }
+
+  test("exchanges compressed messages with a node, as text, binary and msgpack", async (t) => {
+    const host = await startNode(t, `${TLS}\ncompression.enabled = true`, "anonymous");
+    for (const form of [[], ["--binary", "--transport", "websocket"], ["--msgpack", "--transport", "upgrade"]]) {
+      const args = ["--ca", authority.cert, ...SMALL, "--payload", "8000", "--compression", "on"];
+      const step = await delivers(`wss://${host}`, [...args, ...(form.length > 0 ? form : MIX)]);
+      assert.ok(step.bytes_per_delivery < 4000, `${form}: ${step.bytes_per_delivery} B per delivery`);
+    }
+  });
 
   test("warns if the server declines compression", async (t) => {
     const { url } = await startSocketIo(t);

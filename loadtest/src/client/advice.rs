@@ -14,8 +14,8 @@ enum Retry {
 
 const RULES: &str = "the namespace's `allow_publish` must be \"member\" or \"anonymous\", or \"authenticated\" with a \
                      token in --auth";
-const OTHER_EVENTS: &str = "the server does not use Starling's `room:` events. Name its own events with --dialect \
-                            emit:JOIN,PUBLISH or --dialect send:EVENT";
+const OTHER_EVENTS: &str = "the server has no handler for the event. Use --dialect room for Starling's built-in \
+                            events, and emit:JOIN,PUBLISH or send:EVENT for an application's";
 
 /// Text that identifies a failure, and the advice for it. The first match applies.
 const KNOWN: &[(&str, Retry, &str)] = &[

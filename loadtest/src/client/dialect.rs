@@ -17,8 +17,8 @@ pub(crate) enum Dialect {
     Volatile,
     /// Like `Room`, but publishes request no ack, as with other servers. A refused message counts as lost.
     Unacked,
-    /// Application events of any Socket.IO server: `join(room)`, for which any ack means success, and `publish(room,
-    /// payload)`, which is not acked.
+    /// Application events of any Socket.IO server: `join(room)`, whose ack means success unless it is `{ok: false}`,
+    /// and `publish(room, payload)`, which is not acked.
     Emit {
         /// Name of the event that joins.
         join: String,
@@ -201,21 +201,16 @@ impl Dialect {
         }
     }
 
-    /// Parses the JSON array of an ack. For servers other than Starling, any ack means success.
+    /// Parses the JSON array of an ack. For servers other than Starling, any ack but `{ok: false}` means success.
     pub(crate) fn parse_ack(&self, body: &[u8]) -> Ack {
-        match self {
-            Dialect::Emit { .. } | Dialect::Send { .. } | Dialect::Nats => Ack::default(),
-            Dialect::Room | Dialect::Volatile | Dialect::Unacked => {
-                match serde_json::from_slice::<[AckBody; 1]>(body) {
-                    Ok([body]) => Ack {
-                        refusal: (!body.ok).then(|| body.code.unwrap_or_else(|| "no code".to_owned())),
-                        epoch: body.epoch,
-                        offset: body.offset,
-                        history: u32::try_from(body.history.len()).unwrap_or(u32::MAX),
-                    },
-                    Err(_) => Ack { refusal: Some("unreadable answer".to_owned()), ..Ack::default() },
-                }
-            }
+        match serde_json::from_slice::<[AckBody; 1]>(body) {
+            Ok([body]) => Ack {
+                refusal: (!body.ok).then(|| body.code.unwrap_or_else(|| "no code".to_owned())),
+                epoch: body.epoch,
+                offset: body.offset,
+                history: u32::try_from(body.history.len()).unwrap_or(u32::MAX),
+            },
+            Err(_) => Ack { refusal: self.is_starling().then(|| "unreadable answer".to_owned()), ..Ack::default() },
         }
     }
 }
@@ -317,6 +312,7 @@ mod tests {
             assert_eq!(Dialect::Room.parse_ack(garbage).refusal.as_deref(), Some("unreadable answer"));
         }
         assert_eq!(emit().parse_ack(b"[]").refusal, None);
+        assert_eq!(emit().parse_ack(br#"[{"ok":false,"code":"full"}]"#).refusal.as_deref(), Some("full"));
     }
 
     #[test]

@@ -101,8 +101,9 @@ fn print_metric(metric: &Figure, before: &[&Value], after: &[&Value], step: usiz
         Change::Noise => "noise",
         Change::Unknown => "too few samples",
     };
+    let difference = if then == 0.0 && now != 0.0 { "-".to_owned() } else { format!("{percent:+.1} %") };
     let (then, now) = ((metric.show)(then), (metric.show)(now));
-    println!("  {:<36} {then:>12} {now:>12} {percent:>+8.1} %  {verdict}", metric.name);
+    println!("  {:<36} {then:>12} {now:>12} {difference:>10}  {verdict}", metric.name);
     change != Change::Worse || fail_over.is_none_or(|most| percent.abs() <= most)
 }
 

@@ -52,7 +52,7 @@ impl Alerts {
     }
 
     /// Records whether the messages published so far lack every reply, and raises alerts if that lasts. `refused` is
-    /// whether the server has refused one, which has its own warning.
+    /// whether the server has refused one or closed a connection, which has its own warning.
     pub(super) fn watch_first_publish(&mut self, unanswered: bool, refused: bool, dialect: &Dialect, now_ns: u64) {
         let since_ns = match self.first_publish {
             FirstPublish::Waiting(since_ns) if unanswered => since_ns,

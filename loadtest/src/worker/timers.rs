@@ -132,8 +132,10 @@ impl Worker {
         if let Some(publishing) = &mut self.publishing {
             publishing.handle_timeout(now_ns);
             if self.alerts.watches_first_publish() && publishing.published() > 0 {
-                let (unanswered, refused) =
-                    (publishing.is_unanswered(self.receiving.delivered()), publishing.has_refusals());
+                let (unanswered, refused) = (
+                    publishing.is_unanswered(self.receiving.delivered()),
+                    publishing.has_refusals() || self.disconnects > 0,
+                );
                 self.alerts.watch_first_publish(unanswered, refused, &self.spec.dialect, now_ns);
             }
         }
