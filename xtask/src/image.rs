@@ -57,7 +57,7 @@ pub(crate) fn write(binary: &Path, names: &[&str], file: &Path) -> Result<()> {
 }
 
 /// Creates the folder that the Dockerfile copies, with this binary.
-pub(crate) fn lay_out(binary: &Path, folder: &Path) -> Result<()> {
+fn lay_out(binary: &Path, folder: &Path) -> Result<()> {
     archive::empty(folder)?;
     // Add a file, because some image builders do not copy an empty folder.
     archive::put(folder, "data/.keep", "")?;
@@ -110,22 +110,6 @@ pub(crate) fn pack(layer: &Path, settings: &Value, names: &[&str], file: &Path) 
     std::fs::write(file, "").with_context(|| format!("cannot write {}", file.display()))?;
     let mut tar = archive::append(&std::path::absolute(file)?, work.path(), Owner::ROOT);
     run::check(tar.args(["manifest.json", "config.json", "layer.tar"]))
-}
-
-/// Whether this ELF file (64 bit, little endian) has no program header that names a loader.
-pub(crate) fn is_static(elf: &[u8]) -> bool {
-    const INTERPRETER: u32 = 3;
-    let number = |at: usize, size: usize| -> Option<u64> {
-        let bytes = elf.get(at..at.checked_add(size)?)?;
-        Some(bytes.iter().rev().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)))
-    };
-    let header = || {
-        let start = usize::try_from(number(0x20, 8)?).ok()?;
-        let (size, count) = (usize::try_from(number(0x36, 2)?).ok()?, usize::try_from(number(0x38, 2)?).ok()?);
-        Some((start, size, count))
-    };
-    let Some((start, size, count)) = header().filter(|_| elf.starts_with(b"\x7fELF\x02\x01")) else { return false };
-    (0..count).all(|index| number(start + index * size, 4).is_some_and(|kind| kind != u64::from(INTERPRETER)))
 }
 
 #[cfg(test)]

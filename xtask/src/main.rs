@@ -12,6 +12,7 @@ mod chaos;
 mod clock;
 mod counts;
 mod default_limits;
+mod dist;
 mod docs;
 mod fuzz;
 mod idle;
@@ -57,6 +58,8 @@ enum Command {
     Tidy,
     /// Build the container image: target/image.tar, and the folder that the Dockerfile copies.
     Image(image::Options),
+    /// Build the files of a release in target/artifacts: archive, image, client packages, chart and checksums.
+    Dist(dist::Options),
     /// Benchmark Starling against other servers; writes docs/benchmarks.md.
     Bench(bench::Options),
     /// Count the instructions of the hot functions; fails if a count is 10 % above its baseline.
@@ -117,6 +120,7 @@ fn main() -> ExitCode {
         Command::Test { only, list } => steps::test(&only, list),
         Command::Tidy => tidy::command(),
         Command::Image(options) => image::command(&options),
+        Command::Dist(options) => dist::command(&options),
         Command::Bench(options) => bench::command(&options),
         Command::Instructions(options) => instructions::command(&options),
         Command::Micro => instructions::time(),
