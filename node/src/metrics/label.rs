@@ -161,7 +161,7 @@ label! {
     /// Why a request, connection or event was refused.
     RejectReason as "reason" {
         Connections = "connections", "`limits.connections` is reached.";
-        Memory = "memory", "The process is close to `limits.memory_bytes`.";
+        Memory = "memory", "The process is close to its memory limit.";
         Descriptors = "descriptors", "The process is close to its limit of open files (`ulimit -n`).";
         ConnectBytes = "connect_bytes", "More than `limits.connect_bytes` before a namespace was joined.";
         ConnectTimeout = "connect_timeout", "No namespace was joined within `socketio.connect_timeout`.";
@@ -187,7 +187,7 @@ label! {
         Forbidden = "forbidden", "An `allow_*` rule of the namespace, the token or the handler forbids it.";
         NotMember = "not_member", "An `allow_*` rule of the namespace allows it to members only.";
         RateLimited = "rate_limited", "A connection closed with messages still delayed by `limits.messages_per_second`, `limits.bytes_per_second` or `limits.joins_per_second`, or too many requests were waiting.";
-        Overloaded = "overloaded", "An internal queue is full, or the process is close to `limits.memory_bytes`.";
+        Overloaded = "overloaded", "An internal queue is full, or the process is close to its memory limit.";
         StorageFull = "storage_full", "The disk or `store.max_bytes` is full.";
         NoQuorum = "no_quorum", "This side of a partition is read-only (`cluster.minority`).";
         Timeout = "timeout", "The room's owner did not reply in time.";
