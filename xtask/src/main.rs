@@ -21,6 +21,7 @@ mod inject;
 mod install;
 mod instructions;
 mod kube;
+mod macos;
 mod model;
 mod notices;
 mod run;
@@ -56,6 +57,8 @@ enum Command {
     },
     /// Check the repository conventions.
     Tidy,
+    /// Type-check the `starling` binary for macOS, without building or running it.
+    CheckMacos(macos::Options),
     /// Build the container image: target/image.tar, and the folder that the Dockerfile copies.
     Image(image::Options),
     /// Build the files of a release in target/artifacts: archive, image, client packages, chart and checksums.
@@ -119,6 +122,7 @@ fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Test { only, list } => steps::test(&only, list),
         Command::Tidy => tidy::command(),
+        Command::CheckMacos(options) => macos::command(&options),
         Command::Image(options) => image::command(&options),
         Command::Dist(options) => dist::command(&options),
         Command::Bench(options) => bench::command(&options),

@@ -5,6 +5,7 @@
 
 mod layers;
 mod manifests;
+mod portability;
 mod production;
 mod source;
 mod text;
@@ -74,6 +75,10 @@ fn check(files: &[File]) -> Result<Vec<Finding>> {
     let sources = production::of(files);
     findings.extend(sources.iter().filter_map(source::length));
     findings.extend(sources.iter().flat_map(layers::check));
+    for code in &sources {
+        let original = files.iter().find(|file| file.path == code.path);
+        findings.extend(original.into_iter().flat_map(|original| portability::check(code, original)));
+    }
     findings.extend(source::confined(&sources));
     findings.extend(manifests::check(files)?);
     findings.extend(versions::check(files)?);
