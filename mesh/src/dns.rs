@@ -25,7 +25,13 @@ pub async fn lookup(host: &str) -> io::Result<Vec<IpAddr>> {
     if host == "localhost" {
         return Ok(vec![IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)]);
     }
-    let found = resolver()?.lookup_ip(host).await.map_err(io::Error::other)?;
+    let found = resolver()?.lookup_ip(host).await.map_err(|error| {
+        if error.is_no_records_found() {
+            io::Error::other("DNS has no address for it")
+        } else {
+            io::Error::other(error)
+        }
+    })?;
     Ok(found.iter().collect())
 }
 

@@ -18,7 +18,7 @@ mod tests;
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -72,7 +72,8 @@ pub fn bind(config: Config) -> Result<Driver, BindError> {
         view: ArcSwap::new(membership.view()),
         address: bound.address,
         buffers: (bound.receive_buffer, bound.send_buffer),
-        seeded: 0.into(),
+        seeds: None.into(),
+        seeking: false.into(),
         counters: Arc::default(),
     };
     let (sender, inputs) = mpsc::channel(INPUTS);
@@ -90,12 +91,8 @@ pub fn bind(config: Config) -> Result<Driver, BindError> {
 /// The address at which local peers reach a socket bound to `address`. It is advertised until a peer reports the
 /// observed address.
 fn reachable(address: SocketAddr) -> SocketAddr {
-    let ip = match address.ip() {
-        ip if !ip.is_unspecified() => ip,
-        IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST),
-    };
-    SocketAddr::new(ip, address.port())
+    // `[::]` also accepts IPv4, and a host may have no IPv6 loopback address.
+    if address.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, address.port()).into() } else { address }
 }
 
 impl Driver {

@@ -148,6 +148,9 @@ impl Transport {
 
 fn socket(listen: SocketAddr) -> std::io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(listen), Type::DGRAM, Some(Protocol::UDP))?;
+    if listen.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
     request_buffer(|bytes| socket.set_recv_buffer_size(bytes))?;
     request_buffer(|bytes| socket.set_send_buffer_size(bytes))?;
     socket.set_nonblocking(true)?;

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, RequestError, RotateError, SendError, View,
+    BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, RequestError, RotateError, SeedStatus, SendError,
+    View,
     input::Input,
     lane::Lane,
     link::Link,
@@ -131,7 +132,17 @@ impl Mesh {
 
     /// The number of addresses, other than this node's own, to which the seeds last resolved.
     pub fn seeded_peers(&self) -> usize {
-        self.shared.seeded.load(Relaxed)
+        self.shared.seeds.load().as_ref().map_or(0, |seeds| seeds.listed - usize::from(seeds.lists_self))
+    }
+
+    /// The result of the last resolution of the seeds; `None` before the first.
+    pub fn seeds(&self) -> Option<Arc<SeedStatus>> {
+        self.shared.seeds.load_full()
+    }
+
+    /// Sets whether the application misses peers. The seeds are then retried as often as on a node without links.
+    pub fn seek_peers(&self, seeking: bool) {
+        self.shared.seeking.store(seeking, Relaxed);
     }
 
     /// Bytes received in a lane from a node since its link came up; 0 without a link. The count also grows while a

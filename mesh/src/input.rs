@@ -1,6 +1,6 @@
 //! The messages that tasks and handles send to the driver's event loop.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quinn::ConnectionError;
@@ -11,6 +11,7 @@ use crate::{
     close::Failure,
     handshake::{Authenticated, Direction},
     link::Link,
+    seeds::Resolution,
 };
 
 /// A message from a task or a handle to the driver's event loop.
@@ -29,7 +30,7 @@ pub(crate) enum Input {
     /// A peer's roster. If the peer started the exchange, the local roster is sent as the reply.
     Roster { body: Bytes, reply: Option<oneshot::Sender<Bytes>> },
     /// The resolved addresses of the seeds.
-    Seeds(Vec<SocketAddr>),
+    Seeds(Vec<Resolution>),
     /// Announce that this node is draining.
     Drain,
     /// Leave the cluster, then notify the sender.

@@ -57,6 +57,7 @@ pub use pipe::{MAX_HEAD, Pipe, PipeError, PipeUse};
 pub use refusals::RefusalReason;
 pub use request::{MAX_ANSWER, MAX_REQUEST};
 pub use ring::Table;
+pub use seeds::SeedStatus;
 pub use stats::Stats;
 pub use view::{Member, MemberState, View};
 

@@ -2,9 +2,11 @@
 //!
 //! Invariants:
 //! - Neither addresses nor failures are cached, because a headless service changes with every pod.
-//! - Seeds are retried quickly while the node has no link, and slowly but indefinitely afterwards. This merges clusters
-//!   that formed separately.
+//! - Seeds are retried quickly while the node misses peers, and slowly but indefinitely afterwards. This merges
+//!   clusters that formed separately.
 //! - A seed that cannot be resolved does not affect the others.
+
+mod status;
 
 use std::{
     collections::BTreeSet,
@@ -13,12 +15,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub(crate) use self::status::Resolution;
+pub use self::status::SeedStatus;
 use crate::{Timings, dns, rng::SplitMix};
 
 /// The first retry delay while the node has no link; it doubles up to `Timings::seed_retry`.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The maximum number of addresses used per seed name. Any one node is enough to join the cluster.
-const MAX_ADDRESSES: usize = 32;
+/// The maximum number of addresses used per seed name and IP version.
+const MAX_ADDRESSES: usize = 256;
 
 /// The schedule for resolving and dialling seeds. It performs no I/O.
 #[derive(Debug)]
@@ -34,8 +38,10 @@ pub(crate) struct Seeds {
     dialling: BTreeSet<SocketAddr>,
     /// Addresses known to belong to this node.
     own_addresses: BTreeSet<SocketAddr>,
-    /// The result of the last resolution.
-    resolved: Vec<SocketAddr>,
+    /// Addresses at which a peer was linked, for as long as the seeds list them.
+    reached: BTreeSet<SocketAddr>,
+    /// The result of the last resolution; `None` before the first.
+    resolved: Option<Vec<Resolution>>,
 }
 
 impl Seeds {
@@ -56,7 +62,8 @@ impl Seeds {
             resolving: false,
             dialling: BTreeSet::new(),
             own_addresses: own_addresses.into(),
-            resolved: Vec::new(),
+            reached: BTreeSet::new(),
+            resolved: None,
         }
     }
 
@@ -64,7 +71,7 @@ impl Seeds {
         self.next
     }
 
-    /// The seed names to resolve now, if any. `alone` is set if the node has no link.
+    /// The seed names to resolve now, if any. `alone` is set if the node has no link or misses peers.
     pub(crate) fn handle_timeout(&mut self, alone: bool, now: Instant) -> Option<Vec<String>> {
         if now < self.next {
             return None;
@@ -80,11 +87,13 @@ impl Seeds {
     /// Records the resolved addresses and returns those that should be dialled.
     pub(crate) fn handle_resolved(
         &mut self,
-        found: Vec<SocketAddr>,
+        resolutions: Vec<Resolution>,
         linked: impl Fn(SocketAddr) -> bool,
     ) -> Vec<SocketAddr> {
         self.resolving = false;
-        self.resolved.clone_from(&found);
+        let found: BTreeSet<_> = resolutions.iter().flat_map(|(_, result)| result.iter().flatten()).copied().collect();
+        self.reached = found.iter().copied().filter(|addr| self.reached.contains(addr) || linked(*addr)).collect();
+        self.resolved = Some(resolutions);
         let fresh =
             |addr: &SocketAddr| !self.own_addresses.contains(addr) && !self.dialling.contains(addr) && !linked(*addr);
         let dial: Vec<_> = found.into_iter().filter(fresh).collect();
@@ -92,9 +101,14 @@ impl Seeds {
         dial
     }
 
-    /// The number of resolved seed addresses that do not belong to this node.
-    pub(crate) fn others(&self) -> usize {
-        self.resolved.iter().filter(|addr| !self.own_addresses.contains(addr)).count()
+    /// The result of the last resolution, if there was one.
+    pub(crate) fn status(&self) -> Option<SeedStatus> {
+        Some(SeedStatus::new(self.resolved.as_ref()?, &self.own_addresses, &self.reached))
+    }
+
+    /// Records that a node of this cluster has replied at `addr`.
+    pub(crate) fn handle_reached(&mut self, addr: SocketAddr) {
+        self.reached.insert(addr);
     }
 
     /// Records that a dial of `addr` has ended, whether or not it is a seed.
@@ -107,25 +121,30 @@ impl Seeds {
         self.own_addresses.insert(addr);
     }
 
-    /// Schedules an early retry after the node lost its last link.
+    /// Schedules an early retry, because the node has lost its last link or misses peers.
     pub(crate) fn handle_alone(&mut self, now: Instant) {
         self.next = self.next.min(now + self.retry);
     }
 }
 
-/// Addresses of all seeds that can be resolved now.
-pub(crate) async fn resolve(seeds: Vec<String>) -> Vec<SocketAddr> {
-    let mut found = Vec::new();
+/// Resolves each seed.
+pub(crate) async fn resolve(seeds: Vec<String>) -> Vec<Resolution> {
+    let mut resolutions = Vec::new();
     for seed in seeds {
-        match dns::resolve(&seed).await {
-            Ok(addresses) => found.extend(addresses.into_iter().take(MAX_ADDRESSES)),
-            Err(error) if error.kind() == ErrorKind::InvalidInput => tracing::warn!(seed, "a seed is not HOST:PORT"),
-            Err(error) => tracing::debug!(seed, %error, "a seed does not resolve"),
-        }
+        let result = dns::resolve(&seed).await.map(limit_per_family).map_err(|error| {
+            if error.kind() == ErrorKind::InvalidInput {
+                tracing::warn!(seed, "a seed is not HOST:PORT");
+            }
+            error.to_string()
+        });
+        resolutions.push((seed, result));
     }
-    found.sort_unstable();
-    found.dedup();
-    found
+    resolutions
+}
+
+fn limit_per_family(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let (v4, v6): (Vec<_>, _) = addresses.into_iter().partition(SocketAddr::is_ipv4);
+    [v4, v6].into_iter().flat_map(|family| family.into_iter().take(MAX_ADDRESSES)).collect()
 }
 
 #[cfg(test)]
@@ -174,7 +193,7 @@ mod tests {
     #[test]
     fn own_linked_and_pending_addresses_are_not_dialled() {
         let mut seeds = seeds(crate::clock::now());
-        let found = || (1..5).map(addr).collect::<Vec<_>>();
+        let found = || vec![("gw:1".to_owned(), Ok((1..5).map(addr).collect()))];
         assert_eq!(seeds.handle_resolved(found(), |linked| linked == addr(2)), [addr(3), addr(4)]);
         assert_eq!(seeds.handle_resolved(found(), |_| false), [addr(2)]);
         seeds.handle_dialled(addr(3));
@@ -187,7 +206,8 @@ mod tests {
     async fn ip_addresses_and_localhost_need_no_resolver_and_invalid_seeds_are_skipped() {
         let seeds = ["10.0.0.1:7", "[::1]:8", "localhost:9", "nonsense", "a:b:9", ":9", "x:99999"];
         let found = resolve(seeds.map(str::to_owned).to_vec()).await;
-        let expected = ["10.0.0.1:7", "127.0.0.1:9", "[::1]:8", "[::1]:9"];
+        let found: Vec<_> = found.into_iter().flat_map(|(_, result)| result.unwrap_or_default()).collect();
+        let expected = ["10.0.0.1:7", "[::1]:8", "127.0.0.1:9", "[::1]:9"];
         assert_eq!(found, expected.map(|addr| addr.parse().unwrap()));
     }
 }

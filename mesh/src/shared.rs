@@ -3,12 +3,12 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{Arc, atomic::AtomicBool},
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 
-use crate::{NodeId, View, handshake::LocalNode, identity::Identity, link::Link, stats::Counters};
+use crate::{NodeId, SeedStatus, View, handshake::LocalNode, identity::Identity, link::Link, stats::Counters};
 
 /// The state shared by the driver, its tasks and the handles.
 #[derive(Debug)]
@@ -18,8 +18,9 @@ pub(crate) struct Shared {
     pub(crate) view: ArcSwap<View>,
     pub(crate) address: SocketAddr,
     pub(crate) buffers: (usize, usize),
-    /// The number of resolved seed addresses that do not belong to this node.
-    pub(crate) seeded: AtomicUsize,
+    pub(crate) seeds: ArcSwapOption<SeedStatus>,
+    /// Whether the application misses peers, so that the seeds are retried quickly.
+    pub(crate) seeking: AtomicBool,
     pub(crate) counters: Arc<Counters>,
 }
 

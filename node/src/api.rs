@@ -51,6 +51,7 @@ use tokio::sync::Semaphore;
 use crate::{
     metrics::{Format, Metrics},
     shard::handler::Node,
+    state::peers::Census,
 };
 
 pub use self::deprecated::*;
@@ -65,6 +66,7 @@ pub use cluster::{
 };
 use drain::DrainOrder;
 pub use drain::Stop;
+pub(crate) use operations::BootstrapReport;
 pub use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
 use refusal::ApiError;
 pub use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
@@ -151,7 +153,12 @@ async fn live(Extract(state): Extract<Shared>) -> Response {
 }
 
 async fn ready(Extract(state): Extract<Shared>) -> Response {
-    probe(state.health.ready())
+    let mut report = state.health.ready();
+    // Missing nodes are reported but do not affect `ok`, so that a partition cannot take every node out of service.
+    if let Some(why) = Census::of(state.node.context()).shortfall().filter(|_| state.health.is(Condition::Joined)) {
+        report.checks.push(Check { name: "peers".to_owned(), ok: false, why: Some(why) });
+    }
+    probe(report)
 }
 
 async fn started(Extract(state): Extract<Shared>) -> Response {

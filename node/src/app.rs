@@ -1,8 +1,8 @@
 //! The lifecycle of a node. It starts the store, the mesh, the shards and the admin port, and stops them in reverse.
 //!
-//! `start` builds the state and spawns the threads. `shard_thread` is the event loop of a shard, and `mesh_events`
-//! routes what peers send to the shards. `reload` applies a changed configuration. `drain` and `handover` are the
-//! graceful shutdown.
+//! `start` builds the state and spawns the threads, and `join` waits for the cluster. `shard_thread` is the event loop
+//! of a shard, and `mesh_events` routes what peers send to the shards. `reload` applies a changed configuration.
+//! `drain` and `handover` are the graceful shutdown.
 //!
 //! Invariants:
 //! - Startup errors occur before any client is served, each with a one-sentence message.
@@ -11,6 +11,7 @@
 
 mod drain;
 mod handover;
+mod join;
 mod mesh_events;
 mod reload;
 mod shard_thread;
@@ -29,7 +30,7 @@ use persistence::AppendError;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::Semaphore,
-    time::{sleep, timeout},
+    time::sleep,
 };
 
 use crate::{
@@ -49,7 +50,7 @@ use crate::{
         context::Context,
         handler::{self, Handler, NoHandler},
     },
-    state::{anti_entropy, auth, health::Condition, memory, shutdown::Urgency},
+    state::{anti_entropy, auth, memory, shutdown::Urgency},
     util::{clock, runtime},
 };
 use start::{Node, Services, Serving, Started, StopTokens};
@@ -58,8 +59,6 @@ pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
 
 /// How often the admin thread sends a heartbeat and checks the store's status.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node with seeds waits for its first peer before it serves alone.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for the remaining webhooks to be delivered.
 const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between retries while the store's queue is full at shutdown. `SAVE_ATTEMPTS` limits the retries.
@@ -134,6 +133,7 @@ async fn run(
         result = serve_until_shutdown(node) => result,
         () = serve_admin(&context, &services, admin) => Ok(()),
         () = heartbeat(&context) => Ok(()),
+        () = join::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),
         () = tls::watch(services.port.tls.as_ref(), &context.metrics) => Ok(()),
@@ -154,9 +154,10 @@ async fn run(
 async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
     let (context, webhooks) = (node.context.clone(), node.services.webhooks.clone());
     tokio::select! {
-        () = wait_until_joined(&context) => {}
-        () = context.shutdown.reaches(Urgency::Paced) => {}
-        () = node.ended.cancelled() => return abort_startup(&context, node),
+        biased;
+        () = node.ended.cancelled() => return abort_startup(&context, node).await,
+        () = join::wait(&context, &node.listeners) => {}
+        () = context.shutdown.reaches(Urgency::Paced) => return stop_waiting(&context, node).await,
     }
     context.handler.on_start(&handler::Node::new(context.clone()));
     auth::issuer::wait_for_first_keys(&context.authenticator).await;
@@ -168,10 +169,23 @@ async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
     stop(&context, webhooks.as_deref(), &end, shards, mesh, bridge).await
 }
 
+/// Shuts down a node that has not joined its cluster. Its shards never start, so its slots keep their epochs.
+async fn stop_waiting(context: &Context, node: Node) -> anyhow::Result<()> {
+    if let Some(mesh) = &context.mesh {
+        mesh.drain().await;
+        mesh.leave().await;
+    }
+    node.end.mesh.cancel();
+    abort_startup(context, node).await?;
+    tracing::info!("stopped");
+    Ok(())
+}
+
 /// Cleans up when the mesh stopped before any client was served, for example because another process already runs with
 /// this node's identity.
-fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
-    let closed = context.store.close().context("the store was not closed cleanly");
+async fn abort_startup(context: &Context, node: Node) -> anyhow::Result<()> {
+    let saved = save_slots(context, node.saved_slots()).await;
+    let closed = saved.and(context.store.close().context("the store was not closed cleanly"));
     let ended = node.mesh.map_or(Ok(()), join_mesh);
     let later = ended.as_ref().err().and_then(|error| error.downcast_ref::<RunError>()?.later_generation());
     later.map_or(ended, |later| Err(GenerationBehind(later).into())).and(closed)
@@ -316,20 +330,4 @@ async fn save_slots(context: &Context, saved: SavedSlots) -> anyhow::Result<()> 
         }
     }
     Ok(())
-}
-
-/// Waits until this node has joined its cluster, or `JOIN_TIMEOUT` has passed.
-async fn wait_until_joined(context: &Context) {
-    if context.settings().config.cluster.seeds.is_empty() {
-        context.health.set(Condition::Joined, true);
-    }
-    let waited = timeout(JOIN_TIMEOUT, async {
-        while !context.health.is(Condition::Joined) {
-            sleep(Duration::from_millis(20)).await;
-        }
-    });
-    if waited.await.is_err() {
-        tracing::warn!("no seed answered; serving alone and looking for peers");
-        context.health.set(Condition::Joined, true);
-    }
 }

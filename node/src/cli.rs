@@ -10,6 +10,7 @@
 
 mod admin_client;
 pub(crate) mod archive;
+mod bootstrap;
 mod config;
 mod dev;
 mod doctor;
@@ -104,6 +105,8 @@ enum Command {
     Sockets(sockets::SocketsArgs),
     /// Stop a running node gracefully, as SIGTERM does: disconnect its clients gradually and hand over its slots.
     Drain(DrainArgs),
+    /// Make a node that waits for its peers serve without them. Run it on one node, if the others are lost for good.
+    Bootstrap(AdminArgs),
     /// Move connections from overloaded nodes to the others, for example after adding nodes.
     Rebalance(RebalanceArgs),
     /// Check whether this machine can run the configured node; exits 1 if not.
@@ -325,6 +328,7 @@ pub fn run(serve: Serve) -> ExitCode {
         Command::Rooms(arguments) => rooms::run(&arguments),
         Command::Sockets(arguments) => sockets::run(&arguments),
         Command::Drain(arguments) => drain::run(&arguments),
+        Command::Bootstrap(arguments) => bootstrap::run(&arguments),
         Command::Rebalance(arguments) => rebalance::run(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::History(command) => history::run(&command),

@@ -32,7 +32,7 @@ use crate::{
     metrics::{self, Label as _, Lane, MeshRefusal},
     platform,
     shard::context::Context,
-    state::{health::Condition, threads},
+    state::{health::Condition, peers::Census, threads},
     util::clock,
 };
 
@@ -231,6 +231,9 @@ impl Sampler {
         metrics.worker_queue_bytes.set(bytes(queued as u64));
         metrics.slots_owned.set(bytes(node_stats(context).slots));
         self.threads.sample(&context.threads, &metrics.runtime_busy_ratio, clock::now());
+        let census = Census::of(context);
+        metrics.cluster_nodes_expected.set(bytes(census.expected() as u64));
+        metrics.cluster_nodes_missing.set(bytes(census.missing() as u64));
         self.sample_store(metrics, context);
         if let Some(mesh) = &context.mesh {
             self.sample_mesh(metrics, mesh);

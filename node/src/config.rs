@@ -11,6 +11,7 @@
 //! - All problems are reported together, one per line, and loading has no side effects.
 
 mod admin;
+mod advertise;
 mod auth;
 mod backend;
 mod bridge;
@@ -278,6 +279,8 @@ pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     let file_is_readable = source::apply(sources, &mut config, &mut notes);
     let Diagnostics { origins, mut problems, extra } = notes;
     spelling::normalize(&mut config);
+    let mesh_port = config.cluster.mesh_listen.port();
+    config.cluster.advertise = extra.cluster.advertise.and_then(|advertise| advertise.readings(mesh_port).next());
     defaults::apply_dependent_defaults(&mut config, &origins, sources.file.is_some());
     // If the file is not valid TOML, all its values are missing, and cross-key rules would report false problems.
     if file_is_readable {

@@ -181,6 +181,9 @@ metrics! {
     api_requests: By<ApiResult, Counter> = "HTTP API requests, by result";
     api_key_reloads: By<ReloadResult, Counter> = "HTTP API key reloads, by result";
     cluster_members: By<MemberState, Gauge> = "Members of the cluster as this node sees them";
+    cluster_nodes_expected: Gauge = "Nodes that cluster.expected_nodes or the seeds lead this node to expect";
+    cluster_nodes_missing: Gauge = "Expected nodes that are absent, and seeds that do not resolve";
+    cluster_wait_refusals: Counter = "Client connections refused while this node waited for its peers";
     cluster_changes: Counter = "Cluster membership changes seen by this node";
     member_changes: By<MemberEvent, Counter> = "State changes of other members seen by this node";
     gossip_probe_failures: Counter = "Liveness probes that a member answered neither directly nor through other nodes";

@@ -69,9 +69,12 @@ pub(crate) fn raise_open_file_limit() -> Option<u64> {
 }
 
 /// A TCP socket that is bound to `address` and does not listen yet. `prepare` sets options that must precede the bind.
-fn bound_socket(address: SocketAddr, prepare: impl FnOnce(&Socket) -> io::Result<()>) -> io::Result<Socket> {
+pub(crate) fn bound_socket(address: SocketAddr, prepare: impl FnOnce(&Socket) -> io::Result<()>) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
     prepare(&socket)?;
     socket.bind(&address.into())?;
     Ok(socket)

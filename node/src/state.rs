@@ -2,7 +2,7 @@
 //!
 //! - Configuration in force: `settings`, `client_limits`.
 //! - Admission of clients: `auth` (tokens), `admission` and `ip_limits` (connection limits), `refusal` (error codes).
-//! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`.
+//! - Condition of the process: `health`, `peers`, `threads`, `memory`, `shutdown`, `forwarding`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
 pub(crate) mod admission;
@@ -14,6 +14,7 @@ pub(crate) mod health;
 pub(crate) mod ip_limits;
 pub(crate) mod memory;
 pub(crate) mod node;
+pub(crate) mod peers;
 pub(crate) mod refusal;
 pub(crate) mod replicated_set;
 pub(crate) mod settings;

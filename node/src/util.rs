@@ -3,13 +3,14 @@
 //! - Time and pacing: `clock`, `rate`, `pace`.
 //! - Threads and memory: `runtime`, `mailbox`, `pressure`.
 //! - Names and encodings: `names`, `conn_key`, `sid_keys`, `envelope`.
-//! - HTTP: `http_client`, `http_syntax`, `proxy_protocol`, `query`, `url`.
+//! - Network and HTTP: `dual_stack`, `http_client`, `http_syntax`, `proxy_protocol`, `query`, `url`.
 //! - Key and certificate files: `key_file`, `certificate`, `tls_pair`, `file_watch`.
 //! - Safe output of client text: `log_limit`, `terminal`.
 
 pub(crate) mod certificate;
 pub(crate) mod clock;
 pub(crate) mod conn_key;
+pub(crate) mod dual_stack;
 pub(crate) mod envelope;
 pub(crate) mod file_watch;
 pub(crate) mod http_client;

@@ -21,7 +21,7 @@ use crate::{
     input::Input,
     peers::Peers,
     rng::SplitMix,
-    seeds::{self, Seeds},
+    seeds::{self, Resolution, Seeds},
     shared::Shared,
     stats::count,
 };
@@ -35,6 +35,8 @@ pub(super) struct Dialler {
     inputs: mpsc::Sender<Input>,
     tracker: TaskTracker,
     timeout: Duration,
+    /// Whether the node had no link or missed peers at the last timeout.
+    was_alone: bool,
 }
 
 impl Dialler {
@@ -54,6 +56,7 @@ impl Dialler {
             inputs: context.inputs.clone(),
             tracker: context.tracker.clone(),
             timeout: config.timings.dial_timeout,
+            was_alone: true,
         }
     }
 
@@ -62,13 +65,17 @@ impl Dialler {
         while let Some((node, addr)) = self.peers.poll_dial(now) {
             self.dial(Some(node), addr);
         }
-        self.shared.seeded.store(self.seeds.others(), Relaxed);
         let due = self.seeds.poll_timeout();
         self.peers.poll_timeout().map_or(due, |at| due.min(at))
     }
 
     /// Starts resolving the seeds if that is due. `alone` is set if the node has no link.
     pub(super) fn handle_timeout(&mut self, alone: bool, now: Instant) {
+        let alone = alone || self.shared.seeking.load(Relaxed);
+        if alone && !self.was_alone {
+            self.seeds.handle_alone(now);
+        }
+        self.was_alone = alone;
         if let Some(names) = self.seeds.handle_timeout(alone, now) {
             let inputs = self.inputs.clone();
             self.tracker.spawn(async move {
@@ -79,11 +86,28 @@ impl Dialler {
     }
 
     /// Dials the resolved seed addresses that have no link yet.
-    pub(super) fn handle_seeds(&mut self, found: Vec<SocketAddr>, links: &Links<impl Handler>) {
-        let linked = |addr| links.iter().any(|link| link.connection.remote_address() == addr || link.peer.addr == addr);
+    pub(super) fn handle_seeds(&mut self, found: Vec<Resolution>, links: &Links<impl Handler>) {
+        let linked = |addr| links.iter().any(|link| link.remote() == addr || link.peer.addr == addr);
         for addr in self.seeds.handle_resolved(found, linked) {
             self.dial(None, addr);
         }
+        self.publish_seeds();
+    }
+
+    /// Records the addresses at which a node of this cluster has replied.
+    pub(super) fn handle_reached(&mut self, addresses: impl IntoIterator<Item = SocketAddr>) {
+        addresses.into_iter().for_each(|addr| self.seeds.handle_reached(addr));
+        self.publish_seeds();
+    }
+
+    /// Records that `addr` belongs to this node.
+    pub(super) fn handle_own_address(&mut self, addr: SocketAddr) {
+        self.seeds.handle_own_address(addr);
+        self.publish_seeds();
+    }
+
+    fn publish_seeds(&self) {
+        self.shared.seeds.store(self.seeds.status().map(Arc::new));
     }
 
     /// Dials a node that has gossip pending but no link, if the dial policy allows.

@@ -203,6 +203,7 @@ impl<H: Handler> State<H> {
     fn handle_authenticated(&mut self, authenticated: Box<Authenticated>, direction: Direction, now: Instant) {
         self.dialler.handle_dialled(direction);
         let peer = &authenticated.hello.identity;
+        self.dialler.handle_reached(direction.target().map(|target| target.addr).into_iter().chain([peer.addr]));
         let linked = self.links.get(peer.node);
         let known = self.membership.peers().map(foca::Member::id).find(|known| known.node == peer.node);
         let latest = linked.map(|link| &link.peer).into_iter().chain(known).max_by_key(|known| known.generation);
@@ -284,6 +285,7 @@ impl<H: Handler> State<H> {
         self.dialler.peers.handle_member(peer.node, peer.generation, peer.addr, true, now);
         self.dialler.peers.handle_link_up(peer.node);
         let (link, waiting) = Link::new(peer.clone(), connection);
+        self.dialler.handle_reached([link.remote()]);
         self.links.insert(&link);
         link_tasks::start(&self.context, &link, control, lower, waiting);
         self.membership.handle_link_up(peer, now);
@@ -297,7 +299,7 @@ impl<H: Handler> State<H> {
         if failure.kind == FailureKind::Ourselves
             && let Some(target) = direction.target()
         {
-            self.dialler.seeds.handle_own_address(target.addr);
+            self.dialler.handle_own_address(target.addr);
         }
         self.dialler.handle_failed(direction, now);
         self.check_failure(failure)
@@ -380,7 +382,7 @@ impl<H: Handler> State<H> {
         if guessed && local && !observed.ip().is_loopback() {
             tracing::info!(address = %observed.ip(), "advertising the address that peers observe");
             self.membership.handle_address(observed.ip(), now);
-            self.dialler.seeds.handle_own_address(self.membership.identity().addr);
+            self.dialler.handle_own_address(self.membership.identity().addr);
         }
     }
 }

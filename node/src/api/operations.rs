@@ -1,10 +1,11 @@
-//! Handlers of the operator endpoints: `cluster`, `drain` and `rebalance`.
+//! Handlers of the operator endpoints: `cluster`, `bootstrap`, `drain` and `rebalance`.
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterReport, DrainOrder, DrainReport, RebalanceReport, RebalanceRequest, access::Caller, refusal::ApiError,
+    ClusterReport, Condition, DrainOrder, DrainReport, RebalanceReport, RebalanceRequest, access::Caller,
+    refusal::ApiError,
 };
 
 /// No parameters.
@@ -15,6 +16,24 @@ pub(super) struct Nothing {}
 /// `GET /api/cluster`
 pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterReport, ApiError> {
     Ok(caller.state.cluster.cluster().await)
+}
+
+/// The response of `POST /api/cluster/bootstrap`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BootstrapReport {
+    /// False if the node had already joined a cluster, so that the request changed nothing.
+    pub(crate) was_waiting: bool,
+}
+
+/// `POST /api/cluster/bootstrap`
+pub(super) async fn bootstrap(caller: Caller, _: Nothing) -> Result<BootstrapReport, ApiError> {
+    let health = &caller.state.health;
+    let was_waiting = !health.is(Condition::Joined);
+    if was_waiting {
+        tracing::warn!("bootstrapped by an operator: serving without waiting for the other nodes");
+        health.set(Condition::Joined, true);
+    }
+    Ok(BootstrapReport { was_waiting })
 }
 
 /// `GET /api/drain`

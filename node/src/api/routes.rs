@@ -33,11 +33,15 @@ use super::{
 use crate::{
     config::{Role, nearest},
     metrics::ApiResult,
+    shard::handler::{Code, Refused},
     util::key_file::BOM,
 };
 
 /// The overall timeout of an API call. It is a backstop: each call has a shorter timeout of its own.
 const CALL_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The calls that need no shard, and so work while the node waits for its peers.
+const SERVED_WHILE_WAITING: [&str; 5] = ["cluster", "bootstrap", "workers", "draining", "drain"];
 
 /// One endpoint of the HTTP API.
 pub(super) struct Call {
@@ -99,6 +103,8 @@ calls! {
     GET "/api/rooms/{room}/presence" "presence" Read rooms::presence: "Lists a room's presence entries.";
     GET "/api/rooms/{room}/tap" "tap" Read tap::tap: "Streams a room's events live, as one line of JSON per event.";
     GET "/api/cluster" "cluster" Read operations::cluster: "Reports the state of the cluster.";
+    POST "/api/cluster/bootstrap" "bootstrap" Admin operations::bootstrap:
+        "Makes a node that waits for its peers serve without them.";
     GET "/api/workers" "workers" Read workers::list:
         "Lists the workers that are linked to each node.";
     GET "/api/drain" "draining" Read operations::draining: "Reports the progress of this node's graceful shutdown.";
@@ -171,6 +177,9 @@ impl Call {
         let role = caller.role.require(self.role)?;
         if self.role == Role::Admin {
             tracing::info!(call = self.name, key = role.as_str(), "the HTTP API was asked");
+        }
+        if let Some(why) = caller.state.health.waiting().filter(|_| !SERVED_WHILE_WAITING.contains(&self.name)) {
+            return Err(Refused::new(Code::NoQuorum, why).into());
         }
         let timed_out = |_| ApiError::timeout("timed out; the operation may have taken effect");
         timeout(CALL_TIMEOUT, (self.run)(caller, params)).await.map_err(timed_out)?

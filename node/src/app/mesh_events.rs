@@ -41,7 +41,6 @@ use crate::{
     },
     state::{
         auth::Revoked,
-        health::Condition,
         replicated_set::{self, ReplicatedSet as _},
         tombstones::Tombstones,
     },
@@ -227,9 +226,6 @@ impl Handler for Peers {
         match event {
             Event::View(view) => {
                 tracing::info!(view = view.version, members = view.members.len(), "the cluster changed");
-                if view.members.len() > 1 {
-                    self.context.health.set(Condition::Joined, true);
-                }
                 if let Some(before) = self.view.swap(Some(view.clone())) {
                     changes(&before, &view).for_each(|event| {
                         self.context.metrics.member_changes.of(event).inc();
@@ -245,7 +241,11 @@ impl Handler for Peers {
                 tracing::warn!(%node, generation, reason, "link down");
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkDown(node)));
             }
-            Event::Frame { from, lane: _, frame } => self.frame(from, frame),
+            Event::Frame { from, lane: _, frame } => {
+                // Only shards send frames, and they send their terms on every new link.
+                self.context.health.note_serving_peer();
+                self.frame(from, frame);
+            }
             Event::Request { from, body, responder } => self.request(from, &body, responder),
             Event::Pipe { from, head, pipe } => self.pipe(from, &head, pipe),
         }

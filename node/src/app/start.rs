@@ -45,7 +45,7 @@ use crate::{
     },
     state::memory,
     util::{
-        clock,
+        clock, dual_stack,
         mailbox::{self, mailbox},
     },
 };
@@ -68,11 +68,18 @@ pub(super) struct Node {
     opened: Opened,
     inboxes: Inboxes,
     outward: Option<mailbox::Receiver<Outbound>>,
-    listeners: Vec<std::net::TcpListener>,
+    pub(super) listeners: Vec<std::net::TcpListener>,
     pub(super) mesh: Option<JoinHandle<anyhow::Result<()>>>,
-    end: StopTokens,
+    pub(super) end: StopTokens,
     /// Cancelled when the mesh thread exits unexpectedly.
     pub(super) ended: CancellationToken,
+}
+
+impl Node {
+    /// The state of the slots that the previous process saved. Opening the store has removed it from the disk.
+    pub(super) fn saved_slots(&self) -> SavedSlots {
+        if self.opened.clean { self.opened.meta.clone() } else { SavedSlots::new() }
+    }
 }
 
 /// The tokens that stop the node's threads. Shards stop first, then the bridge, then the mesh once it has left the
@@ -104,15 +111,14 @@ pub(super) async fn begin(
     let mut opened = open_store(&config)?;
     opened.generation = opened.generation.max(earlier.saturating_add(1));
     preflight::claim_volume(&config);
-    let listeners = platform::listen(config.server.listen, config.server.shards)
+    let listeners = platform::listen(dual_stack::bindable(config.server.listen), config.server.shards)
         .with_context(|| format!("cannot listen on {} for clients", config.server.listen))?;
-    let admin = tokio::net::TcpListener::bind(config.server.admin_listen)
-        .await
+    let admin = dual_stack::listen(config.server.admin_listen)
         .with_context(|| format!("cannot listen on {} for the admin port", config.server.admin_listen))?;
     let keys = cluster_keys(&config)?;
     let (end, ended) = (StopTokens::default(), CancellationToken::new());
     let bound = match &keys {
-        Some(keys) => Some(mesh_thread::bind(&config, keys, opened.generation, &end.mesh, &ended)?),
+        Some(keys) => Some(mesh_thread::bind((&config, &extra), keys, opened.generation, &end.mesh, &ended)?),
         None => None,
     };
     let mesh = bound.as_ref().map(|(mesh, _)| mesh.clone());
@@ -185,10 +191,10 @@ pub(crate) fn parts_alone(
         .map(|name| format!("[[namespace]]\nname = \"{name}\"\n{}", allowed.concat()));
     let text = format!("store.kind = \"memory\"\nserver.shards = 1\n{settings}\n{}", namespaces.concat());
     let loaded = load(&Sources::of_text(Some(&text)));
-    let config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?.config;
+    let loaded = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?;
+    let (extra, config) = (loaded.extra(), loaded.config);
     let opened = open_store(&config)?;
-    let (context, _, mut inboxes) =
-        assemble((config, Extra::default()), Arc::new(handler), &opened, (None, None), None)?;
+    let (context, _, mut inboxes) = assemble((config, extra), Arc::new(handler), &opened, (None, None), None)?;
     let slots = slots::restore(&context, &opened, 0)?;
     Ok((context, slots, inboxes.remove(0)))
 }

@@ -1,8 +1,8 @@
 //! `starling status`: prints the cluster's health. Its exit code makes it usable as a check.
 //!
-//! Healthy means that the contacted node is ready, that every member and link it knows is up or has left gracefully,
-//! and that a cluster large enough to survive the loss of a node can currently do so. Any other result comes with its
-//! reasons.
+//! Healthy means that the contacted node is ready and misses no expected node, that every member and link it knows is
+//! up or has left gracefully, and that a cluster large enough to survive the loss of a node can currently do so. Any
+//! other result comes with its reasons.
 
 use std::fmt::Write;
 
@@ -14,7 +14,7 @@ pub(super) fn run(arguments: &StatusArgs) -> Exit {
     match fetch(&arguments.ask) {
         Ok((ready, report)) => {
             let workers = workers::fetch(&arguments.ask);
-            let complaints = problems(ready, &report);
+            let complaints = problems(&ready, &report);
             if arguments.ask.json {
                 let mut json = json(&report, &complaints);
                 if let Some(workers) = workers {
@@ -33,18 +33,37 @@ pub(super) fn run(arguments: &StatusArgs) -> Exit {
     }
 }
 
+/// The result of a node's readiness probe.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Readiness {
+    ready: bool,
+    /// Why the node waits for peers, or which nodes it misses.
+    peers: Option<String>,
+}
+
+impl Readiness {
+    /// A ready node that misses no peer.
+    #[cfg(test)]
+    pub(super) const READY: Readiness = Readiness { ready: true, peers: None };
+}
+
 /// Fetches the node's readiness and its view of the cluster.
-pub(super) fn fetch(node: &AdminArgs) -> Result<(bool, ClusterReport), AdminError> {
-    let ready = admin_client::probe(&node.admin, "/readyz")?;
-    Ok((ready, admin_client::get(node, "/api/cluster")?))
+pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterReport), AdminError> {
+    let response = admin_client::get_without_key(&node.admin, "/readyz")?;
+    let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    let checks = body["checks"].as_array().into_iter().flatten();
+    let mut about_peers = checks.filter(|check| check["name"] == "joined" || check["name"] == "peers");
+    let peers = about_peers.find_map(|check| check["why"].as_str()).map(str::to_owned);
+    Ok((Readiness { ready: response.status.is_success(), peers }, admin_client::get(node, "/api/cluster")?))
 }
 
 /// Lists the cluster's problems, one sentence each.
-pub(super) fn problems(ready: bool, report: &ClusterReport) -> Vec<String> {
+pub(super) fn problems(readiness: &Readiness, report: &ClusterReport) -> Vec<String> {
     let mut problems = Vec::new();
-    if !ready {
+    if !readiness.ready {
         problems.push("the asked node is not ready".to_owned());
     }
+    problems.extend(readiness.peers.clone());
     for member in report.members.iter().filter(|member| !member.is_healthy()) {
         problems.push(format!("{} is {}", member.node, member.state.as_str()));
     }
@@ -145,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_ready_node_with_healthy_members_and_links_is_healthy() {
-        assert_eq!(problems(true, &two()), Vec::<String>::new());
+        assert_eq!(problems(&Readiness::READY, &two()), Vec::<String>::new());
         assert!(table(&two(), &[]).ends_with("HEALTHY\n"));
     }
 
@@ -156,16 +175,16 @@ mod tests {
         report.copies = 2;
         report.members[0].open = Some(OpenReport::default());
         assert_eq!(
-            problems(true, &report.clone().summarize()),
+            problems(&Readiness::READY, &report.clone().summarize()),
             ["not safe to lose a node: replicas of 2 slots are still being filled"]
         );
         report.members.iter_mut().for_each(|member| member.open = Some(OpenReport::default()));
         let safe = report.clone().summarize();
-        assert_eq!(problems(true, &safe), Vec::<String>::new());
+        assert_eq!(problems(&Readiness::READY, &safe), Vec::<String>::new());
         assert!(table(&safe, &[]).contains("safe to lose a node: yes\n"));
         report.members.truncate(2);
         let two = report.summarize();
-        assert_eq!(problems(true, &two), Vec::<String>::new());
+        assert_eq!(problems(&Readiness::READY, &two), Vec::<String>::new());
         assert!(table(&two, &[]).contains("safe to lose a node: no: it takes three nodes, and 2 answer\n"));
     }
 
@@ -174,7 +193,7 @@ mod tests {
         let mut report = two();
         report.members.push(MemberReport { left: true, ..member("node-2", 2, MemberState::Down) });
         report.members.push(member("node-3", 3, MemberState::Down));
-        assert_eq!(problems(true, &report), ["node-3 is down"]);
+        assert_eq!(problems(&Readiness::READY, &report), ["node-3 is down"]);
         assert!(table(&report, &[]).contains("node-2  left  "));
     }
 
@@ -187,7 +206,7 @@ mod tests {
             };
             let left = MemberReport { left: true, open: None, ..member("b", alive, MemberState::Down) };
             let members = (0..alive).map(well).chain([left]).collect();
-            problems(true, &ClusterReport { members, copies: 2, ..ClusterReport::default() }.summarize())
+            problems(&Readiness::READY, &ClusterReport { members, copies: 2, ..ClusterReport::default() }.summarize())
         };
         assert_eq!(of(3), Vec::<String>::new());
         assert_eq!(of(2), ["not safe to lose a node: it takes three nodes, and 2 answer"]);
@@ -201,7 +220,7 @@ mod tests {
         report.members[1].open = None;
         report.links[0].state = LinkState::Down;
         report.silent = vec!["node-1".to_owned()];
-        let complaints = problems(false, &report);
+        let complaints = problems(&Readiness::default(), &report);
         let expected =
             ["the asked node is not ready", "node-1 is suspect", "the link to node-1 is down", "node-1 did not answer"];
         assert_eq!(complaints, expected);

@@ -4,7 +4,7 @@
 //! Further keys are read from the same sources into [`Extra`], whose fields have the paths of the keys. A running node
 //! has them in `Settings::extra`.
 
-use super::{Size, workers::Workers};
+use super::{Size, advertise::Advertise, workers::Workers};
 
 /// The values of all keys that are marked `in extra` in the key table.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,6 +30,8 @@ impl Extra {
 pub(crate) struct ExtraCluster {
     /// The smallest number of nodes with which the cluster is meant to run; 0 if unknown.
     pub(crate) expected_nodes: u16,
+    /// `cluster.advertise` as it was written.
+    pub(crate) advertise: Option<Advertise>,
 }
 
 /// `[compression]`

@@ -172,7 +172,7 @@ keys! {
         cluster.node: "Name of this node, unique in the cluster. Default: the host name.";
         cluster.ordinal: "Number of this node, unique in the cluster. Default: a trailing `-N` of the name.";
         cluster.mesh_listen: "UDP address for traffic between nodes.";
-        cluster.advertise: "Address at which other nodes reach this node, if it differs from `mesh_listen`.";
+        cluster.advertise in advertise: "IP address at which other nodes reach this node, if it differs from `mesh_listen`. The port is optional.";
         cluster.seeds: "Nodes to join, as HOST:PORT. Host names are resolved again periodically.";
         cluster.expected_nodes in extra: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\
             until it reaches a majority of the cluster, or a node that already serves. 0: it serves alone after 10 s.";

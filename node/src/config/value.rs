@@ -357,7 +357,7 @@ pub struct Networks(pub Vec<IpNet>);
 impl Networks {
     /// Whether any of the networks contains the address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|network| network.contains(&address))
+        self.0.iter().any(|network| network.contains(&address.to_canonical()))
     }
 }
 

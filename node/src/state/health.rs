@@ -37,6 +37,10 @@ pub struct Health {
     store_error: ArcSwapOption<String>,
     /// Why the Redis bridge is disconnected. `None` if it is connected or not configured.
     bridge_error: ArcSwapOption<String>,
+    /// What the node last waited for before it could join a cluster.
+    waiting: ArcSwapOption<String>,
+    /// Whether a peer that serves clients has been linked.
+    serving_peer: AtomicBool,
     listening: AtomicBool,
     joined: AtomicBool,
     draining: AtomicBool,
@@ -78,6 +82,8 @@ impl Health {
         Health {
             store_error: ArcSwapOption::from_pointee("the store is not open yet".to_owned()),
             bridge_error: ArcSwapOption::empty(),
+            waiting: ArcSwapOption::empty(),
+            serving_peer: AtomicBool::new(false),
             listening: AtomicBool::new(false),
             joined: AtomicBool::new(false),
             draining: AtomicBool::new(false),
@@ -109,6 +115,28 @@ impl Health {
         self.bridge_error.store(trouble.map(|why| Arc::new(why.to_owned())));
     }
 
+    /// Records what the node waits for before it can join a cluster.
+    pub(crate) fn set_waiting(&self, why: String) {
+        self.waiting.store(Some(Arc::new(why)));
+    }
+
+    /// What the node waits for, if `cluster.expected_nodes` keeps it from serving.
+    pub(crate) fn waiting(&self) -> Option<String> {
+        self.waiting.load().as_deref().filter(|_| !self.is(Condition::Joined)).cloned()
+    }
+
+    /// Records that a linked peer serves clients. Cheap enough to call for every frame.
+    pub(crate) fn note_serving_peer(&self) {
+        if !self.has_serving_peer() {
+            self.serving_peer.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a peer that serves clients has been linked.
+    pub(crate) fn has_serving_peer(&self) -> bool {
+        self.serving_peer.load(Ordering::Relaxed)
+    }
+
     /// Whether a condition holds.
     pub fn is(&self, fact: Condition) -> bool {
         self.cell(fact).load(Ordering::Acquire)
@@ -129,9 +157,10 @@ impl Health {
         report(self.heartbeats.iter().map(|(name, beat)| check(name, fresh(beat))))
     }
 
-    /// The startup probe: passes if the store is open and clients can connect.
+    /// The startup probe: passes if the store is open and clients can connect, or if the node had to wait for peers,
+    /// which a restart would not hasten.
     pub fn started(&self) -> Report {
-        report([self.store_open(), check("listening", self.is(Condition::Listening))])
+        report([self.store_open(), check("listening", self.is(Condition::Listening) || self.waiting.load().is_some())])
     }
 
     /// The readiness probe: passes if this node should receive new clients.
@@ -139,7 +168,7 @@ impl Health {
         let mut report = report([
             self.store_open(),
             check("listening", self.is(Condition::Listening)),
-            check("joined", self.is(Condition::Joined)),
+            Check { why: self.waiting(), ..check("joined", self.is(Condition::Joined)) },
             check("not_draining", !self.is(Condition::Draining)),
         ]);
         // Clients are served without the bridge, so its failure is reported but does not affect `ok`.

@@ -23,6 +23,7 @@ use super::{directory::Directory, dispatch::Dispatcher};
 use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
     shard::{context::Context, message::Message},
+    util::dual_stack::canonical,
     util::log_limit::warn_limited,
     worker::{
         ProtocolError,
@@ -48,7 +49,9 @@ type End = (WorkerLinkEnd, String);
 
 /// Serves a link until it ends. `rest` was read beyond the upgrade request.
 pub(super) async fn serve(context: &Context, mut stream: TcpStream, rest: &Bytes) {
-    let (Ok(local), Ok(remote)) = (stream.local_addr(), stream.peer_addr()) else { return };
+    let (Ok(local), Ok(remote)) = (stream.local_addr().map(canonical), stream.peer_addr().map(canonical)) else {
+        return;
+    };
     let (socket_in, socket_out) = stream.split();
     let mut reader = Reader { socket: socket_in, buffer: BytesMut::from(&rest[..]), context };
     let mut writer = Writer { socket: socket_out, buffer: Vec::new(), written: 0, metrics: &context.metrics };

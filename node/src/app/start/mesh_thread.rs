@@ -6,6 +6,7 @@
 //!   node then stops.
 
 use std::{
+    net::{SocketAddr, UdpSocket},
     sync::{Arc, mpsc},
     thread::{self, JoinHandle},
     time::Duration,
@@ -18,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     app::mesh_events::Peers,
-    config::Config,
+    config::{Config, Extra},
     shard::context::Context,
-    util::{clock, runtime},
+    util::{clock, dual_stack, runtime},
 };
 
 /// How often the thread sends a heartbeat.
@@ -43,7 +44,7 @@ impl MeshThread {
 
 /// Starts the thread and binds the mesh on it.
 pub(super) fn bind(
-    config: &Config,
+    (config, extra): (&Config, &Extra),
     keys: &ClusterKeys,
     generation: u64,
     end: &CancellationToken,
@@ -51,8 +52,9 @@ pub(super) fn bind(
 ) -> anyhow::Result<(Mesh, MeshThread)> {
     let cluster = &config.cluster;
     let node = NodeId(cluster.ordinal);
-    let mut settings = mesh::Config::new(node, &cluster.node, generation, keys.clone(), cluster.mesh_listen);
-    settings.advertise = cluster.advertise;
+    let listen = dual_stack::bindable(cluster.mesh_listen);
+    let mut settings = mesh::Config::new(node, &cluster.node, generation, keys.clone(), listen);
+    settings.advertise = advertised(config, extra);
     settings.seeds.clone_from(&cluster.seeds);
     let (bound, binding) = mpsc::channel();
     let (context, contexts) = mpsc::channel();
@@ -81,6 +83,17 @@ pub(super) fn bind(
             Err(_) => anyhow::bail!("the mesh thread panicked"),
         },
     }
+}
+
+/// The address to advertise. Of two readings of `cluster.advertise`, one that is an address of this host is preferred.
+fn advertised(config: &Config, extra: &Extra) -> Option<SocketAddr> {
+    let configured = config.cluster.advertise?;
+    let port = config.cluster.mesh_listen.port();
+    let readings: Vec<_> = extra.cluster.advertise.iter().flat_map(|advertise| advertise.readings(port)).collect();
+    // A program may have replaced the address after loading the configuration.
+    let is_ambiguous = readings.len() > 1 && readings.contains(&configured);
+    let local = readings.into_iter().find(|address| is_ambiguous && UdpSocket::bind((address.ip(), 0)).is_ok());
+    local.or(Some(configured))
 }
 
 async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: CancellationToken) -> anyhow::Result<()> {

@@ -14,7 +14,7 @@ use crate::{
     config::Config,
     extensions::redis,
     platform,
-    util::{clock, tls_pair::CertificatePair},
+    util::{clock, dual_stack::bindable, tls_pair::CertificatePair},
 };
 
 /// How long to wait for a seed's reply.
@@ -35,8 +35,8 @@ pub(super) fn is_running(config: &Config) -> bool {
 
 /// Checks that the node can bind its ports.
 pub(super) fn ports(config: &Config, running: bool) -> Vec<Finding> {
-    let tcp = |address: SocketAddr| TcpListener::bind(address).map(drop);
-    let udp = |address: SocketAddr| UdpSocket::bind(address).map(drop);
+    let tcp = |address: SocketAddr| TcpListener::bind(bindable(address)).map(drop);
+    let udp = |address: SocketAddr| UdpSocket::bind(bindable(address)).map(drop);
     let (server, mesh) = (&config.server, config.cluster.mesh_listen);
     let mut findings = vec![
         port("client port", server.listen, tcp(server.listen), running),

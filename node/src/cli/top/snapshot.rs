@@ -18,7 +18,7 @@ use crate::{
 pub(super) struct Sample {
     pub(super) at: Instant,
     /// Whether the node is ready to serve clients.
-    pub(super) ready: bool,
+    pub(super) ready: status::Readiness,
     pub(super) report: ClusterReport,
     pub(super) namespace: String,
     /// The namespace's rooms with their member counts, as fetched at `rooms_at`.
@@ -153,7 +153,7 @@ impl Dashboard {
             rooms,
             namespace: now.namespace.clone(),
             safe_to_lose_one: report.safe_to_lose_one,
-            complaints: status::problems(now.ready, report),
+            complaints: status::problems(&now.ready, report),
             workers: now.workers.clone(),
             order,
         }
@@ -274,7 +274,7 @@ pub(super) mod tests {
         let at = start + Duration::from_secs(seconds);
         Sample {
             at,
-            ready: true,
+            ready: status::Readiness::READY,
             report: report.summarize(),
             namespace: "/".to_owned(),
             rooms,

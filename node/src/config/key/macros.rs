@@ -1,7 +1,7 @@
 //! The macros that turn one line per key into a table of keys.
 
 /// The `set` and `show` of a key. With `via`, the value has a type of its own, which maps it to several fields. With
-/// `in extra`, the value is stored in `Extra`.
+/// `in extra`, the value is stored in `Extra`. With `in` and the name of a module, that module's `set` stores it.
 macro_rules! access {
     (set $($field:ident).+; extra) => {
         |_, entry, notes| {
@@ -11,6 +11,8 @@ macro_rules! access {
         }
     };
     (show $($field:ident).+; extra) => { |_, extra| Rendered::Value(extra.$($field).+.literal()) };
+    (set $($field:ident).+; $module:ident) => { super::$module::set };
+    (show $($field:ident).+; $module:ident) => { access!(show $($field).+) };
     (set $($field:ident).+) => { |target, entry, notes| notes.set(&mut target.$($field).+, entry) };
     (show $($field:ident).+) => { |target, _| Rendered::Value(target.$($field).+.literal()) };
     (set $($field:ident).+, $via:ident) => {

@@ -1,0 +1,138 @@
+//! Joins the cluster at startup, and afterwards reports nodes that are missing.
+//!
+//! With `cluster.expected_nodes`, a node starts its shards when a peer already serves, when `quorum` allows it to form
+//! a cluster, or when an operator bootstraps it. Without that key, it waits for any peer, for a limited time.
+//!
+//! Invariants:
+//! - A waiting node runs no shard, so it opens no slot and starts no epoch. It passes the liveness probe.
+//! - A node that has joined never waits again.
+
+mod last_size;
+mod quorum;
+mod turn_away;
+
+use std::{
+    future::pending,
+    net::{SocketAddr, TcpListener},
+    time::{Duration, Instant},
+};
+
+use tokio::time::sleep;
+
+use self::{
+    last_size::LastSize,
+    quorum::{DNS_STALE_MAX, Quorum},
+    turn_away::turn_away,
+};
+use crate::{
+    state::{NodeState, health::Condition, peers::Census},
+    util::clock,
+};
+
+/// How long a node without `cluster.expected_nodes` waits for its first peer before it serves alone.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_POLL: Duration = Duration::from_millis(20);
+const WATCH_POLL: Duration = Duration::from_secs(1);
+/// How long a wait or a shortfall lasts before it is logged, and the interval at which the line is repeated.
+const WAIT_LOG: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(15));
+const SHORTFALL_LOG: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+
+/// Returns when this node may serve clients. Until then, it refuses those that connect to `listeners`.
+pub(super) async fn wait(node: &NodeState, listeners: &[TcpListener]) {
+    let refuse_clients = async {
+        // The usual wait is so short that clients are better served late than refused.
+        sleep(WAIT_LOG.0).await;
+        if node.health.waiting().is_some() { turn_away(node, listeners).await } else { pending().await }
+    };
+    tokio::select! {
+        () = wait_for_peers(node) => {}
+        () = refuse_clients => {}
+    }
+    node.health.set(Condition::Joined, true);
+}
+
+async fn wait_for_peers(node: &NodeState) {
+    let (Some(mesh), settings) = (&node.mesh, node.settings().clone()) else { return };
+    let (seeds, started) = (&settings.config.cluster.seeds, clock::now());
+    let uses_dns = seeds.iter().any(|seed| seed.parse::<SocketAddr>().is_err());
+    let mut quorum = Quorum::new(node.node.0, uses_dns, started);
+    let (last_size, mut log_at) = (LastSize::read(&settings.config.store), started + WAIT_LOG.0);
+    mesh.seek_peers(true);
+    while !node.health.is(Condition::Joined) {
+        let (census, now) = (Census::of(node), clock::now());
+        let has_peer = census.present.len() > 1;
+        if has_peer && node.health.has_serving_peer() {
+            return;
+        } else if census.configured == 0 {
+            if seeds.is_empty() || mesh.view().members.len() > 1 {
+                return;
+            } else if now >= started + JOIN_TIMEOUT {
+                let why = census.shortfall();
+                return tracing::warn!(
+                    why,
+                    "no seed replied; serving alone, which cluster.expected_nodes would prevent"
+                );
+            }
+        } else {
+            let Err(why) = quorum.check(&census, last_size.get(census.configured), now) else {
+                return tracing::info!(nodes = ?census.present, "forming a cluster");
+            };
+            if now >= log_at {
+                log_at = now + WAIT_LOG.1;
+                let remedy = "if the other nodes are lost for good, run `starling bootstrap` on one node";
+                tracing::warn!(why, remedy, "not serving clients yet");
+            }
+            node.health.set_waiting(why);
+        }
+        (0..settings.config.server.shards).for_each(|shard| node.health.beat(shard, now));
+        sleep(JOIN_POLL).await;
+    }
+}
+
+/// Logs missing nodes and records the size of the cluster, from when this node has joined. Never returns.
+pub(super) async fn watch(node: &NodeState) {
+    let Some(mesh) = &node.mesh else { return pending().await };
+    let mut last_size = LastSize::read(&node.settings().config.store);
+    let (mut log, mut full_at) = (ShortfallLog::default(), clock::now());
+    loop {
+        sleep(WATCH_POLL).await;
+        let (census, now) = (Census::of(node), clock::now());
+        if !node.health.is(Condition::Joined) || node.health.is(Condition::Draining) {
+            full_at = now;
+            continue;
+        }
+        mesh.seek_peers(census.missing() > 0);
+        log.update(census.shortfall(), now);
+        // The size shrinks only after a delay, so that a restart of other nodes does not lower it. Nodes that are
+        // unreachable but still listed by the seeds are counted.
+        let size = census.present.len().max(census.expected());
+        if last_size.get(census.configured).is_none_or(|last| size >= last) || now >= full_at + DNS_STALE_MAX {
+            full_at = now;
+            if census.configured > 0 {
+                last_size.set(size, census.configured).await;
+            }
+        }
+    }
+}
+
+/// Logs a lasting shortfall at intervals, and its end.
+#[derive(Default)]
+struct ShortfallLog {
+    due: Option<Instant>,
+    logged: bool,
+}
+
+impl ShortfallLog {
+    fn update(&mut self, shortfall: Option<String>, now: Instant) {
+        let Some(why) = shortfall else {
+            if std::mem::take(self).logged {
+                tracing::info!("all expected nodes are present");
+            }
+            return;
+        };
+        if now >= *self.due.get_or_insert(now + SHORTFALL_LOG.0) {
+            *self = ShortfallLog { due: Some(now + SHORTFALL_LOG.1), logged: true };
+            tracing::warn!(why, "nodes are missing; they may be serving as a separate cluster");
+        }
+    }
+}
