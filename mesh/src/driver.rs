@@ -70,6 +70,7 @@ pub fn bind(config: Config) -> Result<Driver, BindError> {
         me: ArcSwap::from_pointee(me),
         links: ArcSwap::from_pointee(BTreeMap::new()),
         view: ArcSwap::new(membership.view()),
+        keys: ArcSwap::from_pointee(config.keys.clone()),
         address: bound.address,
         buffers: (bound.receive_buffer, bound.send_buffer),
         seeds: None.into(),

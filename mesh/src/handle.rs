@@ -227,7 +227,8 @@ impl Mesh {
     }
 
     /// Rotates the cluster keys without a restart. Links authenticated with a key that is not in `keys` are closed and
-    /// immediately re-established with a common key; other links stay open. On error nothing changes.
+    /// immediately re-established with a common key, unless [`Mesh::verify_key_proofs`] has succeeded for them. Other
+    /// links stay open. On error nothing changes.
     ///
     /// To rotate the key of a cluster, first give every node, in any order, the new key with the old one as `previous`.
     /// When all nodes have both, give every node only the new key. A node started later needs only a key that the

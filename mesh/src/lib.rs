@@ -30,6 +30,7 @@ mod handshake;
 mod identity;
 mod input;
 mod key;
+mod key_proof;
 mod lane;
 mod link;
 mod membership;

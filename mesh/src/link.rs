@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use quinn::Connection;
 use tokio::sync::mpsc;
@@ -50,6 +51,8 @@ pub(crate) struct Link {
     opened: AtomicU8,
     /// The peer's protocol violation, if the connection was closed because of one.
     fault: OnceLock<String>,
+    /// The name of the newest cluster key that the peer has proved to hold since the handshake.
+    pub(crate) proven_key: ArcSwapOption<String>,
 }
 
 impl Link {
@@ -66,6 +69,7 @@ impl Link {
             up: AtomicBool::new(true),
             opened: AtomicU8::new(0),
             fault: OnceLock::new(),
+            proven_key: ArcSwapOption::empty(),
         };
         (Arc::new(link), waiting)
     }

@@ -8,7 +8,9 @@ use std::{
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 
-use crate::{NodeId, SeedStatus, View, handshake::LocalNode, identity::Identity, link::Link, stats::Counters};
+use crate::{
+    ClusterKeys, NodeId, SeedStatus, View, handshake::LocalNode, identity::Identity, link::Link, stats::Counters,
+};
 
 /// The state shared by the driver, its tasks and the handles.
 #[derive(Debug)]
@@ -16,6 +18,7 @@ pub(crate) struct Shared {
     pub(crate) me: ArcSwap<Identity>,
     pub(crate) links: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
     pub(crate) view: ArcSwap<View>,
+    pub(crate) keys: ArcSwap<ClusterKeys>,
     pub(crate) address: SocketAddr,
     pub(crate) buffers: (usize, usize),
     pub(crate) seeds: ArcSwapOption<SeedStatus>,

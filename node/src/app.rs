@@ -125,6 +125,7 @@ async fn run(
     let hangup = signal(SignalKind::hangup())?;
     let Started { node, admin, keys } = start::begin(config, handler, earlier).await?;
     let (context, services) = (node.context.clone(), node.services.clone());
+    key::retired::load(&context);
     let configuration = ConfigReloader::new(&context, services.api_keys.clone(), sources, set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port is served from before the first client until after the last, so startup and shutdown can be
@@ -140,6 +141,7 @@ async fn run(
         () = auth::watch(&context.authenticator) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &revocations) => Ok(()),
         () = key::watch(&context, keys) => Ok(()),
+        () = key::retired::keep(&context) => Ok(()),
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = memory::watch(&context) => Ok(()),
@@ -159,6 +161,7 @@ async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
         () = join::wait(&context, &node.listeners) => {}
         () = context.shutdown.reaches(Urgency::Paced) => return stop_waiting(&context, node).await,
     }
+    key::retired::fetch(&context).await;
     context.handler.on_start(&handler::Node::new(context.clone()));
     auth::issuer::wait_for_first_keys(&context.authenticator).await;
     let Serving { shards, mesh, bridge, end, ended } = start::serve_clients(node)?;

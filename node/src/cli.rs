@@ -278,10 +278,10 @@ struct DrainArgs {
 
 #[derive(Debug, Args)]
 struct RebalanceArgs {
-    /// Maximum connections to move across all nodes; by default each node's excess over the mean.
+    /// Maximum connections to move across all nodes; by default, rounds follow until the nodes are even.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Seconds over which to move them; by default the drain window of the contacted node.
+    /// Seconds over which to spread the first round; by default the drain window of the contacted node.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=3600))]
     over: Option<u32>,
     /// Print the plan without moving connections.

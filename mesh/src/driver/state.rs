@@ -342,7 +342,10 @@ impl<H: Handler> State<H> {
         if rotated.is_ok() {
             let names: Vec<_> = keys.iter().map(crate::ClusterKey::name).collect();
             tracing::info!(keys = ?names, "cluster keys changed");
-            let old = self.links.iter().filter(|link| !self.dialler.transport.accepts(&link.connection));
+            self.context.shared.keys.store(Arc::new(keys.clone()));
+            let is_proven = |link: &Link| link.proven_key.load().as_deref().is_some_and(|name| names.contains(name));
+            let old =
+                self.links.iter().filter(|link| !self.dialler.transport.accepts(&link.connection) && !is_proven(link));
             for link in old.cloned().collect::<Vec<_>>() {
                 const REASON: &str = "the cluster key it came with is not accepted any more";
                 close(&link.connection, CloseCode::Rekeyed, REASON);

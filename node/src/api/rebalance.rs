@@ -22,10 +22,11 @@ pub trait Rebalance: Send + Sync {
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "RebalanceOrder")] // Keeps the old schema name, which generated API clients use.
 pub struct RebalanceRequest {
-    /// The most connections to move, over all nodes. By default, each node's excess over the mean.
+    /// The most connections to move, over all nodes. By default, each node sheds its excess over the mean, and
+    /// further rounds follow while clients return to overloaded nodes.
     pub limit: Option<u64>,
-    /// The milliseconds over which to spread the moves. By default, the drain window of the node that receives the
-    /// request.
+    /// The milliseconds over which to spread the first round; further rounds keep its pace. By default, the drain
+    /// window of the node that receives the request.
     pub over_ms: Option<u32>,
     /// Report the plan without moving anything.
     pub dry_run: bool,
@@ -57,7 +58,7 @@ pub struct NodeMoves {
     pub node: String,
     /// The node's connections before any are moved.
     pub connections: u64,
-    /// The most connections that the node may close, or with `dry_run` would be allowed to close.
+    /// The most connections that the node may close in the rounds so far, or with `dry_run` in the first.
     pub limit: u64,
     /// The number of connections that the node has closed so far.
     pub told: u64,

@@ -60,6 +60,7 @@ async fn wait_for_peers(node: &NodeState) {
     mesh.seek_peers(true);
     while !node.health.is(Condition::Joined) {
         let (census, now) = (Census::of(node), clock::now());
+        (0..settings.config.server.shards).for_each(|shard| node.health.beat(shard, now));
         let has_peer = census.present.len() > 1;
         if has_peer && node.health.has_serving_peer() {
             return;
@@ -84,7 +85,6 @@ async fn wait_for_peers(node: &NodeState) {
             }
             node.health.set_waiting(why);
         }
-        (0..settings.config.server.shards).for_each(|shard| node.health.beat(shard, now));
         sleep(JOIN_POLL).await;
     }
 }

@@ -26,7 +26,7 @@ use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
     api::workers::directory,
-    cluster::{changes, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
+    cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
     metrics,
     shard::{
@@ -144,11 +144,13 @@ impl Peers {
             }
             Ok(Request::Load) => responder.answer(load(&self.context).encode()),
             Ok(Request::Balance(balance)) => {
-                responder.answer(self.rebalancer.handle(balance).encode());
+                responder.answer(self.rebalancer.handle_peer(balance).encode());
             }
             Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
                     directory::KIND => directory::reply(&self.context),
+                    key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
+                    key::retired::KIND => Some(self.context.sid_keys.retired()),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),
                     Revoked::KIND => replicated_set::handle(&Revocations(&self.context), update),
                     // A node without webhooks never reports a failed peer's sockets, so it confirms the backup without

@@ -42,6 +42,7 @@ fn show(report: &RebalanceReport, json: bool, dry_run: bool) {
         let doing = match (dry_run, *moving, *limit, why.as_str()) {
             (true, _, 0, _) => "keeps them".to_owned(),
             (true, ..) => format!("would move {limit}"),
+            (false, true, 0, _) => "coordinates the rounds".to_owned(),
             (false, true, ..) => format!("moves {limit}, {told} of them disconnected"),
             (false, false, 0, "") => "keeps them".to_owned(),
             (false, false, _, why) => format!("{told} disconnected: {why}"),

@@ -8,15 +8,25 @@
 //! - The current key is read first. An operator who replaces both files writes `.previous` first, so no poll sees the
 //!   new key alone.
 
-use std::path::Path;
+pub(crate) mod retired;
 
-use mesh::{ClusterKey, ClusterKeys};
+use std::{path::Path, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use mesh::{ClusterKey, ClusterKeys, NodeId, wire::request::Request};
 
 use crate::{
     config::{previous_of, read_key_file},
     shard::context::Context,
+    state::NodeState,
     util::{file_watch, key_file::BOM},
 };
+
+/// The name under which peers request proofs that this node holds its keys.
+pub(crate) const PROOFS_KIND: &str = "key proofs";
+/// How long a peer has to reply to a request about keys.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads the current key, and the previous key if its file exists.
 ///
@@ -65,11 +75,24 @@ async fn reload_if_changed(path: &Path, used: &mut Vec<String>, context: &Contex
     let keys = read(path)?;
     let found = names(&keys);
     let Some(mesh) = context.mesh.as_ref().filter(|_| found != *used) else { return Ok(false) };
+    // Closing a link would end the client sessions that are forwarded over it.
+    for (peer, proofs) in request_all(context, PROOFS_KIND).await {
+        mesh.verify_key_proofs(peer, &keys, &proofs);
+    }
     mesh.rotate(keys.clone()).await.map_err(|error| error.to_string())?;
     context.sid_keys.rotate(&keys);
     tracing::info!(before = ?used, now = ?found, "the cluster has another key");
     *used = found;
     Ok(true)
+}
+
+/// Sends a request to every linked peer, and returns the replies. Nodes of version 0.1.0 refuse these requests.
+async fn request_all(node: &NodeState, kind: &str) -> Vec<(NodeId, Bytes)> {
+    let Some(mesh) = &node.mesh else { return Vec::new() };
+    let request = |peer: NodeId| async move {
+        Some((peer, mesh.request(peer, Request::Facts { kind, said: &[] }.encode(), REQUEST_TIMEOUT).await.ok()?))
+    };
+    join_all(mesh.links().iter().map(|link| request(link.node))).await.into_iter().flatten().collect()
 }
 
 #[cfg(test)]

@@ -2,11 +2,15 @@
 //!
 //! Invariants:
 //! - The node that receives the request plans for all nodes, from current connection counts.
+//! - Without a limit, further rounds follow until the connections are even (`follow_up`, `rounds`).
 //! - The request is refused if any count is missing.
 //! - A node that does not reply to its command is listed in `silent`.
 
+mod follow_up;
 mod plan;
+mod rounds;
 mod run;
+mod tally;
 
 use std::sync::Arc;
 
@@ -14,9 +18,15 @@ use mesh::{
     NodeId,
     wire::request::{Balance, Moving, Request},
 };
+use tokio::sync::oneshot;
 
-use self::plan::{MemberLoad, Plan};
 pub(crate) use self::run::Rebalancer;
+use self::{
+    follow_up::FollowUp,
+    plan::{MemberLoad, Plan},
+    run::ALREADY_MOVING,
+    tally::Tally,
+};
 use super::{Cluster, STATUS_TIMEOUT};
 use crate::{
     api::{BoxFuture, ClusterInfo as _, MemberState, NodeMoves, Rebalance, RebalanceReport, RebalanceRequest},
@@ -25,9 +35,9 @@ use crate::{
 };
 
 /// Plans a rebalance for the whole cluster, and sends each node its part.
+#[derive(Clone)]
 pub(crate) struct Coordinator {
     context: Arc<Context>,
-    cluster: Cluster,
     local: Arc<Rebalancer>,
 }
 
@@ -39,7 +49,7 @@ impl Rebalance for Coordinator {
     fn rebalancing(&self) -> BoxFuture<'_, RebalanceReport> {
         Box::pin(async {
             let all = self.members().await;
-            self.command_all(all, None, |_| Some(Balance::Look)).await
+            self.progress(all, Balance::Look).await
         })
     }
 }
@@ -47,14 +57,14 @@ impl Rebalance for Coordinator {
 impl Coordinator {
     /// Creates a coordinator. `local` carries out this node's part of a rebalance.
     pub(crate) fn new(context: Arc<Context>, local: Arc<Rebalancer>) -> Coordinator {
-        Coordinator { cluster: Cluster::new(context.clone()), context, local }
+        Coordinator { context, local }
     }
 
     async fn start_rebalance(&self, request: RebalanceRequest) -> Result<RebalanceReport, String> {
         let RebalanceRequest { limit, over_ms, dry_run, stop } = request;
         let members = self.members().await;
         if stop {
-            return Ok(self.command_all(members, None, |_| Some(Balance::Stop)).await);
+            return Ok(self.progress(members, Balance::Stop).await);
         }
         if self.context.shutdown.urgency() > Urgency::None {
             return Err("this node stops soon (it is draining): send the request to another node".to_owned());
@@ -63,14 +73,45 @@ impl Coordinator {
         let plan = plan::plan(&has, limit)?;
         let window = u32::try_from(self.context.settings().config.drain.window.as_millis()).unwrap_or(u32::MAX);
         let over_ms = over_ms.unwrap_or(window);
-        let begins = |limit: u64| Balance::Begin { target: plan.target, limit, over_ms };
-        let command_for = |limit: u64| if dry_run || limit == 0 { None } else { Some(begins(limit)) };
-        Ok(self.command_all(members, Some(&plan), command_for).await)
+        if dry_run || plan.limits.iter().all(|limit| *limit == 0) {
+            return Ok(self.command_all(members, Some(&plan), |_| None).await);
+        }
+        let mut running = self.progress(members.clone(), Balance::Look).await;
+        let starts = |rounds: &mut Tally| {
+            let is_idle = !running.moving && !rounds.is_running();
+            if is_idle {
+                *rounds = if limit.is_none() { Tally::running() } else { Tally::default() };
+            }
+            is_idle
+        };
+        if !self.local.rounds(starts) {
+            running.nodes.iter_mut().filter(|node| node.moving).for_each(|node| node.why = ALREADY_MOVING.to_owned());
+            return Ok(RebalanceReport { mean: plan.mean, target: plan.target, ..running });
+        }
+        // A task of its own, because the caller may disconnect, which drops this future.
+        let (coordinator, (reply, begun)) = (self.clone(), oneshot::channel());
+        tokio::spawn(async move {
+            let begin = |limit: u64| (limit > 0).then_some(Balance::Begin { target: plan.target, limit, over_ms });
+            let report = coordinator.command_all(members, Some(&plan), begin).await;
+            // The caller may have disconnected.
+            let _ = reply.send(report.clone());
+            if limit.is_none() {
+                FollowUp::new(coordinator, &has, &plan, over_ms).run(report).await;
+            }
+        });
+        begun.await.map_err(|_| "this node is stopping".to_owned())
+    }
+
+    /// Sends `balance` to all members, and reports the progress of all rounds.
+    async fn progress(&self, members: Vec<(NodeId, MemberLoad)>, balance: Balance) -> RebalanceReport {
+        let mut report = self.command_all(members, None, |_| Some(balance)).await;
+        self.local.rounds(|rounds| rounds.complete(&mut report));
+        report
     }
 
     /// The connection counts of all members that are not down, sorted by ordinal.
     async fn members(&self) -> Vec<(NodeId, MemberLoad)> {
-        let report = self.cluster.cluster().await;
+        let report = Cluster::new(self.context.clone()).cluster().await;
         let here = report.members.into_iter().filter(|member| member.state != MemberState::Down);
         here.map(|member| {
             let has = MemberLoad { name: member.node, state: member.state, connections: member.connections };

@@ -6,39 +6,58 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use mesh::{ClusterKey, ClusterKeys};
+use mesh::ClusterKeys;
 use protocol::sid::SidKey;
 
 /// Number of keys retained, including the signing key.
 const KEPT: usize = 8;
 
 /// The signing key and the other accepted keys, replaced atomically on rotation.
-#[derive(Debug)]
 pub(crate) struct SidKeys(ArcSwap<Ring>);
 
-#[derive(Debug)]
+/// The secret from which a key is made.
+type Secret = [u8; 32];
+
 struct Ring {
     signing: Arc<SidKey>,
     /// Keys that are accepted but not used for signing.
-    others: Vec<Arc<SidKey>>,
+    others: Vec<SidKey>,
+    /// The secrets of all keys, newest first. The first belongs to the current cluster key.
+    secrets: Vec<Secret>,
+    /// The index of the signing key in `secrets`.
+    signer: usize,
 }
 
 impl SidKeys {
     /// Creates the single signing key of a standalone node from `secret`.
-    pub(crate) fn alone(secret: &[u8; 32]) -> SidKeys {
-        SidKeys(ArcSwap::from_pointee(Ring { signing: Arc::new(SidKey::new(secret)), others: Vec::new() }))
+    pub(crate) fn alone(secret: &Secret) -> SidKeys {
+        SidKeys(ArcSwap::from_pointee(Ring::new([*secret], 0)))
     }
 
     /// Derives the keys from the cluster keys.
     pub(crate) fn new(keys: &ClusterKeys) -> SidKeys {
-        SidKeys(ArcSwap::from_pointee(Ring::new(keys, &[])))
+        SidKeys(ArcSwap::from_pointee(Ring::of(keys, &[])))
     }
 
     /// Switches to new cluster keys, and keeps accepting recent ones.
     pub(crate) fn rotate(&self, keys: &ClusterKeys) {
-        let Ring { signing, others } = &**self.0.load();
-        let known: Vec<_> = std::iter::once(signing).chain(others).cloned().collect();
-        self.0.store(Arc::new(Ring::new(keys, &known)));
+        self.0.rcu(|ring| Ring::of(keys, &ring.secrets));
+    }
+
+    /// The secrets of all keys but that of the current cluster key, newest first.
+    pub(crate) fn retired(&self) -> Vec<u8> {
+        self.0.load().secrets[1..].concat()
+    }
+
+    /// Also accepts the keys in the result of another process's [`SidKeys::retired`].
+    pub(crate) fn learn(&self, retired: &[u8]) {
+        let learnt: Vec<Secret> = retired.chunks(size_of::<Secret>()).filter_map(|key| key.try_into().ok()).collect();
+        self.0.rcu(|ring| {
+            let (in_use, known) = ring.secrets.split_at(ring.signer + 1);
+            // Keys that precede the first common one are newer than those known here.
+            let (newer, older) = learnt.split_at(learnt.iter().take_while(|key| !known.contains(key)).count());
+            Ring::new([in_use, newer, known, older].concat(), ring.signer)
+        });
     }
 
     /// The key that signs new ids.
@@ -49,21 +68,33 @@ impl SidKeys {
     /// Calls `recognise` with each key, and returns the first result that is `Some`.
     pub(crate) fn find<T>(&self, mut recognise: impl FnMut(&SidKey) -> Option<T>) -> Option<T> {
         let ring = self.0.load();
-        recognise(&ring.signing).or_else(|| ring.others.iter().find_map(|key| recognise(key)))
+        recognise(&ring.signing).or_else(|| ring.others.iter().find_map(recognise))
     }
 }
 
 impl Ring {
-    fn new(keys: &ClusterKeys, known: &[Arc<SidKey>]) -> Ring {
-        let key = |key: &ClusterKey| Arc::new(SidKey::new(&key.derive("sid")));
-        let signing = key(keys.previous.as_ref().unwrap_or(&keys.current));
-        let current = keys.previous.is_some().then(|| key(&keys.current));
-        Ring { signing, others: current.into_iter().chain(known.iter().cloned()).take(KEPT - 1).collect() }
+    fn of(keys: &ClusterKeys, known: &[Secret]) -> Ring {
+        let secrets = keys.iter().map(|key| key.derive("sid")).chain(known.iter().copied());
+        Ring::new(secrets, usize::from(keys.previous.is_some()))
+    }
+
+    /// Keeps the first [`KEPT`] distinct `candidates`, of which there is at least one.
+    fn new(candidates: impl IntoIterator<Item = Secret>, signer: usize) -> Ring {
+        let mut secrets = Vec::new();
+        for secret in candidates {
+            if secrets.len() < KEPT && !secrets.contains(&secret) {
+                secrets.push(secret);
+            }
+        }
+        let signer = signer.min(secrets.len() - 1);
+        let mut others: Vec<_> = secrets.iter().map(|secret| SidKey::new(secret)).collect();
+        Ring { signing: Arc::new(others.remove(signer)), others, secrets, signer }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use mesh::ClusterKey;
     use protocol::socket_id::{self, Place};
 
     use super::*;
@@ -94,6 +125,18 @@ mod tests {
         let fresh = SidKeys::new(&key(2).into());
         assert!(knows(&fresh, &mint(&early)), "a node started with the new key");
         assert!(knows(&early, &before) && knows(&late, &before), "an id from before the change");
+    }
+
+    #[test]
+    fn a_new_process_learns_the_retired_keys_but_not_the_current_one() {
+        let running = SidKeys::new(&key(1).into());
+        let before = mint(&running);
+        running.rotate(&key(2).into());
+        let (fresh, excluded) = (SidKeys::new(&key(2).into()), SidKeys::new(&key(1).into()));
+        fresh.learn(&running.retired());
+        excluded.learn(&running.retired());
+        assert!(knows(&fresh, &before) && knows(&running, &mint(&fresh)));
+        assert!(!knows(&excluded, &mint(&running)));
     }
 
     #[test]

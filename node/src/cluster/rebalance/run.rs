@@ -22,6 +22,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::tally::Tally;
 use crate::{
     cluster::shedder::Shedder,
     shard::context::Context,
@@ -29,10 +30,12 @@ use crate::{
     util::{clock, pace::Pace},
 };
 
+/// Why a node refuses a second rebalance.
+pub(super) const ALREADY_MOVING: &str = "it moves connections already";
 const STEP: Duration = Duration::from_millis(50);
 const LOG_PAUSE: Duration = Duration::from_secs(1);
 /// Time allowed for disconnected clients to reconnect, possibly to this node.
-const RECONNECT_TIME: Duration = Duration::from_secs(3);
+pub(super) const RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// How long a rebalance may run beyond its requested duration.
 const OVERRUN_MAX: Duration = Duration::from_secs(60);
 
@@ -54,24 +57,43 @@ struct State {
 pub(crate) struct Rebalancer {
     context: Arc<Context>,
     state: Mutex<State>,
+    tally: Mutex<Tally>,
     wake: Notify,
 }
 
 impl Rebalancer {
     /// An idle rebalancer for the node of `context`.
     pub(crate) fn new(context: Arc<Context>) -> Rebalancer {
-        Rebalancer { context, state: Mutex::default(), wake: Notify::new() }
+        Rebalancer { context, state: Mutex::default(), tally: Mutex::default(), wake: Notify::new() }
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
         access(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Handles a rebalance request from this node or a peer, and returns the progress.
-    pub(crate) fn handle(&self, balance: Balance) -> Moving {
+    /// Accesses the state of the rounds that this node coordinates.
+    pub(super) fn rounds<T>(&self, access: impl FnOnce(&mut Tally) -> T) -> T {
+        access(&mut self.tally.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Handles a peer's request. While this node coordinates rounds, it reports that the rebalance goes on.
+    pub(crate) fn handle_peer(&self, balance: Balance) -> Moving {
+        let coordinates = self.rounds(|rounds| rounds.is_running());
+        if matches!(balance, Balance::Begin { .. }) && !coordinates {
+            self.rounds(|rounds| *rounds = Tally::default());
+        }
+        let progress = self.handle(balance);
+        Moving { goes_on: progress.goes_on || coordinates, ..progress }
+    }
+
+    /// Handles a rebalance request, and returns the progress of this node's round.
+    pub(super) fn handle(&self, balance: Balance) -> Moving {
         match balance {
             Balance::Look => {}
-            Balance::Stop => self.with(|state| state.stop = true),
+            Balance::Stop => {
+                self.with(|state| state.stop = true);
+                self.rounds(Tally::stop);
+            }
             Balance::Begin { target, limit, over_ms } => {
                 let refusal = |why: &str| Moving { why: why.to_owned(), ..Moving::default() };
                 if self.context.shutdown.urgency() > Urgency::None {
@@ -87,7 +109,7 @@ impl Rebalancer {
                     true
                 });
                 if !begun {
-                    return refusal("it moves connections already");
+                    return refusal(ALREADY_MOVING);
                 }
                 self.wake.notify_one();
             }
@@ -158,7 +180,7 @@ impl Rebalancer {
 }
 
 /// The members that own slots, each with its generation, so that a restart counts as a membership change.
-fn members(context: &Context) -> Vec<(NodeId, u64)> {
+pub(super) fn members(context: &Context) -> Vec<(NodeId, u64)> {
     let view = context.mesh.as_ref().map(mesh::Mesh::view);
     view.iter().flat_map(|view| &view.members).map(|member| (member.node, member.generation)).collect()
 }

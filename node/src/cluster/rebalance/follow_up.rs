@@ -1,0 +1,129 @@
+//! Runs the further rounds of a rebalance, on the node that received the request.
+//!
+//! Invariants: every round has the pace of the first. The rounds end when they are stopped, when this node shuts down,
+//! or when the membership changes.
+
+use std::time::Duration;
+
+use mesh::{NodeId, wire::request::Balance};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Coordinator,
+    plan::{MemberLoad, Plan},
+    rounds::{Next, Rounds},
+    run::{RECONNECT_TIME, members},
+};
+use crate::{api::RebalanceReport, state::shutdown::Urgency};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The longest wait for disconnected clients after a round.
+const RECONNECT_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The further rounds of one rebalance.
+pub(super) struct FollowUp {
+    coordinator: Coordinator,
+    /// The members at the start, each with its generation.
+    members: Vec<(NodeId, u64)>,
+    /// The connections of all nodes at the start.
+    total: u64,
+    rounds: Rounds,
+    /// The duration and the disconnects of the first round, which set the pace.
+    pace: (u32, u64),
+}
+
+impl FollowUp {
+    /// Follows the `first` round, which was planned for `loads` and lasts `over_ms`.
+    pub(super) fn new(coordinator: Coordinator, loads: &[MemberLoad], first: &Plan, over_ms: u32) -> FollowUp {
+        let counts: Vec<u64> = loads.iter().filter_map(|load| load.connections).collect();
+        FollowUp {
+            members: members(&coordinator.context),
+            total: counts.iter().sum(),
+            rounds: Rounds::new(first, &counts),
+            pace: (over_ms, first.limits.iter().sum()),
+            coordinator,
+        }
+    }
+
+    /// Runs rounds until the cluster is balanced or there is a reason to give up.
+    pub(super) async fn run(mut self, first: RebalanceReport) {
+        let result = self.run_rounds(first).await;
+        match result {
+            Ok(()) => tracing::info!("the connections are balanced"),
+            Err(why) => tracing::warn!(why, "the rebalance ended before the connections were balanced"),
+        }
+        self.coordinator.local.rounds(|rounds| rounds.end(result.err()));
+    }
+
+    async fn run_rounds(&mut self, mut report: RebalanceReport) -> Result<(), &'static str> {
+        loop {
+            let ended = self.wait_for_round(&report).await?;
+            self.coordinator.local.rounds(|rounds| rounds.record(&ended));
+            let counts = self.wait_for_clients().await?;
+            let plan = match self.rounds.next(ended.nodes.iter().map(|node| node.told).sum(), &counts) {
+                Next::Round(plan) => plan,
+                Next::Balanced => return Ok(()),
+                Next::GiveUp(why) => return Err(why),
+            };
+            let (first_ms, first_limit) = self.pace;
+            let over_ms = u64::from(first_ms).saturating_mul(plan.limits.iter().sum()) / first_limit.max(1);
+            let over_ms = u32::try_from(over_ms).unwrap_or(u32::MAX);
+            let begin = |limit| (limit > 0).then_some(Balance::Begin { target: plan.target, limit, over_ms });
+            let members = self.coordinator.members().await;
+            self.check()?;
+            let begins = members.iter().zip(&plan.limits).filter(|(_, limit)| **limit > 0);
+            self.coordinator.local.rounds(|rounds| begins.for_each(|((_, load), _)| rounds.begin(&load.name)));
+            report = self.coordinator.command_all(members, Some(&plan), begin).await;
+        }
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        let Coordinator { context, local, .. } = &self.coordinator;
+        if local.rounds(|rounds| rounds.is_stopped()) {
+            Err("it was stopped")
+        } else if context.shutdown.urgency() > Urgency::None {
+            Err("this node stops")
+        } else if members(context) != self.members {
+            Err("the cluster changed")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Waits until the nodes that `begun` lists as moving have finished, and returns their progress.
+    async fn wait_for_round(&self, begun: &RebalanceReport) -> Result<RebalanceReport, &'static str> {
+        let takes_part = |name: &str| begun.nodes.iter().any(|node| node.moving && node.node == name);
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.check()?;
+            let mut members = self.coordinator.members().await;
+            members.retain(|(_, load)| takes_part(&load.name));
+            let report = self.coordinator.command_all(members, None, |_| Some(Balance::Look)).await;
+            if !report.moving && !report.partial {
+                return Ok(report);
+            }
+        }
+    }
+
+    /// Waits until all clients are back or no more return, and returns the connections of each member.
+    async fn wait_for_clients(&self) -> Result<Vec<u64>, &'static str> {
+        let begun = Instant::now();
+        let (mut highest, mut rose_at) = (0, begun);
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.check()?;
+            let members = self.coordinator.members().await;
+            let counts: Option<Vec<u64>> = members.iter().map(|(_, load)| load.connections).collect();
+            let (now, total) = (Instant::now(), counts.iter().flatten().sum());
+            if total > highest {
+                (highest, rose_at) = (total, now);
+            }
+            let is_late = now >= begun + RECONNECT_TIME_MAX;
+            match counts {
+                Some(counts) if total == self.total || now >= rose_at + RECONNECT_TIME || is_late => return Ok(counts),
+                None if is_late => return Err("a node did not report its connections"),
+                Some(_) | None => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Decides whether a rebalance needs another round. It performs no I/O.
+//!
+//! A load balancer that ignores load sends most disconnected clients back to the overloaded nodes. Each further round
+//! sheds the excess that remains.
+//!
+//! Invariants:
+//! - All rounds use the mean of the first, so clients that do not reconnect cause no further disconnects.
+//! - All rounds together disconnect at most [`BUDGET`] times the connections, and end early if they have no effect.
+
+use super::plan::Plan;
+
+/// The most disconnects per connection. To fill an empty node behind a random balancer takes about one.
+const BUDGET: u64 = 2;
+/// Further rounds continue until no node exceeds this percentage of the mean. It is below the band of the first round,
+/// because the new nodes lack the sum of what all others have in excess.
+const GOAL_PERCENT: u64 = 105;
+/// This many disconnects without an effect are unlikely to be chance.
+const FUTILE_MAX: u64 = 30;
+
+/// What follows a round.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    Round(Plan),
+    Balanced,
+    GiveUp(&'static str),
+}
+
+/// The progress of a rebalance across its rounds.
+#[derive(Debug)]
+pub(super) struct Rounds {
+    mean: u64,
+    /// The rebalance ends when no node has more connections than this.
+    goal: u64,
+    budget: u64,
+    /// The lowest excess so far, and the disconnects since it was reached.
+    best: u64,
+    futile: u64,
+}
+
+impl Rounds {
+    /// Begins with the `first` plan, which was made for these connection counts.
+    pub(super) fn new(first: &Plan, counts: &[u64]) -> Rounds {
+        let (mean, budget) = (first.mean, BUDGET * counts.iter().sum::<u64>());
+        Rounds { mean, goal: first.target, budget, best: excess(counts, mean), futile: 0 }
+    }
+
+    /// Plans the next round, after one that `disconnected` clients and left these connection counts.
+    pub(super) fn next(&mut self, disconnected: u64, counts: &[u64]) -> Next {
+        if counts.iter().all(|count| *count <= self.goal) {
+            return Next::Balanced;
+        }
+        let mean = self.mean;
+        self.goal = self.goal.min((mean * GOAL_PERCENT / 100).max(mean + 1));
+        self.budget = self.budget.saturating_sub(disconnected);
+        self.futile += disconnected;
+        // A random balancer sends at least one in `nodes` clients to a node that lacks some. A quarter of that counts.
+        let (left, nodes) = (excess(counts, mean), counts.len() as u64);
+        if left < self.best && (self.best - left) * 4 * nodes >= self.futile {
+            (self.best, self.futile) = (left, 0);
+        }
+        let limits: Vec<u64> = counts.iter().map(|count| if *count > self.goal { count - mean } else { 0 }).collect();
+        if disconnected == 0 {
+            Next::GiveUp("no further connection could be closed")
+        } else if self.futile >= FUTILE_MAX.max(6 * nodes) {
+            Next::GiveUp("clients return to the same nodes: check the load balancer's affinity and targets")
+        } else if limits.iter().sum::<u64>() > self.budget {
+            Next::GiveUp("another round would exceed two disconnects per connection")
+        } else {
+            Next::Round(Plan { mean, target: mean, limits })
+        }
+    }
+}
+
+fn excess(counts: &[u64], mean: u64) -> u64 {
+    counts.iter().map(|count| count.saturating_sub(mean)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rebalances `counts`; the nth disconnected client reconnects to the node `balancer(n)`. Returns the disconnects.
+    fn simulate(counts: &mut [u64], balancer: impl Fn(u64) -> Option<u64>) -> (u64, Next) {
+        let mean = counts.iter().sum::<u64>() / counts.len() as u64;
+        let limits = counts.iter().map(|count| count.saturating_sub(mean)).collect();
+        let first = Plan { mean, target: mean * 11 / 10, limits };
+        let (mut rounds, mut total) = (Rounds::new(&first, counts), 0);
+        let mut next = Next::Round(first);
+        while let Next::Round(Plan { limits, .. }) = &next {
+            counts.iter_mut().zip(limits).for_each(|(count, limit)| *count -= limit);
+            let disconnected: u64 = limits.iter().sum();
+            (total..total + disconnected).filter_map(&balancer).for_each(|n| counts[usize::try_from(n).unwrap()] += 1);
+            total += disconnected;
+            next = rounds.next(disconnected, counts);
+        }
+        (total, next)
+    }
+
+    #[test]
+    fn a_random_balancer_ends_near_the_mean_at_every_size() {
+        for each in [20, 200, 2_000, 200_000] {
+            let mut counts = [each, each, each, 0, 0];
+            let random = |n: u64| Some(xxhash_rust::xxh3::xxh3_64(&n.to_le_bytes()) % 5);
+            let (disconnects, end) = simulate(&mut counts, random);
+            assert_eq!(end, Next::Balanced, "{counts:?}");
+            assert!(counts.iter().all(|count| *count <= each * 66 / 100), "{counts:?}");
+            assert!(disconnects <= each * 4, "{disconnects} of {}", each * 3);
+        }
+    }
+
+    #[test]
+    fn clients_that_return_to_their_node_or_not_at_all_end_the_rebalance() {
+        assert!(matches!(simulate(&mut [1_000, 0], |_| Some(0)), (500, Next::GiveUp(_))));
+        assert_eq!(simulate(&mut [1_000, 0], |_| None), (500, Next::Balanced));
+    }
+}
