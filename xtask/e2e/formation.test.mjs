@@ -13,7 +13,7 @@ const UNKNOWN = "starling-headless.invalid.:3002";
 const isReady = async (node) => (await node.probe("/readyz")).status === 200;
 const reports = (node, pattern) => node.until(async () => pattern.test((await node.run("status")).output), `to report ${pattern}`);
 
-describe("cluster formation", { concurrency: true }, () => {
+describe("cluster formation", () => {
   test("a node waits for a majority, and stays ready when it loses it", async (t) => {
     const { start } = await fleet(t, 3);
     const first = await start(0, [0, 1, 2], THREE);

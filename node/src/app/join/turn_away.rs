@@ -17,7 +17,9 @@ use crate::state::NodeState;
 const RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: close\r\n\
     Content-Type: text/plain\r\nContent-Length: 32\r\n\r\nthis node waits for its cluster\n";
 /// How long one connection may stay open.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a failed accept, such as for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The most connections that one listener handles at a time.
 const CONCURRENCY: usize = 64;
 
@@ -38,7 +40,7 @@ async fn refuse_all(node: &NodeState, listener: &std::net::TcpListener) -> io::R
     let is_plain = node.settings().config.server.tls.cert.is_none();
     let accepted = stream::unfold(&listener, async |listener| Some((listener.accept().await, listener)));
     let refuse = |accepted: io::Result<(TcpStream, _)>| async move {
-        let Ok((tcp, _)) = accepted else { return sleep(TIMEOUT).await };
+        let Ok((tcp, _)) = accepted else { return sleep(ACCEPT_PAUSE).await };
         node.metrics.cluster_wait_refusals.inc();
         if is_plain {
             // The client may have disconnected.
