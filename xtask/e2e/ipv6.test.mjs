@@ -38,7 +38,8 @@ test("dual-stack nodes form a cluster and serve clients of both versions", async
   first.key = key;
   assert.deepEqual((await first.cluster()).members.map(({ address }) => address), ports.map(({ mesh }) => `${HOST}:${mesh}`));
 
-  const listener = await connect(`http://${HOST}:${ports[1].client}`);
+  const listener = await connect(`http://${HOST}:${ports[1].client}`, { transports: ["websocket"] });
+  assert.equal((await fetch(`http://${HOST}:${ports[2].client}/socket.io/?EIO=4&transport=polling`)).status, 200);
   const messages = received(listener, "m");
   await join(listener, "room");
   // The IPv4 peer is a trusted proxy, so the limit of one session applies to the forwarded addresses.
