@@ -100,10 +100,9 @@ describe("bad lines between three processes", () => {
     console.log(`${total} messages over a flapping line`);
   });
 
-  test("links that break in the middle of traffic and come back lose nothing", async () => {
+  test("key rotations in the middle of traffic close no link and lose nothing", async () => {
     const broken = await sum("starling_mesh_reconnects_total");
     const total = await nothingIsLost(cluster.nodes, async () => {
-      // Another key and back: every link is closed by its node while frames are queued and in flight.
       for (let turn = 0; turn < 2; turn += 1) {
         const { key } = cluster;
         copyFileSync(key, `${key}.previous`);
@@ -113,8 +112,7 @@ describe("bad lines between three processes", () => {
         await reloads(cluster.nodes, 2 * turn + 2);
       }
     });
-    // Three links, two turns, and both ends count.
-    assert.ok((await sum("starling_mesh_reconnects_total")) >= broken + 12, "links broke under the traffic");
+    assert.equal(await sum("starling_mesh_reconnects_total"), broken);
     console.log(`${total} messages while the cluster key was changed twice`);
   });
 
