@@ -16,6 +16,7 @@
 //! | `calls` | Calls into the handler |
 //! | `publish` | A publish, from request to reply |
 //! | `join` | A join, from request to reply, and a leave |
+//! | `list_requests` | Flow control for joins and reads that return a presence list |
 //! | `reconnect` | Connection state recovery |
 //!
 //! In worker mode, `workers` takes the place of `calls`.
@@ -24,7 +25,8 @@
 //! - Every request gets exactly one reply, and never inside the call that made the request.
 //! - A room's membership changes only between deliveries, so a new member receives exactly the messages that follow
 //!   the reply to its join.
-//! - When a turn ends, all output has been sent, except to members of rooms that are larger than a turn's quota.
+//! - When a turn ends, all output has been sent, except to members of rooms that are larger than a turn's quota, and
+//!   except the presence notices that large rooms hold back.
 //! - Nothing here blocks or awaits.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
@@ -46,6 +48,7 @@ use self::{
     fanout::Fanout,
     handler_queues::HandlerQueues,
     history::Reader,
+    list_requests::ListRequests,
     members::Members,
     outgoing::Outgoing,
     overload::Overload,
@@ -61,8 +64,8 @@ use self::{
 use crate::{
     metrics::RejectReason,
     shard::{
-        context::Context, counters::Tally, deflate::Deflater, handler::Outcome, message::SlotEvent, outbox::behind_max,
-        room::Rooms,
+        commands::DisconnectScope, context::Context, counters::Tally, deflate::Deflater, handler::Outcome,
+        message::SlotEvent, outbox::behind_max, room::Rooms,
     },
     util::clock,
 };
@@ -81,6 +84,7 @@ mod history;
 mod inbox;
 mod input_limits;
 mod join;
+mod list_requests;
 mod members;
 mod outgoing;
 mod overlap;
@@ -123,6 +127,7 @@ pub(crate) struct Gateway {
     rooms: Rooms,
     slots: SlotDriver,
     pending: PendingRequests,
+    list_requests: ListRequests,
     outgoing: Outgoing,
     queues: HandlerQueues,
     acks: ClientAcks,
@@ -147,6 +152,7 @@ impl Gateway {
             rooms,
             slots: SlotDriver::new(&env, slots),
             pending: PendingRequests::new(shard),
+            list_requests: ListRequests::default(),
             outgoing: Outgoing::new(&env),
             queues: HandlerQueues::default(),
             acks: ClientAcks::new(&env),
@@ -175,6 +181,7 @@ impl Gateway {
             self.rooms.deflater().set_threshold(self.env.compression_threshold());
         }
         self.handle_timeouts(now);
+        self.start_list_requests(now);
         let mut allowance = self.quota.take(now);
         for _ in 0..ROUNDS_MAX {
             self.poll_slots();
@@ -204,6 +211,7 @@ impl Gateway {
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let timeouts = [
             self.slots.poll_timeout(),
+            self.rooms.poll_timeout(),
             self.acks.poll_timeout(),
             self.broadcasts.poll_timeout(),
             self.commands.poll_timeout(),
@@ -216,7 +224,7 @@ impl Gateway {
 
     /// Whether the next turn is due immediately.
     pub(crate) fn has_more(&self) -> bool {
-        self.needs_another_round() || self.rooms.has_pending()
+        self.needs_another_round() || self.rooms.has_pending() || self.list_requests.has_ready()
     }
 
     /// Passes the last writes to the store, and returns the state of each slot for the next start.
@@ -231,6 +239,7 @@ impl Gateway {
 
     fn handle_timeouts(&mut self, now: Instant) {
         self.slots.handle_timeout(now);
+        self.rooms.release_notices(now);
         Driver::new(self, now).handle_timeout();
         while let Some(key) = self.clients.pop_due(now) {
             self.handle_connection_timer(key, now);
@@ -284,12 +293,17 @@ impl Gateway {
         let Some(PendingRequest { socket_ref, then, request }) = self.pending.take(token) else {
             return;
         };
+        self.finish_list_request(token, &answer);
         let outcome = match (request, answer) {
             (Request::Publish(publish), Answer::Published(result)) => {
                 self.complete_publish(&socket_ref, publish, result)
             }
             (Request::History(room), Answer::History(result)) => history::complete(&self.env, &room, result),
-            (Request::Presence, Answer::Presence(roster)) => Ok(Outcome::Presence(roster)),
+            (Request::Presence, Answer::Presence(roster)) => {
+                // The list already reflects the queued notices, so they must precede it.
+                self.fanout().deliver_socket(&socket_ref, DisconnectScope::Namespace);
+                Ok(Outcome::Presence(roster))
+            }
             (Request::Join(join), Answer::Joined(result)) => {
                 return self.complete_join(socket_ref, then, token, join, result);
             }
@@ -371,13 +385,13 @@ impl Gateway {
     }
 
     fn presence(&mut self) -> Presence<'_> {
-        let Gateway { env, clients, rooms, outgoing, tally, slots, .. } = self;
-        Presence { fanout: Fanout { env, clients, rooms, outgoing, tally }, slots }
+        let Gateway { env, rooms, outgoing, tally, slots, .. } = self;
+        Presence { env, rooms, outgoing, tally, slots }
     }
 
     pub(crate) fn reader(&mut self) -> Reader<'_> {
-        let Gateway { env, pending, slots, outgoing, .. } = self;
-        Reader { env, pending, slots, outgoing }
+        let Gateway { env, pending, list_requests, slots, outgoing, .. } = self;
+        Reader { env, pending, list_requests, slots, outgoing }
     }
 
     pub(crate) fn records(&mut self) -> Records<'_> {

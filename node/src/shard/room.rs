@@ -8,11 +8,14 @@
 //!   `log_bytes_max`.
 //! - A room exists while it has a member, a listener, a pending join, or a cursor into one of its logs.
 
+mod notices;
+mod recoverable;
 mod stream;
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
     rc::Rc,
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -28,11 +31,8 @@ use crate::{
     },
     util::conn_key::ConnKey,
 };
-use stream::RecoverableMembers;
-pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, Log, QueuedMessage, Skip, Stream, StreamId};
-
-/// The name prefix of the companion room for presence notices. Clients cannot use it in a room name.
-const NOTICES: char = '\u{1}';
+pub(crate) use recoverable::{Batch, QueuedMessage, Recipient, RecoverableMembers};
+pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, Log, Skip, Stream, StreamId};
 
 /// The index of a room on this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -50,8 +50,8 @@ pub(crate) struct Room {
     others: Vec<(Encoding, Stream)>,
     /// The recoverable members, if there are any.
     recoverable: Option<Box<RecoverableMembers>>,
-    /// The internal room that holds those members that receive this room's presence notices, if there are any.
-    notices: Option<RoomId>,
+    /// When the presence notices that are held back must be delivered.
+    notices_due: Option<Instant>,
     /// Listeners, which receive the room's frames without being members.
     pub(crate) listeners: Vec<ListenerTx>,
 }
@@ -64,18 +64,9 @@ impl Room {
             plain: Stream::default(),
             others: Vec::new(),
             recoverable: None,
-            notices: None,
+            notices_due: None,
             listeners: Vec::new(),
         }
-    }
-
-    /// Whether this is an ordinary room. Internal rooms have an empty name or start with a control character.
-    fn is_named(&self) -> bool {
-        !self.is_namespace() && !self.is_notices()
-    }
-
-    fn is_notices(&self) -> bool {
-        self.key.room().starts_with(NOTICES)
     }
 
     /// Whether this is the room that every socket of a namespace is in.
@@ -85,8 +76,7 @@ impl Room {
 
     /// All members, in any encoding.
     pub(crate) fn members(&self) -> impl Iterator<Item = &ConnKey> {
-        let recoverable = self.recoverable.iter().flat_map(|recoverable| recoverable.members.keys());
-        self.streams().flat_map(Stream::members).chain(recoverable)
+        self.streams().flat_map(Stream::members).chain(self.recoverable())
     }
 
     fn streams(&self) -> impl Iterator<Item = &Stream> {
@@ -108,57 +98,54 @@ impl Room {
         self.is_recoverable(member) || self.streams().any(|stream| stream.contains(member))
     }
 
-    /// Adds a member with this encoding, and returns whether it is new. A member that once requested positions gets
-    /// them until it leaves.
+    /// The encoding of a member.
+    pub(crate) fn encoding_of(&self, member: &ConnKey) -> Option<Encoding> {
+        let other = self.others.iter().find(|(_, stream)| stream.contains(member)).map(|(encoding, _)| *encoding);
+        let recoverable = || self.recoverable.as_ref()?.encoding_of(member);
+        other.or_else(recoverable).or_else(|| self.plain.contains(member).then(Encoding::default))
+    }
+
+    /// Adds a member with this encoding, and returns whether it is new. A member that once requested positions or
+    /// presence keeps them until it leaves. If its encoding changes, it does not get the frames still pending for it.
     pub(crate) fn insert(&mut self, member: ConnKey, encoding: Encoding) -> bool {
-        let mut others = self.others.iter();
-        // A connection that has lost its WebSocket no longer has a window, and stays in its compressed stream.
-        let is_final = |current: &Encoding| current.positions || current.window != encoding.window;
-        if others.any(|(current, stream)| is_final(current) && stream.contains(&member)) {
-            return false;
+        let before = self.encoding_of(&member);
+        let encoding = before.map_or(encoding, |before| encoding.with_options_of(before));
+        if before.is_some_and(|before| before != encoding) {
+            self.remove(&member);
         }
-        let was = encoding.positions && self.remove(&member);
         if self.stream(encoding).is_none() {
             self.others.push((encoding, Stream::default()));
         }
-        self.stream_mut(encoding).is_some_and(|stream| stream.insert(member)) && !was
+        self.stream_mut(encoding).is_some_and(|stream| stream.insert(member)) && before.is_none()
     }
 
     /// Moves a member to the stream that is compressed with `window`. It does not get the frames still pending for it.
     pub(crate) fn set_window(&mut self, member: ConnKey, window: Window) {
-        let is_current = |encoding: &Encoding| self.stream(*encoding).is_some_and(|stream| stream.contains(&member));
-        if let Some(encoding) = self.encodings().into_iter().find(is_current) {
-            self.remove(&member);
+        if let Some(encoding) = self.encoding_of(&member).filter(|_| !self.is_recoverable(&member)) {
             self.insert(member, Encoding { window: Some(window), ..encoding });
         }
     }
 
-    /// Adds a recoverable member, with position notices if `positions` is set. Returns whether it is new.
-    pub(crate) fn insert_recoverable(&mut self, member: ConnKey, positions: bool) -> bool {
-        let recoverable = self.recoverable.get_or_insert_default();
-        let positions = positions || recoverable.members.get(&member).is_some_and(|had| *had);
-        recoverable.members.insert(member, positions).is_none()
+    /// As `insert`, for a recoverable member.
+    pub(crate) fn insert_recoverable(&mut self, member: ConnKey, encoding: Encoding) -> bool {
+        self.recoverable.get_or_insert_default().insert(member, encoding)
     }
 
-    /// The recoverable members, each with whether it gets position notices.
-    pub(crate) fn recoverable(&self) -> impl Iterator<Item = (ConnKey, bool)> {
-        self.recoverable
-            .iter()
-            .flat_map(|recoverable| &recoverable.members)
-            .map(|(member, positions)| (*member, *positions))
+    /// The recoverable members.
+    pub(crate) fn recoverable(&self) -> impl Iterator<Item = &ConnKey> {
+        self.recoverable.iter().flat_map(|recoverable| recoverable.keys())
     }
 
     /// Whether a connection is a recoverable member.
     pub(crate) fn is_recoverable(&self, member: &ConnKey) -> bool {
-        self.recoverable.as_ref().is_some_and(|recoverable| recoverable.members.contains_key(member))
+        self.recoverable.as_ref().is_some_and(|recoverable| recoverable.encoding_of(member).is_some())
     }
 
     /// Removes a connection, and returns whether it was a member.
     pub(crate) fn remove(&mut self, member: &ConnKey) -> bool {
         let mut streams = std::iter::once(&mut self.plain).chain(self.others.iter_mut().map(|(_, stream)| stream));
         let was = streams.any(|stream| stream.remove(member));
-        let recoverable =
-            self.recoverable.as_mut().is_some_and(|recoverable| recoverable.members.swap_remove(member).is_some());
+        let recoverable = self.recoverable.as_mut().is_some_and(|recoverable| recoverable.remove(member));
         self.end_unused_streams();
         was || recoverable
     }
@@ -180,7 +167,7 @@ impl Room {
 
     fn end_unused_streams(&mut self) {
         self.others.retain(|(_, stream)| !stream.is_unused());
-        self.recoverable.take_if(|recoverable| recoverable.members.is_empty());
+        self.recoverable.take_if(|recoverable| recoverable.keys().len() == 0);
     }
 
     fn is_unused(&self) -> bool {
@@ -197,6 +184,10 @@ pub(crate) struct Rooms {
     behind: VecDeque<StreamId>,
     /// Rooms with undelivered messages for recoverable members.
     dirty_recoverable: Vec<RoomId>,
+    /// Rooms that hold presence notices back, each with the time at which they are due.
+    held: BTreeSet<(Instant, RoomId)>,
+    /// The number of rooms other than those of namespaces.
+    named: usize,
     log_bytes_max: usize,
     deflater: Rc<Deflater>,
 }
@@ -219,7 +210,7 @@ impl Rooms {
 
     /// The number of rooms on this shard, excluding internal ones.
     pub(crate) fn count(&self) -> usize {
-        self.rooms.iter().filter(|(_, room)| room.is_named()).count()
+        self.named
     }
 
     /// Finds a room that exists on this shard.
@@ -233,22 +224,9 @@ impl Rooms {
             return room;
         }
         let id = RoomId(self.rooms.insert(Room::new(key.clone())));
+        self.named += usize::from(!key.room().is_empty());
         self.by_key.insert(key.clone(), id);
         id
-    }
-
-    /// The companion room whose members receive the presence notices of room `id`.
-    pub(crate) fn notices_of(&self, id: RoomId) -> Option<RoomId> {
-        self.get(id)?.notices
-    }
-
-    /// As `notices_of`, creating the room if necessary.
-    pub(crate) fn notices_or_create(&mut self, id: RoomId) -> Option<RoomId> {
-        let key = &self.get(id)?.key;
-        let key = RoomKey::new(key.namespace(), &format!("{NOTICES}{}", key.room()));
-        let notices = self.find_or_create(&key);
-        self.get_mut(id)?.notices = Some(notices);
-        Some(notices)
     }
 
     /// The room with this id.
@@ -284,11 +262,12 @@ impl Rooms {
     ) -> Result<(), TranscodeError> {
         let Some(room) = self.rooms.get_mut(id.0) else { return Ok(()) };
         if let Some(recoverable) = &mut room.recoverable {
-            if recoverable.turn.is_empty() {
+            let DeliveryOptions { at, except, volatile } = delivery;
+            let (payload, except) = (payload.clone(), except.to_vec());
+            recoverable.push(QueuedMessage { at, payload, except, volatile, is_presence: false });
+            if recoverable.mark_due() {
                 self.dirty_recoverable.push(id);
             }
-            let DeliveryOptions { at, except, volatile } = delivery;
-            recoverable.turn.push(QueuedMessage { at, payload: payload.clone(), except: except.to_vec(), volatile });
         }
         if room.plain.append(payload, delivery) {
             self.behind.push_back(StreamId { room: id, encoding: Encoding::default() });
@@ -317,22 +296,27 @@ impl Rooms {
         Ok(())
     }
 
-    /// Takes the list of rooms with undelivered messages for recoverable members.
+    /// Takes the list of rooms with undelivered messages for recoverable members. The caller must call
+    /// `served_recoverable` for each.
     pub(crate) fn take_dirty_recoverable(&mut self) -> Vec<RoomId> {
         std::mem::take(&mut self.dirty_recoverable)
     }
 
-    /// Takes a room's undelivered messages for its recoverable members.
-    pub(crate) fn take_recoverable_turn(&mut self, id: RoomId) -> Vec<QueuedMessage> {
-        self.get_mut(id)
-            .and_then(|room| room.recoverable.as_mut())
-            .map(|recoverable| std::mem::take(&mut recoverable.turn))
-            .unwrap_or_default()
+    /// The recoverable members of a room, if there are any.
+    pub(crate) fn recoverable_mut(&mut self, id: RoomId) -> Option<&mut RecoverableMembers> {
+        self.get_mut(id)?.recoverable.as_deref_mut()
     }
 
-    /// Whether any stream has undelivered messages.
+    /// Finishes serving a room from `take_dirty_recoverable`. If members are left, the room is queued again.
+    pub(crate) fn served_recoverable(&mut self, id: RoomId) {
+        if self.recoverable_mut(id).is_some_and(RecoverableMembers::requeue) {
+            self.dirty_recoverable.push(id);
+        }
+    }
+
+    /// Whether any room has messages that are due and undelivered.
     pub(crate) fn has_pending(&self) -> bool {
-        !self.behind.is_empty()
+        !(self.behind.is_empty() && self.dirty_recoverable.is_empty())
     }
 
     /// Whether a room's logs hold frames that this member has not been given.
@@ -408,11 +392,9 @@ impl Rooms {
         if self.get(id).is_some_and(Room::is_unused) {
             let room = self.rooms.remove(id.0);
             self.by_key.remove(&room.key);
-            if let Some(parent) = room.key.room().strip_prefix(NOTICES)
-                && let Some(parent) = self.find(&RoomKey::new(room.key.namespace(), parent))
-                && let Some(parent) = self.get_mut(parent)
-            {
-                parent.notices = None;
+            self.named -= usize::from(!room.is_namespace());
+            if let Some(at) = room.notices_due {
+                self.held.remove(&(at, id));
             }
             self.behind.retain(|behind| behind.room != id);
             self.dirty_recoverable.retain(|dirty| *dirty != id);

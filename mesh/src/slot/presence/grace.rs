@@ -61,7 +61,7 @@ impl Presence {
         list.nodes.remove(&node);
         list.awaiting_list.remove(&node);
         list.incoming.forget(node);
-        if !list.ids_of(node).is_empty() {
+        if list.has_members_of(node) {
             self.start_grace(node, now);
         }
         self.forget_if_unused(room);

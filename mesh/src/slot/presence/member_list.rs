@@ -66,6 +66,8 @@ pub(super) struct MemberList {
     own: BTreeMap<ByteString, Own>,
     own_by_shard: BTreeMap<u8, usize>,
     listed: BTreeMap<ByteString, Listed>,
+    /// The number of listed members of each node that has any.
+    listed_by_node: BTreeMap<NodeId, usize>,
     bytes: usize,
 }
 
@@ -82,6 +84,7 @@ impl MemberList {
             own: BTreeMap::new(),
             own_by_shard: BTreeMap::new(),
             listed: BTreeMap::new(),
+            listed_by_node: BTreeMap::new(),
             bytes: 0,
         }
     }
@@ -103,12 +106,7 @@ impl MemberList {
     /// Removes a local member and returns its public data.
     pub(super) fn remove_own(&mut self, id: &ByteString) -> Option<ByteString> {
         let Own { shard, body } = self.own.remove(id)?;
-        if let Some(count) = self.own_by_shard.get_mut(&shard) {
-            *count -= 1;
-            if *count == 0 {
-                self.own_by_shard.remove(&shard);
-            }
-        }
+        count_down(&mut self.own_by_shard, &shard);
         Some(body)
     }
 
@@ -141,6 +139,10 @@ impl MemberList {
         self.listed.values().map(|listed| listed.body.clone()).collect()
     }
 
+    pub(super) fn has_members_of(&self, node: NodeId) -> bool {
+        self.listed_by_node.contains_key(&node)
+    }
+
     pub(super) fn ids_of(&self, node: NodeId) -> Vec<ByteString> {
         self.listed.iter().filter(|(_, listed)| listed.node == node).map(|(id, _)| id.clone()).collect()
     }
@@ -160,7 +162,7 @@ impl MemberList {
     /// Whether one of `nodes` has listed members that it has not confirmed.
     pub(super) fn has_unconfirmed_from(&self, nodes: &BTreeMap<NodeId, Instant>) -> bool {
         let unconfirmed = |node: &NodeId| nodes.contains_key(node) && !self.nodes.contains(node);
-        !nodes.is_empty() && self.listed.values().any(|listed| unconfirmed(&listed.node))
+        self.listed_by_node.keys().any(unconfirmed)
     }
 
     /// Whether one more member can be listed.
@@ -175,11 +177,15 @@ impl MemberList {
         let Member { id, body } = &change.member;
         let before = if change.joined {
             self.bytes += entry_bytes(id, body);
+            *self.listed_by_node.entry(node).or_default() += 1;
             self.listed.insert(id.clone(), Listed { node, body: body.clone() })
         } else {
             self.listed.remove(id)
         };
-        self.bytes -= before.as_ref().map_or(0, |before| entry_bytes(id, &before.body));
+        if let Some(before) = &before {
+            self.bytes -= entry_bytes(id, &before.body);
+            count_down(&mut self.listed_by_node, &before.node);
+        }
         !change.joined || before.is_none_or(|before| before.body != *body)
     }
 
@@ -245,6 +251,16 @@ impl MemberList {
     pub(super) fn is_unused(&self, me: NodeId) -> bool {
         let lists = self.owner == Some(me) && !(self.listed.is_empty() && self.nodes.is_empty());
         self.own.is_empty() && self.waiting.is_empty() && !lists
+    }
+}
+
+/// Decrements a count, and removes it at zero.
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) {
+    if let Some(count) = counts.get_mut(key) {
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(key);
+        }
     }
 }
 

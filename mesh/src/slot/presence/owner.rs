@@ -49,7 +49,7 @@ impl Presence {
     /// Stops sending changes to a node that has no members left in the room.
     fn unsubscribe_if_empty(&mut self, node: NodeId, room: &RoomKey) {
         if let Some(list) = self.lists.get_mut(room)
-            && list.ids_of(node).is_empty()
+            && !list.has_members_of(node)
         {
             list.nodes.remove(&node);
             list.awaiting_list.remove(&node);

@@ -24,7 +24,7 @@ use super::{
     epochs,
     members::{EVERYONE, Members},
     outgoing::Outgoing,
-    quota::Allowance,
+    quota::{Allowance, notice_weight},
 };
 use crate::{
     metrics::{DropReason, Path},
@@ -32,7 +32,7 @@ use crate::{
         commands::DisconnectScope,
         connection::Connection,
         counters::Tally,
-        room::{DeliveryOptions, Log, Room, RoomId, Rooms, Skip, StreamId},
+        room::{DeliveryOptions, Log, RecoverableMembers, Room, RoomId, Rooms, Skip, Stream, StreamId},
         ws_writer::{Next, Wire, WireHandle},
     },
     util::{
@@ -82,10 +82,6 @@ impl Fanout<'_> {
     pub(super) fn append_frame(&mut self, frame: &Arc<Frame>) {
         let Some(id) = self.rooms.find(&frame.room) else { return };
         self.send_to_listeners(id, frame);
-        // Earlier presence notices must not be overtaken.
-        if let Some(notices) = self.rooms.notices_of(id) {
-            self.deliver_room(notices);
-        }
         let at = (frame.n > 0).then_some(Position { lineage: frame.lineage, n: frame.n });
         if at.is_some() {
             let path = if frame.origin.node == self.env.context.node { Path::Local } else { Path::Remote };
@@ -144,12 +140,26 @@ impl Fanout<'_> {
         while let Some(limit) = allowance.members()
             && let Some(stream) = self.rooms.next_behind()
         {
-            let limit = if self.rooms.pending_bytes(stream) > ROUND_BYTES { usize::MAX } else { limit };
-            allowance.spend(self.serve_members(stream, limit).unwrap_or(0));
+            let bytes = self.rooms.pending_bytes(stream);
+            let has_notices = self.rooms.stream(stream).is_some_and(Stream::has_pending_notices);
+            let weight = if has_notices { notice_weight(bytes) } else { (bytes <= ROUND_BYTES).then_some(1) };
+            let served = self.serve_members(stream, weight.map_or(usize::MAX, |weight| limit.div_ceil(weight)));
+            allowance.spend(served.unwrap_or(0) * weight.unwrap_or(1));
             self.rooms.served(stream);
         }
         for room in self.rooms.take_dirty_recoverable() {
-            recoverable::deliver(self, room);
+            let Some(members) = self.rooms.recoverable_mut(room) else { continue };
+            let batch = match members.notice_bytes().and_then(|bytes| notice_weight(bytes as u64)) {
+                // Other rooms may use up every turn's allowance, so one member is served regardless.
+                Some(weight) => {
+                    let batch = members.take_next(allowance.members().map_or(1, |limit| limit.div_ceil(weight)));
+                    allowance.spend(batch.members.len() * weight);
+                    batch
+                }
+                None => members.take_all(),
+            };
+            recoverable::deliver(self, room, &batch);
+            self.rooms.served_recoverable(room);
         }
     }
 
@@ -159,19 +169,25 @@ impl Fanout<'_> {
             // Repeat, because messages appended during a pass over the members need another pass.
             while self.serve_members(stream, usize::MAX).is_some() {}
         }
-        recoverable::deliver(self, room);
+        if let Some(batch) = self.rooms.recoverable_mut(room).map(RecoverableMembers::take_all) {
+            recoverable::deliver(self, room, &batch);
+        }
     }
 
-    /// Delivers one room's pending messages to one member now.
+    /// Delivers one room's pending messages to one member now. Every join and leave calls this, so its cost must not
+    /// depend on the other members.
     pub(super) fn deliver_member(&mut self, room: RoomId, member: ConnKey) {
         for stream in self.streams_of(room) {
-            let Some(mut serving) = self.begin_serving(stream) else { continue };
+            let Some(mut serving) = self.lend_log(stream) else { continue };
             if let Some(given) = self.rooms.take_member(stream, &member, serving.log.end()) {
+                serving.skips = self.skips_by_member(stream, given, |key| *key == member);
                 self.serve(member, given, &mut serving);
             }
             self.rooms.give_back(stream, serving.log, serving.new_cursors, false);
         }
-        recoverable::deliver(self, room);
+        if let Some(batch) = self.rooms.recoverable_mut(room).map(|members| members.take_member(member)) {
+            recoverable::deliver(self, room, &batch);
+        }
     }
 
     /// As `deliver_member` for several members, but few bytes are only added to a member's own output, so that they
@@ -245,7 +261,8 @@ impl Fanout<'_> {
 
     /// Serves up to `limit` members of a stream. Returns how many were served, or `None` if all members are up to date.
     fn serve_members(&mut self, id: StreamId, limit: usize) -> Option<usize> {
-        let mut serving = self.begin_serving(id)?;
+        let mut serving = self.lend_log(id)?;
+        serving.skips = self.skips_by_member(id, 0, |_| true);
         let mut served = 0;
         let mut batch = SmallVec::<[_; BATCH_MEMBERS]>::new();
         loop {
@@ -270,14 +287,8 @@ impl Fanout<'_> {
         members.iter().filter_map(|(member, _)| self.clients.get(*member)?.wire.as_ref()).for_each(Wire::prefetch);
     }
 
-    /// Borrows a stream's log, which the caller must return. Returns `None` if all members are up to date.
-    fn begin_serving(&mut self, id: StreamId) -> Option<Serving> {
-        let mut serving = self.lend_log(id)?;
-        serving.skips = self.skips_by_member(id, 0, |_| true);
-        Some(serving)
-    }
-
-    /// As `begin_serving`, but the caller has to set the skips.
+    /// Borrows a stream's log. The caller must set the skips and return the log. Returns `None` if all members are up
+    /// to date.
     fn lend_log(&mut self, id: StreamId) -> Option<Serving> {
         let (log, deliveries) = self.rooms.lend(id)?;
         self.tally.deliveries += deliveries;

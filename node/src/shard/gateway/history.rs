@@ -14,6 +14,7 @@ use super::{
     clients::SocketRef,
     env::Env,
     epochs,
+    list_requests::{ListRequest, ListRequests},
     outgoing::Outgoing,
     pending::{HISTORY_WEIGHT, PendingRequests, Request},
     slots::SlotDriver,
@@ -24,6 +25,7 @@ use crate::shard::handler::{Outcome, Refused};
 pub(crate) struct Reader<'a> {
     pub(super) env: &'a Env,
     pub(super) pending: &'a mut PendingRequests,
+    pub(super) list_requests: &'a mut ListRequests,
     pub(super) slots: &'a mut SlotDriver,
     pub(super) outgoing: &'a mut Outgoing,
 }
@@ -46,7 +48,9 @@ impl Reader<'_> {
             return self.pending.insert_ready(socket_ref, Err(why));
         }
         let ask = self.pending.insert(socket_ref, Request::Presence);
-        self.slots.read_presence(room, ask, self.outgoing);
+        if self.list_requests.admit(room, ListRequest::Read { ask }).is_some() {
+            self.slots.read_presence(room, ask, self.outgoing);
+        }
         ask.token
     }
 }

@@ -22,9 +22,9 @@ use super::{
     Gateway,
     clients::SocketRef,
     epochs,
+    list_requests::ListRequest,
     members::EVERYONE,
     pending::{HISTORY_WEIGHT, JoinParams, JoinRequest, Request, Requester},
-    presence,
     unicast::Unicast,
 };
 use crate::{
@@ -33,7 +33,7 @@ use crate::{
         handler::{Code, HistoryMode, Identity, Joined, Outcome, Refused, Then},
         listeners::ListenerTx,
         recovery::Fence,
-        room::{Encoding, RoomId},
+        room::{Encoding, JoinOptions, RoomId},
     },
     util::clock,
 };
@@ -92,8 +92,11 @@ impl Gateway {
         ask: RequestId,
         now: Instant,
     ) {
-        let member = entry.options.present.then(|| presence::describe(&self.clients, socket_ref));
-        self.slots.subscribe(room, entry.want, member, ask, &mut self.outgoing, now);
+        if entry.options.present {
+            self.request_list(room, ListRequest::Join { socket_ref: socket_ref.clone(), params: entry, ask }, now);
+        } else {
+            self.slots.subscribe(room, entry.want, None, ask, &mut self.outgoing, now);
+        }
     }
 
     /// Handles the slot's reply to the join `token`.
@@ -117,15 +120,12 @@ impl Gateway {
         match result {
             Ok(history) => {
                 if !cancelled {
-                    self.add_member(&socket_ref, id, options.positions);
+                    self.add_member(&socket_ref, id, options);
                     if let Some(room) = self.rooms.get(id).filter(|_| self.workers.is_enabled()) {
                         self.workers.connections().notify_joined(&socket_ref, &[room.key.room().into()]);
                     }
                     let fence = Fence { lineage: history.lineage, n: history.head };
                     self.records().record_join(&socket_ref, id, Some(fence), clock::now());
-                    if options.present {
-                        self.presence().subscribe(&socket_ref, id);
-                    }
                 }
                 self.reply_joined(&socket_ref, then, join, history);
             }
@@ -134,17 +134,18 @@ impl Gateway {
         self.release_room(id, clock::now());
     }
 
-    pub(super) fn add_member(&mut self, socket_ref: &SocketRef, id: RoomId, positions: bool) {
+    pub(super) fn add_member(&mut self, socket_ref: &SocketRef, id: RoomId, options: JoinOptions) {
         let Some(connection) = self.clients.get(socket_ref.key) else { return };
         let (parser, window) = (connection.parser(), connection.window());
         let (Some(socket), Some(room)) = (self.clients.socket_mut(socket_ref), self.rooms.get_mut(id)) else { return };
         if !socket.rooms.contains(&id) {
             socket.rooms.push(id);
         }
+        let encoding = Encoding { parser, positions: options.positions, presence: options.present, window };
         let is_new = if socket.recovery.is_some() {
-            room.insert_recoverable(socket_ref.key, positions)
+            room.insert_recoverable(socket_ref.key, encoding)
         } else {
-            room.insert(socket_ref.key, Encoding { parser, positions, window })
+            room.insert(socket_ref.key, encoding)
         };
         self.workers.note_member(&room.key, socket_ref.key);
         if is_new && !room.is_namespace() {
@@ -243,8 +244,14 @@ impl Gateway {
 
     /// Removes a member from a room, after delivering the room's earlier frames to it.
     pub(super) fn remove_member(&mut self, socket_ref: &SocketRef, id: RoomId, now: Instant) {
-        self.fanout().deliver_member(id, socket_ref.key);
-        self.presence().unsubscribe(socket_ref, id);
+        // A socket that is gone needs none of them, which matters when a crowd disconnects. A worker may be replacing
+        // the socket, though, and then its client still listens.
+        if self.clients.socket(socket_ref).is_some() || self.workers.is_enabled() {
+            self.fanout().deliver_member(id, socket_ref.key);
+        }
+        if self.presence().is_subscribed(id, socket_ref.key) {
+            self.presence().withdraw(id, socket_ref.socket.clone());
+        }
         let Some(room) = self.rooms.get_mut(id) else { return };
         if room.remove(&socket_ref.key) && !room.is_namespace() {
             self.tally.memberships -= 1;

@@ -1,7 +1,7 @@
 //! Presence on this shard: the `room:joined` and `room:left` notices for members that joined with presence.
 //!
-//! Those members are also in a companion room. Its notices are delivered like any other message, encoded once and
-//! written once per member and turn, but are not part of any history.
+//! Those members have streams of their own in the room, whose logs hold the notices between the messages. A notice is
+//! encoded once per stream, and is not part of any history.
 //!
 //! Invariants:
 //! - A member is in the list in the reply to its own join, and that list holds exactly the changes before its first
@@ -18,16 +18,18 @@ use serde_json::value::RawValue;
 
 use super::{
     clients::{Clients, SocketRef},
-    fanout::Fanout,
+    env::Env,
+    outgoing::Outgoing,
     slots::SlotDriver,
 };
 use crate::{
+    metrics::DropReason,
     shard::{
-        connection::Connection,
+        counters::Tally,
         handler::Identity,
-        room::{DeliveryOptions, RoomId},
+        room::{RoomId, Rooms},
     },
-    util::{conn_key::ConnKey, envelope},
+    util::{clock, conn_key::ConnKey, envelope},
 };
 
 /// The public description of a socket in a presence list.
@@ -52,63 +54,34 @@ pub(super) fn describe(clients: &Clients, socket_ref: &SocketRef) -> Member {
 
 /// Borrows the parts of the gateway that update presence lists and send their notices.
 pub(super) struct Presence<'a> {
-    pub(super) fanout: Fanout<'a>,
+    pub(super) env: &'a Env,
+    pub(super) rooms: &'a mut Rooms,
+    pub(super) outgoing: &'a mut Outgoing,
+    pub(super) tally: &'a mut Tally,
     pub(super) slots: &'a mut SlotDriver,
 }
 
 impl Presence<'_> {
-    /// Makes a member receive the room's presence notices from now on.
-    pub(super) fn subscribe(&mut self, socket_ref: &SocketRef, id: RoomId) {
-        let Some(recoverable) = self.fanout.clients.socket(socket_ref).map(|socket| socket.recovery.is_some()) else {
-            return;
-        };
-        let Some(parser) = self.fanout.clients.get(socket_ref.key).map(Connection::parser) else { return };
-        let Some(notices) = self.fanout.rooms.notices_or_create(id) else { return };
-        // Deliver the queued notices first, because the new member must not receive them.
-        self.fanout.deliver_room(notices);
-        if let Some(notices) = self.fanout.rooms.get_mut(notices) {
-            if recoverable {
-                notices.insert_recoverable(socket_ref.key, false)
-            } else {
-                notices.insert(socket_ref.key, parser.into())
-            };
-        }
-    }
-
-    /// Ends the presence of a member that leaves the room, if it joined with presence.
-    pub(super) fn unsubscribe(&mut self, socket_ref: &SocketRef, id: RoomId) {
-        if !self.is_subscribed(id, socket_ref.key) {
-            return;
-        }
-        if let Some(notices) = self.fanout.rooms.notices_of(id) {
-            self.fanout.deliver_room(notices);
-            if let Some(notices) = self.fanout.rooms.get_mut(notices) {
-                notices.remove(&socket_ref.key);
-            }
-            self.fanout.rooms.remove_if_unused(notices);
-        }
-        self.withdraw(id, socket_ref.socket.clone());
-    }
-
+    /// Whether a connection is a member that joined with presence.
     pub(super) fn is_subscribed(&self, id: RoomId, key: ConnKey) -> bool {
-        let rooms = &self.fanout.rooms;
-        rooms.notices_of(id).and_then(|notices| rooms.get(notices)).is_some_and(|notices| notices.contains(&key))
+        self.rooms.get(id).and_then(|room| room.encoding_of(&key)).is_some_and(|encoding| encoding.presence)
     }
 
     /// Has the slot remove a socket from the room's presence list.
     pub(super) fn withdraw(&mut self, id: RoomId, socket: ByteString) {
-        if let Some(room) = self.fanout.rooms.get(id) {
-            self.slots.withdraw_presence(&room.key, socket, self.fanout.outgoing);
+        if let Some(room) = self.rooms.get(id) {
+            self.slots.withdraw_presence(&room.key, socket, self.outgoing);
         }
     }
 
     /// Queues the notice of a change in the presence list, behind the room's earlier messages.
     pub(super) fn notify(&mut self, room: &RoomKey, change: &Change) {
-        let Some(id) = self.fanout.rooms.find(room) else { return };
-        let Some(notices) = self.fanout.rooms.notices_of(id) else { return };
-        self.fanout.deliver_room(id);
-        let event = self.fanout.env.context.names.notice(if change.joined { "joined" } else { "left" });
+        let Some(id) = self.rooms.find(room) else { return };
+        let event = self.env.context.names.notice(if change.joined { "joined" } else { "left" });
         let notice = envelope::member_notice(room, &event, &change.member.body);
-        self.fanout.append(notices, &notice, DeliveryOptions::default());
+        if let Err(error) = self.rooms.append_notice(id, &notice, clock::now()) {
+            tracing::warn!(%error, "skipped a presence notice that cannot be encoded for the members' parser");
+            self.tally.dropped.push(DropReason::Mesh);
+        }
     }
 }

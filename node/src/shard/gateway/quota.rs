@@ -18,6 +18,18 @@ const INPUT_TIME_PER_MEMBER: Duration = Duration::from_micros(4);
 /// While no input arrives, each turn may deliver to one member for every this many allowed since the last input.
 const IDLE_GROWTH_DIVISOR: usize = 8;
 
+/// A write of this many bytes of presence notices counts as one more member.
+const NOTICE_BYTES_PER_MEMBER: u64 = 16 * 1024;
+/// A room with presence notices and more pending bytes than this is delivered to all members in one turn. The limit is
+/// above the notices of the largest crowd, and well below the backlog that disconnects a client.
+const NOTICE_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
+/// How many members one write counts as in a room that has presence notices among its `pending` bytes. `None` means
+/// that all members must be served now.
+pub(super) fn notice_weight(pending: u64) -> Option<usize> {
+    usize::try_from(1 + pending / NOTICE_BYTES_PER_MEMBER).ok().filter(|_| pending <= NOTICE_BYTES_MAX)
+}
+
 /// The number of room members that the current turn of the event loop may still deliver to.
 #[derive(Debug)]
 pub(super) struct Allowance {

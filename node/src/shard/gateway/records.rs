@@ -239,7 +239,7 @@ impl Records<'_> {
     /// can be recovered.
     pub(super) fn restart_at_gap(&mut self, id: RoomId, stamp: Position) {
         let Some(room) = self.rooms.get(id) else { return };
-        for (member, _) in room.recoverable() {
+        for member in room.recoverable().copied() {
             let Some(socket_ref) = self.clients.socket_in(member, room.key.namespace()) else { continue };
             let Some(session) = self.clients.recovery_mut(&socket_ref).filter(|session| session.is_live()) else {
                 continue;

@@ -10,7 +10,6 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
 use bytestring::ByteString;
 use indexmap::{IndexMap, map::Entry};
 use mesh::slot::Position;
@@ -47,6 +46,21 @@ pub(crate) struct Encoding {
     pub(crate) positions: bool,
     /// Large messages are compressed with this window.
     pub(crate) window: Option<Window>,
+    /// The member receives the room's presence notices.
+    pub(crate) presence: bool,
+}
+
+impl Encoding {
+    /// Adds the options of an earlier join, which a member keeps until it leaves. It keeps its window too: a
+    /// connection that has lost its WebSocket has none, but stays in its compressed stream.
+    pub(super) fn with_options_of(self, earlier: Encoding) -> Encoding {
+        Encoding {
+            positions: self.positions || earlier.positions,
+            presence: self.presence || earlier.presence,
+            window: self.window.or(earlier.window),
+            ..self
+        }
+    }
 }
 
 impl From<Parser> for Encoding {
@@ -69,14 +83,6 @@ pub(crate) struct Skip {
     pub(crate) bytes: Range<u64>,
 }
 
-/// A room's members that use connection state recovery, and the messages queued for them.
-#[derive(Debug, Default)]
-pub(super) struct RecoverableMembers {
-    /// Each member, with whether it gets position notices.
-    pub(super) members: IndexMap<ConnKey, bool>,
-    pub(super) turn: Vec<QueuedMessage>,
-}
-
 /// How a frame is delivered to a room's members.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DeliveryOptions<'a> {
@@ -85,18 +91,6 @@ pub(crate) struct DeliveryOptions<'a> {
     /// The socket ids and rooms that must not receive the frame.
     pub(crate) except: &'a [ByteString],
     /// Whether the frame is dropped for a member whose queue is full.
-    pub(crate) volatile: bool,
-}
-
-/// A message queued for recoverable members until the end of the turn.
-#[derive(Clone, Debug)]
-pub(crate) struct QueuedMessage {
-    /// The message's position in the room, or `None` if it is unordered.
-    pub(crate) at: Option<Position>,
-    pub(crate) payload: Bytes,
-    /// The socket ids and rooms that must not receive the message.
-    pub(crate) except: Vec<ByteString>,
-    /// Whether the message is dropped for a member whose queue is full.
     pub(crate) volatile: bool,
 }
 
@@ -141,6 +135,10 @@ pub(crate) struct Stream {
     backwards: bool,
     /// All members have been served up to this position.
     given: u64,
+    /// The members must be served up to this position without delay. Only held presence notices follow it.
+    due: u64,
+    /// The position after the newest presence notice.
+    notices_end: u64,
     log: Log,
     skips: Vec<Skip>,
     /// The byte ranges of the volatile frames in the log.
@@ -156,7 +154,7 @@ pub(crate) struct Stream {
 
 impl Stream {
     /// The stream's members.
-    pub(super) fn members(&self) -> impl Iterator<Item = &ConnKey> {
+    pub(super) fn members(&self) -> impl ExactSizeIterator<Item = &ConnKey> {
         self.members.keys()
     }
 
@@ -186,14 +184,34 @@ impl Stream {
     }
 
     /// Appends a frame if there are members. Returns whether the caller must queue the stream to be served.
-    pub(super) fn append(
-        &mut self,
-        payload: &[u8],
-        DeliveryOptions { except, volatile, .. }: DeliveryOptions<'_>,
-    ) -> bool {
+    pub(super) fn append(&mut self, payload: &[u8], delivery: DeliveryOptions<'_>) -> bool {
         if self.members.is_empty() {
             return false;
         }
+        self.push(payload, delivery);
+        self.mark_due()
+    }
+
+    /// Appends a presence notice if there are members. It is not delivered by itself before `mark_due`.
+    pub(super) fn append_notice(&mut self, payload: &[u8]) {
+        if !self.members.is_empty() {
+            self.push(payload, DeliveryOptions::default());
+            self.notices_end = self.log.end();
+        }
+    }
+
+    /// Makes the whole log due. Returns whether the caller must queue the stream to be served.
+    pub(super) fn mark_due(&mut self) -> bool {
+        self.due = self.log.end();
+        self.given < self.due && !std::mem::replace(&mut self.queued, true)
+    }
+
+    /// Whether a member has not been sent all presence notices.
+    pub(crate) fn has_pending_notices(&self) -> bool {
+        self.given < self.notices_end
+    }
+
+    fn push(&mut self, payload: &[u8], DeliveryOptions { except, volatile, .. }: DeliveryOptions<'_>) {
         let from = self.log.end();
         self.largest = payload.len().max(if self.log.bytes.is_empty() { 0 } else { self.largest });
         self.log.bytes.extend_from_slice(payload);
@@ -204,7 +222,6 @@ impl Stream {
         if volatile {
             self.volatile.push(from..self.log.end());
         }
-        !std::mem::replace(&mut self.queued, true)
     }
 
     /// The number of bytes that at least one member has not been sent.
@@ -298,7 +315,7 @@ impl Stream {
 
     /// Called after the stream was dequeued. Returns whether it must be queued again.
     pub(super) fn requeue(&mut self) -> bool {
-        self.queued = self.pending_bytes() > 0;
+        self.queued = self.given < self.due;
         self.queued
     }
 }

@@ -288,3 +288,56 @@ fn a_member_that_starts_to_compress_is_in_exactly_one_stream() {
     let compressed = Encoding { window: Some(Window::Full), ..Encoding::default() };
     assert!(room.members().count() == 1 && room.stream(compressed).is_some_and(|stream| stream.contains(&member(0))));
 }
+
+/// The room `a` with `count` members that receive presence notices, and their stream.
+fn present(rooms: &mut Rooms, count: u32) -> StreamId {
+    let (id, encoding) = (room(rooms, &[]), Encoding { presence: true, ..Encoding::default() });
+    (0..count).for_each(|index| assert!(rooms.get_mut(id).unwrap().insert(member(index), encoding)));
+    StreamId { room: id, encoding }
+}
+
+#[test]
+fn notices_stand_between_the_messages_of_members_with_presence_only() {
+    let (mut rooms, now) = (Rooms::new(1_000), crate::util::clock::now());
+    let stream = present(&mut rooms, 1);
+    assert!(rooms.get_mut(stream.room).unwrap().insert(member(1), Encoding::default()));
+    rooms.append_notice(stream.room, &Bytes::from_static(b"+"), now).unwrap();
+    assert!(rooms.has_pending() && rooms.poll_timeout().is_none(), "a small room holds nothing back");
+    append(&mut rooms, stream.room, b"a", &[]);
+    rooms.append_notice(stream.room, &Bytes::from_static(b"-"), now).unwrap();
+    assert_eq!(serve(&mut rooms, stream, 9), [(0, "+a-".to_owned())]);
+    assert_eq!(serve(&mut rooms, json(stream.room), 9), [(1, "a".to_owned())]);
+}
+
+#[test]
+fn a_steady_stream_of_notices_costs_a_large_room_few_writes() {
+    let (mut rooms, start) = (Rooms::new(1_000), crate::util::clock::now());
+    let stream = present(&mut rooms, 2_000);
+    let (mut writes, mut notices) = (0, 0);
+    for ms in 0..1_200 {
+        let now = start + std::time::Duration::from_millis(ms);
+        if ms < 1_000 {
+            rooms.append_notice(stream.room, &Bytes::from_static(b"+"), now).unwrap();
+        }
+        rooms.release_notices(now);
+        if let Some(id) = rooms.next_behind() {
+            let served = serve(&mut rooms, id, 512);
+            writes += served.len();
+            notices += served.iter().map(|(_, text)| text.len()).sum::<usize>();
+            rooms.served(id);
+        }
+    }
+    assert_eq!((notices, rooms.has_pending(), rooms.poll_timeout()), (1_000 * 2_000, false, None));
+    assert!(writes <= 11 * 2_000, "{writes} writes");
+}
+
+#[test]
+fn a_message_takes_the_held_notices_along() {
+    let mut rooms = Rooms::new(1_000);
+    let stream = present(&mut rooms, 100);
+    rooms.append_notice(stream.room, &Bytes::from_static(b"+"), crate::util::clock::now()).unwrap();
+    assert!(!rooms.has_pending());
+    append(&mut rooms, stream.room, b"a", &[]);
+    assert_eq!(rooms.next_behind(), Some(stream));
+    assert_eq!(serve(&mut rooms, stream, 1), [(0, "+a".to_owned())]);
+}

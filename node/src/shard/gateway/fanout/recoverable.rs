@@ -22,7 +22,7 @@ use crate::{
         deflate::Deflater,
         gateway::{env::Env, epochs, members::Members},
         recovery::{Phase, Positions, Session, room_hash},
-        room::{Encoding, QueuedMessage, Room, RoomId},
+        room::{Batch, Encoding, QueuedMessage, Recipient, Room, RoomId},
     },
     util::conn_key::ConnKey,
 };
@@ -46,6 +46,7 @@ struct TurnEvent<'a> {
 struct EncodedTurn {
     positions: Positions,
     frames: Bytes,
+    events: u64,
 }
 
 /// A cache of encoded events, keyed by the recovery positions that members had before receiving them.
@@ -54,58 +55,50 @@ type EncodedTurns = HashMap<Positions, EncodedTurn>;
 /// Ascending indexes of the queued events that one member must not receive.
 type Skipped = SmallVec<[usize; 2]>;
 
-/// Delivers a room's queued events to its recoverable members.
-pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
-    let turn = fanout.rooms.take_recoverable_turn(id);
-    // Return early: every join and leave calls this function, and must not cost a pass over the room's members.
-    if turn.is_empty() {
+/// Delivers a batch of a room's queued events to the recoverable members that it names.
+pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: turn, members }: &Batch) {
+    if turn.is_empty() || members.is_empty() {
         return;
     }
     let Fanout { env, clients, rooms, outgoing, tally } = fanout;
     let Some(room) = rooms.get(id) else { return };
-    let exclusions = exclusions(Members::new(clients, rooms), room, &turn);
-    let positions = room.recoverable().any(|(_, positions)| positions).then_some(*env);
+    let exclusions = exclusions(Members::new(clients, rooms), room, turn);
+    let positions = members.iter().any(|(_, member)| member.encoding.positions).then_some(*env);
     let events: Vec<TurnEvent<'_>> = turn.iter().map(|message| TurnEvent::new(&room.key, message, positions)).collect();
     let queue_bytes = env.queue_bytes();
-    let volatile = and_volatile(&[], &turn);
+    let has_volatile = turn.iter().any(|message| message.volatile);
     let bytes = turn.iter().map(|message| message.payload.len()).sum();
-    // The cache of encoded events is keyed by encoding, and by whether the member's queue is full.
+    // The cache of encoded events is keyed by encoding, by the first event, and by whether the member's queue is full.
     let (namespace, mut cache) = (room.key.namespace(), HashMap::<_, EncodedTurns>::new());
-    for (key, positions) in room.recoverable() {
+    for &(key, Recipient { encoding, next }) in members {
         let Some(connection) = clients.get_mut(key) else { continue };
-        let encoding = Encoding { parser: connection.parser(), positions, window: connection.window() };
-        let is_full = !volatile.is_empty() && connection.is_full(bytes, queue_bytes);
+        // An upgrade from polling changes the window.
+        let encoding = Encoding { window: connection.window(), ..encoding };
+        let is_full = has_volatile && connection.is_full(bytes, queue_bytes);
         let socket = connection.socket_mut(namespace);
         let Some(session) = socket.and_then(|socket| socket.recovery.as_deref_mut()) else { continue };
         let skipped = exclusions.get(&key).map_or(&[][..], SmallVec::as_slice);
+        let addressed = (next..).zip(&events[next..]).filter(|(at, event)| {
+            (encoding.presence || !event.message.is_presence) && skipped.binary_search(at).is_err()
+        });
+        let addressed = addressed.map(|(_, event)| event);
         if let Phase::Recovering(attempt) = &mut session.phase {
-            without_skipped(&events, skipped).for_each(|events| attempt.hold(id, events.message));
+            addressed.for_each(|event| attempt.hold(id, event.message));
             continue;
         }
-        let (frames, without) = if skipped.is_empty() {
-            let missed = if is_full { &volatile[..] } else { &[] };
-            (
-                frames_for(
-                    session,
-                    without_skipped(&events, missed),
-                    encoding,
-                    rooms.deflater(),
-                    cache.entry((encoding, is_full)).or_default(),
-                ),
-                missed.len(),
-            )
+        if is_full {
+            tally.missed += addressed.clone().filter(|event| event.message.volatile).count() as u64;
+        }
+        let sent = addressed.filter(|event| !(is_full && event.message.volatile));
+        let (frames, count) = if skipped.is_empty() {
+            frames_for(session, sent, encoding, rooms.deflater(), cache.entry((encoding, next, is_full)).or_default())
         } else {
-            let without = if is_full { and_volatile(skipped, &turn) } else { skipped.into() };
-            (
-                encode_turn(without_skipped(&events, &without), encoding, rooms.deflater(), &mut session.positions),
-                without.len(),
-            )
+            encode_turn(sent, encoding, rooms.deflater(), &mut session.positions)
         };
-        tally.missed += (without - skipped.len()) as u64;
         if frames.is_empty() {
             continue;
         }
-        tally.deliveries += (events.len() - without) as u64;
+        tally.deliveries += count;
         if let Some(wire) = connection.websocket() {
             let next = wire.write_shared(&frames, queue_bytes, tally);
             clients.after_write(key, next, outgoing);
@@ -142,37 +135,29 @@ impl TurnEvent<'_> {
     /// Prepares an event, with a position notice if `positions` is set.
     fn new<'a>(room: &RoomKey, message: &'a QueuedMessage, positions: Option<&Env>) -> TurnEvent<'a> {
         let at = message.at.map(|at| (room_hash(room, at.lineage), at.n));
-        let positions = positions.filter(|_| message.at.is_some() || message.volatile);
+        let positions = positions.filter(|_| message.has_position());
         let notice = positions.and_then(|env| OpenEvent::of(&epochs::position_notice(env, room, message.at)));
         TurnEvent { message, at, event: OpenEvent::of(&message.payload), notice }
     }
 }
 
-/// The events that a member with a full queue misses: `skipped` plus all volatile ones.
-fn and_volatile(skipped: &[usize], turn: &[QueuedMessage]) -> Skipped {
-    (0..turn.len()).filter(|at| turn[*at].volatile || skipped.binary_search(at).is_ok()).collect()
-}
-
-fn without_skipped<'a>(events: &'a [TurnEvent<'a>], skipped: &'a [usize]) -> impl Iterator<Item = &'a TurnEvent<'a>> {
-    events.iter().enumerate().filter(|(at, _)| skipped.binary_search(at).is_err()).map(|(_, events)| events)
-}
-
-/// Returns the events encoded for a session, from `cache` if possible, and advances the session's recovery positions.
+/// Returns the events encoded for a session, from `cache` if possible, and their number. Advances the session's
+/// recovery positions.
 fn frames_for<'a>(
     session: &mut Session,
     events: impl Iterator<Item = &'a TurnEvent<'a>>,
     encoding: Encoding,
     deflater: &Deflater,
     cache: &mut EncodedTurns,
-) -> Bytes {
+) -> (Bytes, u64) {
     if let Some(cached) = cache.get(&session.positions) {
         session.positions.copy_from(&cached.positions);
-        return cached.frames.clone();
+        return (cached.frames.clone(), cached.events);
     }
     let before = session.positions.clone();
-    let frames = encode_turn(events, encoding, deflater, &mut session.positions);
-    cache.insert(before, EncodedTurn { positions: session.positions.clone(), frames: frames.clone() });
-    frames
+    let (frames, events) = encode_turn(events, encoding, deflater, &mut session.positions);
+    cache.insert(before, EncodedTurn { positions: session.positions.clone(), frames: frames.clone(), events });
+    (frames, events)
 }
 
 fn encode_turn<'a>(
@@ -180,15 +165,18 @@ fn encode_turn<'a>(
     encoding: Encoding,
     deflater: &Deflater,
     positions: &mut Positions,
-) -> Bytes {
-    let mut frames = Vec::new();
+) -> (Bytes, u64) {
+    let (mut frames, mut count) = (Vec::new(), 0);
+    let mut token = positions.to_token();
     for TurnEvent { message, at, event, notice } in events {
         // The notice carries the token from before the event, because the event itself may not arrive.
-        let notice = notice.as_ref().filter(|_| encoding.positions).map(|notice| notice.with(&positions.to_token()));
+        let notice = notice.as_ref().filter(|_| encoding.positions).map(|notice| notice.with(&token));
         if let Some((place, n)) = *at {
             positions.advance(place, n);
+            token = positions.to_token();
         }
-        let event = event.as_ref().map_or_else(|| message.payload.clone(), |event| event.with(&positions.to_token()));
+        let event = event.as_ref().map_or_else(|| message.payload.clone(), |event| event.with(&token));
+        count += 1;
         let one = notice.map_or(event.clone(), |notice| [notice, event].concat().into());
         match encoding.parser {
             Parser::Json => frames.extend_from_slice(&one),
@@ -201,6 +189,6 @@ fn encode_turn<'a>(
         }
     }
     // Members at other positions get the same events with other tokens, and can share the compression of the rest.
-    let compress = |window| deflater.compress_frames(&frames, window, positions.to_token().len() + AFTER_TOKEN_BYTES);
-    encoding.window.and_then(compress).unwrap_or(frames).into()
+    let compress = |window| deflater.compress_frames(&frames, window, token.len() + AFTER_TOKEN_BYTES);
+    (encoding.window.and_then(compress).unwrap_or(frames).into(), count)
 }

@@ -43,7 +43,7 @@ fn send_once(unicast: &mut Unicast<'_>, socket_ref: &SocketRef, id: RoomId, mess
     if at.is_some_and(|(place, n)| session.positions.at(place).is_some_and(|had| had >= n)) {
         return;
     }
-    if positions && !is_excluded {
+    if positions && message.has_position() && !is_excluded {
         // The notice carries the recovery token from before the event, because the event itself may not arrive.
         unicast.send_payload(socket_ref, &epochs::position_notice(unicast.env, room, message.at));
     }
@@ -71,7 +71,7 @@ fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, QueuedMessage)
                 at: Some(stamp),
                 payload: frame.payload.clone(),
                 except: frame.except.clone(),
-                volatile: false,
+                ..QueuedMessage::default()
             };
             all.push((*id, message));
         }

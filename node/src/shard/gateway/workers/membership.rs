@@ -116,7 +116,7 @@ impl<'a> Membership<'a> {
     fn add_member(&mut self, socket: &SocketRef, room: &RoomKey) {
         Delivery::of(self.gateway).take_from_rooms(socket.key);
         let id = self.gateway.rooms.find_or_create(room);
-        self.gateway.add_member(socket, id, false);
+        self.gateway.add_member(socket, id, JoinParams::PLAIN.options);
     }
 
     fn leave(&mut self, socket: &SocketRef, room: &RoomKey) {
