@@ -9,7 +9,8 @@
 //!   tasks, which hold the same `WireHandle`.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell},
+    fmt,
     hint::black_box,
     io,
     rc::Rc,
@@ -18,7 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use protocol::engine::{frame, session::CloseReason};
-use tokio::sync::{Notify, futures::Notified};
+use tokio::sync::Notify;
 
 use crate::shard::{
     counters::Tally,
@@ -29,19 +30,24 @@ use crate::shard::{
 };
 
 /// The state that a `Wire` shares with the tasks that wait on its TCP socket.
-#[derive(Debug)]
 pub(crate) struct WireHandle {
     tcp: Tcp,
     /// The shard's compressor and the negotiated window, if the client accepted `permessage-deflate`.
     deflater: Option<Rc<Deflater>>,
     window: Option<Window>,
     ended: Cell<bool>,
-    /// Notified once, when the `Wire` is dropped.
-    end: Notify,
+    /// Notified once, when the `Wire` is dropped. Allocated on demand, because only a lagging client needs it.
+    end: OnceCell<Box<Notify>>,
     /// The socket must not be read for now.
     paused: Cell<bool>,
-    /// Wakes the reader when the pause ends.
-    reader: RefCell<Option<Waker>>,
+    /// Wakes the reader when the pause ends or the `Wire` is dropped.
+    reader: Cell<Option<Waker>>,
+}
+
+impl fmt::Debug for WireHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WireHandle").field("tcp", &self.tcp).field("ended", &self.ended).finish_non_exhaustive()
+    }
 }
 
 impl WireHandle {
@@ -70,12 +76,15 @@ impl WireHandle {
         }
     }
 
-    /// Whether reading is paused. If so, `reader` is woken when it resumes.
-    pub(crate) fn is_paused(&self, reader: &Waker) -> bool {
-        if self.paused.get() {
-            self.reader.replace(Some(reader.clone()));
-        }
+    /// Whether reading is paused.
+    pub(crate) fn is_paused(&self) -> bool {
         self.paused.get()
+    }
+
+    /// Has `reader` woken when a pause ends or the `Wire` is dropped.
+    pub(crate) fn register_reader(&self, reader: &Waker) {
+        let registered = self.reader.take().filter(|registered| registered.will_wake(reader));
+        self.reader.set(Some(registered.unwrap_or_else(|| reader.clone())));
     }
 
     /// Whether the `Wire` has been dropped.
@@ -83,15 +92,10 @@ impl WireHandle {
         self.ended.get()
     }
 
-    /// Completes when the `Wire` is dropped. Never completes if it was dropped before this call. Cancel safe.
-    pub(crate) fn end(&self) -> Notified<'_> {
-        self.end.notified()
-    }
-
     /// Completes once the `Wire` has been dropped, at once if it already was. Cancel safe.
     pub(crate) async fn ended(&self) {
         if !self.has_ended() {
-            self.end().await;
+            self.end.get_or_init(Box::default).notified().await;
         }
     }
 
@@ -148,9 +152,9 @@ impl Wire {
             deflater: window.map(|_| deflater.clone()),
             window,
             ended: Cell::new(false),
-            end: Notify::new(),
+            end: OnceCell::new(),
             paused: Cell::new(false),
-            reader: RefCell::new(None),
+            reader: Cell::new(None),
         });
         Wire { handle, outbox: Outbox::default(), lags: false, is_transport: false }
     }
@@ -293,6 +297,11 @@ impl Wire {
 impl Drop for Wire {
     fn drop(&mut self) {
         self.handle.ended.set(true);
-        self.handle.end.notify_waiters();
+        if let Some(end) = self.handle.end.get() {
+            end.notify_waiters();
+        }
+        if let Some(reader) = self.handle.reader.take() {
+            reader.wake();
+        }
     }
 }

@@ -13,14 +13,14 @@ use std::{
     future::poll_fn,
     io::{self, Read, Write},
     ops::ControlFlow,
-    pin::{Pin, pin},
+    pin::pin,
     rc::Rc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use tokio::{sync::futures::Notified, task::yield_now, time::timeout};
+use tokio::{task::yield_now, time::timeout};
 
 use super::{
     backlog::Backlog,
@@ -41,9 +41,11 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts reading a connection's WebSocket. `rest` holds the bytes that arrived together with the upgrade request.
 pub(crate) fn start(shard: &Rc<Shard>, key: ConnKey, line: Rc<WireHandle>, rest: &[u8]) {
-    let mut inbound = Inbound { shard: shard.clone(), key, incomplete: None, backlog: Backlog::default() };
-    let flow = inbound.parse(&line, &mut rest.to_vec(), false);
-    shard.spawn_untracked(inbound.run(line, flow));
+    let mut inbound = Box::new(Inbound { shard: shard.clone(), key, incomplete: None, backlog: Backlog::default() });
+    match inbound.parse(&line, &mut rest.to_vec(), false) {
+        ControlFlow::Continue(()) => shard.spawn_untracked(inbound.run(line)),
+        ControlFlow::Break(end) => inbound.finish(&line, end),
+    }
 }
 
 /// Whether reading continues. `Break(None)` means that the node ended the connection. Otherwise the client ended it,
@@ -62,45 +64,48 @@ struct Inbound {
 impl Inbound {
     /// Reads until the connection ends. Cancel safe: dropping the future leaves the connection without a reader, which
     /// the shard does only when it stops.
-    #[expect(clippy::manual_async_fn, reason = "an `async fn` keeps its arguments twice")]
-    fn run(mut self, line: Rc<WireHandle>, mut flow: ReadFlow) -> impl Future<Output = ()> {
-        async move {
-            {
-                let mut end = pin!(line.end());
-                while flow.is_continue() {
-                    let inflates = self.incomplete.as_ref().is_some_and(|parser| parser.is_inflating());
-                    if inflates || self.backlog.should_yield() || self.shard.needs_turn() {
-                        yield_now().await;
-                    }
-                    flow = poll_fn(|cx| self.poll_read(&line, end.as_mut(), cx)).await;
+    ///
+    /// The future holds two pointers and no more, because the runtime allocates tasks in multiples of 128 bytes.
+    fn run(mut self: Box<Inbound>, line: Rc<WireHandle>) -> impl Future<Output = ()> {
+        poll_fn(move |cx| {
+            loop {
+                if let ControlFlow::Break(end) = ready!(self.poll_read(&line, cx)) {
+                    self.finish(&line, end);
+                    return Poll::Ready(());
+                }
+                let inflates = self.incomplete.as_ref().is_some_and(|parser| parser.is_inflating());
+                if inflates || self.backlog.should_yield() || self.shard.needs_turn() {
+                    // The first poll schedules this task again, after the runtime has checked for I/O.
+                    ready!(pin!(yield_now()).poll(cx));
                 }
             }
-            if let ControlFlow::Break(Some((clean, code))) = flow {
-                self.shard.with(|gateway| gateway.handle_websocket_closed(self.key, &line, clean, code, clock::now()));
-            }
-            self.shard.spawn(async move {
-                let _ = timeout(CLOSE_TIMEOUT, line.discard()).await;
-            });
+        })
+    }
+
+    /// Reports that the client has ended the connection, if it has, and waits for it to close its side.
+    fn finish(&self, line: &Rc<WireHandle>, end: Option<(bool, Option<u16>)>) {
+        if let Some((clean, code)) = end {
+            self.shard.with(|gateway| gateway.handle_websocket_closed(self.key, line, clean, code, clock::now()));
         }
+        let line = line.clone();
+        self.shard.spawn(async move {
+            let _ = timeout(CLOSE_TIMEOUT, line.discard()).await;
+        });
     }
 
     /// Performs one read, unless the connection ends or an incomplete message times out first.
-    fn poll_read(
-        &mut self,
-        line: &Rc<WireHandle>,
-        end: Pin<&mut Notified<'_>>,
-        cx: &mut Context<'_>,
-    ) -> Poll<ReadFlow> {
+    fn poll_read(&mut self, line: &Rc<WireHandle>, cx: &mut Context<'_>) -> Poll<ReadFlow> {
         if line.has_ended() {
             return Poll::Ready(ControlFlow::Break(None));
         }
-        if line.is_paused(cx.waker()) {
+        if line.is_paused() {
             // The node itself paused reading, so the wait must not count as a stalled message or as a backlog.
             self.backlog.clear();
             if let Some(parser) = &mut self.incomplete {
                 parser.clear_deadline();
             }
-            return end.poll(cx).map(|()| ControlFlow::Break(None));
+            line.register_reader(cx.waker());
+            return Poll::Pending;
         }
         if let Some(mut parser) = self.incomplete.take_if(|parser| parser.is_inflating()) {
             let (unread, late) = parser.resume();
@@ -112,7 +117,10 @@ impl Inbound {
             Poll::Pending if self.incomplete.as_mut().is_some_and(|parser| parser.poll_overdue(cx).is_ready()) => {
                 Poll::Ready(self.reject(RejectReason::Assembly))
             }
-            Poll::Pending => end.poll(cx).map(|()| ControlFlow::Break(None)),
+            Poll::Pending => {
+                line.register_reader(cx.waker());
+                Poll::Pending
+            }
         }
     }
 
@@ -256,11 +264,11 @@ mod tests {
     /// client.
     #[test]
     fn the_state_of_an_idle_client_is_small() {
-        fn size_of_future<A, B, C, F: Future>(_: impl Fn(A, B, C) -> F) -> usize {
+        fn size_of_future<A, B, F: Future>(_: impl Fn(A, B) -> F) -> usize {
             size_of::<F>()
         }
         let (task, connection) = (size_of_future(Inbound::run), size_of::<crate::shard::connection::Connection>());
         // The runtime adds 104 bytes to a task and rounds up to a multiple of 128.
-        assert!(task <= 152 && connection <= 704, "a task of {task} bytes and a connection of {connection}");
+        assert!(task <= 24 && connection <= 704, "a task of {task} bytes and a connection of {connection}");
     }
 }
