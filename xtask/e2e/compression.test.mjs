@@ -201,14 +201,6 @@ describe("compression", () => {
     assert.ok(bytesRead(member) < 70_000 * sent.length);
   });
 
-  test("many large messages in one TCP segment are all handled, in order", async () => {
-    const [{ ws, next }, room] = [await connected(node.url), freshRoom()];
-    const request = (n) => `42${n}${JSON.stringify(["room:publish", { room, event: "m", args: ["x".repeat(400_000)] }])}`;
-    ws._socket.write(Buffer.concat(range(0, 8).map((n) => frame(0xc1, flushed(request(n))))));
-    for (const n of range(0, 8)) assert.equal(JSON.parse((await next(`43${n}`)).slice(3))[0].offset, n + 1);
-    ws.terminate();
-  });
-
   test("a message that inflates beyond its limit is refused, counted and logged", async () => {
     for (const [start, reason, bytes] of [[connected, "payload", 50_000_000], [open, "connect_bytes", 20_000]]) {
       const { ws, closed } = await start(node.url);
@@ -275,4 +267,16 @@ test("recoverable members at different positions share one compression, and reco
     await gets(lists[0], 2);
     assert.deepEqual([member.recovered, lists[0]], [true, [text(1), text(2)]]);
     assert.ok(bytesRead(member) < 3_000);
+  }));
+
+test("many large messages in one TCP segment are paced by the rate limit, and handled in order", () =>
+  withNodes(1, "compression.enabled = true", async ([node]) => {
+    const [{ ws, next }, room] = [await connected(node.url), freshRoom()];
+    const request = (n) => `42${n}${JSON.stringify(["room:publish", { room, event: "m", args: ["x".repeat(400_000)] }])}`;
+    const start = performance.now();
+    ws._socket.write(Buffer.concat(range(0, 9).map((n) => frame(0xc1, flushed(request(n))))));
+    for (const n of range(0, 9)) assert.equal(JSON.parse((await next(`43${n}`)).slice(3))[0].offset, n + 1);
+    // 2 MB pass at once, and then 1 MB a second.
+    assert.ok(performance.now() - start > 1_000);
+    ws.terminate();
   }));

@@ -3,9 +3,8 @@
 import asyncio
 import unittest
 
-import socketio
-
 import client_test
+import socketio
 
 WAIT_SECONDS = 30
 TEXT = "Grüße, 世界. " * 2_000
