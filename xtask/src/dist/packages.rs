@@ -21,7 +21,9 @@ fn npm(source: &str, out: &Path) -> Result<()> {
     let source = run::root().join(source);
     install::npm_of(&source)?;
     std::os::unix::fs::symlink(source.join("node_modules"), work.path().join("node_modules"))?;
-    run::check(run::command("npm").args(["pack", "--loglevel=warn", "--pack-destination"]).arg(out).current_dir(&work))
+    // The umask determines the permissions of the compiled files, which npm records.
+    let pack = r#"umask 022 && npm pack --loglevel=warn --pack-destination "$0""#;
+    run::check(run::command("sh").args(["-c", pack]).arg(out).current_dir(&work))
 }
 
 fn wheel(out: &Path) -> Result<()> {
