@@ -15,6 +15,9 @@ configMapGenerator:
     files:
       - starling.toml
 
+configurations:
+  - name-references.yaml
+
 labels:
   - pairs:
       app.kubernetes.io/name: starling

@@ -7,14 +7,15 @@ spec:
   replicas: 3
   # The governing service: gives each pod its DNS name.
   serviceName: starling-headless
-  # Nodes can start in any order. Updates still replace one pod at a time.
+  # A cold start needs a majority of the nodes, so they must start together. Updates replace one pod at a time.
   podManagementPolicy: Parallel
-  # Lets clients reconnect before a rolling update stops the next pod.
+  # Lets clients reconnect before a rolling update stops the next pod. Some Kubernetes versions ignore it with Parallel;
+  # the pause is then the 5 s of preStop.
   minReadySeconds: 10
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      # 0 updates all pods; a canary overlay raises it.
+      # A rolling update replaces only the pods with this ordinal or a higher one. Raise it for a canary.
       partition: 0
   # History is the only state. A pod that returns with an old volume treats it as a stale replica.
   persistentVolumeClaimRetentionPolicy:
@@ -24,10 +25,15 @@ spec:
     matchLabels: {}
   template:
     metadata:
-      labels: {}
+      # kustomize renames both values together with the objects that they name: see name-references.yaml.
+      labels:
+        # The StatefulSet. Distinguishes the pods of several installations in one namespace.
+        starling-cluster: starling
+      annotations:
+        starling-headless-service: starling-headless
     spec:
-      # 5 s preStop + `drain.grace` in starling.toml. Slots move during the 60 s drain window and until 10 s before the end; raise
-      # both values if a pod holds more history than it can hand over in that time.
+      # 5 s preStop + `drain.grace` in starling.toml. Slots move during the 60 s drain window and until 10 s before the
+      # end; raise both values if a pod holds more history than it can hand over in that time.
       terminationGracePeriodSeconds: 120
       # A service called `starling` would inject STARLING_PORT and the like into every pod of the namespace.
       enableServiceLinks: false
@@ -52,16 +58,20 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: starling
+              starling-cluster: starling
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: starling
+              starling-cluster: starling
       containers:
         - name: starling
           image: starling:0.1.0
           args: ["serve", "--config", "/etc/starling/starling.toml"]
+          # `kubectl describe pod` then shows why a node exited, for example an invalid configuration.
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             # The name's trailing number is the node's ordinal.
             - name: STARLING_CLUSTER__NODE
@@ -72,9 +82,19 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            # Peers connect directly to the pod IP, without a proxy or connection tracking.
+            # Peers connect directly to the pod's IPv4 or IPv6 address, without a proxy.
             - name: STARLING_CLUSTER__ADVERTISE
-              value: "$(POD_IP):3002"
+              value: "$(POD_IP)"
+            - name: HEADLESS_SERVICE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.annotations['starling-headless-service']
+            # Nodes resolve the name repeatedly to find new pods.
+            - name: STARLING_CLUSTER__SEEDS
+              value: "$(HEADLESS_SERVICE):3002"
+            # The smallest size of the cluster. Lower it in an overlay that has fewer replicas.
+            - name: STARLING_CLUSTER__EXPECTED_NODES
+              value: "3"
           ports:
             # Public.
             - name: http
@@ -95,13 +115,14 @@ spec:
               port: admin
             periodSeconds: 1
             failureThreshold: 120
-          # Ready means listening, store writable and not draining. Losing peers does not fail it, because a partition
-          # must not empty the service.
+          # Ready means joined, listening, store writable and not draining. Losing peers later does not fail it, because
+          # a partition must not empty the service.
           readinessProbe:
             httpGet:
               path: /readyz
               port: admin
             periodSeconds: 2
+            timeoutSeconds: 2
             failureThreshold: 2
           # Checks only that the threads are running.
           livenessProbe:
@@ -109,6 +130,8 @@ spec:
               path: /livez
               port: admin
             periodSeconds: 10
+            # The default of 1 s would restart a node on a machine that is merely busy.
+            timeoutSeconds: 5
             failureThreshold: 3
           lifecycle:
             preStop:

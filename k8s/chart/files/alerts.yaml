@@ -43,6 +43,15 @@ spec:
             summary: "{{ $value }} slots have a single copy: do not restart any node"
             runbook: docs/how-to/runbook.md#starlingslotsatrisk
 
+        - alert: StarlingNodesMissing
+          # Includes nodes that are not ready because they wait for a majority.
+          expr: starling_cluster_nodes_missing > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.instance }} cannot reach {{ $value }} of its peers"
+            runbook: docs/how-to/runbook.md#starlingnodesmissing
+
         - alert: StarlingLinkDown
           expr: sum without (state) (starling_mesh_links{state!="up"}) > 0
           for: 5m

@@ -22,6 +22,25 @@ tests:
         eval_time: 10m
         exp_samples: []
 
+  - name: "StarlingNodeDown fires: the installation has a name prefix"
+    interval: 1m
+    input_series:
+      - {series: 'up{job="chat/blue-starling",starling_cluster="blue-starling",instance="a"}', values: '1x4 0x10'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StarlingNodeDown"}', value: 1}]
+
+  - name: "StarlingClusterSplit is quiet: two installations share a namespace"
+    interval: 1m
+    input_series:
+      - {series: 'starling_slots_owned{namespace="chat",starling_cluster="blue",instance="a"}', values: '4096x20'}
+      - {series: 'starling_slots_owned{namespace="chat",starling_cluster="green",instance="b"}', values: '4096x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+
   - name: "StarlingClusterSplit fires: the third node is alone and owns everything"
     interval: 1m
     input_series:
@@ -63,6 +82,24 @@ tests:
     input_series:
       - {series: 'starling_slots_single_copy{namespace="chat",instance="a"}', values: '7x20'}
       - {series: 'starling_build_info{namespace="chat",instance="a",version="1"}', values: '1x30'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+
+  - name: "StarlingNodesMissing fires: a node finds none of its peers"
+    interval: 1m
+    input_series:
+      - {series: 'starling_cluster_nodes_missing{namespace="chat",instance="a"}', values: '2x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StarlingNodesMissing"}', value: 1}]
+
+  - name: "StarlingNodesMissing is quiet: a peer restarts"
+    interval: 1m
+    input_series:
+      - {series: 'starling_cluster_nodes_missing{namespace="chat",instance="a"}', values: '0x7 1x1 0x10'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m

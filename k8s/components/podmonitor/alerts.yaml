@@ -1,6 +1,7 @@
 # Alerts. Each has a section in docs/how-to/runbook.md and two cases in alerts.test.yaml.
 #
-# Sums are by namespace, to keep clusters apart. Outside Kubernetes that label is absent, and they cover all nodes.
+# Sums are by namespace and starling_cluster, to keep clusters apart. Outside Kubernetes these labels are absent, and the
+# sums cover all nodes.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -13,7 +14,8 @@ spec:
     - name: starling
       rules:
         - alert: StarlingNodeDown
-          expr: up{job=~"(.+/)?starling"} == 0
+          # The job's name follows that of the PodMonitor, which may have a prefix or a suffix.
+          expr: up{job=~"(.+/)?starling"} == 0 or up{starling_cluster!=""} == 0
           for: 2m
           labels: {severity: critical}
           annotations:
@@ -22,7 +24,7 @@ spec:
 
         - alert: StarlingClusterSplit
           # Each side of a partition owns all slots.
-          expr: sum by (namespace) (starling_slots_owned) > 4096
+          expr: sum by (namespace, starling_cluster) (starling_slots_owned) > 4096
           # Membership changes converge within seconds.
           for: 1m
           labels: {severity: critical}
@@ -33,13 +35,22 @@ spec:
         - alert: StarlingSlotsAtRisk
           # Clusters of one or two nodes are never safe, so they do not alert.
           expr: |
-            sum by (namespace) (starling_slots_single_copy) > 0
-            and count by (namespace) (starling_build_info) >= 3
+            sum by (namespace, starling_cluster) (starling_slots_single_copy) > 0
+            and count by (namespace, starling_cluster) (starling_build_info) >= 3
           for: 2m
           labels: {severity: critical}
           annotations:
             summary: "{{ $value }} slots have a single copy: do not restart any node"
             runbook: docs/how-to/runbook.md#starlingslotsatrisk
+
+        - alert: StarlingNodesMissing
+          # Includes nodes that are not ready because they wait for a majority.
+          expr: starling_cluster_nodes_missing > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.instance }} cannot reach {{ $value }} of its peers"
+            runbook: docs/how-to/runbook.md#starlingnodesmissing
 
         - alert: StarlingLinkDown
           expr: sum without (state) (starling_mesh_links{state!="up"}) > 0
@@ -134,7 +145,9 @@ spec:
 
         - alert: StarlingSlowDeliveries
           expr: |
-            histogram_quantile(0.99, sum by (namespace, le) (rate(starling_delivery_seconds_bucket[5m]))) > 0.5
+            histogram_quantile(
+              0.99, sum by (namespace, starling_cluster, le) (rate(starling_delivery_seconds_bucket[5m]))
+            ) > 0.5
           for: 5m
           labels: {severity: warning}
           annotations:
@@ -152,9 +165,9 @@ spec:
         - alert: StarlingUnevenConnections
           # Small numbers of clients are uneven by chance.
           expr: |
-            max by (namespace) (sum without (transport) (starling_connections))
-            > 1.5 * avg by (namespace) (sum without (transport) (starling_connections))
-            and sum by (namespace) (starling_connections) > 1000
+            max by (namespace, starling_cluster) (sum without (transport) (starling_connections))
+            > 1.5 * avg by (namespace, starling_cluster) (sum without (transport) (starling_connections))
+            and sum by (namespace, starling_cluster) (starling_connections) > 1000
           for: 15m
           labels: {severity: warning}
           annotations:
@@ -164,9 +177,9 @@ spec:
         - alert: StarlingReconnects
           # 2 % a second means that each client reconnects about once a minute.
           expr: |
-            sum by (namespace) (rate(starling_connections_opened_total[5m]))
-            > 0.02 * sum by (namespace) (starling_connections)
-            and sum by (namespace) (rate(starling_connections_opened_total[5m])) > 10
+            sum by (namespace, starling_cluster) (rate(starling_connections_opened_total[5m]))
+            > 0.02 * sum by (namespace, starling_cluster) (starling_connections)
+            and sum by (namespace, starling_cluster) (rate(starling_connections_opened_total[5m])) > 10
           # Longer than a rolling update of a few nodes.
           for: 10m
           labels: {severity: warning}
@@ -187,9 +200,9 @@ spec:
 
         - alert: StarlingHandshakeErrors
           expr: |
-            sum by (namespace) (rate(starling_handshake_errors_total[5m]))
-            > 0.1 * sum by (namespace) (rate(starling_connections_opened_total[5m]))
-            and sum by (namespace) (rate(starling_handshake_errors_total[5m])) > 1
+            sum by (namespace, starling_cluster) (rate(starling_handshake_errors_total[5m]))
+            > 0.1 * sum by (namespace, starling_cluster) (rate(starling_connections_opened_total[5m]))
+            and sum by (namespace, starling_cluster) (rate(starling_handshake_errors_total[5m])) > 1
           # After a node failure, each of its clients gets one "Session ID unknown".
           for: 10m
           labels: {severity: warning}
@@ -258,7 +271,7 @@ spec:
             runbook: docs/how-to/runbook.md#starlingbridgedown
 
         - alert: StarlingVersionsDiffer
-          expr: count by (namespace) (count by (namespace, version) (starling_build_info)) > 1
+          expr: count without (version) (count by (namespace, starling_cluster, version) (starling_build_info)) > 1
           for: 1h
           labels: {severity: warning}
           annotations:

@@ -10,6 +10,8 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: starling
+  # The alerts use it to keep the installations of one namespace apart.
+  podTargetLabels: [starling-cluster]
   podMetricsEndpoints:
     - port: admin
       path: /metrics

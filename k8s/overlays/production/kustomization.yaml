@@ -1,4 +1,5 @@
 # For public deployments: clients need tokens, the HTTP API needs keys, and a network policy restricts traffic.
+# It needs one machine for each node.
 # Reference it from your own overlay, which sets the image and adds components (docs/how-to/kubernetes.md).
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -22,15 +23,8 @@ patches:
   - path: statefulset.yaml
   - target: {kind: StatefulSet, name: starling}
     patch: |-
-      # Required here, because two nodes on one machine could lose both copies of a slot.
-      - op: test
-        path: /spec/template/spec/topologySpreadConstraints/1/topologyKey
-        value: kubernetes.io/hostname
-      - op: replace
-        path: /spec/template/spec/topologySpreadConstraints/1/whenUnsatisfiable
-        value: DoNotSchedule
-      # Prevents a force-deleted pod from writing beside its replacement. Needs Kubernetes 1.29 and a CSI driver;
-      # otherwise use ReadWriteOnce.
+      # Prevents a force-deleted pod from writing beside its replacement. Needs a CSI driver; otherwise use
+      # ReadWriteOnce.
       - op: replace
         path: /spec/volumeClaimTemplates/0/spec/accessModes/0
         value: ReadWriteOncePod

@@ -5,6 +5,16 @@ metadata:
 spec:
   template:
     spec:
+      # Two nodes on one machine could lose both copies of a slot, so a node stays Pending rather than share one. A
+      # spread constraint is not enough: it only keeps the counts even, and so accepts three nodes on a single machine.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: starling
+                  starling-cluster: starling
       containers:
         - name: starling
           resources:
