@@ -35,6 +35,7 @@ pub(crate) fn everything() -> Result<()> {
         python().map(drop),
         chromium().map(drop),
         kubectl().map(drop),
+        crate::kube::helm().map(drop),
         nextest(),
     ];
     let missing: Vec<String> =

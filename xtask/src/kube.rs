@@ -1,94 +1,130 @@
-//! The `k8s` step: renders the manifests with kustomize, validates them against three Kubernetes versions, and checks
-//! them against each other and the binary. It also checks the alerts with `promtool`.
+//! The `k8s` step: renders the chart and the kustomizations, validates them against three Kubernetes versions, and
+//! checks them against each other and the binary. It also checks the alerts with `promtool`. It needs no cluster.
 //!
-//! Invariant: the checks apply to the output of `kubectl kustomize`, never to a single source file.
+//! Invariant: the checks apply to the output of `helm template` and `kubectl kustomize`, never to a single source file.
 
 mod alerts;
+mod chart;
+mod compare;
+mod isolation;
 mod lint;
 mod pod;
+mod render;
 
 use crate::counts::Count;
-use crate::{docs, install, run};
+use crate::{install, run};
 use anyhow::{Context, Result, bail};
-use serde_json::Value;
-use std::path::{Path, PathBuf};
+use render::Renderer;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+pub(crate) use render::helm;
 
 /// The oldest supported Kubernetes version, an intermediate one, and the newest with published schemas.
 const VERSIONS: [&str; 3] = ["1.30", "1.33", "1.37"];
-/// The kustomizations that are checked: those in the tree, and the example from the Kubernetes guide.
-const APPLIED: [&str; 5] = [
-    "starling/k8s/base",
-    "starling/k8s/overlays/local",
-    "starling/k8s/overlays/production",
-    "starling/k8s/overlays/complete",
-    "example",
+/// The kustomizations of the tree, each with the Helm arguments that must install the same.
+const TWINS: [(&str, &str); 4] = [
+    ("base", ""),
+    ("overlays/local", "-f k8s/chart/values-local.yaml"),
+    ("overlays/production", "-f k8s/chart/values-production.yaml"),
+    (
+        "overlays/complete",
+        "-f k8s/chart/values-production.yaml \
+         --set autoscaling.enabled=true,tls.secretName=starling-tls,monitoring.enabled=true",
+    ),
 ];
-const PAGE: &str = "docs/how-to/kubernetes.md";
+/// The installations that are rendered for one namespace.
+const NEIGHBOURS: [&str; 5] = ["unrenamed", "prefix", "suffix", "release blue", "release with workers"];
 
-/// Renders, validates and lints the manifests. Each schema validation, lint rule, pod configuration check and
-/// alert case counts as a test.
+/// Rendered objects, by the name of their installation.
+type Installations = BTreeMap<String, Vec<Value>>;
+
+/// Counts the checks, and collects what they find.
+struct Report {
+    checks: usize,
+    findings: Vec<String>,
+}
+
+impl Report {
+    fn add(&mut self, subject: &str, checks: usize, findings: Vec<String>) {
+        self.checks += checks;
+        self.findings.extend(findings.into_iter().map(|finding| format!("{subject}: {finding}")));
+    }
+}
+
+/// Runs all checks. Each lint rule, pod configuration, comparison, refused value and alert case counts as a test.
 pub(crate) fn run() -> Result<Count> {
-    let folder = run::target().join("k8s");
-    example(&folder)?;
-    let files: Vec<PathBuf> = APPLIED.iter().map(|name| render(name, &folder)).collect::<Result<_>>()?;
-    let samples = samples()?;
+    let folder = run::target().join("k8s-static");
+    let renderer = Renderer::new(&folder)?;
+    let installations = render_all(&renderer)?;
+    validate(&installations, &folder)?;
+    let mut report = Report { checks: VERSIONS.len(), findings: Vec::new() };
+
+    let metrics = std::fs::read_to_string(run::root().join("docs/reference/metrics.md"))?;
+    let paths = pod::served_paths(installations.values().flat_map(|objects| lint::probe_paths(objects)).collect())?;
+    let files = pod::Files::create(&folder.join("pod"))?;
+    for (name, objects) in &installations {
+        report.add(name, lint::RULE_COUNT, lint::check(objects, env!("CARGO_PKG_VERSION"), &metrics, &paths));
+        files.check(objects).with_context(|| format!("a pod of {name} would not start"))?;
+        report.checks += 1;
+    }
+    for (name, _) in TWINS {
+        let (kustomized, chart) = (&installations[name], &installations[&format!("chart as {name}")]);
+        let settings = [files.settings(kustomized)?, files.settings(chart)?];
+        report.add(&format!("{name} and the chart"), 1, compare::differences([kustomized, chart], settings));
+        report.add(name, 1, compare::immutable_fields(kustomized));
+    }
+    let neighbours = NEIGHBOURS.map(|name| installations[name].as_slice());
+    report.add("one namespace", 1, isolation::crossed_selectors(&neighbours));
+    chart::check(&mut report)?;
+    if !report.findings.is_empty() {
+        bail!("{} findings in the chart and the manifests:\n{}", report.findings.len(), report.findings.join("\n"));
+    }
+    Ok(Count::passed(report.checks + alerts::check(&folder, &metrics)?))
+}
+
+fn render_all(renderer: &Renderer) -> Result<Installations> {
+    let mut all = Installations::new();
+    for (name, arguments) in TWINS {
+        all.insert(name.to_owned(), renderer.kustomization(name)?);
+        all.insert(format!("chart as {name}"), renderer.release("starling", arguments)?);
+    }
+    let shared = ["../starling/k8s/components/shared-namespace"];
+    let overlays = [
+        ("unrenamed", json!({"components": shared})),
+        ("prefix", json!({"components": shared, "namePrefix": "a-"})),
+        ("suffix", json!({"components": shared, "nameSuffix": "-b"})),
+    ];
+    for (name, fields) in overlays {
+        all.insert(name.to_owned(), renderer.overlay(name, "overlays/complete", fields)?);
+    }
+    let [kustomized, chart] = renderer.guide()?;
+    let others = [
+        ("the guide's kustomization", kustomized),
+        ("the guide's values", chart),
+        ("release blue", renderer.release("blue", "-f k8s/chart/values-production.yaml --set existingSecret=keys")?),
+        ("release with workers", renderer.release("green", chart::WORKERS)?),
+        ("release of one node", renderer.release("starling", "--set replicas=1")?),
+        // The sample ingress manifests refer to objects of the base.
+        ("samples", [render::samples()?, all["base"].clone()].concat()),
+    ];
+    all.extend(others.map(|(name, objects)| (name.to_owned(), objects)));
+    Ok(all)
+}
+
+/// Validates each distinct object against the schemas of Kubernetes.
+fn validate(installations: &Installations, folder: &Path) -> Result<()> {
+    let distinct: BTreeSet<String> = installations.values().flatten().map(Value::to_string).collect();
+    let file = folder.join("all.yaml");
+    std::fs::write(&file, Vec::from_iter(distinct).join("\n---\n"))?;
     for version in VERSIONS {
         println!("validating against Kubernetes {version}");
         let mut validate = run::command(install::python()?.with_file_name("kubernetes-validate"));
-        run::check(
-            validate.args(["--quiet", "--strict", "--kubernetes-version", version]).args(files.iter().chain(&samples)),
-        )?;
+        validate.args(["--quiet", "--no-warn", "--strict", "--kubernetes-version", version]);
+        run::check(validate.arg(&file))?;
     }
-    let metrics = std::fs::read_to_string(run::root().join("docs/reference/metrics.md"))?;
-    let rendered: Vec<Vec<Value>> = files.iter().map(|file| objects(file)).collect::<Result<_>>()?;
-    let paths = pod::served_paths(rendered.iter().flat_map(|objects| lint::probe_paths(objects)).collect())?;
-    let mut findings = 0;
-    let mut check_objects = |name: &str, objects: &[Value]| {
-        for finding in lint::check(objects, env!("CARGO_PKG_VERSION"), &metrics, &paths) {
-            println!("{name}: {finding}");
-            findings += 1;
-        }
-    };
-    for (name, objects) in APPLIED.iter().zip(&rendered) {
-        check_objects(name, objects);
-        pod::starts(objects, &folder.join("pod")).with_context(|| format!("a pod of {name} would not start"))?;
-    }
-    // The sample ingress manifests refer to objects of the base kustomization, so they are checked together with it.
-    let beside = samples.iter().map(|file| objects(file)).chain(rendered.into_iter().take(1).map(Ok));
-    check_objects("samples", &beside.collect::<Result<Vec<_>>>()?.concat());
-    if findings > 0 {
-        bail!("{findings} findings in the rendered manifests");
-    }
-    let alerts = alerts::check(&folder, &metrics)?;
-    let checks = APPLIED.len() * (VERSIONS.len() + lint::RULE_COUNT + 1) + samples.len() * VERSIONS.len();
-    Ok(Count::passed(checks + alerts))
-}
-
-/// Recreates the layout from the Kubernetes guide: a checkout of this repository next to a folder with the user's
-/// files.
-fn example(folder: &Path) -> Result<()> {
-    let (checkout, own) = (folder.join("starling"), folder.join("example"));
-    std::fs::create_dir_all(&own)?;
-    // Replace an existing link: it may point to another clone that shares the target folder.
-    if checkout.is_symlink() {
-        std::fs::remove_file(&checkout)?;
-    }
-    std::os::unix::fs::symlink(run::root(), checkout)?;
-    docs::write_files(&std::fs::read_to_string(run::root().join(PAGE))?, &own)?;
-    std::fs::copy(run::root().join("k8s/overlays/production/starling.toml"), own.join("starling.toml"))?;
     Ok(())
-}
-
-/// Renders the kustomization `name` into a YAML file in `folder`, and returns the file's path.
-fn render(name: &str, folder: &Path) -> Result<PathBuf> {
-    let file = folder.join(format!("{}.yaml", name.replace('/', "-")));
-    kustomize(&folder.join(name), &file)?;
-    Ok(file)
-}
-
-fn kustomize(from: &Path, to: &Path) -> Result<()> {
-    let yaml = run::output(run::command(install::kubectl()?).arg("kustomize").arg(from))?;
-    Ok(std::fs::write(to, yaml)?)
 }
 
 /// The elements of a JSON array; empty for any other value.
@@ -96,15 +132,16 @@ fn array(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The sample ingress manifests, one file per product.
-fn samples() -> Result<Vec<PathBuf>> {
-    let files = std::fs::read_dir(run::root().join("k8s/samples"))?;
-    files.map(|file| Ok(file?.path())).collect()
+fn name(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or("(no name)")
 }
 
-/// The documents of a YAML file, parsed by the same Python library that the schema validator uses.
-fn objects(file: &Path) -> Result<Vec<Value>> {
-    let to_json = "import json, sys, yaml; json.dump(list(yaml.safe_load_all(open(sys.argv[1]))), sys.stdout)";
-    let json = run::output(run::command(install::python()?).args(["-c", to_json]).arg(file))?;
-    serde_json::from_str(&json).with_context(|| format!("cannot read {}", file.display()))
+/// Whether Helm creates the object as a hook, outside the release.
+fn is_hook(object: &Value) -> bool {
+    object["metadata"]["annotations"]["helm.sh/hook"].is_string()
+}
+
+/// Whether a selector's labels are not empty, and are all among `labels`.
+fn selects(selector: &Value, labels: &Value) -> bool {
+    selector.as_object().is_some_and(|all| !all.is_empty() && all.iter().all(|(key, value)| labels[key] == *value))
 }

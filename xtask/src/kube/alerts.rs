@@ -3,7 +3,8 @@
 //!
 //! Invariant: the list of metrics comes from the reference page, which another test compares with what a node serves.
 
-use super::{array, objects};
+use super::array;
+use super::render::objects;
 use crate::{install, run};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -15,7 +16,7 @@ const RUNBOOK: &str = "docs/how-to/runbook.md";
 
 /// Checks the alerts and runs their test cases in `folder`. Returns the number of cases.
 pub(super) fn check(folder: &Path, metrics: &str) -> Result<usize> {
-    let (rules, cases) = (objects(&run::root().join(RULES))?, objects(&run::root().join(CASES))?);
+    let (rules, cases) = (objects(&[run::root().join(RULES)])?, objects(&[run::root().join(CASES)])?);
     let rules = &rules.first().context("no rules")?["spec"];
     // The test cases refer to this file name. JSON is valid YAML.
     std::fs::write(folder.join("alerts.json"), rules.to_string())?;

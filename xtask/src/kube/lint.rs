@@ -2,10 +2,11 @@
 //!
 //! Invariant: a rule is a pure function over all rendered objects, and has a test with a bad example.
 
+mod cluster;
 mod components;
 mod pods;
 
-use super::array;
+use super::{array, is_hook, name, selects};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ pub(super) const RULE_COUNT: usize = RULES.len();
 type Rule = fn(&Set<'_>) -> Vec<String>;
 
 /// Every rule by name.
-const RULES: [(&str, Rule); 18] = [
+const RULES: [(&str, Rule); 23] = [
     ("the governing service exists, is headless and publishes pods that are not ready", governing_service),
     ("every selector matches the pods", selectors),
     ("every named port exists", ports),
@@ -36,6 +37,11 @@ const RULES: [(&str, Rule); 18] = [
     ("every probe requests a path that a node serves", pods::probes),
     ("a disruption budget allows one unavailable pod", pods::budget),
     ("every object has the name and part-of labels", pods::labels),
+    ("the description of a failed pod shows the reason", pods::termination_message),
+    ("the seeds name a service, also after a rename", cluster::seeds),
+    ("nodes expect the smallest size of the cluster", cluster::expected_nodes),
+    ("nodes listen on IPv4 and IPv6", cluster::dual_stack),
+    ("production nodes do not share a machine", cluster::separate_machines),
 ];
 
 /// Applies every rule to these objects.
@@ -62,7 +68,7 @@ fn pods(objects: &[Value]) -> impl Iterator<Item = &Value> {
 }
 
 /// The containers of all pods.
-pub(super) fn containers(objects: &[Value]) -> impl Iterator<Item = &Value> {
+fn containers(objects: &[Value]) -> impl Iterator<Item = &Value> {
     pods(objects).flat_map(|pod| array(&pod["containers"]))
 }
 
@@ -90,13 +96,15 @@ impl<'a> Set<'a> {
         self.of("StatefulSet")
     }
 
+    /// Every pod or pod template: the nodes, the workers and the pod of `helm test`.
+    fn templates(&self) -> impl Iterator<Item = &'a Value> {
+        let workloads = self.workloads().chain(self.of("Deployment"));
+        workloads.map(|workload| &workload["spec"]["template"]).chain(self.of("Pod"))
+    }
+
     fn containers(&self) -> impl Iterator<Item = &'a Value> {
         containers(self.objects)
     }
-}
-
-fn name(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().unwrap_or("(no name)")
 }
 
 fn governing_service(set: &Set<'_>) -> Vec<String> {
@@ -138,13 +146,7 @@ fn selectors(set: &Set<'_>) -> Vec<String> {
             wanted.push((format!("spread of {}", name(workload)), &spread["labelSelector"]["matchLabels"]));
         }
     }
-    let matches = |selector: &Value| {
-        let Some(selector) = selector.as_object().filter(|labels| !labels.is_empty()) else { return false };
-        set.workloads().any(|workload| {
-            let labels = &workload["spec"]["template"]["metadata"]["labels"];
-            selector.iter().all(|(key, value)| labels[key] == *value)
-        })
-    };
+    let matches = |selector: &Value| set.templates().any(|pod| selects(selector, &pod["metadata"]["labels"]));
     wanted.iter().filter(|(_, selector)| !matches(selector)).map(|(of, _)| format!("`{of}` selects no pod")).collect()
 }
 
@@ -264,13 +266,16 @@ fn privileges(set: &Set<'_>) -> Vec<String> {
             findings.push(what.to_owned());
         }
     };
-    for pod in set.workloads().map(|workload| &workload["spec"]["template"]["spec"]) {
+    for pod in set.templates().map(|template| &template["spec"]) {
         want(pod["securityContext"]["runAsNonRoot"] == true, "runAsNonRoot is not true");
         want(pod["securityContext"]["seccompProfile"]["type"] == "RuntimeDefault", "no seccomp profile");
         want(pod["automountServiceAccountToken"] == false, "the service account's token is mounted");
         want(pod["enableServiceLinks"] == false, "service links would add STARLING_ variables");
-        for security in array(&pod["containers"]).iter().map(|container| &container["securityContext"]) {
-            want(security["readOnlyRootFilesystem"] == true, "the root filesystem can be written");
+        for container in array(&pod["initContainers"]).iter().chain(array(&pod["containers"])) {
+            let security = &container["securityContext"];
+            // A worker is the user's application, which may need to write files.
+            let read_only = security["readOnlyRootFilesystem"] == true || container["name"] == "worker";
+            want(read_only, "the root filesystem can be written");
             want(security["allowPrivilegeEscalation"] == false, "privileges can be raised");
             want(security["capabilities"]["drop"] == serde_json::json!(["ALL"]), "capabilities are kept");
         }
@@ -285,8 +290,12 @@ fn affinity(set: &Set<'_>) -> Vec<String> {
 }
 
 fn secrets(set: &Set<'_>) -> Vec<String> {
-    let mut findings: Vec<String> =
-        set.of("Secret").map(|secret| format!("Secret `{}` is readable in the manifests", name(secret))).collect();
+    // The chart's hook generates its keys during the installation.
+    let mut findings: Vec<String> = set
+        .of("Secret")
+        .filter(|secret| !is_hook(secret))
+        .map(|secret| format!("Secret `{}` is readable in the manifests", name(secret)))
+        .collect();
     let folders = secret_folders(set.objects);
     let variables = set.containers().flat_map(|container| array(&container["env"]));
     let texts = config(set.objects).into_iter().flat_map(|config| config.split('"'));

@@ -3,7 +3,7 @@
 //! Invariant: the manifest's whole environment is passed, so that a value that conflicts with the file is found before
 //! deployment.
 
-use super::lint;
+use super::{array, lint};
 use crate::server::{self, Server};
 use crate::{run, steps};
 use anyhow::{Context, Result};
@@ -11,33 +11,53 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
-/// Checks that the binary accepts the first pod's configuration. `folder` receives the files for the check.
-pub(super) fn starts(objects: &[Value], folder: &Path) -> Result<()> {
-    let config = lint::config(objects).context("no ConfigMap holds starling.toml")?;
-    let container = lint::containers(objects).next().context("there is no container")?;
-    make_secrets(folder)?;
-    // In a pod each Secret has its own folder; here one folder holds all of them.
-    let secrets = lint::secret_folders(objects);
-    let here =
-        |text: &str| secrets.iter().fold(text.to_owned(), |text, at| text.replace(at, &folder.to_string_lossy()));
-    let file = folder.join("starling.toml");
-    std::fs::write(&file, here(config))?;
-    let mut check = run::command(steps::binaries().join("starling"));
-    check.args(["config", "check", "--config"]).arg(&file);
-    for (name, value) in environment(container) {
-        check.env(name, here(&value));
+/// A folder that stands for all of a pod's mounted files.
+pub(super) struct Files {
+    folder: PathBuf,
+}
+
+impl Files {
+    pub(super) fn create(folder: &Path) -> Result<Files> {
+        steps::build()?;
+        make_secrets(folder)?;
+        Ok(Files { folder: folder.to_owned() })
     }
-    steps::with_binaries(&mut check)?;
-    run::check(&mut check).context("the configuration is refused")
+
+    /// Checks that the binary accepts the first pod's configuration, with an IPv4 and with an IPv6 address.
+    pub(super) fn check(&self, objects: &[Value]) -> Result<()> {
+        for ip in ["10.0.0.1", "fd00::1"] {
+            run::output(&mut self.config_command("check", objects, ip)?)
+                .with_context(|| format!("the configuration is refused for the address {ip}"))?;
+        }
+        Ok(())
+    }
+
+    /// The first pod's effective configuration.
+    pub(super) fn settings(&self, objects: &[Value]) -> Result<Value> {
+        Ok(toml::from_str(&run::output(&mut self.config_command("show", objects, "10.0.0.1")?)?)?)
+    }
+
+    fn config_command(&self, action: &str, objects: &[Value], ip: &str) -> Result<Command> {
+        let config = lint::config(objects).context("no ConfigMap holds starling.toml")?;
+        let workload = objects.iter().find(|object| object["kind"] == "StatefulSet").context("no StatefulSet")?;
+        let (secrets, folder) = (lint::secret_folders(objects), self.folder.to_string_lossy());
+        let here = |text: &str| secrets.iter().fold(text.to_owned(), |text, at| text.replace(at, &folder));
+        let file = self.folder.join("starling.toml");
+        std::fs::write(&file, here(config))?;
+        let mut command = run::command(steps::binaries().join("starling"));
+        command.args(["config", action, "--config"]).arg(&file);
+        command.envs(environment(workload, ip).into_iter().map(|(name, value)| (name, here(&value))));
+        Ok(command)
+    }
 }
 
 /// Returns those of `paths` for which a node's admin port does not return 404.
 pub(super) fn served_paths(paths: BTreeSet<&str>) -> Result<Vec<String>> {
     let (port, admin) = (server::free_port()?, server::free_port()?);
-    let data = run::target().join("k8s/asked");
+    let data = run::target().join("k8s-static/probed");
     let mut node = run::command(steps::binaries().join("starling"));
     node.env("STARLING_STORE__KIND", "memory").env("STARLING_LOG__FILTER", "warn").arg("--data-dir").arg(data);
     node.args(["--listen", &format!("127.0.0.1:{port}"), "--admin-listen", &format!("127.0.0.1:{admin}")]);
@@ -57,7 +77,7 @@ fn make_secrets(folder: &Path) -> Result<()> {
         std::fs::remove_dir_all(folder)?;
     }
     std::fs::create_dir_all(folder)?;
-    for name in ["cluster.key", "jwt.key", "publish.key", "admin.key"] {
+    for name in ["cluster.key", "jwt.key", "publish.key", "admin.key", "worker.key"] {
         let file = folder.join(name);
         std::fs::write(&file, format!("only-for-checking-the-configuration:{name}"))?;
         // Not world-readable, like the Secret's `defaultMode` in a pod.
@@ -69,14 +89,19 @@ fn make_secrets(folder: &Path) -> Result<()> {
     run::check(openssl.stderr(Stdio::null())).context("cannot create a certificate")
 }
 
-/// The container's variables as the kubelet would set them for the first pod.
-fn environment(container: &Value) -> Vec<(String, String)> {
+/// The variables that the kubelet would set for a StatefulSet's first pod, if it had this address.
+pub(super) fn environment(workload: &Value, ip: &str) -> Vec<(String, String)> {
+    let template = &workload["spec"]["template"];
     let mut set: Vec<(String, String)> = Vec::new();
-    for variable in container["env"].as_array().into_iter().flatten() {
+    for variable in array(&template["spec"]["containers"][0]["env"]) {
         let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
-            Some("metadata.name") => "starling-0".to_owned(),
-            Some("status.podIP") => "10.0.0.1".to_owned(),
-            _ => variable["value"].as_str().unwrap_or_default().to_owned(),
+            Some("metadata.name") => format!("{}-0", super::name(workload)),
+            Some("status.podIP") => ip.to_owned(),
+            Some(field) => {
+                let key = field.trim_start_matches("metadata.annotations['").trim_end_matches("']");
+                template["metadata"]["annotations"][key].as_str().unwrap_or_default().to_owned()
+            }
+            None => variable["value"].as_str().unwrap_or_default().to_owned(),
         };
         // `$(NAME)` refers to a variable that was defined earlier.
         let value = set.iter().fold(value, |value, (name, known)| value.replace(&format!("$({name})"), known));
@@ -96,8 +121,14 @@ mod tests {
             {"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}},
             {"name": "AT", "value": "$(IP):3002"},
             {"name": "LATER", "value": "$(NOT_YET)"},
+            {"name": "NOTE", "valueFrom": {"fieldRef": {"fieldPath": "metadata.annotations['a']"}}},
         ]});
-        let expected = [("IP", "10.0.0.1"), ("AT", "10.0.0.1:3002"), ("LATER", "$(NOT_YET)")];
-        assert_eq!(environment(&container), expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let template = json!({"metadata": {"annotations": {"a": "b"}}, "spec": {"containers": [container]}});
+        let workload = json!({"spec": {"template": template}});
+        let expected = [("IP", "10.0.0.1"), ("AT", "10.0.0.1:3002"), ("LATER", "$(NOT_YET)"), ("NOTE", "b")];
+        assert_eq!(
+            environment(&workload, "10.0.0.1"),
+            expected.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Rules for the pods' probes, disruption budget and labels.
+//! Rules for the pods' probes, termination message, disruption budget and labels.
 //!
 //! Invariant: the valid probe paths are determined by querying a real node, not by a list in this file.
 
@@ -15,6 +15,11 @@ pub(super) fn probes(set: &Set<'_>) -> Vec<String> {
     let probe_paths = probes.filter_map(|(probe, how)| Some((probe, path(how)?)));
     let lost = probe_paths.filter(|(_, path)| !set.paths.iter().any(|known| known == path));
     lost.map(|(probe, path)| format!("`{probe}` requests {path}, which no node serves")).collect()
+}
+
+pub(super) fn termination_message(set: &Set<'_>) -> Vec<String> {
+    let silent = set.containers().filter(|container| container["terminationMessagePolicy"] != "FallbackToLogsOnError");
+    silent.map(|container| format!("{} does not fall back to its log", container["name"])).collect()
 }
 
 /// The path of a probe; `None` if it is not an HTTP probe.
@@ -47,7 +52,7 @@ pub(super) fn budget(set: &Set<'_>) -> Vec<String> {
 }
 
 /// The fixed replica count, or the autoscaler's minimum and maximum.
-fn replicas(set: &Set<'_>) -> Vec<u64> {
+pub(super) fn replicas(set: &Set<'_>) -> Vec<u64> {
     let scaled = set
         .of("HorizontalPodAutoscaler")
         .flat_map(|scaler| ["minReplicas", "maxReplicas"].map(|of| &scaler["spec"][of]));

@@ -28,6 +28,14 @@ fn unlabelled() -> Vec<Value> {
     let container = json!({
         "name": "starling", "image": "starling:1.2.3", "args": ["serve", "--config", "/etc/starling/starling.toml"],
         "ports": [{"name": "http", "containerPort": 3000}, {"name": "mesh", "containerPort": 3002, "protocol": "UDP"}],
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "env": [
+            {"name": "STARLING_CLUSTER__SEEDS", "value": "mesh:3002"},
+            {"name": "STARLING_CLUSTER__EXPECTED_NODES", "value": "3"},
+            {"name": "STARLING_CLUSTER__MESH_LISTEN", "value": "[::]:3002"},
+            {"name": "STARLING_SERVER__LISTEN", "value": "[::]:3000"},
+            {"name": "STARLING_SERVER__ADMIN_LISTEN", "value": "[::]:3001"}
+        ],
         "startupProbe": probe, "readinessProbe": probe, "livenessProbe": probe,
         "lifecycle": {"preStop": {"sleep": {"seconds": 5}}},
         "resources": {"requests": {"cpu": "1", "memory": "1Gi"}, "limits": {"memory": "1Gi"}},
@@ -39,6 +47,9 @@ fn unlabelled() -> Vec<Value> {
     let pod = json!({
         "terminationGracePeriodSeconds": 55, "automountServiceAccountToken": false, "enableServiceLinks": false,
         "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
+            {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": labels}}
+        ]}},
         "topologySpreadConstraints": [{"labelSelector": {"matchLabels": labels}}],
         "containers": [container], "volumes": [{"name": "config", "configMap": {"name": "settings"}}, {"name": "keys", "secret": {}}]
     });
@@ -60,7 +71,7 @@ fn unlabelled() -> Vec<Value> {
             "data": {"starling.toml": "[cluster]\nkey_file = \"/keys/a.key\"\n[drain]\ngrace = \"50s\"\n"}}),
         json!({"kind": "HorizontalPodAutoscaler", "metadata": {"name": "scaler"}, "spec": {
             "scaleTargetRef": {"name": "starling"}, "metrics": [{"pods": {"metric": {"name": "starling_connections"}}}],
-            "behavior": {"scaleDown": {"stabilizationWindowSeconds": 3600}}
+            "minReplicas": 3, "behavior": {"scaleDown": {"stabilizationWindowSeconds": 3600}}
         }}),
         json!({"kind": "NetworkPolicy", "metadata": {"name": "policy"}, "spec": {
             "podSelector": {"matchLabels": labels},
@@ -236,7 +247,6 @@ fn a_budget_that_lets_none_or_two_go_is_found() {
     let mut objects = good();
     objects[2]["spec"]["maxUnavailable"] = Value::Null;
     objects[2]["spec"]["minAvailable"] = json!(2);
-    objects[4]["spec"]["minReplicas"] = json!(3);
     assert_eq!(check(&objects, "1.2.3", METRICS, &paths()), Vec::<String>::new());
     objects[4]["spec"]["maxReplicas"] = json!(10);
     assert!(one(&check(&objects, "1.2.3", METRICS, &paths()), pods::budget));
@@ -246,4 +256,26 @@ fn a_budget_that_lets_none_or_two_go_is_found() {
 fn an_object_without_its_labels_is_found() {
     assert!(one(&after(3, "/metadata/labels", json!({"app.kubernetes.io/name": "starling"})), pods::labels));
     assert!(one(&after(8, "/metadata/labels", Value::Null), pods::labels));
+}
+
+#[test]
+fn a_container_that_hides_why_it_failed_is_found() {
+    assert!(one(&after(0, &container("/terminationMessagePolicy"), json!("File")), pods::termination_message));
+}
+
+#[test]
+fn stale_seeds_a_wrong_size_and_an_ipv4_listener_are_found() {
+    assert!(one(&after(0, &container("/env/0/value"), json!("starling-headless:3002")), cluster::seeds));
+    assert!(one(&after(0, &container("/env/1/value"), json!("0")), cluster::expected_nodes));
+    assert!(one(&after(4, "/spec/minReplicas", json!(1)), cluster::expected_nodes));
+    assert!(one(&after(0, &container("/env/2/value"), json!("0.0.0.0:3002")), cluster::dual_stack));
+}
+
+#[test]
+fn production_pods_that_may_share_a_machine_are_found() {
+    let mut objects = good();
+    objects[3]["data"]["starling.toml"] = json!("auth.jwt.key_file = \"/keys/a.key\"\ndrain.grace = \"50s\"\n");
+    assert_eq!(check(&objects, "1.2.3", METRICS, &paths()), Vec::<String>::new());
+    objects[0]["spec"]["template"]["spec"]["affinity"] = Value::Null;
+    assert!(one(&check(&objects, "1.2.3", METRICS, &paths()), cluster::separate_machines));
 }

@@ -1,0 +1,106 @@
+//! Renders the chart with Helm and the kustomizations with kubectl, and parses the output.
+
+use crate::{docs, install, run};
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+pub(super) const CHART: &str = "k8s/chart";
+const GUIDE: &str = "docs/how-to/kubernetes.md";
+
+/// The path of `helm`: the one on the search path, or else one installed from conda-forge.
+pub(crate) fn helm() -> Result<PathBuf> {
+    if let Some(found) = run::which(&["helm"]) {
+        return Ok(found);
+    }
+    let folder = run::target().join("helm");
+    let binary = folder.join("bin/helm");
+    if !binary.is_file() {
+        let micromamba = run::which(&["micromamba"]).context(
+            "missing on this machine: helm. Install it (https://helm.sh/docs/intro/install) and run this again",
+        )?;
+        let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
+        run::check(run::command(micromamba).args(create).arg(&folder).arg("kubernetes-helm"))?;
+    }
+    Ok(binary)
+}
+
+/// `helm template` for the chart, with arguments that are separated by spaces. It contacts no cluster.
+pub(super) fn template(release: &str, arguments: &str) -> Result<Command> {
+    let mut helm = run::command(helm()?);
+    helm.args(["template", release, CHART, "--kube-version", super::VERSIONS[0]]).args(arguments.split_whitespace());
+    Ok(helm)
+}
+
+/// A folder with the layout of the Kubernetes guide: the user's folders beside a checkout named `starling`.
+pub(super) struct Renderer {
+    folder: PathBuf,
+}
+
+impl Renderer {
+    pub(super) fn new(folder: &Path) -> Result<Renderer> {
+        // This removes the link to the checkout without following it.
+        if folder.exists() {
+            std::fs::remove_dir_all(folder)?;
+        }
+        std::fs::create_dir_all(folder)?;
+        std::os::unix::fs::symlink(run::root(), folder.join("starling"))?;
+        Ok(Renderer { folder: folder.to_owned() })
+    }
+
+    /// The objects of a kustomization below `k8s`.
+    pub(super) fn kustomization(&self, name: &str) -> Result<Vec<Value>> {
+        self.kustomize(&run::root().join("k8s").join(name))
+    }
+
+    /// The objects of a user's overlay of `base`, which has these fields.
+    pub(super) fn overlay(&self, name: &str, base: &str, mut fields: Value) -> Result<Vec<Value>> {
+        let own = self.folder.join(name);
+        std::fs::create_dir_all(&own)?;
+        fields["resources"] = json!([format!("../starling/k8s/{base}")]);
+        fields["namespace"] = json!("chat");
+        std::fs::write(own.join("kustomization.yaml"), fields.to_string())?;
+        self.kustomize(&own)
+    }
+
+    /// The objects of a Helm release, including its hooks.
+    pub(super) fn release(&self, release: &str, arguments: &str) -> Result<Vec<Value>> {
+        self.parse_output(&mut template(release, arguments)?)
+    }
+
+    /// The objects of the guide's kustomization, and those of its values files.
+    pub(super) fn guide(&self) -> Result<[Vec<Value>; 2]> {
+        let own = self.folder.join("guide");
+        std::fs::create_dir_all(&own)?;
+        docs::write_files(&std::fs::read_to_string(run::root().join(GUIDE))?, &own)?;
+        std::fs::copy(run::root().join("k8s/overlays/production/starling.toml"), own.join("starling.toml"))?;
+        let mut helm = template("starling", "-f k8s/chart/values-production.yaml")?;
+        Ok([self.kustomize(&own)?, self.parse_output(helm.arg("-f").arg(own.join("values.yaml")))?])
+    }
+
+    fn kustomize(&self, folder: &Path) -> Result<Vec<Value>> {
+        self.parse_output(run::command(install::kubectl()?).arg("kustomize").arg(folder))
+    }
+
+    fn parse_output(&self, command: &mut Command) -> Result<Vec<Value>> {
+        let file = self.folder.join("output.yaml");
+        std::fs::write(&file, run::output(command)?)?;
+        objects(&[file])
+    }
+}
+
+/// The objects of the sample ingress manifests.
+pub(super) fn samples() -> Result<Vec<Value>> {
+    let files = std::fs::read_dir(run::root().join("k8s/samples"))?;
+    objects(&files.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?)
+}
+
+/// The documents of YAML files, parsed by the same Python library that the schema validator uses.
+pub(super) fn objects(files: &[PathBuf]) -> Result<Vec<Value>> {
+    let to_json = "import json, sys, yaml\n\
+                   loader = getattr(yaml, 'CSafeLoader', yaml.SafeLoader)\n\
+                   json.dump([o for f in sys.argv[1:] for o in yaml.load_all(open(f), loader) if o], sys.stdout)";
+    let json = run::output(run::command(install::python()?).args(["-c", to_json]).args(files))?;
+    serde_json::from_str(&json).with_context(|| format!("cannot read {files:?}"))
+}
