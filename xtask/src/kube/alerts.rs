@@ -65,6 +65,8 @@ fn lint(rules: &Value, cases: &[Value], runbook: &str, metrics: &str) -> Vec<Str
 fn metric_names(query: &str) -> impl Iterator<Item = &str> {
     let words = query.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let ours = words.filter(|word| word.starts_with("starling_") || word.starts_with("process_"));
+    // `starling_cluster` is a label that the PodMonitor adds.
+    let ours = ours.filter(|word| *word != "starling_cluster");
     ours.map(|word| word.strip_suffix("_bucket").unwrap_or(word))
 }
 
