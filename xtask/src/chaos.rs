@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The git commit of the released version, from which `upgrade` starts unless `--from` names a binary.
-const RELEASED: &str = "439ba1d";
+pub(crate) const RELEASED: &str = "439ba1d";
 
 /// Options of `cargo xtask chaos`.
 #[derive(Args)]
@@ -33,8 +33,7 @@ pub(crate) struct Options {
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
     if options.binary.is_some() {
-        let profile = if options.debug { "dev" } else { "release" };
-        run::check(&mut run::cargo(&["build", "--profile", profile, "--locked", "--workspace", "--bin", "chaos"]))?;
+        build(options.debug)?;
     } else if options.debug {
         steps::build()?;
     } else {
@@ -55,6 +54,13 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(ended.success())
 }
 
+/// Builds only the `chaos` program, and returns its path.
+pub(crate) fn build(debug: bool) -> Result<PathBuf> {
+    let (profile, output) = if debug { ("dev", "debug") } else { ("release", "release") };
+    run::check(&mut run::cargo(&["build", "--profile", profile, "--locked", "--workspace", "--bin", "chaos"]))?;
+    Ok(run::target().join(output).join("chaos"))
+}
+
 /// Whether these arguments run an upgrade and name no binary to start from.
 fn needs_released(arguments: &[String]) -> bool {
     let has = |option: &str| arguments.iter().any(|argument| argument.split('=').next() == Some(option));
@@ -62,7 +68,7 @@ fn needs_released(arguments: &[String]) -> bool {
 }
 
 /// Builds the released version from the git history in a directory of its own; returns its binary.
-fn build_released(debug: bool) -> Result<PathBuf> {
+pub(crate) fn build_released(debug: bool) -> Result<PathBuf> {
     let folder = run::target().join(format!("released-{RELEASED}"));
     let (archive, tree, target) = (folder.join("source.tar"), folder.join("tree"), folder.join("target"));
     std::fs::create_dir_all(&tree).with_context(|| format!("cannot create {}", tree.display()))?;

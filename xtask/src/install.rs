@@ -202,7 +202,7 @@ pub(crate) fn kubectl() -> Result<PathBuf> {
 }
 
 /// Installs the package of each `(program, package)` pair whose program is missing.
-fn programs(wanted: &[(&str, &str)]) -> Result<()> {
+pub(crate) fn programs(wanted: &[(&str, &str)]) -> Result<()> {
     let missing: Vec<&str> =
         wanted.iter().filter(|(name, _)| find_program(name).is_none()).map(|(_, package)| *package).collect();
     if missing.is_empty() { Ok(()) } else { apt(&missing) }

@@ -20,6 +20,7 @@ mod image;
 mod inject;
 mod install;
 mod instructions;
+mod k8s;
 mod kube;
 mod macos;
 mod model;
@@ -82,6 +83,8 @@ enum Command {
     Backend(backend::Options),
     /// Kill, suspend, partition and scale real nodes under load, and check what clients saw.
     Chaos(chaos::Options),
+    /// Install, scale, update and disrupt Starling on a real Kubernetes under load, and check what clients saw.
+    K8s(Box<k8s::Options>),
     /// Points to `k8s`.
     #[command(hide = true, disable_help_flag = true)]
     Localset {
@@ -134,6 +137,7 @@ fn main() -> ExitCode {
         Command::DefaultLimits(options) => default_limits::command(&options),
         Command::Backend(options) => backend::command(&options),
         Command::Chaos(options) => chaos::command(&options),
+        Command::K8s(options) => k8s::command(&options),
         Command::Localset { .. } => Err(anyhow::anyhow!("use `cargo xtask k8s`: see docs/testing/kubernetes.md")),
         Command::Model(options) => model::command(&options),
         Command::Sim(options) => sim::command(&options),

@@ -1,0 +1,53 @@
+// Trials that replace the image of all pods.
+
+import { check } from "../report.mjs";
+import { checkReconnectRate } from "./scaling.mjs";
+
+/** @typedef {import("../main.mjs").Trial} Trial */
+
+/**
+ * Applies the changes under load, and checks that they replace every pod.
+ * @param {import("../installation.mjs").Installation} installation
+ * @param {import("../manifests.mjs").Variant} changes
+ */
+async function rollOut(installation, changes) {
+  const { pods, settings } = installation;
+  const old = new Set(pods.all().map(({ uid }) => uid));
+  const round = await installation.underLoad("a rolling update", async () => {
+    await installation.update(changes);
+    await installation.rolledOut();
+  });
+  check(!pods.all().some(({ uid }) => old.has(uid)), "every pod was replaced");
+  // The total number of clients is an upper bound for those of one pod.
+  checkReconnectRate(round, settings.trials.clients);
+}
+
+/** @type {Trial} */
+export const roll = {
+  name: "roll",
+  summary: "a rolling update to another image and setting",
+  run: (installation) => rollOut(installation, { image: "next", env: { SOCKETIO__PING_TIMEOUT: "7s" } }),
+};
+
+/** @type {Trial} */
+export const upgrade = {
+  name: "upgrade",
+  summary: "a rolling update from the image and the manifests of 0.1.0",
+  // 0.1.0 drops messages when it copies more history between two old nodes: see CHANGELOG.md.
+  install: { released: true, historyMax: 20 },
+  run: (installation) => rollOut(installation, { released: false }),
+};
+
+/** @type {Trial} */
+export const upgradeStopped = {
+  name: "upgrade-stopped",
+  summary: "all pods of 0.1.0 stop and start upgraded, as CHANGELOG.md prescribes for a large history",
+  install: { released: true },
+  async run(installation) {
+    await installation.scale(0);
+    await installation.update({ released: false });
+    await installation.scale(3);
+    installation.allowNewEpochs = true;
+    await installation.underLoad("no fault", async () => {});
+  },
+};
