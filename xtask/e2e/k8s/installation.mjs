@@ -9,7 +9,7 @@ import { execute } from "./cluster.mjs";
 import { Chart, Overlay } from "./manifests.mjs";
 import { Pods } from "./pods.mjs";
 import { openPorts, sample } from "./ports.mjs";
-import { check, seconds, TIMEOUT_MS, waitFor } from "./report.mjs";
+import { check, checkNone, seconds, TIMEOUT_MS, waitFor } from "./report.mjs";
 
 /** @typedef {import("./manifests.mjs").Variant} Variant */
 
@@ -103,8 +103,7 @@ export class Installation {
       const verdict = findings || "all intact";
       check(!findings, `read back ${this.#megabytes} MB of history, ${messages} messages: ${verdict}`);
     }
-    const failures = this.pods.takeFailures();
-    check(failures.length === 0, `no container failed unexpectedly ${JSON.stringify(failures)}`);
+    checkNone(this.pods.takeFailures(), "no container failed unexpectedly");
   }
 
   /** Saves what Kubernetes knows about the installation, to explain a failure. */

@@ -27,6 +27,15 @@ export function check(held, what) {
 }
 
 /**
+ * Checks that nothing was found, and otherwise prints the findings.
+ * @param {unknown[]} findings
+ * @param {string} what
+ */
+export function checkNone(findings, what) {
+  check(findings.length === 0, findings.length === 0 ? what : `${what}, but found ${JSON.stringify(findings)}`);
+}
+
+/**
  * Polls until `probe` returns a true value, and returns that value. An exception counts as false; the last one is part
  * of the timeout's message.
  * @template T

@@ -6,7 +6,7 @@ import { pause } from "../../lib/wait.mjs";
 import { liveNodes } from "../installation.mjs";
 import { exhaustMemory, partitioned, processOf, withDnsCache } from "../machine.mjs";
 import { REDIS_PORT } from "../manifests.mjs";
-import { check, sum, waitFor } from "../report.mjs";
+import { check, checkNone, sum, waitFor } from "../report.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../installation.mjs").Installation} Installation */
@@ -170,7 +170,7 @@ export const dnsCache = {
       });
     });
     check(stale, "DNS returned only old addresses while new pods were running");
-    check(!split, `no two ready pods were in separate clusters ${JSON.stringify(split ?? [])}`);
+    checkNone(split ?? [], "no two ready pods were in separate clusters");
     await installation.healthy();
   },
 };

@@ -9,7 +9,7 @@ import { connect } from "node:tls";
 import { io } from "socket.io-client";
 import { pause } from "../../lib/wait.mjs";
 import { newKey } from "../manifests.mjs";
-import { check, waitFor } from "../report.mjs";
+import { check, checkNone, waitFor } from "../report.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../installation.mjs").Installation} Installation */
@@ -97,14 +97,6 @@ function httpReply(details) {
   return details?.context?.status === undefined ? "" : `${details.context.status} ${details.context.responseText}`;
 }
 
-/**
- * @param {string[]} reasons
- * @param {string} when
- */
-function checkNone(reasons, when) {
-  check(reasons.length === 0, `${reasons.length} polling clients were disconnected ${when} [${[...new Set(reasons)]}]`);
-}
-
 /** @type {Trial} */
 export const keyRotation = {
   name: "key-rotation",
@@ -126,14 +118,14 @@ export const keyRotation = {
         const data = { "cluster.key": btoa(newKey()), "cluster.key.previous": previous };
         await changeMounted(installation, secret, { data }, counter);
         await changeMounted(installation, secret, { data: { "cluster.key.previous": null } }, counter);
-        checkNone(reasons.splice(0), "during the rotation");
+        checkNone(reasons.splice(0), "the rotation disconnected no polling client");
         await installation.kubectl("delete", "pod", `${installation.name}-1`);
         await installation.healthy();
         await pause(POLLING_MS);
       });
       await connected();
       const notDrained = reasons.filter((reason) => reason !== "transport close");
-      checkNone(notDrained, "around the restart, except by the drain");
+      checkNone(notDrained, "afterwards, only the drain disconnected polling clients");
     } finally {
       for (const socket of sockets) socket.disconnect();
     }

@@ -3,7 +3,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { processOf } from "../machine.mjs";
 import { Chart } from "../manifests.mjs";
-import { check, seconds, waitFor } from "../report.mjs";
+import { check, checkNone, seconds, waitFor } from "../report.mjs";
 
 /** @typedef {import("../main.mjs").Trial} Trial */
 /** @typedef {import("../installation.mjs").Installation} Installation */
@@ -86,7 +86,7 @@ function checkPrivileges(id) {
   const wanted = { Uid: 10001, Gid: 10001, CapEff: 0, CapPrm: 0, CapBnd: 0, NoNewPrivs: 1, Seccomp: 2 };
   const values = (field) => new RegExp(`^${field}:\\s+(.*)`, "m").exec(status)[1].split("\t").map(Number);
   const wrong = Object.keys(wanted).filter((field) => values(field).some((value) => value !== wanted[field]));
-  check(wrong.length === 0, `the kernel reports ${JSON.stringify(wanted)}, except for [${wrong}]`);
+  checkNone(wrong, `the kernel reports no other values than ${JSON.stringify(wanted)}`);
   let result = "written";
   try {
     writeFileSync(`/proc/${id}/root/written`, "");
