@@ -23,11 +23,9 @@ pub(super) fn run(arguments: &RebalanceArgs) -> Exit {
             Err(error) => return admin_client::report_error(node, &error),
         };
         show(&report, node.json, *dry_run);
-        if !report.silent.is_empty() {
-            return Exit::Failed;
-        }
+        // A busy node may miss one request for its progress. If it has failed, the rebalance ends by itself.
         if !(*wait && report.moving) {
-            return Exit::Ok;
+            return if report.silent.is_empty() { Exit::Ok } else { Exit::Failed };
         }
         sleep(POLL_INTERVAL);
         response = admin_client::get(node, PATH);

@@ -92,12 +92,14 @@ impl FollowUp {
 
     /// Waits until the nodes that `begun` lists as moving have finished, and returns their progress.
     async fn wait_for_round(&self, begun: &RebalanceReport) -> Result<RebalanceReport, &'static str> {
-        let takes_part = |name: &str| begun.nodes.iter().any(|node| node.moving && node.node == name);
+        // A node whose reply came too late has probably begun all the same.
+        let moving = begun.nodes.iter().filter(|node| node.moving).map(|node| &node.node);
+        let taking_part: Vec<&String> = moving.chain(&begun.silent).collect();
         loop {
             sleep(POLL_INTERVAL).await;
             self.check()?;
             let mut members = self.coordinator.members().await;
-            members.retain(|(_, load)| takes_part(&load.name));
+            members.retain(|(_, load)| taking_part.contains(&&load.name));
             let report = self.coordinator.command_all(members, None, |_| Some(Balance::Look)).await;
             if !report.moving && !report.partial {
                 return Ok(report);
