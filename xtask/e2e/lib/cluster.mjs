@@ -49,7 +49,7 @@ export class Node {
       env: { ...process.env, ...this.environment },
     });
     running.add(this.child);
-    this.exited = once(this.child, "exit").then(([code, signal]) => ({ code, signal }));
+    this.exited = once(this.child, "close").then(([code, signal]) => ({ code, signal }));
     this.exited.then((end) => {
       running.delete(this.child);
       this.end = end;
@@ -145,7 +145,7 @@ export async function startCluster(size, flags = [], environment = {}, binary = 
   };
   try {
     await Promise.all(nodes.map((node) => node.start()));
-    await Promise.all(nodes.map((node) => sees(node, size)));
+    await formed(nodes);
   } catch (error) {
     await stop();
     throw error;
@@ -153,9 +153,14 @@ export async function startCluster(size, flags = [], environment = {}, binary = 
   return { nodes, folder, key, lines, stop };
 }
 
+/** Waits until every node is linked to all others and has assigned slots to all. A new member is alive before that. */
+export const formed = (nodes) => Promise.all(nodes.map((node) => sees(node, nodes.length)));
+
 async function sees(node, size) {
-  const alive = (report) => report.members.filter((member) => member.state === "alive").length;
-  await until(async () => alive(await node.cluster()) === size, READY_MS, () => `${node.name} to see ${size} members`);
+  const complete = ({ members, links }) =>
+    members.filter(({ state, slots }) => state === "alive" && slots > 0).length === size &&
+    links.filter(({ state }) => state === "up").length === size - 1;
+  await until(async () => complete(await node.cluster()), READY_MS, () => `${node.name} to see ${size} members`);
 }
 
 /** Ports that were free a moment ago: for each node one for clients and one for admin (TCP), one for the mesh (UDP). */
