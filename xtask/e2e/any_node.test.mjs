@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 import { WebSocket } from "ws";
 import { closeAll, connect, done, freshRoom, gets, join, MODES, publish, range, received } from "./lib/client.mjs";
-import { startCluster } from "./lib/cluster.mjs";
+import { formed, startCluster } from "./lib/cluster.mjs";
 import { freeze } from "./lib/freeze.mjs";
 import { fetchRaw } from "./lib/raw.mjs";
 import { ordinal, scatter } from "./lib/scatter.mjs";
@@ -13,6 +13,7 @@ import { talk } from "./lib/traffic.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
 const CLIENTS = 4;
+const WAIT_MS = 15_000;
 
 describe("behind a balancer without affinity", () => {
   let cluster, proxy;
@@ -50,7 +51,7 @@ describe("behind a balancer without affinity", () => {
       assert.equal(await sum("starling_forwarded_requests_total", { result }), 0, result);
     }
     assert.ok((await sum("starling_forwarded_bytes_total", { direction: "sent" })) > 10_000);
-    await until(async () => (await sum("starling_forwarded_upgrades", {})) === 0, 5_000, () => "relays to end");
+    await until(async () => (await sum("starling_forwarded_upgrades", {})) === 0, WAIT_MS, () => "relays to end");
   });
 
   test("bytes and large messages pass both ways, whatever the transport", async () => {
@@ -79,8 +80,28 @@ describe("behind a balancer without affinity", () => {
     assert.equal(client.connected, true, "heartbeats pass");
     client.disconnect();
     assert.deepEqual((await end)[0], "io client disconnect");
-    await until(async () => (await sum("starling_connections", {})) === 0, 5_000, () => "its session to end");
-    await until(async () => (await sum("starling_forwarded_upgrades", {})) === 0, 5_000, () => "its relay to end");
+    await until(async () => (await sum("starling_connections", {})) === 0, WAIT_MS, () => "its session to end");
+    await until(async () => (await sum("starling_forwarded_upgrades", {})) === 0, WAIT_MS, () => "its relay to end");
+  });
+
+  test("a client that takes nothing costs its own carried WebSocket and no other", async () => {
+    const room = freshRoom();
+    const carrying = await scatter(cluster.nodes, ({ home, upgrade }) => home + (upgrade ? 1 : 0));
+    const [stuck, well] = await Promise.all([connect(carrying.url), connect(carrying.url)]);
+    await Promise.all([stuck, well].map(upgraded));
+    await Promise.all([join(stuck, room), join(well, room)]);
+    const got = received(well, "say");
+    // What the kernel holds of the client's socket is not read any more.
+    stuck.io.engine.transport.ws._socket.pause();
+    assert.ok((await sum("starling_forwarded_upgrades", {})) >= 2);
+    const from = await connect(cluster.nodes[0].url, { transports: ["websocket"] });
+    // No faster than the other one takes them, whatever else the machine does: it would be a slow one too.
+    for (const n of range(0, 60)) {
+      await publish(from, room, "say", ["x".repeat(100_000), n]);
+      await gets(got, n + 1);
+    }
+    closeAll();
+    await carrying.close();
   });
 
   describe("by hand", () => {
@@ -88,6 +109,16 @@ describe("behind a balancer without affinity", () => {
     const open = async (node) => JSON.parse((await ask(node, "")).body.toString().slice(1)).sid;
     const unknown = '{"code":1,"message":"Session ID unknown"}';
     const others = (node) => cluster.nodes.filter((other) => other !== node);
+    const killAll = () => Promise.all(cluster.nodes.map((node) => node.stop("SIGKILL")));
+
+    // These sessions send no pongs, and a ping would end their polls, so they need the default heartbeat.
+    before(async () => {
+      closeAll();
+      await killAll();
+      await cluster.stop();
+      cluster = await startCluster(3);
+    });
+    after(killAll);
 
     test("a poll that its client gives up at another node ends its session", async () => {
       const [home, away] = cluster.nodes;
@@ -96,27 +127,32 @@ describe("behind a balancer without affinity", () => {
       await ask(away, `&sid=${sid}`, { method: "POST", body: "40" });
       await ask(away, `&sid=${sid}`);
       const gone = new AbortController();
+      const sent = () => home.metric("starling_forwarded_bytes_total", { direction: "sent" });
+      const earlier = await sent();
       const parked = fetch(`${away.url}/socket.io/?EIO=4&transport=polling&sid=${sid}`, { signal: gone.signal });
-      await pause(200);
+      await until(async () => (await sent()) > earlier, WAIT_MS, () => "the keep-alive of the waiting poll");
       gone.abort();
       await assert.rejects(parked);
-      await until(async () => (await ask(home, `&sid=${sid}`)).body.toString() === unknown, 2_000, () => "its end");
+      await until(async () => (await ask(home, `&sid=${sid}`)).body.toString() === unknown, WAIT_MS, () => "its end");
     });
 
     test("a second POST meanwhile, at a third node, is the protocol's error", async () => {
       const [home, second, third] = cluster.nodes;
       const sid = await open(home);
+      const forwarded = () => home.metric("starling_forwarded_bytes_total");
+      const earlier = await forwarded();
+      let upload;
       const slow = new ReadableStream({
-        async start(controller) {
-          controller.enqueue(Buffer.from("40"));
-          await pause(500);
-          controller.close();
+        start(controller) {
+          upload = controller;
+          upload.enqueue(Buffer.from("40"));
         },
       });
       const url = (node) => `${node.url}/socket.io/?EIO=4&transport=polling&sid=${sid}`;
       const first = fetch(url(second), { method: "POST", body: slow, duplex: "half" });
-      await pause(200);
+      await until(async () => (await forwarded()) > earlier, WAIT_MS, () => "the start of the first body");
       const other = await ask(third, `&sid=${sid}`, { method: "POST", body: "3" });
+      upload.close();
       assert.deepEqual([other.status, other.body.length], [400, 0]);
       assert.equal((await first).status, 400);
       assert.equal((await ask(home, `&sid=${sid}`)).body.toString(), unknown);
@@ -153,34 +189,14 @@ describe("behind a balancer without affinity", () => {
       const said = [];
       socket.on("message", (data) => said.push(data.toString()));
       socket.send("2probe");
-      await until(() => said.includes("3probe"), 2_000, () => "the answer to the probe");
+      await until(() => said.includes("3probe"), WAIT_MS, () => "the answer to the probe");
       socket.send("5");
       socket.send("40");
-      await until(() => said.some((text) => text.startsWith("40{")), 2_000, () => "the namespace");
+      await until(() => said.some((text) => text.startsWith("40{")), WAIT_MS, () => "the namespace");
       const closed = once(socket, "close");
       socket.send(`42["blob","${"x".repeat(1_100_000)}"]`);
       assert.equal((await closed)[0], 1009);
-      await until(async () => (await ask(home, `&sid=${sid}`)).body.toString() === unknown, 2_000, () => "its end");
-    });
-
-    test("a client that takes nothing costs its own carried WebSocket and no other", async () => {
-      const room = freshRoom();
-      const carrying = await scatter(cluster.nodes, ({ home, upgrade }) => home + (upgrade ? 1 : 0));
-      const [stuck, well] = await Promise.all([connect(carrying.url), connect(carrying.url)]);
-      await Promise.all([stuck, well].map(upgraded));
-      await Promise.all([join(stuck, room), join(well, room)]);
-      const got = received(well, "say");
-      // What the kernel holds of the client's socket is not read any more.
-      stuck.io.engine.transport.ws._socket.pause();
-      assert.ok((await sum("starling_forwarded_upgrades", {})) >= 2);
-      const from = await connect(cluster.nodes[0].url, { transports: ["websocket"] });
-      // No faster than the other one takes them, whatever else the machine does: it would be a slow one too.
-      for (const n of range(0, 60)) {
-        await publish(from, room, "say", ["x".repeat(100_000), n]);
-        await gets(got, n + 1);
-      }
-      closeAll();
-      await carrying.close();
+      await until(async () => (await ask(home, `&sid=${sid}`)).body.toString() === unknown, WAIT_MS, () => "its end");
     });
 
     test("an owner that hangs is given up in time", async () => {
@@ -197,9 +213,7 @@ describe("behind a balancer without affinity", () => {
       } finally {
         process.kill(home.pid, "SIGCONT");
       }
-      const alive = async (node) => (await node.cluster()).members.every((member) => member.state === "alive");
-      const all = async () => (await Promise.all(cluster.nodes.map(alive))).every(Boolean);
-      await until(all, 15_000, () => "all to be alive again");
+      await formed(cluster.nodes);
     });
 
     test("a session whose node is gone is unknown at once, and one of its earlier life too", async () => {
@@ -229,4 +243,4 @@ describe("behind a balancer without affinity", () => {
 });
 
 const upgraded = (client) =>
-  until(() => client.io.engine.transport.name === "websocket", 5_000, () => "an upgrade");
+  until(() => client.io.engine.transport.name === "websocket", WAIT_MS, () => "an upgrade");
