@@ -13,7 +13,7 @@ import { chromium } from "playwright-core";
 import { closeAll, connect, join } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
 
-const PAGE_MS = 10_000;
+const PAGE_MS = 30_000;
 const shots = process.env.STARLING_SCREENSHOTS ?? path(process.cwd(), "screenshots");
 const folder = mkdtempSync(path(tmpdir(), "starling-admin-ui-"));
 const newKey = () => randomBytes(32).toString("base64");

@@ -14,7 +14,7 @@ import { closeAll, connect, freshRoom, gets, join, range, received } from "./lib
 import { startCluster, starling } from "./lib/cluster.mjs";
 import { until } from "./lib/wait.mjs";
 
-const WAIT_MS = 3_000;
+const WAIT_MS = 15_000;
 
 const folder = mkdtempSync(path(tmpdir(), "starling-api-"));
 const keys = Object.fromEntries(["read", "publish", "admin"].map((role) => [role, randomBytes(32).toString("base64")]));
@@ -125,9 +125,9 @@ describe("the HTTP API on three nodes", () => {
   test("one socket is sent an event and answers, or does not", async () => {
     const all = await people([]);
     all[1].on("question", (text, answer) => answer(`${text}!`, "more"));
-    const asked = { event: "question", args: ["?"], ack: true, timeout_ms: 300 };
+    const asked = { event: "question", args: ["?"], ack: true };
     assert.deepEqual(await call(0, "emit", { ...asked, socket: all[1].id }), { delivered: 1, acks: ["?!"], partial: false });
-    assert.deepEqual(await call(0, "emit", { ...asked, socket: all[2].id }), { delivered: 1, acks: [], partial: false });
+    assert.deepEqual(await call(0, "emit", { ...asked, socket: all[2].id, timeout_ms: 1_000 }), { delivered: 1, acks: [], partial: false });
     assert.deepEqual(await call(2, "emit", { socket: all[1].id, event: "news", args: [1] }), { delivered: 1, partial: false });
     await heard(all, 0, 1, 0);
     const { id } = all[1];

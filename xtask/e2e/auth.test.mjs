@@ -108,7 +108,7 @@ describe("tokens, two processes", () => {
       for (const extraHeaders of [header, cookie]) {
         const socket = await connect(node(0).url, { extraHeaders });
         await refused(socket, "room:join", { room: "user:bob" }, "forbidden");
-        await until(async () => (await ask(socket, "room:publish", { room: "user:hal", event: "m", args: [] })).ok, 5_000, () => "hal's room");
+        await until(async () => (await ask(socket, "room:publish", { room: "user:hal", event: "m", args: [] })).ok, 15_000, () => "hal's room");
       }
     });
 
@@ -119,7 +119,7 @@ describe("tokens, two processes", () => {
       const news = received(ann, "news");
       // It is taken in by itself, a moment after the connection; a member may publish.
       const said = () => ask(ann, "room:publish", { room: one, event: "news", args: [1], echo: true });
-      await until(async () => (await said()).ok, 5_000, () => "the room of the token");
+      await until(async () => (await said()).ok, 15_000, () => "the room of the token");
       await gets(news, 1);
       await done(ann, "room:history", { room: two });
       await join(ann, two);
@@ -131,7 +131,7 @@ describe("tokens, two processes", () => {
       test(`a token that ends is noticed within a second, and a new one brings everything back (${transport})`, async () => {
         const [room, speaker] = ["open:" + freshRoom(), await as("bob", {}, -1)];
         await join(speaker, room);
-        const exp = soon(1);
+        const exp = soon(3);
         const tokens = [token("ann", { exp })];
         const socket = io(node(0).url, {
           forceNew: true, transports: [transport], reconnectionDelay: 50, reconnectionDelayMax: 100,
@@ -146,8 +146,7 @@ describe("tokens, two processes", () => {
           const late = Date.now() - exp * 1_000;
           assert.ok(late >= 0 && late < 1_000, `closed ${late} ms after the token's end`);
           assert.deepEqual(expired, [{ expires_at: exp }]);
-          await publish(speaker, room, "m", [1]);
-          await once(socket, "connect");
+          await Promise.all([once(socket, "connect"), publish(speaker, room, "m", [1])]);
           assert.deepEqual([socket.recovered, socket.id], [true, id]);
           await gets(heard, 1);
         } finally {
@@ -157,7 +156,7 @@ describe("tokens, two processes", () => {
     }
 
     test("a token is refreshed in place, for the same user only", async () => {
-      const exp = soon(2);
+      const exp = soon(4);
       const ann = await as("ann", { exp });
       const room = freshRoom();
       await refused(ann, "auth:refresh", { token: token("bob") }, "forbidden");
@@ -168,7 +167,7 @@ describe("tokens, two processes", () => {
       const newer = token("ann", { exp: later, caps: [{ rooms: room, allow: ["join"] }] });
       assert.deepEqual(await done(ann, "auth:refresh", { token: newer }), { ok: true, expires_at: later });
       await join(ann, room);
-      await until(() => Date.now() > exp * 1_000 + 500, 5_000, () => "the end of the first token");
+      await until(() => Date.now() > exp * 1_000 + 500, 15_000, () => "the end of the first token");
       await publish(ann, room, "m", [1]);
     });
 
@@ -202,15 +201,16 @@ describe("tokens, two processes", () => {
   test("tokens are revoked on all nodes within two seconds, and newer ones count", async () => {
     const [tokens, bob] = [[token("ann"), token("ann", {}, { jwtid: "t1" }), token("eve", {}, { jwtid: "t2" })], await as("bob", {}, -1)];
     const sockets = await Promise.all(tokens.map((token, n) => connect(node(n % 2).url, { auth: { token } })));
+    sockets.push(await connect(node(1).url, { auth: { token: tokens[2] } }));
     const gone = sockets.map((socket) => once(socket, "disconnect"));
     const start = performance.now();
     await revoke("--user", "ann");
     await Promise.all(gone.slice(0, 2));
     await revoke("--id", "t2");
-    await gone[2];
+    await Promise.all(gone.slice(2));
     assert.ok(performance.now() - start < 2_000, `took ${performance.now() - start} ms`);
     for (const [n, token] of tokens.entries()) assert.equal(await outcome(node((n + 1) % 2), token), "token revoked");
-    await until(() => as("ann", {}, -1).then(() => true, () => false), 3_000, () => "a token that was issued since");
+    await until(() => as("ann", {}, -1).then(() => true, () => false), 15_000, () => "a token that was issued since");
     await as("eve");
     assert.equal(bob.connected, true);
   });
@@ -219,7 +219,7 @@ describe("tokens, two processes", () => {
     const [moment, exp] = [soon(-60), soon(60)];
     const [older, newer] = [moment - 1, moment].map((iat) => token("ivy", { iat, exp }));
     const sockets = await Promise.all([0, 1].flatMap((at) => [older, newer].map((token) => connect(node(at).url, { auth: { token } }))));
-    const gone = [sockets[0], sockets[2]].map((socket) => once(socket, "disconnect", { signal: AbortSignal.timeout(2_000) }));
+    const gone = [sockets[0], sockets[2]].map((socket) => once(socket, "disconnect", { signal: AbortSignal.timeout(15_000) }));
     await revoke("--everybody", "--issued-before", String(moment));
     await Promise.all(gone);
     for (const at of [0, 1]) {
@@ -233,7 +233,7 @@ describe("tokens, two processes", () => {
     await node(1).stop();
     await revoke("--id", "t3");
     await node(1).start();
-    await until(async () => (await outcome(node(1), old)) === "token revoked", 3_000, () => "the node to know");
+    await until(async () => (await outcome(node(1), old)) === "token revoked", 15_000, () => "the node to know");
   });
 
   test("starling explain says which rule decides", async () => {

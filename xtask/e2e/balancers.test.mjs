@@ -19,7 +19,7 @@ for (const [name, start] of Object.entries(balancers)) {
       });
       try {
         const options = Object.values(MODES).flatMap((mode) => [mode, mode, mode]);
-        await talk(proxy.url, options, { together: options.length, every: 100, ms: 3_000 });
+        await talk(proxy.url, options, { together: options.length, every: 100, ms: 3_000, least: 25 });
         const carried = cluster.nodes.map((node) => node.metric("starling_forwarded_requests_total", { result: "answered" }));
         assert.ok((await Promise.all(carried)).reduce((sum, n) => sum + n) > 50, "requests reached other nodes");
         const unknown = cluster.nodes.map((node) => node.metric("starling_handshake_errors_total", {}));

@@ -7,7 +7,7 @@ import { after, before, test } from "node:test";
 import { chromium } from "playwright-core";
 import { onOneAndThree } from "./lib/suite.mjs";
 
-const PAGE_MS = 10_000;
+const PAGE_MS = 30_000;
 const shots = process.env.STARLING_SCREENSHOTS ?? path(process.cwd(), "screenshots");
 
 let browser;

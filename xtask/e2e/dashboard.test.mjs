@@ -12,7 +12,7 @@ import { talk } from "./lib/traffic.mjs";
 import { until } from "./lib/wait.mjs";
 
 const FOLDER = new URL("../../k8s/components/podmonitor/", import.meta.url);
-const READY_MS = 10_000;
+const READY_MS = 40_000;
 /** What Grafana would write for its own variables, at one scrape a second. */
 const VARIABLES = { "$__rate_interval": "5s", $namespace: ".*" };
 

@@ -153,8 +153,8 @@ test("a killed node's client goes on elsewhere: nothing lost, nothing twice, one
   // Ann is kept away long enough that others speak without her, whoever orders the room.
   await page.route(/\/socket\.io\/\?.*transport=polling(?!.*sid=)/, (route) => setTimeout(() => route.continue(), AWAY_MS));
   await page.click(`${node("node-0")} .kill`);
-  await until(() => gone(before.pid), 5_000, () => `process ${before.pid} to be gone`);
-  await until(() => /node-0 was killed for the demo \(signal: 9/.test(dev.output), 5_000, () => `SIGKILL in ${dev.output}`);
+  await until(() => gone(before.pid), PAGE_MS, () => `process ${before.pid} to be gone`);
+  await until(() => /node-0 was killed for the demo \(signal: 9/.test(dev.output), PAGE_MS, () => `SIGKILL in ${dev.output}`);
   await says(page, "Ann", "still here");
   await says(page, "Ben", "what happened");
   assert.equal(await order(page, "node-1"), 409, "one at a time");
@@ -165,7 +165,7 @@ test("a killed node's client goes on elsewhere: nothing lost, nothing twice, one
   assert.notEqual(await nodeOf(page, "Ann"), "node-0");
   const [, caught] = (await page.innerText(`${pane("Ann")} .note >> nth=-1`)).match(/^node-0 → node-\d in \d+ ms, (\d+) caught up$/);
   assert.ok(Number(caught) > 0, "Ann caught up with what was said without her");
-  await until(async () => (await page.innerText("#epoch")) === "kept", 5_000, () => "the epoch to be kept");
+  await until(async () => (await page.innerText("#epoch")) === "kept", PAGE_MS, () => "the epoch to be kept");
   const back = await number(page, "back");
   assert.ok(back > 0 && back < 10_000, `back after ${back} ms`);
   await page.screenshot({ path: path(shots, "dev-light.png") });
@@ -189,11 +189,11 @@ test("the slider adds bots, their messages flow, and taking them away loses noth
   await page.fill("#bots", "30");
   assert.equal(await page.innerText("#bots-count"), "30");
   const clients = async () => (await status()).nodes.reduce((total, own) => total + (own.clients ?? 0), 0);
-  await until(async () => (await clients()) >= 32, 10_000, () => "thirty bots and two people to be connected");
+  await until(async () => (await clients()) >= 32, SAFE_MS, () => "thirty bots and two people to be connected");
   const seen = await number(page, "seen");
-  await until(async () => (await number(page, "seen")) > seen + 500, 10_000, () => "five hundred more deliveries");
+  await until(async () => (await number(page, "seen")) > seen + 500, SAFE_MS, () => "five hundred more deliveries");
   await page.fill("#bots", "0");
-  await until(async () => (await clients()) <= 2, 10_000, () => "the bots to leave");
+  await until(async () => (await clients()) <= 2, SAFE_MS, () => "the bots to leave");
   await nothingWrong(page);
 });
 

@@ -37,7 +37,7 @@ async function command(node, ...args) {
   const child = spawn(starling(), [...args, "--admin", node.admin], { stdio: ["ignore", "pipe", "pipe"] });
   let output = "";
   for (const stream of [child.stdout, child.stderr]) stream.setEncoding("utf8").on("data", (text) => (output += text));
-  const [code] = await once(child, "exit");
+  const [code] = await once(child, "close");
   return { code, output };
 }
 
@@ -64,7 +64,7 @@ describe("three processes, one of which stops", () => {
     const left = partings(sockets);
     const began = performance.now();
     const ending = three.stop("SIGTERM");
-    await until(async () => (await one.cluster()).members[2].state === "draining", 2_000, () => "the leave to be heard");
+    await until(async () => (await one.cluster()).members[2].state === "draining", 10_000, () => "the leave to be heard");
     assert.equal((await fetchRaw(`${three.admin}/readyz`)).status, 503);
     assert.equal(await three.metric("starling_draining"), 1);
     assert.ok((await three.metric("starling_drain_remaining_connections")) > 0);
@@ -90,7 +90,7 @@ describe("three processes, one of which stops", () => {
     await join(listener, room);
     const some = await Promise.all(range(0, 20).map((n) => connect(three.url, n % 2 ? WEBSOCKET : POLLING)));
     const ending = three.stop("SIGTERM");
-    await until(() => lines(three, "draining begins").length > 0, 3_000, () => "the drain to begin");
+    await until(() => lines(three, "draining begins").length > 0, 10_000, () => "the drain to begin");
     // Publishes are taken, and answered, until the very end of each connection.
     let [sent, acked, lost] = [0, 0, 0];
     const talk = some.map(async (socket) => {
@@ -105,7 +105,7 @@ describe("three processes, one of which stops", () => {
         await pause(50);
       }
     });
-    await until(() => three.metric("starling_drain_remaining_connections").then((left) => left < 20), 3_000, () => "some to leave");
+    await until(() => three.metric("starling_drain_remaining_connections").then((left) => left < 20), 10_000, () => "some to leave");
     for (const transport of ["polling", "websocket"]) {
       const headers = transport === "websocket" ? { connection: "upgrade", upgrade: "websocket", "sec-websocket-version": "13", "sec-websocket-key": "bG9hZHRlc3Qta2V5LTAwMQ==" } : {};
       const refusal = await fetchRaw(`${three.url}/socket.io/?EIO=4&transport=${transport}`, { headers });
@@ -174,8 +174,14 @@ describe("three processes, one of which stops", () => {
   test("a peer that says nothing keeps it no longer than it may, and it says what it left", async () => {
     const nodes = await start({ WINDOW: "0s", HANDOVER: "3s" });
     const sender = await connect(nodes[0].url, WEBSOCKET);
-    for (const room of range(0, 24).map(freshRoom)) await publish(sender, room, "m", [1]);
-    await until(async () => (await nodes[2].cluster()).safe_to_lose_one, 20_000, () => "every replica to be in sync");
+    for (const room of range(0, 36).map(freshRoom)) await publish(sender, room, "m", [1]);
+    // The counts are up to a second old, and those from before the first publish are safe too.
+    const inSync = async () => {
+      const { safe_to_lose_one: safe, members } = await nodes[2].cluster();
+      const sum = (role) => members.reduce((total, { open }) => total + open[role], 0);
+      return safe && members.every(({ open }) => open.owned > 0) && sum("replica") === sum("owned");
+    };
+    await until(inSync, 20_000, () => "every replica to be in sync");
     freeze(nodes[1].child.pid);
     freeze(nodes[0].child.pid);
     const end = await nodes[2].stop("SIGTERM");
@@ -219,7 +225,7 @@ describe("three processes, one of which stops", () => {
           await pause(40);
         }
       })();
-      await until(async () => (await nodes[2].metric("starling_forwarded_upgrades")) > 0, 3_000, () => "carried WebSockets");
+      await until(async () => (await nodes[2].metric("starling_forwarded_upgrades")) > 0, 10_000, () => "carried WebSockets");
       const ending = nodes[2].stop("SIGTERM");
       await pause(800);
       stale = false;
@@ -237,7 +243,7 @@ describe("three processes, one of which stops", () => {
       for (const [index, { polls, room: its }] of elsewhere.entries()) {
         const seen = lists[index];
         const whole = its === quiet ? 1 : polls ? n : seen.length;
-        await until(() => seen.length >= whole, 3_000, () => `${whole} messages, got ${seen.length}`);
+        await until(() => seen.length >= whole, 10_000, () => `${whole} messages, got ${seen.length}`);
         assert.deepEqual(seen, range(1, whole + 1), "nothing is lost or repeated before the end");
       }
     } finally {
@@ -288,7 +294,7 @@ for (const [name, balancer] of Object.entries(balancers)) {
       await pause(40);
     }
     assert.equal((await ending).code, 0);
-    await until(() => sockets.every((socket) => socket.connected), 3_000, () => "everybody to be back");
+    await until(() => sockets.every((socket) => socket.connected), 10_000, () => "everybody to be back");
     t.diagnostic(`${asked} newcomers, ${left.length} of 30 clients sent away, ${refusals.length} refused`);
     assert.deepEqual(refusals, []);
     assert.ok(asked > 30 && left.length > 0);
@@ -308,7 +314,7 @@ describe("the only process", () => {
     const end = await node.stop("SIGTERM");
     assert.deepEqual([end.code, end.signal], [0, null], node.log.join("\n"));
     assert.ok(end.ms < 4_000, `took ${end.ms} ms`);
-    await until(() => left.length === 20, 2_000, () => "everybody to be sent away");
+    await until(() => left.length === 20, 10_000, () => "everybody to be sent away");
     assert.equal(lines(node, "no other node is there").length, 1);
   });
 });

@@ -4,11 +4,11 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, afterEach, before, describe, test } from "node:test";
 import { ask, closeAll, connect, freshRoom, gets, range, received } from "./lib/client.mjs";
-import { example, startCluster } from "./lib/cluster.mjs";
+import { example, formed, startCluster } from "./lib/cluster.mjs";
 import { freeze } from "./lib/freeze.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
-const WAIT_MS = 3_000;
+const WAIT_MS = 15_000;
 /** How long the example waits for clients and for nodes, and what it may take beyond that on a busy machine. */
 const PATIENCE_MS = 500;
 const NODES_PATIENCE_MS = 2_000;
@@ -153,19 +153,20 @@ describe("sockets of three nodes", () => {
   });
 
   test("a node that does not answer is named in time, and is heard again later", async () => {
-    const all = await people([0, "red"], [1, "red"], [2, "red"], [1]);
+    const all = await people([0, "red"], [1, "red"], [2, "red"], [1], [1]);
     freeze(node(2).pid);
     try {
       const start = performance.now();
-      const answer = await ask(all[3], "who is in red", null);
+      // Both at once: a node that has been declared down is skipped instead of named.
+      const [answer, joined] = await Promise.all([ask(all[3], "who is in red", null), ask(all[4], "red leaves", "x")]);
       assert.ok(performance.now() - start < NODES_PATIENCE_MS + SLACK_MS, `${performance.now() - start} ms`);
       assert.deepEqual([answer.partial, answer.silent], [true, ["gw-2"]]);
       assert.deepEqual(answer.sockets.map((socket) => socket.id), ids([all[0], all[1]]));
-      const joined = await ask(all[3], "red leaves", "x");
       assert.deepEqual(joined, { ok: true, sockets: 2, partial: true, silent: ["gw-2"] });
     } finally {
       process.kill(node(2).pid, "SIGCONT");
     }
+    await formed(cluster.nodes);
     for (const socket of all) {
       await until(async () => (await ask(socket, "who is in red", null)).count === 3, 20_000, () => "the node to be heard");
     }

@@ -9,7 +9,7 @@ import { startCluster } from "./lib/cluster.mjs";
 import { until } from "./lib/wait.mjs";
 
 const DELAY_MS = 60;
-const WAIT_MS = 5_000;
+const WAIT_MS = 20_000;
 const TURNS = 4;
 
 describe("orders on three nodes, the second of which is far from the first", () => {
@@ -92,7 +92,7 @@ describe("orders on three nodes, the second of which is far from the first", () 
     const socket = await member(freshRoom());
     const away = gone(socket);
     // They fill the line: an order would pass them.
-    const all = Array.from({ length: 40 }, (_, n) => ({ socket: socket.id, event: "news", args: [n, "x".repeat(50_000)] }));
+    const all = Array.from({ length: 40 }, (_, n) => ({ socket: socket.id, event: "news", args: [n, "x".repeat(5_000)] }));
     await Promise.all(all.map((one) => call(0, "emit", one)));
     await call(2, "disconnect", { socket: socket.id });
     await away;

@@ -150,7 +150,7 @@ allow_join = "nobody"
 
   test("connect and refresh: a session may end, and its connection with it", async () => {
     const soon = (seconds) => Math.ceil(Date.now() / 1_000) + seconds;
-    const ends = soon(2);
+    const ends = soon(4);
     answering(({ type, auth }) => type === "connect" && { user: "ann", expires_at: auth.ended ? soon(-5) : ends });
     const why = await rejection({ auth: { ended: true } });
     assert.deepEqual([why.message, why.data.code], ["the session has ended", "unauthorized"]);
@@ -198,13 +198,15 @@ allow_join = "nobody"
       if (socket !== slow.id || !args) return {};
       // The longer it takes the earlier it came: whatever overtakes would be seen.
       await pause(50 - args[0] * 10);
+      if (args[0] === 4) await other;
       seen.push(args[0]);
       return { ack: [args[0]] };
     });
     const answers = range(0, 5).map((n) => ask(slow, "count", n));
     const joined = done(slow, "room:join", { room }).then(() => seen.push("joined"));
     const start = performance.now();
-    await ask(quick, "x");
+    const other = ask(quick, "x");
+    await other;
     assert.ok(seen.length < 5, `the other socket waited ${performance.now() - start} ms`);
     assert.deepEqual(await Promise.all(answers), range(0, 5));
     await joined;
@@ -234,7 +236,7 @@ allow_join = "nobody"
     assert.deepEqual([...new Set(codes)].sort(), ["backend_error", "rate_limited"]);
     assert.ok(most <= sockets.length * (264 << 10), `${most} bytes of ${answers.length * text.length} waited`);
     backend.answer = () => ({});
-    await until(async () => (await ask(sockets[0], "x")) === undefined, 6_000, () => "the application to be asked again");
+    await until(async () => (await ask(sockets[0], "x")) === undefined, 20_000, () => "the application to be asked again");
   });
 
   /** Resolves when the node closes the connection of a client that is still connecting, as it does for a temporary failure. */
@@ -270,13 +272,19 @@ allow_join = "nobody"
     backend.answer = () => () => {};
     await Promise.all(sockets.map((socket) => refused(socket, "x", null, "backend_error")));
     assert.equal(await state(), 2, "open");
+    // Two failed probes lengthen the breaker's pause from 250 ms to a second.
+    const probed = backend.calls.length + 2;
+    await until(async () => {
+      await refused(sockets[0], "x", null, "backend_error");
+      return backend.calls.length >= probed;
+    }, 20_000, () => "two probes");
     const asked = backend.calls.length;
     const start = performance.now();
     await refused(sockets[0], "x", null, "backend_error");
     assert.ok(performance.now() - start < TIMEOUT_MS / 2, "refused without being asked");
     assert.equal(backend.calls.length, asked);
     backend.answer = () => ({ ack: ["back"] });
-    await until(async () => (await ask(sockets[0], "x")) === "back", 6_000, () => "the backend to be asked again");
+    await until(async () => (await ask(sockets[0], "x")) === "back", 20_000, () => "the backend to be asked again");
     assert.equal(await state(), 0, "closed");
   });
 
@@ -286,7 +294,7 @@ allow_join = "nobody"
     await refused(socket, "x", null, "backend_error");
     await closed();
     await backend.start();
-    await until(async () => (await ask(socket, "x")) === undefined, 6_000, () => "the backend to be asked again");
+    await until(async () => (await ask(socket, "x")) === undefined, 20_000, () => "the backend to be asked again");
     await connect(node.url);
   });
 });

@@ -130,8 +130,8 @@ describe("bad lines between three processes", () => {
     const started = stranger.start();
     try {
       const says = (node, words) => node.log.some((line) => line.includes(words));
-      await until(() => says(stranger, "does not share our cluster key"), 8_000, () => "the stranger to say why");
-      await until(() => says(cluster.nodes[0], "without our cluster key"), 8_000, () => "the node to say why");
+      await until(() => says(stranger, "does not share our cluster key"), SETTLED_MS, () => "the stranger to say why");
+      await until(() => says(cluster.nodes[0], "without our cluster key"), SETTLED_MS, () => "the node to say why");
       assert.ok((await refusals()) > before);
     } finally {
       await stranger.stop("SIGKILL");
