@@ -69,7 +69,8 @@ onClusters([1], "the load generator's scenarios", (nodes) => {
   });
 
   test("slow readers are cut off by the node and cost the others nothing", async () => {
-    const load = ["--members", "8", "--slow", "30%@1KiB", "--payload", "40000", "--rate", "60", "--duration", "5s"];
+    // 5.6 MB in all: the node closes a connection whose backlog exceeds 4.25 MiB.
+    const load = ["--members", "8", "--slow", "30%@1KiB", "--payload", "40000", "--rate", "20", "--duration", "7s"];
     const { steps: [step], server_metrics: told } = await run(nodes(), "slow", ...load);
     assert.ok(step.slow.members >= 1 && step.slow.members <= 4, `${step.slow.members} of 8 read slowly`);
     assert.ok(told.starling_slow_consumers_closed_total >= step.slow.members, "the node noticed nothing");
@@ -144,6 +145,8 @@ onClusters([3], "the load generator's view of servers", (nodes) => {
     const running = run(nodes(), "broadcast", "--members", "30", "--publishers", "3", "--duration", "8s",
       "--expect", "disconnects<1000", "--expect", "lost<1000000", "--expect", "refused<1000", "--expect", "orders<1000", "--expect", "reordered<1000");
     await new Promise((done) => setTimeout(done, 3_000));
+    const delivered = () => Promise.all(nodes().map((node) => node.metric("starling_deliveries_total")));
+    await until(async () => (await delivered()).every((count) => count > 0), 20_000, () => "the measurement to begin");
     await nodes()[2].stop("SIGKILL");
     const { timeline, steps: [step] } = await running;
     assert.equal(timeline.nodes.length, 3);

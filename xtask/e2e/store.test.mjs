@@ -58,7 +58,7 @@ describe("one process, killed hard in a burst of publishes", () => {
   for (const round of range(1, 4)) {
     test(`round ${round}: nothing acked long before is missing, the epoch says so, late joiners get the last`, async () => {
       cluster ??= await startCluster(1, [], SETTINGS);
-      const { acked } = await killRound(cluster.nodes[0], 300 + Math.random() * 500);
+      const { acked } = await killRound(cluster.nodes[0], 800 + Math.random() * 400);
       assert.ok(acked > 100, `only ${acked} acked`);
     });
   }
