@@ -61,6 +61,7 @@ describe("a room, three processes", () => {
     const list = heard(room);
     await inIt(room);
     await publish(speaker, name, "m", [5, Buffer.from("live")]);
+    await until(() => list.length >= 4, SOON_MS, () => `four messages, got ${list.length}`);
     await publish(speaker, name, "m", [6], { volatile: true });
     await until(() => list.length === 5, SOON_MS, () => `five messages, got ${list.length}`);
     assert.deepEqual(list, [[2, "past"], [3, "past"], [4, "past"], [5, Buffer.from("live")], [6]]);
@@ -102,6 +103,8 @@ describe("a room, three processes", () => {
     await until(() => lists.every((list) => list.length >= 200), SOON_MS, () => lists.map((list) => list.length));
     for (const list of lists) assert.deepEqual(list.flat(), range(0, 200));
     await cluster.nodes[2].start();
+    const seesAll = async (node) => (await node.cluster()).members.filter(({ state }) => state === "alive").length === 3;
+    for (const node of cluster.nodes) await until(() => seesAll(node), SOON_MS, () => `${node.name} to see all nodes`);
   });
 
   test("members are those who show themselves, and whoever is refused is told why", async () => {
@@ -153,6 +156,8 @@ describe("a room, three processes", () => {
     await inIt(room);
     // It joined the second behind whatever became of the first.
     assert.deepEqual([await members(names[0]), await members(names[1])], [0, 1]);
+    // A cut between two polls would go unnoticed.
+    await until(() => socket.io.engine.transport.name === "websocket", SOON_MS, () => "the upgrade");
     way.cut();
     await until(() => room.state === "joining", SOON_MS, () => "the loss");
     room.leave();

@@ -31,6 +31,11 @@ describe("three nodes of which the smaller side takes nothing", () => {
     };
     await until(same, WAIT_MS, () => `${code}, and not ${JSON.stringify(last)}`);
   };
+  const isWhole = async (node) =>
+    (await node.cluster()).members.filter(({ state }) => state === "alive").length === 3 &&
+    (await node.metric("starling_slots_single_copy")) === 0;
+  const whole = () =>
+    until(async () => (await Promise.all(nodes.map(isWhole))).every(Boolean), WAIT_MS, () => "a whole cluster");
   const texts = async (socket, room) => (await done(socket, "room:history", { room })).items.map((item) => item.args[0]);
 
   test("the last of them refuses publishes, is read, and takes them again when another is back", async () => {
@@ -53,9 +58,11 @@ describe("three nodes of which the smaller side takes nothing", () => {
 
   test("what was acknowledged after one was killed is there when all were killed and came back", async () => {
     const rooms = Array.from({ length: 12 }, freshRoom);
+    await whole();
     const socket = await connect(nodes[1].url);
     for (const room of rooms) await publish(socket, room, "m", ["early"]);
     await pause(3_000);
+    await whole();
     await nodes[0].stop("SIGKILL");
     for (const room of rooms) await answers(socket, room, undefined);
     for (const room of rooms) await publish(socket, room, "m", ["late"]);

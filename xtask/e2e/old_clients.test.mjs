@@ -97,6 +97,8 @@ describe("old clients, over three nodes without affinity", () => {
     const [, silent] = sockets;
     silent.io.engine.ping = () => {};
     await until(() => ended[1].length > 0, 5_000, () => "the silent one to be given up");
+    // The client's own timer may expire before the node's.
+    await until(async () => (await count()) < before, 5_000, () => "the node to close the silent connection");
     assert.equal(await count(), before - 1);
     closeOld();
     await until(async () => (await count()) === 0, 5_000, () => "the others to be gone");

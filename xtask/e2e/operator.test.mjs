@@ -159,7 +159,7 @@ describe("history is carried from a node that stopped to one that starts", () =>
     await node.start();
     const writer = await connect(node.url);
     const last = await publish(writer, lobby, "m", ["before the kill"]);
-    await pause(500);
+    await pause(1_500);
     await node.stop("SIGKILL");
     const [killed, target] = [path(cluster.folder, "killed.jsonl"), path(cluster.folder, "killed")];
     const exported = run(["history", "export", killed, "--data-dir", dataOf(node)]);

@@ -158,6 +158,8 @@ for (const size of [1, 3]) {
       for (const room of [one, two]) for (const socket of [a, b]) await join(socket, room);
       await join(c, two);
       assert.deepEqual(await ask(a, "wave", { hand: "left" }), { ok: true });
+      // Volatile messages have no order.
+      await Promise.all([gets(heard[1], 1), gets(heard[2], 1)]);
       a.emit("wave", Buffer.from("bytes"), 2);
       await Promise.all([gets(heard[1], 2), gets(heard[2], 2)]);
       assert.deepEqual(heard, [[], [{ hand: "left" }, Buffer.from("bytes")], [{ hand: "left" }, Buffer.from("bytes")]]);

@@ -34,6 +34,7 @@ const contract = (parser) => (nodes) => {
     await gets(seenByA, 2);
     assert.deepEqual(seenByA, [`+${room} ${b.id}`, `+${room} ${c.id}`]);
     const lines = [b, c].map((socket) => `-${room} ${socket.id}`).sort();
+    await gets(seenByB, 1);
     assert.deepEqual(seenByB, [`+${room} ${c.id}`], "nobody is told of itself");
     await done(c, "room:leave", { room });
     b.disconnect();
@@ -171,9 +172,10 @@ async function haunted(t, ghost) {
   t.after(() => cluster.stop());
   const rooms = range(0, 8).map(() => freshRoom());
   const all = await Promise.all(cluster.nodes.map((node) => connect(node.url, { transports: ["websocket"] })));
-  const came = received(all[0], "room:joined");
+  const [came, cameLast] = [received(all[0], "room:joined"), received(all[1], "room:joined")];
   for (const room of rooms) for (const socket of all) await present(socket, room);
   await gets(came, 2 * rooms.length);
+  await gets(cameLast, rooms.length);
   const notices = all.map((socket) => told(socket));
   return { cluster, rooms, all, notices };
 }

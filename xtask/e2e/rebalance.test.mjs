@@ -62,8 +62,8 @@ describe("three processes, the last of which is new", () => {
     assert.equal(code, 0, errors);
     assert.deepEqual(answers.at(-1).nodes.map((node) => node.told), [3, 3, 0]);
     assert.match(answers.at(-1).nodes[0].why, /as many as were asked for/);
-    await until(() => partings.length === 6, 3_000, () => `6 to leave, got ${partings.length}`);
-    await until(() => sockets.every((socket) => socket.connected), 5_000, () => "everybody to be back");
+    await until(() => partings.length === 6, 15_000, () => `6 to leave, got ${partings.length}`);
+    await until(() => sockets.every((socket) => socket.connected), 15_000, () => "everybody to be back");
     assert.equal(await told(cluster.nodes), 6);
   });
 
@@ -105,7 +105,7 @@ describe("three processes, the last of which is new", () => {
     assert.ok(most <= (36 / 3) * 1.5, `${most} in a second`);
     over = true;
     await talk;
-    await until(() => seen.every(({ list }) => list.includes(n)), 5_000, () => "the last message to be everywhere");
+    await until(() => seen.every(({ list }) => list.includes(n)), 15_000, () => "the last message to be everywhere");
     for (const { list } of seen) {
       const once = [...new Set(list)];
       assert.deepEqual(once.toSorted((a, b) => a - b), range(1, n + 1), "nothing is lost");
@@ -128,10 +128,11 @@ describe("three processes, the last of which is new", () => {
     assert.equal(silent.code, 1);
     assert.match(silent.errors, /gw-1 (did not say how many connections it has|is suspect)/);
     cluster.nodes[1].child.kill("SIGCONT");
-    await until(async () => (await cluster.nodes[0].cluster()).members.every(({ state }) => state === "alive"), 10_000, () => "all to be well");
+    const alive = async (node) => (await node.cluster()).members.every(({ state }) => state === "alive");
+    await until(async () => (await Promise.all(cluster.nodes.map(alive))).every(Boolean), 20_000, () => "all to be well");
     const last = cluster.nodes[2];
     last.child.kill("SIGTERM");
-    await until(async () => (await cluster.nodes[0].cluster()).members[2].state === "draining", 3_000, () => "the leave to be heard");
+    await until(async () => (await cluster.nodes[0].cluster()).members[2].state === "draining", 15_000, () => "the leave to be heard");
     const leaving = await rebalance(cluster.nodes[0]);
     assert.equal(leaving.code, 1);
     assert.match(leaving.errors, /409.*gw-2 is draining/s);

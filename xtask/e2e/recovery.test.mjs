@@ -92,6 +92,7 @@ for (const size of [1, 3]) {
         const { id } = one.connects[0];
         // A poll is waiting by then: one that was not sent yet would go to the other node, and nothing would be lost.
         await pause(100);
+        await until(() => way.pairs.size > 0, 8_000, () => "an open connection");
         way.turn(other());
         way.cut();
         await say(room, 5, 40);
@@ -151,8 +152,8 @@ for (const size of [1, 3]) {
       await has(one, 6);
       await pause(100);
       assert.deepEqual(one.values("m"), range(0, 6));
-      const ends = await Promise.all(cluster.nodes.map((node) => node.metric("starling_connections_closed_total", { reason: "server_close" })));
-      assert.ok(ends.some((count) => count > 0), "nobody closed the old connection");
+      const ends = () => Promise.all(cluster.nodes.map((node) => node.metric("starling_connections_closed_total", { reason: "server_close" })));
+      await until(async () => (await ends()).some((count) => count > 0), 8_000, () => "the old connection to be closed");
     });
 
     test("it comes back a second and a third time", async () => {
@@ -222,6 +223,8 @@ for (const size of [1, 3]) {
       await has(one, 1);
       one.socket.disconnect();
       // Another connection could overtake the goodbye.
+      const hasLeft = async () => (await (await cluster.nodes[0].ask(`/api/sockets?room=${room}`)).json()).count === 0;
+      await until(hasLeft, 8_000, () => "the node to remove the socket");
       await pause(300);
       one.socket.connect();
       await begunAnew(one, "ended");
@@ -334,6 +337,7 @@ onClusters([1], "recovery on one thread", (nodes) => {
     await join(guest.socket, room);
     // Between two polls it would not notice.
     await pause(300);
+    await until(() => way.pairs.size > 0, 8_000, () => "an open poll");
     // Its goodbye gets nowhere, and nobody hears the answer to its last poll.
     way.turn("http://127.0.0.1:1");
     way.lose();

@@ -76,7 +76,7 @@ describe("recovery when nodes die, three processes", () => {
   }
 
   test("owner and replica of a room die together: whoever was in it begins anew", async () => {
-    const all = await Promise.all(range(0, 8).map(() => guestAt(cluster.nodes[0])));
+    const all = await Promise.all(range(0, 14).map(() => guestAt(cluster.nodes[0])));
     const room = freshRoom();
     for (const { guest } of all) await join(guest.socket, room);
     const speaker = await connect(cluster.nodes[0].url, WEBSOCKET);

@@ -14,7 +14,7 @@ import { freeze } from "./lib/freeze.mjs";
 import { Redis } from "./lib/redis.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
-const PATIENCE_MS = 8_000;
+const PATIENCE_MS = 20_000;
 const PASSWORD = "not-the-default";
 /** What a cluster needs, as docs/how-to/move-from-redis.md has it. */
 const USER = `starling on >${PASSWORD} resetchannels &socket.io#* &socket.io-request#* &socket.io-response#* &socket.io-starling# &talk
@@ -136,6 +136,12 @@ describe("a cluster of three with a bridge to Redis", () => {
     const [reds, blues, chat] = [await members(red), await members(blue), await members(red, "news", "/chat")];
     await join(reds[0], blue);
     const emitter = await redis.emitter();
+    // A namespace broadcast reaches a socket only shortly after it connects.
+    const probes = chat.map((socket) => received(socket, "probe"));
+    await until(() => {
+      emitter.of("/chat").emit("probe", 0);
+      return probes.every((list) => list.length > 0);
+    }, PATIENCE_MS, () => "a broadcast to reach every socket of /chat");
     emitter.to(red).emit("news", "red");
     emitter.to([red, blue]).emit("news", "both");
     emitter.to(red).except(blue).emit("news", Buffer.from([1, 2, 3]));

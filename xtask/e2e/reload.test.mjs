@@ -52,14 +52,14 @@ describe("a configuration that changes while clients are connected", () => {
   /** Writes the file, asks the node to read it, and resolves to the line of the log that says what came of it. */
   async function reload(text, result = "replaced") {
     const count = () => node.metric("starling_config_reloads_total", { result });
-    const [before, lines] = [await count(), node.log.length];
+    const [before, lines] = [await count(), new Set(node.log)];
     writeFileSync(config, text);
     node.child.kill("SIGHUP");
     await until(async () => (await count()) > before, TAKEN_MS, () => `a configuration that is ${result}\n${node.log.join("\n")}`);
     assert.equal(await node.metric("starling_config_last_reload_successful"), result === "replaced" ? 1 : 0);
     const age = Date.now() / 1000 - (await node.metric("starling_config_last_reload_timestamp_seconds"));
     assert.ok(age > -1 && age < 10, `read ${age} s ago`);
-    const said = () => node.log.slice(lines).find((line) => line.includes("why=\"SIGHUP\""));
+    const said = () => node.log.find((line) => !lines.has(line) && line.includes("why=\"SIGHUP\""));
     await until(said, TAKEN_MS, () => "a line in the log");
     return said();
   }
@@ -83,7 +83,7 @@ describe("a configuration that changes while clients are connected", () => {
     assert.ok((await burst()).every(({ ok }) => ok));
     await reload(file({ limits: "messages_per_second = 2\nconnections = 1" }));
     // A thread that has nothing to do looks once a second.
-    await pause(1_100);
+    await pause(2_000);
     const start = performance.now();
     assert.ok((await burst()).every(({ ok }) => ok));
     assert.ok(performance.now() - start > 1_900, "the burst was not delayed");

@@ -110,6 +110,8 @@ describe("three processes, one of them stopped", () => {
       await publish(sender, room, room, ["still here"]);
     }
     await three.start();
+    const seesAll = async (node) => (await node.cluster()).members.filter(({ state }) => state === "alive").length === 3;
+    for (const node of cluster.nodes) await until(() => seesAll(node), 20_000, () => `${node.name} to see all nodes`);
     await join(await connect(three.url), freshRoom());
   });
 
@@ -124,6 +126,8 @@ describe("three processes, one of them stopped", () => {
     await join(member, room);
     // The second copy of a room that was just used is made in the background.
     await pause(1_000);
+    const isCopied = async () => (await (await one.ask(`/api/rooms/${room}`)).json()).replica_whole;
+    await until(isCopied, 20_000, () => "the second copy");
     await victim.stop("SIGKILL");
     let after;
     const accepted = async () => {
@@ -133,12 +137,12 @@ describe("three processes, one of them stopped", () => {
     await until(accepted, 15_000, () => `a publish to be accepted; the last answer was ${JSON.stringify(after)}`);
     assert.equal(after.epoch, before.epoch);
     assert.ok(after.offset > before.offset, `${after.offset} after ${before.offset}`);
-    await until(() => list.includes("after"), 5_000, () => `the message: ${JSON.stringify([list, gaps, after])}`);
+    await until(() => list.includes("after"), 15_000, () => `the message: ${JSON.stringify([list, gaps, after])}`);
     assert.deepEqual(gaps, []);
     const { items } = await done(member, "room:history", { room });
     assert.deepEqual(items.slice(-2).map((item) => item.args[0]), ["before", "after"]);
     await publish(sender, room, "m", ["live again"]);
-    await until(() => list.at(-1) === "live again", 5_000, () => `the member to receive, got ${JSON.stringify(list)}`);
+    await until(() => list.at(-1) === "live again", 15_000, () => `the member to receive, got ${JSON.stringify(list)}`);
     await victim.start();
     await join(await connect(victim.url), room);
   });

@@ -180,6 +180,12 @@ const contract = (parser) => (nodes) => {
     const members = await Promise.all(nodes().map((node) => connect(node.url, parser, namespace)));
     const [own, other] = [received(sender, "news"), received(await connect(nodes()[0].url, parser), "news")];
     const lists = members.map((member) => received(member, "news"));
+    // A namespace broadcast reaches a socket only shortly after it connects.
+    const probes = members.map((member) => received(member, "probe"));
+    await until(async () => {
+      await done(sender, "room:publish", { event: "probe", args: [0] });
+      return probes.every((list) => list.length > 0);
+    }, 8_000, () => "a broadcast to reach every member");
     const answer = await done(sender, "room:publish", { event: "news", args: ["hello"] });
     assert.equal("offset" in answer, false);
     for (const list of lists) await gets(list, 1);

@@ -60,6 +60,8 @@ test("a node that starts after a rotation recognizes earlier session and socket 
   rmSync(`${folder}/gw-2`, { recursive: true });
   await nodes[2].start();
   await nodes[2].ready();
+  const isLinked = async (node) => (await node.cluster()).links.filter(({ state }) => state === "up").length === 2;
+  await Promise.all(nodes.map((node) => node.until(() => isLinked(node), "to link to both peers")));
   const url = `${nodes[2].url}/socket.io/?EIO=4&transport=polling&sid=${socket.io.engine.id}`;
   const posted = await fetch(url, { method: "POST", body: '42["ignored"]' });
   assert.deepEqual([posted.status, await posted.text()], [200, "ok"]);

@@ -29,7 +29,9 @@ describe("the HTTP API while the third of three nodes does not answer", () => {
   async function roomOf(name) {
     for (;;) {
       const room = freshRoom();
-      if ((await call(0, `rooms/${room}`)).ring.owner === name) return room;
+      // A slot that another room has opened has a replica, which would take over.
+      const { ring, owner } = await call(0, `rooms/${room}`);
+      if (ring.owner === name && owner === null) return room;
     }
   }
 
@@ -75,8 +77,9 @@ describe("the HTTP API while the third of three nodes does not answer", () => {
   });
 
   test("sockets that cannot join a room in time are refused, and their nodes are not called silent", async () => {
-    const [room, unused] = [freshRoom(), await roomOf("gw-2")];
+    const room = freshRoom();
     for (const { url } of cluster.nodes.slice(0, 2)) await join(await connect(url, { transports: ["websocket"] }), room);
+    const unused = await roomOf("gw-2");
     let answer;
     await without(async () => (answer = await call(0, "join", { room, rooms: [unused] })));
     assert.deepEqual(answer, { sockets: 2, refused: 2, partial: true, silent: ["gw-2"] });

@@ -152,7 +152,9 @@ describe("an issuer that changes its keys", { concurrency: true }, () => {
     }).listen(0, "127.0.0.1");
     await once(server, "listening");
     t.after(() => server.close());
-    return { issuer, node: await withNode(t, `http://127.0.0.1:${server.address().port}/jwks.json`) };
+    const node = await withNode(t, `http://127.0.0.1:${server.address().port}/jwks.json`);
+    await until(() => issuer.requests > 0, 8_000, () => "the first fetch");
+    return { issuer, node };
   }
 
   test("connects and refreshes with a new key wait for one fetch", async (t) => {

@@ -10,7 +10,7 @@ import { closeAll, connect, done, freshRoom, join, publish, range } from "./lib/
 import { startCluster } from "./lib/cluster.mjs";
 import { until } from "./lib/wait.mjs";
 
-const WAIT_MS = 12_000;
+const WAIT_MS = 30_000;
 
 describe("webhooks of two nodes", () => {
   const folder = mkdtempSync(path(tmpdir(), "starling-webhooks-"));

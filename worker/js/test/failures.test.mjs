@@ -98,6 +98,10 @@ describe("failures", () => {
     ["killed", "SIGKILL", 0],
   ]) {
     test(`the clients of a ${how} node recover on another without loss, and the workers link again`, async () => {
+      // The previous test suspended or restarted a node.
+      for (const node of nodes) {
+        await eventually(async () => (await node.cluster()).members.filter(({ state }) => state === "alive").length === 3);
+      }
       const room = `chat:${how}`;
       const setUp = (io) => io.on("connection", (socket) => socket.join([room, "plain"]));
       const workers = await startTwoWorkers(nodes, setUp, { server: { connectionStateRecovery: {} } });
