@@ -202,7 +202,7 @@ fn a_public_address_from_any_source_requires_explicit_access_rules() {
 fn dev_stays_on_loopback_regardless_of_the_environment() {
     let dir = tempfile::tempdir().unwrap();
     let environment = [("STARLING_SERVER__LISTEN", "0.0.0.0:0"), ("STARLING_STORE__KIND", "nonsense")];
-    let (code, _, err) = parts(&starling(dir.path(), &["dev", "--nodes", "1", "--port", "39500"], &environment));
+    let (code, _, err) = parts(&starling(dir.path(), &["dev", "--nodes", "1", "--port", "7500"], &environment));
     // The `dev` command overrides the listen variable, so the only error is the store kind.
     assert_eq!(code, 1, "{err}");
     assert!(err.contains("error[C012]: \"store.kind\"") && !err.contains("public"), "{err}");
@@ -315,7 +315,7 @@ fn status_as_json_carries_the_verdict_and_the_cluster() {
 fn dev_reports_each_node_that_cannot_start_and_fails() {
     let dir = tempfile::tempdir().unwrap();
     let environment = [("STARLING_SERVER__LISTN", "x")];
-    let (code, out, err) = parts(&starling(dir.path(), &["dev", "--nodes", "2", "--port", "39000"], &environment));
+    let (code, out, err) = parts(&starling(dir.path(), &["dev", "--nodes", "2", "--port", "7400"], &environment));
     assert_eq!(code, 1, "{out}{err}");
     for node in ["node-0", "node-1"] {
         assert!(err.contains(&format!("{node} | error[C014]: unknown key \"server.listn\"")), "{err}");

@@ -1,6 +1,6 @@
 //! `cargo xtask chaos`: builds and runs the `chaos` crate, which injects faults into real node processes.
 //!
-//! Invariant: release binaries are the default, because the pauses of a debug build are not representative.
+//! Invariant: `dist` binaries are the default, because the pauses of a debug build are not representative.
 
 use crate::{counts::Count, install, run, steps};
 use anyhow::{Context as _, Result, bail};
@@ -37,9 +37,9 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     } else if options.debug {
         steps::build()?;
     } else {
-        run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "-p", "chaos", "--bins"]))?;
+        run::check(&mut run::cargo(&["build", "--profile=dist", "--locked", "-p", "node", "-p", "chaos", "--bins"]))?;
     }
-    let built = run::target().join(if options.debug { "debug" } else { "release" });
+    let built = run::target().join(if options.debug { "debug" } else { "dist" });
     let binary = options.binary.clone().unwrap_or_else(|| built.join("starling"));
     let dir = options.dir.clone().unwrap_or_else(|| run::target().join("chaos"));
     let mut chaos = run::command(built.join("chaos"));
@@ -56,7 +56,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
 
 /// Builds only the `chaos` program, and returns its path.
 pub(crate) fn build(debug: bool) -> Result<PathBuf> {
-    let (profile, output) = if debug { ("dev", "debug") } else { ("release", "release") };
+    let (profile, output) = if debug { ("dev", "debug") } else { ("dist", "dist") };
     run::check(&mut run::cargo(&["build", "--profile", profile, "--locked", "--workspace", "--bin", "chaos"]))?;
     Ok(run::target().join(output).join("chaos"))
 }

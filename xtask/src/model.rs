@@ -1,7 +1,7 @@
 //! `cargo xtask model`: model-checks the replication protocol of one slot, as it is and with one injected bug at a
 //! time.
 //!
-//! Invariant: it uses a release build, because a debug build would explore only a tenth of the states in the same time.
+//! Invariant: it uses a `dist` build, because a debug build would explore only a tenth of the states in the same time.
 
 use crate::run;
 use anyhow::Result;
@@ -20,8 +20,8 @@ pub(crate) struct Options {
 
 /// Builds and runs the model. Returns true if every invariant held and every injected bug was found.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "model"]))?;
-    let mut model = run::command(run::target().join("release/model"));
+    run::check(&mut run::cargo(&["build", "--profile=dist", "--locked", "-p", "model"]))?;
+    let mut model = run::command(run::target().join("dist/model"));
     model.args(["--seconds", &options.seconds.to_string(), "--millions", &options.millions.to_string()]);
     Ok(run::tee(&mut model)?.success)
 }

@@ -3,7 +3,7 @@
 //! The scripts in `xtask/e2e` kill a node and damage its files, and the `burst` example of `persistence` drives a store
 //! directly. This file builds and runs them. `cargo xtask test` runs short forms of all three.
 //!
-//! Invariant: it uses release binaries, because a debug build is too slow to have many messages in flight when it is
+//! Invariant: it uses `dist` binaries, because a debug build is too slow to have many messages in flight when it is
 //! killed.
 
 use crate::{install, run};
@@ -45,7 +45,7 @@ pub(crate) struct Burst {
 /// Writes bursts into a store as fast as possible. Returns true if the store never hung and its files stayed within
 /// their size limit.
 pub(crate) fn burst(options: &Burst) -> Result<bool> {
-    let mut cargo = run::cargo(&["run", "--release", "--locked", "-p", "persistence", "--example", "burst", "--"]);
+    let mut cargo = run::cargo(&["run", "--profile=dist", "--locked", "-p", "persistence", "--example", "burst", "--"]);
     cargo
         .arg("--gigabytes")
         .arg(options.gigabytes.to_string())
