@@ -72,6 +72,17 @@ async function writesOf(node, send, members) {
   return (await node.metric("starling_fanout_writes_total")) - before;
 }
 
+test("a publish does not overtake its socket's waiting join", async (t) => {
+  const { nodes, crowd, room } = await start(t, 1, () => WEBSOCKET);
+  const speaker = crowd.at(-1);
+  const send = () => {
+    for (const one of crowd) one.join(room);
+    speaker.socket.emit("room:publish", { room, event: "m", args: ["hello"], echo: true });
+  };
+  await writesOf(nodes[0], send, crowd);
+  await until(() => speaker.events.includes("hello"), WAIT_MS, () => "the publisher's own message");
+});
+
 for (const [name, options] of [["plain", KINDS[0]], ["recoverable", KINDS[2]]]) {
   test(`the notices of a crowd of ${name} clients share their writes`, async (t) => {
     const { nodes: [node], crowd, room } = await start(t, 1, () => options);

@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - At most `WINDOW` such requests per room are at the room's slot. The others wait here, in arrival order.
+//!   The exception is a join whose socket publishes to the room: the publish must not overtake it.
 //! - A turn starts at most `STARTS_PER_TURN` waiting requests, and the rooms take turns.
 //! - Each started request is reported to `finish` exactly once.
 
@@ -90,6 +91,19 @@ impl ListRequests {
         Some((room, request))
     }
 
+    /// Takes the first waiting join that `is_due`, by its token, although the window may be full.
+    fn take_early(&mut self, room: &RoomKey, is_due: impl Fn(u64) -> bool) -> Option<ListRequest> {
+        let requests = self.rooms.get_mut(room)?;
+        let at = requests.waiting.iter().position(|request| is_due(request.token()))?;
+        let request = requests.waiting.remove(at)?;
+        requests.in_flight += 1;
+        if !requests.can_start() {
+            self.ready.retain(|ready| ready != room);
+        }
+        self.in_flight.insert(request.token(), room.clone());
+        Some(request)
+    }
+
     /// Records the reply to the request `token`, if that is a request for a list. With `fail_joins`, removes and
     /// returns the joins that wait in its room.
     fn finish(&mut self, token: u64, fail_joins: bool) -> Option<VecDeque<ListRequest>> {
@@ -127,6 +141,15 @@ impl Gateway {
         for _ in 0..STARTS_PER_TURN {
             let Some((room, request)) = self.list_requests.next() else { return };
             self.start_list_request(&room, request, now);
+        }
+    }
+
+    /// Starts the socket's waiting joins of a room at once.
+    pub(super) fn start_waiting_joins(&mut self, socket_ref: &SocketRef, room: &RoomKey, now: Instant) {
+        while let Some(socket) = self.clients.socket(socket_ref).filter(|socket| !socket.joining.is_empty()) {
+            let is_own = |token| socket.joining.iter().any(|(_, own)| *own == token);
+            let Some(join) = self.list_requests.take_early(room, is_own) else { return };
+            self.start_list_request(room, join, now);
         }
     }
 

@@ -53,6 +53,7 @@ impl Gateway {
             self.route_direct(place, Direct { shard: place.shard, room, except, payload });
             return self.pending.insert_ready(socket_ref, Ok(NO_POSITION));
         }
+        self.start_waiting_joins(socket_ref, &publish.room, now);
         let outbound = copy_for_bridge(&self.env, socket_ref, &publish);
         let webhook = self.webhooks.copy_message(&publish);
         let request = PendingPublish { room: publish.room.clone(), started: now, outbound, webhook };
