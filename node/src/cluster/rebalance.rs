@@ -90,6 +90,7 @@ impl Coordinator {
         }
         // A task of its own, because the caller may disconnect, which drops this future.
         let (coordinator, (reply, begun)) = (self.clone(), oneshot::channel());
+        #[expect(clippy::disallowed_methods, reason = "the rounds end by themselves when the node shuts down")]
         tokio::spawn(async move {
             let begin = |limit: u64| (limit > 0).then_some(Balance::Begin { target: plan.target, limit, over_ms });
             let report = coordinator.command_all(members, Some(&plan), begin).await;

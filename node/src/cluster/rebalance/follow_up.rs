@@ -12,7 +12,7 @@ use super::{
     Coordinator,
     plan::{MemberLoad, Plan},
     rounds::{Next, Rounds},
-    run::{RECONNECT_TIME, members},
+    run::{OVERRUN_MAX, RECONNECT_TIME, members},
 };
 use crate::{api::RebalanceReport, state::shutdown::Urgency};
 
@@ -56,8 +56,9 @@ impl FollowUp {
     }
 
     async fn run_rounds(&mut self, mut report: RebalanceReport) -> Result<(), &'static str> {
+        let mut over_ms = self.pace.0;
         loop {
-            let ended = self.wait_for_round(&report).await?;
+            let ended = self.wait_for_round(&report, over_ms).await?;
             self.coordinator.local.rounds(|rounds| rounds.record(&ended));
             let counts = self.wait_for_clients().await?;
             let plan = match self.rounds.next(ended.nodes.iter().map(|node| node.told).sum(), &counts) {
@@ -66,8 +67,8 @@ impl FollowUp {
                 Next::GiveUp(why) => return Err(why),
             };
             let (first_ms, first_limit) = self.pace;
-            let over_ms = u64::from(first_ms).saturating_mul(plan.limits.iter().sum()) / first_limit.max(1);
-            let over_ms = u32::try_from(over_ms).unwrap_or(u32::MAX);
+            let paced_ms = u64::from(first_ms).saturating_mul(plan.limits.iter().sum()) / first_limit.max(1);
+            over_ms = u32::try_from(paced_ms).unwrap_or(u32::MAX);
             let begin = |limit| (limit > 0).then_some(Balance::Begin { target: plan.target, limit, over_ms });
             let members = self.coordinator.members().await;
             self.check()?;
@@ -91,7 +92,9 @@ impl FollowUp {
     }
 
     /// Waits until the nodes that `begun` lists as moving have finished, and returns their progress.
-    async fn wait_for_round(&self, begun: &RebalanceReport) -> Result<RebalanceReport, &'static str> {
+    async fn wait_for_round(&self, begun: &RebalanceReport, over_ms: u32) -> Result<RebalanceReport, &'static str> {
+        // Without a deadline, two nodes that began a rebalance at the same time would wait for each other.
+        let deadline = Instant::now() + Duration::from_millis(over_ms.into()) + OVERRUN_MAX + RECONNECT_TIME_MAX;
         // A node whose reply came too late has probably begun all the same.
         let moving = begun.nodes.iter().filter(|node| node.moving).map(|node| &node.node);
         let taking_part: Vec<&String> = moving.chain(&begun.silent).collect();
@@ -103,6 +106,8 @@ impl FollowUp {
             let report = self.coordinator.command_all(members, None, |_| Some(Balance::Look)).await;
             if !report.moving && !report.partial {
                 return Ok(report);
+            } else if Instant::now() >= deadline {
+                return Err("a round did not end");
             }
         }
     }

@@ -4,7 +4,7 @@
 //! sheds the excess that remains.
 //!
 //! Invariants:
-//! - All rounds use the mean of the first, so clients that do not reconnect cause no further disconnects.
+//! - The mean never falls below that of the first round, so clients that do not reconnect cause no further disconnects.
 //! - All rounds together disconnect at most [`BUDGET`] times the connections, and end early if they have no effect.
 
 use super::plan::Plan;
@@ -46,6 +46,10 @@ impl Rounds {
 
     /// Plans the next round, after one that `disconnected` clients and left these connection counts.
     pub(super) fn next(&mut self, disconnected: u64, counts: &[u64]) -> Next {
+        let risen = counts.iter().sum::<u64>() / counts.len().max(1) as u64;
+        if risen > self.mean {
+            (self.goal, self.mean) = (self.goal * risen / self.mean.max(1), risen);
+        }
         if counts.iter().all(|count| *count <= self.goal) {
             return Next::Balanced;
         }
@@ -106,6 +110,12 @@ mod tests {
             assert!(counts.iter().all(|count| *count <= each * 66 / 100), "{counts:?}");
             assert!(disconnects <= each * 4, "{disconnects} of {}", each * 3);
         }
+    }
+
+    #[test]
+    fn new_clients_do_not_prolong_the_rebalance_of_an_even_cluster() {
+        let first = Plan { mean: 667, target: 733, limits: vec![333, 333, 0] };
+        assert_eq!(Rounds::new(&first, &[1_000, 1_000, 0]).next(666, &[800, 800, 800]), Next::Balanced);
     }
 
     #[test]

@@ -37,7 +37,7 @@ const LOG_PAUSE: Duration = Duration::from_secs(1);
 /// Time allowed for disconnected clients to reconnect, possibly to this node.
 pub(super) const RECONNECT_TIME: Duration = Duration::from_secs(3);
 /// How long a rebalance may run beyond its requested duration.
-const OVERRUN_MAX: Duration = Duration::from_secs(60);
+pub(super) const OVERRUN_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 struct RebalanceCommand {
