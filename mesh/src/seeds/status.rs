@@ -1,6 +1,6 @@
 //! What the seeds last resolved to, and which of those addresses belong to known nodes.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{cmp::Reverse, collections::BTreeSet, net::SocketAddr};
 
 /// A seed and its addresses, or the reason why it has none.
 pub(crate) type Resolution = (String, Result<Vec<SocketAddr>, String>);
@@ -34,7 +34,8 @@ impl SeedStatus {
                 Ok(addresses) => {
                     let (v4, v6): (Vec<SocketAddr>, _) = addresses.iter().partition(|addr| addr.is_ipv4());
                     let families = [v4, v6].into_iter().filter(|family| !family.is_empty());
-                    let best = families.min_by_key(|family| family.iter().filter(|addr| is_unreached(addr)).count());
+                    let unreached = |family: &[SocketAddr]| family.iter().filter(|addr| is_unreached(addr)).count();
+                    let best = families.min_by_key(|family| (Reverse(family.len()), unreached(family)));
                     listed.extend(best.unwrap_or_default());
                 }
                 Err(reason) => unresolved.push((seed.clone(), reason.clone())),
@@ -70,5 +71,12 @@ mod tests {
         let status = SeedStatus::new(&resolutions, &addresses(&["[fd00::1]:7"]), &addresses(&["[fd00::2]:7"]));
         assert_eq!((status.listed, status.lists_self, status.unresolved.len()), (3, true, 1));
         assert_eq!(status.unreached, addresses::<Vec<_>>(&["[fd00::3]:7"]));
+    }
+
+    #[test]
+    fn the_family_that_lists_more_nodes_counts() {
+        let found = addresses(&["10.0.0.1:7", "10.0.0.2:7", "10.0.0.3:7", "[fd00::1]:7"]);
+        let status = SeedStatus::new(&[("gw:7".to_owned(), Ok(found))], &addresses(&["[fd00::1]:7"]), &BTreeSet::new());
+        assert_eq!((status.listed, status.is_complete()), (3, false));
     }
 }

@@ -13,7 +13,7 @@ mod turn_away;
 
 use std::{
     future::pending,
-    net::{SocketAddr, TcpListener},
+    net::TcpListener,
     time::{Duration, Instant},
 };
 
@@ -54,7 +54,7 @@ pub(super) async fn wait(node: &NodeState, listeners: &[TcpListener]) {
 async fn wait_for_peers(node: &NodeState) {
     let (Some(mesh), settings) = (&node.mesh, node.settings().clone()) else { return };
     let (seeds, started) = (&settings.config.cluster.seeds, clock::now());
-    let uses_dns = seeds.iter().any(|seed| seed.parse::<SocketAddr>().is_err());
+    let uses_dns = seeds.iter().any(|seed| quorum::may_list_all_nodes(seed, &settings.config.cluster.node));
     let mut quorum = Quorum::new(node.node.0, uses_dns, started);
     let (last_size, mut log_at) = (LastSize::read(&settings.config.store), started + WAIT_LOG.0);
     mesh.seek_peers(true);

@@ -4,12 +4,21 @@
 //! configured number does not follow `kubectl scale`. They also may if the seeds have long listed exactly these nodes:
 //! the cluster was then scaled down, and no other node exists.
 
-use std::time::{Duration, Instant};
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
 use crate::state::peers::Census;
 
 /// How long a DNS answer may be out of date. The usual caches of Kubernetes keep one for 30 s.
 pub(super) const DNS_STALE_MAX: Duration = Duration::from_secs(45);
+
+/// Whether a seed is a host name that may stand for the whole cluster, unlike an address or a name of this `node`.
+pub(super) fn may_list_all_nodes(seed: &str, node: &str) -> bool {
+    let host = seed.split(['.', ':']).next().unwrap_or_default();
+    seed.parse::<SocketAddr>().is_err() && host != "localhost" && host != node
+}
 
 /// What a starting node knows about its cluster besides the [`Census`].
 #[derive(Debug)]
@@ -34,7 +43,7 @@ impl Quorum {
     pub(super) fn check(&mut self, census: &Census, remembered: Option<usize>, now: Instant) -> Result<(), String> {
         let Some(seeds) = &census.seeds else { return Err("waiting for the seeds to resolve".to_owned()) };
         let present = census.present.len();
-        let is_complete = seeds.is_complete() && seeds.listed > 0;
+        let is_complete = seeds.is_complete() && (1..=present).contains(&seeds.listed);
         self.complete_since = is_complete.then(|| self.complete_since.unwrap_or(now));
         let is_settled = self.complete_since.is_some_and(|since| now >= since + DNS_STALE_MAX);
         // At most one group of nodes includes ordinal 0, even if each gets another answer from DNS.
@@ -112,6 +121,20 @@ mod tests {
         assert_eq!(starts(&census(&[0], 0), Some(3)), (false, true));
         assert_eq!(starts(&census(&[0, 1, 2], 0), Some(10)), (false, true));
         assert_eq!(starts(&census(&[101, 102], 1), None), (false, true), "ordinals with gaps");
+    }
+
+    #[test]
+    fn peers_that_replied_once_but_are_gone_do_not_count_as_a_scale_down() {
+        let census = Census { present: vec![0], ..census(&[0, 1, 2, 3, 4], 0) };
+        assert_eq!(starts(&census, Some(5)), (false, false));
+    }
+
+    #[test]
+    fn a_name_of_this_node_does_not_list_the_cluster() {
+        assert!(may_list_all_nodes("starling-headless:3002", "starling-0"));
+        for seed in ["gw-0.internal:3002", "gw-0:3002", "localhost:3002", "10.0.0.1:3002"] {
+            assert!(!may_list_all_nodes(seed, "gw-0"), "{seed}");
+        }
     }
 
     #[test]

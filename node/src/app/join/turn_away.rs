@@ -30,7 +30,7 @@ pub(super) async fn turn_away(node: &NodeState, listeners: &[std::net::TcpListen
             tracing::warn!(%error, "cannot reply on the client port while waiting for peers");
         }
     }
-    pending().await
+    pending::<()>().await;
 }
 
 async fn refuse_all(node: &NodeState, listener: &std::net::TcpListener) -> io::Result<()> {
