@@ -123,7 +123,7 @@ async fn run(
     let terminate = signal(SignalKind::terminate())?;
     let interrupt = signal(SignalKind::interrupt())?;
     let hangup = signal(SignalKind::hangup())?;
-    let Started { node, admin, keys } = start::begin(config, handler, earlier).await?;
+    let Started { node, admin, keys } = start::begin(config, handler, earlier)?;
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
     let configuration = ConfigReloader::new(&context, services.api_keys.clone(), sources, set_filter);

@@ -72,7 +72,7 @@ pub(crate) fn run() -> Result<Count> {
     for (name, _) in TWINS {
         let (kustomized, chart) = (&installations[name], &installations[&format!("chart as {name}")]);
         let settings = [files.settings(kustomized)?, files.settings(chart)?];
-        report.add(&format!("{name} and the chart"), 1, compare::differences([kustomized, chart], settings));
+        report.add(&format!("{name} and the chart"), 1, compare::differences([kustomized, chart], &settings));
         report.add(name, 1, compare::immutable_fields(kustomized));
     }
     let neighbours = NEIGHBOURS.map(|name| installations[name].as_slice());

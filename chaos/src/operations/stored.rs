@@ -54,6 +54,7 @@ impl StoredHistory {
     }
 
     /// Publishes steadily in the background until the next read.
+    #[expect(clippy::disallowed_methods, reason = "the next read awaits the task")]
     pub(crate) fn keep_publishing(&mut self) {
         let shared = self.shared.clone();
         shared.stop.set(false);

@@ -102,7 +102,7 @@ pub(super) struct Serving {
 }
 
 /// Opens the store, binds every listener and starts the mesh, with a generation above `earlier`.
-pub(super) async fn begin(
+pub(super) fn begin(
     (config, extra): (Config, Extra),
     handler: Arc<dyn Handler>,
     earlier: u64,

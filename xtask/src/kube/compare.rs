@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type Fields = BTreeMap<String, String>;
 
 /// Lists the differences between the objects of a kustomization and a release, and between their nodes' settings.
-pub(super) fn differences(objects: [&[Value]; 2], settings: [Value; 2]) -> Vec<String> {
+pub(super) fn differences(objects: [&[Value]; 2], settings: &[Value; 2]) -> Vec<String> {
     let [kustomized, chart] = [0, 1].map(|side| fields(objects[side], &settings[side]));
     let paths: BTreeSet<&String> = kustomized.keys().chain(chart.keys()).collect();
     let show = |fields: &Fields, path: &str| {
@@ -107,16 +107,16 @@ mod tests {
     fn helm_labels_and_the_order_of_named_items_are_no_difference() {
         let kustomized = service(&json!({}), &json!([{"name": "x"}, {"name": "y"}]));
         let chart = service(&json!({"helm.sh/chart": "starling-1"}), &json!([{"name": "y"}, {"name": "x"}]));
-        assert_eq!(differences([&kustomized, &chart], [json!({}), json!({})]), Vec::<String>::new());
+        assert_eq!(differences([&kustomized, &chart], &[json!({}), json!({})]), Vec::<String>::new());
     }
 
     #[test]
     fn a_changed_field_a_missing_object_and_another_setting_are_found() {
         let [one, other] = [80, 81].map(|port| service(&json!({}), &json!([{"port": port}])));
-        let found = differences([&one, &other], [json!({"shards": 1}), json!({})]);
+        let found = differences([&one, &other], &[json!({"shards": 1}), json!({})]);
         let expected = ["Service/a/spec/ports/0/port is 80, but 81", "settings/shards is 1, but absent"];
         assert_eq!(found, expected.map(|start| format!("{start} in the chart")));
-        assert!(!differences([&one, &[]], [json!({}), json!({})]).is_empty());
+        assert!(!differences([&one, &[]], &[json!({}), json!({})]).is_empty());
     }
 
     #[test]

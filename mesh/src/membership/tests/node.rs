@@ -73,7 +73,7 @@ impl Node {
             let found = (0..self.names).filter_map(|seed| u16::try_from(seed).ok()).map(address).collect();
             let links = &self.links;
             let linked = |addr| links.keys().any(|node| address(*node) == addr);
-            let dials = self.seeds.handle_resolved(found, linked);
+            let dials = self.seeds.handle_resolved(vec![("seeds".to_owned(), Ok(found))], linked);
             self.wanted.extend(dials.into_iter().map(|addr| (None, addr)));
         }
     }
