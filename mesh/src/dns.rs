@@ -1,7 +1,7 @@
 //! Host name resolution.
 //!
-//! It works in an empty root file system, where a static binary has no C library resolver. Results are not cached,
-//! because a service's addresses change with every pod. A lookup ends within a few seconds.
+//! It does not use the C library's resolver, for which the container image has no NSS configuration. Results are not
+//! cached, because a service's addresses change with every pod. A lookup ends within a few seconds.
 
 use std::{
     io,

@@ -1,7 +1,7 @@
 //! Resolves HOST:PORT for commands that have no async runtime.
 //!
-//! Invariant: names are resolved as in a running node (`mesh::dns`), never by the C library, which an image with one
-//! static binary lacks.
+//! Invariant: names are resolved as in a running node (`mesh::dns`), never by the C library, for which the container
+//! image has no NSS configuration.
 
 use crate::util::runtime;
 use std::{io, net::SocketAddr};
