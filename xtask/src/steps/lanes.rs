@@ -2,7 +2,7 @@
 //!
 //! The steps of one lane run one after another, each as a child process. The lanes of one stage run at the same time.
 //!
-//! Invariants: no step starts after one has failed; the output of steps is not interleaved, and that of a failed step
+//! Invariants: no stage starts after a step has failed; the output of steps is not interleaved, and that of a failed step
 //! is printed last.
 
 use crate::counts::{self, Count};
@@ -10,7 +10,6 @@ use crate::{clock, run};
 use anyhow::{Context, Result};
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 /// Set for the steps that run after `build`. They must not call cargo to check the binaries, because another lane may
@@ -48,16 +47,14 @@ pub(super) fn run_all(
     steps: &[(&'static str, Lane)],
     run_step: impl Fn(&'static str, Lane) -> Outcome + Sync,
 ) -> Vec<Outcome> {
-    let failed = AtomicBool::new(false);
     let run_lane = |lane: Lane| -> Vec<Outcome> {
-        let own = steps.iter().filter(|(_, of)| *of == lane);
-        own.take_while(|_| !failed.load(Ordering::Relaxed))
-            .map(|(step, _)| run_step(step, lane))
-            .inspect(|outcome| _ = failed.fetch_or(outcome.failure.is_some(), Ordering::Relaxed))
-            .collect()
+        steps.iter().filter(|(_, of)| *of == lane).map(|(step, _)| run_step(step, lane)).collect()
     };
-    let mut outcomes = Vec::new();
+    let mut outcomes: Vec<Outcome> = Vec::new();
     for stage in STAGES {
+        if outcomes.iter().any(|outcome| outcome.failure.is_some()) {
+            break;
+        }
         thread::scope(|scope| {
             let lanes: Vec<_> = stage.iter().map(|lane| scope.spawn(|| run_lane(*lane))).collect();
             for lane in lanes {
@@ -141,9 +138,9 @@ mod tests {
     }
 
     #[test]
-    fn no_step_starts_after_a_failure() {
+    fn a_failure_ends_the_run_after_its_stage() {
         let steps = [("good", Lane::Tools), ("bad", Lane::Tools), ("next", Lane::Tools), ("later", Lane::Suites)];
         let outcomes = run_all(&steps, |step, _| outcome(step));
-        assert_eq!(outcomes.iter().map(|outcome| outcome.step).collect::<Vec<_>>(), ["good", "bad"]);
+        assert_eq!(outcomes.iter().map(|outcome| outcome.step).collect::<Vec<_>>(), ["good", "bad", "next"]);
     }
 }
