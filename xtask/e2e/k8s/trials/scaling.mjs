@@ -86,6 +86,8 @@ export const zero = {
     await installation.clients.request("publish");
     await installation.scale(0);
     await installation.scale(3);
+    // This also stops the backend, whose messages would advance the positions that a round compares between nodes.
+    await installation.verify();
     await installation.underLoad("no fault", async () => {});
   },
 };
