@@ -15,6 +15,7 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
+    time::{Duration, Instant},
 };
 
 use crate::{
@@ -28,6 +29,14 @@ use crate::{
 
 /// The maximum number of queued reads. Further reads fail with [`ReadError::QueueFull`].
 pub const QUEUED_READS_MAX: usize = 1024;
+
+/// Scans have this many places of their own, so that the reads of clients cannot stop a backfill.
+const SCAN_RESERVE: usize = 256;
+
+/// A read fails unexecuted if it has waited this long and [`CONGESTED`] requests wait behind it. Otherwise a full queue
+/// would execute only reads whose callers have given up and retried, and would never recover.
+pub(crate) const READ_WAIT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const CONGESTED: usize = 32;
 
 /// When this many bytes are queued, they are written without waiting for the commit interval.
 pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
@@ -62,9 +71,9 @@ pub(crate) enum Stop {
 pub(crate) type Reply<T> = Box<dyn FnOnce(Result<T, ReadError>) + Send>;
 type Confirmation = Box<dyn FnOnce(bool) + Send>;
 
-/// A read or a scan. Scans carry their cursor and their limit in bytes.
+/// A read or a scan. A read carries the time of its request. Scans carry their cursor and their limit in bytes.
 pub(crate) enum Request {
-    Read(Query, Reply<Page>),
+    Read(Query, Instant, Reply<Page>),
     ScanSlot(u16, Cursor, usize, Reply<ScanPage>),
     Scan(Box<dyn Fn(u16) -> bool + Send>, Cursor, usize, Reply<ScanPage>),
 }
@@ -170,7 +179,8 @@ impl Queue {
         if state.stop.is_some() {
             return Err(ReadError::Closed);
         }
-        if state.requests.len() >= QUEUED_READS_MAX {
+        let reserve = if matches!(request, Request::Read(..)) { 0 } else { SCAN_RESERVE };
+        if state.requests.len() >= QUEUED_READS_MAX + reserve {
             return Err(ReadError::QueueFull);
         }
         let accepted = state.accepted();
@@ -186,6 +196,11 @@ impl Queue {
         let (accepted, request) = state.requests.pop_front()?;
         state.reading = Some(accepted);
         Some((accepted, request))
+    }
+
+    /// Whether a read that has `waited` must make way for later requests.
+    pub(crate) fn is_overdue(&self, waited: Duration) -> bool {
+        waited >= READ_WAIT_MAX && lock(&self.state).requests.len() >= CONGESTED
     }
 
     pub(crate) fn end_request(&self) {

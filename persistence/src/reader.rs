@@ -13,7 +13,7 @@ use std::{
 };
 
 use crate::{
-    ReadError, ScanPage, Status,
+    ReadError, ScanPage, Status, clock,
     error::Fault,
     queue::{Queue, Reply, Request},
     reading::Reading,
@@ -107,7 +107,11 @@ impl Reader {
         };
         let scanned = |page: &ScanPage| count_damaged(page.damaged);
         match request {
-            Request::Read(query, reply) => {
+            Request::Read(_, at, reply) if self.queue.is_overdue(clock::now().saturating_duration_since(at)) => {
+                self.end_request();
+                reply(Err(ReadError::Failed { reason: "reads arrive faster than they are served".into() }));
+            }
+            Request::Read(query, _, reply) => {
                 let reply = self.share(reply);
                 reply(self.execute(accepted, |it| it.read(&query)).inspect(|page| count_damaged(page.damaged)));
             }

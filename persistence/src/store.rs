@@ -163,13 +163,14 @@ impl Store {
     /// if this returned `Ok`, and never otherwise.
     ///
     /// # Errors
-    /// [`ReadError::QueueFull`] and [`ReadError::Closed`] at once; [`ReadError::Failed`] only through the reply.
+    /// [`ReadError::QueueFull`] and [`ReadError::Closed`] at once; [`ReadError::Failed`] only through the reply, also for
+    /// a read that waited two seconds in a congested queue.
     pub fn read(
         &self,
         query: Query,
         reply: impl FnOnce(Result<Page, ReadError>) + Send + 'static,
     ) -> Result<(), ReadError> {
-        self.0.queue.push_request(Request::Read(query, Box::new(reply)))
+        self.0.queue.push_request(Request::Read(query, clock::now(), Box::new(reply)))
     }
 
     /// Requests about `max_bytes` of the live records of the slots that `wanted` selects, by slot and then by `n`, from

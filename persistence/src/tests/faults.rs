@@ -153,8 +153,27 @@ fn waiting_reads_are_bounded() {
         store.read(query(), move |page| reply.send(page).unwrap()).unwrap();
     }
     assert_eq!(store.read(query(), |_| panic!("a refused read gets no reply")), Err(ReadError::QueueFull));
+    let (reply, scanned) = mpsc::channel();
+    store.scan_slot(1, crate::Cursor::from(0), 1, move |page| reply.send(page).unwrap()).unwrap();
     drop(release);
     assert_eq!(replies.iter().count(), crate::QUEUED_READS_MAX);
+    assert!(scanned.recv().unwrap().is_ok(), "a scan is accepted although reads fill the queue");
+}
+
+#[test]
+fn overdue_reads_make_way_for_later_ones() {
+    let rig = Rig::new();
+    let (store, (release, released), (reply, replies)) = (rig.open().store, mpsc::channel::<()>(), mpsc::channel());
+    store.read(query(), move |_| assert!(released.recv().is_err())).unwrap();
+    until(|| store.stats().reads == 1);
+    for reply in vec![reply; 100] {
+        store.read(query(), move |page| reply.send(page.is_ok()).unwrap()).unwrap();
+    }
+    std::thread::sleep(crate::queue::READ_WAIT_MAX);
+    drop(release);
+    let served = crate::queue::CONGESTED;
+    assert_eq!(replies.iter().collect::<Vec<_>>(), [vec![false; 100 - served], vec![true; served]].concat());
+    assert_eq!(store.stats().reads, 1 + served as u64);
 }
 
 #[test]

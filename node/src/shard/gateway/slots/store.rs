@@ -23,7 +23,7 @@ use crate::{
         gateway::env::Env,
         message::{Message, StoreMessage},
     },
-    util::mailbox,
+    util::{log_limit::warn_limited, mailbox},
 };
 
 /// Bytes of a slot's history in one page of its scan.
@@ -86,10 +86,11 @@ impl StoreClient {
         self.flush(tally);
         let mailbox = self.mailbox();
         let started = self.context.store.read(query, move |page| {
+            let page = page.inspect_err(|error| warn_limited!(%error, "a read of history failed"));
             let found = page.ok().map(|page| Found { frames: decode(page.records), more: page.more });
             mailbox.send(Message::Store(StoreMessage::Read { read, found }));
         });
-        started.inspect_err(|error| tracing::warn!(%error, "failed to read history")).is_ok()
+        started.inspect_err(|error| warn_limited!(%error, "failed to read history")).is_ok()
     }
 
     /// Starts reading one page of a slot's records. Returns `false` if the store refused it; no result arrives then.
@@ -101,7 +102,7 @@ impl StoreClient {
                 page.ok().map(|page| Scanned { frames: decode(page.records), next: page.next.map_or(0, u64::from) });
             mailbox.send(Message::Store(StoreMessage::Scanned { scan, scanned }));
         });
-        started.inspect_err(|error| tracing::warn!(%error, slot, "failed to scan a slot's history")).is_ok()
+        started.inspect_err(|error| warn_limited!(%error, slot, "failed to scan a slot's history")).is_ok()
     }
 
     /// Deletes all records of a slot, including this turn's appends.
