@@ -169,7 +169,7 @@ fn overdue_reads_make_way_for_later_ones() {
     for reply in vec![reply; 100] {
         store.read(query(), move |page| reply.send(page.is_ok()).unwrap()).unwrap();
     }
-    std::thread::sleep(crate::queue::READ_WAIT_MAX);
+    thread::sleep(crate::queue::READ_WAIT_MAX);
     drop(release);
     let served = crate::queue::CONGESTED;
     assert_eq!(replies.iter().collect::<Vec<_>>(), [vec![false; 100 - served], vec![true; served]].concat());
