@@ -65,7 +65,8 @@ impl FinalHistory<'_> {
 pub(super) struct Index<'a> {
     pub(super) outcomes: BTreeMap<&'a str, Outcome<'a>>,
     pub(super) histories: HashMap<&'a str, FinalHistory<'a>>,
-    positions: HashMap<&'a str, &'a Position>,
+    /// Each message's first known position in each epoch. A retry or a merge can store a message in several.
+    positions: HashMap<&'a str, Vec<&'a Position>>,
     /// The message id at each offset, by room and epoch.
     by_epoch: HashMap<(&'a str, &'a str), BTreeMap<u64, &'a str>>,
 }
@@ -146,12 +147,16 @@ impl<'a> Index<'a> {
         if other != mid {
             verdict.report(Anomaly::Divergence, room, format!("{other} and {mid} are both at {at:?}"));
         }
-        self.positions.entry(mid).or_insert(at);
+        let positions = self.positions.entry(mid).or_default();
+        if positions.iter().all(|known| known.epoch != at.epoch) {
+            positions.push(at);
+        }
     }
 
-    /// The message's position; `None` if it is in no ack and no history.
-    pub(super) fn position_of(&self, mid: &str) -> Option<&'a Position> {
-        self.positions.get(mid).copied()
+    /// The message's position, in `epoch` if it has one there; `None` if it is in no ack and no history.
+    pub(super) fn position_of(&self, mid: &str, epoch: Option<&str>) -> Option<&'a Position> {
+        let positions = self.positions.get(mid)?;
+        positions.iter().find(|at| Some(at.epoch.as_str()) == epoch).or(positions.first()).copied()
     }
 
     /// The messages of an epoch after `offset`, in ascending order.

@@ -150,7 +150,7 @@ impl<'a> Member<'a> {
                 format!("{who} received {mid} after a later one of its publisher"),
             );
         }
-        let Some(position) = index.position_of(mid) else { return };
+        let Some(position) = index.position_of(mid, self.span.as_ref().map(|span| span.epoch)) else { return };
         let before = self.offsets.insert(&position.epoch, position.offset);
         if before.is_some_and(|before| before >= position.offset) {
             let before = before.unwrap_or_default();

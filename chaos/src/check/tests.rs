@@ -274,6 +274,20 @@ fn messages_against_the_order_of_the_room_are_reordered() {
 }
 
 #[test]
+fn the_order_of_merged_messages_is_that_of_the_session_s_epoch() {
+    // The majority committed c.1 first. The minority acked its retry after d.1, which the merge then appended.
+    let reordered = |received: &[&str]| {
+        let mut run = Run::default();
+        run.join("s", position("e", 7));
+        run.ack("d.1", position("minority", 1)).ack("c.1", position("minority", 2)).forget("c.1").forget("d.1");
+        run.store("c.1", position("e", 8)).store("d.1", position("e", 9)).receive("s", received);
+        run.anomalies(position("e", 9)).contains(&Anomaly::Reordered)
+    };
+    assert!(!reordered(&["c.1", "d.1"]));
+    assert!(reordered(&["d.1", "c.1"]));
+}
+
+#[test]
 fn messages_against_the_order_of_their_publisher_are_reordered() {
     let mut run = Run::default();
     run.join("s", position("e", 7))
