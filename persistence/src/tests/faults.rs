@@ -154,7 +154,7 @@ fn waiting_reads_are_bounded() {
     }
     assert_eq!(store.read(query(), |_| panic!("a refused read gets no reply")), Err(ReadError::QueueFull));
     let (reply, scanned) = mpsc::channel();
-    store.scan_slot(1, crate::Cursor::from(0), 1, move |page| reply.send(page).unwrap()).unwrap();
+    store.scan_slot(1, Cursor::from(0), 1, move |page| reply.send(page).unwrap()).unwrap();
     drop(release);
     assert_eq!(replies.iter().count(), crate::QUEUED_READS_MAX);
     assert!(scanned.recv().unwrap().is_ok(), "a scan is accepted although reads fill the queue");
