@@ -71,9 +71,19 @@ impl Reader {
     }
 }
 
+/// The stream as it is rewritten for a client that may compress, and the kinds of its messages.
+fn rewritten(stream: &[u8], piece_size: usize) -> (Vec<u8>, Vec<u8>) {
+    let (mut frames, mut bytes, mut contents) = (FrameTracker::default(), stream.to_vec(), Vec::new());
+    for piece in bytes.chunks_mut(piece_size.max(1)) {
+        frames.advance_compressed(piece, |content| contents.push(content as u8));
+    }
+    (bytes, contents)
+}
+
 // The first byte is the size of the pieces into which the stream is split.
 fuzz_target!(|data: &[u8]| {
     let Some((step, stream)) = data.split_first() else { return };
+    assert_eq!(rewritten(stream, usize::from(*step)), rewritten(stream, stream.len()), "split every {step} bytes");
     let mut whole = Reader::new();
     whole.read(stream);
     let (mut kept, mut anew) = (Reader::new(), Reader::new());
