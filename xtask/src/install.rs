@@ -35,7 +35,7 @@ pub(crate) fn everything() -> Result<()> {
         python().map(drop),
         chromium().map(drop),
         kubectl().map(drop),
-        crate::kube::helm().map(drop),
+        helm().map(drop),
         nextest(),
     ];
     let missing: Vec<String> =
@@ -184,21 +184,36 @@ pub(crate) fn chromium() -> Result<PathBuf> {
     run::which(&NAMES).context("no Chromium found: install one or set CHROMIUM to its path")
 }
 
-/// The path of `kubectl`: the one on the search path, or else one installed from conda-forge.
+/// The path of `kubectl`, which is installed if it is missing.
 pub(crate) fn kubectl() -> Result<PathBuf> {
-    if let Some(found) = run::which(&["kubectl"]) {
+    conda_program("kubectl", KUBECTL_PACKAGE, "https://kubernetes.io/docs/tasks/tools")
+}
+
+/// The path of `helm`, which is installed if it is missing.
+pub(crate) fn helm() -> Result<PathBuf> {
+    conda_program("helm", "kubernetes-helm", "https://helm.sh/docs/intro/install")
+}
+
+/// The program on the search path, or else one from this conda-forge package. Without micromamba, the error refers to
+/// the installation `guide`.
+fn conda_program(name: &str, package: &str, guide: &str) -> Result<PathBuf> {
+    if let Some(found) = run::which(&[name]) {
         return Ok(found);
     }
-    let folder = run::target().join("kubectl");
-    let binary = folder.join("bin/kubectl");
+    let folder = run::target().join(name);
+    let binary = folder.join("bin").join(name);
     if !binary.is_file() {
-        let micromamba = run::which(&["micromamba"]).context(
-            "missing on this machine: kubectl. Install it (https://kubernetes.io/docs/tasks/tools) and run this again",
-        )?;
-        let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
-        run::check(run::command(micromamba).args(create).arg(&folder).arg(KUBECTL_PACKAGE))?;
+        let micromamba = run::which(&["micromamba"])
+            .with_context(|| format!("missing on this machine: {name}. Install it ({guide}) and run this again"))?;
+        conda(&micromamba, &folder, &[package])?;
     }
     Ok(binary)
+}
+
+/// Creates an environment with these conda-forge packages in `folder`.
+pub(crate) fn conda(micromamba: &Path, folder: &Path, packages: &[&str]) -> Result<()> {
+    let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
+    run::check(run::command(micromamba).args(create).arg(folder).args(packages))
 }
 
 /// Installs the package of each `(program, package)` pair whose program is missing.

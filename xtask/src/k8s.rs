@@ -4,7 +4,7 @@
 
 mod own;
 
-use crate::{chaos, image, install, kube, run};
+use crate::{chaos, image, install, run};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand, ValueEnum};
 use own::OwnCluster;
@@ -151,7 +151,7 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
     let mut settings = json!({
         "trials": trials,
         "folder": folder().join("results"),
-        "helm": kube::helm()?,
+        "helm": install::helm()?,
         "releasedCommit": chaos::RELEASED,
     });
     let mut program = if let Some(kubeconfig) = &existing.kubeconfig {

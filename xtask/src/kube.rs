@@ -19,8 +19,6 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-pub(crate) use render::helm;
-
 /// The oldest supported Kubernetes version, an intermediate one, and the newest with published schemas.
 const VERSIONS: [&str; 3] = ["1.30", "1.33", "1.37"];
 /// The kustomizations of the tree, each with the Helm arguments that must install the same.

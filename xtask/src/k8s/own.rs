@@ -2,7 +2,7 @@
 //!
 //! Invariant: Kubernetes and containerd are unpacked into the target directory, so no daemon starts on the machine.
 
-use crate::{image, install, kube, run};
+use crate::{image, install, run};
 use anyhow::{Context as _, Result};
 use serde_json::json;
 use std::fs;
@@ -31,7 +31,7 @@ impl OwnCluster {
         run::check(&mut self.script("check", false)?).context("cannot start a cluster")?;
         install::programs(&[("nft", "nftables"), ("ip", "iproute2"), ("openssl", "openssl"), ("cc", "gcc")])?;
         download()?;
-        kube::helm()?;
+        install::helm()?;
         let images = self.folder.join("images");
         if images.exists() {
             fs::remove_dir_all(&images)?;
@@ -60,7 +60,7 @@ impl OwnCluster {
         script.env("CLUSTER_FOLDER", &self.folder).env("CLUSTER_PROGRAMS", programs());
         script.env("CLUSTER_IP_FAMILY", if ipv6 { "6" } else { "4" });
         if action == "exec" {
-            script.env("CLUSTER_HELM", kube::helm()?);
+            script.env("CLUSTER_HELM", install::helm()?);
         }
         Ok(script)
     }
@@ -84,8 +84,7 @@ fn download() -> Result<()> {
     if folder.exists() {
         fs::remove_dir_all(&folder)?;
     }
-    let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
-    run::check(run::command(micromamba).args(create).arg(folder.join("conda")).args(CONDA_PACKAGES))?;
+    install::conda(&micromamba, &folder.join("conda"), &CONDA_PACKAGES)?;
     let downloads = tempfile::tempdir()?;
     run::check(run::command(&apt).args(["update", "-qq"]))?;
     run::check(run::command(&apt).args(["download", "-qq"]).args(DEBIAN_PACKAGES).current_dir(&downloads))?;

@@ -1,8 +1,8 @@
 //! Checks of the chart alone: `helm lint`, the values that it must refuse, and its list of configuration keys.
 
 use super::Report;
-use super::render::{CHART, helm, template};
-use crate::run;
+use super::render::{CHART, template};
+use crate::{install, run};
 use anyhow::Result;
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ const REFUSED: [(&str, &str); 15] = [
 ];
 
 pub(super) fn check(report: &mut Report) -> Result<()> {
-    run::check(run::command(helm()?).args(["lint", "--strict", "--quiet", CHART]))?;
+    run::check(run::command(install::helm()?).args(["lint", "--strict", "--quiet", CHART]))?;
     report.checks += 1;
     for (values, expected) in REFUSED {
         let output = template("starling", "--set")?.arg(values).output()?;

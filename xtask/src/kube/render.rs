@@ -9,26 +9,9 @@ use std::process::Command;
 pub(super) const CHART: &str = "k8s/chart";
 const GUIDE: &str = "docs/how-to/kubernetes.md";
 
-/// The path of `helm`: the one on the search path, or else one installed from conda-forge.
-pub(crate) fn helm() -> Result<PathBuf> {
-    if let Some(found) = run::which(&["helm"]) {
-        return Ok(found);
-    }
-    let folder = run::target().join("helm");
-    let binary = folder.join("bin/helm");
-    if !binary.is_file() {
-        let micromamba = run::which(&["micromamba"]).context(
-            "missing on this machine: helm. Install it (https://helm.sh/docs/intro/install) and run this again",
-        )?;
-        let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
-        run::check(run::command(micromamba).args(create).arg(&folder).arg("kubernetes-helm"))?;
-    }
-    Ok(binary)
-}
-
 /// `helm template` for the chart, with arguments that are separated by spaces. It contacts no cluster.
 pub(super) fn template(release: &str, arguments: &str) -> Result<Command> {
-    let mut helm = run::command(helm()?);
+    let mut helm = run::command(install::helm()?);
     helm.args(["template", release, CHART, "--kube-version", super::VERSIONS[0]]).args(arguments.split_whitespace());
     Ok(helm)
 }
