@@ -340,6 +340,7 @@ impl Slots {
     /// Handles the loss of an unknown part of the store's content. This node backfills the slots that it replicates
     /// again, and hands those that it owns over to an in-sync replica.
     pub fn handle_store_loss(&mut self) {
+        self.terms.activate_all();
         self.backfill.handle_store_loss(&mut self.terms, &mut self.cx);
     }
 }

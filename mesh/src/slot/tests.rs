@@ -26,6 +26,7 @@ mod occupancy;
 mod pace;
 mod paging;
 mod presence;
+mod rest;
 mod scenarios;
 mod schedule;
 mod simulation;

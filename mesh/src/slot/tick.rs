@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - All timers share one deadline (`poll_timeout`), and none is ever cancelled.
-//! - Retries visit only the slots with pending work. The sweep visits one sixteenth of the slots per second.
+//! - Ticks and retries visit only the slots with pending work. The sweep visits one sixteenth of the slots per second.
 
 use std::time::Instant;
 
@@ -15,22 +15,23 @@ use super::{
 };
 use crate::{NodeId, wire::message::Control};
 
-/// Ticks between checks that each presence list has its slot's current owner, which can change through a timeout alone.
+mod rest;
+
+/// Ticks between checks that each presence list has its slot's current owner, which can change through a timeout alone
+/// unless all slots are at rest.
 const PRESENCE_TICKS: u32 = 5;
 
 impl Slots {
     /// When `handle_timeout` must be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let retries = self.cx.timers.retries().filter_map(|number| self.slots.subscriber(number)?.retry_at());
-        let others = [self.cx.timers.poll_timeout(), self.presence.poll_timeout(), self.cx.pace.poll_timeout()];
-        retries.chain(others.into_iter().flatten()).min()
+        let deadlines = [self.cx.timers.poll_timeout(), self.presence.poll_timeout(), self.cx.pace.poll_timeout()];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, now: Instant, now_ms: u64) {
         self.tick(now, now_ms);
-        let numbers: Vec<u16> = self.cx.timers.retries().collect();
-        for number in numbers {
+        for number in self.cx.timers.take_retries(now) {
             self.retry(number, now, now_ms);
         }
         self.presence.handle_timeout(now);
@@ -41,29 +42,35 @@ impl Slots {
         }
     }
 
-    /// Runs the periodic checks of all slots, if a tick is due.
+    /// Runs the periodic checks of the slots that are not at rest, if a tick is due.
     fn tick(&mut self, now: Instant, now_ms: u64) {
         self.cx.timers.set_time(now, now_ms);
         if !self.cx.begin_tick(now) {
             return;
         }
-        self.moves.recount(&self.terms);
-        let numbers: Vec<u16> = self.terms.iter().map(|(number, _)| *number).collect();
-        for number in numbers {
-            self.tick_slot(number, now, now_ms);
+        let selection = self.select_slots(now);
+        let numbers = self.selected_terms(&selection);
+        self.moves.recount(&numbers, &self.terms);
+        for number in &numbers {
+            self.tick_slot(*number, now, now_ms);
         }
         self.tick_dormant(now, now_ms);
-        let subscribed: Vec<u16> = self.slots.subscribers().map(|(number, _)| number).collect();
-        for number in subscribed {
-            self.open_or_subscribe(number);
+        let subscribed = self.selected_subscribers(&selection);
+        for number in &subscribed {
+            self.open_or_subscribe(*number);
         }
         self.backfill.request_backfill_pages(&self.terms, &mut self.cx);
-        self.reads.expire(&mut self.terms, now, &mut self.cx.outputs);
+        self.reads.expire(&numbers, &mut self.terms, now, &mut self.cx.outputs);
         for (room, requester) in self.reads.take_retries() {
             self.read_again(&room, requester, now, now_ms);
         }
         self.cx.timers.end_tick();
-        let may_differ = self.terms.take_owners_changed() || self.cx.timers.every(PRESENCE_TICKS, 0);
+        let any_active = self.deactivate_resting(&selection, numbers.into_iter().chain(subscribed));
+        if any_active || selection.is_all() {
+            self.terms.note_owners_unsettled();
+        }
+        let is_recheck_due = self.cx.timers.every(PRESENCE_TICKS, 0) && self.terms.take_owners_unsettled();
+        let may_differ = self.terms.take_owners_changed() || is_recheck_due;
         if may_differ && self.presence.has_stale_owner(|slot| self.owner_of(slot)) {
             self.reassign_presence(now, now_ms);
         }
@@ -121,7 +128,6 @@ impl Slots {
                 self.join(&room, join, now, now_ms);
             }
         }
-        self.cx.timers.remove_retry(number);
         if let Some(subscriber) = self.slots.subscriber_mut(number) {
             subscriber.end_retry(now, &mut self.cx);
         }

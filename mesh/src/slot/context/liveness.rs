@@ -43,6 +43,8 @@ pub(crate) struct Liveness {
     starting_up: bool,
     /// How long the node counts as just started after its first view.
     startup: Duration,
+    /// Whether a view arrived or a link changed since the last tick.
+    changed: bool,
 }
 
 impl Liveness {
@@ -61,11 +63,13 @@ impl Liveness {
             first_view_at: None,
             starting_up: true,
             startup,
+            changed: false,
         }
     }
 
     /// Updates the cluster membership from a view.
     pub(crate) fn note_view(&mut self, view: &View, now: Instant) {
+        self.changed = true;
         self.table = Some(view.table.clone());
         self.members = view.members.iter().map(|member| (member.node, member.generation)).collect();
         let draining = view.outside.iter().filter(|member| match member.state {
@@ -78,12 +82,14 @@ impl Liveness {
 
     /// Records a link to this generation of `node`. A new link counts as a heartbeat.
     pub(crate) fn link_up(&mut self, node: NodeId, generation: u64, now: Instant) {
+        self.changed = true;
         self.links.insert(node, generation);
         self.note_seen(node, now);
     }
 
     /// Removes the link. The peer has to send its terms again on the next one.
     pub(crate) fn link_down(&mut self, node: NodeId) {
+        self.changed = true;
         self.links.remove(&node);
         self.terms_received.remove(&node);
     }
@@ -214,6 +220,20 @@ impl Liveness {
     /// slot changes its term, so that each owner and its replica save the same one.
     pub(crate) fn is_stopping(&self, now: Instant) -> bool {
         self.is_draining() && !self.members.keys().any(|node| self.is_responsive(*node, now))
+    }
+
+    /// Whether this node has finished starting, no node is leaving, and every other member is linked and responsive.
+    pub(crate) fn is_calm(&self, now: Instant) -> bool {
+        let is_well = |(&node, &generation): (&NodeId, &u64)| {
+            node == self.me.node || (self.reaches(Incarnation { node, generation }) && self.is_responsive(node, now))
+        };
+        let is_steady = self.settled && !self.starting_up && !self.is_draining() && self.leaving.is_empty();
+        is_steady && self.members.iter().all(is_well)
+    }
+
+    /// Whether a view arrived or a link changed since the last call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.changed)
     }
 
     pub(crate) fn is_draining(&self) -> bool {

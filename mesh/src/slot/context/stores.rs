@@ -109,6 +109,11 @@ impl Stores {
         self.attached && self.failing_ticks >= FAILED_AFTER_TICKS
     }
 
+    /// Whether the store of this node or of a peer has failed.
+    pub(crate) fn any_has_failed(&self) -> bool {
+        self.has_failed() || self.peers.values().any(|ticks| *ticks > 0)
+    }
+
     pub(crate) fn peer_has_failed(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|ticks| *ticks > 0)
     }

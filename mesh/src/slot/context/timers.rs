@@ -31,8 +31,8 @@ pub(crate) struct Timers {
     heartbeat_at: Option<Instant>,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
-    /// Slots that need the retry timer: a request waits for the owner, or an unused subscription will expire.
-    retry_slots: BTreeSet<u16>,
+    /// The next retry of each slot in which a request waits for the owner, or an unused subscription will expire.
+    retries: BTreeSet<(Instant, u16)>,
 }
 
 /// A tick that has begun.
@@ -76,9 +76,10 @@ impl Timers {
         self.ticked.get_or_insert(now);
     }
 
-    /// When the next tick or sweep is due.
+    /// When the next tick, sweep or retry is due.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.sweep_at.into_iter().chain(self.ticked.map(|at| at + TICK)).min()
+        let retry_at = self.retries.first().map(|(at, _)| *at);
+        [self.sweep_at, self.ticked.map(|at| at + TICK), retry_at].into_iter().flatten().min()
     }
 
     /// Begins a tick if one is due.
@@ -101,6 +102,12 @@ impl Timers {
         self.ticks.wrapping_add(u32::from(phase)).is_multiple_of(period)
     }
 
+    /// The values of `phase` for which `every` is true in this tick, in ascending order.
+    pub(crate) fn phases(&self, period: u16) -> impl Iterator<Item = u16> + use<> {
+        let elapsed = u16::try_from(self.ticks % u32::from(period)).unwrap_or(0);
+        ((period - elapsed) % period..=u16::MAX).step_by(period.into())
+    }
+
     /// Begins a sweep if one is due, on a node with that many shards.
     pub(crate) fn begin_sweep(&mut self, shards: u8, now: Instant) -> Option<Sweep> {
         if self.sweep_at.is_some_and(|at| at > now) {
@@ -111,17 +118,17 @@ impl Timers {
         Some(Sweep { turn: self.sweep_turn, shards: u16::from(shards.max(1)) })
     }
 
-    /// The slots that wait for a retry. Each holds its own deadline.
-    pub(crate) fn retries(&self) -> impl Iterator<Item = u16> {
-        self.retry_slots.iter().copied()
+    /// Takes the slots whose retry is due.
+    pub(crate) fn take_retries(&mut self, now: Instant) -> BTreeSet<u16> {
+        let mut due = BTreeSet::new();
+        while self.retries.first().is_some_and(|(at, _)| *at <= now) {
+            due.extend(self.retries.pop_first().map(|(_, slot)| slot));
+        }
+        due
     }
 
-    pub(crate) fn add_retry(&mut self, slot: u16) {
-        self.retry_slots.insert(slot);
-    }
-
-    pub(crate) fn remove_retry(&mut self, slot: u16) {
-        self.retry_slots.remove(&slot);
+    pub(crate) fn add_retry(&mut self, slot: u16, at: Instant) {
+        self.retries.insert((at, slot));
     }
 
     /// Schedules a sweep unless one is already scheduled.

@@ -27,7 +27,7 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// long. This is shorter than `Limits::patience`, so waiting requests do not time out first.
 const OWNER_LOST: Duration = Duration::from_secs(4);
 /// Ticks between the acks of an idle replica. A former owner replies to such an ack with the newer term.
-const ACK_TICKS: u32 = 50;
+pub(crate) const ACK_TICKS: u16 = 50;
 
 /// Checks a slot that this node owns: resends unanswered messages, and decides on a new epoch if no quorum is left.
 pub(crate) fn check_owner(
@@ -104,7 +104,7 @@ pub(crate) fn check_replica(
     let Role::Replica(copy) = &mut state.role else { return Transition::Stay };
     let (term, voted, complete) = (state.term, state.voted, copy.complete);
     let from_witness = copy.source == Source::Witness && copy.step != BackfillStep::Done;
-    if std::mem::take(&mut copy.ack_lost) || cx.timers.every(ACK_TICKS, number) {
+    if std::mem::take(&mut copy.ack_lost) || cx.timers.every(ACK_TICKS.into(), number) {
         cx.outputs.schedule(Due::Ack, number);
     }
     if !copy.is_in_sync() {

@@ -35,15 +35,15 @@ pub(crate) struct Moves {
 }
 
 impl Moves {
-    /// Recounts the replica set changes in progress, once per tick. It also clears `waiting`, which the tick then
-    /// refills.
-    pub(crate) fn recount(&mut self, terms: &Terms) {
+    /// Recounts the replica set changes in progress among the slots that a tick checks. It also clears `waiting`,
+    /// which the tick then refills.
+    pub(crate) fn recount(&mut self, numbers: &[u16], terms: &Terms) {
         let is_running = |state: &TermState| {
             let replica = state.term.triple.replica;
             let replaces = state.voted.is_some_and(|(next, _)| next.triple.replica != replica);
             state.as_owner().is_some_and(|owner_state| replaces || (replica.is_some() && !owner_state.replica_in_sync))
         };
-        self.running = terms.iter().filter(|(_, state)| is_running(state)).map(|(number, _)| *number).collect();
+        self.running = numbers.iter().copied().filter(|number| terms.get(*number).is_some_and(is_running)).collect();
         self.waiting.clear();
     }
 

@@ -4,7 +4,7 @@
 //! other components too, so it is returned as a [`Transition`].
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Instant,
 };
 
@@ -36,6 +36,10 @@ pub(crate) struct Terms {
     handover_started: BTreeMap<u16, Instant>,
     /// A slot may have changed its owner since the last tick.
     owners_changed: bool,
+    /// A slot got a term or was not at rest since the last periodic check of the presence lists' owners.
+    owners_unsettled: bool,
+    /// The slots that the next tick must check; `None` for all of them.
+    active: Option<BTreeSet<u16>>,
     /// The id of the last epoch that this process created; initially the random seed.
     lineage_counter: u64,
 }
@@ -66,6 +70,8 @@ impl Terms {
             rivals: BTreeMap::new(),
             handover_started: BTreeMap::new(),
             owners_changed: false,
+            owners_unsettled: false,
+            active: None,
             lineage_counter: seed,
         }
     }
@@ -75,6 +81,7 @@ impl Terms {
     }
 
     pub(crate) fn get_mut(&mut self, number: u16) -> Option<&mut TermState> {
+        self.set_active(number, true);
         self.states.get_mut(&number)
     }
 
@@ -103,11 +110,6 @@ impl Terms {
         self.get_mut(number)?.as_owner_mut()
     }
 
-    /// The owner's state of every slot that this node owns.
-    pub(crate) fn owned_mut(&mut self) -> impl Iterator<Item = &mut OwnerState> {
-        self.states.values_mut().filter_map(TermState::as_owner_mut)
-    }
-
     /// The replica's state, if this node replicates the slot.
     pub(crate) fn as_replica_mut(&mut self, number: u16) -> Option<&mut ReplicaState> {
         self.get_mut(number)?.as_replica_mut()
@@ -116,6 +118,41 @@ impl Terms {
     /// Sets the slot's term and this node's role in it, and clears any vote.
     pub(crate) fn assume(&mut self, number: u16, term: Term, role: Role) {
         self.states.insert(number, TermState::new(term, role));
+        self.set_active(number, true);
+        self.note_owners_unsettled();
+    }
+
+    /// Sets whether the next tick must check the slot.
+    pub(crate) fn set_active(&mut self, number: u16, is_active: bool) {
+        match &mut self.active {
+            Some(active) if is_active => _ = active.insert(number),
+            Some(active) => _ = active.remove(&number),
+            None => {}
+        }
+    }
+
+    /// Makes the next tick check every slot.
+    pub(crate) fn activate_all(&mut self) {
+        self.active = None;
+    }
+
+    /// Takes the slots that a tick must check; `None` for all of them.
+    pub(crate) fn take_active(&mut self) -> Option<BTreeSet<u16>> {
+        self.active.replace(BTreeSet::new())
+    }
+
+    /// The slots that have a competing epoch.
+    pub(crate) fn rival_slots(&self) -> impl Iterator<Item = u16> {
+        self.rivals.keys().copied()
+    }
+
+    pub(crate) fn note_owners_unsettled(&mut self) {
+        self.owners_unsettled = true;
+    }
+
+    /// Whether a slot got a term or was not at rest since the last call.
+    pub(crate) fn take_owners_unsettled(&mut self) -> bool {
+        std::mem::take(&mut self.owners_unsettled)
     }
 
     pub(super) fn note_owner_changed(&mut self) {
@@ -225,6 +262,7 @@ impl Terms {
     /// Handles a frame dropped in a lane to `node`: at the next tick, this node resends as an owner and acknowledges
     /// again as a replica.
     pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8) {
+        self.activate_all();
         for (_, term_state) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
             let ReplicaSet { owner, replica, .. } = term_state.term.triple;
             match &mut term_state.role {

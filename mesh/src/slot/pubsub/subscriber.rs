@@ -104,10 +104,6 @@ impl Subscriber {
         &mut self.leases
     }
 
-    pub(crate) fn retry_at(&self) -> Option<Instant> {
-        self.retry_at
-    }
-
     /// The owner, if its link is up.
     pub(crate) fn reachable(&self, cx: &Context) -> Option<NodeId> {
         self.owner.filter(|owner| cx.liveness.is_linked(*owner))
@@ -216,8 +212,9 @@ impl Subscriber {
 
     /// Schedules a retry for a subscribed slot.
     fn schedule_retry(&mut self, now: Instant, cx: &mut Context) {
-        self.retry_at.get_or_insert(now + RETRY);
-        cx.timers.add_retry(self.slot);
+        if self.retry_at.is_none() {
+            cx.timers.add_retry(self.slot, *self.retry_at.insert(now + RETRY));
+        }
     }
 
     /// If the retry is due: times out requests, ends idle subscriptions and resends what has no reply. Returns the

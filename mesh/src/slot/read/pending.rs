@@ -151,12 +151,14 @@ impl Reads {
         self.take(|pending| pending.room.slot() == number)
     }
 
-    /// Times out the local requests that wait for a read, or for a new owner to commit its inherited frames.
-    pub(crate) fn expire(&mut self, terms: &mut Terms, now: Instant, outputs: &mut Outputs) {
+    /// Times out the local requests that wait for a read, or for the new owner of one of the slots `numbers` to
+    /// commit its inherited frames.
+    pub(crate) fn expire(&mut self, numbers: &[u16], terms: &mut Terms, now: Instant, outputs: &mut Outputs) {
         let is_late = |requester: Requester| requester.deadline().is_some_and(|until| until <= now);
         let mut askers: Vec<Requester> =
             self.take(|pending| is_late(pending.requester)).into_iter().map(|(_, requester)| requester).collect();
-        for owner_state in terms.owned_mut() {
+        for number in numbers {
+            let Some(owner_state) = terms.as_owner_mut(*number) else { continue };
             owner_state.deferred.retain(|early| match early {
                 DeferredRequest::Local(_, requester) if is_late(*requester) => {
                     askers.push(*requester);
