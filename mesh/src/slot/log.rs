@@ -10,6 +10,7 @@ mod resume;
 mod room_log;
 mod shards;
 mod slot_log;
+mod slot_map;
 mod term_starts;
 
 pub(crate) use dedupe::{ID_WINDOW, RECENT_MAX};
@@ -21,6 +22,7 @@ pub use resume::Resume;
 pub(crate) use room_log::{RoomLog, from_memory};
 pub(crate) use shards::Shards;
 pub(crate) use slot_log::{Nodes, PublishContext, PublishOutcome, SlotLog, SlotRoom, Waiter};
+pub(crate) use slot_map::SlotMap;
 pub(crate) use term_starts::TermStarts;
 
 /// Identifies a request from a shard of this node, so that the reply can be routed back.

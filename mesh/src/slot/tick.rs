@@ -38,6 +38,7 @@ impl Slots {
         self.perform_presence(now, now_ms);
         if let Some(sweep) = self.cx.timers.begin_sweep(self.cx.config.shards, now) {
             self.slots.sweep(sweep, now, now_ms, &mut self.cx);
+            self.audit(sweep);
             self.send_resyncs();
         }
     }

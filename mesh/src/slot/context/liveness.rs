@@ -222,12 +222,12 @@ impl Liveness {
         self.is_draining() && !self.members.keys().any(|node| self.is_responsive(*node, now))
     }
 
-    /// Whether this node has finished starting, no node is leaving, and every other member is linked and responsive.
+    /// Whether the terms of all peers are known, no node is leaving, and every other member is linked and responsive.
     pub(crate) fn is_calm(&self, now: Instant) -> bool {
         let is_well = |(&node, &generation): (&NodeId, &u64)| {
             node == self.me.node || (self.reaches(Incarnation { node, generation }) && self.is_responsive(node, now))
         };
-        let is_steady = self.settled && !self.starting_up && !self.is_draining() && self.leaving.is_empty();
+        let is_steady = self.settled && !self.is_draining() && self.leaving.is_empty();
         is_steady && self.members.iter().all(is_well)
     }
 

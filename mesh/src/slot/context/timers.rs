@@ -7,6 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::SLOTS;
+
 /// The interval between checks of the slots' terms.
 const TICK: Duration = Duration::from_millis(100);
 /// The heartbeat interval.
@@ -20,6 +22,9 @@ const SWEEP: Duration = Duration::from_secs(1);
 /// The number of shares into which the slots are divided. Each slot is swept once in this many seconds.
 const SWEEP_TURNS: u16 = 16;
 
+/// Each slot is audited in one of this many sweeps. A multiple of `SWEEP_TURNS`.
+const AUDIT_TURNS: u16 = 64;
+
 /// The periodic deadlines of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
@@ -28,6 +33,8 @@ pub(crate) struct Timers {
     now_ms: u64,
     ticked: Option<Instant>,
     ticks: u32,
+    /// The ticks since one last had to check every slot.
+    partial_ticks: u16,
     heartbeat_at: Option<Instant>,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
@@ -52,7 +59,12 @@ pub(crate) struct Sweep {
 
 impl Sweep {
     pub(crate) fn includes(self, slot: u16) -> bool {
-        (slot / self.shards) % SWEEP_TURNS == self.turn
+        (slot / self.shards) % SWEEP_TURNS == self.turn % SWEEP_TURNS
+    }
+
+    /// The slots that are checked although they are at rest, including those of other shards.
+    pub(crate) fn audited(self) -> impl Iterator<Item = u16> {
+        (0..SLOTS).filter(move |slot| (slot / self.shards) % AUDIT_TURNS == self.turn)
     }
 }
 
@@ -102,6 +114,12 @@ impl Timers {
         self.ticks.wrapping_add(u32::from(phase)).is_multiple_of(period)
     }
 
+    /// Counts a tick that checks only some slots, or restarts the count. Returns the count.
+    pub(crate) fn count_partial_tick(&mut self, is_partial: bool) -> u16 {
+        self.partial_ticks = if is_partial { self.partial_ticks.saturating_add(1) } else { 0 };
+        self.partial_ticks
+    }
+
     /// The values of `phase` for which `every` is true in this tick, in ascending order.
     pub(crate) fn phases(&self, period: u16) -> impl Iterator<Item = u16> + use<> {
         let elapsed = u16::try_from(self.ticks % u32::from(period)).unwrap_or(0);
@@ -114,7 +132,7 @@ impl Timers {
             return None;
         }
         self.sweep_at = Some(now + SWEEP);
-        self.sweep_turn = (self.sweep_turn + 1) % SWEEP_TURNS;
+        self.sweep_turn = (self.sweep_turn + 1) % AUDIT_TURNS;
         Some(Sweep { turn: self.sweep_turn, shards: u16::from(shards.max(1)) })
     }
 

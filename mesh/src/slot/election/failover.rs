@@ -1,5 +1,5 @@
-//! Failover: ten times a second, checks each slot for a failed owner, replica or vote, and reacts according to this
-//! node's role.
+//! Failover: ten times a second, checks the active slots for a failed owner, replica or vote, and reacts according to
+//! this node's role.
 //!
 //! Invariant: an epoch ends only when two votes can no longer be obtained.
 
@@ -26,7 +26,7 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replica that cannot complete its copy or get a vote starts a new epoch when the owner has been silent for this
 /// long. This is shorter than `Limits::patience`, so waiting requests do not time out first.
 const OWNER_LOST: Duration = Duration::from_secs(4);
-/// Ticks between the acks of an idle replica. A former owner replies to such an ack with the newer term.
+/// A replica acks in one of this many ticks, if that tick checks its slot. A former owner replies with the newer term.
 pub(crate) const ACK_TICKS: u16 = 50;
 
 /// Checks a slot that this node owns: resends unanswered messages, and decides on a new epoch if no quorum is left.

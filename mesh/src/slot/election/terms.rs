@@ -11,7 +11,10 @@ use std::{
 use super::term_state::{OwnerState, ReplicaState, Role, TermState};
 use crate::{
     NodeId,
-    slot::context::{Context, lane_of},
+    slot::{
+        context::{Context, Due, lane_of},
+        log::SlotMap,
+    },
     wire::{
         message::{Control, Refusal},
         triple::{ReplicaSet, Term, TermId, TermMessage},
@@ -27,7 +30,7 @@ pub(crate) use votes::Previous;
 #[derive(Debug)]
 pub(crate) struct Terms {
     /// Per slot: the newest known term, and this node's vote and role in it.
-    states: BTreeMap<u16, TermState>,
+    states: SlotMap<TermState>,
     /// Per slot: the last term of each epoch that this node has left.
     left_epochs: BTreeMap<u16, VecDeque<TermId>>,
     /// Per slot: the term of a competing epoch, known until the two epochs merge.
@@ -65,7 +68,7 @@ pub(crate) enum Transition {
 impl Terms {
     pub(crate) fn new(seed: u64) -> Terms {
         Terms {
-            states: BTreeMap::new(),
+            states: SlotMap::default(),
             left_epochs: BTreeMap::new(),
             rivals: BTreeMap::new(),
             handover_started: BTreeMap::new(),
@@ -77,16 +80,16 @@ impl Terms {
     }
 
     pub(crate) fn get(&self, number: u16) -> Option<&TermState> {
-        self.states.get(&number)
+        self.states.get(number)
     }
 
     pub(crate) fn get_mut(&mut self, number: u16) -> Option<&mut TermState> {
         self.set_active(number, true);
-        self.states.get_mut(&number)
+        self.states.get_mut(number)
     }
 
     pub(crate) fn contains(&self, number: u16) -> bool {
-        self.states.contains_key(&number)
+        self.get(number).is_some()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -254,9 +257,10 @@ impl Terms {
         let witnessed = self.states.iter_mut().filter(|(number, term_state)| {
             meant(**number) && term_state.term.triple.witness.is_some_and(|witness| witness.node == node)
         });
-        witnessed
-            .filter_map(|(_, term_state)| term_state.as_replica_mut())
-            .for_each(|copy| copy.witness_notified = false);
+        for (number, copy) in witnessed.filter_map(|(number, state)| Some((*number, state.as_replica_mut()?))) {
+            copy.witness_notified = false;
+            cx.outputs.schedule(Due::Ack, number);
+        }
     }
 
     /// Handles a frame dropped in a lane to `node`: at the next tick, this node resends as an owner and acknowledges

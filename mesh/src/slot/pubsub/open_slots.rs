@@ -2,7 +2,7 @@
 //!
 //! Invariant: a slot in which this node has the owner's role is open as [`Slot::Owner`].
 
-use std::{collections::BTreeMap, time::Instant};
+use std::time::Instant;
 
 use super::{
     digest::send_digest,
@@ -15,17 +15,14 @@ use crate::{
         Position,
         context::{Context, Due, Sweep, lane_of},
         election::Terms,
-        log::{RoomLog, RoomState, Shards, SlotLog},
+        log::{RoomLog, RoomState, Shards, SlotLog, SlotMap},
     },
     wire::message::{Control, Refusal},
 };
 
 /// An open slot.
 #[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "every message looks up its slot, and a pointer indirection costs more than the memory"
-)]
+#[expect(clippy::large_enum_variant, reason = "the whole slot is boxed; a second indirection would slow every message")]
 pub(crate) enum Slot {
     Owner(SlotLog),
     Subscriber(Subscriber),
@@ -33,15 +30,15 @@ pub(crate) enum Slot {
 
 /// The open slots of one shard, by number.
 #[derive(Debug, Default)]
-pub(crate) struct OpenSlots(BTreeMap<u16, Slot>);
+pub(crate) struct OpenSlots(SlotMap<Slot>);
 
 impl OpenSlots {
     pub(crate) fn get(&self, number: u16) -> Option<&Slot> {
-        self.0.get(&number)
+        self.0.get(number)
     }
 
     pub(crate) fn get_mut(&mut self, number: u16) -> Option<&mut Slot> {
-        self.0.get_mut(&number)
+        self.0.get_mut(number)
     }
 
     pub(crate) fn insert(&mut self, number: u16, slot: Slot) {
@@ -49,7 +46,7 @@ impl OpenSlots {
     }
 
     pub(crate) fn remove(&mut self, number: u16) -> Option<Slot> {
-        self.0.remove(&number)
+        self.0.remove(number)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&u16, &Slot)> {
@@ -203,7 +200,7 @@ impl OpenSlots {
 
     /// Drops the subscriptions of `node`, and marks the streams from it as broken.
     pub(crate) fn handle_link_down(&mut self, node: NodeId, now: Instant, cx: &mut Context) {
-        for (number, slot) in &mut self.0 {
+        for (number, slot) in self.0.iter_mut() {
             match slot {
                 Slot::Owner(slot_log) => {
                     slot_log.drop_node(node);

@@ -12,7 +12,7 @@ fn an_idle_cluster_has_no_active_slot_until_a_publish() {
     }
     world.pass(Limits::default().cold + Duration::from_secs(10));
     for node in &mut world.nodes {
-        // The periodic acks of the replicas activate a fiftieth of the slots at each tick.
+        // Each sweep activates a small share of the slots.
         let active = node.slots.terms.take_active().expect("every slot is active");
         assert!(active.len() < rooms.len() / 10, "{active:?}");
     }

@@ -1,12 +1,13 @@
 //! Selects the slots that a tick checks, so that slots at rest cost nothing.
 //!
-//! A slot is *at rest* when its check would do nothing as long as the cluster stays *calm*: no membership change, no
-//! silent peer and no failed store.
+//! A slot is *at rest* when its check would do nothing as long as the cluster stays *calm*: no change of members or
+//! links, no silent or draining node, no failed store and no slot with history but without an owner.
 //!
 //! Invariants:
 //! - While the cluster is not calm, and at the first tick afterwards, every slot is checked.
 //! - Any mutable access to a slot's term state makes the slot active, until a check finds it at rest.
-//! - Every slot is checked once in [`ACK_TICKS`] ticks regardless, when its replica acknowledges.
+//! - Every slot is checked, and its replica acknowledges, within [`ACK_TICKS`] ticks after the cluster has become calm.
+//!   From then on that *audit* happens about once a minute, as a safeguard.
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -14,6 +15,7 @@ use crate::{
     SLOTS,
     slot::{
         Slots,
+        context::{Due, Sweep},
         election::{ACK_TICKS, OwnerState, Role, TermState},
     },
 };
@@ -41,13 +43,29 @@ impl Slots {
         let active = self.terms.take_active();
         let has_changed = self.cx.liveness.take_changed();
         let mut numbers = active.filter(|_| is_calm && !has_changed);
+        let partial_ticks = self.cx.timers.count_partial_tick(numbers.is_some());
         if let Some(numbers) = &mut numbers {
-            let share = self.cx.timers.phases(ACK_TICKS).take_while(|number| *number < SLOTS);
-            numbers.extend(share.filter(|number| self.terms.contains(*number)).chain(self.terms.rival_slots()));
+            numbers.extend(self.terms.rival_slots());
+            if partial_ticks <= ACK_TICKS {
+                let share = self.cx.timers.phases(ACK_TICKS).take_while(|number| *number < SLOTS);
+                numbers.extend(share.filter(|number| self.terms.contains(*number)));
+            }
             #[cfg(test)]
             self.assert_others_at_rest(numbers);
         }
         Selection { numbers, is_calm }
+    }
+
+    /// Has the next tick check the sweep's share of the slots, and makes their replicas acknowledge. The acks leave in
+    /// the same packets as the sweep's digests.
+    pub(super) fn audit(&mut self, sweep: Sweep) {
+        for number in sweep.audited() {
+            let Some(state) = self.terms.get(number) else { continue };
+            if matches!(state.role, Role::Replica(_)) {
+                self.cx.outputs.schedule(Due::Ack, number);
+            }
+            self.terms.set_active(number, true);
+        }
     }
 
     /// The selected slots that have a term.

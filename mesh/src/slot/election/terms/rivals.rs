@@ -45,7 +45,7 @@ impl Terms {
         now: Instant,
         cx: &mut Context,
     ) -> Transition {
-        let Some(state) = self.states.get(&number) else { return Transition::Stay };
+        let Some(state) = self.states.get(number) else { return Transition::Stay };
         let (term, leads) = (state.term, state.as_owner().is_some_and(|owner_state| owner_state.merge.is_none()));
         if !leads || state.is_handing_over() || theirs.id.lineage == term.id.lineage {
             cx.send_term_message(number, from, TermMessage::Exists(term));

@@ -110,13 +110,13 @@ impl Terms {
         cx: &mut Context,
     ) -> Transition {
         self.note_other_epoch(number, from, &term, now);
-        let known = self.states.get(&number).is_some_and(|term_state| term_state.term == term);
+        let known = self.states.get(number).is_some_and(|term_state| term_state.term == term);
         if known && term.triple.owner == from && !term.triple.has(cx.me()) {
             // The owner repeats its term, so it may not know yet that this node has joined its epoch.
             cx.send_term_message(number, from, TermMessage::Exists(term));
             return Transition::Stay;
         }
-        let enters = match self.states.get(&number) {
+        let enters = match self.states.get(number) {
             None => true,
             Some(term_state) if term_state.term.id.lineage == term.id.lineage => {
                 if self.rivals.get(&number).is_some_and(|rival| rival.triple.owner == from) {
@@ -195,7 +195,7 @@ impl Terms {
 
     /// Leaves the current term of a slot for `next`. The caller must then [`assume`](Terms::assume) a role in `next`.
     pub(crate) fn leave(&mut self, number: u16, next: &Term, me: Incarnation) -> Previous {
-        let old = self.states.remove(&number);
+        let old = self.states.remove(number);
         let is_parent = old.as_ref().is_some_and(|term_state| term_state.term.id == next.parent);
         let ended = old.as_ref().map(|term_state| term_state.term).filter(|term| term.id.lineage != next.id.lineage);
         let sealed = old.as_ref().filter(|_| is_parent).and_then(TermState::handed_over_since);
@@ -223,7 +223,7 @@ impl Terms {
         wanted: ReplicaSet,
         cx: &Context,
     ) -> (Term, Option<ReplicaSet>, Option<Role>) {
-        let before = self.states.remove(&number);
+        let before = self.states.remove(number);
         if let Some(term_state) = &before {
             self.note_left(number, term_state.term.id);
         }
