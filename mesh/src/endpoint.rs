@@ -12,14 +12,16 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::{
-    ClientConfig, Connection, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TokioRuntime, TransportConfig,
+    AckFrequencyConfig, ClientConfig, Connection, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig,
     VarInt,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::{
-    BindError, ClusterKeys, Config, LANES, NodeId, Timings, pipe,
+    BindError, ClusterKeys, Config, LANES, NodeId, Timings,
+    inline::InlineRuntime,
+    pipe,
     tls::{self, Crypto, Trust},
 };
 
@@ -49,6 +51,10 @@ const TWO_WAY_STREAMS: u32 = STREAMS + pipe::PIPES as u32;
 const DATAGRAM_BUFFER: usize = 64 << 10;
 /// The initial congestion window, sized for a data centre network.
 const INITIAL_WINDOW: u64 = 96 << 10;
+/// The packets that a peer may receive before the next one needs an immediate ACK. With QUIC's default of one, the ACK
+/// often leaves in a packet of its own just before the reply that could have carried it. A congestion window below this
+/// many packets waits for delayed ACKs, so the number stays small.
+const UNACKED_PACKETS: u32 = 3;
 /// The number of pending handshakes above which clients must validate their address.
 const HALF_OPEN: usize = 100;
 
@@ -77,15 +83,13 @@ pub(crate) struct Bound {
 
 /// Binds the socket and starts the endpoint on the current runtime.
 pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
-    if tokio::runtime::Handle::try_current().is_err() {
-        return Err(BindError::NoRuntime);
-    }
+    let runtime = tokio::runtime::Handle::try_current().map_err(|_| BindError::NoRuntime)?;
     let failed = |source| BindError::Socket { address: config.listen, source };
     let socket = socket(config.listen).map_err(failed)?;
     let receive_buffer = socket.recv_buffer_size().map_err(failed)?;
     let send_buffer = socket.send_buffer_size().map_err(failed)?;
     let Crypto { server, client, trust } = tls::crypto(&config.keys, config.node).map_err(BindError::Certificate)?;
-    let endpoint = Endpoint::new(EndpointConfig::default(), None, socket.into(), Arc::new(TokioRuntime));
+    let endpoint = Endpoint::new(EndpointConfig::default(), None, socket.into(), Arc::new(InlineRuntime(runtime)));
     let endpoint = endpoint.map_err(failed)?;
     let address = endpoint.local_addr().map_err(failed)?;
     let (timings, segmentation_offload) = (config.timings.clone(), config.segmentation_offload);
@@ -127,6 +131,8 @@ impl Transport {
     fn transport_config(&self) -> TransportConfig {
         let mut congestion = quinn::congestion::CubicConfig::default();
         congestion.initial_window(INITIAL_WINDOW);
+        let mut acks = AckFrequencyConfig::default();
+        acks.ack_eliciting_threshold(UNACKED_PACKETS.into());
         let mut transport = TransportConfig::default();
         transport
             .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
@@ -138,6 +144,7 @@ impl Transport {
             .datagram_send_buffer_size(DATAGRAM_BUFFER)
             .initial_rtt(Duration::from_millis(2))
             .send_fairness(true)
+            .ack_frequency_config(Some(acks))
             .congestion_controller_factory(Arc::new(congestion))
             .enable_segmentation_offload(self.segmentation_offload)
             // A timeout too large for a QUIC variable-length integer means no timeout.

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, RequestError, RotateError, SeedStatus, SendError,
-    View,
+    View, inline,
     input::Input,
     lane::Lane,
     link::Link,
@@ -123,6 +123,12 @@ impl Mesh {
             self.count_if_full(sent).is_err()
         };
         batch.into_iter().map(lost).filter(|lost| *lost).count()
+    }
+
+    /// Calls `queue`, then transmits the frames that it queued on this thread, which saves waking the mesh thread. The
+    /// work is bounded to about twenty packets for each of a few links; the mesh thread transmits the rest.
+    pub fn transmit<T>(&self, queue: impl FnOnce(&Mesh) -> T) -> T {
+        inline::run_woken(|| queue(self))
     }
 
     /// The bytes queued in a lane to a node; 0 if there is no link.

@@ -218,8 +218,6 @@ pub(crate) async fn write(lane: &Lane, number: u8, mut stream: SendStream) -> Re
     stream.write_chunk(frame(Kind::Lane, &[number])).await?;
     loop {
         lane.wake.notified().await;
-        // Let other ready tasks queue frames for the same write.
-        tokio::task::yield_now().await;
         while let Some(mut batch) = lane.take() {
             let mut chunks = std::mem::take(&mut batch.chunks);
             stream.write_all_chunks(&mut chunks).await?;

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - The mesh handles rooms and bytes, never client sockets or JSON.
-//! - All network activity happens on the thread that runs [`Driver::run`], so the events of one peer arrive in order.
+//! - All events come from the thread that runs [`Driver::run`], so those of one peer arrive in order. Only
+//!   [`Mesh::transmit`] sends packets from other threads.
 //! - Membership (`membership`), placement (`ring`), framing (`wire`) and the dial policy (`peers`) use no clock or
 //!   socket.
 //! - Nothing from a peer is parsed before its certificate has proved that it holds the cluster key.
@@ -28,6 +29,7 @@ mod event;
 mod handle;
 mod handshake;
 mod identity;
+mod inline;
 mod input;
 mod key;
 mod key_proof;
@@ -45,6 +47,7 @@ mod seeds;
 mod shared;
 mod stats;
 mod tls;
+mod udp;
 mod view;
 
 pub use config::{Config, Timings};

@@ -15,6 +15,7 @@ use super::context::Context;
 use crate::{
     Event, Handler, LANES, RefusalReason, Responder,
     handshake::{Authenticated, Control, Direction},
+    inline::InlineTask,
     input::Input,
     lane::{self, MAX_FRAME, ReadError, fill},
     link::Link,
@@ -41,7 +42,7 @@ pub(super) fn start<H: Handler>(
     let spawn = Spawn { link: link.clone(), tracker: context.tracker.clone() };
     spawn.task(serve_control(context.shared.clone(), link.clone(), control, open));
     for number in 0..LANES {
-        spawn.task(serve_lane(link.clone(), number));
+        spawn.task(InlineTask::new(Box::pin(serve_lane(link.clone(), number))));
     }
     spawn.task(accept_streams(context.clone(), link.clone()));
     spawn.task(accept_requests(context.clone(), link.clone()));

@@ -1,0 +1,259 @@
+//! Tasks that the thread that wakes them may run itself, instead of waking the mesh thread.
+//!
+//! Sending a frame takes two tasks: the lane's writer and QUIC's connection driver. For a small frame, waking the mesh
+//! thread costs about as much as running both, and delays the frame. Inside [`run_woken`], the caller runs them.
+//!
+//! Invariants:
+//! - Every wake-up is followed by a poll, on the waking thread or on the mesh thread.
+//! - The caller of [`run_woken`] polls at most [`POLLS_MAX`] tasks, each once, and skips one that another thread is
+//!   polling. A panic ends only the task, as it does on the mesh thread.
+//! - The future is dropped when its [`InlineTask`] is, even while wakers exist.
+
+use std::{
+    cell::RefCell,
+    collections::VecDeque,
+    io,
+    net::UdpSocket,
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll, Wake, Waker},
+    time::Instant,
+};
+
+use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+use smallvec::SmallVec;
+use tokio::runtime::Handle;
+
+use crate::udp;
+
+/// Enough for every lane of a few links. One poll of a link sends about twenty packets at most, so large transfers and
+/// sends to many peers continue on the mesh thread.
+const POLLS_MAX: usize = 16;
+
+type Boxed = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+thread_local! {
+    /// The tasks that this thread has woken inside `run_woken`; `None` outside it.
+    static WOKEN: RefCell<Option<VecDeque<Arc<Shared>>>> = const { RefCell::new(None) };
+}
+
+/// Calls `work`, then polls the inline tasks that it woke, and those that they wake.
+pub(crate) fn run_woken<T>(work: impl FnOnce() -> T) -> T {
+    let _scope = Scope::enter();
+    let result = work();
+    let mut polled = SmallVec::<[_; POLLS_MAX]>::new();
+    while let Some(task) = WOKEN.with_borrow_mut(|woken| woken.as_mut()?.pop_front()) {
+        let poll = || task.future.try_lock().is_ok_and(|mut future| task.poll(&mut future).is_pending());
+        let may_poll = polled.len() < POLLS_MAX && !polled.contains(&Arc::as_ptr(&task));
+        if may_poll && catch_unwind(AssertUnwindSafe(poll)).unwrap_or(false) {
+            polled.push(Arc::as_ptr(&task));
+        } else {
+            task.wake_host();
+        }
+    }
+    result
+}
+
+/// The time during which this thread collects the tasks that it wakes. Those left at its end go to the mesh thread.
+struct Scope(Option<VecDeque<Arc<Shared>>>);
+
+impl Scope {
+    fn enter() -> Scope {
+        Scope(WOKEN.replace(Some(VecDeque::new())))
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        WOKEN.replace(self.0.take()).iter().flatten().for_each(|task| task.wake_host());
+    }
+}
+
+/// A future that [`run_woken`] may poll too. It must be spawned on the mesh thread, which handles all other wake-ups.
+pub(crate) struct InlineTask(Arc<Shared>);
+
+struct Shared {
+    /// `None` once the future has completed or was dropped.
+    future: Mutex<Option<Boxed>>,
+    /// Wakes the task on the mesh thread.
+    host: Mutex<Waker>,
+}
+
+impl InlineTask {
+    pub(crate) fn new(future: Boxed) -> InlineTask {
+        InlineTask(Arc::new(Shared { future: Mutex::new(Some(future)), host: Mutex::new(Waker::noop().clone()) }))
+    }
+}
+
+impl Future for InlineTask {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        lock(&self.0.host).clone_from(cx.waker());
+        self.0.poll(&mut lock(&self.0.future))
+    }
+}
+
+impl Drop for InlineTask {
+    fn drop(&mut self) {
+        lock(&self.0.future).take();
+    }
+}
+
+impl Shared {
+    fn poll(self: &Arc<Self>, future: &mut Option<Boxed>) -> Poll<()> {
+        // Taken out meanwhile, so that a future that panics is never polled again.
+        let Some(mut running) = future.take() else { return Poll::Ready(()) };
+        let polled = running.as_mut().poll(&mut Context::from_waker(&Waker::from(self.clone())));
+        *future = polled.is_pending().then_some(running);
+        polled
+    }
+
+    fn wake_host(&self) {
+        lock(&self.host).wake_by_ref();
+    }
+}
+
+impl Wake for Shared {
+    fn wake(self: Arc<Self>) {
+        let is_collected = WOKEN.try_with(|woken| woken.borrow_mut().as_mut().map(|it| it.push_back(self.clone())));
+        if is_collected != Ok(Some(())) {
+            self.wake_host();
+        }
+    }
+}
+
+/// Locks even a poisoned mutex: a panic leaves the future absent, which counts as completed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The runtime for quinn. Its tasks are inline tasks, and its timers belong to the mesh thread wherever they are made.
+#[derive(Debug)]
+pub(crate) struct InlineRuntime(pub(crate) Handle);
+
+impl Runtime for InlineRuntime {
+    fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
+        let _entered = self.0.enter();
+        TokioRuntime.new_timer(at)
+    }
+
+    fn spawn(&self, future: Boxed) {
+        self.0.spawn(InlineTask::new(future));
+    }
+
+    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        Ok(Arc::new(udp::Socket::new(socket, self.0.clone())?))
+    }
+
+    fn now(&self) -> Instant {
+        TokioRuntime.now()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Count(AtomicUsize);
+
+    impl Wake for Count {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// A started task that adds up the numbers sent to it, and its host's wake-ups.
+    struct Adder {
+        task: InlineTask,
+        numbers: mpsc::UnboundedSender<usize>,
+        sum: Arc<AtomicUsize>,
+        host: Arc<Count>,
+    }
+
+    impl Adder {
+        fn start() -> Adder {
+            let ((numbers, mut received), sum) = (mpsc::unbounded_channel(), Arc::<AtomicUsize>::default());
+            let total = sum.clone();
+            let task = InlineTask::new(Box::pin(async move {
+                while let Some(number) = received.recv().await {
+                    total.fetch_add(number, Relaxed);
+                }
+            }));
+            let mut adder = Adder { task, numbers, sum, host: Arc::default() };
+            assert!(adder.poll_on_host().is_pending());
+            adder
+        }
+
+        fn poll_on_host(&mut self) -> Poll<()> {
+            Pin::new(&mut self.task).poll(&mut Context::from_waker(&Waker::from(self.host.clone())))
+        }
+
+        fn sum_and_wakeups(&self) -> (usize, usize) {
+            (self.sum.load(Relaxed), self.host.0.load(Relaxed))
+        }
+    }
+
+    #[test]
+    fn a_task_runs_on_the_waking_thread_only_inside_run_woken() {
+        let adder = Adder::start();
+        run_woken(|| adder.numbers.send(1).unwrap());
+        assert_eq!(adder.sum_and_wakeups(), (1, 0));
+        adder.numbers.send(2).unwrap();
+        assert_eq!(adder.sum_and_wakeups(), (1, 1));
+    }
+
+    #[test]
+    fn tasks_beyond_the_limit_go_to_their_host() {
+        let adders: Vec<Adder> = (0..POLLS_MAX + 2).map(|_| Adder::start()).collect();
+        run_woken(|| adders.iter().for_each(|adder| adder.numbers.send(1).unwrap()));
+        let states: Vec<_> = adders.iter().map(Adder::sum_and_wakeups).collect();
+        assert_eq!(states, [vec![(1, 0); POLLS_MAX], vec![(0, 1); 2]].concat());
+    }
+
+    #[test]
+    fn a_task_that_another_thread_is_polling_goes_to_its_host() {
+        let adder = Adder::start();
+        let _polling = lock(&adder.task.0.future);
+        run_woken(|| adder.numbers.send(1).unwrap());
+        assert_eq!(adder.sum_and_wakeups(), (0, 1));
+    }
+
+    #[test]
+    fn the_host_completes_after_a_task_has_completed_inline() {
+        let mut adder = Adder::start();
+        run_woken(|| adder.numbers = mpsc::unbounded_channel().0);
+        assert_eq!((adder.sum_and_wakeups(), adder.poll_on_host()), ((0, 1), Poll::Ready(())));
+    }
+
+    #[test]
+    fn a_task_that_yields_or_panics_goes_to_its_host() {
+        for panics in [false, true] {
+            let ((start, started), host) = (tokio::sync::oneshot::channel(), Arc::<Count>::default());
+            let mut task = InlineTask::new(Box::pin(async move {
+                started.await.unwrap();
+                assert!(!panics, "planned");
+                tokio::task::yield_now().await;
+                std::future::pending::<()>().await;
+            }));
+            let waker = Waker::from(host.clone());
+            let mut poll_on_host = || Pin::new(&mut task).poll(&mut Context::from_waker(&waker));
+            assert!(poll_on_host().is_pending());
+            run_woken(|| start.send(()).unwrap());
+            assert_eq!((host.0.load(Relaxed), poll_on_host().is_ready()), (1, panics));
+        }
+    }
+
+    #[test]
+    fn dropping_a_task_drops_its_future_although_it_holds_its_own_waker() {
+        let Adder { task, numbers, .. } = Adder::start();
+        drop(task);
+        assert!(numbers.is_closed());
+    }
+}
