@@ -42,7 +42,13 @@ pub struct Decoder {
     parser: Option<Parser>,
     /// The incomplete binary packet. Boxed because it is large and rarely present.
     assembly: Option<Box<Assembly>>,
-    /// The query string of a legacy client's handshake. It may contain secrets.
+    /// Boxed, so that other clients pay only for a pointer.
+    legacy: Option<Box<LegacyHandshake>>,
+}
+
+/// What a Socket.IO 1 or 2 client sent with its handshake.
+struct LegacyHandshake {
+    /// The query string. It may contain secrets.
     query: Box<str>,
 }
 
@@ -63,7 +69,7 @@ struct Assembly {
 impl Decoder {
     /// Creates a decoder that selects its parser from the first message: JSON for text, msgpack for binary.
     pub fn new(limits: DecoderLimits) -> Decoder {
-        Decoder { limits, parser: None, assembly: None, query: Box::default() }
+        Decoder { limits, parser: None, assembly: None, legacy: None }
     }
 
     /// Creates a decoder for a session whose parser is known.
@@ -74,7 +80,8 @@ impl Decoder {
     /// Creates a decoder for a Socket.IO 1 or 2 client with the given handshake query. Such a client joins the root
     /// namespace implicitly, so the equivalent CONNECT packet is returned too.
     pub fn for_old(query: &str, limits: DecoderLimits) -> (Decoder, Packet) {
-        let decoder = Decoder { query: query.into(), ..Decoder::for_parser(Parser::Old, limits) };
+        let legacy = Some(Box::new(LegacyHandshake { query: query.into() }));
+        let decoder = Decoder { legacy, ..Decoder::for_parser(Parser::Old, limits) };
         (decoder, Packet::Connect { nsp: ByteString::from_static(ROOT_NAMESPACE), auth: legacy::auth(query, "") })
     }
 
@@ -109,7 +116,8 @@ impl Decoder {
             (None, Message::Text(text)) => {
                 let (mut packet, missing) = codec::parse(&text, &self.limits)?;
                 if let (Some(Parser::Old), Packet::Connect { auth, .. }) = (self.parser, &mut packet) {
-                    *auth = legacy::auth(&self.query, legacy::query_of(&text));
+                    let first = self.legacy.as_ref().map_or("", |handshake| &handshake.query);
+                    *auth = legacy::auth(first, legacy::query_of(&text));
                 }
                 if missing == 0 {
                     return Ok(Some(packet));

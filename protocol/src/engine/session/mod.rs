@@ -37,10 +37,11 @@ use crate::sid::Sid;
 /// limit. Beyond it the session is closed as a slow consumer.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
+// A node has thousands of sessions, so what an open WebSocket session does not need is boxed, here and in `Session`.
 enum Phase {
     Open,
     /// The server closed the session. The remaining packets wait for a poll until this deadline.
-    Closing(CloseReason, Instant),
+    Closing(CloseReason, Box<Instant>),
     Closed,
 }
 
@@ -53,7 +54,7 @@ pub struct Session {
     revision: Revision,
     phase: Phase,
     transport: Transport,
-    candidate: Option<Candidate>,
+    candidate: Option<Box<Candidate>>,
     heartbeat: Heartbeat,
     /// Whether part of a long message has arrived from the client since the last ping.
     uploading: bool,
@@ -155,7 +156,7 @@ impl Session {
         if !self.config.websocket_upgrade {
             return Err(UpgradeRefused::Disabled);
         }
-        self.candidate = Some(Candidate::new(now, self.config.upgrade_timeout));
+        self.candidate = Some(Box::new(Candidate::new(now, self.config.upgrade_timeout)));
         Ok(())
     }
 
@@ -183,9 +184,9 @@ impl Session {
 
     /// Runs the timers that are due at `now`. Calling it early or twice is harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
-        match self.phase {
+        match &self.phase {
             Phase::Open => {}
-            Phase::Closing(reason, deadline) if deadline <= now => return self.finish(reason),
+            Phase::Closing(reason, deadline) if **deadline <= now => return self.finish(*reason),
             Phase::Closing(..) | Phase::Closed => return,
         }
         if self.candidate.as_ref().is_some_and(|candidate| candidate.is_late(now)) {
@@ -197,12 +198,12 @@ impl Session {
 
     /// When `handle_timeout` is due next; `None` once closed.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        match self.phase {
+        match &self.phase {
             Phase::Open => {
                 let candidate = self.candidate.as_ref().map(|it| it.poll_timeout(self.polling.has_idle_poll()));
                 candidate.into_iter().chain([self.heartbeat.poll_timeout()]).min()
             }
-            Phase::Closing(_, deadline) => Some(deadline),
+            Phase::Closing(_, deadline) => Some(**deadline),
             Phase::Closed => None,
         }
     }
@@ -234,11 +235,11 @@ impl Session {
         self.outputs.retain(|output| !matches!(output, Output::Message(_)));
         match (&self.phase, self.transport) {
             (Phase::Open, Transport::Polling) if reason.lets_client_poll() => {
-                if !self.candidate.as_ref().is_some_and(Candidate::is_probed) {
+                if !self.candidate.as_deref().is_some_and(Candidate::is_probed) {
                     self.drop_candidate();
                 }
                 self.emit(Packet::Close);
-                self.phase = Phase::Closing(reason, now + self.config.polling_close_wait);
+                self.phase = Phase::Closing(reason, Box::new(now + self.config.polling_close_wait));
             }
             (Phase::Open, Transport::Polling | Transport::WebSocket) => self.finish(reason),
             (Phase::Closing(..) | Phase::Closed, Transport::Polling | Transport::WebSocket) => {}

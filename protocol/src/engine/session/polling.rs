@@ -26,7 +26,8 @@ impl Session {
 
     /// Whether more than `limit` bytes, plus the allowance for a burst of large messages, wait for a poll.
     pub fn is_buffered_beyond(&self, limit: usize) -> bool {
-        self.polling.memory() > limit.saturating_add(burst_allowance(self.polling.largest))
+        let largest = self.polling.buffer.as_ref().map_or(0, |buffer| buffer.largest);
+        self.polling.memory() > limit.saturating_add(burst_allowance(largest))
     }
 
     /// Handles a poll that the client aborted. Its response may be lost, so the session is closed.
@@ -54,30 +55,36 @@ impl Session {
 
 #[derive(Default)]
 pub(super) struct Polling {
-    buffer: VecDeque<Packet>,
-    bytes: usize,
-    /// The encoded length of the largest packet since the buffer was last empty.
-    largest: usize,
+    /// Boxed and allocated on first use, because a WebSocket session has none.
+    buffer: Option<Box<Buffer>>,
     long_responses: bool,
     pub(super) get_open: bool,
     pub(super) post_open: bool,
 }
 
+#[derive(Default)]
+struct Buffer {
+    packets: VecDeque<Packet>,
+    bytes: usize,
+    /// The encoded length of the largest packet since the buffer was last empty.
+    largest: usize,
+}
+
 impl Polling {
     pub(super) fn push(&mut self, packet: Packet) {
-        let length = packet.encoded_len();
-        self.largest = if self.buffer.is_empty() { length } else { self.largest.max(length) };
-        self.bytes += length;
-        self.buffer.push_back(packet);
+        let (buffer, length) = (self.buffer.get_or_insert_default(), packet.encoded_len());
+        buffer.largest = if buffer.packets.is_empty() { length } else { buffer.largest.max(length) };
+        buffer.bytes += length;
+        buffer.packets.push_back(packet);
     }
 
     /// The memory used by the buffered packets, including their queue entries.
     pub(super) fn memory(&self) -> usize {
-        self.bytes + self.buffer.len() * size_of::<Packet>()
+        self.buffer.as_ref().map_or(0, |buffer| buffer.bytes + buffer.packets.len() * size_of::<Packet>())
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.buffer.is_empty()
+        self.buffer.as_ref().is_none_or(|buffer| buffer.packets.is_empty())
     }
 
     /// Whether a poll is pending and the buffer is empty.
@@ -87,27 +94,24 @@ impl Polling {
 
     /// Builds the response to the pending poll; `None` if no poll is pending or the buffer is empty.
     pub(super) fn take_response(&mut self, revision: Revision, max_bytes: usize) -> Option<ByteString> {
-        if !self.get_open || self.buffer.is_empty() {
-            return None;
-        }
+        let buffer = self.buffer.as_deref_mut().filter(|buffer| self.get_open && !buffer.packets.is_empty())?;
         self.get_open = false;
         // The close packet gets a response of its own. The JavaScript client handles it at once but dispatches events a
         // tick later: it would buffer them without advancing its offset, and receive them again on recovery.
-        let before_close = self.buffer.iter().take_while(|packet| **packet != Packet::Close);
+        let before_close = buffer.packets.iter().take_while(|packet| **packet != Packet::Close);
         let mut bytes = 0;
         let fitting = before_close.enumerate().take_while(|(index, packet)| {
             bytes += packet.encoded_len() + 1;
             *index < PACKETS_PER_RESPONSE || (self.long_responses && bytes <= max_bytes)
         });
         let count = fitting.count().max(1);
-        let body = revision.encode_body(self.buffer.iter().take(count));
-        self.bytes -= self.buffer.drain(..count).map(|packet| packet.encoded_len()).sum::<usize>();
+        let body = revision.encode_body(buffer.packets.iter().take(count));
+        buffer.bytes -= buffer.packets.drain(..count).map(|packet| packet.encoded_len()).sum::<usize>();
         Some(body)
     }
 
     /// Takes all buffered packets, oldest first.
     pub(super) fn take_buffer(&mut self) -> VecDeque<Packet> {
-        self.bytes = 0;
-        std::mem::take(&mut self.buffer)
+        self.buffer.take().map(|buffer| buffer.packets).unwrap_or_default()
     }
 }
