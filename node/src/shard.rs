@@ -36,14 +36,16 @@ pub(crate) mod ws_writer;
 
 use std::{
     cell::{Cell, RefCell},
+    future::poll_fn,
+    pin::pin,
     rc::Rc,
     sync::Arc,
+    task::{Poll, Waker},
     time::Instant,
 };
 
 use flate2::Decompress;
 use mesh::slot::Slots;
-use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
@@ -68,7 +70,10 @@ pub(crate) struct Shard {
     number: u8,
     context: Arc<Context>,
     gateway: RefCell<Gateway>,
-    wake: Notify,
+    /// Whether the gateway has received an input since the last turn.
+    has_input: Cell<bool>,
+    /// Wakes the turn loop while it waits for an input.
+    waiting: Cell<Option<Waker>>,
     scratch: RefCell<Vec<u8>>,
     /// The decompressor for the next compressed message from a client.
     decompressor: Cell<Option<Decompress>>,
@@ -86,7 +91,8 @@ impl Shard {
             number,
             gateway: RefCell::new(Gateway::new(context.clone(), number, slots)),
             context,
-            wake: Notify::new(),
+            has_input: Cell::new(false),
+            waiting: Cell::new(None),
             scratch: RefCell::new(vec![0; SCRATCH_BYTES]),
             decompressor: Cell::new(None),
             received: Cell::new(0),
@@ -110,7 +116,10 @@ impl Shard {
         let mut gateway = self.gateway.borrow_mut();
         gateway.begin_input(self.received.get());
         let result = input(&mut gateway);
-        self.wake.notify_one();
+        self.has_input.set(true);
+        if let Some(waiting) = self.waiting.take() {
+            waiting.wake();
+        }
         result
     }
 
@@ -148,17 +157,25 @@ impl Shard {
     /// Ends a turn and returns the tasks that the caller must start.
     pub(crate) fn turn(&self, now: Instant) -> Vec<Task> {
         self.received.set(0);
+        self.has_input.set(false);
         self.gateway.borrow_mut().turn(now)
     }
 
-    /// Completes once the gateway has received an input. Cancel safe.
-    pub(crate) async fn woken(&self) {
-        self.wake.notified().await;
+    /// Waits until the gateway has received an input, or `other` completes. Inputs that the caller passes to the
+    /// gateway afterwards do not wake it again.
+    pub(crate) async fn wait_for_input(&self, other: impl Future<Output = ()>) {
+        let mut other = pin!(other);
+        poll_fn(|cx| {
+            let polled = if self.has_input.get() { Poll::Ready(()) } else { other.as_mut().poll(cx) };
+            self.waiting.set(polled.is_pending().then(|| cx.waker().clone()));
+            polled
+        })
+        .await;
     }
 
-    /// Whether the last turn left work, so that the next one is due as soon as the thread has checked for input.
+    /// Whether there is work for a turn, so that the next one is due as soon as the thread has checked for input.
     pub(crate) fn has_more(&self) -> bool {
-        self.gateway.borrow().has_more()
+        self.has_input.get() || self.gateway.borrow().has_more()
     }
 
     /// When the next turn is due even without input.
@@ -187,13 +204,6 @@ impl Shard {
         });
     }
 
-    /// Spawns an untracked task that only waits for a client, and is dropped when the thread ends. There are thousands
-    /// of these, so they carry no tracking overhead.
-    #[expect(clippy::disallowed_methods, reason = "shutdown need not wait for these tasks")]
-    pub(crate) fn spawn_untracked(&self, task: impl Future<Output = ()> + 'static) {
-        tokio::task::spawn_local(task);
-    }
-
     /// Lends a buffer that all tasks of the thread share. Its contents are not preserved between calls. Not reentrant.
     pub(crate) fn with_scratch<T>(&self, work: impl FnOnce(&mut [u8]) -> T) -> T {
         work(&mut self.scratch.borrow_mut())
@@ -212,6 +222,11 @@ impl Shard {
     /// Completes when the shard has to end. Cancel safe.
     pub(crate) async fn ending(&self) {
         self.end.cancelled().await;
+    }
+
+    /// Whether the shard has to end.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.end.is_cancelled()
     }
 
     /// Waits until every task has ended.

@@ -23,6 +23,7 @@ use mesh::{
     },
 };
 use protocol::{sid::Sid, socketio::Args};
+use tokio::sync::Notify;
 
 use crate::{
     api::workers::directory,
@@ -44,7 +45,7 @@ use crate::{
         replicated_set::{self, ReplicatedSet as _},
         tombstones::Tombstones,
     },
-    util::clock,
+    util::{clock, mailbox},
 };
 
 /// The mesh event handler, which forwards each event to the mailboxes of the shards that it concerns.
@@ -54,23 +55,39 @@ pub(crate) struct Peers {
     webhooks: Option<Arc<Webhooks>>,
     /// The previous cluster view, for counting membership changes.
     view: ArcSwapOption<View>,
+    /// Notified when messages were queued for shards that have not been woken.
+    queued: Arc<Notify>,
 }
 
 impl Peers {
     /// Creates a router for the shards of `context`.
     pub(crate) fn new(context: Arc<Context>, rebalancer: Arc<Rebalancer>, webhooks: Option<Arc<Webhooks>>) -> Peers {
-        Peers { context, rebalancer, webhooks, view: ArcSwapOption::empty() }
+        Peers { context, rebalancer, webhooks, view: ArcSwapOption::empty(), queued: Arc::default() }
+    }
+
+    /// The task that wakes the shards, which must be spawned on the mesh thread. It runs after the tasks that are
+    /// already ready, so all frames of a packet, in whichever lanes, cost a shard one wake-up.
+    pub(crate) fn wake_shards(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (context, queued) = (self.context.clone(), self.queued.clone());
+        async move {
+            loop {
+                queued.notified().await;
+                context.shards.iter().for_each(mailbox::Sender::wake);
+            }
+        }
     }
 
     fn to_all_shards(&self, message: impl Fn() -> Message) {
         for shard in &self.context.shards {
-            shard.send(message());
+            shard.queue_all([message()]);
         }
+        self.queued.notify_one();
     }
 
     fn to_slot(&self, slot: u16, message: Message) {
         let shard = self.context.shard_of_slot(slot);
-        self.context.shards[usize::from(shard)].send(message);
+        self.context.shards[usize::from(shard)].queue_all([message]);
+        self.queued.notify_one();
     }
 
     /// Routes an event for one socket of this node.

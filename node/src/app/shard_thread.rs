@@ -2,41 +2,42 @@
 //! loop.
 //!
 //! Invariants:
-//! - A turn covers all inputs that arrived before it, so output is batched under load and sent immediately when idle.
+//! - A turn covers a batch of the inputs that have arrived, so output is batched under load and sent immediately when idle.
 //! - Room members that a turn did not write to are served by the next turn, which starts as soon as new input has been
 //!   read.
+//! - Even while it has work, the loop yields to the thread's other tasks and checks the kernel for input.
 //! - A turn runs at least once a second, and is the thread's heartbeat.
 
 use std::{
     collections::BTreeMap,
+    pin::pin,
     rc::Rc,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use mesh::slot::Slots;
 use tokio::{
     task::{LocalSet, yield_now},
-    time::{Instant as Deadline, sleep_until, timeout},
+    time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    server::{self, ClientPort, forward, transport::websocket},
+    server::{self, ClientPort, forward, transport::readers::Readers},
     shard::{
         Shard, commands,
         context::Context,
         counters::log_refusals,
         gateway::{Awaited, CommandTask, ReplyTo, Task},
         message::Message,
-        ws_writer::WireHandle,
     },
     state::health::Condition,
-    util::{clock, conn_key::ConnKey, mailbox, runtime},
+    util::{clock, mailbox, runtime},
 };
 
 /// The longest time between two iterations of the shard's event loop.
@@ -78,7 +79,7 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     context.threads.register(usize::from(number));
     let shard = Shard::new(number, context, slots, end);
-    shard.spawn(read_mailbox(shard.clone(), inbox));
+    let mut readers = Readers::new()?;
     shard.spawn(server::accept(shard.clone(), port, listener));
     if number == 0 {
         let metrics = shard.context().metrics.clone();
@@ -86,37 +87,57 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
     }
     // Run the event loop once before reporting readiness. That run counts the slots on disk, so a ready node never
     // wrongly reports having none.
-    shard.turn(clock::now()).into_iter().for_each(|task| self::start(&shard, task));
+    shard.turn(clock::now()).into_iter().for_each(|task| self::start(&shard, &mut readers, task));
     if starting.fetch_sub(1, Ordering::AcqRel) == 1 {
         shard.context().health.set(Condition::Listening, true);
     }
-    turns(&shard).await;
+    turns(&shard, &mut readers, inbox).await;
     let _ = timeout(SHUTDOWN_TIMEOUT, shard.tasks_ended()).await;
     Ok(shard.with(|gateway| gateway.save_slots()))
 }
 
 /// Runs the shard's event loop until the shard stops. Cancel safe, because `Shard::turn` never awaits.
-async fn turns(shard: &Rc<Shard>) {
+async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Receiver<Message>) {
     let thread = usize::from(shard.number());
-    loop {
-        let now = clock::now();
-        let due = shard.poll_timeout().map_or(now + HEARTBEAT, |due| due.min(now + HEARTBEAT));
-        let late = tokio::select! {
-            () = shard.ending() => return,
-            () = shard.woken() => None,
-            () = yield_now(), if shard.has_more() => None,
-            () = sleep_until(Deadline::from_std(due)) => Some(clock::now().saturating_duration_since(due)),
-        };
+    // Both outlive the iterations, because registering them costs as much as the rest of a short turn.
+    let (mut ending, mut timer) = (pin!(shard.ending()), pin!(sleep(Duration::ZERO)));
+    let mut heartbeat_at = clock::now();
+    while !shard.is_ending() {
+        let due = shard.poll_timeout().into_iter().chain(readers.poll_timeout()).fold(heartbeat_at, Instant::min);
+        if shard.has_more() || readers.has_ready() || !inbox.is_empty() || due <= clock::now() {
+            yield_now().await;
+        } else {
+            if timer.deadline() != due.into() {
+                timer.as_mut().reset(due.into());
+            }
+            let other_input = async {
+                tokio::select! {
+                    biased;
+                    () = inbox.filled() => {}
+                    () = readers.ready() => {}
+                    () = &mut timer => {}
+                    () = &mut ending => {}
+                }
+            };
+            shard.wait_for_input(other_input).await;
+        }
         let now = clock::now();
         shard.context().health.beat(thread, now);
-        if let (Some(late), Some(lag)) = (late, shard.context().metrics.event_loop_lag_seconds.of(thread)) {
-            lag.set(late.as_secs_f64());
+        if heartbeat_at <= now {
+            heartbeat_at = now + HEARTBEAT;
         }
-        for task in shard.turn(now) {
-            start(shard, task);
+        if let Some(lag) = shard.context().metrics.event_loop_lag_seconds.of(thread).filter(|_| due <= now) {
+            lag.set((now - due).as_secs_f64());
         }
-        // Yield the core to the mesh thread. Shards occupy every core, and each message crosses the mesh thread several
-        // times, so it must not wait behind the fan-out of a large room. The call returns immediately if no other
+        if !inbox.is_empty() {
+            shard.with(|gateway| inbox.take().into_iter().for_each(|message| gateway.handle(message, now)));
+        }
+        readers.serve(shard, now);
+        for task in shard.turn(clock::now()) {
+            start(shard, readers, task);
+        }
+        // Yield the core to the mesh thread. Shards occupy every core, and all frames from peers pass through the mesh
+        // thread, so it must not wait behind the fan-out of a large room. The call returns immediately if no other
         // thread needs this core.
         if shard.context().mesh.is_some() && shard.has_more() {
             std::thread::yield_now();
@@ -124,11 +145,10 @@ async fn turns(shard: &Rc<Shard>) {
     }
 }
 
-fn start(shard: &Rc<Shard>, task: Task) {
+fn start(shard: &Rc<Shard>, readers: &mut Readers, task: Task) {
     match task {
         Task::Await(awaited) => shard.spawn(resume(shard.clone(), awaited)),
-        Task::AwaitWritable(key, handle) => shard.spawn(catch_up(shard.clone(), key, handle)),
-        Task::ReadWebSocket { key, handle, rest } => websocket::start(shard, key, handle, &rest),
+        Task::ReadWebSocket { key, handle, rest } => readers.start(shard, key, handle, &rest),
         Task::DisconnectForwarded(sid) => shard.spawn(forward::edge::request_disconnect(shard.clone(), sid)),
         Task::Serve(forwarded) => shard.spawn(forward::owner::serve(shard.clone(), forwarded)),
         Task::Execute(carry) => shard.spawn(execute_command(shard.clone(), carry)),
@@ -137,36 +157,10 @@ fn start(shard: &Rc<Shard>, task: Task) {
     }
 }
 
-/// Passes batches of messages from other threads to the gateway.
-async fn read_mailbox(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
-    loop {
-        let batch = inbox.recv().await;
-        shard.with(|gateway| {
-            let now = clock::now();
-            for message in batch {
-                gateway.handle(message, now);
-            }
-        });
-    }
-}
-
 /// Awaits a future that the handler returned, then resumes the gateway with its result.
 async fn resume(shard: Rc<Shard>, awaited: Awaited) {
     let resume = awaited.0.await;
     shard.with(|gateway| resume(gateway, clock::now()));
-}
-
-/// Writes a lagging connection's backlog whenever its socket is writable.
-async fn catch_up(shard: Rc<Shard>, key: ConnKey, handle: Rc<WireHandle>) {
-    loop {
-        let writable = tokio::select! {
-            () = handle.ended() => return,
-            writable = handle.tcp().writable() => writable,
-        };
-        if writable.is_err() || !shard.with(|gateway| gateway.fanout().handle_writable(key, &handle)) {
-            return;
-        }
-    }
 }
 
 /// Executes a command and sends the result to its issuer.

@@ -1,6 +1,6 @@
 //! Takes an upgraded WebSocket from the HTTP server, and passes it to a shard.
 
-use std::rc::Rc;
+use std::{io, rc::Rc};
 
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
@@ -16,7 +16,7 @@ use crate::{
         tcp::Tcp,
     },
     state::admission::NewSession,
-    util::clock,
+    util::{clock, log_limit::warn_limited},
 };
 
 /// The session that a local WebSocket belongs to.
@@ -33,15 +33,17 @@ pub(super) fn hand_over(
     session: LocalSession,
     window: Option<Window>,
 ) {
-    let Some((tcp, rest)) = into_tcp(upgraded) else { return };
+    let (tcp, rest) = match into_tcp(upgraded) {
+        Ok(parts) => parts,
+        Err(error) => return warn_limited!(%error, "a WebSocket could not be handed to its shard"),
+    };
     match session {
         LocalSession::Existing(at, sid) if at == shard.number() => {
             shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, window, rest, clock::now()));
         }
-        LocalSession::Existing(at, sid) => match tcp.detach() {
-            Ok(tcp) => shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, window, rest })),
-            Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
-        },
+        LocalSession::Existing(at, sid) => {
+            shard.send_to_shard(at, Message::Http(HttpMessage::WebSocket { sid, tcp, window, rest }));
+        }
         LocalSession::New(new_session) => {
             shard.with(|gateway| gateway.open_websocket(new_session, tcp, window, rest, clock::now()));
         }
@@ -49,12 +51,12 @@ pub(super) fn hand_over(
 }
 
 /// Extracts the underlying socket and any bytes that hyper read past the end of the request.
-fn into_tcp(upgraded: hyper::upgrade::Upgraded) -> Option<(Tcp, Bytes)> {
+fn into_tcp(upgraded: hyper::upgrade::Upgraded) -> io::Result<(Tcp, Bytes)> {
     let upgraded = match upgraded.downcast::<TokioIo<TcpStream>>() {
-        Ok(parts) => return Some((Tcp::plain(parts.io.into_inner()), parts.read_buf)),
+        Ok(parts) => return Ok((Tcp::plain(parts.io.into_inner().into_std()?), parts.read_buf)),
         Err(upgraded) => upgraded,
     };
-    let parts = upgraded.downcast::<TokioIo<TlsStream<TcpStream>>>().ok()?;
+    let parts = upgraded.downcast::<TokioIo<TlsStream<TcpStream>>>().map_err(|_| io::ErrorKind::Unsupported)?;
     let (socket, connection) = parts.io.into_inner().into_inner();
-    Some((Tcp::tls(socket, connection), parts.read_buf))
+    Ok((Tcp::tls(socket.into_std()?, connection), parts.read_buf))
 }

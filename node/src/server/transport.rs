@@ -5,7 +5,8 @@ mod frames;
 mod inflate;
 mod parser;
 pub(crate) mod polling;
-pub(crate) mod websocket;
+pub(crate) mod readers;
+mod websocket;
 
 use bytes::Bytes;
 use http_body_util::Full;

@@ -42,12 +42,22 @@ pub(crate) struct Socket {
     pub(crate) identity: Option<Box<Identity>>,
     pub(crate) rooms: SmallVec<[RoomId; 2]>,
     /// Rooms with a pending join, each with the request token.
-    pub(crate) joining: SmallVec<[(RoomId, u64); 1]>,
+    pub(crate) joining: Vec<(RoomId, u64)>,
     /// The recovery state, if the socket is recoverable.
     pub(crate) recovery: Option<Box<Session>>,
 }
 
-/// One client connection: its Engine.IO session, transport and sockets.
+/// The state that a connection needs only while it polls.
+#[derive(Default)]
+pub(crate) struct Polling {
+    /// The sender for the reply to the pending poll.
+    pub(crate) poll: Option<oneshot::Sender<PollReply>>,
+    /// The deadline for the newest WebSocket to complete its upgrade.
+    pub(crate) upgrade_by: Option<Instant>,
+}
+
+/// One client connection: its Engine.IO session, transport and sockets. What an idle WebSocket does not need is boxed,
+/// so that the rest fits the allocator's 512-byte size class.
 pub(crate) struct Connection {
     /// The permit under the connection limits, released when the connection is dropped.
     pub(crate) permit: SessionPermit,
@@ -60,16 +70,14 @@ pub(crate) struct Connection {
     pub(crate) decoder: Decoder,
     pub(crate) sockets: SmallVec<[Socket; 1]>,
     pub(crate) wire: Option<Wire>,
-    /// The sender for the reply to the pending poll.
-    pub(crate) poll: Option<oneshot::Sender<PollReply>>,
+    /// Allocated by the first poll or upgrade, and freed once a WebSocket is the transport.
+    pub(crate) polling: Option<Box<Polling>>,
     /// When the connection was opened. `None` once it has connected to a namespace.
-    pub(crate) connecting_since: Option<Instant>,
+    pub(crate) connecting_since: Option<Box<Instant>>,
     /// When the first auth token of the connection's sockets expires, or `None` if none expires.
     pub(crate) auth_deadline: Option<Instant>,
     /// Whether the client was notified of an expired token. `auth_deadline` is then the end of the grace period.
     pub(crate) expiry_notified: bool,
-    /// The deadline for the newest WebSocket to complete its upgrade from polling.
-    pub(crate) upgrade_by: Option<Instant>,
     /// The client's rate limits and delayed input.
     pub(crate) limiter: ClientLimiter,
     /// When the connection was opened, in seconds since the shard started.
@@ -90,7 +98,7 @@ impl Connection {
     /// opened.
     pub(crate) fn mark_connected(&mut self) -> Option<Instant> {
         self.limiter.set_connected();
-        self.connecting_since.take()
+        self.connecting_since.take().map(|since| *since)
     }
 
     /// Whether the transport is HTTP long-polling.

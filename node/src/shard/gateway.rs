@@ -27,7 +27,7 @@
 //!   the reply to its join.
 //! - When a turn ends, all output has been sent, except to members of rooms that are larger than a turn's quota, and
 //!   except the presence notices that large rooms hold back.
-//! - Nothing here blocks or awaits.
+//! - Nothing here awaits, or waits for I/O.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
@@ -186,6 +186,8 @@ impl Gateway {
         for _ in 0..ROUNDS_MAX {
             self.poll_slots();
             Driver::new(self, now).run_ready();
+            // Before the local members, so that other shards and nodes serve theirs meanwhile.
+            self.flush_outgoing(now);
             self.fanout().deliver_rooms(&mut allowance);
             self.flush_connections(now);
             if !self.needs_another_round() {
@@ -319,6 +321,11 @@ impl Gateway {
         self.webhooks.flush(&self.env, &mut self.slots, now);
         self.slots.flush(&mut self.tally);
         self.workers.end_turn(now);
+        self.flush_outgoing(now);
+        self.slots.check_lanes(now);
+    }
+
+    fn flush_outgoing(&mut self, now: Instant) {
         for (node, lane, error) in self.outgoing.flush(&self.env, &mut self.tally) {
             if error == SendError::NoLink {
                 // The mesh reports the lost link itself, and the slots resend when it is back. Broadcasts are not
@@ -328,7 +335,6 @@ impl Gateway {
                 self.slots.handle_send_failed(node, lane, now);
             }
         }
-        self.slots.check_lanes(now);
     }
 }
 
@@ -380,8 +386,8 @@ impl Gateway {
     }
 
     pub(crate) fn fanout(&mut self) -> Fanout<'_> {
-        let Gateway { env, clients, rooms, outgoing, tally, .. } = self;
-        Fanout { env, clients, rooms, outgoing, tally }
+        let Gateway { env, clients, rooms, tally, .. } = self;
+        Fanout { env, clients, rooms, tally }
     }
 
     fn presence(&mut self) -> Presence<'_> {

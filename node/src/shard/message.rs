@@ -25,7 +25,7 @@ use crate::{
         gateway::{AckReport, BroadcastAck, Requester, ShedResult, SocketTask},
         handler::Ack,
         poll_reply::PollReply,
-        tcp::Detached,
+        tcp::Tcp,
     },
     util::mailbox::Weigh,
     worker::batch::WorkerMessage,
@@ -65,7 +65,7 @@ pub(crate) enum HttpMessage {
     /// Checks whether the session exists on this shard.
     Find { sid: Sid, reply: oneshot::Sender<bool> },
     /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.
-    WebSocket { sid: Sid, tcp: Detached, window: Option<Window>, rest: Bytes },
+    WebSocket { sid: Sid, tcp: Tcp, window: Option<Window>, rest: Bytes },
 }
 
 /// A request from another shard to a slot that this shard runs.

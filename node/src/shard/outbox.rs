@@ -213,13 +213,12 @@ mod tests {
         let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (far, _) = listener.accept().await.unwrap();
         SockRef::from(&near).set_send_buffer_size(8 * 1024).unwrap();
-        near.writable().await.unwrap();
         (near, far)
     }
 
     async fn pair() -> (Tcp, TcpStream) {
         let (near, far) = sockets().await;
-        (Tcp::plain(near), far)
+        (Tcp::plain(near.into_std().unwrap()), far)
     }
 
     /// Appends `bytes` to the room's log and writes them to its only member, as the fan-out does.
@@ -280,7 +279,7 @@ mod tests {
         };
         let write = async {
             while outbox.catch_up(&near, &mut rooms) == Progress::Blocked {
-                near.writable().await.unwrap();
+                tcp::tests::writable(&near).await;
             }
         };
         let (got, ()) = tokio::join!(read, write);
@@ -321,7 +320,7 @@ mod tests {
     async fn a_disconnected_slow_client_gets_whole_frames_and_then_the_close() {
         for read_before in [0, 300_000] {
             let (near, far) = client().await;
-            is_cut_off(Tcp::plain(near), far, read_before).await;
+            is_cut_off(Tcp::plain(near.into_std().unwrap()), far, read_before).await;
             let (near, far) = client().await;
             let (near, far) = tcp::tests::encrypted(near, far).await;
             is_cut_off(near, far, read_before).await;
@@ -350,7 +349,8 @@ mod tests {
     #[tokio::test]
     async fn an_orderly_close_hands_the_backlog_to_the_kernel() {
         let (near, mut far) = client().await;
-        let (near, mut outbox, mut rooms) = (Tcp::plain(near), Outbox::default(), Rooms::new(usize::MAX / 4));
+        let (near, mut outbox, mut rooms) =
+            (Tcp::plain(near.into_std().unwrap()), Outbox::default(), Rooms::new(usize::MAX / 4));
         let (room, mut sent) = (stream(&mut rooms, "a"), 0);
         while outbox.backlog_bytes() < 50_000 {
             turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]);
@@ -370,7 +370,7 @@ mod tests {
         drop(far);
         let mut progress = Progress::Blocked;
         while progress == Progress::Blocked {
-            near.writable().await.unwrap();
+            tcp::tests::writable(&near).await;
             progress = outbox.catch_up(&near, &mut rooms);
         }
         assert_eq!(progress, Progress::Broken);

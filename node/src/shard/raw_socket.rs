@@ -1,17 +1,17 @@
 //! The operating system socket of a client connection. Tests can substitute an in-memory stream, which scales to a
 //! million clients.
 //!
-//! Invariant: outside tests, this is only a wrapper of tokio's `TcpStream`.
+//! Invariant: outside tests, this is only a wrapper of a non-blocking `TcpStream`.
 
 use std::{
     hint::black_box,
-    io,
+    io::{self, Read as _},
+    net::TcpStream,
     os::fd::AsRawFd,
-    task::{Context, Poll},
 };
 
-use rustix::io::Errno;
-use tokio::net::TcpStream;
+use mio::{Interest, Registry, Token, unix::SourceFd};
+use tokio::sync::mpsc::UnboundedSender;
 
 use crate::platform;
 
@@ -28,7 +28,27 @@ pub(super) enum Socket {
 pub(crate) trait Stream: std::fmt::Debug + Send + Sync {
     fn write(&self, bytes: &[u8]);
     fn read(&self, buffer: &mut [u8]) -> io::Result<usize>;
-    fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()>;
+    /// Receives the waker to call when the client has sent more.
+    fn register(&self, waker: ReaderWaker);
+}
+
+/// Schedules one socket for reading, without an event from the kernel.
+#[derive(Clone, Debug)]
+pub(crate) struct ReaderWaker {
+    token: Token,
+    woken: UnboundedSender<Token>,
+}
+
+impl ReaderWaker {
+    /// Creates a waker that sends `token` to `woken`.
+    pub(crate) fn new(token: Token, woken: UnboundedSender<Token>) -> ReaderWaker {
+        ReaderWaker { token, woken }
+    }
+
+    pub(crate) fn wake(&self) {
+        // The send fails only if the shard has stopped reading.
+        let _ = self.woken.send(self.token);
+    }
 }
 
 impl Socket {
@@ -41,12 +61,20 @@ impl Socket {
         }
     }
 
-    /// Deregisters the socket from this thread's runtime.
-    pub(super) fn into_std(self) -> io::Result<std::net::TcpStream> {
+    /// Has `registry` report the socket under the waker's token whenever it becomes readable or writable. Closing the
+    /// socket ends that.
+    pub(super) fn register(&self, registry: &Registry, waker: &ReaderWaker) -> io::Result<()> {
         match self {
-            Socket::Kernel(socket) => socket.into_std(),
+            Socket::Kernel(socket) => registry.register(
+                &mut SourceFd(&socket.as_raw_fd()),
+                waker.token,
+                Interest::READABLE | Interest::WRITABLE,
+            ),
             #[cfg(test)]
-            Socket::Memory(_) => Err(io::ErrorKind::Unsupported.into()),
+            Socket::Memory(stream) => {
+                stream.register(waker.clone());
+                Ok(())
+            }
         }
     }
 
@@ -59,16 +87,10 @@ impl Socket {
         }
     }
 
-    /// Writes without blocking. Calls `send` directly, because checking tokio's readiness state would touch more memory
-    /// for each of thousands of members. A full socket is retried through tokio, which must see `WouldBlock` before a
-    /// task can wait for writability.
     #[inline(always)]
     pub(super) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Socket::Kernel(socket) => match platform::send(socket, bytes) {
-                Err(Errno::AGAIN) => socket.try_write(bytes),
-                sent => Ok(sent?),
-            },
+            Socket::Kernel(socket) => Ok(platform::send(socket, bytes)?),
             #[cfg(test)]
             Socket::Memory(stream) => {
                 stream.write(bytes);
@@ -79,17 +101,9 @@ impl Socket {
 
     pub(super) fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Socket::Kernel(socket) => socket.try_read(buffer),
+            Socket::Kernel(socket) => { socket }.read(buffer),
             #[cfg(test)]
             Socket::Memory(stream) => stream.read(buffer),
-        }
-    }
-
-    pub(super) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self {
-            Socket::Kernel(socket) => socket.poll_read_ready(cx),
-            #[cfg(test)]
-            Socket::Memory(stream) => stream.poll_read_ready(cx).map(Ok),
         }
     }
 }

@@ -36,7 +36,13 @@ pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, Log, Skip, Strea
 
 /// The index of a room on this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct RoomId(usize);
+pub(crate) struct RoomId(u32);
+
+impl RoomId {
+    fn index(self) -> usize {
+        self.0 as usize
+    }
+}
 
 /// The members and streams of one room on this shard.
 #[derive(Debug)]
@@ -223,7 +229,8 @@ impl Rooms {
         if let Some(room) = self.find(key) {
             return room;
         }
-        let id = RoomId(self.rooms.insert(Room::new(key.clone())));
+        // The index always fits, because a shard holds far fewer than 2³² rooms.
+        let id = RoomId(u32::try_from(self.rooms.insert(Room::new(key.clone()))).unwrap_or(u32::MAX));
         self.named += usize::from(!key.room().is_empty());
         self.by_key.insert(key.clone(), id);
         id
@@ -231,12 +238,12 @@ impl Rooms {
 
     /// The room with this id.
     pub(crate) fn get(&self, id: RoomId) -> Option<&Room> {
-        self.rooms.get(id.0)
+        self.rooms.get(id.index())
     }
 
     /// The room with this id.
     pub(crate) fn get_mut(&mut self, id: RoomId) -> Option<&mut Room> {
-        self.rooms.get_mut(id.0)
+        self.rooms.get_mut(id.index())
     }
 
     /// The stream with this id.
@@ -260,7 +267,7 @@ impl Rooms {
         delivery: DeliveryOptions<'_>,
         position: impl Fn(&RoomKey) -> Bytes,
     ) -> Result<(), TranscodeError> {
-        let Some(room) = self.rooms.get_mut(id.0) else { return Ok(()) };
+        let Some(room) = self.rooms.get_mut(id.index()) else { return Ok(()) };
         if let Some(recoverable) = &mut room.recoverable {
             let DeliveryOptions { at, except, volatile } = delivery;
             let (payload, except) = (payload.clone(), except.to_vec());
@@ -390,7 +397,7 @@ impl Rooms {
     /// Removes a room if it is no longer in use.
     pub(crate) fn remove_if_unused(&mut self, id: RoomId) {
         if self.get(id).is_some_and(Room::is_unused) {
-            let room = self.rooms.remove(id.0);
+            let room = self.rooms.remove(id.index());
             self.by_key.remove(&room.key);
             self.named -= usize::from(!room.is_namespace());
             if let Some(at) = room.notices_due {

@@ -12,16 +12,16 @@ use std::{
     cell::RefCell,
     hint::black_box,
     io::{self, IoSlice, Read, Write},
-    net::Shutdown,
-    os::fd::OwnedFd,
-    task::{Context, Poll},
+    net::{Shutdown, TcpStream},
+    os::fd::{AsFd, OwnedFd},
 };
 
+use mio::Registry;
 use socket2::SockRef;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::rustls::ServerConnection;
 
-use super::raw_socket::Socket;
+use super::raw_socket::{ReaderWaker, Socket};
 use crate::platform;
 
 /// The kernel starts no further segment for a client once this many bytes are unsent. By default it buffers megabytes
@@ -30,21 +30,14 @@ use crate::platform;
 const UNSENT_BYTES: u32 = 16 * 1024;
 
 /// Limits the unsent bytes that the kernel buffers (`TCP_NOTSENT_LOWAT`). The socket still works if this fails.
-pub(crate) fn limit_unsent(socket: &TcpStream) {
+pub(crate) fn limit_unsent(socket: &impl AsFd) {
     let _ = platform::set_unsent_limit(socket, UNSENT_BYTES);
 }
 
-/// A client's TCP connection, with optional TLS.
+/// A client's non-blocking TCP connection, with optional TLS. It can move between threads until it is registered.
 #[derive(Debug)]
 pub(crate) struct Tcp {
     socket: Socket,
-    tls: Option<Box<RefCell<Tls>>>,
-}
-
-/// A connection that is registered with no runtime, so that it can move to another thread.
-#[derive(Debug)]
-pub(crate) struct Detached {
-    socket: std::net::TcpStream,
     tls: Option<Box<RefCell<Tls>>>,
 }
 
@@ -70,15 +63,12 @@ impl Tcp {
         ours.set_nonblocking(true)?;
         theirs.set_nonblocking(true)?;
         // A Unix socket can stand in for TCP here, because it is only read, written, polled and shut down.
-        let ours = std::net::TcpStream::from(OwnedFd::from(ours));
-        Ok((Tcp::plain(TcpStream::from_std(ours)?), UnixStream::from_std(theirs)?))
+        Ok((Tcp::plain(OwnedFd::from(ours).into()), UnixStream::from_std(theirs)?))
     }
 
     /// Wraps a TLS connection whose handshake is complete.
     pub(crate) fn tls(socket: TcpStream, connection: ServerConnection) -> Tcp {
-        // rustls may still hold decrypted bytes that followed the HTTP request, so assume that it does until the first
-        // read.
-        let tls = Tls { connection, encrypted: 0, decrypted: true };
+        let tls = Tls { connection, encrypted: 0 };
         Tcp { socket: Socket::Kernel(socket), tls: Some(Box::new(RefCell::new(tls))) }
     }
 
@@ -122,27 +112,20 @@ impl Tcp {
         }
     }
 
-    /// Whether the kernel holds more TLS input. A TLS read stops at the end of a record, however large the buffer is.
-    pub(crate) fn has_ciphertext(&self) -> bool {
-        self.tls.is_some() && rustix::io::ioctl_fionread(self.socket.kernel()).is_ok_and(|bytes| bytes > 0)
+    /// Whether more TLS input waits, which may be its end. A TLS read stops at the end of a record, however large the
+    /// buffer is.
+    pub(crate) fn has_tls_input(&self) -> bool {
+        let in_kernel = || rustix::io::ioctl_fionread(self.socket.kernel()).is_ok_and(|bytes| bytes > 0);
+        self.tls.as_ref().is_some_and(|tls| !tls.borrow().connection.wants_read() || in_kernel())
     }
 
-    /// Polls for read readiness, including bytes that are already decrypted.
-    pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.tls.as_ref().is_some_and(|tls| tls.borrow().decrypted) {
-            return Poll::Ready(Ok(()));
-        }
-        self.socket.poll_read_ready(cx)
-    }
-
-    /// Waits until a read may return data. Cancel safe.
-    pub(crate) async fn readable(&self) -> io::Result<()> {
-        std::future::poll_fn(|cx| self.poll_read_ready(cx)).await
-    }
-
-    /// Waits until the socket is writable. Cancel safe.
-    pub(crate) async fn writable(&self) -> io::Result<()> {
-        self.socket.kernel().writable().await
+    /// Has `registry` report the socket under the waker's token whenever it becomes readable or writable. Input that
+    /// TLS has already decrypted is not reported.
+    ///
+    /// # Errors
+    /// The kernel refused the registration.
+    pub(crate) fn register(&self, registry: &Registry, waker: &ReaderWaker) -> io::Result<()> {
+        self.socket.register(registry, waker)
     }
 
     /// Shuts down the write half, after sending `close_notify` if TLS is used.
@@ -150,25 +133,7 @@ impl Tcp {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().send_close_notify(&self.socket);
         }
-        let _ = SockRef::from(self.socket.kernel()).shutdown(Shutdown::Write);
-    }
-
-    /// Deregisters the connection from this thread's runtime.
-    ///
-    /// # Errors
-    /// Deregistration failed. The socket is closed.
-    pub(crate) fn detach(self) -> io::Result<Detached> {
-        Ok(Detached { socket: self.socket.into_std()?, tls: self.tls })
-    }
-}
-
-impl Detached {
-    /// Registers the connection with this thread's runtime.
-    ///
-    /// # Errors
-    /// Registration failed. The socket is closed.
-    pub(crate) fn attach(self) -> io::Result<Tcp> {
-        Ok(Tcp { socket: Socket::Kernel(TcpStream::from_std(self.socket)?), tls: self.tls })
+        let _ = self.socket.kernel().shutdown(Shutdown::Write);
     }
 }
 
@@ -178,8 +143,6 @@ struct Tls {
     connection: ServerConnection,
     /// The number of bytes at the start of the next write that are already encrypted and buffered.
     encrypted: usize,
-    /// Whether decrypted bytes may be waiting to be read.
-    decrypted: bool,
 }
 
 impl Tls {
@@ -218,7 +181,7 @@ impl Tls {
     fn read(&mut self, socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.connection.reader().read(buffer) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.decrypted = false,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 // EOF without `close_notify`. The WebSocket closing handshake detects truncation.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
@@ -227,7 +190,7 @@ impl Tls {
             let state = self.connection.process_new_packets();
             // Flush what TLS itself sends, such as an alert. If the socket is full, it is sent before the next write.
             let pushed = self.flush_ciphertext(socket);
-            self.decrypted = state.map_err(io::Error::other)?.plaintext_bytes_to_read() > 0;
+            state.map_err(io::Error::other)?;
             pushed?;
         }
     }
@@ -254,11 +217,7 @@ impl Write for SocketIo<'_> {
     }
 
     fn write_vectored(&mut self, bytes: &[IoSlice<'_>]) -> io::Result<usize> {
-        // Bypass tokio as `write` does: its readiness state is stale after `allow_unsent`.
-        match SockRef::from(self.0.kernel()).send_vectored(bytes) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.0.kernel().try_write_vectored(bytes),
-            sent => sent,
-        }
+        SockRef::from(self.0.kernel()).send_vectored(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -270,15 +229,32 @@ impl Write for SocketIo<'_> {
 pub(crate) mod tests {
     use std::sync::Arc;
 
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
     use rustls::{ClientConfig, RootCertStore, ServerConfig, crypto::ring};
     use rustls_pki_types::{PrivateKeyDer, ServerName};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
-        net::TcpListener,
+        net::{TcpListener, TcpStream},
     };
     use tokio_rustls::{TlsAcceptor, TlsConnector, client};
 
     use super::*;
+
+    /// Waits until the socket is readable.
+    pub(crate) async fn readable(tcp: &Tcp) {
+        ready(tcp, PollFlags::IN).await;
+    }
+
+    /// Waits until the socket is writable.
+    pub(crate) async fn writable(tcp: &Tcp) {
+        ready(tcp, PollFlags::OUT).await;
+    }
+
+    async fn ready(tcp: &Tcp, flags: PollFlags) {
+        while poll(&mut [PollFd::new(tcp.socket.kernel(), flags)], Some(&Timespec::default())).unwrap() == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
 
     /// Sets up TLS between two sockets, with `near` as the server and `far` as a client that trusts it.
     pub(crate) async fn encrypted(near: TcpStream, far: TcpStream) -> (Tcp, client::TlsStream<TcpStream>) {
@@ -296,7 +272,7 @@ pub(crate) mod tests {
         let name = ServerName::try_from("localhost").unwrap();
         let (near, far) = tokio::join!(acceptor.accept(near), connector.connect(name, far));
         let (socket, connection) = near.unwrap().into_inner();
-        (Tcp::tls(socket, connection), far.unwrap())
+        (Tcp::tls(socket.into_std().unwrap(), connection), far.unwrap())
     }
 
     async fn pair() -> (Tcp, client::TlsStream<TcpStream>) {
@@ -309,9 +285,8 @@ pub(crate) mod tests {
 
     async fn read(tcp: &Tcp, buffer: &mut [u8]) -> usize {
         loop {
-            tcp.readable().await.unwrap();
             match tcp.try_read(buffer) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => readable(tcp).await,
                 read => return read.unwrap(),
             }
         }
@@ -331,6 +306,18 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
+    async fn the_end_of_tls_is_seen_when_it_arrives_with_data() {
+        let (near, mut far) = pair().await;
+        let connection = &mut far.get_mut().1;
+        connection.writer().write_all(b"last").unwrap();
+        connection.send_close_notify();
+        far.flush().await.unwrap();
+        assert_eq!(read(&near, &mut [0; 64]).await, 4);
+        assert!(near.has_tls_input());
+        assert_eq!(read(&near, &mut [0; 64]).await, 0);
+    }
+
+    #[tokio::test]
     async fn a_flood_of_small_records_is_seen_although_no_read_is_full() {
         let (near, mut far) = pair().await;
         far.get_ref().0.set_nodelay(true).unwrap();
@@ -339,11 +326,11 @@ pub(crate) mod tests {
         }
         let mut buffer = [0; 16 * 1024];
         let mut got = read(&near, &mut buffer).await;
-        assert!(got < buffer.len() && near.has_ciphertext(), "{got}");
+        assert!(got < buffer.len() && near.has_tls_input(), "{got}");
         while got < 20_000 {
             got += read(&near, &mut buffer).await;
         }
-        assert!(!near.has_ciphertext());
+        assert!(!near.has_tls_input());
     }
 
     #[tokio::test]
@@ -357,7 +344,7 @@ pub(crate) mod tests {
         assert!(at < sent.len(), "the kernel accepted all bytes, so no partial write was tested");
         let write = async {
             while at < sent.len() {
-                near.writable().await.unwrap();
+                writable(&near).await;
                 // Retry with a different length: bytes that are already encrypted must still be skipped.
                 let until = sent.len().min(at + 70_000);
                 at += near.try_write(&sent[at..until]).unwrap_or(0);
@@ -371,18 +358,5 @@ pub(crate) mod tests {
         };
         let (got, ()) = tokio::join!(read, write);
         assert!(got == sent, "bytes were lost, repeated or reordered");
-    }
-
-    #[tokio::test]
-    async fn a_connection_keeps_its_tls_state_across_detach_and_attach() {
-        let (near, mut far) = pair().await;
-        far.write_all(b"one").await.unwrap();
-        let mut buffer = [0; 8];
-        assert_eq!(read(&near, &mut buffer).await, 3);
-        let near = near.detach().unwrap().attach().unwrap();
-        near.writable().await.unwrap();
-        assert_eq!(near.try_write(b"two").unwrap(), 3);
-        far.read_exact(&mut buffer[..3]).await.unwrap();
-        assert_eq!(&buffer[..3], b"two");
     }
 }

@@ -2,46 +2,45 @@
 //! to it.
 //!
 //! Invariants:
-//! - Every write ends in `finish_write`, the only place that counts lagging connections, starts the wait for
-//!   writability, and detects a backlog over its limit.
-//! - A task waits for writability (`Next::Await`) exactly while the wire lags.
+//! - Every write ends in `finish_write`, the only place that marks and counts lagging connections, and detects a
+//!   backlog over its limit.
 //! - A wire that is removed from its connection is ended with `close` or `end`. That releases its cursors and stops its
-//!   tasks, which hold the same `WireHandle`.
+//!   reader, which holds the same `WireHandle`.
 
 use std::{
     cell::{Cell, OnceCell},
     fmt,
     hint::black_box,
-    io,
     rc::Rc,
-    task::Waker,
 };
 
 use bytes::Bytes;
 use protocol::engine::{frame, session::CloseReason};
-use tokio::sync::Notify;
 
 use crate::shard::{
     counters::Tally,
     deflate::{Deflater, Window},
     outbox::{Outbox, Progress},
+    raw_socket::ReaderWaker,
     room::{Rooms, StreamId},
     tcp::Tcp,
 };
 
-/// The state that a `Wire` shares with the tasks that wait on its TCP socket.
+/// The state that a `Wire` shares with the reader of its TCP socket.
 pub(crate) struct WireHandle {
     tcp: Tcp,
     /// The shard's compressor and the negotiated window, if the client accepted `permessage-deflate`.
     deflater: Option<Rc<Deflater>>,
     window: Option<Window>,
+    /// Whether this WebSocket is the transport. Duplicates the session's state, so that a fan-out avoids a cache miss.
+    is_transport: Cell<bool>,
     ended: Cell<bool>,
-    /// Notified once, when the `Wire` is dropped. Allocated on demand, because only a lagging client needs it.
-    end: OnceCell<Box<Notify>>,
+    /// Whether the wire has a backlog that the kernel has not accepted.
+    lags: Cell<bool>,
     /// The socket must not be read for now.
     paused: Cell<bool>,
     /// Wakes the reader when the pause ends or the `Wire` is dropped.
-    reader: Cell<Option<Waker>>,
+    reader: OnceCell<ReaderWaker>,
 }
 
 impl fmt::Debug for WireHandle {
@@ -68,11 +67,8 @@ impl WireHandle {
 
     /// Stops or resumes reading. While the socket is not read, TCP flow control slows the client down.
     pub(crate) fn set_paused(&self, paused: bool) {
-        if self.paused.replace(paused)
-            && !paused
-            && let Some(reader) = self.reader.take()
-        {
-            reader.wake();
+        if self.paused.replace(paused) && !paused {
+            self.wake_reader();
         }
     }
 
@@ -81,51 +77,32 @@ impl WireHandle {
         self.paused.get()
     }
 
-    /// Has `reader` woken when a pause ends or the `Wire` is dropped.
-    pub(crate) fn register_reader(&self, reader: &Waker) {
-        let registered = self.reader.take().filter(|registered| registered.will_wake(reader));
-        self.reader.set(Some(registered.unwrap_or_else(|| reader.clone())));
+    /// Has `reader` woken when a pause ends or the `Wire` is dropped. A handle keeps its first reader.
+    pub(crate) fn set_reader(&self, reader: ReaderWaker) {
+        self.reader.get_or_init(|| reader);
+    }
+
+    fn wake_reader(&self) {
+        self.reader.get().into_iter().for_each(ReaderWaker::wake);
+    }
+
+    /// Whether the wire has a backlog, so that it must catch up when the socket becomes writable.
+    pub(crate) fn lags(&self) -> bool {
+        self.lags.get()
     }
 
     /// Whether the `Wire` has been dropped.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended.get()
     }
-
-    /// Completes once the `Wire` has been dropped, at once if it already was. Cancel safe.
-    pub(crate) async fn ended(&self) {
-        if !self.has_ended() {
-            self.end.get_or_init(Box::default).notified().await;
-        }
-    }
-
-    /// Reads and discards input until the peer closes its side. Cancel safe.
-    pub(crate) async fn discard(&self) {
-        while self.tcp.readable().await.is_ok() {
-            match discard_some(&self.tcp) {
-                Ok(0) => return,
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(_) => return,
-            }
-        }
-    }
-}
-
-/// Reads and discards up to 4 KiB. It is a separate function so that the buffer is not stored in the future of
-/// `discard`.
-fn discard_some(tcp: &Tcp) -> io::Result<usize> {
-    tcp.try_read(&mut [0; 4096])
 }
 
 /// The action that the caller must take after a write.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 #[must_use]
 pub(crate) enum Next {
     /// No action is needed.
     Nothing,
-    /// Wait until the socket is writable, then call `catch_up`.
-    Await(Rc<WireHandle>),
     /// Close the connection, because the client lags too far.
     Behind,
     /// Close the connection, because it is broken.
@@ -137,10 +114,6 @@ pub(crate) enum Next {
 pub(crate) struct Wire {
     handle: Rc<WireHandle>,
     outbox: Outbox,
-    /// Whether the wire is counted as lagging in the metrics.
-    lags: bool,
-    /// Whether this WebSocket is the transport. Duplicates the session's state, so that a fan-out avoids a cache miss.
-    is_transport: bool,
 }
 
 impl Wire {
@@ -151,25 +124,26 @@ impl Wire {
             tcp,
             deflater: window.map(|_| deflater.clone()),
             window,
+            is_transport: Cell::new(false),
             ended: Cell::new(false),
-            end: OnceCell::new(),
+            lags: Cell::new(false),
             paused: Cell::new(false),
-            reader: Cell::new(None),
+            reader: OnceCell::new(),
         });
-        Wire { handle, outbox: Outbox::default(), lags: false, is_transport: false }
+        Wire { handle, outbox: Outbox::default() }
     }
 
     /// Makes this WebSocket the connection's transport.
     pub(crate) fn become_transport(&mut self) {
-        self.is_transport = true;
+        self.handle.is_transport.set(true);
     }
 
     /// Whether this WebSocket is the connection's transport.
     pub(crate) fn is_transport(&self) -> bool {
-        self.is_transport
+        self.handle.is_transport.get()
     }
 
-    /// The state shared with the tasks that wait on this WebSocket.
+    /// The state shared with the reader of this WebSocket.
     pub(crate) fn handle(&self) -> &Rc<WireHandle> {
         &self.handle
     }
@@ -181,12 +155,12 @@ impl Wire {
 
     /// Whether the wire has a backlog that the kernel has not accepted.
     pub(crate) fn lags(&self) -> bool {
-        self.lags
+        self.handle.lags()
     }
 
     /// Prefetches the fields that a write reads into the CPU cache.
     pub(crate) fn prefetch(&self) {
-        black_box((self.is_transport, self.outbox.is_lagging()));
+        black_box((self.is_transport(), self.outbox.is_lagging()));
         self.handle.tcp.warm();
     }
 
@@ -214,7 +188,7 @@ impl Wire {
 
     /// Writes frames shared with other connections, after the connection's own.
     pub(crate) fn write_shared(&mut self, frames: &Bytes, queue_bytes: usize, tally: &mut Tally) -> Next {
-        tally.writes += u64::from(!self.lags);
+        tally.writes += u64::from(!self.lags());
         let progress = self.outbox.write_shared(&self.handle.tcp, frames);
         self.finish_write(progress, queue_bytes, tally)
     }
@@ -230,7 +204,7 @@ impl Wire {
         queue_bytes: usize,
         tally: &mut Tally,
     ) -> (Next, bool) {
-        tally.writes += u64::from(!self.lags);
+        tally.writes += u64::from(!self.lags());
         let (progress, cursor) = self.outbox.write_turn(&self.handle.tcp, stream, start, turn);
         (self.finish_write(progress, queue_bytes, tally), cursor)
     }
@@ -275,20 +249,19 @@ impl Wire {
     pub(crate) fn end(mut self, rooms: &mut Rooms, tally: &mut Tally) {
         self.outbox.finish(&self.handle.tcp, rooms);
         tally.bytes_sent += self.outbox.take_sent();
-        tally.lagging -= i64::from(self.lags);
+        tally.lagging -= i64::from(self.handle.lags.take());
         self.handle.tcp.shut_down_write();
     }
 
     #[inline]
     fn finish_write(&mut self, progress: Progress, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.bytes_sent += self.outbox.take_sent();
-        let lagged = std::mem::replace(&mut self.lags, self.outbox.is_lagging());
-        tally.lagging += i64::from(self.lags) - i64::from(lagged);
+        let lagged = self.handle.lags.replace(self.outbox.is_lagging());
+        tally.lagging += i64::from(self.lags()) - i64::from(lagged);
         match progress {
             Progress::Broken => Next::Lost,
             Progress::Behind => Next::Behind,
             Progress::Blocked if self.outbox.exceeds_limit(queue_bytes) => Next::Behind,
-            Progress::Blocked if !lagged => Next::Await(self.handle.clone()),
             Progress::Blocked | Progress::Done => Next::Nothing,
         }
     }
@@ -297,11 +270,6 @@ impl Wire {
 impl Drop for Wire {
     fn drop(&mut self) {
         self.handle.ended.set(true);
-        if let Some(end) = self.handle.end.get() {
-            end.notify_waiters();
-        }
-        if let Some(reader) = self.handle.reader.take() {
-            reader.wake();
-        }
+        self.handle.wake_reader();
     }
 }

@@ -33,6 +33,12 @@ struct Shared<T> {
     emptied: Notify,
 }
 
+impl<T> Shared<T> {
+    fn is_empty(&self) -> bool {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+}
+
 /// The sending side; cheap to clone.
 pub(crate) struct Sender<T>(Arc<Shared<T>>);
 
@@ -64,17 +70,27 @@ impl<T: Weigh> Sender<T> {
 
     /// Adds a batch, in order, with one wake-up.
     pub(crate) fn send_all(&self, messages: impl IntoIterator<Item = T>) {
-        let mut added = 0;
-        {
-            let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);
-            for message in messages {
-                added += message.weight();
-                queue.push_back(message);
-            }
-            // Update the count inside the lock, so that `take` cannot reset it before these bytes are added.
-            self.0.bytes.fetch_add(added, Ordering::Relaxed);
-        }
+        self.queue_all(messages);
         self.0.filled.notify_one();
+    }
+
+    /// Wakes the receiver if messages are queued.
+    pub(crate) fn wake(&self) {
+        if !self.0.is_empty() {
+            self.0.filled.notify_one();
+        }
+    }
+
+    /// Adds a batch without a wake-up. [`Sender::wake`] must follow.
+    pub(crate) fn queue_all(&self, messages: impl IntoIterator<Item = T>) {
+        let mut added = 0;
+        let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        for message in messages {
+            added += message.weight();
+            queue.push_back(message);
+        }
+        // Update the count inside the lock, so that `take` cannot reset it before these bytes are added.
+        self.0.bytes.fetch_add(added, Ordering::Relaxed);
     }
 
     /// Whether new work should be refused.
@@ -102,11 +118,18 @@ impl<T: Weigh> Sender<T> {
 impl<T: Weigh> Receiver<T> {
     /// Waits for messages and takes all of them. Cancel safe: messages are removed only when it returns.
     pub(crate) async fn recv(&mut self) -> VecDeque<T> {
-        loop {
-            let batch = self.take();
-            if !batch.is_empty() {
-                return batch;
-            }
+        self.filled().await;
+        self.take()
+    }
+
+    /// Whether no message is queued.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Waits until a message is queued. Cancel safe.
+    pub(crate) async fn filled(&self) {
+        while self.is_empty() {
             self.0.filled.notified().await;
         }
     }

@@ -1,7 +1,7 @@
 //! Scale tests with more WebSockets than a process can open: the cost of an idle connection, a heartbeat and a
 //! delivery.
 //!
-//! The shard, its turns, the reader tasks and the frames are real; only the sockets are in-memory streams. To run a
+//! The shard, its turns, the readers and the frames are real; only the sockets are in-memory streams. To run a
 //! million connections, which takes a minute and a half:
 //!
 //! `CROWD=1000000 cargo test --release -p node --lib a_crowd -- --nocapture`
@@ -9,17 +9,20 @@
 use std::{
     io::{self, Read as _},
     sync::Mutex,
-    task::{self, Poll, Waker},
 };
 
 use protocol::engine::frame::{next_frame, put_masked_text};
 use rustix::time::{ClockId, clock_gettime};
-use tokio::time::sleep;
+use tokio::time::{Instant as Deadline, sleep_until};
 
 use super::*;
 use crate::{
     app::parts_alone,
-    shard::{handler::NoHandler, raw_socket::Stream, tcp::Tcp},
+    shard::{
+        handler::NoHandler,
+        raw_socket::{ReaderWaker, Stream},
+        tcp::Tcp,
+    },
     state::admission,
     util::runtime,
 };
@@ -39,23 +42,23 @@ struct Counters {
     acks: AtomicUsize,
     pings: AtomicUsize,
     events: AtomicUsize,
-    /// How often a reader task polled its client for input.
-    polls: AtomicUsize,
+    /// How often a reader read from its client.
+    reads: AtomicUsize,
 }
 
 /// A client that replies to heartbeats. It runs in the same process, so its cost is included in the server's.
 #[derive(Debug)]
 struct Client {
     counters: Arc<Counters>,
-    /// The bytes that the server has not read yet, and the waker of the reader task.
-    unread: Mutex<(Vec<u8>, Option<Waker>)>,
+    /// The bytes that the server has not read yet, and the waker of the reader.
+    unread: Mutex<(Vec<u8>, Option<ReaderWaker>)>,
 }
 
 impl Client {
     fn send(&self, frames: &[u8]) {
         let (unread, waker) = &mut *self.unread.lock().unwrap();
         unread.extend_from_slice(frames);
-        waker.take().into_iter().for_each(Waker::wake);
+        waker.iter().for_each(ReaderWaker::wake);
     }
 }
 
@@ -79,18 +82,13 @@ impl Stream for Client {
     }
 
     fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.counters.reads.fetch_add(1, Ordering::Relaxed);
         let unread = std::mem::take(&mut self.unread.lock().unwrap().0);
         if unread.is_empty() { Err(io::ErrorKind::WouldBlock.into()) } else { unread.as_slice().read(buffer) }
     }
 
-    fn poll_read_ready(&self, cx: &mut task::Context<'_>) -> Poll<()> {
-        self.counters.polls.fetch_add(1, Ordering::Relaxed);
-        let (unread, waker) = &mut *self.unread.lock().unwrap();
-        if unread.is_empty() {
-            *waker = Some(cx.waker().clone());
-            return Poll::Pending;
-        }
-        Poll::Ready(())
+    fn register(&self, waker: ReaderWaker) {
+        self.unread.lock().unwrap().1 = Some(waker);
     }
 }
 
@@ -105,11 +103,12 @@ impl ScaleTest {
     fn run(settings: &str, scenario: impl AsyncFnOnce(&ScaleTest)) {
         let runtime = runtime::single_threaded().unwrap();
         LocalSet::new().block_on(&runtime, async {
-            let (context, slots, _inbox) = parts_alone(&format!("{UNLIMITED}\n{settings}"), NoHandler).unwrap();
+            let (context, slots, inbox) = parts_alone(&format!("{UNLIMITED}\n{settings}"), NoHandler).unwrap();
             let crowd =
                 ScaleTest { shard: Shard::new(0, context, slots, CancellationToken::new()), counters: Arc::default() };
+            let mut readers = Readers::new().unwrap();
             tokio::select! {
-                () = turns(&crowd.shard) => unreachable!("the shard is never cancelled"),
+                () = turns(&crowd.shard, &mut readers, inbox) => unreachable!("the shard is never cancelled"),
                 () = scenario(&crowd) => {}
             }
         });
@@ -195,15 +194,15 @@ fn a_delivery_allocates_nothing_and_wakes_no_task() {
         until(&counters.acks, MEMBERS + 1).await;
         let mut costs = Vec::new();
         for round in 1..=5 {
-            let before = (allocated(), counters.polls.load(Ordering::Relaxed));
+            let before = (allocated(), counters.reads.load(Ordering::Relaxed));
             publisher.send(&frames(&[r#"42["room:publish",{"room":"r0","event":"e","args":["hello"]}]"#]));
             until(&counters.events, round * MEMBERS).await;
-            costs.push((allocated() - before.0, counters.polls.load(Ordering::Relaxed) - before.1));
+            costs.push((allocated() - before.0, counters.reads.load(Ordering::Relaxed) - before.1));
         }
         // Take the cheapest round: the first fills long-lived buffers, and other threads may allocate meanwhile. The
         // smallest allocation is eight bytes, so under two bytes per member rules out an allocation per delivery.
-        let (bytes, polls) = costs.iter().min().unwrap();
-        println!("bytes allocated and reader polls for {MEMBERS} deliveries: {costs:?}");
-        assert!(*bytes < 2 * MEMBERS && *polls <= 2, "{costs:?}");
+        let (bytes, reads) = costs.iter().min().unwrap();
+        println!("bytes allocated and reads for {MEMBERS} deliveries: {costs:?}");
+        assert!(*bytes < 2 * MEMBERS && *reads <= 2, "{costs:?}");
     });
 }

@@ -8,15 +8,12 @@
 use std::{
     collections::VecDeque,
     io::{self, Read, Write},
-    pin::Pin,
-    task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use protocol::engine::Message;
-use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_tungstenite::tungstenite::{
     self,
     error::ProtocolError,
@@ -106,7 +103,7 @@ pub(super) struct Parser {
     /// The bytes read since the last complete message.
     pending: usize,
     /// When the message must be complete.
-    deadline: Option<Pin<Box<Sleep>>>,
+    deadline: Option<Instant>,
 }
 
 impl Parser {
@@ -186,19 +183,13 @@ impl Parser {
     pub(super) fn extend_deadline(&mut self, bytes: usize, assembly_timeout: Duration) {
         #[expect(clippy::cast_precision_loss, reason = "a read has some kilobytes")]
         let earned = Duration::from_secs_f64(bytes as f64 / RATE_MIN);
-        let latest = Instant::from_std(clock::now()) + assembly_timeout;
-        match &mut self.deadline {
-            Some(deadline) => {
-                let later = (deadline.deadline() + earned).min(latest);
-                deadline.as_mut().reset(later);
-            }
-            None => self.deadline = Some(Box::pin(sleep_until(latest))),
-        }
+        let latest = clock::now() + assembly_timeout;
+        self.deadline = Some(self.deadline.map_or(latest, |deadline| latest.min(deadline + earned)));
     }
 
-    /// Ready when the deadline of the incomplete message has passed.
-    pub(super) fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.deadline.as_mut().map_or(Poll::Pending, |deadline| deadline.as_mut().poll(cx))
+    /// When more of the incomplete message must have arrived.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.deadline
     }
 
     /// Removes the deadline until more input arrives.

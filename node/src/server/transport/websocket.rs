@@ -10,17 +10,14 @@
 //! - Parsing stops once the connection has ended, and the socket is released soon after.
 
 use std::{
-    future::poll_fn,
     io::{self, Read, Write},
     ops::ControlFlow,
-    pin::pin,
+    panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
-    task::{Context, Poll, ready},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use tokio::{task::yield_now, time::timeout};
 
 use super::{
     backlog::Backlog,
@@ -39,101 +36,141 @@ use crate::{
 /// still in flight, would make the client's kernel discard the node's final frames.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Starts reading a connection's WebSocket. `rest` holds the bytes that arrived together with the upgrade request.
-pub(crate) fn start(shard: &Rc<Shard>, key: ConnKey, line: Rc<WireHandle>, rest: &[u8]) {
-    let mut inbound = Box::new(Inbound { shard: shard.clone(), key, incomplete: None, backlog: Backlog::default() });
-    match inbound.parse(&line, &mut rest.to_vec(), false) {
-        ControlFlow::Continue(()) => shard.spawn_untracked(inbound.run(line)),
-        ControlFlow::Break(end) => inbound.finish(&line, end),
-    }
-}
-
 /// Whether reading continues. `Break(None)` means that the node ended the connection. Otherwise the client ended it,
 /// and the pair holds whether the close was clean and the close code to send after a protocol violation.
-type ReadFlow = ControlFlow<Option<(bool, Option<u16>)>>;
+type ReadFlow<T = ()> = ControlFlow<Option<(bool, Option<u16>)>, T>;
+
+/// The state of a socket, as far as the poller has reported it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Readiness {
+    /// A read may return data.
+    pub(super) readable: bool,
+    /// The client has closed its side, or the socket has failed. No further event reports that.
+    pub(super) hung_up: bool,
+    pub(super) writable: bool,
+}
+
+/// When a reader must run again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// At the socket's next event, or at the reader's deadline.
+    Wait,
+    /// After the other ready readers.
+    Again,
+    /// After the shard has run a turn and checked for other input.
+    Yield,
+    /// Never; the socket can be closed.
+    Done,
+}
 
 /// The read state of one WebSocket. There is one per client, so keep it small.
-struct Inbound {
-    shard: Rc<Shard>,
+pub(super) struct Reader {
     key: ConnKey,
+    line: Rc<WireHandle>,
     /// The parser, present only while a message is incomplete.
     incomplete: Option<Box<Parser>>,
     backlog: Backlog,
+    /// Once the connection has ended: until when input is discarded. Boxed, so that other clients pay for a pointer.
+    close_by: Option<Box<Instant>>,
 }
 
-impl Inbound {
-    /// Reads until the connection ends. Cancel safe: dropping the future leaves the connection without a reader, which
-    /// the shard does only when it stops.
-    ///
-    /// The future holds two pointers and no more, because the runtime allocates tasks in multiples of 128 bytes.
-    fn run(mut self: Box<Inbound>, line: Rc<WireHandle>) -> impl Future<Output = ()> {
-        poll_fn(move |cx| {
-            loop {
-                if let ControlFlow::Break(end) = ready!(self.poll_read(&line, cx)) {
-                    self.finish(&line, end);
-                    return Poll::Ready(());
-                }
-                let inflates = self.incomplete.as_ref().is_some_and(|parser| parser.is_inflating());
-                if inflates || self.backlog.should_yield() || self.shard.needs_turn() {
-                    // The first poll schedules this task again, after the runtime has checked for I/O.
-                    ready!(pin!(yield_now()).poll(cx));
-                }
+impl Reader {
+    /// Starts reading a connection's WebSocket. `rest` holds the bytes that arrived together with the upgrade request.
+    pub(super) fn start(shard: &Shard, key: ConnKey, line: Rc<WireHandle>, rest: &[u8]) -> Reader {
+        let mut reader = Reader { key, line, incomplete: None, backlog: Backlog::default(), close_by: None };
+        if let ControlFlow::Break(end) = contain_panic(|| reader.parse(shard, &mut rest.to_vec(), false)) {
+            reader.finish(shard, end);
+        }
+        reader
+    }
+
+    /// When the reader must run even without an event.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.close_by.as_deref().copied().or_else(|| self.incomplete.as_ref()?.deadline())
+    }
+
+    /// Performs at most one read, and resumes a lagging connection's writes. Clears what it has used up in `ready`.
+    pub(super) fn step(&mut self, shard: &Shard, ready: &mut Readiness) -> Step {
+        if self.close_by.is_some() {
+            return self.discard(shard);
+        }
+        let flow = contain_panic(|| self.advance(shard, ready));
+        // After the read, because only the first call on a failed socket returns the cause.
+        if flow.is_continue() && std::mem::take(&mut ready.writable) && self.line.lags() {
+            shard.with(|gateway| gateway.fanout().handle_writable(self.key, &self.line));
+        }
+        match flow {
+            ControlFlow::Continue(step) => step,
+            ControlFlow::Break(end) => {
+                self.finish(shard, end);
+                Step::Again
             }
-        })
+        }
     }
 
-    /// Reports that the client has ended the connection, if it has, and waits for it to close its side.
-    fn finish(&self, line: &Rc<WireHandle>, end: Option<(bool, Option<u16>)>) {
-        if let Some((clean, code)) = end {
-            self.shard.with(|gateway| gateway.handle_websocket_closed(self.key, line, clean, code, clock::now()));
+    fn advance(&mut self, shard: &Shard, ready: &mut Readiness) -> ReadFlow<Step> {
+        if self.line.has_ended() {
+            return ControlFlow::Break(None);
         }
-        let line = line.clone();
-        self.shard.spawn(async move {
-            let _ = timeout(CLOSE_TIMEOUT, line.discard()).await;
-        });
-    }
-
-    /// Performs one read, unless the connection ends or an incomplete message times out first.
-    fn poll_read(&mut self, line: &Rc<WireHandle>, cx: &mut Context<'_>) -> Poll<ReadFlow> {
-        if line.has_ended() {
-            return Poll::Ready(ControlFlow::Break(None));
-        }
-        if line.is_paused() {
+        if self.line.is_paused() {
             // The node itself paused reading, so the wait must not count as a stalled message or as a backlog.
             self.backlog.clear();
             if let Some(parser) = &mut self.incomplete {
                 parser.clear_deadline();
             }
-            line.register_reader(cx.waker());
-            return Poll::Pending;
+            return ControlFlow::Continue(Step::Wait);
         }
         if let Some(mut parser) = self.incomplete.take_if(|parser| parser.is_inflating()) {
             let (unread, late) = parser.resume();
-            return Poll::Ready(self.deliver(parser, line, &unread, late));
+            self.deliver(shard, parser, &unread, late)?;
+        } else if ready.readable {
+            self.read(shard, ready)?;
         }
-        match line.tcp().poll_read_ready(cx) {
-            Poll::Ready(Ok(())) => Poll::Ready(self.read(line)),
-            Poll::Ready(Err(_)) => Poll::Ready(ControlFlow::Break(Some((false, None)))),
-            Poll::Pending if self.incomplete.as_mut().is_some_and(|parser| parser.poll_overdue(cx).is_ready()) => {
-                Poll::Ready(self.reject(RejectReason::Assembly))
-            }
-            Poll::Pending => {
-                line.register_reader(cx.waker());
-                Poll::Pending
-            }
+        if self.incomplete.as_ref().is_some_and(|parser| parser.is_inflating()) || self.backlog.should_yield() {
+            return ControlFlow::Continue(Step::Yield);
+        }
+        if ready.readable || self.line.is_paused() {
+            return ControlFlow::Continue(Step::Again);
+        }
+        if self.deadline().is_some_and(|deadline| deadline <= clock::now()) {
+            reject(shard, RejectReason::Assembly)?;
+        }
+        ControlFlow::Continue(Step::Wait)
+    }
+
+    /// Reports that the client has ended the connection, if it has, and starts waiting for it to close its side.
+    fn finish(&mut self, shard: &Shard, end: Option<(bool, Option<u16>)>) {
+        let now = clock::now();
+        if let Some((clean, code)) = end {
+            shard.with(|gateway| gateway.handle_websocket_closed(self.key, &self.line, clean, code, now));
+        }
+        (self.incomplete, self.close_by) = (None, Some(Box::new(now + CLOSE_TIMEOUT)));
+    }
+
+    /// Discards one read of input from a connection that has ended.
+    fn discard(&self, shard: &Shard) -> Step {
+        if self.deadline().is_some_and(|deadline| deadline <= clock::now()) {
+            return Step::Done;
+        }
+        match shard.with_scratch(|scratch| self.line.tcp().try_read(scratch)) {
+            Ok(1..) => Step::Again,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Step::Wait,
+            Ok(0) | Err(_) => Step::Done,
         }
     }
 
     /// Reads and parses the available bytes, if any.
-    fn read(&mut self, line: &Rc<WireHandle>) -> ReadFlow {
-        let shard = self.shard.clone();
-        shard.with_scratch(|scratch| match line.tcp().try_read(scratch) {
+    fn read(&mut self, shard: &Shard, ready: &mut Readiness) -> ReadFlow {
+        shard.with_scratch(|scratch| match self.line.tcp().try_read(scratch) {
             Ok(0) => ControlFlow::Break(Some((false, None))),
             Ok(read) => {
-                let left = read == scratch.len() || line.tcp().has_ciphertext();
+                let left = read == scratch.len() || self.line.tcp().has_tls_input();
                 let late = self.backlog.record_read(left, clock::now)
                     && !shard.context().settings().client_limits.paces_messages();
-                let flow = self.parse(line, &mut scratch[..read], late);
+                // A short read has emptied the socket, which saves the read that would block. Only a backlog needs
+                // that read, to end.
+                ready.readable = left || ready.hung_up || self.backlog.exists();
+                let flow = self.parse(shard, &mut scratch[..read], late);
                 // The time that one large message takes to arrive does not count as a backlog.
                 if self.incomplete.as_ref().is_some_and(|parser| parser.pending_bytes() > scratch.len()) {
                     self.backlog.clear();
@@ -141,31 +178,26 @@ impl Inbound {
                 flow
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                ready.readable = false;
                 self.backlog.clear();
                 ControlFlow::Continue(())
             }
             // The TCP user timeout expired: the client accepted none of the data written to it.
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-                shard.with(|gateway| gateway.handle_stalled(self.key, line, clock::now()));
+                shard.with(|gateway| gateway.handle_stalled(self.key, &self.line, clock::now()));
                 ControlFlow::Break(None)
             }
             Err(_) => ControlFlow::Break(Some((false, None))),
         })
     }
 
-    /// Counts the rejection and closes the connection with code 1008 (policy violation).
-    fn reject(&self, why: RejectReason) -> ReadFlow {
-        self.shard.context().metrics.rejected.of(why).inc();
-        ControlFlow::Break(Some((false, Some(1008))))
-    }
-
     /// Parses `bytes` and passes each complete message to the shard. `late` means that the bytes waited too long in the
     /// client's backlog, so their requests are refused.
-    fn parse(&mut self, line: &Rc<WireHandle>, bytes: &mut [u8], late: bool) -> ReadFlow {
+    fn parse(&mut self, shard: &Shard, bytes: &mut [u8], late: bool) -> ReadFlow {
         if bytes.is_empty() {
             return ControlFlow::Continue(());
         }
-        let Inbound { shard, key, incomplete, .. } = self;
+        let Reader { key, line, incomplete, .. } = self;
         if incomplete.is_some() {
             shard.note_progress(*key, clock::now());
         }
@@ -173,14 +205,14 @@ impl Inbound {
         parser.note_input(bytes, line.window().is_some());
         let fragments = parser.counted_fragments();
         if fragments > 1 && fragments > shard.context().settings().config.limits.fragments {
-            return self.reject(RejectReason::Fragments);
+            return reject(shard, RejectReason::Fragments);
         }
-        self.deliver(parser, line, bytes, late)
+        self.deliver(shard, parser, bytes, late)
     }
 
     /// Passes the parser's complete messages to the shard, and keeps the parser if it has more to do.
-    fn deliver(&mut self, mut parser: Box<Parser>, line: &Rc<WireHandle>, bytes: &[u8], late: bool) -> ReadFlow {
-        let Inbound { shard, key, incomplete, .. } = self;
+    fn deliver(&mut self, shard: &Shard, mut parser: Box<Parser>, bytes: &[u8], late: bool) -> ReadFlow {
+        let Reader { key, line, incomplete, .. } = self;
         if must_shed_upload(parser.pending_bytes(), shard.context()) {
             shard.context().metrics.rejected.of(RejectReason::Memory).inc();
             return ControlFlow::Break(Some((false, Some(1013))));
@@ -189,7 +221,7 @@ impl Inbound {
         while !line.has_ended() {
             let max = shard.message_max(*key);
             parser.set_max_size(max);
-            match parser.next(&mut stream, &**shard, &mut budget) {
+            match parser.next(&mut stream, shard, &mut budget) {
                 Ok(Some(message)) => shard.receive(message.len(), late, |gateway| {
                     gateway.handle_websocket_message(*key, line, message, clock::now());
                 }),
@@ -214,6 +246,20 @@ impl Inbound {
         }
         ControlFlow::Break(None)
     }
+}
+
+/// Closes the connection with code 1011 (internal error) if `read` panics, so that one client cannot end the shard.
+fn contain_panic<T>(read: impl FnOnce() -> ReadFlow<T>) -> ReadFlow<T> {
+    catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|_| {
+        tracing::error!("closed a WebSocket because reading its input panicked");
+        ControlFlow::Break(Some((false, Some(1011))))
+    })
+}
+
+/// Counts the rejection and closes the connection with code 1008 (policy violation).
+fn reject(shard: &Shard, why: RejectReason) -> ReadFlow {
+    shard.context().metrics.rejected.of(why).inc();
+    ControlFlow::Break(Some((false, Some(1008))))
 }
 
 impl Inflater for Shard {
@@ -260,15 +306,10 @@ impl Write for Stream<'_> {
 mod tests {
     use super::*;
 
-    /// Every idle client costs one read task and one `Connection`. `cargo xtask idle` measures the total memory per
-    /// client.
+    /// `cargo xtask idle` measures the total memory per client.
     #[test]
     fn the_state_of_an_idle_client_is_small() {
-        fn size_of_future<A, B, F: Future>(_: impl Fn(A, B) -> F) -> usize {
-            size_of::<F>()
-        }
-        let (task, connection) = (size_of_future(Inbound::run), size_of::<crate::shard::connection::Connection>());
-        // The runtime adds 104 bytes to a task and rounds up to a multiple of 128.
-        assert!(task <= 24 && connection <= 704, "a task of {task} bytes and a connection of {connection}");
+        let sizes = [size_of::<Reader>(), size_of::<WireHandle>(), size_of::<crate::shard::connection::Connection>()];
+        assert!(sizes[0] <= 40 && sizes[1] <= 64 && sizes[2] <= 512, "reader, handle and connection: {sizes:?}");
     }
 }

@@ -6,12 +6,7 @@
 //! - A connection is on the flush list at most once.
 //! - A failed write only marks its connection as broken. It is closed later, when no room's members are being iterated.
 
-use std::{
-    cmp::Reverse,
-    collections::{BinaryHeap, HashMap},
-    rc::Rc,
-    time::Instant,
-};
+use std::{cmp::Reverse, collections::BinaryHeap, rc::Rc, time::Instant};
 
 use bytestring::ByteString;
 use protocol::{engine::session::CloseReason, sid::Sid};
@@ -19,10 +14,8 @@ use serde_json::value::RawValue;
 use slab::Slab;
 use smallvec::SmallVec;
 
-use super::{
-    env::Env,
-    outgoing::{Outgoing, Task},
-};
+use self::index::Index;
+use super::env::Env;
 use crate::{
     shard::{
         connection::{Connection, Socket},
@@ -31,8 +24,10 @@ use crate::{
         recovery::{Phase, RecoveryAttempt, Session},
         ws_writer::{Next, WireHandle},
     },
-    util::conn_key::{ConnKey, OwnMap},
+    util::conn_key::ConnKey,
 };
+
+mod index;
 
 /// Refers to a socket. The socket may be gone, or replaced by another in the same namespace, when the reference is
 /// used.
@@ -48,10 +43,11 @@ pub(crate) struct SocketRef {
 #[derive(Default)]
 pub(crate) struct Clients {
     /// Each connection with the serial number from its `ConnKey`, which detects a stale key after an index is reused.
-    connections: Slab<(u32, Connection)>,
+    /// They are boxed, so that growing the table copies little, and a closed connection returns its memory.
+    connections: Slab<(u32, Box<Connection>)>,
     next_serial: u32,
-    by_sid: HashMap<Sid, ConnKey>,
-    by_socket_id: OwnMap<ByteString, ConnKey>,
+    by_sid: Index,
+    by_socket_id: Index,
     timers: BinaryHeap<Reverse<(Instant, ConnKey)>>,
     /// Connections with output to flush in this turn.
     dirty: Vec<ConnKey>,
@@ -64,8 +60,8 @@ impl Clients {
     pub(super) fn insert(&mut self, connection: Connection) -> ConnKey {
         self.next_serial = self.next_serial.wrapping_add(1);
         let (sid, serial) = (connection.sid, self.next_serial);
-        let key = key(self.connections.insert((serial, connection)), serial);
-        self.by_sid.insert(sid, key);
+        let key = key(self.connections.insert((serial, Box::new(connection))), serial);
+        self.by_sid.insert(&sid, key.index);
         key
     }
 
@@ -73,8 +69,8 @@ impl Clients {
     pub(super) fn remove(&mut self, key: ConnKey) -> Option<Connection> {
         self.get(key)?;
         let (_, connection) = self.connections.try_remove(key.index as usize)?;
-        self.by_sid.remove(&connection.sid);
-        Some(connection)
+        self.by_sid.remove(&connection.sid, key.index);
+        Some(*connection)
     }
 
     pub(super) fn get(&self, key: ConnKey) -> Option<&Connection> {
@@ -94,11 +90,22 @@ impl Clients {
     }
 
     pub(super) fn find_session(&self, sid: &Sid) -> Option<ConnKey> {
-        self.by_sid.get(sid).copied()
+        self.find(self.by_sid.candidates(sid), |connection| connection.sid == *sid)
+    }
+
+    fn find(
+        &self,
+        mut candidates: impl Iterator<Item = u32>,
+        matches: impl Fn(&Connection) -> bool,
+    ) -> Option<ConnKey> {
+        candidates.find_map(|index| {
+            let (serial, connection) = self.connections.get(index as usize)?;
+            matches(connection).then_some(ConnKey { index, serial: *serial })
+        })
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (ConnKey, &Connection)> {
-        self.connections.iter().map(|(index, (serial, connection))| (key(index, *serial), connection))
+        self.connections.iter().map(|(index, (serial, connection))| (key(index, *serial), &**connection))
     }
 
     /// The size limit of a connection's next message. It is lower until the client has connected to a namespace.
@@ -119,28 +126,28 @@ impl Clients {
             id: socket_ref.socket.clone(),
             identity: None,
             rooms: SmallVec::new(),
-            joining: SmallVec::new(),
+            joining: Vec::new(),
             recovery: None,
         });
-        self.by_socket_id.insert(socket_ref.socket.clone(), socket_ref.key);
+        self.by_socket_id.insert(&*socket_ref.socket, socket_ref.key.index);
         true
     }
 
     pub(super) fn remove_socket(&mut self, socket_ref: &SocketRef) -> Option<Socket> {
         let sockets = &mut self.get_mut(socket_ref.key)?.sockets;
         let socket = sockets.swap_remove(sockets.iter().position(|socket| socket.id == socket_ref.socket)?);
-        self.by_socket_id.remove(&socket.id);
+        self.by_socket_id.remove(&*socket.id, socket_ref.key.index);
         Some(socket)
     }
 
     /// Gives a socket another id. Fails if the socket is gone, or if another socket of this shard has that id.
     pub(super) fn rename_socket(&mut self, socket_ref: &SocketRef, id: ByteString) -> Option<SocketRef> {
-        if *id != *socket_ref.socket && self.by_socket_id.contains_key(&id) {
+        if *id != *socket_ref.socket && self.connection_of_socket(&id).is_some() {
             return None;
         }
         self.socket_mut(socket_ref)?.id = id.clone();
-        self.by_socket_id.remove(&socket_ref.socket);
-        self.by_socket_id.insert(id.clone(), socket_ref.key);
+        self.by_socket_id.remove(&*socket_ref.socket, socket_ref.key.index);
+        self.by_socket_id.insert(&*id, socket_ref.key.index);
         Some(SocketRef { socket: id, ..socket_ref.clone() })
     }
 
@@ -169,7 +176,7 @@ impl Clients {
     }
 
     pub(super) fn connection_of_socket(&self, id: &str) -> Option<ConnKey> {
-        self.by_socket_id.get(id).copied()
+        self.find(self.by_socket_id.candidates(id), |connection| connection.sockets.iter().any(|it| it.id == id))
     }
 
     /// The identity of a socket, or `None` if it is anonymous or gone.
@@ -219,7 +226,7 @@ impl Clients {
     pub(super) fn arm_timer(&mut self, env: &Env, key: ConnKey) {
         let timeout = env.settings.config.socketio.connect_timeout;
         let Some(connection) = self.get_mut(key) else { return };
-        let connect_by = connection.connecting_since.map(|since| since + timeout);
+        let connect_by = connection.connecting_since.as_deref().map(|since| *since + timeout);
         let (assembly, resume) = (connection.limiter.assemble_by(), connection.limiter.resume_at());
         let due = [connection.session.poll_timeout(), connect_by, connection.auth_deadline, assembly, resume];
         let Some(due) = due.into_iter().flatten().min() else { return };
@@ -286,19 +293,18 @@ impl Clients {
     }
 
     /// Writes a WebSocket's queued output now, as far as the kernel accepts it.
-    pub(super) fn flush(&mut self, env: &Env, key: ConnKey, outgoing: &mut Outgoing, tally: &mut Tally) {
+    pub(super) fn flush(&mut self, env: &Env, key: ConnKey, tally: &mut Tally) {
         if let Some(wire) = self.get_mut(key).and_then(|connection| connection.wire.as_mut()) {
             let next = wire.flush(env.queue_bytes(), tally);
-            self.after_write(key, next, outgoing);
+            self.after_write(key, next);
         }
     }
 
-    /// Schedules the follow-up to a write: a wait until the WebSocket is writable, or the end of the connection.
+    /// Schedules the end of the connection if a write has failed.
     #[inline]
-    pub(super) fn after_write(&mut self, key: ConnKey, next: Next, outgoing: &mut Outgoing) {
+    pub(super) fn after_write(&mut self, key: ConnKey, next: Next) {
         match next {
             Next::Nothing => {}
-            Next::Await(line) => outgoing.spawn(Task::AwaitWritable(key, line)),
             Next::Behind => self.broken.push((key, CloseReason::SlowConsumer)),
             Next::Lost => self.broken.push((key, CloseReason::TransportError)),
         }

@@ -23,7 +23,6 @@ use super::{
     env::Env,
     epochs,
     members::{EVERYONE, Members},
-    outgoing::Outgoing,
     quota::{Allowance, notice_weight},
 };
 use crate::{
@@ -73,7 +72,6 @@ pub(crate) struct Fanout<'a> {
     pub(super) env: &'a Env,
     pub(super) clients: &'a mut Clients,
     pub(super) rooms: &'a mut Rooms,
-    pub(super) outgoing: &'a mut Outgoing,
     pub(super) tally: &'a mut Tally,
 }
 
@@ -217,7 +215,7 @@ impl Fanout<'_> {
     pub(super) fn flush_if_large(&mut self, key: ConnKey) {
         let wire = self.clients.get_mut(key).and_then(Connection::websocket);
         if wire.is_some_and(|wire| wire.own().len() > COPY_BYTES_MAX) {
-            self.clients.flush(self.env, key, self.outgoing, self.tally);
+            self.clients.flush(self.env, key, self.tally);
         }
     }
 
@@ -242,16 +240,12 @@ impl Fanout<'_> {
         }
     }
 
-    /// Resumes writing to a lagging WebSocket that has become writable. Returns whether it still lags.
-    pub(crate) fn handle_writable(&mut self, key: ConnKey, handle: &Rc<WireHandle>) -> bool {
-        let Some(wire) = self.clients.get_by_websocket(key, handle).and_then(|connection| connection.wire.as_mut())
-        else {
-            return false;
-        };
-        let next = wire.catch_up(self.rooms, self.env.queue_bytes(), self.tally);
-        let still_lags = matches!(next, Next::Nothing) && wire.lags();
-        self.clients.after_write(key, next, self.outgoing);
-        still_lags
+    /// Resumes writing to a lagging WebSocket that has become writable.
+    pub(crate) fn handle_writable(&mut self, key: ConnKey, handle: &Rc<WireHandle>) {
+        if let Some(wire) = self.clients.get_by_websocket(key, handle).and_then(|connection| connection.wire.as_mut()) {
+            let next = wire.catch_up(self.rooms, self.env.queue_bytes(), self.tally);
+            self.clients.after_write(key, next);
+        }
     }
 
     fn streams_of(&self, room: RoomId) -> impl Iterator<Item = StreamId> + use<> {
@@ -310,7 +304,7 @@ impl Fanout<'_> {
             let queue_bytes = self.env.queue_bytes();
             let (next, cursor) = wire.write_turn((*id, given, bytes), queue_bytes, self.tally);
             *new_cursors += usize::from(cursor);
-            return self.clients.after_write(member, next, self.outgoing);
+            return self.clients.after_write(member, next);
         }
         self.serve_slow(member, given, serving);
     }
@@ -329,7 +323,7 @@ impl Fanout<'_> {
                     let (next, cursor) = wire.write_turn((*id, from, piece), queue_bytes, self.tally);
                     *new_cursors += usize::from(cursor);
                     if !matches!(next, Next::Nothing) {
-                        return self.clients.after_write(member, next, self.outgoing);
+                        return self.clients.after_write(member, next);
                     }
                 }
             }

@@ -75,10 +75,7 @@ impl Gateway {
                 self.with_session(&sid, now, |session| session.handle_post_aborted(now));
             }
             HttpMessage::Find { sid, reply: to } => reply(to, self.clients.find_session(&sid).is_some()),
-            HttpMessage::WebSocket { sid, tcp, window, rest } => match tcp.attach() {
-                Ok(tcp) => self.adopt_websocket(&sid, tcp, window, rest, now),
-                Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
-            },
+            HttpMessage::WebSocket { sid, tcp, window, rest } => self.adopt_websocket(&sid, tcp, window, rest, now),
         }
     }
 

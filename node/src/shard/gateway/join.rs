@@ -116,6 +116,9 @@ impl Gateway {
         }
         if let Some(socket) = self.clients.socket_mut(&socket_ref) {
             socket.joining.retain(|(_, pending)| *pending != token);
+            if socket.joining.is_empty() {
+                socket.joining = Vec::new();
+            }
         }
         match result {
             Ok(history) => {

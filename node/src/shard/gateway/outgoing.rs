@@ -1,6 +1,6 @@
 //! The output of a turn for other shards, other nodes, the Redis bridge and the shard's own driver.
 //!
-//! Invariant: each destination receives its items in the order in which they were queued, as one batch per turn.
+//! Invariant: each destination receives its items in the order in which they were queued, in batches.
 
 use std::rc::Rc;
 
@@ -22,13 +22,11 @@ use crate::{
     util::{conn_key::ConnKey, log_limit::warn_limited},
 };
 
-/// Asynchronous work that the gateway cannot do itself. The shard's event loop spawns it after each turn.
+/// Asynchronous work that the gateway cannot do itself. The shard's event loop starts it after each turn.
 #[derive(Debug)]
 pub(crate) enum Task {
     /// Runs a future of the handler, then resumes the gateway with its result.
     Await(Awaited),
-    /// Calls `handle_writable` when the TCP socket is writable again.
-    AwaitWritable(ConnKey, Rc<WireHandle>),
     /// Executes a command.
     Execute(CommandTask),
     /// Makes another node disconnect sockets, without waiting for the result.
@@ -43,7 +41,7 @@ pub(crate) enum Task {
     ReadWebSocket { key: ConnKey, handle: Rc<WireHandle>, rest: Bytes },
 }
 
-/// Messages and tasks that are batched until the end of the event loop's current turn.
+/// Messages and tasks that are batched within a turn of the event loop.
 pub(super) struct Outgoing {
     /// Messages for this node's shards, indexed by shard number.
     shards: Vec<Vec<Message>>,
@@ -95,6 +93,8 @@ impl Outgoing {
     }
 
     /// Sends all batches. Returns the peer, lane and error of each frame that the mesh refused.
+    ///
+    /// The shards come first, so that a peer's reaction to a frame cannot overtake a message to them.
     pub(super) fn flush(&mut self, env: &Env, tally: &mut Tally) -> Vec<(NodeId, u8, SendError)> {
         for (shard, batch) in self.shards.iter_mut().enumerate() {
             if !batch.is_empty() {
@@ -102,19 +102,13 @@ impl Outgoing {
             }
         }
         self.flush_bridge(env);
-        let Some(mesh) = &env.context.mesh else {
-            self.best_effort.clear();
-            self.frames.clear();
-            return Vec::new();
-        };
-        if !self.best_effort.is_empty() {
-            tally.unreached += mesh.send_spare(std::mem::take(&mut self.best_effort)) as u64;
-        }
-        if self.frames.is_empty() {
-            return Vec::new();
-        }
-        let lanes: Vec<(NodeId, u8)> = self.frames.iter().map(|(node, lane, _)| (*node, *lane)).collect();
-        let Err(refused) = mesh.send_batch(std::mem::take(&mut self.frames)) else { return Vec::new() };
+        let (best_effort, frames) = (std::mem::take(&mut self.best_effort), std::mem::take(&mut self.frames));
+        let has_frames = !(best_effort.is_empty() && frames.is_empty());
+        let Some(mesh) = env.context.mesh.as_ref().filter(|_| has_frames) else { return Vec::new() };
+        let lanes: Vec<(NodeId, u8)> = frames.iter().map(|(node, lane, _)| (*node, *lane)).collect();
+        let (unreached, sent) = mesh.transmit(|mesh| (mesh.send_spare(best_effort), mesh.send_batch(frames)));
+        tally.unreached += unreached as u64;
+        let Err(refused) = sent else { return Vec::new() };
         tally.dropped.extend(std::iter::repeat_n(DropReason::Mesh, refused.failures.len()));
         let failures = refused.failures.into_iter();
         failures.filter_map(|(at, error)| lanes.get(at).map(|(node, lane)| (*node, *lane, error))).collect()

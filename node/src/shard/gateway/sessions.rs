@@ -89,7 +89,8 @@ impl Gateway {
             && connection.session.handle_websocket_opened(now).is_ok()
         {
             self.outgoing.spawn(Task::ReadWebSocket { key, handle: wire.handle().clone(), rest });
-            connection.upgrade_by = Some(now + self.env.settings.session.upgrade_timeout);
+            let upgrade_by = now + self.env.settings.session.upgrade_timeout;
+            connection.polling.get_or_insert_default().upgrade_by = Some(upgrade_by);
             connection.wire = Some(wire);
             return self.drive(key, now);
         }
@@ -102,7 +103,7 @@ impl Gateway {
         let Some(key) = self.clients.find_session(sid) else { return reply(to, Refusal::UNKNOWN_SID.into()) };
         let Some(connection) = self.clients.get_mut(key) else { return };
         match connection.session.handle_get(now) {
-            Ok(()) => connection.poll = Some(to),
+            Ok(()) => connection.polling.get_or_insert_default().poll = Some(to),
             Err(refusal) => reply(to, refusal.into()),
         }
         self.drive(key, now);
@@ -234,7 +235,7 @@ impl Gateway {
             self.fanout().start_compressing(key);
         }
         if wrote {
-            self.clients.flush(&self.env, key, &mut self.outgoing, &mut self.tally);
+            self.clients.flush(&self.env, key, &mut self.tally);
         }
         self.clients.arm_timer(&self.env, key);
     }
@@ -313,7 +314,7 @@ impl Gateway {
         let timeout = self.env.settings.config.socketio.connect_timeout;
         let Some(connection) = self.clients.get_mut(key) else { return };
         connection.limiter.free_if_idle(now);
-        if connection.connecting_since.take_if(|since| *since + timeout <= now).is_some() {
+        if connection.connecting_since.take_if(|since| **since + timeout <= now).is_some() {
             self.tally.rejected.push(RejectReason::ConnectTimeout);
             return self.close(key, CloseReason::ConnectTimeout, now);
         }
@@ -337,7 +338,7 @@ impl Gateway {
             if connection.polls() {
                 self.drive(key, now);
             }
-            self.clients.flush(&self.env, key, &mut self.outgoing, &mut self.tally);
+            self.clients.flush(&self.env, key, &mut self.tally);
         }
         while let Some((key, reason)) = self.clients.pop_broken() {
             let Some(connection) = self.clients.get_mut(key) else { continue };

@@ -5,6 +5,7 @@
 
 use std::time::Instant;
 
+use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::{room::RoomKey, wire::message::Refusal};
 use protocol::{
@@ -300,7 +301,13 @@ pub(super) fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<Byt
     let context = &env.context;
     let old = sid.revision() == Revision::V3;
     let id = old.then(|| context.resolve_legacy_name(&socket_id::own_name(sid, namespace))).flatten();
-    Some(id.unwrap_or_else(|| socket_id::mint(context.node.0, env.shard, random, &context.sid_keys.signing()).into()))
+    Some(id.unwrap_or_else(|| compact(socket_id::mint(context.node.0, env.shard, random, &context.sid_keys.signing()))))
+}
+
+/// Stores a socket id of the usual length in one allocation. A `String` needs a second one as soon as it is cloned.
+fn compact(id: String) -> ByteString {
+    let owned = <[u8; 20]>::try_from(id.as_bytes()).ok().and_then(|id| Bytes::from_owner(id).try_into().ok());
+    owned.unwrap_or_else(|| id.into())
 }
 
 /// Copies a namespace's name out of a packet, where it is a slice that would keep the client's whole buffer alive.

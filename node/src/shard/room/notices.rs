@@ -25,7 +25,7 @@ impl Rooms {
     /// # Errors
     /// The notice cannot be transcoded for another parser. Members with the other parsers still get it.
     pub(crate) fn append_notice(&mut self, id: RoomId, payload: &Bytes, now: Instant) -> Result<(), TranscodeError> {
-        let Some(room) = self.rooms.get_mut(id.0) else { return Ok(()) };
+        let Some(room) = self.rooms.get_mut(id.index()) else { return Ok(()) };
         let (mut recipients, mut result) = (0, Ok(()));
         if let Some(recoverable) = &mut room.recoverable {
             recipients += recoverable.keys().len();
@@ -69,7 +69,7 @@ impl Rooms {
     }
 
     fn mark_due(&mut self, id: RoomId) {
-        let Some(room) = self.rooms.get_mut(id.0) else { return };
+        let Some(room) = self.rooms.get_mut(id.index()) else { return };
         if room.recoverable.as_mut().is_some_and(|recoverable| recoverable.mark_due()) {
             self.dirty_recoverable.push(id);
         }

@@ -60,7 +60,7 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: tur
     if turn.is_empty() || members.is_empty() {
         return;
     }
-    let Fanout { env, clients, rooms, outgoing, tally } = fanout;
+    let Fanout { env, clients, rooms, tally } = fanout;
     let Some(room) = rooms.get(id) else { return };
     let exclusions = exclusions(Members::new(clients, rooms), room, turn);
     let positions = members.iter().any(|(_, member)| member.encoding.positions).then_some(*env);
@@ -101,7 +101,7 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: tur
         tally.deliveries += count;
         if let Some(wire) = connection.websocket() {
             let next = wire.write_shared(&frames, queue_bytes, tally);
-            clients.after_write(key, next, outgoing);
+            clients.after_write(key, next);
             continue;
         }
         if let Err(error) = connection.send_frames(&frames) {

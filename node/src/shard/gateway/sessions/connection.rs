@@ -60,14 +60,13 @@ pub(super) fn open(
         decoder,
         sockets: SmallVec::new(),
         wire,
-        poll: None,
+        polling: None,
         connecting_since: match context.layer {
-            Layer::SocketIo => Some(now),
+            Layer::SocketIo => Some(Box::new(now)),
             Layer::EngineIo => None,
         },
         auth_deadline: None,
         expiry_notified: false,
-        upgrade_by: None,
         limiter: ClientLimiter::default(),
         opened: env.uptime_seconds(now),
         last_input: env.uptime_seconds(now),
@@ -80,7 +79,7 @@ pub(super) fn open(
 
 /// Responds to the open poll. If its client has disconnected, the packets are lost, and so the session is closed.
 pub(super) fn complete_poll(connection: &mut Connection, body: ByteString, tally: &mut Tally, now: Instant) {
-    let Some(poll) = connection.poll.take() else { return };
+    let Some(poll) = connection.polling.as_mut().and_then(|polling| polling.poll.take()) else { return };
     let bytes = body.len() as u64;
     match poll.send(PollReply::packets(body)) {
         Ok(()) => tally.bytes_sent += bytes,
@@ -94,6 +93,8 @@ pub(super) fn upgrade(connection: &mut Connection, env: &Env) {
     if let Some(wire) = &mut connection.wire {
         wire.become_transport();
     }
+    // The session has completed its last poll before it reports the upgrade.
+    connection.polling = None;
     let metrics = &env.context.metrics;
     metrics.connections.of(Transport::Polling.into()).dec();
     metrics.connections.of(Transport::WebSocket.into()).inc();
@@ -112,7 +113,7 @@ pub(super) fn close_websocket(
     let Some(wire) = connection.wire.take() else { return };
     wire.close(code, connection.session.closed_for(), rooms, tally);
     if connection.polls() {
-        let late = connection.upgrade_by.is_some_and(|by| by <= now);
+        let late = connection.polling.as_ref().and_then(|polling| polling.upgrade_by).is_some_and(|by| by <= now);
         let result = if late { UpgradeResult::TimedOut } else { UpgradeResult::Abandoned };
         env.context.metrics.upgrades.of(result).inc();
     }

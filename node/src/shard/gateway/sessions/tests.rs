@@ -6,29 +6,25 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt;
 use socket2::SockRef;
 
 use super::*;
 use crate::{
     app::gateway_alone,
     metrics::{self, UpgradeResult},
-    shard::{handler::NoHandler, message},
+    shard::{handler::NoHandler, message, tcp},
     state::admission,
     util::clock,
 };
 
-/// Returns both ends of a TCP connection. The server's end is writable, and the client's has a read timeout of one
-/// second.
-async fn pair() -> (Tcp, StdStream) {
+/// Returns both ends of a TCP connection. The client's end has a read timeout of one second.
+fn pair() -> (Tcp, StdStream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = StdStream::connect(listener.local_addr().unwrap()).unwrap();
     client.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
     let (server, _) = listener.accept().unwrap();
     server.set_nonblocking(true).unwrap();
-    let server = Tcp::plain(tokio::net::TcpStream::from_std(server).unwrap());
-    server.writable().await.unwrap();
-    (server, client)
+    (Tcp::plain(server), client)
 }
 
 /// A gateway with exactly one session.
@@ -50,11 +46,11 @@ impl Fixture {
         Fixture::of(gateway, now)
     }
 
-    async fn websocket() -> (Fixture, StdStream) {
+    fn websocket() -> (Fixture, StdStream) {
         let mut gateway = gateway_alone("", NoHandler).unwrap();
         let now = clock::now();
         let new_session = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
-        let (server, client) = pair().await;
+        let (server, client) = pair();
         gateway.open_websocket(new_session, server, None, Bytes::new(), now);
         (Fixture::of(gateway, now), client)
     }
@@ -65,8 +61,8 @@ impl Fixture {
     }
 
     /// Opens a WebSocket as the candidate for an upgrade.
-    async fn candidate(&mut self) -> (Rc<WireHandle>, StdStream) {
-        let (server, client) = pair().await;
+    fn candidate(&mut self) -> (Rc<WireHandle>, StdStream) {
+        let (server, client) = pair();
         self.gateway.adopt_websocket(&self.sid, server, None, Bytes::new(), self.now);
         (self.handle(), client)
     }
@@ -130,7 +126,7 @@ fn read_all(client: &mut StdStream) -> Vec<u8> {
 #[tokio::test]
 async fn the_reply_to_a_probe_is_written_before_the_turn_ends() {
     let mut fixture = Fixture::polling();
-    let (handle, mut client) = fixture.candidate().await;
+    let (handle, mut client) = fixture.candidate();
     fixture.receive(&handle, "2probe");
     read(&mut client, b"\x81\x063probe");
 }
@@ -138,30 +134,30 @@ async fn the_reply_to_a_probe_is_written_before_the_turn_ends() {
 #[tokio::test]
 async fn a_closed_websocket_is_ignored_and_no_longer_read() {
     let mut fixture = Fixture::polling();
-    let (first, mut client) = fixture.candidate().await;
+    let (first, mut client) = fixture.candidate();
     fixture.receive(&first, "4too early");
-    assert!(first.ended().now_or_never().is_some(), "the reader task was not notified");
+    assert!(first.has_ended());
     assert_eq!(read_all(&mut client), [0x88, 0]);
-    let (second, mut client) = fixture.candidate().await;
+    let (second, mut client) = fixture.candidate();
     fixture.receive(&first, "2probe");
     fixture.gateway.clients.write_control(fixture.key, &first, b"bytes of a dead one");
     fixture.gateway.handle_websocket_closed(fixture.key, &first, true, Some(1002), fixture.now);
     fixture.gateway.turn(fixture.now);
     fixture.receive(&second, "2probe");
     read(&mut client, b"\x81\x063probe");
-    assert!(fixture.is_open() && second.ended().now_or_never().is_none());
+    assert!(fixture.is_open() && !second.has_ended());
 }
 
 #[tokio::test]
 async fn a_blocked_candidates_output_is_not_sent_to_the_next() {
     let mut fixture = Fixture::polling();
-    let (first, _client) = fixture.candidate().await;
+    let (first, _client) = fixture.candidate();
     fixture.flood();
     fixture.gateway.handle_websocket_closed(fixture.key, &first, false, None, fixture.now);
-    let (second, mut client) = fixture.candidate().await;
+    let (second, mut client) = fixture.candidate();
     fixture.receive(&second, "2probe");
     read(&mut client, b"\x81\x063probe");
-    assert!(!fixture.gateway.fanout().handle_writable(fixture.key, &first));
+    fixture.gateway.fanout().handle_writable(fixture.key, &first);
     fixture.gateway.turn(fixture.now);
     assert_eq!(fixture.gateway.env.context.metrics.lagging_members.get(), 0);
 }
@@ -169,10 +165,10 @@ async fn a_blocked_candidates_output_is_not_sent_to_the_next() {
 #[tokio::test]
 async fn a_reset_candidate_does_not_close_the_session() {
     let mut fixture = Fixture::polling();
-    let (handle, client) = fixture.candidate().await;
+    let (handle, client) = fixture.candidate();
     SockRef::from(&client).set_linger(Some(Duration::ZERO)).unwrap();
     drop(client);
-    handle.tcp().readable().await.unwrap();
+    tcp::tests::readable(handle.tcp()).await;
     fixture.receive(&handle, "2probe");
     fixture.gateway.turn(fixture.now);
     assert!(fixture.is_open(), "the session was closed together with its upgrade candidate");
@@ -182,15 +178,15 @@ async fn a_reset_candidate_does_not_close_the_session() {
 #[tokio::test]
 async fn every_upgrade_is_counted_once_by_how_it_ended() {
     let mut fixture = Fixture::polling();
-    let (handle, _client) = fixture.candidate().await;
+    let (handle, _client) = fixture.candidate();
     fixture.gateway.handle_websocket_closed(fixture.key, &handle, true, None, fixture.now);
-    let (_, _client) = fixture.candidate().await;
-    let _refused = fixture.candidate().await;
+    let (_, _client) = fixture.candidate();
+    let _refused = fixture.candidate();
     fixture.now += Duration::from_secs(10);
     fixture.gateway.turn(fixture.now);
-    let (handle, _client) = fixture.candidate().await;
+    let (handle, _client) = fixture.candidate();
     fixture.receive(&handle, "4too early");
-    let (handle, _client) = fixture.candidate().await;
+    let (handle, _client) = fixture.candidate();
     fixture.receive(&handle, "2probe");
     fixture.receive(&handle, "5");
     fixture.gateway.turn(fixture.now);
@@ -207,13 +203,13 @@ async fn every_upgrade_is_counted_once_by_how_it_ended() {
 #[tokio::test]
 async fn closed_connections_are_not_counted_as_lagging() {
     for ends in [CloseReason::ServerClose, CloseReason::SlowConsumer] {
-        let (mut fixture, _client) = Fixture::websocket().await;
+        let (mut fixture, _client) = Fixture::websocket();
         fixture.flood();
         fixture.gateway.close(fixture.key, ends, fixture.now);
         fixture.gateway.turn(fixture.now);
         assert_eq!(fixture.gateway.env.context.metrics.lagging_members.get(), 0);
     }
-    let (mut fixture, _client) = Fixture::websocket().await;
+    let (mut fixture, _client) = Fixture::websocket();
     fixture.flood();
     let handle = fixture.handle();
     fixture.gateway.handle_websocket_closed(fixture.key, &handle, false, Some(1002), fixture.now);
@@ -223,17 +219,15 @@ async fn closed_connections_are_not_counted_as_lagging() {
 
 #[tokio::test]
 async fn a_lagging_client_that_disconnects_is_not_counted_as_slow() {
-    let (mut fixture, client) = Fixture::websocket().await;
+    let (mut fixture, client) = Fixture::websocket();
     fixture.flood();
     let handle = fixture.handle();
     drop(client);
-    loop {
-        handle.tcp().writable().await.unwrap();
-        if !fixture.gateway.fanout().handle_writable(fixture.key, &handle) {
-            break;
-        }
+    while !handle.has_ended() {
+        tcp::tests::writable(handle.tcp()).await;
+        fixture.gateway.fanout().handle_writable(fixture.key, &handle);
+        fixture.gateway.turn(fixture.now);
     }
-    fixture.gateway.turn(fixture.now);
     let metrics = &fixture.gateway.env.context.metrics;
     assert_eq!(metrics.connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
     assert_eq!(metrics.slow_consumers_closed.get(), 0);
@@ -241,7 +235,7 @@ async fn a_lagging_client_that_disconnects_is_not_counted_as_slow() {
 
 #[tokio::test]
 async fn bytes_count_as_sent_only_once_written() {
-    let (mut fixture, mut client) = Fixture::websocket().await;
+    let (mut fixture, mut client) = Fixture::websocket();
     fixture.flood();
     fixture.gateway.close(fixture.key, CloseReason::ServerClose, fixture.now);
     fixture.gateway.turn(fixture.now);
@@ -275,7 +269,7 @@ async fn a_lost_poll_response_closes_the_session() {
 async fn a_lost_noop_does_not_close_the_session() {
     let mut fixture = Fixture::polling();
     drop(fixture.poll());
-    let (handle, _client) = fixture.candidate().await;
+    let (handle, _client) = fixture.candidate();
     fixture.receive(&handle, "2probe");
     fixture.receive(&handle, "5");
     assert!(fixture.is_open());

@@ -77,8 +77,8 @@ pub(super) struct Delivery<'a> {
 
 impl<'a> Delivery<'a> {
     pub(super) fn of(gateway: &'a mut Gateway) -> Delivery<'a> {
-        let Gateway { env, clients, rooms, outgoing, tally, workers, .. } = gateway;
-        let fanout = Fanout { env, clients, rooms, outgoing, tally };
+        let Gateway { env, clients, rooms, tally, workers, .. } = gateway;
+        let fanout = Fanout { env, clients, rooms, tally };
         Delivery { fanout, connections: &workers.connections, output: &mut workers.output }
     }
 
@@ -215,13 +215,13 @@ impl<'a> Delivery<'a> {
 
     /// As `write`, but large frames are not copied for each recipient.
     fn write_shared(&mut self, key: ConnKey, frames: &Bytes) {
-        let Fanout { env, clients, outgoing, tally, .. } = &mut self.fanout;
+        let Fanout { env, clients, tally, .. } = &mut self.fanout;
         let is_shared = |parser| parser == Parser::Json && frames.len() > COPY_BYTES_MAX;
         match clients.get_mut(key).filter(|it| is_shared(it.parser())).and_then(|connection| connection.websocket()) {
             Some(wire) => {
                 let compressed = wire.handle().compress(frames).map(Bytes::from);
                 let next = wire.write_shared(compressed.as_ref().unwrap_or(frames), env.queue_bytes(), tally);
-                clients.after_write(key, next, outgoing);
+                clients.after_write(key, next);
             }
             None => self.write(key, frames),
         }
