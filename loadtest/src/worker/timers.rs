@@ -28,6 +28,9 @@ const QUIET_INCOMPLETE_NS: u64 = 2_000_000_000;
 const SETTLE_MAX_NS: u64 = 60_000_000_000;
 /// Maximum number of random picks to find a joined member to replace; after that, the replacement is skipped.
 const PICKS_MAX: usize = 16;
+/// The most reconnects and replacements between two polls of the sockets. When a server fails, thousands are due at
+/// once, and their handshakes would time out before any of them was served.
+const CHURN_ACTIONS_MAX: usize = 32;
 
 impl Worker {
     pub(super) fn next_due(&self) -> u64 {
@@ -37,7 +40,7 @@ impl Worker {
         ramp.min(publishing).min(moves).min(self.next_tick_ns).min(self.next_housekeeping_ns)
     }
 
-    /// Runs all work that is due at `now_ns`.
+    /// Runs the work that is due at `now_ns`.
     pub(super) fn run_due(&mut self, now_ns: u64) -> anyhow::Result<()> {
         self.publish_due();
         while let Some(step) = self.ramp.as_mut().and_then(|ramp| ramp.poll_action(now_ns)) {
@@ -56,7 +59,8 @@ impl Worker {
             }
             self.publish_due();
         }
-        while let Some(step) = self.churn.poll_action(self.present, now_ns) {
+        for _ in 0..CHURN_ACTIONS_MAX {
+            let Some(step) = self.churn.poll_action(self.present, now_ns) else { break };
             self.apply_churn(step, now_ns);
             self.publish_due();
         }
