@@ -9,6 +9,7 @@
 
 mod background;
 mod cluster;
+pub(crate) mod crowd;
 mod mesh;
 mod peers;
 mod report;

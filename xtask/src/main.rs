@@ -72,6 +72,8 @@ enum Command {
     Micro,
     /// Load three nodes and check order, loss, duplicates, a late join and an idle node.
     ClusterSoak(soak::Options),
+    /// Connect 45,000 clients in small rooms to three nodes and kill one; checks that all recover and nothing is lost.
+    Crowd(bench::crowd::Options),
     /// Flood one room on three nodes, also over a slow link; checks that nothing is lost and quiet rooms stay
     /// responsive.
     HotRoom,
@@ -132,6 +134,7 @@ fn main() -> ExitCode {
         Command::Instructions(options) => instructions::command(&options),
         Command::Micro => instructions::time(),
         Command::ClusterSoak(options) => soak::command(&options),
+        Command::Crowd(options) => bench::crowd::command(&options),
         Command::HotRoom => soak::hot_room(),
         Command::AnyNode(options) => any_node::command(&options),
         Command::DefaultLimits(options) => default_limits::command(&options),

@@ -3,7 +3,7 @@
 //! The servers, the broker and the generator share the machine.
 
 use super::peers::{EMIT, Peer, Program};
-use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite};
+use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite, small_rooms};
 use super::three_servers;
 use super::wire::Wire;
 
@@ -41,24 +41,6 @@ const PEERS: &[Peer] = &[
     Peer { name: NATS, program: Program::Nats, generator_options: &["--dialect", "nats"], options: &[] },
     Peer { name: STARLING, program: Program::Starling, generator_options: &[], options: &[] },
 ];
-
-const fn small_rooms(publishers: &'static str, pace: [&'static str; 2]) -> [&'static str; 12] {
-    let [option, value] = pace;
-    [
-        "run",
-        "broadcast",
-        "--members",
-        "10000",
-        "--rooms",
-        "1000",
-        "--publishers",
-        publishers,
-        option,
-        value,
-        "--duration",
-        "5s",
-    ]
-}
 
 const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -115,7 +97,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
-        load: &small_rooms("30", ["--rate", "1000"]),
+        load: &small_rooms("30", ["--rate", "1000"], "5s"),
         metrics: &[CPU, P50, P99, LOCAL, REMOTE, LOST, ORDERS],
     },
     Scenario {
@@ -124,7 +106,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
-        load: &small_rooms("64", ["--outstanding", "1"]),
+        load: &small_rooms("64", ["--outstanding", "1"], "5s"),
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
     },
 ];

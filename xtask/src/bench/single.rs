@@ -4,7 +4,7 @@
 //! these durations, and results vary between rounds rather than within one.
 
 use super::peers::{self, EMIT, Peer, Program};
-use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite};
+use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite, small_rooms};
 use super::wire::Wire;
 
 const FLOOR: &str = "floor-write";
@@ -79,23 +79,7 @@ const PEERS: &[Peer] = &[
     },
 ];
 
-const fn small_rooms(duration: &'static str) -> [&'static str; 12] {
-    [
-        "run",
-        "broadcast",
-        "--members",
-        "10000",
-        "--rooms",
-        "1000",
-        "--publishers",
-        "64",
-        "--outstanding",
-        "1",
-        "--duration",
-        duration,
-    ]
-}
-
+const ONE_OUTSTANDING: [&str; 2] = ["--outstanding", "1"];
 const TLS_PEERS: &[&str] = &[SOCKET_IO, UWEBSOCKETS, STARLING];
 const TRAFFIC: Metric = Metric { heading: "B per delivery", pointer: "/step/bytes_per_delivery" };
 const GENERATOR: Metric = Metric { heading: "generator cores", pointer: "/step/generator/cores/0" };
@@ -227,17 +211,26 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
-        load: &small_rooms("4s"),
+        load: &small_rooms("64", ONE_OUTSTANDING, "4s"),
         metrics: SATURATED,
     },
     Scenario {
         name: "S4 in slices",
         shows: "the same, time-sliced",
-        peers: &[FLOOR, STARLING, NO_HISTORY, UNACKED, BARE],
+        peers: &[FLOOR, UWEBSOCKETS, STARLING, NO_HISTORY, UNACKED, BARE],
         sharing: Sharing::Sliced,
         wire: Wire::Plain,
-        load: &small_rooms("30s"),
+        load: &small_rooms("64", ONE_OUTSTANDING, "20s"),
         metrics: SLICED,
+    },
+    Scenario {
+        name: "S4 at 1,000 a second",
+        shows: "the same rooms; 30 publishers, each to its own room, send 1,000 messages a second in total",
+        peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &small_rooms("30", ["--rate", "1000"], "4s"),
+        metrics: &[P50, P99, CPU, LOST],
     },
     Scenario {
         name: "S5",

@@ -57,6 +57,25 @@ pub(super) struct Scenario {
     pub(super) metrics: &'static [Metric],
 }
 
+/// The load of 1,000 rooms of 10 members. `pace` is the generator's option for the rate, with its value.
+pub(super) const fn small_rooms<'a>(publishers: &'a str, pace: [&'a str; 2], duration: &'a str) -> [&'a str; 12] {
+    let ([option, value], [members, rooms]) = (pace, ["10000", "1000"]);
+    [
+        "run",
+        "broadcast",
+        "--members",
+        members,
+        "--rooms",
+        rooms,
+        "--publishers",
+        publishers,
+        option,
+        value,
+        "--duration",
+        duration,
+    ]
+}
+
 /// How the benchmarked servers share the machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sharing {

@@ -12,7 +12,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const SERVERS: usize = 3;
+pub(super) const SERVERS: usize = 3;
+const KEY: &str = "cluster.key";
 /// How long three servers may take to form a cluster.
 const FORM_LIMIT: Duration = Duration::from_secs(30);
 
@@ -23,47 +24,75 @@ struct Ports {
     mesh: u16,
 }
 
+/// The addresses and files of a cluster, with which each of its servers can be started.
+pub(super) struct Layout<'a> {
+    program: Program,
+    binaries: &'a Path,
+    folder: &'a Path,
+    ports: Vec<Ports>,
+}
+
+impl<'a> Layout<'a> {
+    /// Chooses free ports, and creates a cluster key in `folder`.
+    pub(super) fn new(program: Program, binaries: &'a Path, folder: &'a Path) -> Result<Layout<'a>> {
+        let free = |_| Ok(Ports { client: free_port()?, admin: free_port()?, mesh: free_port()? });
+        let ports = (0..SERVERS).map(free).collect::<Result<_>>()?;
+        let create_key = ["-c", "umask 077; head -c 32 /dev/urandom | base64 > \"$0\""];
+        run::check(run::command("sh").args(create_key).arg(folder.join(KEY)))?;
+        Ok(Layout { program, binaries, folder, ports })
+    }
+
+    /// Starts one server, with `options` as further arguments.
+    pub(super) fn start(&self, number: usize, options: &[&str]) -> Result<Server> {
+        let ports = &self.ports[number];
+        let mut command = self.program.command(None, self.binaries, ports.client)?;
+        let others: Vec<u16> = self.ports.iter().map(|other| other.mesh).filter(|mesh| *mesh != ports.mesh).collect();
+        if self.program == Program::Nats {
+            add_nats_options(&mut command, ports, &others);
+        } else if self.program == Program::Starling {
+            let name = format!("bench-{number}");
+            command.args(["--node", &name, "--cluster-key-file"]).arg(self.folder.join(KEY));
+            add_mesh_options(command.arg("--data-dir").arg(self.folder.join(&name)), ports, &others);
+        }
+        Server::start(command.args(options), ports.client)
+    }
+
+    /// Waits until each Starling or NATS server is healthy and sees the other two.
+    pub(super) fn wait_until_formed(&self) -> Result<()> {
+        let begin = clock::now();
+        while !self.admin_ports().all(|admin| sees_all(self.program, self.binaries, admin)) {
+            if begin.elapsed() > FORM_LIMIT {
+                bail!("the three servers did not form a healthy cluster in {} s", FORM_LIMIT.as_secs());
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        Ok(())
+    }
+
+    /// The admin port of each server.
+    pub(super) fn admin_ports(&self) -> impl Iterator<Item = u16> {
+        self.ports.iter().map(|ports| ports.admin)
+    }
+}
+
 /// Starts three servers of the peer from `binaries`, with their data in `folder`.
 pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> Result<Deployment> {
     if wire != Wire::Plain {
         bail!("clusters are measured without TLS and compression");
     }
-    let free = |_| Ok(Ports { client: free_port()?, admin: free_port()?, mesh: free_port()? });
-    let all = (0..SERVERS).map(free).collect::<Result<Vec<Ports>>>()?;
     let broker = match peer.program {
         Program::Starling | Program::Nats => None,
         Program::SocketIo | Program::Rust(_) | Program::UWebSockets => Some(redis()?),
         Program::Application | Program::Worker => bail!("{} does not run as a cluster", peer.name),
     };
-    let key = folder.join("cluster.key");
-    run::check(run::command("sh").args(["-c", "umask 077; head -c 32 /dev/urandom | base64 > \"$0\""]).arg(&key))?;
-    let mut deployment = Deployment { servers: Vec::new(), backend: broker, link_port: None };
-    for (number, ports) in all.iter().enumerate() {
-        let mut command = peer.program.command(None, binaries, ports.client)?;
-        let others: Vec<u16> = all.iter().map(|other| other.mesh).filter(|mesh| *mesh != ports.mesh).collect();
-        match &deployment.backend {
-            Some(redis) => drop(command.args(["--redis", &format!("redis://{}", redis.address())])),
-            None if peer.program == Program::Nats => add_nats_options(&mut command, ports, &others),
-            None => {
-                let name = format!("bench-{number}");
-                command
-                    .args(["--node", &name, "--cluster-key-file"])
-                    .arg(&key)
-                    .arg("--data-dir")
-                    .arg(folder.join(&name));
-                add_mesh_options(&mut command, ports, &others);
-            }
-        }
-        deployment.servers.push(Server::start(command.args(peer.options), ports.client)?);
+    let layout = Layout::new(peer.program, binaries, folder)?;
+    let url = broker.as_ref().map(|redis| format!("redis://{}", redis.address()));
+    let options: Vec<&str> = url.iter().flat_map(|url| ["--redis", url]).chain(peer.options.iter().copied()).collect();
+    let servers = (0..SERVERS).map(|number| layout.start(number, &options)).collect::<Result<_>>()?;
+    if broker.is_none() {
+        layout.wait_until_formed()?;
     }
-    let begin = clock::now();
-    while deployment.backend.is_none() && !all.iter().all(|ports| sees_all(peer.program, binaries, ports.admin)) {
-        if begin.elapsed() > FORM_LIMIT {
-            bail!("the three servers did not form a healthy cluster in {} s", FORM_LIMIT.as_secs());
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Ok(deployment)
+    Ok(Deployment { servers, backend: broker, link_port: None })
 }
 
 fn add_mesh_options(command: &mut Command, ports: &Ports, others: &[u16]) {
