@@ -37,7 +37,8 @@ describe("history and recovery", () => {
     const results = await Promise.all(joins);
     for (const [index, client] of clients.entries()) {
       const { count, offset, complete } = results[index];
-      assert.deepEqual([count, complete], [20, true]);
+      // Stored events that the client's node has not yet received from their worker follow live, so few may precede the join.
+      assert.deepEqual([count, complete], [Math.min(20, offset), true]);
       await eventually(() => client.events.length >= first + second - offset + count);
       assert.equal(client.events.length, first + second - offset + count);
       assert.deepEqual(client.events, clients[0].events.slice(-client.events.length));

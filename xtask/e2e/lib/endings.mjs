@@ -80,7 +80,8 @@ export function testEndings(title, runtime) {
     test("a rebalance", () =>
       survives(
         async ({ home }) => {
-          const { nodes } = await (await home.ask("/api/rebalance", JSON.stringify({ over_ms: 500 }))).json();
+          // A limit allows one round only. A later round could close a connection before its client has reported it.
+          const { nodes } = await (await home.ask("/api/rebalance", JSON.stringify({ over_ms: 500, limit: 4 }))).json();
           assert.ok(nodes[0].limit > 0, JSON.stringify(nodes));
           await until(async () => !(await (await home.ask("/api/rebalance")).json()).moving, WAIT_MS, () => "the rebalance to end");
           return home.metric("starling_rebalance_told_total");
