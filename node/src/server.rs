@@ -18,6 +18,7 @@ pub(crate) mod forward;
 mod handover;
 mod home;
 mod remote_addr;
+mod reserve;
 mod site;
 pub(crate) mod tls;
 pub(crate) mod transport;

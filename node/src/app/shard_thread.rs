@@ -2,7 +2,7 @@
 //! loop.
 //!
 //! Invariants:
-//! - A turn covers a batch of the inputs that have arrived, so output is batched under load and sent immediately when idle.
+//! - A turn covers a batch of inputs, so output is batched under load and sent immediately when idle.
 //! - Room members that a turn did not write to are served by the next turn, which starts as soon as new input has been
 //!   read.
 //! - Even while it has work, the loop yields to the thread's other tasks and checks the kernel for input.
@@ -99,7 +99,7 @@ async fn serve(start: Start) -> std::io::Result<SavedSlots> {
 /// Runs the shard's event loop until the shard stops. Cancel safe, because `Shard::turn` never awaits.
 async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Receiver<Message>) {
     let thread = usize::from(shard.number());
-    // Both outlive the iterations, because registering them costs as much as the rest of a short turn.
+    // Both outlive the iterations, so that a short turn does not register them again.
     let (mut ending, mut timer) = (pin!(shard.ending()), pin!(sleep(Duration::ZERO)));
     let mut heartbeat_at = clock::now();
     while !shard.is_ending() {

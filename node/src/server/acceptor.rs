@@ -24,7 +24,12 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use super::{ClientPort, RETRY_AFTER, remote_addr::RemoteAddr, serve};
+use super::{
+    ClientPort, RETRY_AFTER,
+    remote_addr::RemoteAddr,
+    reserve::{Reserve, Verdict},
+    serve,
+};
 use crate::{
     metrics::RejectReason,
     platform,
@@ -36,11 +41,6 @@ use crate::{
 
 /// The pause after `accept` fails, so that the loop does not spin while file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// The most file descriptors reserved for the node itself. Under a low limit, one in `RESERVE_SHARE` is reserved.
-const RESERVE_MAX: u64 = 64;
-const RESERVE_SHARE: u64 = 8;
-/// The most concurrent "out of descriptors" responses per shard. Each one holds a reserved descriptor.
-const DESCRIPTOR_REFUSALS_MAX: usize = 2;
 /// The minimum interval between warnings about exhausted file descriptors.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// The most concurrent TLS handshakes per shard. Each one holds about 20 KiB.
@@ -57,17 +57,14 @@ struct Acceptor {
     port: Arc<ClientPort>,
     handshakes: Cell<usize>,
     refusals: Cell<usize>,
-    /// The first file descriptor number that is reserved for the node. The kernel always assigns the lowest free
-    /// number.
-    reserve: u64,
+    reserve: Reserve,
     /// When the last warning about exhausted file descriptors was logged.
     last_warning: Cell<Option<Instant>>,
 }
 
 impl Acceptor {
     fn new(port: Arc<ClientPort>) -> Acceptor {
-        let limit = platform::open_file_limit().unwrap_or(u64::MAX);
-        let reserve = limit - (limit / RESERVE_SHARE).min(RESERVE_MAX);
+        let reserve = Reserve::of(platform::open_file_limit().unwrap_or(u64::MAX));
         Acceptor { port, handshakes: Cell::new(0), refusals: Cell::new(0), reserve, last_warning: Cell::new(None) }
     }
 
@@ -125,11 +122,14 @@ pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: Tc
 
 fn handle_accepted(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, peer: IpAddr) {
     let (at, acceptor) = (shard.clone(), acceptor.clone());
-    if u64::try_from(tcp.as_raw_fd()).is_ok_and(|descriptor| descriptor >= acceptor.reserve) {
+    let verdict = acceptor.reserve.verdict(tcp.as_raw_fd().unsigned_abs().into());
+    if verdict != Verdict::Serve {
         shard.context().metrics.rejected.of(RejectReason::Descriptors).inc();
         acceptor.warn_exhausted("the remaining descriptors are reserved for the node", clock::now());
-        return shard
-            .spawn(async move { refuse(&acceptor, DESCRIPTOR_REFUSALS_MAX, tcp, AdmissionError::Descriptors).await });
+        if verdict == Verdict::Refuse {
+            shard.spawn(async move { refuse(&acceptor, tcp, AdmissionError::Descriptors).await });
+        }
+        return;
     }
     let Some((tcp, permit)) = acquire_permit(shard, &acceptor, tcp, peer) else { return };
     if !shard.context().settings().config.server.proxy_protocol {
@@ -161,7 +161,7 @@ fn acquire_permit(
         Err(why) => {
             shard.context().metrics.rejected.of(why.reason()).inc();
             let acceptor = acceptor.clone();
-            shard.spawn(async move { refuse(&acceptor, REFUSALS_MAX, tcp, why).await });
+            shard.spawn(async move { refuse(&acceptor, tcp, why).await });
             None
         }
     }
@@ -261,15 +261,15 @@ async fn tls_handshake(shard: &Shard, acceptor: &Acceptor, tls: &Tls, tcp: TcpSt
     None
 }
 
-/// Refuses a connection. The reason is sent unless `max` refusals are in progress or the port uses TLS, where a
-/// response would cost a handshake.
-async fn refuse(acceptor: &Acceptor, max: usize, tcp: TcpStream, why: AdmissionError) {
-    if acceptor.port.tls.is_none() && acceptor.refusals.get() < max {
+/// Refuses a connection. The reason is sent unless the port uses TLS, where a response would cost a handshake.
+async fn refuse(acceptor: &Acceptor, tcp: TcpStream, why: AdmissionError) {
+    if acceptor.port.tls.is_none() {
         send_refusal(acceptor, tcp, why.response()).await;
     }
 }
 
-/// Writes an HTTP error response without waiting for the request, then closes the connection.
+/// Writes an HTTP error response without waiting for the request, then closes the connection. Beyond `REFUSALS_MAX`
+/// it only closes.
 async fn send_refusal(acceptor: &Acceptor, mut tcp: TcpStream, (status, why): (u16, &str)) {
     let Some(_counted) = CountGuard::try_acquire(REFUSALS_MAX, &acceptor.refusals) else { return };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
