@@ -46,11 +46,6 @@ impl Backlog {
         late
     }
 
-    /// Whether the client has a backlog.
-    pub(super) fn exists(&self) -> bool {
-        self.standing.is_some()
-    }
-
     /// Ends the backlog, for example after a read that found no data.
     pub(super) fn clear(&mut self) {
         self.standing = None;

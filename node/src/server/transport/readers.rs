@@ -145,7 +145,6 @@ impl Readers {
         for event in &self.events {
             let Some(entry) = self.entries.get_mut(event.token().0) else { continue };
             let hung_up = event.is_read_closed() || event.is_error();
-            entry.ready.hung_up |= hung_up;
             entry.ready.readable |= hung_up || event.is_readable();
             entry.ready.writable |= hung_up || event.is_writable();
             entry.enqueue(event.token(), &mut self.queue);

@@ -43,10 +43,9 @@ type ReadFlow<T = ()> = ControlFlow<Option<(bool, Option<u16>)>, T>;
 /// The state of a socket, as far as the poller has reported it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Readiness {
-    /// A read may return data.
+    /// A read may return data. Only a read that would block clears this, although a short one has emptied the socket
+    /// too: the extra read often finds the rest of a burst, which then shares the writes to a room's members.
     pub(super) readable: bool,
-    /// The client has closed its side, or the socket has failed. No further event reports that.
-    pub(super) hung_up: bool,
     pub(super) writable: bool,
 }
 
@@ -167,9 +166,6 @@ impl Reader {
                 let left = read == scratch.len() || self.line.tcp().has_tls_input();
                 let late = self.backlog.record_read(left, clock::now)
                     && !shard.context().settings().client_limits.paces_messages();
-                // A short read has emptied the socket, which saves the read that would block. Only a backlog needs
-                // that read, to end.
-                ready.readable = left || ready.hung_up || self.backlog.exists();
                 let flow = self.parse(shard, &mut scratch[..read], late);
                 // The time that one large message takes to arrive does not count as a backlog.
                 if self.incomplete.as_ref().is_some_and(|parser| parser.pending_bytes() > scratch.len()) {
