@@ -144,7 +144,7 @@ impl Runtime for InlineRuntime {
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        Ok(Arc::new(udp::Socket::new(socket, self.0.clone())?))
+        Ok(Arc::new(udp::Socket::new(socket, &self.0)?))
     }
 
     fn now(&self) -> Instant {

@@ -40,7 +40,7 @@ pub(crate) struct Socket {
 
 impl Socket {
     /// Registers `socket` with `runtime`.
-    pub(crate) fn new(socket: UdpSocket, runtime: Handle) -> io::Result<Socket> {
+    pub(crate) fn new(socket: UdpSocket, runtime: &Handle) -> io::Result<Socket> {
         let (state, _entered) = (UdpSocketState::new((&socket).into())?, runtime.enter());
         #[expect(deprecated, reason = "sound for an owned descriptor; the replacement is an unsafe function")]
         let io = AsyncFd::with_interest(socket, Interest::READABLE)?;
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     fn bound() -> Arc<Socket> {
-        Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap(), Handle::current()).unwrap())
+        Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap(), &Handle::current()).unwrap())
     }
 
     fn send(from: &Socket, to: &Socket, contents: &[u8]) {
