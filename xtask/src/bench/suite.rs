@@ -89,8 +89,8 @@ pub(super) enum Sharing {
 }
 
 /// A table column: its heading and a JSON pointer to its value. `/step` is the last step of the generator's report,
-/// `/ramp` the ramp before its first step, `/found` the result of a rate search, `/mesh` the CPU time of mesh threads,
-/// and `/message` the rate and cost of published messages.
+/// `/first` its first step, `/found` the result of a rate search, `/mesh` the CPU time of mesh threads, and `/message`
+/// the rate and cost of published messages.
 pub(super) struct Metric {
     pub(super) heading: &'static str,
     pub(super) pointer: &'static str,
@@ -229,8 +229,8 @@ fn measure_peer(
     let step = steps.last().context("the report has no step")?;
     let mesh = mesh.map(|mesh| mesh.results(servers, step["accepted"].as_f64().unwrap_or_default())).transpose()?;
     let message = per_message(step, servers.link_bytes()?);
-    let ramp = &steps[0]["ramp"];
-    let measured = json!({ "step": step, "ramp": ramp, "found": report["found"], "mesh": mesh, "message": message });
+    let measured =
+        json!({ "step": step, "first": steps[0], "found": report["found"], "mesh": mesh, "message": message });
     Ok(Measurement {
         peer: peer.name,
         scenario: scenario.name,
