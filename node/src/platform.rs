@@ -1,4 +1,4 @@
-//! The operating system calls that differ between Linux and other Unix systems.
+//! The operating system calls that differ between Linux and other Unix systems, and the allocator (`heap`).
 //!
 //! `linux` and `portable` implement the same functions. `portable` lets macOS run a node for development, and the cargo
 //! feature `portable` selects it on Linux too. Tests compile both, and run the same checks on each.
@@ -7,6 +7,7 @@
 //! - No other module makes a Linux-only call or reads `/proc` or `/sys`, which `cargo xtask tidy` checks.
 //! - A value that the system does not provide is `None`, never an estimate.
 
+mod heap;
 #[cfg(all(target_os = "linux", any(test, not(feature = "portable"))))]
 mod linux;
 #[cfg(any(test, feature = "portable", not(target_os = "linux")))]
@@ -24,6 +25,7 @@ use socket2::{Domain, Socket, Type};
 use self::linux as system;
 #[cfg(any(feature = "portable", not(target_os = "linux")))]
 use self::portable as system;
+pub(crate) use heap::heap_stats;
 pub(crate) use system::{
     COUNTS_UDP_DROPS, container_arguments, cores, kernel_setting, listen, port_owner_command, process_stats,
     resident_bytes, resource_limits, send, set_unsent_limit, set_user_timeout, total_memory, udp_drops,

@@ -1,4 +1,5 @@
-//! The standard Prometheus `process_*` metrics, read from the kernel at each scrape.
+//! The standard Prometheus `process_*` metrics and the heap size, read from the kernel and the allocator at each
+//! scrape.
 //!
 //! Invariants: a value that cannot be read is omitted. Reading takes none of the node's locks.
 
@@ -9,7 +10,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::platform;
 
-/// The collector of the `process_*` metrics.
+/// The collector of the metrics that describe the process.
 #[derive(Debug)]
 pub(super) struct Process;
 
@@ -40,6 +41,7 @@ impl Collector for Process {
             ("process_threads", "Threads", stats.threads),
             ("process_open_fds", "Open file descriptors", stats.open_files),
             ("process_max_fds", "Limit of open file descriptors", platform::open_file_limit()),
+            ("starling_heap_allocated_bytes", "Heap memory in use", platform::heap_stats().map(|heap| heap.allocated)),
         ] {
             if let Some(value) = value {
                 put(name, help, &ConstGauge::new(value))?;

@@ -120,6 +120,7 @@ fn a_value_appears_only_under_its_own_label() {
     let moved: Vec<_> = samples
         .iter()
         .filter(|(name, _, value)| name.starts_with("starling_") && !name.ends_with("_info") && *value != 0.0)
+        .filter(|(name, ..)| name != "starling_heap_allocated_bytes")
         .map(|(name, labels, value)| (name.as_str(), labels.values().next().map_or("", String::as_str), *value))
         .collect();
     let expected = [

@@ -17,13 +17,6 @@ use crate::{
     util::pressure::{self, Level, Limit},
 };
 
-/// Uses jemalloc, whose background thread releases memory that has been free for ten seconds. glibc's allocator would
-/// retain almost all the memory of a burst. On macOS jemalloc has no such thread, and releases memory during later
-/// allocations.
-#[cfg(all(feature = "jemalloc", not(test)))]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 /// Interval between memory samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 /// The number of samples after which the cgroup limit is read again, because a running container can be resized.
@@ -46,7 +39,7 @@ pub(crate) async fn watch(context: &NodeState) {
         let limit = limit.unwrap_or(Limit::Configured(u64::MAX));
         let Some(resident) = resident() else { continue };
         let short = pressure::level(before, resident, limit) > Level::Calm;
-        let used = if short { resident.saturating_sub(heap().map_or(0, |heap| heap.spare)) } else { resident };
+        let used = resident.saturating_sub(short.then(platform::heap_stats).flatten().map_or(0, |heap| heap.spare));
         let (level, limit) = (pressure::level(before, used, limit), limit.bytes());
         if level == before {
             continue;
@@ -79,29 +72,7 @@ fn limit(config: &Config, cgroup_bytes: Option<u64>) -> Option<Limit> {
 
 /// The resident bytes of this process, or of its heap if the system does not report them.
 pub(crate) fn resident() -> Option<u64> {
-    platform::resident_bytes().or_else(|| Some(heap()?.resident))
-}
-
-/// The allocator's statistics, in bytes.
-struct Heap {
-    resident: u64,
-    /// The part of `resident` that is not in use: recently freed memory and fragmentation.
-    spare: u64,
-}
-
-#[cfg(feature = "jemalloc")]
-fn heap() -> Option<Heap> {
-    use tikv_jemalloc_ctl::{epoch, stats};
-    epoch::advance().ok()?;
-    let (resident, used) =
-        (stats::resident::read().ok()?, stats::allocated::read().ok()? + stats::metadata::read().ok()?);
-    Some(Heap { resident: resident as u64, spare: resident.saturating_sub(used) as u64 })
-}
-
-/// Returns `None`, because without jemalloc there are no allocator statistics.
-#[cfg(not(feature = "jemalloc"))]
-fn heap() -> Option<Heap> {
-    None
+    platform::resident_bytes().or_else(|| Some(platform::heap_stats()?.resident))
 }
 
 #[cfg(test)]
@@ -124,19 +95,5 @@ mod tests {
     #[test]
     fn this_process_uses_memory() {
         assert!(resident().is_some_and(|bytes| bytes > 1 << 20));
-    }
-
-    #[test]
-    #[cfg(feature = "jemalloc")]
-    fn fragmented_free_memory_counts_as_spare() {
-        const PIECES: usize = 100_000;
-        const BYTES: usize = 600;
-        // Keep every second allocation, so that no page becomes free.
-        let mut pieces: Vec<Option<Vec<u8>>> = (0..PIECES).map(|_| Some(vec![1; BYTES])).collect();
-        let before = heap().unwrap().spare;
-        pieces.iter_mut().step_by(2).for_each(|piece| drop(piece.take()));
-        let (freed, after) = ((PIECES / 2 * BYTES) as u64, heap().unwrap().spare);
-        // Expect only half of the freed bytes, because other tests allocate concurrently.
-        assert!(after >= before + freed / 2, "{before} bytes were spare, {after} are");
     }
 }
