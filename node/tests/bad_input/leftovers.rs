@@ -24,9 +24,11 @@ const PERMITS: usize = 400;
 /// The memory growth allowed per pass over all cases. It covers allocator noise (up to 0.75 MiB was observed) but not
 /// retained input.
 const LEAK_PER_PASS_MAX: f64 = 2.0 * 1024.0 * 1024.0;
-/// How often the cases that finish immediately are repeated to measure the leak per case. `LEAK_PER_CASE_MAX` is the
-/// limit in bytes.
-const REPEATS: usize = 20;
+/// The number of quick cases that warm up the node's tables and caches, and the number that are then measured.
+const WARM_UP_CASES: usize = 1_000;
+const MEASURED_CASES: usize = 4_000;
+/// The heap growth allowed per measured case, in bytes. The total, 500 KiB, lies above the variation of the allocator's
+/// thread caches, which is about 200 KiB.
 const LEAK_PER_CASE_MAX: f64 = 128.0;
 
 /// Tracks a node's resource use, starting before any client connects.
@@ -79,20 +81,20 @@ impl<'a> LeakCheck<'a> {
         );
     }
 
-    /// Runs the `quick` cases `REPEATS` times, in two rounds, and checks the memory growth per case in the second
-    /// round.
+    /// Repeats the `quick` cases, and checks the heap growth per case. Resident memory is too coarse for this: the
+    /// kernel reports it in steps of 128 KiB per core, and it includes freed memory.
     pub(crate) fn repeat(&self, quick: &[Row]) {
-        let quick = vec![quick.to_vec(); REPEATS].concat();
-        let each: Vec<f64> = (0..2)
-            .map(|_| {
-                let before = resident(self.node);
-                let failures = run_all(self.node, &quick);
-                assert!(failures.is_empty(), "{} failed: {}", failures.len(), failures[0]);
-                (resident(self.node) - before) / quick.len() as f64
-            })
-            .collect();
-        println!("{} rows; each left behind, the first time and the second: {each:.0?} bytes", quick.len());
-        assert!(each[1] <= LEAK_PER_CASE_MAX, "a row leaves {each:?} bytes behind");
+        let heap_after = |cases| {
+            let rows: Vec<Row> = quick.iter().cycle().take(cases).cloned().collect();
+            let failures = run_all(self.node, &rows);
+            assert!(failures.is_empty(), "{} failed: {}", failures.len(), failures[0]);
+            self.assert_idle();
+            metric(self.node, "starling_heap_allocated_bytes")
+        };
+        let before = heap_after(WARM_UP_CASES);
+        let each = (heap_after(MEASURED_CASES) - before) / MEASURED_CASES as f64;
+        println!("each of {MEASURED_CASES} cases left {each:.0} bytes behind");
+        assert!(each <= LEAK_PER_CASE_MAX, "a case leaves {each:.0} bytes behind");
     }
 
     /// Checks that the clients' address can open exactly its limit of connections, so no permit was leaked.
