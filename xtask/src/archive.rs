@@ -51,14 +51,6 @@ pub(crate) fn copy(from: &Path, folder: &Path, path: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes `folder` an empty folder.
-pub(crate) fn empty(folder: &Path) -> Result<()> {
-    if folder.exists() {
-        std::fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))?;
-    }
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

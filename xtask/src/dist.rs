@@ -30,7 +30,7 @@ pub(crate) struct Options {
 /// Writes the files of a release. Every failure is an error, so the result is never `Ok(false)`.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let out = run::target().join("artifacts");
-    archive::empty(&out)?;
+    run::empty_folder(&out)?;
     let binaries = match &options.binaries {
         Some(folder) => std::path::absolute(folder)?,
         None => run::build_dist()?,

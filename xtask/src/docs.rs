@@ -116,10 +116,7 @@ fn link(target: &Path, link: &Path) -> Result<()> {
 
 fn run_page(name: &str, blocks: &[Block], python: &Path) -> Result<()> {
     let folder = folder().join(name.replace('/', "-"));
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder)?;
-    }
-    std::fs::create_dir_all(&folder)?;
+    run::empty_folder(&folder)?;
     link(&install::e2e().join("node_modules"), &folder.join("node_modules"))?;
     // The trap stops the page's background processes, because the next page uses the same ports.
     let mut script = String::from("set -euo pipefail\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n");

@@ -58,7 +58,7 @@ pub(crate) fn write(binary: &Path, names: &[&str], file: &Path) -> Result<()> {
 
 /// Creates the folder that the Dockerfile copies, with this binary.
 fn lay_out(binary: &Path, folder: &Path) -> Result<()> {
-    archive::empty(folder)?;
+    run::empty_folder(folder)?;
     // Add a file, because some image builders do not copy an empty folder.
     archive::put(folder, "data/.keep", "")?;
     let root = folder.join("root");

@@ -80,6 +80,13 @@ pub(crate) fn get(port: u16, path: &str) -> Result<String> {
     Ok(response)
 }
 
+/// Reads one sample from the metrics of the node with this admin port. `sample` is the name with its labels.
+pub(crate) fn metric(port: u16, sample: &str) -> Result<f64> {
+    let metrics = get(port, "/metrics")?;
+    let value = metrics.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
+    Ok(value.with_context(|| format!("the node's metrics lack {sample}"))?.trim().parse()?)
+}
+
 /// Returns a currently free port, a different one on each call. Ports from 32,768 up are avoided: the system could
 /// assign one to an outgoing connection before the server binds it.
 pub(crate) fn free_port() -> Result<u16> {

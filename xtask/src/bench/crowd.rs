@@ -66,10 +66,7 @@ pub(crate) struct Options {
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let binaries = super::peers::prepare(&[], options.binaries.as_deref())?;
     let folder = run::target().join("crowd");
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder)?;
-    }
-    std::fs::create_dir_all(&folder)?;
+    run::empty_folder(&folder)?;
     let layout = Layout::new(Program::Starling, &binaries, &folder)?;
     let mut nodes = (0..SERVERS).map(|number| layout.start(number, &[])).collect::<Result<Vec<_>>>()?;
     layout.wait_until_formed()?;
@@ -116,14 +113,10 @@ fn generator(options: &Options, binaries: &Path) -> Command {
 /// Waits until the members and publishers are connected.
 fn wait_for_clients(layout: &Layout<'_>, members: u32) -> Result<()> {
     let (wanted, begin) = (members + members.div_ceil(ROOM_MEMBERS), clock::now());
-    let sockets = |admin| -> Result<u32> {
-        let metrics = server::get(admin, "/metrics")?;
-        let value = metrics.lines().find_map(|line| line.strip_prefix("starling_sockets "));
-        Ok(value.context("a node's metrics lack starling_sockets")?.trim().parse()?)
-    };
     loop {
-        let connected = layout.admin_ports().map(sockets).sum::<Result<u32>>()?;
-        if connected >= wanted {
+        let connected =
+            layout.admin_ports().map(|port| server::metric(port, "starling_sockets")).sum::<Result<f64>>()?;
+        if connected >= f64::from(wanted) {
             return Ok(());
         }
         if begin.elapsed().as_secs() > u64::from(60 + 3 * members / ARRIVALS) {

@@ -65,11 +65,8 @@ impl Deployment {
 
     /// The bytes that the node has received from its worker; `None` if there is no worker.
     pub(super) fn link_bytes(&self) -> Result<Option<f64>> {
-        const SAMPLE: &str = "starling_worker_bytes_total{direction=\"received\"}";
-        let Some(port) = self.link_port else { return Ok(None) };
-        let metrics = server::get(port, "/metrics")?;
-        let value = metrics.lines().find_map(|line| line.strip_prefix(SAMPLE));
-        Ok(Some(value.with_context(|| format!("the node's metrics lack {SAMPLE}"))?.trim().parse()?))
+        let received = |port| server::metric(port, r#"starling_worker_bytes_total{direction="received"}"#);
+        self.link_port.map(received).transpose()
     }
 }
 

@@ -166,9 +166,7 @@ pub(super) fn measure(
     smoke: bool,
 ) -> Result<Vec<Measurement>> {
     let folder = run::target().join("bench");
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder)?;
-    }
+    run::empty_folder(&folder)?;
     let background = BackgroundLoad::now()?;
     // Start all servers before any client, whose ephemeral port could be one that a later server needs.
     let mut deployments = Vec::new();

@@ -33,10 +33,7 @@ impl OwnCluster {
         download()?;
         install::helm()?;
         let images = self.folder.join("images");
-        if images.exists() {
-            fs::remove_dir_all(&images)?;
-        }
-        fs::create_dir_all(&images)?;
+        run::empty_folder(&images)?;
         let work = tempfile::tempdir()?;
         let (program, layer) = (work.path().join("pause"), work.path().join("layer.tar"));
         run::check(run::command("cc").args(["-static", "xtask/k8s/pause.c", "-o"]).arg(program))?;

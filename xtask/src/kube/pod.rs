@@ -73,10 +73,7 @@ pub(super) fn served_paths(paths: BTreeSet<&str>) -> Result<Vec<String>> {
 
 /// Creates valid key and certificate files with the names that the Kubernetes guide uses in Secrets.
 fn make_secrets(folder: &Path) -> Result<()> {
-    if folder.exists() {
-        std::fs::remove_dir_all(folder)?;
-    }
-    std::fs::create_dir_all(folder)?;
+    run::empty_folder(folder)?;
     for name in ["cluster.key", "jwt.key", "publish.key", "admin.key", "worker.key"] {
         let file = folder.join(name);
         std::fs::write(&file, format!("only-for-checking-the-configuration:{name}"))?;

@@ -24,10 +24,7 @@ pub(super) struct Renderer {
 impl Renderer {
     pub(super) fn new(folder: &Path) -> Result<Renderer> {
         // This removes the link to the checkout without following it.
-        if folder.exists() {
-            std::fs::remove_dir_all(folder)?;
-        }
-        std::fs::create_dir_all(folder)?;
+        run::empty_folder(folder)?;
         std::os::unix::fs::symlink(run::root(), folder.join("starling"))?;
         Ok(Renderer { folder: folder.to_owned() })
     }
