@@ -38,7 +38,7 @@ thread_local! {
     static WOKEN: RefCell<Option<VecDeque<Arc<Shared>>>> = const { RefCell::new(None) };
 }
 
-/// Calls `work`, then polls the inline tasks that it woke, and those that they wake.
+/// Calls `work`, then polls the inline tasks that it woke, and those that they wake. Not reentrant.
 pub(crate) fn run_woken<T>(work: impl FnOnce() -> T) -> T {
     let _scope = Scope::enter();
     let result = work();
@@ -56,17 +56,19 @@ pub(crate) fn run_woken<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// The time during which this thread collects the tasks that it wakes. Those left at its end go to the mesh thread.
-struct Scope(Option<VecDeque<Arc<Shared>>>);
+struct Scope;
 
 impl Scope {
     fn enter() -> Scope {
-        Scope(WOKEN.replace(Some(VecDeque::new())))
+        let outer = WOKEN.replace(Some(VecDeque::new()));
+        debug_assert!(outer.is_none(), "run_woken is not reentrant");
+        Scope
     }
 }
 
 impl Drop for Scope {
     fn drop(&mut self) {
-        WOKEN.replace(self.0.take()).iter().flatten().for_each(|task| task.wake_host());
+        WOKEN.take().iter().flatten().for_each(|task| task.wake_host());
     }
 }
 

@@ -13,7 +13,7 @@ const SIGNED: usize = 11;
 /// in four billion.
 const BYTES: usize = 15;
 /// Length of the text form, as long as the reference server's ids.
-const CHARS: usize = 20;
+pub const CHARS: usize = 20;
 /// Domain separation label: session ids are signed with the same key.
 const LABEL: &[u8] = b"socket";
 /// Domain separation label for socket ids derived from a legacy client's session id.

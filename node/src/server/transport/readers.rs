@@ -195,3 +195,22 @@ impl Deadlines {
         Some(token)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_has_only_its_latest_deadline_and_is_due_once() {
+        let (mut deadlines, start) = (Deadlines::default(), clock::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (token, seconds) in [(0, 1), (1, 3), (2, 2), (0, 4), (3, 3)] {
+            deadlines.set(Token(token), Some(at(seconds)));
+        }
+        deadlines.set(Token(2), None);
+        assert_eq!((deadlines.first(), deadlines.pop_due(at(2))), (Some(at(3)), None));
+        let due: Vec<Token> = std::iter::from_fn(|| deadlines.pop_due(at(4))).collect();
+        assert_eq!(due, [Token(1), Token(3), Token(0)]);
+        assert!(deadlines.first().is_none() && deadlines.by_token.is_empty());
+    }
+}

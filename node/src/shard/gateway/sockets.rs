@@ -306,7 +306,8 @@ pub(super) fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<Byt
 
 /// Stores a socket id of the usual length in one allocation. A `String` needs a second one as soon as it is cloned.
 fn compact(id: String) -> ByteString {
-    let owned = <[u8; 20]>::try_from(id.as_bytes()).ok().and_then(|id| Bytes::from_owner(id).try_into().ok());
+    let owned =
+        <[u8; socket_id::CHARS]>::try_from(id.as_bytes()).ok().and_then(|id| Bytes::from_owner(id).try_into().ok());
     owned.unwrap_or_else(|| id.into())
 }
 

@@ -6,13 +6,14 @@ use std::{
     time::Duration,
 };
 
+use mio::Token;
 use socket2::SockRef;
 
 use super::*;
 use crate::{
     app::gateway_alone,
     metrics::{self, UpgradeResult},
-    shard::{handler::NoHandler, message, tcp},
+    shard::{handler::NoHandler, message, raw_socket::ReaderWaker, tcp},
     state::admission,
     util::clock,
 };
@@ -123,20 +124,23 @@ fn read_all(client: &mut StdStream) -> Vec<u8> {
     got
 }
 
-#[tokio::test]
-async fn the_reply_to_a_probe_is_written_before_the_turn_ends() {
+#[test]
+fn the_reply_to_a_probe_is_written_before_the_turn_ends() {
     let mut fixture = Fixture::polling();
     let (handle, mut client) = fixture.candidate();
     fixture.receive(&handle, "2probe");
     read(&mut client, b"\x81\x063probe");
 }
 
-#[tokio::test]
-async fn a_closed_websocket_is_ignored_and_no_longer_read() {
+#[test]
+fn a_closed_websocket_is_ignored_and_no_longer_read() {
     let mut fixture = Fixture::polling();
     let (first, mut client) = fixture.candidate();
+    let (wake, mut woken) = tokio::sync::mpsc::unbounded_channel();
+    first.set_reader(ReaderWaker::new(Token(7), wake));
     fixture.receive(&first, "4too early");
     assert!(first.has_ended());
+    assert_eq!(woken.try_recv(), Ok(Token(7)), "the reader must run, to release the socket");
     assert_eq!(read_all(&mut client), [0x88, 0]);
     let (second, mut client) = fixture.candidate();
     fixture.receive(&first, "2probe");
@@ -148,8 +152,8 @@ async fn a_closed_websocket_is_ignored_and_no_longer_read() {
     assert!(fixture.is_open() && !second.has_ended());
 }
 
-#[tokio::test]
-async fn a_blocked_candidates_output_is_not_sent_to_the_next() {
+#[test]
+fn a_blocked_candidates_output_is_not_sent_to_the_next() {
     let mut fixture = Fixture::polling();
     let (first, _client) = fixture.candidate();
     fixture.flood();
@@ -175,8 +179,8 @@ async fn a_reset_candidate_does_not_close_the_session() {
     assert_eq!(fixture.upgrades(UpgradeResult::Abandoned), 1);
 }
 
-#[tokio::test]
-async fn every_upgrade_is_counted_once_by_how_it_ended() {
+#[test]
+fn every_upgrade_is_counted_once_by_how_it_ended() {
     let mut fixture = Fixture::polling();
     let (handle, _client) = fixture.candidate();
     fixture.gateway.handle_websocket_closed(fixture.key, &handle, true, None, fixture.now);
@@ -200,8 +204,8 @@ async fn every_upgrade_is_counted_once_by_how_it_ended() {
     assert_eq!(connections.of(metrics::Transport::WebSocket).get(), 1);
 }
 
-#[tokio::test]
-async fn closed_connections_are_not_counted_as_lagging() {
+#[test]
+fn closed_connections_are_not_counted_as_lagging() {
     for ends in [CloseReason::ServerClose, CloseReason::SlowConsumer] {
         let (mut fixture, _client) = Fixture::websocket();
         fixture.flood();
@@ -233,8 +237,8 @@ async fn a_lagging_client_that_disconnects_is_not_counted_as_slow() {
     assert_eq!(metrics.slow_consumers_closed.get(), 0);
 }
 
-#[tokio::test]
-async fn bytes_count_as_sent_only_once_written() {
+#[test]
+fn bytes_count_as_sent_only_once_written() {
     let (mut fixture, mut client) = Fixture::websocket();
     fixture.flood();
     fixture.gateway.close(fixture.key, CloseReason::ServerClose, fixture.now);
@@ -244,8 +248,8 @@ async fn bytes_count_as_sent_only_once_written() {
     assert_eq!(fixture.gateway.env.context.metrics.bytes_sent.get(), read);
 }
 
-#[tokio::test]
-async fn a_lost_poll_response_closes_the_session() {
+#[test]
+fn a_lost_poll_response_closes_the_session() {
     let mut fixture = Fixture::polling();
     drop(fixture.poll());
     fixture.send("a");
@@ -265,8 +269,8 @@ async fn a_lost_poll_response_closes_the_session() {
     assert!(!fixture.is_open(), "the session stayed open after losing packets");
 }
 
-#[tokio::test]
-async fn a_lost_noop_does_not_close_the_session() {
+#[test]
+fn a_lost_noop_does_not_close_the_session() {
     let mut fixture = Fixture::polling();
     drop(fixture.poll());
     let (handle, _client) = fixture.candidate();
