@@ -222,7 +222,7 @@ impl Slots {
         } else {
             let owner = self.owner_of(number);
             self.slots.insert(number, Slot::Subscriber(Subscriber::new(number, owner)));
-            self.terms.set_active(number, true);
+            self.terms.active_mut().activate(number);
             self.open_or_subscribe(number);
         }
     }

@@ -32,6 +32,7 @@ impl Slots {
         self.cx.timers.set_time(now, now_ms);
         self.cx.timers.start_ticking(now);
         self.cx.liveness.note_view(view, now);
+        self.terms.active_mut().activate_all();
         self.presence.handle_table(&view.table, now);
         let numbers: Vec<u16> = self.slots.subscribers().map(|(number, _)| number).collect();
         for number in numbers {
@@ -43,6 +44,7 @@ impl Slots {
     /// Handles a new link to an incarnation of `node`, and sends everything that was waiting for it.
     pub fn handle_link_up(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
         self.cx.liveness.link_up(node, generation, now);
+        self.terms.active_mut().activate_all();
         self.send_all_terms(node);
         for number in self.slots.logs().map(|(number, _)| number).collect::<Vec<_>>() {
             if let Some(mut owner) = self.owner(number) {
@@ -71,6 +73,7 @@ impl Slots {
     /// Handles a lost link: drops the subscriptions of `node`, and marks this node's subscriptions there as broken.
     pub fn handle_link_down(&mut self, node: NodeId, now: Instant, now_ms: u64) {
         self.cx.liveness.link_down(node);
+        self.terms.active_mut().activate_all();
         self.cx.stores.forget_peer(node);
         self.cold_start.handle_link_down(node);
         self.cx.pace.forget_overflows(node);
@@ -340,7 +343,7 @@ impl Slots {
     /// Handles the loss of an unknown part of the store's content. This node backfills the slots that it replicates
     /// again, and hands those that it owns over to an in-sync replica.
     pub fn handle_store_loss(&mut self) {
-        self.terms.activate_all();
+        self.terms.active_mut().activate_all();
         self.backfill.handle_store_loss(&mut self.terms, &mut self.cx);
     }
 }

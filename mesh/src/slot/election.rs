@@ -29,12 +29,14 @@ use crate::wire::{
     triple::{Incarnation, Term, TermId, TermMessage},
 };
 
+mod active;
 mod failover;
 mod moves;
+pub(crate) mod rest;
 mod term_state;
 mod terms;
 
-pub(crate) use failover::{ACK_TICKS, check_owner, check_replica};
+pub(crate) use failover::{check_owner, check_replica};
 pub(crate) use moves::Moves;
 pub(crate) use term_state::{BackfillStep, Durability, OwnerState, ReplicaState, Role, Source, TermState};
 use terms::Previous;

@@ -10,12 +10,10 @@ use std::time::Instant;
 use super::{
     Slots,
     context::lane_of,
-    election::{Role, Transition, check_owner, check_replica},
+    election::{Role, Transition, check_owner, check_replica, rest},
     pubsub::Slot,
 };
 use crate::{NodeId, wire::message::Control};
-
-mod rest;
 
 /// Ticks between checks that each presence list has its slot's current owner, which can change through a timeout alone
 /// unless all slots are at rest.
@@ -38,7 +36,7 @@ impl Slots {
         self.perform_presence(now, now_ms);
         if let Some(sweep) = self.cx.timers.begin_sweep(self.cx.config.shards, now) {
             self.slots.sweep(sweep, now, now_ms, &mut self.cx);
-            self.audit(sweep);
+            rest::audit(sweep, &mut self.terms, &mut self.cx);
             self.send_resyncs();
         }
     }
@@ -49,16 +47,22 @@ impl Slots {
         if !self.cx.begin_tick(now) {
             return;
         }
-        let selection = self.select_slots(now);
-        let numbers = self.selected_terms(&selection);
+        if !self.cx.liveness.is_calm(now) || self.cx.stores.any_has_failed() || !self.cold_start.dormant().is_empty() {
+            self.terms.active_mut().activate_all();
+        }
+        let active = self.terms.active_mut().numbers();
+        #[cfg(test)]
+        rest::assert_others_at_rest(&active, &self.terms, &self.slots, &self.backfill, &self.cx);
+        let numbers: Vec<u16> = active.iter().copied().filter(|number| self.terms.contains(*number)).collect();
         self.moves.recount(&numbers, &self.terms);
         for number in &numbers {
             self.tick_slot(*number, now, now_ms);
         }
         self.tick_dormant(now, now_ms);
-        let subscribed = self.selected_subscribers(&selection);
-        for number in &subscribed {
-            self.open_or_subscribe(*number);
+        for number in &active {
+            if self.slots.subscriber(*number).is_some() {
+                self.open_or_subscribe(*number);
+            }
         }
         self.backfill.request_backfill_pages(&self.terms, &mut self.cx);
         self.reads.expire(&numbers, &mut self.terms, now, &mut self.cx.outputs);
@@ -66,8 +70,7 @@ impl Slots {
             self.read_again(&room, requester, now, now_ms);
         }
         self.cx.timers.end_tick();
-        let any_active = self.deactivate_resting(&selection, numbers.into_iter().chain(subscribed));
-        if any_active || selection.is_all() {
+        if rest::deactivate_resting(&active, &mut self.terms, &self.slots, &self.backfill, &self.cx) {
             self.terms.note_owners_unsettled();
         }
         let is_recheck_due = self.cx.timers.every(PRESENCE_TICKS, 0) && self.terms.take_owners_unsettled();

@@ -43,8 +43,6 @@ pub(crate) struct Liveness {
     starting_up: bool,
     /// How long the node counts as just started after its first view.
     startup: Duration,
-    /// Whether a view arrived or a link changed since the last tick.
-    changed: bool,
 }
 
 impl Liveness {
@@ -63,13 +61,11 @@ impl Liveness {
             first_view_at: None,
             starting_up: true,
             startup,
-            changed: false,
         }
     }
 
     /// Updates the cluster membership from a view.
     pub(crate) fn note_view(&mut self, view: &View, now: Instant) {
-        self.changed = true;
         self.table = Some(view.table.clone());
         self.members = view.members.iter().map(|member| (member.node, member.generation)).collect();
         let draining = view.outside.iter().filter(|member| match member.state {
@@ -82,14 +78,12 @@ impl Liveness {
 
     /// Records a link to this generation of `node`. A new link counts as a heartbeat.
     pub(crate) fn link_up(&mut self, node: NodeId, generation: u64, now: Instant) {
-        self.changed = true;
         self.links.insert(node, generation);
         self.note_seen(node, now);
     }
 
     /// Removes the link. The peer has to send its terms again on the next one.
     pub(crate) fn link_down(&mut self, node: NodeId) {
-        self.changed = true;
         self.links.remove(&node);
         self.terms_received.remove(&node);
     }
@@ -229,11 +223,6 @@ impl Liveness {
         };
         let is_steady = self.settled && !self.is_draining() && self.leaving.is_empty();
         is_steady && self.members.iter().all(is_well)
-    }
-
-    /// Whether a view arrived or a link changed since the last call.
-    pub(crate) fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.changed)
     }
 
     pub(crate) fn is_draining(&self) -> bool {

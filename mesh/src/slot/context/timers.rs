@@ -33,8 +33,6 @@ pub(crate) struct Timers {
     now_ms: u64,
     ticked: Option<Instant>,
     ticks: u32,
-    /// The ticks since one last had to check every slot.
-    partial_ticks: u16,
     heartbeat_at: Option<Instant>,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
@@ -112,18 +110,6 @@ impl Timers {
     /// True in one of every `period` ticks. Different values of `phase` spread such work over the ticks.
     pub(crate) fn every(&self, period: u32, phase: u16) -> bool {
         self.ticks.wrapping_add(u32::from(phase)).is_multiple_of(period)
-    }
-
-    /// Counts a tick that checks only some slots, or restarts the count. Returns the count.
-    pub(crate) fn count_partial_tick(&mut self, is_partial: bool) -> u16 {
-        self.partial_ticks = if is_partial { self.partial_ticks.saturating_add(1) } else { 0 };
-        self.partial_ticks
-    }
-
-    /// The values of `phase` for which `every` is true in this tick, in ascending order.
-    pub(crate) fn phases(&self, period: u16) -> impl Iterator<Item = u16> + use<> {
-        let elapsed = u16::try_from(self.ticks % u32::from(period)).unwrap_or(0);
-        ((period - elapsed) % period..=u16::MAX).step_by(period.into())
     }
 
     /// Begins a sweep if one is due, on a node with that many shards.

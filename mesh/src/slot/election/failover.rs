@@ -27,7 +27,7 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// long. This is shorter than `Limits::patience`, so waiting requests do not time out first.
 const OWNER_LOST: Duration = Duration::from_secs(4);
 /// A replica acks in one of this many ticks, if that tick checks its slot. A former owner replies with the newer term.
-pub(crate) const ACK_TICKS: u16 = 50;
+pub(super) const ACK_TICKS: u16 = 50;
 
 /// Checks a slot that this node owns: resends unanswered messages, and decides on a new epoch if no quorum is left.
 pub(crate) fn check_owner(

@@ -4,11 +4,14 @@
 //! other components too, so it is returned as a [`Transition`].
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     time::Instant,
 };
 
-use super::term_state::{OwnerState, ReplicaState, Role, TermState};
+use super::{
+    active::ActiveSlots,
+    term_state::{OwnerState, ReplicaState, Role, TermState},
+};
 use crate::{
     NodeId,
     slot::{
@@ -41,8 +44,8 @@ pub(crate) struct Terms {
     owners_changed: bool,
     /// A slot got a term or was not at rest since the last periodic check of the presence lists' owners.
     owners_unsettled: bool,
-    /// The slots that the next tick must check; `None` for all of them.
-    active: Option<BTreeSet<u16>>,
+    /// Any mutable access to a slot's state activates the slot.
+    active: ActiveSlots,
     /// The id of the last epoch that this process created; initially the random seed.
     lineage_counter: u64,
 }
@@ -74,7 +77,7 @@ impl Terms {
             handover_started: BTreeMap::new(),
             owners_changed: false,
             owners_unsettled: false,
-            active: None,
+            active: ActiveSlots::none(),
             lineage_counter: seed,
         }
     }
@@ -84,7 +87,7 @@ impl Terms {
     }
 
     pub(crate) fn get_mut(&mut self, number: u16) -> Option<&mut TermState> {
-        self.set_active(number, true);
+        self.active.activate(number);
         self.states.get_mut(number)
     }
 
@@ -121,32 +124,13 @@ impl Terms {
     /// Sets the slot's term and this node's role in it, and clears any vote.
     pub(crate) fn assume(&mut self, number: u16, term: Term, role: Role) {
         self.states.insert(number, TermState::new(term, role));
-        self.set_active(number, true);
+        self.active.activate(number);
         self.note_owners_unsettled();
     }
 
-    /// Sets whether the next tick must check the slot.
-    pub(crate) fn set_active(&mut self, number: u16, is_active: bool) {
-        match &mut self.active {
-            Some(active) if is_active => _ = active.insert(number),
-            Some(active) => _ = active.remove(&number),
-            None => {}
-        }
-    }
-
-    /// Makes the next tick check every slot.
-    pub(crate) fn activate_all(&mut self) {
-        self.active = None;
-    }
-
-    /// Takes the slots that a tick must check; `None` for all of them.
-    pub(crate) fn take_active(&mut self) -> Option<BTreeSet<u16>> {
-        self.active.replace(BTreeSet::new())
-    }
-
-    /// The slots that have a competing epoch.
-    pub(crate) fn rival_slots(&self) -> impl Iterator<Item = u16> {
-        self.rivals.keys().copied()
+    /// The slots that the next tick checks.
+    pub(crate) fn active_mut(&mut self) -> &mut ActiveSlots {
+        &mut self.active
     }
 
     pub(crate) fn note_owners_unsettled(&mut self) {
@@ -266,7 +250,7 @@ impl Terms {
     /// Handles a frame dropped in a lane to `node`: at the next tick, this node resends as an owner and acknowledges
     /// again as a replica.
     pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8) {
-        self.activate_all();
+        self.active.activate_all();
         for (_, term_state) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
             let ReplicaSet { owner, replica, .. } = term_state.term.triple;
             match &mut term_state.role {

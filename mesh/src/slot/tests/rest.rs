@@ -13,10 +13,10 @@ fn an_idle_cluster_has_no_active_slot_until_a_publish() {
     world.pass(Limits::default().cold + Duration::from_secs(10));
     for node in &mut world.nodes {
         // Each sweep activates a small share of the slots.
-        let active = node.slots.terms.take_active().expect("every slot is active");
+        let active = node.slots.terms.active_mut().numbers();
         assert!(active.len() < rooms.len() / 10, "{active:?}");
     }
     let room = room_of(0, 3);
     world.publish(0, &room, "y");
-    assert!(world.nodes[0].slots.terms.take_active().is_some_and(|active| active.contains(&room.slot())));
+    assert!(world.nodes[0].slots.terms.active_mut().numbers().contains(&room.slot()));
 }

@@ -52,6 +52,7 @@ impl Terms {
             return Transition::Stay;
         }
         self.rivals.insert(number, *theirs);
+        self.active.activate(number);
         if !term.outranks(theirs) || state.as_owner().is_some_and(|owner_state| owner_state.scanning_disk) {
             // Ignoring the offer to merge is safe: the other owner repeats it.
             return Transition::Stay;
