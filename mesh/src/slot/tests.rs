@@ -30,6 +30,7 @@ mod rest;
 mod scenarios;
 mod schedule;
 mod simulation;
+mod slow_merge;
 mod volatile;
 mod votes;
 
@@ -67,6 +68,8 @@ struct World {
     nodes: Vec<Node>,
     wires: BTreeMap<(u16, u16), VecDeque<Bytes>>,
     up: BTreeSet<(u16, u16)>,
+    /// The links that keep their frames queued while the cluster settles.
+    stalled: BTreeSet<(u16, u16)>,
     requests: BTreeMap<u64, (u16, u64)>,
     now: Instant,
     now_ms: u64,
@@ -88,6 +91,7 @@ impl World {
             nodes: (0..nodes).map(|node| Node::new(node, limits.clone(), BTreeMap::new())).collect(),
             wires: BTreeMap::new(),
             up: BTreeSet::new(),
+            stalled: BTreeSet::new(),
             requests: BTreeMap::new(),
             now,
             now_ms: START_MS,
@@ -262,7 +266,8 @@ impl World {
             for node in 0..self.nodes.len() {
                 moved |= self.perform(u16::try_from(node).unwrap());
             }
-            let wires: Vec<(u16, u16)> = self.wires.keys().copied().collect();
+            let wires: Vec<(u16, u16)> =
+                self.wires.keys().copied().filter(|wire| !self.stalled.contains(wire)).collect();
             for wire in wires {
                 moved |= self.carry(wire);
             }

@@ -21,7 +21,7 @@ use crate::{
 /// A replica that is silent for this long is replaced.
 pub(crate) const REPLICA_SILENT: Duration = Duration::from_millis(750);
 /// A witness that is silent for this long is replaced.
-const WITNESS_SILENT: Duration = Duration::from_millis(1_500);
+pub(super) const WITNESS_SILENT: Duration = Duration::from_millis(1_500);
 /// A planned move starts only while fewer owned slots than this have a replica that is not in sync.
 const MOVES_MAX: usize = 16;
 
@@ -129,6 +129,8 @@ fn wanted_change(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Opti
     if !owner_state.replica_in_sync && cx.liveness.is_member(replica) {
         return None;
     }
+    // A node that has not sent its terms yet may own a competing epoch, in which case it would not replicate this one.
+    others.retain(|incarnation| cx.liveness.is_settled() || cx.liveness.has_sent_terms(incarnation.node));
     towards_ring(number, owner_state, (owner, replica, witness), &others, now, cx)
 }
 

@@ -1,0 +1,76 @@
+//! Tests that the majority keeps its epoch when the merge after a partition is slow.
+
+use super::*;
+
+/// A partition in which both sides have published, and which has just healed. The ring assigns the room to node 0, the
+/// minority. Returns the node that owns the room in the majority, and its epoch.
+fn healed(room: &RoomKey) -> (World, u16, u64) {
+    let mut world = World::new(3);
+    (0..3).for_each(|node| _ = world.join(node, room, Want::Nothing));
+    world.publish(0, room, "before");
+    world.pass(Duration::from_secs(1));
+    world.isolate_first();
+    world.pass(Duration::from_secs(7));
+    world.publish(0, room, "minority");
+    world.publish(1, room, "majority");
+    world.pass(Duration::from_secs(1));
+    let owner = (1..3).find(|node| world.nodes[usize::from(*node)].slots.slots.log(room.slot()).is_some()).unwrap();
+    let lineage = world.nodes[usize::from(owner)].slots.terms.lineage_of(room.slot());
+    (0..3).for_each(|node| world.view_of(node, &[0, 1, 2]));
+    world.connect(0, 1);
+    world.connect(0, 2);
+    (world, owner, lineage)
+}
+
+/// Advances the clock while the links from node 0 carry heartbeats only.
+fn pass_while_minority_is_slow(world: &mut World, time: Duration) {
+    let end = world.now + time;
+    while world.now < end {
+        for to in 1..3 {
+            world.stalled.insert((0, to));
+            world.nodes[usize::from(to)].slots.cx.liveness.note_seen(NodeId(0), world.now);
+        }
+        world.pass(Duration::from_millis(50));
+    }
+    world.stalled.clear();
+}
+
+/// Lets the merge finish, and checks that the majority's members have noticed nothing but new messages.
+fn assert_majority_kept_its_epoch(mut world: World, room: &RoomKey, lineage: u64) {
+    world.pass(Duration::from_secs(8));
+    world.publish(0, room, "after");
+    world.pass(Duration::from_secs(1));
+    world.check();
+    assert_eq!(world.nodes[world.owner(room)].slots.terms.lineage_of(room.slot()), lineage);
+    for node in 1..3 {
+        let seen = &world.nodes[usize::from(node)].members[room].seen;
+        assert!(!seen.iter().any(|seen| matches!(seen, Seen::Gap(_))), "{seen:?}");
+        assert_eq!(world.live(node, room), ["before", "majority", "minority", "after"]);
+    }
+}
+
+fn replica(world: &World, owner: u16, room: &RoomKey) -> Option<NodeId> {
+    Some(world.nodes[usize::from(owner)].slots.terms.term(room.slot())?.triple.replica?.node)
+}
+
+#[test]
+fn a_node_does_not_become_the_replica_before_its_terms_have_arrived() {
+    let room = room_of(0, 3);
+    let (mut world, owner, lineage) = healed(&room);
+    pass_while_minority_is_slow(&mut world, Duration::from_secs(3));
+    assert_eq!(replica(&world, owner, &room), Some(NodeId(3 - owner)));
+    assert_majority_kept_its_epoch(world, &room, lineage);
+}
+
+#[test]
+fn the_witness_replaces_a_replica_that_turns_out_to_own_another_epoch() {
+    let room = room_of(0, 3);
+    let (mut world, owner, lineage) = healed(&room);
+    pass_while_minority_is_slow(&mut world, Duration::from_secs(6));
+    assert_eq!(replica(&world, owner, &room), Some(NodeId(0)), "the wait for its terms has timed out");
+    while world.nodes[usize::from(owner)].slots.terms.rival(room.slot()).is_none() {
+        assert!(world.carry((0, owner)), "the minority's term never arrived");
+    }
+    pass_while_minority_is_slow(&mut world, Duration::from_secs(7));
+    assert_majority_kept_its_epoch(world, &room, lineage);
+}
