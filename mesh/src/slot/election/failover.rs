@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    moves::{REPLICA_SILENT, WITNESS_SILENT},
-    term_state::{BackfillStep, OwnerState, Role, Source},
+    moves::REPLICA_SILENT,
+    term_state::{BackfillStep, Role, Source},
     terms::{Terms, Transition},
 };
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
         pubsub::OpenSlots,
         replication::{Backfill, Owner, accept_store_loss},
     },
-    wire::triple::{Incarnation, ReplicaSet, Term},
+    wire::triple::{Incarnation, ReplicaSet},
 };
 
 /// The replica starts a failover when the owner has been silent for this long, like Raft's election timeout.
@@ -59,7 +59,11 @@ pub(crate) fn check_owner(
     if (other.is_some() || in_other_epoch) && unconfirmed_since.is_some_and(|since| since + timeout <= now) {
         // The replica has not acked in time and a competing epoch exists, so it must be in that epoch. The witness's
         // vote is enough to replace it.
-        let Some(witness) = voting_witness(&term, owner_state, other, now, cx) else { return Transition::NewLineage };
+        let can_vote = |witness: &Incarnation| {
+            let has_left = other == Some(*witness) || owner_state.is_in_other_epoch(*witness, now);
+            owner_state.witness_confirmed && !has_left && !cx.liveness.is_gone(*witness)
+        };
+        let Some(witness) = term.triple.witness.filter(can_vote) else { return Transition::NewLineage };
         if voted.is_none() {
             let swapped = ReplicaSet { replica: Some(witness), witness: term.triple.replica, ..term.triple };
             return terms.propose(number, swapped, now, cx);
@@ -93,22 +97,6 @@ pub(crate) fn check_owner(
         return Transition::NewLineage;
     }
     Transition::Reconfigure
-}
-
-/// The term's witness, if it is alive and appears to be in this epoch. `rival` is the owner of a competing epoch.
-fn voting_witness(
-    term: &Term,
-    owner_state: &OwnerState,
-    rival: Option<Incarnation>,
-    now: Instant,
-    cx: &Context,
-) -> Option<Incarnation> {
-    // The first term of an epoch needs no vote, so its witness may never have joined.
-    let has_joined = owner_state.witness_confirmed || term.parent != term.id;
-    term.triple.witness.filter(|witness| {
-        let has_left = rival == Some(*witness) || owner_state.is_in_other_epoch(*witness, now);
-        has_joined && !has_left && !cx.liveness.is_silent(*witness, WITNESS_SILENT, now)
-    })
 }
 
 /// Checks a slot that this node replicates: continues the backfill while the owner is alive, and starts the failover

@@ -21,7 +21,7 @@ use crate::{
 /// A replica that is silent for this long is replaced.
 pub(crate) const REPLICA_SILENT: Duration = Duration::from_millis(750);
 /// A witness that is silent for this long is replaced.
-pub(super) const WITNESS_SILENT: Duration = Duration::from_millis(1_500);
+const WITNESS_SILENT: Duration = Duration::from_millis(1_500);
 /// A planned move starts only while fewer owned slots than this have a replica that is not in sync.
 const MOVES_MAX: usize = 16;
 

@@ -250,8 +250,8 @@ impl Terms {
     /// Handles a frame dropped in a lane to `node`: at the next tick, this node resends as an owner and acknowledges
     /// again as a replica.
     pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8) {
-        self.active.activate_all();
-        for (_, term_state) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
+        for (number, term_state) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
+            self.active.activate(*number);
             let ReplicaSet { owner, replica, .. } = term_state.term.triple;
             match &mut term_state.role {
                 Role::Owner(owner_state) if replica.is_some_and(|replica| replica.node == node) => {

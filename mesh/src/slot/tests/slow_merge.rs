@@ -35,8 +35,11 @@ fn pass_while_minority_is_slow(world: &mut World, time: Duration) {
     world.stalled.clear();
 }
 
-/// Lets the merge finish, and checks that the majority's members have noticed nothing but new messages.
+/// Checks that the majority commits during the merge, and that its members notice nothing but new messages.
 fn assert_majority_kept_its_epoch(mut world: World, room: &RoomKey, lineage: u64) {
+    let during = world.publish(1, room, "during");
+    pass_while_minority_is_slow(&mut world, Duration::from_millis(50));
+    assert!(matches!(world.published(1, during), Some(Ok(_))));
     world.pass(Duration::from_secs(8));
     world.publish(0, room, "after");
     world.pass(Duration::from_secs(1));
@@ -45,7 +48,7 @@ fn assert_majority_kept_its_epoch(mut world: World, room: &RoomKey, lineage: u64
     for node in 1..3 {
         let seen = &world.nodes[usize::from(node)].members[room].seen;
         assert!(!seen.iter().any(|seen| matches!(seen, Seen::Gap(_))), "{seen:?}");
-        assert_eq!(world.live(node, room), ["before", "majority", "minority", "after"]);
+        assert_eq!(world.live(node, room), ["before", "majority", "during", "minority", "after"]);
     }
 }
 
@@ -71,6 +74,9 @@ fn the_witness_replaces_a_replica_that_turns_out_to_own_another_epoch() {
     while world.nodes[usize::from(owner)].slots.terms.rival(room.slot()).is_none() {
         assert!(world.carry((0, owner)), "the minority's term never arrived");
     }
-    pass_while_minority_is_slow(&mut world, Duration::from_secs(7));
+    for _ in 0..7 {
+        pass_while_minority_is_slow(&mut world, Duration::from_secs(1));
+        assert_eq!(replica(&world, owner, &room), Some(NodeId(3 - owner)));
+    }
     assert_majority_kept_its_epoch(world, &room, lineage);
 }

@@ -206,7 +206,10 @@ impl Terms {
             .filter(|term_state| term_state.term.triple.owner == next.triple.owner)
             .map(|term_state| &term_state.role);
         let keeps_copy = next.triple.witness == Some(me) && matches!(copied, Some(Role::Replica(_)));
-        self.rivals.remove(&number);
+        // An owner that continues keeps its rival, so that it does not recruit that node before the merge.
+        if ended.is_some() || next.triple.owner != me || !matches!(copied, Some(Role::Owner(_))) {
+            self.rivals.remove(&number);
+        }
         if let Some(ended) = ended {
             self.note_left(number, ended.id);
         }
