@@ -21,6 +21,7 @@ use crate::{
 };
 
 mod census;
+mod epochs;
 mod minority;
 mod occupancy;
 mod pace;
@@ -30,7 +31,6 @@ mod rest;
 mod scenarios;
 mod schedule;
 mod simulation;
-mod slow_merge;
 mod volatile;
 mod votes;
 

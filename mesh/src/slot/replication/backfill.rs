@@ -197,17 +197,21 @@ impl Backfill {
             self.handle_offered(number, &request.step, page(), terms, cx);
         } else if let Some(page) = page() {
             self.handle_page(&request, page, now, terms, cx);
-        } else if body.is_some_and(|body| body[..] == REFUSED)
-            && let Some(copy) = terms.as_replica_mut(number)
-        {
-            if copy.source == Source::Witness {
-                copy.source = Source::Unavailable;
-            } else if !self.pending_rewrites.contains_key(&number) {
-                self.switch_source(number, Source::Witness, terms);
-            }
+        } else if body.is_some_and(|body| body[..] == REFUSED) {
+            self.give_up_source(number, terms);
         }
         self.request_backfill_pages(terms, cx);
         true
+    }
+
+    /// Turns to the next source, because the current one cannot serve this replica's log.
+    fn give_up_source(&mut self, number: u16, terms: &mut Terms) {
+        let Some(copy) = terms.as_replica_mut(number) else { return };
+        if copy.source == Source::Witness {
+            copy.source = Source::Unavailable;
+        } else if !self.pending_rewrites.contains_key(&number) {
+            self.switch_source(number, Source::Witness, terms);
+        }
     }
 
     fn handle_page(&mut self, request: &Running, page: Page, now: Instant, terms: &mut Terms, cx: &mut Context) {
@@ -217,6 +221,9 @@ impl Backfill {
         let Some(copy) = copy.filter(|copy| copy.step == request.step) else { return };
         let Some(slot_log) = &mut copy.slot_log else { return };
         match (page, &copy.step) {
+            (Page::Rooms(page), BackfillStep::Rooms(_)) if !page.continues(slot_log, copy.fence) => {
+                return self.give_up_source(number, terms);
+            }
             (Page::Rooms(page), BackfillStep::Rooms(_)) => {
                 let more = page.more.clone();
                 page.merge_into(slot_log, copy.fence, &cx.config.limits, now);

@@ -221,6 +221,20 @@ impl RoomsPage {
         page
     }
 
+    /// Whether the page is from a log that has not diverged from a replica's, whose backfill ends at `fence`. The source
+    /// may have moved to another epoch since the term began.
+    pub(super) fn continues(&self, slot_log: &SlotLog, fence: u64) -> bool {
+        let lineage = slot_log.term.lineage;
+        let mut frames = self.rooms.iter().flat_map(|room| &room.frames);
+        // A copy that has no frame of the replica's epoch yet is valid if it ends where that epoch begins.
+        let ends_at_fence = |last: &TermId| {
+            slot_log.starts.term_at(fence).is_some_and(|term| term.lineage == last.lineage)
+                && self.rooms.iter().all(|room| room.last <= fence)
+        };
+        frames.all(|frame| frame.n <= slot_log.last_offset || frame.lineage == lineage)
+            && self.starts.last().is_none_or(|(_, last)| last.lineage == lineage || ends_at_fence(last))
+    }
+
     /// Adds the page to a replica's log, which may have received newer frames meanwhile.
     pub(crate) fn merge_into(self, slot_log: &mut SlotLog, fence: u64, limits: &Limits, now: Instant) {
         let is_last = self.more.is_empty();

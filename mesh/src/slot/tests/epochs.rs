@@ -1,6 +1,7 @@
-//! Tests that the majority keeps its epoch when the merge after a partition is slow.
+//! Tests of the time after a partition in which two epochs of a slot exist and their nodes reach each other.
 
 use super::*;
+use crate::wire::triple::{Incarnation, ReplicaSet, Term, TermId, TermMessage};
 
 /// A partition in which both sides have published, and which has just healed. The ring assigns the room to node 0, the
 /// minority. Returns the node that owns the room in the majority, and its epoch.
@@ -79,4 +80,31 @@ fn the_witness_replaces_a_replica_that_turns_out_to_own_another_epoch() {
         assert_eq!(replica(&world, owner, &room), Some(NodeId(3 - owner)));
     }
     assert_majority_kept_its_epoch(world, &room, lineage);
+}
+
+#[test]
+fn a_replica_does_not_complete_its_log_from_a_witness_that_owns_another_epoch() {
+    // The other epoch's log ends before, at and after the offset up to which the replica lacks frames.
+    for foreign_frames in 1..=3 {
+        let (mut world, room) = (World::new(3), room_of(0, 3));
+        world.isolate_first();
+        world.pass(Duration::from_secs(7));
+        (0..foreign_frames).for_each(|_| _ = world.publish(0, &room, "minority"));
+        world.pass(Duration::from_secs(1));
+        assert_eq!(world.acked(0).len(), foreign_frames);
+
+        let [witness, owner, replica] = [0, 1, 2].map(|node| Incarnation { node: NodeId(node), generation: 1 });
+        let id = TermId { number: 1, lineage: 7 };
+        let term = Term::first(id, ReplicaSet { owner, replica: Some(replica), witness: Some(witness) });
+        let say = TermMessage::Began { term, from: 2, stamped: id, base: 2 };
+        let began = Control::Slot { slot: room.slot(), say }.encode();
+        world.nodes[2].slots.handle_frame(owner.node, &began, world.now, world.now_ms).unwrap();
+        world.cut(1, 2);
+        world.connect(0, 2);
+        world.stalled.extend([(0, 2), (2, 0)]);
+        world.pass(Duration::from_secs(2));
+        let copy = world.nodes[2].slots.terms.as_replica_mut(room.slot()).unwrap();
+        assert_eq!((copy.source, copy.complete), (election::Source::Unavailable, false), "{foreign_frames} frames");
+        assert_eq!(world.stored(2), []);
+    }
 }
