@@ -185,12 +185,17 @@ impl World {
 
     /// Ends the partition of the first node and waits for the merge.
     fn heal(&mut self) {
+        self.reconnect_first();
+        self.pass(Duration::from_secs(8));
+    }
+
+    /// Restores the views and links after `isolate_first`.
+    fn reconnect_first(&mut self) {
         for node in 0..3 {
             self.view_of(node, &[0, 1, 2]);
         }
         self.connect(0, 1);
         self.connect(0, 2);
-        self.pass(Duration::from_secs(8));
     }
 
     fn token(&mut self) -> u64 {

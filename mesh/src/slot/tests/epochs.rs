@@ -17,9 +17,7 @@ fn healed(room: &RoomKey) -> (World, u16, u64) {
     world.pass(Duration::from_secs(1));
     let owner = (1..3).find(|node| world.nodes[usize::from(*node)].slots.slots.log(room.slot()).is_some()).unwrap();
     let lineage = world.nodes[usize::from(owner)].slots.terms.lineage_of(room.slot());
-    (0..3).for_each(|node| world.view_of(node, &[0, 1, 2]));
-    world.connect(0, 1);
-    world.connect(0, 2);
+    world.reconnect_first();
     (world, owner, lineage)
 }
 
