@@ -1,7 +1,7 @@
 //! The node's Prometheus metrics.
 //!
 //! [`Metrics`] lists them all. `label` defines the label values, `by` keeps one series per value, `histogram` defines
-//! the buckets, and `process` reads what the kernel reports.
+//! the buckets, and `process` reads what the kernel and the allocator report.
 //!
 //! Invariants:
 //! - The metrics are built once, before any thread starts. Handles are shared by `Arc` and updated without a lock.
