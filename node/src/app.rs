@@ -49,6 +49,7 @@ use crate::{
     shard::{
         context::Context,
         handler::{self, Handler, NoHandler},
+        journals,
     },
     state::{anti_entropy, auth, memory, shutdown::Urgency},
     util::{clock, runtime},
@@ -144,6 +145,8 @@ async fn run(
         () = key::retired::keep(&context) => Ok(()),
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
+        () = api::workers::readiness::watch(&context) => Ok(()),
+        () = journals::expire(&context) => Ok(()),
         () = memory::watch(&context) => Ok(()),
         () = admin_ui::serve_pages(&context, &services.visits, &services.api_keys) => Ok(()),
         () = socket_backup::replicate(&context, webhooks) => Ok(()),

@@ -298,7 +298,7 @@ pub fn worker_frames(data: &[u8]) {
         for read in data.chunks(size) {
             buffer.extend_from_slice(read);
             loop {
-                match crate::worker::command::decode(&mut buffer) {
+                match crate::worker::decode::decode(&mut buffer) {
                     Ok(Some(command)) => commands.push(format!("{command:?}")),
                     Ok(None) => break,
                     Err(error) => return (commands, Some(error)),

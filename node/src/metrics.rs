@@ -32,7 +32,7 @@ pub use label::{
     ApiResult, BridgeDrop, CloseReason, Direction, DropReason, ForwardKind, ForwardResult, HandshakeError, Hook,
     HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
     RecoveryResult, RejectReason, ReloadResult, Replay, Sent, SlotRole, Source, TokenResult, Transport, UpgradeResult,
-    Webhook, WebhookResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerWait,
+    Webhook, WebhookResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait,
 };
 
 pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
@@ -166,6 +166,10 @@ metrics! {
     worker_bytes: By<Direction, Counter> = "Bytes received from and sent to workers";
     worker_queue_bytes: Gauge = "Bytes that wait to be sent to workers";
     worker_dropped: By<WorkerDrop, Counter> = "Packets and connections dropped between clients and workers";
+    worker_connections_held: Gauge = "Connections that wait for a worker to resume them";
+    worker_moves: By<WorkerMove, Counter> = "Moves of connections between workers, by result";
+    worker_packets_unconfirmed: Counter = "Client packets sent to a worker that sent nothing more before its link ended";
+    worker_journal_bytes: Gauge = "Bytes of the workers' recent operations that are kept for connection state recovery";
     worker_order_skipped: By<WorkerWait, Counter> =
         "Messages of history rooms that a shard delivered without one of their two orders";
     worker_order_cycles: Counter = "Times a shard found that the orders of two workers and their rooms contradict";

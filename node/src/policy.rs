@@ -232,7 +232,10 @@ impl Policy {
     /// The limits on the history that clients can read in a room.
     pub fn history(&self, namespace: &str, room: &str) -> History {
         if recovery::is_record(room) {
-            return History { size: recovery::RECORDS_KEPT, ttl: recovery::RECORD_TTL };
+            return History {
+                size: recovery::RECORDS_KEPT,
+                ttl: recovery::RECORD_TTL.max(self.recovery_window(namespace)),
+            };
         }
         let Some(rules) = self.namespaces.get(namespace) else { return self.history.clone() };
         let matching = rules.rooms.iter().filter(|compiled| compiled.pattern.matches_shape(room));

@@ -5,9 +5,9 @@
 //!   handler, and the handler's `Socket` borrows the gateway.
 //! - Per connection: `connection`, `client_limiter`, `recovery`, `poll_reply`, and for WebSockets `outbox`,
 //!   `ws_writer`, `tcp` and `raw_socket`.
-//! - Per room: `room` and `listeners`.
+//! - Per room: `room`, `overlap` and `listeners`.
 //! - For all connections: `deflate`.
-//! - Beyond the shard: `context`, `commands`, `forwarded`, `export`, `counters`.
+//! - Beyond the shard: `context`, `commands`, `forwarded`, `export`, `counters`, `journals`, `worker_recovery`.
 //!
 //! Invariants:
 //! - The gateway is never borrowed across an await.
@@ -24,14 +24,17 @@ pub(crate) mod export;
 pub(crate) mod forwarded;
 pub(crate) mod gateway;
 pub mod handler;
+pub(crate) mod journals;
 pub(crate) mod listeners;
 pub(crate) mod message;
 pub(crate) mod outbox;
+pub(crate) mod overlap;
 pub(crate) mod poll_reply;
 pub(crate) mod raw_socket;
 pub(crate) mod recovery;
 pub(crate) mod room;
 pub(crate) mod tcp;
+pub(crate) mod worker_recovery;
 pub(crate) mod ws_writer;
 
 use std::{

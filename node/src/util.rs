@@ -7,6 +7,7 @@
 //! - Key and certificate files: `key_file`, `certificate`, `tls_pair`, `file_watch`.
 //! - Safe output of client text: `log_limit`, `terminal`.
 
+pub(crate) mod base64_bytes;
 pub(crate) mod certificate;
 pub(crate) mod clock;
 pub(crate) mod conn_key;
@@ -20,6 +21,7 @@ pub(crate) mod log_limit;
 pub(crate) mod mailbox;
 pub(crate) mod names;
 pub(crate) mod pace;
+pub(crate) mod positions;
 pub(crate) mod pressure;
 pub(crate) mod proxy_protocol;
 pub(crate) mod query;

@@ -5,26 +5,45 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `command` | Decodes the frames that a worker sends |
+//! | `command`, `decode` | The frames that a worker sends, and their decoder |
 //! | `event` | Encodes the frames that a node sends |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
 //! | `link` | One link's output queue, credit and load |
 //! | `registry` | The links of this node |
+//! | `journal` | The workers' recent operations, for connection state recovery |
+//! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `batch` | What a link passes to a shard |
 
 pub(crate) mod batch;
 pub(crate) mod command;
+pub(crate) mod decode;
 pub(crate) mod event;
 mod fields;
+pub(crate) mod journal;
 pub(crate) mod link;
 pub(crate) mod packet;
 pub(crate) mod registry;
+pub(crate) mod rooms;
 
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
+/// The newest revision of the protocol. A link uses the frames that both of its ends know.
+pub(crate) const REVISION: u16 = 2;
+
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.
 pub(crate) const PUBLISH_ID_PREFIX: char = '\u{1}';
+
+/// The deduplication id of a worker's publish.
+pub(crate) fn publish_id(worker: &str, number: u64) -> String {
+    format!("{PUBLISH_ID_PREFIX}{worker}-{number}")
+}
+
+/// The worker and the number in a [`publish_id`].
+pub(crate) fn parse_publish_id(id: &str) -> Option<(&str, u64)> {
+    let (worker, number) = id.strip_prefix(PUBLISH_ID_PREFIX)?.split_once('-')?;
+    Some((worker, number.parse().ok()?))
+}
 
 /// Identifies a client connection on a link. It contains the number of the connection's shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

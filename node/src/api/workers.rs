@@ -4,10 +4,14 @@
 //! |---|---|
 //! | `session` | One link from `HELLO` to its end |
 //! | `dispatch` | Passes a link's commands to the shards, within the link's budgets |
+//! | `journaling` | Numbers a link's commands, and writes them to the journal |
+//! | `readiness` | Keeps clients away from a node that some workers have not reached |
 //! | `directory` | The admin addresses and the workers of all nodes |
 
 pub(crate) mod directory;
 mod dispatch;
+mod journaling;
+pub(crate) mod readiness;
 mod session;
 
 use axum::{
@@ -33,7 +37,7 @@ use crate::{
         refusal::{Code, Refused},
     },
     util::log_limit::warn_limited,
-    worker::PROTOCOL,
+    worker::{PROTOCOL, REVISION},
 };
 
 /// The path of the upgrade.
@@ -59,7 +63,9 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
             session::serve(&context, parts.io.into_inner(), &parts.read_buf).await;
         }
     });
-    (StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, PROTOCOL)]).into_response()
+    let identity = [("starling-node", state.node.context().node.0), ("starling-revision", REVISION)];
+    (StatusCode::SWITCHING_PROTOCOLS, identity, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, PROTOCOL)])
+        .into_response()
 }
 
 fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {

@@ -38,6 +38,7 @@ use crate::{
         forwarded::Forwarded,
         gateway::{AckReport, BroadcastAck, ReturnAddress},
         handler::Audience,
+        journals,
         message::{HandlerMessage, Message, PeerMessage},
     },
     state::{
@@ -166,6 +167,7 @@ impl Peers {
             Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
                     directory::KIND => directory::reply(&self.context),
+                    journals::KIND => journals::reply(&self.context, update),
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),

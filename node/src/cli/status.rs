@@ -14,7 +14,8 @@ pub(super) fn run(arguments: &StatusArgs) -> Exit {
     match fetch(&arguments.ask) {
         Ok((ready, report)) => {
             let workers = workers::fetch(&arguments.ask);
-            let complaints = problems(&ready, &report);
+            let mut complaints = problems(&ready, &report);
+            complaints.extend(workers.iter().flat_map(workers::Summary::problems));
             if arguments.ask.json {
                 let mut json = json(&report, &complaints);
                 if let Some(workers) = workers {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::admin_client::{self, AdminArgs};
-use crate::api::workers::directory::WorkersReport;
+use crate::api::workers::directory::{NodeWorkers, WorkersReport};
 
 /// The workers of a cluster in worker mode.
 #[derive(Clone, Debug, Serialize)]
@@ -13,6 +13,11 @@ pub(super) struct Summary {
     workers: Vec<Worker>,
     /// The nodes that refuse clients because no worker is available to them.
     nodes_without_worker: Vec<String>,
+    /// Connections that wait for a worker, and those that have moved to another one.
+    held: u64,
+    moved: u64,
+    #[serde(skip)]
+    problems: Vec<String>,
     #[serde(skip)]
     nodes: usize,
 }
@@ -30,7 +35,6 @@ struct Worker {
 }
 
 /// Fetches the workers. Returns `None` if the node is not in worker mode or does not list them, as an older release.
-/// The cluster's health does not depend on the list, so a failure is not reported.
 pub(super) fn fetch(node: &AdminArgs) -> Option<Summary> {
     let report: WorkersReport = admin_client::get(node, "/api/workers").ok()?;
     report.enabled.then(|| Summary::of(report))
@@ -40,6 +44,10 @@ impl Summary {
     fn of(report: WorkersReport) -> Summary {
         let (mut workers, mut nodes_without_worker) = (BTreeMap::<String, Worker>::new(), Vec::new());
         let nodes = report.nodes.len();
+        let (held, moved) =
+            report.nodes.iter().fold((0, 0), |(held, moved), node| (held + node.held, moved + node.moved));
+        let problem = |node: &NodeWorkers| Some(format!("{} admits no clients: {}", node.node, node.waiting.as_ref()?));
+        let problems = report.nodes.iter().filter_map(problem).collect();
         for node in report.nodes {
             if node.workers.iter().all(|link| link.state == "stopping") {
                 nodes_without_worker.push(node.node);
@@ -54,7 +62,12 @@ impl Summary {
                 worker.connections += link.connections;
             }
         }
-        Summary { workers: workers.into_values().collect(), nodes_without_worker, nodes }
+        Summary { workers: workers.into_values().collect(), nodes_without_worker, held, moved, problems, nodes }
+    }
+
+    /// One sentence for each node that running workers have not reached.
+    pub(super) fn problems(&self) -> Vec<String> {
+        self.problems.clone()
     }
 
     /// A table of the workers, followed by a line about the nodes that have none.
@@ -66,6 +79,9 @@ impl Summary {
         for Worker { id, name, state, links, connections } in &self.workers {
             let nodes = format!("{links}/{}", self.nodes);
             lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {name}"));
+        }
+        if self.held + self.moved > 0 {
+            lines.push(format!("connections: {} held for a worker, {} moved between workers", self.held, self.moved));
         }
         if !self.nodes_without_worker.is_empty() {
             lines.push(format!("no worker at {}: clients receive 503", self.nodes_without_worker.join(", ")));

@@ -288,6 +288,8 @@ keys! {
         workers.history in extra: "Rooms whose broadcasts get one order across all workers and a history, as patterns such as\n\
             \"chat:*\". store.history sets how much they keep.";
         workers.timeout in extra: "How long a worker may send nothing, not even its pings, before the node ends its link.";
+        workers.resume_timeout in extra: "How long a node holds the connections of a worker with `resume` while no worker can take them.";
+        workers.recovery_window in extra: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
     {admin.keys}: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
          loopback only and needs no key.";
     [[bridge.redis.channels as "bridge.redis.channels"]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \

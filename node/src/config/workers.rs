@@ -16,13 +16,24 @@ pub(crate) struct Workers {
     pub(crate) history: Vec<String>,
     /// How long a worker may be silent before its link ends.
     pub(crate) timeout: Duration,
+    /// How long a node holds a connection that has no worker.
+    pub(crate) resume_timeout: Duration,
+    /// The longest time for which a worker's disconnected session can be recovered.
+    pub(crate) recovery_window: Duration,
     /// The files of the `[[admin.keys]]` with the role `worker`, each with the number of its row.
     keys: Vec<(usize, PathBuf)>,
 }
 
 impl Default for Workers {
     fn default() -> Workers {
-        Workers { enabled: false, history: Vec::new(), timeout: Duration::from_secs(30), keys: Vec::new() }
+        Workers {
+            enabled: false,
+            history: Vec::new(),
+            timeout: Duration::from_secs(30),
+            resume_timeout: Duration::from_secs(30),
+            recovery_window: Duration::from_secs(600),
+            keys: Vec::new(),
+        }
     }
 }
 
@@ -32,9 +43,19 @@ impl Workers {
         !room.is_empty() && self.history.iter().any(|pattern| Pattern::new(pattern).matches_shape(room))
     }
 
+    /// The recovery window of a worker that requests `millis`.
+    pub(crate) fn recovery_window_for(&self, millis: u64) -> Duration {
+        self.recovery_window.min(Duration::from_millis(millis))
+    }
+
     /// These settings with the values of `found` that can change while a node runs.
     pub(super) fn merge_reloadable(&self, found: &Workers) -> Workers {
-        Workers { enabled: self.enabled, history: self.history.clone(), ..found.clone() }
+        Workers {
+            enabled: self.enabled,
+            history: self.history.clone(),
+            recovery_window: self.recovery_window,
+            ..found.clone()
+        }
     }
 
     /// Divides the rows of `[[admin.keys]]` between `config` and these settings.

@@ -44,7 +44,7 @@ mod cluster;
 mod workers;
 
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
-pub use workers::{WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerWait};
+pub use workers::{WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait};
 
 label! {
     /// Transport of a connection.

@@ -8,6 +8,8 @@ pub(crate) const RECORDS_KEPT: usize = 16;
 /// How long a session's recovery record is retained after its last write. A live session rewrites it more than twice in
 /// that time.
 pub(crate) const RECORD_TTL: Duration = Duration::from_secs(600);
+/// The interval at which a live session's record is rewritten.
+pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(240);
 /// Maximum number of missed messages that a recovery replays.
 pub(crate) const MISSED_MAX: u32 = 5_000;
 

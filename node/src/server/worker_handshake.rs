@@ -2,7 +2,7 @@
 //!
 //! Invariant: without a worker the response is 503, which stock clients retry. They do not retry a CONNECT_ERROR.
 
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
@@ -18,6 +18,9 @@ use crate::{
     util::log_limit::warn_limited,
     worker::{ConnId, command::Verdict},
 };
+
+/// How long a handshake waits for the remaining workers to link to a node that has just started.
+const LINK_WAIT: Duration = Duration::from_secs(4);
 
 /// The headers that frame a response or a WebSocket handshake. A worker cannot set them.
 const RESERVED_HEADERS: [header::HeaderName; 6] = [
@@ -57,6 +60,12 @@ pub(super) async fn offer<B>(
         return Ok(None);
     }
     let count = |result| _ = shard.context().metrics.worker_handshakes.of(result).inc();
+    let workers = &shard.context().workers;
+    if !workers.is_complete() && !workers.links().is_empty() && timeout(LINK_WAIT, workers.completed()).await.is_err() {
+        count(WorkerHandshake::NoWorker);
+        warn_limited!("refusing a client with 503: some running workers have not linked to this node");
+        return Err(unavailable("some workers have not linked to this node\n"));
+    }
     let description = describe(client, request, new_session.legacy_query.is_some());
     let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&description)) else {
         count(WorkerHandshake::NoWorker);

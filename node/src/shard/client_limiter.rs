@@ -167,6 +167,13 @@ impl ClientLimiter {
         if limits.flood_messages.is_some_and(|most| backlog.received > most) { Err(Flood) } else { Ok(()) }
     }
 
+    /// Keeps the input so far from counting as a flood, because it waits for a worker and not for a rate.
+    pub(crate) fn excuse_backlog(&mut self) {
+        if let Some(backlog) = self.backlog_mut() {
+            backlog.received = 0;
+        }
+    }
+
     /// Takes the oldest input. It must be processed or returned with [`ClientLimiter::postpone`].
     pub(crate) fn dequeue(&mut self) -> Option<Input> {
         let backlog = self.backlog_mut()?;

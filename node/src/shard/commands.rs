@@ -29,6 +29,7 @@ use crate::shard::{
     handler::{Audience, text},
     message::{HandlerMessage, Message},
 };
+use crate::worker::journal::{self, Effect, Entry, Journal};
 
 /// Maximum number of entries in one page of a listing.
 pub(crate) const PAGE_MAX: u32 = 1_000;
@@ -131,6 +132,18 @@ impl Command {
         Some(Command { issuer, audience: Audience::from_wire(audience)?, action })
     }
 
+    /// Journals a command that also applies to the workers' disconnected sessions.
+    fn write_to(&self, journal: &Journal) {
+        let effect = match &self.action {
+            _ if !journal.is_enabled() => return,
+            CommandAction::Join(rooms) => Effect::Join(journal::names(rooms)),
+            CommandAction::Leave(rooms) => Effect::Leave(journal::names(rooms)),
+            CommandAction::Disconnect(_) => Effect::Disconnect,
+            CommandAction::List { .. } | CommandAction::Rooms { .. } | CommandAction::Flush(_) => return,
+        };
+        journal.append(&self.audience.namespace, Entry::new(&self.audience.rooms, &self.audience.except, effect));
+    }
+
     /// The page size of a listing, or 0 for other actions.
     fn limit(&self) -> usize {
         match &self.action {
@@ -214,6 +227,7 @@ pub(crate) async fn send_to_peer(context: &Context, node: NodeId, command: &Comm
 
 /// Executes a command on every shard of this node.
 async fn execute_locally(context: &Context, command: &Arc<Command>) -> Done {
+    command.write_to(context.workers.journal());
     let mut parts = Vec::with_capacity(context.shards.len());
     for shard in &context.shards {
         let (reply, done) = oneshot::channel();

@@ -59,7 +59,7 @@ use self::{
     slots::SlotDriver,
     unicast::Unicast,
     webhooks::WebhookEvents,
-    workers::{Driver, Workers},
+    workers::{Driver, Tracker, Workers},
 };
 use crate::{
     metrics::RejectReason,
@@ -87,7 +87,6 @@ mod join;
 mod list_requests;
 mod members;
 mod outgoing;
-mod overlap;
 mod overload;
 mod pending;
 mod presence;
@@ -111,10 +110,9 @@ pub(crate) use clients::SocketRef;
 pub(crate) use commands::{CommandTask, ReplyTo};
 pub(crate) use members::EVERYONE;
 pub(crate) use outgoing::Task;
-pub(crate) use overlap::Overlap;
 pub(crate) use overload::ShedResult;
 pub(crate) use pending::{JoinParams, PendingRequests, Requester};
-pub(crate) use workers::Subscription;
+pub(crate) use workers::{Claimant, Restorer, Subscription};
 
 /// The maximum number of passes of polling slots, delivering and flushing in one turn. Each pass does the work that the
 /// previous one caused; the rest waits for the next turn.
@@ -278,12 +276,16 @@ impl Gateway {
 
     fn handle_slot_event(&mut self, event: SlotEvent) {
         match event {
-            SlotEvent::Deliver { frame } if self.workers.take_frame(&frame) => {}
-            SlotEvent::Deliver { frame } => self.fanout().append_frame(&frame),
+            SlotEvent::Deliver { frame } if self.workers.take_frame(&frame, &mut self.rooms) => {}
+            SlotEvent::Deliver { frame } => self.fanout().append_frame(&frame, None),
             SlotEvent::Gap { room, stamp } => {
                 let Some(id) = self.rooms.find(&room) else { return };
                 self.fanout().append_gap(id, &room, stamp);
-                self.records().restart_at_gap(id, stamp);
+                if self.workers.is_enabled() {
+                    Tracker::new(self, clock::now()).note_gap(id, stamp);
+                } else {
+                    self.records().restart_at_gap(id, stamp);
+                }
             }
             SlotEvent::PresenceChange { room, change } => self.presence().notify(&room, &change),
             SlotEvent::Answer { token, answer } => self.handle_reply(token, answer),
@@ -310,6 +312,7 @@ impl Gateway {
                 return self.complete_join(socket_ref, then, token, join, result);
             }
             (Request::Recovery(step), answer) => return self.handle_record_reply(&socket_ref, step, answer),
+            (Request::Task(to), answer) => return reply(to, answer),
             // A reply of the wrong kind is a bug, and must not look like success.
             (_, _) => Err(Refusal::Internal.into()),
         };
@@ -320,7 +323,7 @@ impl Gateway {
     fn flush_batches(&mut self, now: Instant) {
         self.webhooks.flush(&self.env, &mut self.slots, now);
         self.slots.flush(&mut self.tally);
-        self.workers.end_turn(now);
+        self.workers.end_turn(&self.env, now);
         self.flush_outgoing(now);
         self.slots.check_lanes(now);
     }

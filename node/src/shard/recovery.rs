@@ -1,7 +1,8 @@
 //! Connection state recovery: the stored state of a session, and the decision whether it can be recovered completely.
 //!
 //! A session's record is the newest frame of an internal room ([`room_of`]). That room is ordered, replicated, handed
-//! over and failed over like any other, and so is the record. A session needs no other stored state.
+//! over and failed over like any other, and so is the record. The record of a worker's socket also has a `trail`, from
+//! which `missed` finds the session's part of the workers' journal.
 //!
 //! Invariants:
 //! - Nothing here depends on a connection, a clock or the mesh.
@@ -9,9 +10,10 @@
 //!   [`RecoveryResult`](crate::metrics::RecoveryResult).
 
 mod decide;
+pub(crate) mod missed;
 mod record;
 mod session;
-mod token;
+mod trail;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mesh::room::RoomKey;
@@ -20,13 +22,16 @@ use serde::Deserialize;
 pub(crate) use decide::{RejoinPlan, StoredRecord, choose, plan};
 pub(crate) use record::{Fence, Kind, Record, RecordedRoom};
 pub(crate) use session::{JoinedRoom, PendingConnect, Phase, RecoveryAttempt, Session};
-pub(crate) use token::{Positions, room_hash};
+pub(crate) use trail::{Checkpoint, Trail, unordered_key};
 
 pub(crate) use crate::policy::recovery::{MISSED_MAX, RECORDS_KEPT, is_record};
+pub(crate) use crate::util::positions::{Positions, room_hash};
 use crate::{config::Recovery, policy::recovery::RECORDS};
 
 /// Maximum number of rooms of a recoverable session. A session with more is not recovered.
 pub(crate) const ROOMS_MAX: usize = 32;
+/// The same for a worker's socket, whose rooms the application chooses.
+pub(crate) const WORKER_ROOMS_MAX: usize = 1_024;
 /// Bytes of missed messages that a recovered session receives at most.
 pub(crate) const MISSED_BYTES_MAX: usize = 4 << 20;
 

@@ -19,7 +19,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mesh::room::RoomKey;
+use mesh::{room::RoomKey, slot::Position};
 use protocol::socketio::{Parser, TranscodeError, transcode};
 use slab::Slab;
 use smallvec::SmallVec;
@@ -50,6 +50,8 @@ pub(crate) struct Room {
     pub(crate) key: RoomKey,
     /// The number of pending joins. The shard does not unsubscribe from the room while there are any.
     pub(crate) joining: usize,
+    /// In worker mode, the position up to which this shard has received the room's messages, once it is subscribed.
+    pub(crate) position: Option<Position>,
     /// The stream for the default encoding, which most clients use.
     plain: Stream,
     /// The streams for other encodings. Each is kept while it has members, or a lagging client still reads its log.
@@ -67,6 +69,7 @@ impl Room {
         Room {
             key,
             joining: 0,
+            position: None,
             plain: Stream::default(),
             others: Vec::new(),
             recoverable: None,
@@ -269,9 +272,9 @@ impl Rooms {
     ) -> Result<(), TranscodeError> {
         let Some(room) = self.rooms.get_mut(id.index()) else { return Ok(()) };
         if let Some(recoverable) = &mut room.recoverable {
-            let DeliveryOptions { at, except, volatile } = delivery;
+            let DeliveryOptions { at, source, except, volatile } = delivery;
             let (payload, except) = (payload.clone(), except.to_vec());
-            recoverable.push(QueuedMessage { at, payload, except, volatile, is_presence: false });
+            recoverable.push(QueuedMessage { at, source, payload, except, volatile, is_presence: false });
             if recoverable.mark_due() {
                 self.dirty_recoverable.push(id);
             }
@@ -328,7 +331,10 @@ impl Rooms {
 
     /// Whether a room's logs hold frames that this member has not been given.
     pub(crate) fn holds_for(&self, id: RoomId, member: &ConnKey) -> bool {
-        self.get(id).is_some_and(|room| room.streams().any(|stream| stream.holds_for(member)))
+        self.get(id).is_some_and(|room| {
+            room.streams().any(|stream| stream.holds_for(member))
+                || room.recoverable.as_ref().is_some_and(|it| it.holds_for(member))
+        })
     }
 
     /// Dequeues the stream that has waited longest. The caller must then call `served`.

@@ -39,6 +39,8 @@ pub struct Health {
     bridge_error: ArcSwapOption<String>,
     /// What the node last waited for before it could join a cluster.
     waiting: ArcSwapOption<String>,
+    /// Which running workers have not linked to this node.
+    missing_workers: ArcSwapOption<String>,
     /// Whether a peer that serves clients has been linked.
     serving_peer: AtomicBool,
     listening: AtomicBool,
@@ -83,6 +85,7 @@ impl Health {
             store_error: ArcSwapOption::from_pointee("the store is not open yet".to_owned()),
             bridge_error: ArcSwapOption::empty(),
             waiting: ArcSwapOption::empty(),
+            missing_workers: ArcSwapOption::empty(),
             serving_peer: AtomicBool::new(false),
             listening: AtomicBool::new(false),
             joined: AtomicBool::new(false),
@@ -123,6 +126,15 @@ impl Health {
     /// What the node waits for, if `cluster.expected_nodes` keeps it from serving.
     pub(crate) fn waiting(&self) -> Option<String> {
         self.waiting.load().as_deref().filter(|_| !self.is(Condition::Joined)).cloned()
+    }
+
+    /// Records which workers the node waits for before it admits clients.
+    pub(crate) fn set_missing_workers(&self, why: Option<String>) {
+        self.missing_workers.store(why.map(Arc::new));
+    }
+
+    pub(crate) fn missing_workers(&self) -> Option<String> {
+        self.missing_workers.load().as_deref().cloned()
     }
 
     /// Records that a linked peer serves clients. Cheap enough to call for every frame.
@@ -171,6 +183,10 @@ impl Health {
             Check { why: self.waiting(), ..check("joined", self.is(Condition::Joined)) },
             check("not_draining", !self.is(Condition::Draining)),
         ]);
+        if let Some(why) = self.missing_workers() {
+            report.ok = false;
+            report.checks.push(Check { why: Some(why), ..check("workers", false) });
+        }
         // Clients are served without the bridge, so its failure is reported but does not affect `ok`.
         if let Some(why) = self.bridge_error.load().as_deref() {
             report.checks.push(Check { why: Some(why.clone()), ..check("bridge", false) });

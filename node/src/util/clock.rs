@@ -9,8 +9,18 @@ pub(crate) fn now() -> Instant {
 }
 
 /// Wall time in Unix milliseconds, for timestamps that people and other nodes read.
-#[expect(clippy::disallowed_methods, reason = "the node's one place that reads wall time")]
 pub(crate) fn wall_ms() -> u64 {
+    wall_us() / 1_000
+}
+
+/// Wall time in Unix microseconds.
+#[expect(clippy::disallowed_methods, reason = "the node's one place that reads wall time")]
+pub(crate) fn wall_us() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// A duration in the unit of [`wall_us`].
+pub(crate) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

@@ -17,7 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     ConnId,
-    command::{Action, Broadcast, Bulk, Publish, Range, Verdict},
+    command::{Action, Broadcast, Bulk, Publish, Range, Target, Verdict},
     event::Event,
     link::{Link, LinkId},
 };
@@ -30,6 +30,13 @@ pub(crate) enum WorkerMessage {
     Linked(Arc<Link>),
     Batch(Batch),
     Unlinked(LinkId),
+    /// A client has claimed its session, so a connection that has the socket under an earlier claim must close.
+    Evict {
+        socket: ByteString,
+        claim: u64,
+    },
+    /// A node has started. Its journal can serve only the sessions that are recorded from now on.
+    RenewSessions,
 }
 
 /// The commands of one read from a link that concern one shard, in the worker's order.
@@ -49,6 +56,8 @@ pub(crate) enum Input {
     /// The share is present if the action reads history.
     Connection(ConnId, Action, Option<Share>),
     Shared(Shared),
+    /// The worker's operations up to this position have been passed on.
+    Position(u64),
     /// Submits a message to its room's owner.
     Submit {
         request: u32,
@@ -73,6 +82,19 @@ pub(crate) enum Shared {
     Marker(Arc<Publish>),
     Sync(#[expect(dead_code, reason = "dropping it sends the reply")] Arc<JointReply>),
     Stop(Duration),
+}
+
+impl Shared {
+    /// The position and the target of an operation that has a position.
+    pub(crate) fn numbered(&self) -> Option<(u64, &Target)> {
+        let (position, target) = match self {
+            Shared::Broadcast(broadcast) => (broadcast.position, &broadcast.target),
+            Shared::Marker(publish) => (publish.broadcast.position, &publish.broadcast.target),
+            Shared::Bulk(bulk) => (bulk.position, &bulk.target),
+            Shared::BroadcastAck { .. } | Shared::Sync(_) | Shared::Stop(_) => return None,
+        };
+        (position > 0).then_some((position, target))
+    }
 }
 
 /// The reply to a request that every shard takes part in. It is sent when the last shard drops it.

@@ -1,36 +1,17 @@
-//! The frames that a worker sends, and their decoder.
-//!
-//! Invariant: decoding is total. Any bytes yield a command, a request for more bytes, or an error.
-
-#[cfg(test)]
-mod tests;
+//! The frames that a worker sends.
 
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use bytestring::ByteString;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 
 use super::{
-    ConnId, ProtocolError,
-    fields::{FieldError, Fields},
-    packet::{Kind, Packet},
+    ConnId,
+    journal::{self, Park},
+    packet::Packet,
 };
-
-/// The largest `length` of a frame.
-const FRAME_BYTES_MAX: usize = 256 << 20;
-/// The largest `length` of a link's first frame.
-const HELLO_BYTES_MAX: usize = 64 << 10;
-const ID_LENGTH: usize = 8;
-/// A longer name of a worker is cut off.
-const NAME_CHARS_MAX: usize = 64;
-
-const VOLATILE: u8 = 1;
-const REPLAY: u8 = 1;
-const LOCAL: u8 = 2;
-const SUBMIT: u8 = 4;
-const RESUBMIT: u8 = 8;
 
 /// One frame of a worker.
 #[derive(Debug)]
@@ -63,6 +44,17 @@ pub(crate) enum Command {
     Credit(u32),
     Stop(Duration),
     Ping,
+    Ready,
+    /// Numbers the next frame.
+    Position(u64),
+    Park {
+        namespace: ByteString,
+        socket: ByteString,
+        park: Park,
+    },
+    Evicted {
+        request: u32,
+    },
 }
 
 /// What a worker states about itself when it links.
@@ -81,6 +73,29 @@ pub(crate) struct Hello {
     pub(crate) seq: u64,
     /// The last publish before this link.
     pub(crate) number: u64,
+    pub(crate) revision: u16,
+    /// The worker's connections outlive it, and it accepts those of others.
+    pub(crate) resume: bool,
+    /// How long a disconnected session can be recovered, or 0.
+    pub(crate) recovery_ms: u64,
+    /// The position of the last operation that the worker sent to all nodes before this link.
+    pub(crate) position: u64,
+    /// The other workers that it knew last.
+    pub(crate) peers: Vec<String>,
+    /// The worker went on serving other nodes while it had no link to this one.
+    pub(crate) partial: bool,
+}
+
+impl Hello {
+    /// Whether the worker knows the frames of revision 2.
+    pub(crate) fn is_revised(&self) -> bool {
+        self.revision >= 2
+    }
+
+    /// The worker's key in journals and recovery tokens.
+    pub(crate) fn source(&self) -> u64 {
+        journal::source_of(&self.id)
+    }
 }
 
 /// A worker's decision about a client's handshake.
@@ -99,11 +114,27 @@ pub(crate) enum Verdict {
 #[derive(Debug)]
 pub(crate) enum Action {
     Write { volatile: bool, packet: Packet },
-    Admit { namespace: ByteString, replay: bool, rooms: Vec<ByteString>, packet: Packet },
+    Admit(Admit),
     Membership { namespace: ByteString, change: Change },
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
     Replay { namespace: ByteString, packets: Vec<Packet> },
     Close,
+    Save { namespace: ByteString, state: Bytes },
+    Released { kept: bool },
+    Resumed { namespace: ByteString },
+    Emit { socket: ByteString, position: u64, previous: u64, packet: Packet },
+}
+
+/// A worker's consent to a socket.
+#[derive(Debug)]
+pub(crate) struct Admit {
+    pub(crate) namespace: ByteString,
+    /// The worker has restored a session that it holds itself, and will send the missed events.
+    pub(crate) replay: bool,
+    /// The cluster holds the socket's session.
+    pub(crate) session: bool,
+    pub(crate) rooms: Vec<ByteString>,
+    pub(crate) packet: Packet,
 }
 
 /// Rooms that a socket joins or leaves.
@@ -136,7 +167,9 @@ pub(crate) struct Target {
 pub(crate) struct Broadcast {
     pub(crate) target: Target,
     pub(crate) volatile: bool,
-    /// The broadcast's number for connection state recovery, or 0 if it is not recoverable.
+    /// Its place among the worker's operations, or 0 if it has none.
+    pub(crate) position: u64,
+    /// Its number for the sessions that workers hold themselves, or 0.
     pub(crate) seq: u64,
     pub(crate) packet: Packet,
 }
@@ -146,6 +179,8 @@ pub(crate) struct Broadcast {
 pub(crate) struct Bulk {
     pub(crate) target: Target,
     pub(crate) action: BulkAction,
+    /// Its place among the worker's operations, or 0 if it has none.
+    pub(crate) position: u64,
 }
 
 #[derive(Debug)]
@@ -174,152 +209,7 @@ pub(crate) struct Range {
     pub(crate) since: Option<u64>,
     pub(crate) epoch: Option<String>,
     pub(crate) limit: Option<u32>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Response {
-    status: Option<u16>,
-    headers: Vec<(String, String)>,
-    body: Option<String>,
-}
-
-/// Removes the first frame from `buffer` and decodes it. Returns `None` while the frame is incomplete.
-pub(crate) fn decode(buffer: &mut BytesMut) -> Result<Option<Command>, ProtocolError> {
-    let Some(length) = next_length(buffer) else { return Ok(None) };
-    if !(1..=FRAME_BYTES_MAX).contains(&length) {
-        return Err(ProtocolError::Length(length));
-    }
-    if buffer.len() < 4 + length {
-        return Ok(None);
-    }
-    buffer.advance(4);
-    let kind = buffer.get_u8();
-    let mut fields = Fields::new(buffer.split_to(length - 1).freeze());
-    let malformed = |error: FieldError| ProtocolError::Malformed { kind, problem: error.to_string() };
-    let command = command(kind, &mut fields).map_err(malformed)?.ok_or(ProtocolError::UnknownKind(kind))?;
-    fields.finish().map_err(malformed)?;
-    Ok(Some(command))
-}
-
-/// As [`decode`], for the first frame of a link.
-pub(crate) fn decode_hello(buffer: &mut BytesMut) -> Result<Option<Hello>, ProtocolError> {
-    if let Some(length) = next_length(buffer).filter(|length| *length > HELLO_BYTES_MAX) {
-        return Err(ProtocolError::HelloLength(length));
-    }
-    match decode(buffer)? {
-        Some(Command::Hello(hello)) => Ok(Some(hello)),
-        Some(_) => Err(ProtocolError::Hello),
-        None => Ok(None),
-    }
-}
-
-fn next_length(buffer: &[u8]) -> Option<usize> {
-    buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
-}
-
-fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError> {
-    let millis = |fields: &mut Fields| fields.u32().map(|millis| Duration::from_millis(millis.into()));
-    Ok(Some(match kind {
-        65 => Command::Hello(hello(fields)?),
-        66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 83 => Command::Connection(fields.conn()?, action(kind, fields)?),
-        73 => {
-            let (target, flags) = target(fields)?;
-            let volatile = flags & VOLATILE != 0;
-            Command::Broadcast(Broadcast { target, volatile, seq: fields.u64()?, packet: event(fields)? })
-        }
-        74 => {
-            let (request, timeout, (target, flags)) = (fields.u32()?, millis(fields)?, target(fields)?);
-            let broadcast = Broadcast { target, volatile: flags & VOLATILE != 0, seq: 0, packet: event(fields)? };
-            Command::BroadcastAck { request, timeout, broadcast }
-        }
-        75 | 76 => {
-            let ((target, _), rooms) = (target(fields)?, fields.list(Fields::str)?);
-            let change = if kind == 75 { Change::Join(rooms) } else { Change::Leave(rooms) };
-            Command::Bulk(Bulk { target, action: BulkAction::Membership(change) })
-        }
-        77 => {
-            let (target, close) = target(fields)?;
-            Command::Bulk(Bulk { target, action: BulkAction::Disconnect { close: close == 1 } })
-        }
-        78 => Command::Publish(publish(fields)?),
-        79 => {
-            let (request, conn, namespace) = (fields.u32()?, fields.conn()?, fields.namespace()?);
-            let (room, range) = (fields.str()?, fields.json()?);
-            Command::Connection(conn, Action::JoinHistory { request, namespace, room, range })
-        }
-        80 => {
-            let (request, namespace) = (fields.u32()?, fields.namespace()?);
-            Command::Read { request, namespace, room: fields.str()?, range: fields.json()? }
-        }
-        81 => Command::Relay { receiver: fields.str()?, message: fields.bytes()? },
-        82 => Command::Sync { request: fields.u32()? },
-        84 => Command::Credit(fields.u32()?),
-        85 => Command::Stop(millis(fields)?),
-        86 => Command::Ping,
-        _ => return Ok(None),
-    }))
-}
-
-fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
-    let rooms = |fields: &mut Fields| fields.list(Fields::str);
-    Ok(match kind {
-        68 => Action::Write { volatile: fields.u8()? & VOLATILE != 0, packet: fields.packet()? },
-        69 => {
-            let (namespace, replay) = (fields.namespace()?, fields.u8()? & REPLAY != 0);
-            Action::Admit { namespace, replay, rooms: rooms(fields)?, packet: fields.packet()? }
-        }
-        70 => Action::Membership { namespace: fields.namespace()?, change: Change::Join(rooms(fields)?) },
-        71 => Action::Membership { namespace: fields.namespace()?, change: Change::Leave(rooms(fields)?) },
-        83 => Action::Replay { namespace: fields.namespace()?, packets: fields.list(Fields::packet)? },
-        _ => Action::Close,
-    })
-}
-
-fn hello(fields: &mut Fields) -> Result<Hello, FieldError> {
-    let hello: Hello = fields.json()?;
-    if hello.id.len() != ID_LENGTH || !hello.id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-        return Err(FieldError::Invalid("the id must be 8 characters of A-Z, a-z and 0-9"));
-    }
-    // The name appears in logs and terminals.
-    let name = hello.name.chars().filter(|character| !character.is_control()).take(NAME_CHARS_MAX).collect();
-    Ok(Hello { name, ..hello })
-}
-
-fn verdict(accept: bool, response: Response) -> Result<Verdict, FieldError> {
-    let mut headers = HeaderMap::new();
-    for (name, value) in response.headers {
-        // An application can derive a header from a client's input, so an invalid one must not end the link.
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
-            headers.try_append(name, value).map_err(|_| FieldError::Invalid("too many headers"))?;
-        }
-    }
-    if accept {
-        return Ok(Verdict::Accept(headers));
-    }
-    let status = response.status.and_then(|status| StatusCode::from_u16(status).ok());
-    let status = status.filter(|status| !status.is_informational()).unwrap_or(StatusCode::FORBIDDEN);
-    Ok(Verdict::Refuse { status, headers, body: response.body.unwrap_or_default() })
-}
-
-/// Reads a target, and the byte of flags that follows it in every frame.
-fn target(fields: &mut Fields) -> Result<(Target, u8), FieldError> {
-    let (namespace, rooms, except) = (fields.namespace()?, fields.list(Fields::str)?, fields.list(Fields::str)?);
-    let flags = fields.u8()?;
-    Ok((Target { namespace, rooms, except, local: flags & LOCAL != 0 }, flags))
-}
-
-fn event(fields: &mut Fields) -> Result<Packet, FieldError> {
-    let packet = fields.packet()?;
-    if packet.kind() == Kind::Event { Ok(packet) } else { Err(FieldError::Invalid("only an event can be broadcast")) }
-}
-
-fn publish(fields: &mut Fields) -> Result<Publish, FieldError> {
-    let (request, number, namespace, room) = (fields.u32()?, fields.u64()?, fields.namespace()?, fields.str()?);
-    let target = Target { namespace, rooms: vec![room.clone()], except: fields.list(Fields::str)?, local: false };
-    let flags = fields.u8()?;
-    let broadcast = Broadcast { target, volatile: false, seq: fields.u64()?, packet: event(fields)? };
-    let submit = (flags & (SUBMIT | RESUBMIT) != 0).then_some(request);
-    Ok(Publish { number, room, submit, is_marker: flags & RESUBMIT == 0, broadcast })
+    pub(crate) before: Option<u64>,
+    /// The joining client receives a notice with the position of each event.
+    pub(crate) positions: bool,
 }

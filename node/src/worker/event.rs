@@ -1,5 +1,7 @@
 //! The frames that a node sends to a worker, and their encoder.
 
+use std::time::Duration;
+
 use bytes::{BufMut, Bytes};
 use bytestring::ByteString;
 use protocol::{engine::Message, socketio::Encoded};
@@ -28,6 +30,21 @@ pub(crate) enum Event<'a> {
     Admitted { conn: ConnId, namespace: &'a str, token: &'a str },
     Ping,
     Error(&'a str),
+    Restore(ConnId, &'a Restore<'a>),
+    Release { conn: ConnId, timeout: Duration, optional: bool },
+    Evict { request: u32, namespace: &'a str, socket: &'a str, claim: u64 },
+}
+
+/// A socket that a worker is to resume or recover.
+#[derive(Debug)]
+pub(crate) struct Restore<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) socket: &'a str,
+    /// 0 for a resumed socket.
+    pub(crate) claim: u64,
+    pub(crate) rooms: &'a [ByteString],
+    pub(crate) state: &'a [u8],
+    pub(crate) connect: &'a Encoded,
 }
 
 /// One stored event.
@@ -70,6 +87,21 @@ impl Event<'_> {
             Event::Admitted { conn, namespace, token } => frame.kind(16).u64(conn.0).str(namespace).str(token),
             Event::Ping => frame.kind(17),
             Event::Error(message) => frame.kind(18).str(message),
+            Event::Restore(conn, Restore { namespace, socket, claim, rooms, state, connect }) => frame
+                .kind(19)
+                .u64(conn.0)
+                .str(namespace)
+                .str(socket)
+                .u64(*claim)
+                .names(rooms)
+                .bytes(state)
+                .packet(connect),
+            Event::Release { conn, timeout, optional } => {
+                frame.kind(20).u64(conn.0).u32(u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)).flag(optional)
+            }
+            Event::Evict { request, namespace, socket, claim } => {
+                frame.kind(21).u32(request).str(namespace).str(socket).u64(claim)
+            }
         };
         let length = out.len() - start - 4;
         out[start..start + 4].copy_from_slice(&narrow(length).to_be_bytes());
@@ -82,6 +114,11 @@ struct Writer<'a>(&'a mut Vec<u8>);
 impl Writer<'_> {
     fn kind(&mut self, kind: u8) -> &mut Self {
         self.0.put_u8(kind);
+        self
+    }
+
+    fn flag(&mut self, flag: bool) -> &mut Self {
+        self.0.put_u8(flag.into());
         self
     }
 

@@ -7,11 +7,11 @@
 
 use std::sync::{
     Mutex, MutexGuard, OnceLock, PoisonError,
-    atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
 use serde_json::json;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{command::Hello, event::Event};
@@ -38,6 +38,12 @@ pub(crate) struct Link {
     connections: AtomicUsize,
     silent: AtomicBool,
     stopping: AtomicBool,
+    ready: AtomicBool,
+    /// The client packets that were queued after the worker last sent anything.
+    unconfirmed: AtomicU64,
+    /// The numbers of the last `EVICT` and of the last `EVICTED`.
+    evict: AtomicU32,
+    evicted: watch::Sender<u32>,
     end: OnceLock<(WorkerLinkEnd, String)>,
     ended: CancellationToken,
 }
@@ -54,6 +60,10 @@ impl Link {
             connections: AtomicUsize::new(0),
             silent: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
+            ready: AtomicBool::new(false),
+            unconfirmed: AtomicU64::new(0),
+            evict: AtomicU32::new(0),
+            evicted: watch::Sender::new(0),
             end: OnceLock::new(),
             ended: CancellationToken::new(),
             hello,
@@ -80,6 +90,7 @@ impl Link {
         }
         let length = event.encode(&mut output);
         if event.uses_credit() {
+            self.unconfirmed.fetch_add(1, Relaxed);
             self.credit.fetch_sub(i64::try_from(length).unwrap_or(CREDIT_MAX), Relaxed);
         }
     }
@@ -99,6 +110,24 @@ impl Link {
     /// Replies to a request that failed.
     pub(crate) fn send_error(&self, request: u32, code: &str, message: &str) {
         self.send(Event::Reply(request, &json!({"error": {"code": code, "message": message}})));
+    }
+
+    /// Requests that the worker parks a socket that it has under a claim before `claim`. Completes with the worker's
+    /// reply, or when the link ends.
+    pub(crate) async fn evict(&self, namespace: &str, socket: &str, claim: u64) {
+        let request = {
+            // Under the lock, so that the requests leave in the order of their numbers.
+            let mut output = self.output();
+            let request = self.evict.fetch_add(1, Relaxed).wrapping_add(1);
+            Event::Evict { request, namespace, socket, claim }.encode(&mut output);
+            request
+        };
+        self.flush();
+        self.ended.run_until_cancelled(self.evicted.subscribe().wait_for(|last| *last >= request)).await;
+    }
+
+    pub(crate) fn confirm_eviction(&self, request: u32) {
+        self.evicted.send_replace(request);
     }
 
     /// Completes after a flush. Cancel safe.
@@ -157,10 +186,37 @@ impl Link {
     /// Sets whether the worker has missed its pings.
     pub(crate) fn set_silent(&self, silent: bool) {
         self.silent.store(silent, Relaxed);
+        if !silent {
+            self.unconfirmed.store(0, Relaxed);
+        }
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silent.load(Relaxed)
+    }
+
+    /// The client packets that were queued after the worker last sent anything.
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        self.unconfirmed.load(Relaxed)
+    }
+
+    /// Records that the application has its handlers.
+    pub(crate) fn set_ready(&self) {
+        self.ready.store(true, Relaxed);
+    }
+
+    /// Whether the worker takes new connections.
+    pub(crate) fn is_open(&self) -> bool {
+        !self.is_stopping() && !self.has_ended()
+    }
+
+    /// Whether the worker can take the connections of other workers now.
+    pub(crate) fn can_resume(&self) -> bool {
+        self.hello.resume && self.ready.load(Relaxed) && self.is_open() && !self.is_silent()
     }
 
     pub(crate) fn is_responsive(&self) -> bool {
-        !self.silent.load(Relaxed) && self.has_credit()
+        !self.is_silent() && self.has_credit()
     }
 
     /// Keeps new connections away from the worker.
@@ -195,7 +251,7 @@ impl Link {
 /// workers are ranked by id alone, so that all nodes do choose the same one.
 pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize) -> Option<&'a Link> {
     let (standby, mut active): (Vec<_>, Vec<_>) =
-        links.filter(|link| !link.is_stopping() && !link.has_ended()).partition(|link| link.hello.standby);
+        links.filter(|link| link.is_open()).partition(|link| link.hello.standby);
     if active.is_empty() {
         return standby.into_iter().min_by_key(|link| &link.hello.id);
     }

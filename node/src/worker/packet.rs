@@ -71,10 +71,19 @@ impl Packet {
         &self.frames
     }
 
-    /// The frames of an event that has no ack id, with `id` added.
+    /// The ack id of an event that requests an ack.
+    pub(crate) fn requested_ack(&self) -> Option<u64> {
+        self.body()[..self.ack_digits()].parse().ok().filter(|_| self.kind == Kind::Event)
+    }
+
+    fn ack_digits(&self) -> usize {
+        self.body().bytes().take_while(u8::is_ascii_digit).count()
+    }
+
+    /// The frames of an event, with `id` as its ack id.
     pub(crate) fn frames_with_ack_id(&self, id: u64) -> Bytes {
         let (header, body) = self.text.as_bytes().split_at(self.body_at);
-        encode(&[b"4", header, id.to_string().as_bytes(), body], &self.attachments)
+        encode(&[b"4", header, id.to_string().as_bytes(), &body[self.ack_digits()..]], &self.attachments)
     }
 }
 

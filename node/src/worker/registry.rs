@@ -12,6 +12,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     command::Hello,
+    journal::Journal,
     link::{Link, LinkId},
 };
 use crate::metrics::WorkerLinkEnd;
@@ -23,6 +24,8 @@ pub(crate) struct Registry {
     next_id: AtomicU64,
     tasks: TaskTracker,
     closing: CancellationToken,
+    admitting: CancellationToken,
+    journal: Journal,
 }
 
 impl Registry {
@@ -50,6 +53,25 @@ impl Registry {
     /// Returns a receiver that is notified when a link is added or removed.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<Arc<Link>>> {
         self.links.subscribe()
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// Records that every worker that was running when this node started has linked or ended.
+    pub(crate) fn set_complete(&self) {
+        self.admitting.cancel();
+    }
+
+    /// Whether a client of this node receives the broadcasts of all workers.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.admitting.is_cancelled()
+    }
+
+    /// Completes when [`Registry::is_complete`]. Cancel safe.
+    pub(crate) async fn completed(&self) {
+        self.admitting.cancelled().await;
     }
 
     /// Runs the task of a link.

@@ -26,13 +26,15 @@ io.use((socket, next) => {
   next();
 });
 
-const starling = await useStarling(io, { url: STARLING_URL, key: STARLING_KEY });
+// With `resume`, the open tabs stay connected while this program restarts.
+const starling = await useStarling(io, { url: STARLING_URL, key: STARLING_KEY, resume: true });
 
 io.on("connection", async (socket) => {
   socket.on("message", (text) => {
     if (typeof text === "string") io.to(ROOM).emit("message", { name: socket.data.name, text: text.slice(0, 500) });
   });
-  socket.on("disconnect", announceUsers);
+  // With that reason the socket only moves to another worker.
+  socket.on("disconnect", (reason) => reason === "server shutting down" || announceUsers());
   await starling.join(socket, ROOM, { last: 50 });
   await announceUsers();
 });

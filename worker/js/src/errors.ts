@@ -14,7 +14,9 @@ export type ErrorCode =
   | "volatile_dropped"
   | "publish_failed"
   | "request_failed"
-  | "recovery_failed";
+  | "recovery_failed"
+  | "data_not_saved"
+  | "readiness_failed";
 
 export class StarlingError extends Error {
   override readonly name = "StarlingError";

@@ -1,5 +1,6 @@
 // Reads the history of a room, and joins a socket to a room with its history.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Socket } from "socket.io";
 import { adapterOf } from "./adapter/adapter.js";
 import type { Broadcaster } from "./adapter/broadcaster.js";
@@ -7,32 +8,46 @@ import { admittedConnection, isInMiddleware } from "./engine/connection.js";
 import { type Report, StarlingError } from "./errors.js";
 import type { Cluster } from "./link/cluster.js";
 import { nextRequest } from "./link/link.js";
-import type { HistoryPage, HistoryQuery, HistoryRange, JoinResult } from "./types.js";
+import type { Sessions } from "./session/sessions.js";
+import type { HistoryPage, HistoryQuery, HistoryRange, JoinOptions, JoinResult } from "./types.js";
+import type { ResponseFrame } from "./wire/inbound.js";
 import { frames } from "./wire/outbound.js";
 import { argumentsOf } from "./wire/packet.js";
 
 const NOTHING: JoinResult = Object.freeze({ count: 0, complete: false });
+/** How long a read is repeated while nodes fail over. */
+const FAILOVER_MS = 10_000;
+const RETRY_MS = 200;
+const PERMANENT_CODES = ["bad_request", "too_large"];
 
 export class History {
   readonly #cluster: Cluster;
   readonly #broadcaster: Broadcaster;
+  readonly #sessions: Sessions;
   readonly #report: Report;
 
-  constructor(cluster: Cluster, broadcaster: Broadcaster, report: Report) {
+  constructor(cluster: Cluster, broadcaster: Broadcaster, sessions: Sessions, report: Report) {
+    this.#sessions = sessions;
     this.#cluster = cluster;
     this.#broadcaster = broadcaster;
     this.#report = report;
   }
 
   /** A failure in the cluster does not reject: in a `connection` handler that would end the process. */
-  async join(socket: Socket, room: string, range: HistoryRange): Promise<JoinResult> {
-    const fields = this.#validate(String(room), range);
+  async join(socket: Socket, room: string, range: JoinOptions): Promise<JoinResult> {
+    const wanted = this.#validate(String(room), range);
+    const fields = {
+      ...(this.#sessions.isRestoredIn(socket, String(room)) ? { last: 0 } : wanted),
+      positions: Boolean(range.positions),
+    };
     const connection = admittedConnection(socket);
     if (!connection) {
       if (!isInMiddleware(socket)) return NOTHING;
       throw invalid("starling.join needs a connected socket: call it in a connection handler, not in middleware");
     }
     const { link, conn } = connection;
+    if (fields.positions && !link.revised) this.#report(outdated("positions"));
+    this.#sessions.held.countChange(socket);
     const request = nextRequest();
     const reply = link.request(frames.joinHistory(request, conn, socket.nsp.name, String(room), fields), request);
     adapterOf(socket.nsp).joined(socket.id, new Set([room]));
@@ -47,22 +62,37 @@ export class History {
   }
 
   async read(room: string, query: HistoryQuery): Promise<HistoryPage> {
-    const fields = { ...this.#validate(room, query), limit: query.limit };
+    const { before, since } = (query ?? {}) as { before?: number; since?: number };
+    if (before !== undefined && since !== undefined) throw invalid("a history range has either since or before");
+    const range = this.#validate(room, { ...query, since: before ?? since } as HistoryRange);
+    const fields = { ...range, since, before, limit: query.limit };
     if (query.limit !== undefined && !isU32(query.limit)) throw invalid("limit must be a whole number below 2^32");
     // The page must include this worker's earlier events.
     await this.#broadcaster.confirmed();
-    const [link] = this.#cluster.links;
-    if (!link) throw new StarlingError("node_unreachable", "cannot read history: no node is linked");
-    const request = nextRequest();
-    const response = await link.request(frames.read(request, query.namespace ?? "/", room, fields), request);
-    if (response instanceof StarlingError) throw response;
-    if (response.kind !== "history") throw new StarlingError("protocol_error", `${link.name} replied without history`);
+    const response = await this.#request(query.namespace ?? "/", room, fields);
+    if (response.kind !== "history") throw new StarlingError("protocol_error", "a node replied without history");
     const events = response.events.map(({ offset, time, packet }) => {
       const [event, ...args] = argumentsOf(packet);
       return { offset, time, event: event as string, args };
     });
     const { epoch, more, gap } = response.body;
     return { epoch, more, gap, events };
+  }
+
+  async #request(namespace: string, room: string, fields: { before: number | undefined }): Promise<ResponseFrame> {
+    const deadline = performance.now() + FAILOVER_MS;
+    for (let attempt = 0; ; attempt++) {
+      if (this.#cluster.links.length === 0)
+        throw new StarlingError("node_unreachable", "cannot read history: no node is linked");
+      const links = this.#cluster.preferred.filter((link) => link.revised || fields.before === undefined);
+      const [link, request] = [links[attempt % links.length], nextRequest()];
+      if (!link) throw outdated("before");
+      const response = await link.request(frames.read(request, namespace, room, fields), request);
+      if (!(response instanceof StarlingError)) return response;
+      const { code = "" } = (response.cause ?? {}) as { code?: string };
+      if (PERMANENT_CODES.includes(code) || performance.now() > deadline) throw response;
+      await sleep(RETRY_MS);
+    }
   }
 
   /** A range often comes from a client, and a value that the node cannot decode would end the link. */
@@ -88,6 +118,10 @@ function isU32(value: unknown): value is number {
 
 function isPrintable(value: unknown): value is string {
   return typeof value === "string" && /^[ -~]*$/.test(value);
+}
+
+function outdated(option: string): StarlingError {
+  return new StarlingError("unsupported", `the history option ${option} needs newer nodes: upgrade Starling`);
 }
 
 function invalid(message: string): StarlingError {

@@ -13,11 +13,24 @@ interface ServerInternals {
 interface NamespaceInternals {
   _createSocket(client: Socket["client"], auth: Record<string, unknown>): Promise<Socket>;
   _onServerSideEmit(args: unknown[]): void;
+  run(socket: Socket, done: (error?: Error) => void): void;
+  emitReserved(event: string, socket: Socket): boolean;
 }
 
-interface SocketInternals {
+export interface SocketInternals {
   id: string;
-  _onclose(reason: string): void;
+  pid: string | undefined;
+  recovered: boolean;
+  /** The callbacks that wait for the client's acks. */
+  acks: Map<number, unknown>;
+  /** The middleware of `socket.use`. */
+  fns: unknown[];
+  ack(id: number): (...args: unknown[]) => void;
+  dispatch(event: unknown[]): void;
+  run(event: unknown[], done: (error?: Error) => void): void;
+  _cleanup(): void;
+  _onerror(error: Error): void;
+  _onclose(reason: string, description?: unknown): void;
   notifyOutgoingListeners(packet: object): void;
   packet(packet: object, flags?: object): void;
 }

@@ -3,7 +3,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { IoAdapter } from "@nestjs/platform-socket.io";
 import type { Server, ServerOptions } from "socket.io";
-import { type Starling, StarlingError, type StarlingOptions, useStarling } from "./index.js";
+import { createWorker } from "./create.js";
+import { StarlingError } from "./errors.js";
+import type { Starling, StarlingOptions } from "./types.js";
 
 export interface StarlingIoAdapterOptions extends StarlingOptions {
   /** The time over which clients move to other workers when the application closes, in ms. Default: 5,000. */
@@ -25,12 +27,25 @@ export class StarlingIoAdapter extends IoAdapter {
   readonly #options: StarlingIoAdapterOptions;
   #resolve!: (starling: Promise<Starling>) => void;
   #server: Server | undefined;
+  #worker: Starling | undefined;
 
   constructor(app: object, options: StarlingIoAdapterOptions) {
     super(app);
     this.#app = app;
     this.#options = options;
     this.starling = new Promise((resolve) => (this.#resolve = resolve));
+    // NestJS closes its adapters only after `onModuleDestroy`, where applications close what their handlers use. It has
+    // no earlier hook, and its application is a proxy that ignores assignments.
+    const original = (Object.getPrototypeOf(app) as { callDestroyHook?: () => Promise<void> }).callDestroyHook;
+    if (!original) return;
+    const stop = () => this.#stop();
+    Object.defineProperty(app, "callDestroyHook", {
+      configurable: true,
+      async value(this: object) {
+        await stop();
+        await original.call(this);
+      },
+    });
   }
 
   override createIOServer(port: number, options?: ServerOptions): Server {
@@ -40,14 +55,18 @@ export class StarlingIoAdapter extends IoAdapter {
     }
     this.#server = super.createIOServer(port, options) as Server;
     const ready = Promise.all([initialized(this.#app), this.#options.ready]);
-    this.#resolve(useStarling(this.#server, { ...this.#options, ready }));
+    const worker = (this.#worker = createWorker(this.#server, this.#options));
+    this.#resolve(worker.start(this.#options.connectTimeout, ready).then(() => worker));
     return this.#server;
   }
 
-  /** Moves the clients to other workers before NestJS closes the server. */
   override async close(server: Server): Promise<void> {
-    const starling = await this.starling.catch(() => undefined);
-    await starling?.close({ window: this.#options.closeWindow });
+    await this.#stop();
     await super.close(server);
+  }
+
+  /** Moves the clients to other workers. */
+  async #stop(): Promise<void> {
+    await this.#worker?.close({ window: this.#options.closeWindow });
   }
 }

@@ -21,6 +21,10 @@ export function differences(path: string, options: Partial<ServerOptions>, node:
   }
   compare("allowEIO3", options.allowEIO3 ?? false, node.allow_eio3);
   if (options.cors) compare("cors.origin", originsOf(options.cors), [...node.cors_origins].sort());
+  const duration = options.connectionStateRecovery?.maxDisconnectionDuration ?? 0;
+  if (duration > (node.recovery_window_ms ?? Infinity)) {
+    compare("maxDisconnectionDuration (workers.recovery_window)", duration, node.recovery_window_ms);
+  }
   for (const option of ["cookie", "perMessageDeflate"] as const) {
     if (options[option]) found.push(`${option} is set in the application, and the node does not support it`);
   }

@@ -8,11 +8,16 @@ export interface StarlingOptions {
   url: string;
   /** An admin key with the role `worker`. None is needed on loopback while the node has no keys. */
   key?: string | undefined;
+  /**
+   * Clients stay connected when this worker stops or crashes. Another worker runs the middleware and `connection` for
+   * them, with the same id, handshake, rooms and `data`, and with `socket.recovered` set. Default: false.
+   */
+  resume?: boolean;
   /** A standby worker gets connections only while no other worker is linked. Default: false. */
   standby?: boolean;
   /** The worker's name in the node's status and log. Default: host name and process id. */
   name?: string;
-  /** How long `useStarling` retries while the node is unreachable or starting, in ms. Default: 30,000. */
+  /** How long `useStarling` retries while the node is unreachable or starting, in ms. Default: no limit. */
   connectTimeout?: number;
   /** Clients wait in their handshake until this resolves, for an application that adds middleware later. */
   ready?: Promise<unknown>;
@@ -28,10 +33,16 @@ export interface StarlingOptions {
 /** The last events of a room, or those after an offset that an earlier result gave together with its epoch. */
 export type HistoryRange = { last: number } | { since: number; epoch: string };
 
-export type HistoryQuery = HistoryRange & {
+export type JoinOptions = HistoryRange & {
+  /** The client receives the event `room:position` with `{ room, epoch, offset }` before each stored event. */
+  positions?: boolean;
+};
+
+/** With `before`, the newest events that are older than that offset. */
+export type HistoryQuery = (HistoryRange | { before: number; epoch: string }) & {
   /** Default: `/`. */
   namespace?: string;
-  /** The most events to return after `since`. */
+  /** The most events to return after `since`, or before `before`. */
   limit?: number;
 };
 
@@ -70,13 +81,14 @@ export interface Starling {
   readonly nodes: string[];
   /**
    * Joins a room that matches `workers.history`. The client gets the old events and then the live ones, with no gap and
-   * no repeat. If the history cannot be read, the socket still joins, and the result has `complete: false`.
+   * no repeat. If the history cannot be read, the socket still joins, and the result has `complete: false`. A resumed
+   * or recovered socket that is still in the room gets no old events.
    */
-  join(socket: Socket, room: string | number, range: HistoryRange): Promise<JoinResult>;
+  join(socket: Socket, room: string | number, range: JoinOptions): Promise<JoinResult>;
   /** Reads stored events of a room that matches `workers.history`. */
   history(room: string | number, query: HistoryQuery): Promise<HistoryPage>;
   /**
-   * Stops the worker gracefully: it gets no new clients, and its clients reconnect to other workers over `window` ms
+   * Stops the worker gracefully: it gets no new clients, and its clients move to other workers over `window` ms
    * (default: 5,000). Resolves when their `disconnect` handlers have been called and the links are closed.
    */
   close(options?: { window?: number }): Promise<void>;

@@ -15,10 +15,14 @@ import { type Report, StarlingError, warningPrinter } from "./errors.js";
 import { History } from "./history.js";
 import { serverInternals, socketInternals } from "./internals.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
-import { type Link, WINDOW } from "./link/link.js";
+import { type Link, rethrow, WINDOW } from "./link/link.js";
+import { serveReadiness } from "./readiness.js";
 import { Recovery } from "./recovery/recovery.js";
+import { Releaser } from "./session/release.js";
+import { Sessions } from "./session/sessions.js";
 import { differences } from "./settings.js";
-import type { HistoryPage, HistoryQuery, HistoryRange, JoinResult, Starling, StarlingOptions } from "./types.js";
+import type { HistoryPage, HistoryQuery, JoinOptions, JoinResult, Starling, StarlingOptions } from "./types.js";
+import { atMost, until } from "./wait.js";
 import type { ConnectionFrame, NodeSettings } from "./wire/inbound.js";
 import { frames, milliseconds } from "./wire/outbound.js";
 
@@ -38,6 +42,9 @@ export class Worker implements Starling {
   readonly #peers: Peers;
   readonly #recovery: Recovery | undefined;
   readonly #history: History;
+  readonly #sessions: Sessions;
+  readonly #releaser: Releaser | undefined;
+  readonly #stopProbe: () => void;
   readonly #reportedDifferences = new Set<string>();
   #settings: NodeSettings | undefined;
   #closing: Promise<void> | undefined;
@@ -47,6 +54,7 @@ export class Worker implements Starling {
   constructor(io: Server, url: URL, options: StarlingOptions) {
     const serverOptions = serverInternals(io)._opts;
     const report = (this.#report = options.onWarning ?? warningPrinter());
+    this.#stopProbe = serveReadiness(() => this.#engine.started && this.nodes.length > 0 && !this.#closing, report);
     const bufferMax = options.maxBufferSize ?? BUFFER_BYTES;
     const cluster = (this.#cluster = new Cluster({ url, key: options.key, bufferMax, report }, this.#handler(options)));
     const broadcaster = (this.#broadcaster = new Broadcaster(cluster, report));
@@ -54,17 +62,24 @@ export class Worker implements Starling {
     const duration = serverOptions.connectionStateRecovery?.maxDisconnectionDuration;
     this.#io = io;
     this.#recovery = duration === undefined ? undefined : new Recovery(this.id, duration, cluster, peers, report);
-    this.#history = new History(cluster, broadcaster, report);
     this.#engine = new Engine({ ...serverOptions }, () => void this.#unlink());
+    const [engine, recovery, resume] = [this.#engine, this.#recovery, Boolean(options.resume)];
+    const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, resume, report }));
+    this.#releaser = resume ? new Releaser(engine, sessions.saver, () => this.#flush()) : undefined;
+    this.#history = new History(cluster, broadcaster, sessions, report);
     bindEngine(io, this.#engine, report, () => this.#compareSettings());
-    installAdapter(io, { cluster, broadcaster, peers, recovery: this.#recovery }, report);
+    installAdapter(io, { cluster, broadcaster, peers, recovery, sessions }, report);
+    if (resume) {
+      const close = io.close.bind(io);
+      io.close = (done) => this.close().then(() => close(done));
+    }
   }
 
   get nodes(): string[] {
     return this.#cluster.nodes;
   }
 
-  async start(timeout: number, ready: Promise<unknown> = Promise.resolve()): Promise<void> {
+  async start(timeout = Infinity, ready: Promise<unknown> = Promise.resolve()): Promise<void> {
     try {
       await this.#cluster.start(timeout);
     } catch (error) {
@@ -72,10 +87,15 @@ export class Worker implements Starling {
       throw error;
     }
     // The application registers its middleware and handlers after the `await`, and no client may get past them.
-    void ready.then(() => setImmediate(() => this.#engine.start()));
+    void ready.then(() => setImmediate(() => this.#open()));
   }
 
-  join(socket: Socket, room: string | number, range: HistoryRange): Promise<JoinResult> {
+  #open(): void {
+    this.#engine.start();
+    for (const link of this.#cluster.links) if (link.revised) link.send(frames.ready());
+  }
+
+  join(socket: Socket, room: string | number, range: JoinOptions): Promise<JoinResult> {
     return this.#history.join(socket, room as string, range);
   }
 
@@ -90,24 +110,36 @@ export class Worker implements Starling {
   async #drain(window: number): Promise<void> {
     this.#cluster.stopDialling();
     this.#cluster.sendToAll(frames.stop(window));
+    const end = performance.now() + window;
     // After the sync no handshake for this worker is still on its way.
-    await atMost(
-      window + CLOSE_GRACE_MS,
-      this.#cluster.sync().then(() => this.#engine.empty()),
-    );
+    await atMost(window + CLOSE_GRACE_MS, this.#cluster.sync());
+    // A silent node has until the end of the window to return.
+    const isDone = (link: Link) => !this.#engine.has(link) || (!link.responsive && performance.now() > end);
+    await until(() => this.#cluster.links.every(isDone), end + CLOSE_GRACE_MS - performance.now());
+    for (const link of this.#cluster.links.filter((each) => each.revised)) {
+      // The clients of a silent node may reconnect elsewhere, and then need their sessions.
+      if (!link.responsive) this.#engine.removeAll(link, "transport close");
+      for (const connection of this.#engine.of(link)) this.#releaser?.abandon(connection);
+    }
     this.#engine.close();
     await this.#unlink();
+  }
+
+  /** Resolves when this worker's operations so far have taken effect on all nodes. */
+  #flush(): Promise<void> {
+    const sent = Promise.all([this.#peers.flushed(), this.#broadcaster.confirmed()]);
+    return atMost(
+      CLOSE_GRACE_MS,
+      sent.then(() => this.#cluster.sync()),
+    );
   }
 
   #unlink(): Promise<void> {
     this.#cluster.stopDialling();
     return (this.#unlinking ??= (async () => {
       await nextTurn();
-      const sent = Promise.all([this.#peers.flushed(), this.#broadcaster.confirmed()]);
-      await atMost(
-        CLOSE_GRACE_MS,
-        sent.then(() => this.#cluster.sync()),
-      );
+      await this.#flush();
+      this.#stopProbe();
       this.#recovery?.close();
       await this.#cluster.close();
     })());
@@ -117,20 +149,39 @@ export class Worker implements Starling {
     return {
       hello: () => {
         const position = { seq: this.#recovery?.seq ?? 0, number: this.#broadcaster.number };
-        return { id: this.id, name, window: WINDOW, standby, pongs: true, ...position };
+        const duration = serverInternals(this.#io)._opts.connectionStateRecovery?.maxDisconnectionDuration ?? 0;
+        const features = {
+          pongs: true,
+          resume: Boolean(this.#releaser),
+          recovery_ms: this.#recovery ? Math.max(1, milliseconds(duration)) : 0,
+        };
+        return { id: this.id, name, window: WINDOW, standby, ...features, ...position };
       },
-      welcome: (settings) => {
+      welcome: (link, settings) => {
+        if (link.revised && this.#engine.started) link.send(frames.ready());
+        if (!link.revised && this.#releaser) {
+          this.#report(
+            new StarlingError("unsupported", `resume has no effect for the clients of ${link.name}: upgrade that node`),
+          );
+        }
         this.#settings = settings;
         this.#broadcaster.historyRooms = settings.history;
         this.#compareSettings();
       },
       connectionFrame: (link, frame) => this.#route(link, frame),
+      evict: (link, { number, namespace, id, claim }) => {
+        const socket = serverInternals(this.#io)._nsps.get(namespace)?.sockets.get(id);
+        if (socket && (this.#sessions.held.claimOf(socket) ?? claim) < claim) this.#sessions.evict(socket);
+        link.send(frames.evicted(number));
+      },
       relayed: (sender, bytes) => this.#peers.receive(sender, bytes),
       workersChanged: () => {
+        this.#broadcaster.linksChanged();
+        this.#recovery?.workersChanged();
         for (const peer of this.#peers.refresh()) this.#recovery?.backfill(peer);
       },
       closed: (link) => {
-        this.#broadcaster.linkClosed(link);
+        this.#broadcaster.linksChanged();
         this.#engine.removeAll(link, "transport close");
       },
     };
@@ -162,7 +213,12 @@ export class Worker implements Starling {
         return connection.receive(frame.packet);
       case "enter":
         return connection.enter(frame.namespace, frame.id, frame.packet);
+      case "restore":
+        return connection.enter(frame.namespace, frame.id, frame.packet, frame.from);
+      case "release":
+        return void this.#releaser?.release(connection, frame.timeout, frame.optional).catch(rethrow);
       case "pong":
+        for (const socket of connection.sockets) this.#sessions.held.confirm(socket);
         return connection.pong();
       case "upgraded":
         return connection.upgrade();
@@ -182,10 +238,4 @@ export class Worker implements Starling {
       adapterOf(socket.nsp).left(socket.id, frame.rooms);
     }
   }
-}
-
-async function atMost(ms: number, work: Promise<unknown>): Promise<void> {
-  let timer;
-  await Promise.race([work, new Promise((resolve) => (timer = setTimeout(resolve, milliseconds(ms))))]);
-  clearTimeout(timer);
 }

@@ -1,29 +1,17 @@
 // Workers that are absent, killed, stopped or slow, and nodes that are slow, drained or killed.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { describe, test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import * as harness from "./lib/harness.mjs";
 
 const { client, connect, connectTo, defer, eventually, next, range, received, startTwoWorkers, startWorker } = harness;
-const SCRIPT = fileURLToPath(new URL("lib/process.mjs", import.meta.url));
 
 describe("failures", () => {
   const nodes = harness.sharedNodes(3, 'limits.bytes_per_second = "1GB"');
 
-  async function startProcess(name, options = {}) {
-    const child = spawn(process.execPath, [SCRIPT, nodes[0].admin, name, JSON.stringify(options)]);
-    const worker = Object.assign(child, { output: "", exited: once(child, "exit") });
-    for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (worker.output += text));
-    defer(() => child.kill("SIGKILL") && worker.exited);
-    await eventually(() => worker.output.includes("linked"));
-    assert.equal(worker.output, "linked to 3\n");
-    return worker;
-  }
-
+  const startProcess = (name, options) => harness.startProcess(nodes, name, options);
   const connectSix = () => Promise.all(range(6).map((index) => connect(nodes[index % 3], { reconnection: true })));
   const workersOf = (clients) => Promise.all(clients.map((each) => each.timeout(20_000).emitWithAck("worker")));
   const reconnects = (clients) => Promise.all(clients.map((each) => next(each, "connect")));
@@ -100,7 +88,9 @@ describe("failures", () => {
     test(`the clients of a ${how} node recover on another without loss, and the workers link again`, async () => {
       // The previous test suspended or restarted a node.
       for (const node of nodes) {
-        await eventually(async () => (await node.cluster()).members.filter(({ state }) => state === "alive").length === 3);
+        await eventually(
+          async () => (await node.cluster()).members.filter(({ state }) => state === "alive").length === 3,
+        );
       }
       const room = `chat:${how}`;
       const setUp = (io) => io.on("connection", (socket) => socket.join([room, "plain"]));

@@ -10,6 +10,35 @@ const { connect, connectTo, eventually, next, range, received, seeEachOther, sta
 describe("history and recovery", () => {
   const nodes = harness.sharedNodes(3);
 
+  test("a client continues from the position of its last event, and history pages backwards", async () => {
+    const [worker, room] = [await startWorker(nodes), "chat:positions"];
+    const { io, starling } = worker;
+    const [[ann, first], [bob, second]] = [await connectTo(worker, nodes[0]), await connectTo(worker, nodes[1])];
+    io.to(room).emit("n", 0);
+    await starling.join(first, room, { last: 5, positions: true });
+    io.to(room).emit("n", 1);
+    await eventually(() => received(ann, "n").length === 2);
+    assert.deepEqual(
+      ann.events.map(([name]) => name),
+      ["room:position", "n", "room:position", "n"],
+    );
+    const { epoch, offset: since } = received(ann, "room:position").at(-1);
+    for (const n of range(3, 2)) io.to(room).emit("n", n);
+    await starling.join(second, room, { since, epoch });
+    await eventually(() => received(bob, "n").includes(4));
+    assert.deepEqual(
+      bob.events,
+      range(3, 2).map((n) => ["n", n]),
+    );
+    const pages = [await starling.history(room, { last: 2 })];
+    do pages.push(await starling.history(room, { before: pages.at(-1).events[0].offset, epoch, limit: 2 }));
+    while (pages.at(-1).more);
+    assert.deepEqual(
+      pages.map(({ events }) => events.flatMap(({ args }) => args)),
+      [[3, 4], [1, 2], [0]],
+    );
+  });
+
   test("late joiners get old events and then live ones, in one order and with no gap or repeat", async () => {
     const workers = await startTwoWorkers(nodes);
     const joins = [];

@@ -97,7 +97,7 @@ describe("setting up a server", () => {
     await eventually(() => starling.nodes.length === 0);
   });
 
-  test("a NestJS gateway runs with the adapter, and admits clients only after its startup hooks", async () => {
+  test("a NestJS gateway runs with the adapter, and has clients only between its startup and shutdown hooks", async () => {
     let connecting;
     const seen = [];
     class Gateway {
@@ -109,6 +109,9 @@ describe("setting up a server", () => {
         connecting = connect(nodes[0], { namespace: "/math" });
         await Promise.race([connecting, sleep(300)]);
         this.namespace.use((_socket, proceed) => proceed(void seen.push("middleware")));
+      }
+      onModuleDestroy() {
+        seen.push(`destroyed with ${this.namespace.sockets.size} sockets`);
       }
       double(_socket, n) {
         return 2 * n;
@@ -131,6 +134,7 @@ describe("setting up a server", () => {
     assert.deepEqual(seen, ["middleware"]);
     assert.equal(await ann.emitWithAck("double", 21), 42);
     await Promise.all([app.close(), next(ann, "disconnect")]);
+    assert.deepEqual(seen, ["middleware", "destroyed with 0 sockets"]);
     await eventually(() => starling.nodes.length === 0);
   });
 });

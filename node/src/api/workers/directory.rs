@@ -14,7 +14,7 @@ use mesh::{MemberState, NodeId, wire::request::Request};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{state::NodeState, worker::link::Link};
+use crate::{metrics::WorkerMove, state::NodeState, worker::link::Link};
 
 /// The kind of the mesh request.
 pub(crate) const KIND: &str = "workers";
@@ -40,6 +40,15 @@ pub(crate) struct NodeWorkers {
     pub(crate) admin: SocketAddr,
     /// Its workers, in the order in which they linked.
     pub(crate) workers: Vec<WorkerReport>,
+    /// Connections that wait for a worker to resume them.
+    #[serde(default)]
+    pub(crate) held: u64,
+    /// Connections that have moved to another worker since the node started.
+    #[serde(default)]
+    pub(crate) moved: u64,
+    /// Why the node admits no clients, if running workers have not linked to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) waiting: Option<String>,
 }
 
 /// One worker's link to one node.
@@ -79,6 +88,9 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         ordinal: node.node.0,
         admin: settings.config.server.admin_listen,
         workers: node.workers.links().iter().map(|link| WorkerReport::of(link)).collect(),
+        held: node.metrics.worker_connections_held.get().unsigned_abs(),
+        moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
+        waiting: node.health.missing_workers(),
     };
     with_address(entry, reachable)
 }
@@ -116,13 +128,17 @@ async fn request(node: &NodeState, peers: impl Iterator<Item = Peer>) -> Vec<(Pe
     join_all(peers.map(request_one)).await.into_iter().flatten().collect()
 }
 
+/// The entries of the other nodes that reply.
+pub(super) async fn of_peers(node: &NodeState) -> impl Iterator<Item = NodeWorkers> {
+    request(node, peers(node).into_iter()).await.into_iter().map(|(_, entry)| entry)
+}
+
 /// Collects the workers of all nodes.
 pub(super) async fn report(node: &NodeState) -> WorkersReport {
     if !node.settings().extra.workers.enabled {
         return WorkersReport::default();
     }
-    let others = request(node, peers(node).into_iter()).await.into_iter().map(|(_, entry)| entry);
-    let mut nodes: Vec<NodeWorkers> = others.chain([own(node, None)]).collect();
+    let mut nodes: Vec<NodeWorkers> = of_peers(node).await.chain([own(node, None)]).collect();
     nodes.sort_by_key(|entry| entry.ordinal);
     WorkersReport { enabled: true, nodes }
 }

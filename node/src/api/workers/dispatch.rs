@@ -8,6 +8,7 @@ use std::sync::Arc;
 use mesh::room::RoomKey;
 use tokio::sync::Semaphore;
 
+use super::journaling;
 use crate::{
     metrics::WorkerDrop,
     shard::{context::Context, message::Message},
@@ -121,6 +122,8 @@ pub(super) struct Dispatcher<'a> {
     submitted: Budget,
     joins: Budget,
     reads: Budget,
+    /// The position of the next frame, or 0.
+    position: u64,
 }
 
 impl<'a> Dispatcher<'a> {
@@ -132,13 +135,24 @@ impl<'a> Dispatcher<'a> {
             submitted: Budget::new(SUBMITTED_BYTES),
             joins: Budget::new(JOINS),
             reads: Budget::new(READS),
+            position: 0,
         }
     }
 
     /// Handles a command whose frame has `bytes` bytes, or adds it to the batches of the shards that it concerns.
-    pub(super) async fn dispatch(&mut self, command: Command, bytes: usize) -> Result<(), ProtocolError> {
+    pub(super) async fn dispatch(&mut self, mut command: Command, bytes: usize) -> Result<(), ProtocolError> {
         let batches = &mut self.batches;
+        let (journal, position) = (batches.context.workers.journal(), std::mem::take(&mut self.position));
+        journaling::record(journal, batches.link.hello().source(), position, &mut command);
         match command {
+            Command::Position(next) => {
+                self.position = next;
+                return Ok(());
+            }
+            // The shards take the positions of other commands from the commands themselves.
+            Command::Park { .. } => batches.inputs.iter_mut().for_each(|inputs| inputs.push(Input::Position(position))),
+            Command::Ready => batches.link.set_ready(),
+            Command::Evicted { request } => batches.link.confirm_eviction(request),
             Command::Hello(_) => return Err(ProtocolError::Hello),
             Command::Ping => {}
             Command::Credit(bytes) => batches.link.add_credit(bytes),

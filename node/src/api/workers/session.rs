@@ -16,25 +16,28 @@ use tokio::{
         TcpStream,
         tcp::{ReadHalf, WriteHalf},
     },
-    time::{MissedTickBehavior, interval, timeout},
+    time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
 use super::{directory::Directory, dispatch::Dispatcher};
 use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
+    policy::recovery::RENEW_INTERVAL,
     shard::{context::Context, message::Message},
-    util::dual_stack::canonical,
-    util::log_limit::warn_limited,
+    util::{clock, dual_stack::canonical, log_limit::warn_limited},
     worker::{
         ProtocolError,
         batch::WorkerMessage,
-        command::{self, Hello},
+        command::Hello,
+        decode::{decode, decode_hello},
         event::Event,
         link::Link,
     },
 };
 
 const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// A worker with revision 2 avoids a node that has missed a few of these pings.
+const QUICK_PING_INTERVAL: Duration = Duration::from_millis(250);
 /// A worker that has been silent for this long gets new connections only if no other is responsive.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
 /// How often the list of nodes is compared with the one that the worker has.
@@ -94,6 +97,7 @@ async fn run(
 ) -> End {
     // Written directly, because other tasks can queue frames as soon as the link is registered.
     Event::Welcome(&welcome(context)).encode(&mut writer.buffer);
+    begin_journal(context, &hello);
     let link = context.workers.insert(hello, context.settings().session.max_payload);
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
     context.metrics.workers.inc();
@@ -101,18 +105,39 @@ async fn run(
         biased;
         (reason, message) = link.ended() => (reason, message.to_owned()),
         () = context.workers.closing().cancelled() => (WorkerLinkEnd::Shutdown, "the node is shutting down".to_owned()),
+        end = ping(&link) => end,
         end = announce(context, &link, directory) => end,
         error = writer.run(&link) => broken(&error),
         end = reader.run(&link) => end,
     };
     link.end(reason, &message);
     context.workers.remove(link.id());
+    context.workers.journal().unlink(link.hello().source(), clock::wall_us());
+    if link.unconfirmed() > 0 && reason != WorkerLinkEnd::Shutdown {
+        context.metrics.worker_packets_unconfirmed.inc_by(link.unconfirmed());
+        warn_limited!(
+            packets = link.unconfirmed(),
+            "a worker's link ended; its last client packets may not have been handled"
+        );
+    }
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Unlinked(link.id()))));
     context.metrics.workers.dec();
     let mut last = Vec::new();
     link.take_output(&mut last);
     writer.buffer.append(&mut last);
     (reason, message)
+}
+
+fn begin_journal(context: &Context, hello: &Hello) {
+    let (journal, settings) = (context.workers.journal(), context.settings());
+    if hello.recovery_ms > 0 {
+        // A session's record can be one renewal old, and its client can have been unreachable for one heartbeat.
+        let window = settings.extra.workers.recovery_window_for(hello.recovery_ms);
+        journal.retain_for(window + RENEW_INTERVAL + settings.heartbeat(), clock::wall_us());
+    }
+    if hello.is_revised() {
+        journal.link(hello.source(), hello.position);
+    }
 }
 
 fn welcome(context: &Context) -> Value {
@@ -132,26 +157,35 @@ fn welcome(context: &Context) -> Value {
             "ping_timeout_ms": socketio.ping_timeout.as_millis(),
             "allow_eio3": socketio.allow_eio3,
             "parser": "default",
+            "recovery_window_ms": settings.extra.workers.recovery_window.as_millis(),
             "history": settings.extra.workers.history,
         },
     })
 }
 
-/// Sends `CLUSTER` whenever it changes, and `PING`. Never returns.
+/// Sends `PING`. Never returns.
+async fn ping(link: &Link) -> End {
+    loop {
+        sleep(if link.hello().is_revised() { QUICK_PING_INTERVAL } else { PING_INTERVAL }).await;
+        link.send(Event::Ping);
+    }
+}
+
+/// Sends `CLUSTER` whenever it changes. Never returns.
 async fn announce(context: &Context, link: &Link, mut directory: Directory) -> End {
     let (mut links, mut sent) = (context.workers.subscribe(), Value::Null);
-    let [mut pings, mut checks] = [PING_INTERVAL, CLUSTER_INTERVAL].map(interval);
-    pings.reset();
-    pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut checks = interval(CLUSTER_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = pings.tick() => link.send(Event::Ping),
             _ = checks.tick() => directory.refresh(context).await,
             _ = links.changed() => {}
         }
-        let workers: Vec<String> = links.borrow_and_update().iter().map(|link| link.hello().id.clone()).collect();
-        let cluster = json!({"nodes": directory.nodes(), "workers": workers});
+        let linked = links.borrow_and_update().clone();
+        let ids = |keep: fn(&Hello) -> bool| -> Vec<&str> {
+            linked.iter().map(|link| link.hello()).filter(|hello| keep(hello)).map(|hello| &*hello.id).collect()
+        };
+        let cluster = json!({"nodes": directory.nodes(), "workers": ids(|_| true), "revised": ids(Hello::is_revised)});
         if cluster != sent && !directory.nodes().is_empty() {
             link.send(Event::Cluster(&cluster));
             sent = cluster;
@@ -178,7 +212,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     async fn hello(&mut self) -> Result<Hello, End> {
         loop {
-            match command::decode_hello(&mut self.buffer)? {
+            match decode_hello(&mut self.buffer)? {
                 Some(hello) => return Ok(hello),
                 None => self.read(|_| {}).await?,
             }
@@ -203,7 +237,7 @@ impl Reader<'_> {
     async fn dispatch_buffered(&mut self, dispatcher: &mut Dispatcher<'_>) -> Result<(), ProtocolError> {
         loop {
             let before = self.buffer.remaining();
-            let Some(command) = command::decode(&mut self.buffer)? else { return Ok(()) };
+            let Some(command) = decode(&mut self.buffer)? else { return Ok(()) };
             dispatcher.dispatch(command, before - self.buffer.remaining()).await?;
         }
     }

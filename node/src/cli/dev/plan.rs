@@ -104,7 +104,11 @@ impl Plan {
         if self.workers {
             lines.push(String::new());
             lines.push("  Clients receive 503 until a worker links. Add this line to your application:".to_owned());
-            lines.push(format!("    await useStarling(io, {{ url: \"{}\" }});", self.admin_url(0)));
+            lines.push(format!("    await useStarling(io, {{ url: \"{}\", resume: true }});", self.admin_url(0)));
+            lines.push(
+                "  Then edit a handler and restart the application: with `resume`, its clients stay connected."
+                    .to_owned(),
+            );
         } else if self.nodes > 1 {
             let ports: Vec<String> = (0..self.nodes).map(|index| self.client_port(index).to_string()).collect();
             lines.push(format!("  chat     {}/?nodes={}", self.url(0), ports.join(",")));

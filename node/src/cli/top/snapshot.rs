@@ -153,7 +153,10 @@ impl Dashboard {
             rooms,
             namespace: now.namespace.clone(),
             safe_to_lose_one: report.safe_to_lose_one,
-            complaints: status::problems(&now.ready, report),
+            complaints: status::problems(&now.ready, report)
+                .into_iter()
+                .chain(now.workers.iter().flat_map(Summary::problems))
+                .collect(),
             workers: now.workers.clone(),
             order,
         }

@@ -14,6 +14,8 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 pub(super) fn check(checker: &mut Checker<'_>) {
     let (config, workers) = (checker.config, &checker.extra.workers);
     checker.within("workers.timeout", &workers.timeout, &TIMEOUT_MIN, &HOUR);
+    checker.within("workers.resume_timeout", &workers.resume_timeout, &Duration::from_secs(1), &HOUR);
+    checker.within("workers.recovery_window", &workers.recovery_window, &Duration::from_secs(1), &(24 * HOUR));
     let max = config.limits.name_bytes;
     let is_valid = |pattern: &String| {
         (1..=max).contains(&pattern.len()) && !pattern.contains(char::is_control) && !pattern.contains("{user}")

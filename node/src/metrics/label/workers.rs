@@ -28,7 +28,7 @@ label! {
     /// What was dropped between clients and workers.
     WorkerDrop as "reason" {
         Packet = "packet", "A client's packet, because its worker was gone. The connection was closed.";
-        Ack = "ack", "An ack for a broadcast, because too many were outstanding or the worker's link was congested.";
+        Ack = "ack", "An ack, because too many were outstanding, or its worker's link was congested or gone.";
         Encoding = "encoding", "A worker's packet that could not be converted for its client's parser.";
         Replay = "replay", "A recovered connection whose worker sent no replay in time.";
         Relay = "relay", "A message between workers that did not fit into its receiver's queue.";
@@ -40,5 +40,16 @@ label! {
     WorkerWait as "reason" {
         Commit = "no_commit", "The room's owner refused it or was late, or a cycle was broken.";
         Marker = "no_marker", "Its marker did not arrive on the worker's link in time.";
+    }
+}
+
+label! {
+    /// How the move of a connection to another worker ended. Unless it was resumed, the node closed its transport.
+    #[non_exhaustive]
+    WorkerMove as "result" {
+        Resumed = "resumed", "Another worker resumed the connection.";
+        Refused = "refused", "The new worker's middleware refused the connection.";
+        Timeout = "timeout", "No worker resumed the connection within `workers.resume_timeout`.";
+        Unsaved = "unsaved", "The old worker could not save the data of a socket.";
     }
 }

@@ -22,10 +22,11 @@ use mesh::{LANES, NodeId, wire::survey};
 use protocol::socketio::{Args, ROOT_NAMESPACE};
 
 use self::tally::{AckTally, Observer};
-use super::{clients::SocketRef, env::Env, outgoing::Outgoing, overlap::Overlap};
+use super::{clients::SocketRef, env::Env, outgoing::Outgoing};
 use crate::shard::{
     handler::{Audience, Socket},
     message::{HandlerMessage, Message},
+    overlap::Overlap,
 };
 
 mod tally;

@@ -76,8 +76,9 @@ pub(crate) struct Fanout<'a> {
 }
 
 impl Fanout<'_> {
-    /// Passes a frame from a slot to the room's listeners, and queues it for the room's members.
-    pub(super) fn append_frame(&mut self, frame: &Arc<Frame>) {
+    /// Passes a frame from a slot to the room's listeners, and queues it for the room's members. `source` is as in
+    /// [`DeliveryOptions`].
+    pub(super) fn append_frame(&mut self, frame: &Arc<Frame>, source: Option<(u64, u64)>) {
         let Some(id) = self.rooms.find(&frame.room) else { return };
         self.send_to_listeners(id, frame);
         let at = (frame.n > 0).then_some(Position { lineage: frame.lineage, n: frame.n });
@@ -90,7 +91,7 @@ impl Fanout<'_> {
         let to_room = |name: &str| name != EVERYONE && self.env.locate_socket(name).is_none();
         let volatile = frame.is_volatile() && to_room(frame.room.room());
         let except = Members::new(self.clients, self.rooms).expand_digests(id, &frame.except);
-        self.append(id, &frame.payload, DeliveryOptions { at, except: &except, volatile });
+        self.append(id, &frame.payload, DeliveryOptions { at, source, except: &except, volatile });
     }
 
     /// Passes a frame to its room's listeners only.
@@ -183,7 +184,7 @@ impl Fanout<'_> {
             }
             self.rooms.give_back(stream, serving.log, serving.new_cursors, false);
         }
-        if let Some(batch) = self.rooms.recoverable_mut(room).map(|members| members.take_member(member)) {
+        if let Some(batch) = self.rooms.recoverable_mut(room).map(|members| members.take_members(&[member])) {
             recoverable::deliver(self, room, &batch);
         }
     }
@@ -208,6 +209,9 @@ impl Fanout<'_> {
                 }
             }
             self.rooms.give_back(stream, serving.log, serving.new_cursors, false);
+        }
+        if let Some(batch) = self.rooms.recoverable_mut(room).map(|recoverable| recoverable.take_members(members)) {
+            recoverable::deliver(self, room, &batch);
         }
     }
 

@@ -26,6 +26,7 @@ use super::{
     members::EVERYONE,
     pending::{HISTORY_WEIGHT, JoinParams, JoinRequest, Request, Requester},
     unicast::Unicast,
+    workers::Tracker,
 };
 use crate::{
     metrics::{Replay, Webhook},
@@ -122,6 +123,10 @@ impl Gateway {
         }
         match result {
             Ok(history) => {
+                if self.workers.is_enabled() {
+                    Tracker::new(self, clock::now())
+                        .note_subscribed(id, Position { lineage: history.lineage, n: history.head });
+                }
                 if !cancelled {
                     self.add_member(&socket_ref, id, options);
                     if let Some(room) = self.rooms.get(id).filter(|_| self.workers.is_enabled()) {
@@ -155,6 +160,9 @@ impl Gateway {
             self.tally.memberships += 1;
             self.webhooks.membership(Webhook::Joined, &room.key, &socket_ref.socket);
         }
+        if is_new && self.workers.is_enabled() {
+            Tracker::new(self, clock::now()).note_join(socket_ref, id);
+        }
     }
 
     /// Replies to the requester, then sends the history as events if the join requested a replay.
@@ -166,12 +174,12 @@ impl Gateway {
             JoinRequest { history: true, .. } => HistoryMode::History,
             JoinRequest { .. } => HistoryMode::Nothing,
         };
-        // A rejoin during session recovery has its own metric, and needs the slot's epoch rather than the one that
-        // clients see.
-        if !matches!(then, Then::Rejoin) {
-            if join.history {
-                self.env.context.metrics.history_replays.of(Replay::of(&history)).inc();
-            }
+        // A rejoin during session recovery has its own metric.
+        if join.history && !matches!(then, Then::Rejoin) {
+            self.env.context.metrics.history_replays.of(Replay::of(&history)).inc();
+        }
+        // Sessions need the slot's epoch rather than the one that clients see.
+        if !matches!(then, Then::Rejoin | Then::Worker(_)) {
             history = epochs::public_history(&self.env, &room, history);
         }
         self.resolve(
@@ -252,6 +260,7 @@ impl Gateway {
         if self.clients.socket(socket_ref).is_some() || self.workers.is_enabled() {
             self.fanout().deliver_member(id, socket_ref.key);
         }
+        Tracker::new(self, now).note_leave(socket_ref, id);
         if self.presence().is_subscribed(id, socket_ref.key) {
             self.presence().withdraw(id, socket_ref.socket.clone());
         }
@@ -264,8 +273,9 @@ impl Gateway {
     }
 
     /// Unsubscribes this shard from a room that has no member, listener or pending join.
-    fn release_room(&mut self, id: RoomId, now: Instant) {
-        if let Some(room) = self.rooms.get(id).filter(|room| room.is_empty() && room.joining == 0) {
+    pub(super) fn release_room(&mut self, id: RoomId, now: Instant) {
+        if let Some(room) = self.rooms.get_mut(id).filter(|room| room.is_empty() && room.joining == 0) {
+            room.position = None;
             self.slots.unsubscribe(&room.key, &mut self.outgoing, now);
             self.rooms.remove_if_unused(id);
         }

@@ -6,15 +6,13 @@ use bytestring::ByteString;
 use indexmap::IndexSet;
 use mesh::room::RoomKey;
 
-use super::{
-    clients::{Clients, SocketRef},
-    overlap::{Digests, is_digest},
-};
+use super::clients::{Clients, SocketRef};
 use crate::{
     shard::{
         commands::DisconnectScope,
         connection::Socket,
         handler::Audience,
+        overlap::{Digests, is_digest},
         room::{RoomId, Rooms},
     },
     util::conn_key::ConnKey,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mesh::{NodeId, SendError};
 use protocol::sid::Sid;
 
-use super::{calls::Awaited, commands::CommandTask, env::Env};
+use super::{calls::Awaited, commands::CommandTask, env::Env, workers::Claimant};
 use crate::{
     metrics::{BridgeDrop, DropReason},
     shard::{
@@ -35,6 +35,8 @@ pub(crate) enum Task {
     Fetch { read: u64, from: NodeId, request: Bytes },
     /// Makes the session's node disconnect a client whose WebSocket this node forwards.
     DisconnectForwarded(Sid),
+    /// Prepares the recovery of a worker's session.
+    Recover(Claimant),
     /// Serves a client request that another node forwarded.
     Serve(Forwarded),
     /// Reads frames from this WebSocket until it closes.

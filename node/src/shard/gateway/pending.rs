@@ -11,17 +11,19 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Position, RequestId, Want},
+    slot::{Answer, Position, RequestId, Want},
     wire::message::Refusal,
 };
 use slab::Slab;
+use tokio::sync::oneshot;
 
-use super::{clients::SocketRef, overlap::is_digest, webhooks::PublishedMessage};
+use super::{clients::SocketRef, webhooks::PublishedMessage};
 use crate::{
     metrics::Source,
     shard::{
         export::Outbound,
         handler::{Code, Refused, Then},
+        overlap::is_digest,
         room::{JoinOptions, RoomId},
     },
     util::conn_key::{ConnKey, OwnMap},
@@ -65,6 +67,8 @@ pub(super) enum Request {
     },
     /// An operation on the record of a recoverable session.
     Recovery(Step),
+    /// A request whose reply goes to a task as it is.
+    Task(oneshot::Sender<Answer>),
     /// A request that needs no reply from a slot.
     Decided,
 }
@@ -133,7 +137,7 @@ impl Request {
             Request::Join(JoinRequest { .. }) => 1,
             Request::History(_) | Request::Presence | Request::List => HISTORY_WEIGHT,
             Request::Bulk => BULK_WEIGHT,
-            Request::Group { .. } | Request::Recovery(_) | Request::Decided => 0,
+            Request::Group { .. } | Request::Recovery(_) | Request::Task(_) | Request::Decided => 0,
         }
     }
 }

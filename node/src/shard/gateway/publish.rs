@@ -6,7 +6,8 @@
 //! 3. [`Gateway::complete_publish`] turns the slot's reply into the outcome for the publisher, and notifies the Redis
 //!    bridge and the webhooks.
 //!
-//! A message to a socket id bypasses the slots: the id names the socket's node and shard, so no room is needed.
+//! A message to a socket id bypasses the slots: the id names the socket's node and shard, so no room is needed. A
+//! worker's recoverable socket is in the room of its id, though, and receives a stored copy from there instead.
 //!
 //! Invariants: only the shard that accepted a publish exports it, and only after it succeeded, so it is exported once;
 //! a message that came from the bridge is not sent back to it.
@@ -42,6 +43,9 @@ use crate::{
     util::{clock, pressure::Level},
 };
 
+/// Among the exceptions of a message to a socket id, marks that the room of that id receives a stored copy.
+const STORED_COPY: &str = "\u{1}stored";
+
 impl Gateway {
     /// Starts a publish and returns the token of the request.
     pub(crate) fn publish(&mut self, socket_ref: &SocketRef, publish: Publish, now: Instant) -> u64 {
@@ -49,14 +53,26 @@ impl Gateway {
             return self.pending.insert_ready(socket_ref, Err(why));
         }
         if let Some(place) = self.env.locate_socket(publish.room.room()) {
-            let Publish { room, except, payload, .. } = publish;
-            self.route_direct(place, Direct { shard: place.shard, room, except, payload });
-            return self.pending.insert_ready(socket_ref, Ok(NO_POSITION));
+            return self.publish_to_socket(socket_ref, place, publish, now);
         }
         self.start_waiting_joins(socket_ref, &publish.room, now);
         let outbound = copy_for_bridge(&self.env, socket_ref, &publish);
         let webhook = self.webhooks.copy_message(&publish);
         let request = PendingPublish { room: publish.room.clone(), started: now, outbound, webhook };
+        let ask = self.pending.insert(socket_ref, Request::Publish(request));
+        self.slots.publish(publish, ask, &mut self.outgoing, now);
+        ask.token
+    }
+
+    fn publish_to_socket(&mut self, socket_ref: &SocketRef, place: Place, publish: Publish, now: Instant) -> u64 {
+        let is_stored = publish.flags & FLAG_VOLATILE == 0 && self.env.context.workers.journal().is_enabled();
+        let Publish { room, mut except, payload, .. } = publish.clone();
+        except.extend(is_stored.then(|| ByteString::from_static(STORED_COPY)));
+        self.route_direct(place, Direct { shard: place.shard, room, except, payload });
+        if !is_stored {
+            return self.pending.insert_ready(socket_ref, Ok(NO_POSITION));
+        }
+        let request = PendingPublish { room: publish.room.clone(), started: now, outbound: None, webhook: None };
         let ask = self.pending.insert(socket_ref, Request::Publish(request));
         self.slots.publish(publish, ask, &mut self.outgoing, now);
         ask.token
@@ -100,6 +116,9 @@ impl Gateway {
         let Some(socket_ref) = self.clients.find_socket(direct.room.room()) else {
             return self.publish_to_moved_socket(direct.clone());
         };
+        if has_stored_copy(direct) && self.members().is_in(&socket_ref, &socket_ref.socket) {
+            return;
+        }
         if !self.members().is_excluded(&socket_ref, &direct.except) && socket_ref.namespace == direct.room.namespace() {
             self.unicast().send_payload(&socket_ref, &direct.payload);
         }
@@ -108,10 +127,10 @@ impl Gateway {
     /// Handles a message for a socket that is not on the shard that its id names. With recovery on, the socket may have
     /// moved and joined a room named after its id, so the message is published there. Otherwise it is dropped.
     fn publish_to_moved_socket(&mut self, direct: Direct) {
-        let Direct { room, except, payload, .. } = direct;
-        if !self.env.settings.sockets_may_move(room.namespace()) {
+        if has_stored_copy(&direct) || !self.env.settings.sockets_may_move(direct.room.namespace()) {
             return;
         }
+        let Direct { room, except, payload, .. } = direct;
         let ask = self.pending.insert(&Requester::Program.socket_ref(), Request::Decided);
         let none = ByteString::new();
         let publish = Publish { flags: FLAG_VOLATILE, id: none.clone(), from: none, except, payload, room };
@@ -131,6 +150,10 @@ impl Gateway {
         let survey = BroadcastAck { audience, id, payload: encode(id), due: now + timeout, reply_to: back };
         self.broadcasts.start(&self.env, survey, sink, timeout, &mut self.outgoing);
     }
+}
+
+fn has_stored_copy(direct: &Direct) -> bool {
+    direct.except.last().is_some_and(|name| name == STORED_COPY)
 }
 
 /// Fails if the node is shutting down, the slot's shard is overloaded, or memory is short.

@@ -34,6 +34,7 @@ use super::{
     outgoing::Task,
     pending::{JoinParams, JoinRequest, Step},
     records::{Operation, Timer},
+    workers::Tracker,
 };
 use crate::{
     metrics::{Label as _, RecoveryResult},
@@ -84,7 +85,11 @@ impl Gateway {
 
     pub(super) fn handle_record_timer(&mut self, socket_ref: &SocketRef, due: Timer, now: Instant) {
         match due {
-            Timer::Renew => self.records().renew(socket_ref, now),
+            Timer::Renew => {
+                Tracker::new(self, now).renew(socket_ref);
+                self.records().renew(socket_ref, now);
+            }
+            Timer::Checkpoint => Tracker::new(self, now).renew(socket_ref),
             Timer::Retry => self.records().write(socket_ref, now),
             Timer::ReadAgain => self.read_record(socket_ref, now),
         }

@@ -14,8 +14,9 @@ use std::{
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Position, Publish, RequestId, Want},
+    slot::{Answer, Position, Publish, RequestId, Want},
 };
+use tokio::sync::oneshot;
 
 use super::{
     clients::{Clients, SocketRef},
@@ -25,6 +26,7 @@ use super::{
     slots::SlotDriver,
 };
 use crate::{
+    policy::recovery::RENEW_INTERVAL,
     shard::{
         connection::Socket,
         handler::{DisconnectReason, Identity},
@@ -37,9 +39,6 @@ use crate::{
     util::{clock, conn_key::ConnKey},
 };
 
-/// The interval at which a live session's record is rewritten, so that it does not expire after `RECORD_TTL`.
-const RENEW: Duration = Duration::from_secs(240);
-
 /// The delay before a failed record write is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -48,6 +47,8 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) enum Timer {
     /// Rewrites the record before it expires.
     Renew,
+    /// Rewrites the record of a worker's session once, with a new checkpoint.
+    Checkpoint,
     /// Repeats a failed write.
     Retry,
     /// Repeats a failed read during recovery.
@@ -156,14 +157,39 @@ impl Records<'_> {
         };
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         socket.recovery = Some(Box::new(Session::new(pid.into(), Phase::Recovering(Box::new(recovering)))));
-        self.publish(socket_ref, pid, &Record::claim(self.env.context.node.0), Step::Claim, now);
+        self.publish(socket_ref, pid, &Record::claim(self.env.context.node.0), Request::Recovery(Step::Claim), now);
     }
 
     /// Requests the session's newest records and claims.
     pub(super) fn read(&mut self, socket_ref: &SocketRef) {
         let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
-        let room = recovery::room_of(&socket_ref.namespace, &session.pid);
-        let ask = self.pending.insert(socket_ref, Request::Recovery(Step::Read));
+        let pid = session.pid.clone();
+        self.request_records(socket_ref, &pid, Request::Recovery(Step::Read));
+    }
+
+    /// As `read`, for a session that has no socket here.
+    pub(crate) fn read_for_task(&mut self, socket_ref: &SocketRef, pid: &str) -> oneshot::Receiver<Answer> {
+        let (to, reply) = oneshot::channel();
+        self.request_records(socket_ref, pid, Request::Task(to));
+        reply
+    }
+
+    /// Publishes a record or a claim of a session that has no socket here.
+    pub(crate) fn write_for_task(
+        &mut self,
+        socket_ref: &SocketRef,
+        pid: &str,
+        record: &Record,
+        now: Instant,
+    ) -> oneshot::Receiver<Answer> {
+        let (to, reply) = oneshot::channel();
+        self.publish(socket_ref, pid, record, Request::Task(to), now);
+        reply
+    }
+
+    fn request_records(&mut self, socket_ref: &SocketRef, pid: &str, request: Request) {
+        let room = recovery::room_of(&socket_ref.namespace, pid);
+        let ask = self.pending.insert(socket_ref, request);
         let want = Want::Page { limit: u32::try_from(RECORDS_KEPT).unwrap_or(u32::MAX), since: None, reverse: false };
         self.slots.read_history(&room, want, ask, self.outgoing);
     }
@@ -171,13 +197,13 @@ impl Records<'_> {
     /// Counts a session that has become live, and schedules the renewal of its record.
     pub(super) fn activate(&mut self, socket_ref: &SocketRef, now: Instant) {
         self.env.context.metrics.recoverable_sockets.inc();
-        self.schedule.set_timer(now + RENEW, socket_ref, Timer::Renew);
+        self.schedule.set_timer(now + RENEW_INTERVAL, socket_ref, Timer::Renew);
     }
 
     /// Rewrites a record before it expires, and schedules the next renewal.
     pub(super) fn renew(&mut self, socket_ref: &SocketRef, now: Instant) {
         if self.clients.recovery_mut(socket_ref).is_some() {
-            self.schedule.set_timer(now + RENEW, socket_ref, Timer::Renew);
+            self.schedule.set_timer(now + RENEW_INTERVAL, socket_ref, Timer::Renew);
             self.rewrite(socket_ref, now);
         }
     }
@@ -201,7 +227,12 @@ impl Records<'_> {
         let Some(session) = self.clients.recovery_mut(socket_ref).filter(|session| session.is_live()) else {
             return false;
         };
-        if room.room().is_empty() || *room.room() == *socket_ref.socket || session.room_mut(id).is_some() {
+        // A worker's joins take effect at once, and are recorded afterwards.
+        if session.trail.is_some()
+            || room.room().is_empty()
+            || *room.room() == *socket_ref.socket
+            || session.room_mut(id).is_some()
+        {
             return false;
         }
         session.crowded |= session.rooms.len() >= ROOMS_MAX;
@@ -228,6 +259,10 @@ impl Records<'_> {
     /// Removes a room from the record.
     pub(super) fn record_leave(&mut self, socket_ref: &SocketRef, id: RoomId, now: Instant) {
         let (Some(room), Some(session)) = (self.rooms.get(id), self.clients.recovery_mut(socket_ref)) else { return };
+        // A worker's session records a leave when the socket has received the room's last messages.
+        if session.trail.is_some() {
+            return;
+        }
         let Some(entered) = session.remove_room(id) else { return };
         if let Some(fence) = entered.fence {
             session.positions.forget(recovery::room_hash(&room.key, fence.lineage));
@@ -272,7 +307,7 @@ impl Records<'_> {
         };
         let user = socket.identity.as_deref().and_then(Identity::name);
         let record = session.record(kind, &socket.id, self.env.context.node.0, user, self.rooms);
-        self.publish(socket_ref, &session.pid, &record, Step::End, now);
+        self.publish(socket_ref, &session.pid, &record, Request::Recovery(Step::End), now);
         true
     }
 
@@ -298,13 +333,13 @@ impl Records<'_> {
         let user = identity.and_then(Identity::name);
         let record = session.record(Kind::Live, &socket.id, self.env.context.node.0, user, self.rooms);
         let pid = session.pid.clone();
-        self.publish(socket_ref, &pid, &record, Step::Write, now);
+        self.publish(socket_ref, &pid, &record, Request::Recovery(Step::Write), now);
     }
 
     /// Publishes a record or a claim to the session's room.
-    fn publish(&mut self, socket_ref: &SocketRef, pid: &str, record: &Record, step: Step, now: Instant) {
+    fn publish(&mut self, socket_ref: &SocketRef, pid: &str, record: &Record, request: Request, now: Instant) {
         let room = recovery::room_of(&socket_ref.namespace, pid);
-        let ask = self.pending.insert(socket_ref, Request::Recovery(step));
+        let ask = self.pending.insert(socket_ref, request);
         let (none, payload) = (ByteString::new(), record.encode());
         let publish = Publish { room, flags: 0, id: none.clone(), from: none, except: Vec::new(), payload };
         self.slots.publish(publish, ask, self.outgoing, now);

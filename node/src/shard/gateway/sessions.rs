@@ -21,7 +21,7 @@ use protocol::{
 };
 use tokio::sync::oneshot;
 
-use super::{Gateway, expiry, input_limits, outgoing::Task, reply};
+use super::{Gateway, expiry, input_limits, outgoing::Task, reply, workers};
 use crate::{
     metrics::{DropReason, RejectReason, UpgradeResult},
     shard::{
@@ -74,7 +74,7 @@ impl Gateway {
 
     /// Assigns a new connection to its worker, and handles the CONNECT that a Socket.IO 2 handshake implies.
     fn begin_connection(&mut self, key: ConnKey, worker: Option<ConnId>, implied: Option<Packet>, now: Instant) {
-        if worker.is_some_and(|conn| !self.workers.connections_mut().attach(conn, key)) {
+        if worker.is_some_and(|conn| !workers::attach(self, conn, key, now)) {
             self.close(key, CloseReason::Rebalanced, now);
         } else if let Some(connect) = implied {
             self.handle_packet(key, connect, now);
@@ -248,11 +248,16 @@ impl Gateway {
             Ok(None) => return,
             Err(reason) => return self.close(key, reason, now),
         };
-        let charged = match connection.limiter.resume_at() {
-            None if self.workers.connections().lacks_credit(key) => Err(now + input_limits::RETRY),
-            None => {
-                input_limits::charge(connection, &input, self.pending.has_many_reads(key), &self.queues, &self.env, now)
+        let (connections, many_reads) = (self.workers.connections(), self.pending.has_many_reads(key));
+        if connections.is_moving(key) {
+            connection.limiter.excuse_backlog();
+            // The move may be waiting for a handler that waits for this ack.
+            if matches!(input, Input::Packet(Packet::Ack { .. })) && connections.takes_acks(key) {
+                return self.dispatch(key, input, now);
             }
+        }
+        let charged = match connection.limiter.resume_at().or_else(|| connections.delays_input(key, now)) {
+            None => input_limits::charge(connection, &input, many_reads, &self.queues, &self.env, now),
             Some(resume_at) => Err(resume_at),
         };
         let Err(resume_at) = charged else { return self.dispatch(key, input, now) };
@@ -263,7 +268,7 @@ impl Gateway {
     }
 
     /// Processes the queued input that the limits now allow. Called when the connection's timer fires.
-    fn resume_input(&mut self, key: ConnKey, now: Instant) {
+    pub(super) fn resume_input(&mut self, key: ConnKey, now: Instant) {
         let Some(connection) = self.clients.get_mut(key).filter(|it| it.limiter.has_backlog()) else { return };
         let lingers = connection.limiter.lingers();
         if connection.limiter.is_full() {
@@ -273,8 +278,8 @@ impl Gateway {
             && let Some(input) = connection.limiter.dequeue()
         {
             let many_reads = self.pending.has_many_reads(key);
-            let charged = if self.workers.connections().lacks_credit(key) {
-                Err(now + input_limits::RETRY)
+            let charged = if let Some(resume_at) = self.workers.connections().delays_input(key, now) {
+                Err(resume_at)
             } else {
                 input_limits::charge(connection, &input, many_reads, &self.queues, &self.env, now)
             };
@@ -373,7 +378,7 @@ impl Gateway {
         self.remove_sockets(key, DisconnectReason::Closed(reason), now);
         let Some(removed) = self.clients.remove(key) else { return };
         self.queues.remove_connection(key);
-        self.workers.connections_mut().detach(key, reason);
+        workers::detach(self, key, reason, now);
         connection::end(removed, reason, &self.env, &mut self.rooms, &mut self.tally);
     }
 }

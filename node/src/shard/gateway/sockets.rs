@@ -16,8 +16,14 @@ use protocol::{
 };
 
 use super::{
-    Gateway, acks::AskError, clients::SocketRef, env::Env, expiry, members::EVERYONE, pending::JoinParams,
-    workers::Uplink,
+    Gateway,
+    acks::AskError,
+    clients::SocketRef,
+    env::Env,
+    expiry,
+    members::EVERYONE,
+    pending::JoinParams,
+    workers::{Tracker, Uplink},
 };
 use crate::{
     config::Recovery,
@@ -275,7 +281,9 @@ impl Gateway {
                 context.handler.on_disconnect(&mut Socket::disconnecting(gateway, socket_ref.clone(), now), why);
             });
         }
+        Tracker::new(self, now).note_end(socket_ref);
         let Some(socket) = self.clients.remove_socket(socket_ref) else { return };
+        self.workers.connections_mut().forget_socket(socket_ref);
         self.queues.remove_socket(&socket.id);
         self.tally.sockets -= 1;
         self.env.settings.policy.leave_namespace(&socket_ref.namespace);

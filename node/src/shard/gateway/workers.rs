@@ -18,10 +18,14 @@
 //! | `membership` | Joins and leaves, with and without history |
 //! | `storage` | Submits messages to their rooms' owners, and reads history |
 //! | `acks` | The acks for a worker's broadcasts |
+//! | `admission` | Creates the sockets that a worker admits |
+//! | `resume` | Moves connections between workers |
+//! | `recovery` | The sessions that the cluster holds for the workers' sockets |
 //!
 //! Invariant: the operations of one worker take effect for each client in the order in which the worker sent them.
 
 mod acks;
+mod admission;
 mod connections;
 mod delivery;
 mod driver;
@@ -29,6 +33,8 @@ mod executor;
 mod membership;
 mod operation;
 mod order;
+mod recovery;
+mod resume;
 mod selection;
 mod sequencer;
 mod storage;
@@ -40,18 +46,28 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mesh::{room::RoomKey, wire::message::Frame};
+use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-pub(crate) use self::membership::Subscription;
 use self::{
     acks::GroupAcks, connections::Connections, delivery::Output, membership::HistoryJoin, operation::Operation,
-    order::Scheduler, sequencer::Sequencer,
+    order::Scheduler, recovery::Sessions, sequencer::Sequencer,
 };
-pub(super) use self::{driver::Driver, membership::Membership, uplink::Uplink};
+pub(super) use self::{
+    driver::Driver,
+    executor::{attach, detach},
+    membership::Membership,
+    recovery::Tracker,
+    uplink::Uplink,
+};
+pub(crate) use self::{
+    membership::Subscription,
+    recovery::{Claimant, Restorer},
+};
 use super::env::Env;
 use crate::{
+    shard::room::Rooms,
     util::{clock, conn_key::ConnKey, pace::Pace},
     worker::{
         ConnId,
@@ -68,10 +84,12 @@ const TICK: Duration = Duration::from_millis(50);
 struct Peer {
     link: Arc<Link>,
     scheduler: Scheduler<Operation>,
-    /// The number of the last recoverable broadcast that this shard has applied.
+    /// The number of the last broadcast that this shard has applied, for the sessions that workers hold themselves.
     seq: u64,
-    /// The connections that remain to be closed because the worker stops or is gone.
+    /// The connections that remain to be moved or closed because the worker stops or is gone.
     closing: Option<(Vec<ConnKey>, Pace)>,
+    /// When the closing window ends.
+    stop_by: Option<Instant>,
     unlinked_at: Option<Instant>,
 }
 
@@ -91,6 +109,11 @@ pub(crate) struct Workers {
     sequencer: Sequencer,
     output: Output,
     acks: GroupAcks,
+    sessions: Sessions,
+    /// When the workers' loads are compared next.
+    rebalance_at: Option<Instant>,
+    /// This shard's part of the gauge of held connections.
+    reported_held: i64,
     /// Rooms whose oldest frame may no longer have to wait.
     unsettled: HashSet<RoomKey>,
     /// Waiting operations may have become ready.
@@ -114,6 +137,9 @@ impl Workers {
             sequencer: Sequencer::default(),
             output: Output::default(),
             acks: GroupAcks::default(),
+            sessions: Sessions::default(),
+            rebalance_at: None,
+            reported_held: 0,
             unsettled: HashSet::new(),
             stale: false,
             unsubscribed: HashSet::new(),
@@ -149,7 +175,13 @@ impl Workers {
     }
 
     /// Takes a committed frame if it has to be ordered with the workers' operations. Returns whether it did.
-    pub(super) fn take_frame(&mut self, frame: &Arc<Frame>) -> bool {
+    pub(super) fn take_frame(&mut self, frame: &Arc<Frame>, rooms: &mut Rooms) -> bool {
+        if self.enabled && frame.n > 0 {
+            self.sessions.attempts.copy_frame(frame);
+            if let Some(position) = rooms.find(&frame.room).and_then(|id| rooms.get_mut(id)?.position.as_mut()) {
+                *position = Position { lineage: frame.lineage, n: frame.n };
+            }
+        }
         let is_taken = self.enabled && self.sequencer.concerns(frame);
         if is_taken {
             self.sequencer.push(frame.clone(), clock::now());
@@ -168,13 +200,22 @@ impl Workers {
     }
 
     /// Sends this turn's frames to the workers, and lets their links be read further.
-    pub(super) fn end_turn(&mut self, now: Instant) {
+    pub(super) fn end_turn(&mut self, env: &Env, now: Instant) {
         if !self.enabled {
             return;
         }
         self.peers.values().for_each(|peer| peer.link.flush());
         self.turn_shares.clear();
-        let is_idle = self.sequencer.is_idle() && self.output.is_idle() && self.acks.is_empty();
+        let held = i64::try_from(self.connections.moves().len()).unwrap_or(i64::MAX);
+        if held != self.reported_held {
+            env.context.metrics.worker_connections_held.inc_by(held - std::mem::replace(&mut self.reported_held, held));
+        }
+        let is_idle = self.sequencer.is_idle()
+            && self.output.is_idle()
+            && self.acks.is_empty()
+            && held == 0
+            && self.rebalance_at.is_none()
+            && !self.sessions.has_unwritten();
         if !is_idle || !self.unsubscribed.is_empty() || self.peers.values().any(Peer::needs_ticks) {
             self.next_tick.get_or_insert(now + TICK);
         }
@@ -185,7 +226,7 @@ impl Workers {
         self.stale = true;
     }
 
-    /// The recovery token for a socket of `link`: the last applied number of each worker that has any.
+    /// The token for a session that the worker `link` holds itself: the last applied number of each worker that has any.
     fn token(&self, link: LinkId) -> String {
         let is_listed = |peer: &&Peer| peer.link.id() == link || (peer.seq > 0 && peer.unlinked_at.is_none());
         let parts = self.peers.values().filter(is_listed).map(|peer| format!("{}-{}", peer.link.hello().id, peer.seq));

@@ -26,8 +26,9 @@ use crate::{
     config::Class,
     shard::{
         commands::{CommandAction, DisconnectScope, PAGE_MAX},
-        gateway::{AckSink, EVERYONE, Overlap, Progress},
+        gateway::{AckSink, EVERYONE, Progress},
         listeners::listener_channel,
+        overlap::Overlap,
     },
     util::envelope,
     worker::PUBLISH_ID_PREFIX,
@@ -366,7 +367,8 @@ impl<'s, 'g> Broadcast<'s, 'g> {
 
     fn is_volatile(&self, room: &str) -> bool {
         self.volatile
-            || room == EVERYONE
+            // The workers' sessions can recover only stored messages.
+            || (room == EVERYONE && !self.socket.gateway.env().context.workers.journal().is_enabled())
             || self.socket.gateway.env().settings.policy.class(&self.audience.namespace) == Class::Ephemeral
     }
 

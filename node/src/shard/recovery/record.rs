@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::Trail;
 use crate::shard::room::JoinOptions;
 
 /// The kind of a session record: the session's state, or a claim on the session.
@@ -57,6 +58,9 @@ pub(crate) struct Record {
     /// Whether the session has too many rooms to be recovered.
     #[serde(default)]
     pub(crate) crowded: bool,
+    /// Present for a worker's socket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) trail: Option<Box<Trail>>,
 }
 
 impl Record {
@@ -70,6 +74,7 @@ impl Record {
             user: None,
             rooms: Vec::new(),
             crowded: false,
+            trail: None,
         }
     }
 

@@ -10,7 +10,7 @@ use std::{fmt, sync::Arc};
 use bytestring::ByteString;
 use mesh::wire::message::Frame;
 
-use super::{Fence, Kind, MISSED_BYTES_MAX, Positions, Record, RecordedRoom};
+use super::{Fence, Kind, MISSED_BYTES_MAX, Positions, Record, RecordedRoom, Trail};
 use crate::{
     shard::{
         handler::OnConnect,
@@ -87,6 +87,8 @@ pub(crate) struct Session {
     pub(crate) rooms: Vec<JoinedRoom>,
     /// Whether the session has, or once had, too many rooms to be recovered.
     pub(crate) crowded: bool,
+    /// Present for a worker's socket.
+    pub(crate) trail: Option<Box<Trail>>,
     /// The newest version of the record.
     version: u64,
     /// The version whose write is in flight.
@@ -105,6 +107,7 @@ impl Session {
             positions: Positions::default(),
             rooms: Vec::new(),
             crowded: false,
+            trail: None,
             version: 0,
             sent: None,
             written: 0,
@@ -174,6 +177,7 @@ impl Session {
             user: user.map(str::to_owned),
             rooms: if self.crowded { Vec::new() } else { recorded.collect() },
             crowded: self.crowded,
+            trail: self.trail.as_ref().map(|trail| trail.for_record(kind == Kind::Away)),
         }
     }
 }

@@ -21,7 +21,16 @@ fn fenced(name: &str, n: u64) -> RecordedRoom {
 }
 
 fn record(kind: Kind, claim: u64, rooms: Vec<RecordedRoom>) -> Record {
-    Record { kind, claim, socket: "s".to_owned(), node: 1, user: Some("ada".to_owned()), rooms, crowded: false }
+    Record {
+        kind,
+        claim,
+        socket: "s".to_owned(),
+        node: 1,
+        user: Some("ada".to_owned()),
+        rooms,
+        crowded: false,
+        trail: None,
+    }
 }
 
 fn stored(n: u64, record: Record) -> StoredRecord {

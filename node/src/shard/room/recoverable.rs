@@ -19,6 +19,8 @@ use crate::util::conn_key::ConnKey;
 pub(crate) struct QueuedMessage {
     /// The message's position in the room, or `None` if it is unordered.
     pub(crate) at: Option<Position>,
+    /// For a worker's message, the worker's key in recovery tokens and the message's position there.
+    pub(crate) source: Option<(u64, u64)>,
     pub(crate) payload: Bytes,
     /// The socket ids and rooms that must not receive the message.
     pub(crate) except: Vec<ByteString>,
@@ -73,6 +75,11 @@ impl RecoverableMembers {
 
     pub(super) fn encoding_of(&self, member: &ConnKey) -> Option<Encoding> {
         self.members.get(member).map(|recipient| recipient.encoding)
+    }
+
+    /// Whether the queue has messages that this member has not received.
+    pub(super) fn holds_for(&self, member: &ConnKey) -> bool {
+        !self.queue.is_empty() && self.members.get(member).is_some_and(|recipient| recipient.next < self.queue.len())
     }
 
     /// Adds a member, or adds options to an existing one. Returns whether it is new.
@@ -131,11 +138,17 @@ impl RecoverableMembers {
         Batch { messages: std::mem::take(&mut self.queue), members }
     }
 
-    /// Takes what one member has not received.
-    pub(crate) fn take_member(&mut self, member: ConnKey) -> Batch {
-        let Some(recipient) = self.members.get_mut(&member) else { return Batch::default() };
-        let from = std::mem::replace(&mut recipient.next, self.queue.len());
-        Batch { messages: self.queue[from..].to_vec(), members: vec![(member, Recipient { next: 0, ..*recipient })] }
+    /// Takes what these members have not received.
+    pub(crate) fn take_members(&mut self, keys: &[ConnKey]) -> Batch {
+        let end = self.queue.len();
+        let take = |key: &ConnKey| {
+            let recipient = self.members.get_mut(key)?;
+            Some((*key, std::mem::replace(recipient, Recipient { next: end, ..*recipient })))
+        };
+        let mut members: Vec<_> = keys.iter().filter_map(take).collect();
+        let from = members.iter().map(|(_, recipient)| recipient.next).min().unwrap_or(end);
+        members.iter_mut().for_each(|(_, recipient)| recipient.next -= from);
+        Batch { messages: self.queue[from..].to_vec(), members }
     }
 
     /// Takes what the next `limit` members of the current pass have not received.

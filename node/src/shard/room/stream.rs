@@ -88,6 +88,8 @@ pub(crate) struct Skip {
 pub(crate) struct DeliveryOptions<'a> {
     /// The message's position in the room, or `None` if it is unordered.
     pub(crate) at: Option<Position>,
+    /// For a worker's message, the worker's key in recovery tokens and the message's position there.
+    pub(crate) source: Option<(u64, u64)>,
     /// The socket ids and rooms that must not receive the frame.
     pub(crate) except: &'a [ByteString],
     /// Whether the frame is dropped for a member whose queue is full.

@@ -6,11 +6,12 @@
 import type { Namespace, Socket } from "socket.io";
 import { Adapter, type BroadcastOptions, type Room, type Session } from "socket.io-adapter";
 import type { Packet as SocketPacket } from "socket.io-parser";
-import { admittedConnection, Connection } from "../engine/connection.js";
+import { admittedConnection, connectionOf } from "../engine/connection.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
-import { rethrow } from "../link/link.js";
+import { type Link, rethrow } from "../link/link.js";
 import type { Recovery } from "../recovery/recovery.js";
+import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
 import { encodePacket } from "../wire/packet.js";
 import type { Broadcaster } from "./broadcaster.js";
@@ -25,6 +26,7 @@ export interface Services {
   broadcaster: Broadcaster;
   peers: Peers;
   recovery: Recovery | undefined;
+  sessions: Sessions;
 }
 
 export class StarlingAdapter extends Adapter {
@@ -34,7 +36,7 @@ export class StarlingAdapter extends Adapter {
   constructor(namespace: Namespace, services: Services) {
     super(namespace);
     this.#services = services;
-    this.#adoptReservedIds();
+    services.sessions.adopt(namespace, trackOutgoingListeners);
   }
 
   override serverCount(): Promise<number> {
@@ -42,18 +44,17 @@ export class StarlingAdapter extends Adapter {
   }
 
   override addAll(id: string, rooms: Set<Room>): void {
-    const connection = admittedConnection(this.nsp.sockets.get(id));
-    connection?.link.send(frames.join(connection.conn, this.nsp.name, namesOf(rooms)));
+    this.#sendChange(id, "join", rooms);
     this.joined(id, rooms);
   }
 
   override del(id: string, room: Room): void {
-    this.#sendLeave(id, [room]);
+    this.#sendChange(id, "leave", [room]);
     this.left(id, [room]);
   }
 
   override delAll(id: string): void {
-    this.#sendLeave(id, this.sids.get(id) ?? []);
+    if (admittedConnection(this.nsp.sockets.get(id))) this.#sendChange(id, "leave", this.sids.get(id) ?? []);
     // A socket that middleware refuses never emits `disconnect`.
     if (!this.nsp.sockets.get(id)?.connected) forgetOutgoingListeners(this.nsp, id);
     super.delAll(id);
@@ -66,13 +67,21 @@ export class StarlingAdapter extends Adapter {
 
   /** Records a leave that the node already has. */
   left(id: string, rooms: Room[]): void {
+    const socket = this.nsp.sockets.get(id);
+    if (socket) for (const room of namesOf(rooms)) this.#services.sessions.left(socket, room);
     for (const room of spellingsOf(rooms)) void super.del(id, room);
   }
 
   override broadcast(packet: SocketPacket, options: BroadcastOptions): void {
     packet.nsp = this.nsp.name;
-    if (packet.id !== undefined) return this.#emitWithAck(packet, options);
-    const { broadcaster, recovery } = this.#services;
+    const { broadcaster, recovery, sessions } = this.#services;
+    const direct = sessions.takeEmitting();
+    if (packet.id !== undefined || (direct && options.flags?.volatile)) return this.#write(packet, options);
+    if (direct) {
+      const encoded = encodePacket(packet);
+      socketInternals(direct).notifyOutgoingListeners(packet);
+      return sessions.held.emit(direct, encoded);
+    }
     const [target, flags, encoded] = [targetOf(packet.nsp, options), flagsOf(options), encodePacket(packet)];
     this.#notifyOutgoing(packet, options);
     const seq = recovery && !(flags & VOLATILE) ? recovery.record(target, flags === LOCAL, encoded) : 0;
@@ -91,7 +100,9 @@ export class StarlingAdapter extends Adapter {
     this.#notifyOutgoing(packet, options);
     // socket.io waits for one count per worker, but the nodes count the clients of all workers together.
     for (let peer = 0; peer < peers.count; peer++) countClients(0);
-    const listener = { counted: countClients, ack };
+    const recipientsAt = (link: Link) =>
+      this.select(options).filter((socket) => connectionOf(socket).link === link).length;
+    const listener = { counted: countClients, ack, recipientsAt };
     broadcaster.broadcastWithAck(target, flagsOf(options), encoded, options.flags?.timeout ?? 0, listener);
   }
 
@@ -140,6 +151,8 @@ export class StarlingAdapter extends Adapter {
   }
 
   override persistSession(session: Omit<Session, "missedPackets">): void {
+    const socket = this.nsp.sockets.get(session.sid);
+    if (socket && (connectionOf(socket).released || this.#services.sessions.held.claimOf(socket) !== undefined)) return;
     this.#services.recovery?.save(this.nsp.name, session);
   }
 
@@ -156,27 +169,8 @@ export class StarlingAdapter extends Adapter {
     return [...ids].flatMap((id) => (excluded.has(id) ? [] : (this.nsp.sockets.get(id) ?? [])));
   }
 
-  /** Gives each new socket the id that the node reserved, before any middleware runs. */
-  #adoptReservedIds(): void {
-    const internals = namespaceInternals(this.nsp);
-    const createSocket = internals._createSocket.bind(this.nsp);
-    internals._createSocket = async (client, auth) => {
-      const connection: unknown = client.conn;
-      if (!(connection instanceof Connection)) return createSocket(client, auth);
-      const entry = connection.entry(this.nsp.name);
-      const socket = await connection.withHeadOnly(() => createSocket(client, auth));
-      trackOutgoingListeners(socket);
-      if (!entry) return socket;
-      entry.socket = socket;
-      if (socket.recovered)
-        this.#services.recovery?.resume(connection, this.nsp.name, String(auth.pid), String(auth.offset));
-      else socketInternals(socket).id = entry.id;
-      return socket;
-    };
-  }
-
-  /** With connection state recovery, `socket.emit` with a callback arrives as a broadcast to the socket's own room. */
-  #emitWithAck(packet: SocketPacket, options: BroadcastOptions): void {
+  /** With connection state recovery, every `socket.emit` arrives as a broadcast, also one that is not recoverable. */
+  #write(packet: SocketPacket, options: BroadcastOptions): void {
     for (const id of options.rooms) {
       const socket = this.nsp.sockets.get(id);
       if (!socket) continue;
@@ -190,13 +184,22 @@ export class StarlingAdapter extends Adapter {
     for (const socket of this.select(options)) socketInternals(socket).notifyOutgoingListeners(packet);
   }
 
-  #sendLeave(id: string, rooms: Iterable<Room>): void {
-    const connection = admittedConnection(this.nsp.sockets.get(id));
-    connection?.link.send(frames.leave(connection.conn, this.nsp.name, namesOf(rooms)));
+  #sendChange(id: string, change: "join" | "leave", rooms: Iterable<Room>): void {
+    const [socket, { held }] = [this.nsp.sockets.get(id), this.#services.sessions];
+    if (!socket) return;
+    const connection = admittedConnection(socket);
+    if (connection) {
+      connection.link.send(frames[change](connection.conn, this.nsp.name, namesOf(rooms)));
+      held.countChange(socket);
+    } else if (held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
+      // A `disconnecting` handler changes the rooms of the session.
+      const bulk = change === "join" ? frames.bulkJoin : frames.bulkLeave;
+      this.#sendBulk(bulk({ namespace: this.nsp.name, rooms: [id], except: [] }, 0, namesOf(rooms)));
+    }
   }
 
   #sendBulk(frame: Buffer): void {
-    this.#services.cluster.sendToAll(frame);
+    this.#services.cluster.sendNumbered(frame);
     this.#services.peers.requireBarrier();
   }
 }

@@ -1,7 +1,7 @@
 // Sends broadcasts: one frame per node, whatever the number of recipients.
 //
-// Invariant: all messages for history rooms are submitted through one link until that link ends, so their owners store
-// them in the order of issue.
+// Invariant: all messages for history rooms are submitted through one link until its node is silent or gone, so their
+// owners store them in the order of issue.
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
@@ -14,6 +14,8 @@ export interface AckListener {
   /** Called once, when all nodes have counted their recipients. */
   counted(recipients: number): void;
   ack(...args: unknown[]): void;
+  /** The recipients that are known to be on a node that does not count them. */
+  recipientsAt(link: Link): number;
 }
 
 export class Broadcaster {
@@ -23,8 +25,8 @@ export class Broadcaster {
   readonly #report: Report;
   #number = 0;
   #submitter: Link | undefined;
-  /** The numbers of the messages without a reply, in rising order. */
-  readonly #unconfirmed = new Set<number>();
+  /** The messages without a reply by number, in rising order, each with its request on the submitting link. */
+  readonly #unconfirmed = new Map<number, { publication: Publication; request: number }>();
   readonly #waiters: { upTo: number; resolve: () => void }[] = [];
 
   constructor(cluster: Cluster, report: Report) {
@@ -44,27 +46,42 @@ export class Broadcaster {
   broadcast(target: Target, flags: number, seq: number, packet: Packet): void {
     const { namespace, rooms, except } = target;
     if (flags === 0 && rooms.length === 1 && this.hasHistory(rooms[0]!)) {
-      this.#publish({ number: this.#number + 1, namespace, room: rooms[0]!, except, seq, packet });
+      this.#publish({ number: this.#cluster.positions.nextShared(), namespace, room: rooms[0]!, except, seq, packet });
+    } else if (flags & VOLATILE) {
+      this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), true);
     } else {
-      this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), (flags & VOLATILE) !== 0);
+      this.#cluster.sendNumbered(frames.broadcast(target, flags, seq, packet));
     }
   }
 
-  /** If a link ends first, the count stays incomplete and socket.io reports a timeout with the acks that it has. */
+  /** The acks of this worker's clients on a node that is silent or gone time out. Other workers' there are left out. */
   broadcastWithAck(target: Target, flags: number, packet: Packet, timeout: number, listener: AckListener): void {
     const links = this.#cluster.links;
     if (links.length === 0) return;
     const request = nextRequest();
     const frame = frames.broadcastAck(request, milliseconds(timeout), target, flags, packet);
+    const uncounted = new Set(links);
+    let [recipients, acks] = [0, 0];
+    const count = (link: Link, atLink: number) => {
+      if (!uncounted.delete(link)) return;
+      recipients += atLink;
+      if (uncounted.size === 0) listener.counted(recipients);
+    };
+    const giveUp = (link: Link) => {
+      if (!uncounted.has(link)) return;
+      link.forget(request);
+      count(link, listener.recipientsAt(link));
+    };
+    const cancels = links.map((link) => link.whenSilent(() => giveUp(link)));
     const finish = () => {
       clearTimeout(timer);
+      for (const cancel of cancels) cancel();
       for (const link of links) link.forget(request);
     };
     const timer = setTimeout(finish, milliseconds(timeout)).unref();
-    let [uncounted, recipients, acks] = [links.length, 0, 0];
     for (const link of links) {
       link.expect(request, (response) => {
-        if (response instanceof StarlingError) return;
+        if (response instanceof StarlingError) return giveUp(link);
         if (response.kind === "ack") {
           const args = this.#ackArguments(response.packet);
           if (!args) return;
@@ -75,10 +92,9 @@ export class Broadcaster {
             new StarlingError("request_failed", `a broadcast with acks failed: ${response.body.error.message}`),
           );
         } else {
-          recipients += (response.body as { count: number }).count;
-          if (--uncounted === 0) listener.counted(recipients);
+          count(link, (response.body as { count: number }).count);
         }
-        if (uncounted === 0 && acks >= recipients) finish();
+        if (uncounted.size === 0 && acks >= recipients) finish();
       });
       link.send(frame);
     }
@@ -90,8 +106,15 @@ export class Broadcaster {
     await new Promise<void>((resolve) => this.#waiters.push({ upTo: this.#number, resolve }));
   }
 
-  linkClosed(link: Link): void {
-    if (this.#submitter === link) this.#submitter = undefined;
+  /** Submits the messages that have no reply through another link, if that is needed and possible. */
+  linksChanged(): void {
+    const previous = this.#submitter;
+    if (!previous || this.#cluster.preferred.includes(previous)) return;
+    this.#submitter = undefined;
+    for (const { publication, request } of [...this.#unconfirmed.values()]) {
+      previous.forget(request);
+      this.#submit(publication, SUBMIT | RESUBMIT);
+    }
   }
 
   #ackArguments(packet: Packet): unknown[] | undefined {
@@ -107,28 +130,30 @@ export class Broadcaster {
   #publish(publication: Publication): void {
     const marker = frames.publish(0, 0, publication);
     this.#number = publication.number;
-    this.#unconfirmed.add(publication.number);
     const submitter = this.#submit(publication, SUBMIT);
-    for (const link of this.#cluster.links) if (link !== submitter) link.send(marker);
+    for (const link of this.#cluster.links) if (link !== submitter) link.sendAt(publication.number, marker);
   }
 
   #submit(publication: Publication, flags: number): Link | undefined {
-    const link = (this.#submitter ??= randomOf(this.#cluster.links));
+    const link = (this.#submitter ??= randomOf(this.#cluster.preferred));
     if (!link) return void this.#settle(publication, "no node is linked");
     const request = nextRequest();
     link.expect(request, (response) => {
       link.forget(request);
-      if (response instanceof StarlingError) this.#submit(publication, SUBMIT | RESUBMIT);
+      if (response instanceof StarlingError) this.#settle(publication, response.message);
       else this.#settle(publication, response.kind === "reply" ? response.body.error?.message : undefined);
     });
-    link.send(frames.publish(request, flags, publication));
+    this.#unconfirmed.set(publication.number, { publication, request });
+    const frame = frames.publish(request, flags, publication);
+    if (flags & RESUBMIT) link.send(frame);
+    else link.sendAt(publication.number, frame);
     return link;
   }
 
   #settle({ number, namespace, room }: Publication, failure: string | undefined): void {
     this.#unconfirmed.delete(number);
     if (this.#waiters.length > 0) {
-      const [oldest = Infinity] = this.#unconfirmed;
+      const [oldest = Infinity] = this.#unconfirmed.keys();
       while (this.#waiters[0] && this.#waiters[0].upTo < oldest) this.#waiters.shift()!.resolve();
     }
     if (failure === undefined) return;

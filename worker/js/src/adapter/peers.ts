@@ -6,7 +6,8 @@
 
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
-import { type Link, rethrow } from "../link/link.js";
+import { rethrow } from "../link/link.js";
+import { Relay } from "../link/relay.js";
 import { frames, milliseconds } from "../wire/outbound.js";
 import { argumentsOf, encodeValue, type Packet } from "../wire/packet.js";
 import { Reader } from "../wire/reader.js";
@@ -29,30 +30,28 @@ interface Pending {
 }
 
 export class Peers {
-  readonly #id: string;
   readonly #cluster: Cluster;
   readonly #report: Report;
   readonly #handlers = new Map<string, { handler: Handler; ordered: boolean }>();
   readonly #pending = new Map<number, Pending>();
-  /** Each peer with the link that carries its messages. It changes only if that link stops reaching the peer. */
-  readonly #routes = new Map<string, Link>();
+  readonly #relay: Relay;
   #lastRequest = 0;
   #needsBarrier = false;
   #outbox = Promise.resolve();
   #inbox = Promise.resolve();
 
   constructor(id: string, cluster: Cluster, report: Report) {
-    this.#id = id;
+    this.#relay = new Relay(id, cluster, (sender, packet) => this.#handle(sender, packet));
     this.#cluster = cluster;
     this.#report = report;
   }
 
   get count(): number {
-    return this.#routes.size;
+    return this.#relay.peers.length;
   }
 
   has(worker: string): boolean {
-    return this.#routes.has(worker);
+    return this.#relay.peers.includes(worker);
   }
 
   /** Handles the messages of `send` and `request`. */
@@ -71,15 +70,15 @@ export class Peers {
   }
 
   send(type: string, body: unknown): void {
-    if (this.count > 0) this.#enqueue([...this.#routes.keys()], encodeValue({ type, body }));
+    if (this.count > 0) this.#enqueue(this.#relay.peers, encodeValue({ type, body }));
   }
 
-  /** Collects the results of all peers. A peer that leaves is not waited for. */
+  /** Collects the results of all peers. A peer that leaves, or that only silent nodes reach, is not waited for. */
   request(type: string, body: unknown, timeout: number): Promise<{ results: unknown[]; error?: StarlingError }> {
-    if (this.count === 0) return Promise.resolve({ results: [] });
     const request = ++this.#lastRequest;
-    const waiting = new Set(this.#routes.keys());
-    this.#enqueue([...waiting], encodeValue({ type, body, request }));
+    if (this.count > 0) this.#enqueue(this.#relay.peers, encodeValue({ type, body, request }));
+    const waiting = new Set(this.#relay.peers.filter((worker) => this.#relay.reaches(worker)));
+    if (waiting.size === 0) return Promise.resolve({ results: [] });
     return new Promise((resolve) => {
       const results: unknown[] = [];
       const finish = (error?: string) => {
@@ -99,7 +98,7 @@ export class Peers {
   }
 
   sendTo(worker: string, type: string, body: unknown): void {
-    this.#relay(worker, encodeValue({ type, body }));
+    this.#relay.send(worker, encodeValue({ type, body }));
   }
 
   /** Resolves when the messages of earlier calls are on their links. */
@@ -109,27 +108,25 @@ export class Peers {
 
   /** Updates the routes, and returns the peers that are new. */
   refresh(): string[] {
-    const workers = this.#cluster.workers;
-    workers.delete(this.#id);
-    const added = [...workers].filter((worker) => !this.#routes.has(worker));
-    for (const worker of workers) {
-      const route = this.#routes.get(worker);
-      if (route && this.#cluster.reaches(route, worker)) continue;
-      this.#routes.set(
-        worker,
-        this.#cluster.links.find((link) => this.#cluster.reaches(link, worker))!,
-      );
+    const before = this.#relay.peers;
+    this.#relay.refresh();
+    for (const pending of this.#pending.values()) {
+      for (const worker of pending.waiting) if (!this.#relay.reaches(worker)) collect(pending, worker, []);
     }
-    for (const worker of this.#routes.keys()) {
-      if (workers.has(worker)) continue;
-      this.#routes.delete(worker);
-      for (const pending of this.#pending.values()) collect(pending, worker, []);
-    }
-    return added;
+    return this.#relay.peers.filter((worker) => !before.includes(worker));
   }
 
   receive(sender: string, bytes: Buffer): void {
-    const message = this.#decode(sender, bytes);
+    const packet = this.#decode(sender, () => new Reader(bytes).packet());
+    if (packet) this.#relay.receive(sender, packet);
+  }
+
+  #handle(sender: string, packet: Packet): void {
+    const message = this.#decode(sender, () => {
+      const [decoded] = argumentsOf(packet) as [Message];
+      if (typeof decoded.type !== "string") throw new TypeError("it has no type");
+      return decoded;
+    });
     if (!message) return;
     if (message.type === "barrier") {
       this.#inbox = this.#inbox.then(() => this.#cluster.sync());
@@ -145,11 +142,9 @@ export class Peers {
     }
   }
 
-  #decode(sender: string, bytes: Buffer): Message | undefined {
+  #decode<T>(sender: string, decode: () => T): T | undefined {
     try {
-      const [message] = argumentsOf(new Reader(bytes).packet()) as [Message];
-      if (typeof message.type !== "string") throw new TypeError("it has no type");
-      return message;
+      return decode();
     } catch (cause) {
       const message = `a message of worker ${sender} was ignored: all workers of a cluster must use the same package`;
       this.#report(new StarlingError("protocol_error", message, { cause }));
@@ -161,9 +156,9 @@ export class Peers {
     if (request === undefined) return undefined;
     return (body) => {
       try {
-        this.#relay(worker, encodeValue({ type: "response", request, body }));
+        this.#relay.send(worker, encodeValue({ type: "response", request, body }));
       } catch (error) {
-        this.#relay(worker, encodeValue({ type: "response", request, error: messageOf(error) }));
+        this.#relay.send(worker, encodeValue({ type: "response", request, error: messageOf(error) }));
       }
     };
   }
@@ -174,15 +169,11 @@ export class Peers {
     const relay = async () => {
       await barrier;
       for (const worker of workers) {
-        if (barrier) this.#relay(worker, encodeValue({ type: "barrier" }));
-        this.#relay(worker, message);
+        if (barrier) this.#relay.send(worker, encodeValue({ type: "barrier" }));
+        this.#relay.send(worker, message);
       }
     };
     this.#outbox = this.#outbox.then(relay).catch(rethrow);
-  }
-
-  #relay(worker: string, message: Packet): void {
-    this.#routes.get(worker)?.send(frames.relay(worker, message));
   }
 }
 

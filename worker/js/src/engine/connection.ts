@@ -4,7 +4,8 @@ import { EventEmitter } from "node:events";
 import type { Socket } from "socket.io";
 import { PacketType } from "socket.io-parser";
 import type { Link } from "../link/link.js";
-import { frames, REPLAY, VOLATILE } from "../wire/outbound.js";
+import type { Restoration } from "../wire/inbound.js";
+import { frames, VOLATILE } from "../wire/outbound.js";
 import * as packets from "../wire/packet.js";
 import type { EngineRequest, RequestHead } from "./request.js";
 
@@ -16,6 +17,10 @@ export interface Entry {
   socket: Socket | undefined;
   /** Whether the node has the socket. Until then its rooms are only in the worker's tables. */
   admitted: boolean;
+  /** The flags for ADMIT. */
+  flags: number;
+  /** Present until the socket is created, if it is resumed or recovered. */
+  from: Restoration | undefined;
 }
 
 /** The node decides whether a volatile event can be written, so a transport is always writable here. */
@@ -27,6 +32,8 @@ export class Connection extends EventEmitter {
   readyState: "opening" | "open" | "closing" | "closed" = "opening";
   transport: typeof POLLING | typeof WEBSOCKET;
   upgraded = false;
+  /** Whether the worker has given the connection up, so that its client is still connected. */
+  released = false;
   readonly #head: RequestHead;
   #request: EngineRequest | undefined;
   #entries: readonly Entry[] = [];
@@ -71,6 +78,10 @@ export class Connection extends EventEmitter {
     }
   }
 
+  get sockets(): Socket[] {
+    return this.#entries.flatMap((entry) => entry.socket ?? []);
+  }
+
   entry(namespace: string): Entry | undefined {
     return this.#entries.find((entry) => entry.namespace === namespace);
   }
@@ -108,9 +119,9 @@ export class Connection extends EventEmitter {
     return this.#lastTurn === this.link.turn && (!packet || packets.typeOf(packet.text) !== this.#lastType);
   }
 
-  enter(namespace: string, id: string, packet: packets.Packet): void {
+  enter(namespace: string, id: string, packet: packets.Packet, from?: Restoration): void {
     this.exit(namespace);
-    this.#entries = this.#entries.concat({ namespace, id, socket: undefined, admitted: false });
+    this.#entries = this.#entries.concat({ namespace, id, socket: undefined, admitted: false, flags: 0, from });
     this.receive(packet);
   }
 
@@ -163,8 +174,12 @@ export class Connection extends EventEmitter {
     if (!entry?.socket) return this.close();
     entry.admitted = true;
     const rooms = Array.from(entry.socket.rooms, String).filter((room) => room !== entry.id);
-    this.link.send(frames.admit(this.conn, entry.namespace, entry.socket.recovered ? REPLAY : 0, rooms, packet));
+    this.link.send(frames.admit(this.conn, entry.namespace, entry.flags, rooms, packet));
   }
+}
+
+export function connectionOf(socket: Socket): Connection {
+  return socket.conn as unknown as Connection;
 }
 
 /** The socket's connection, if the node has the socket. */
@@ -178,5 +193,5 @@ export function admittedConnection(socket: Socket | undefined): Connection | und
 export function isInMiddleware(socket: Socket): boolean {
   const connection: unknown = socket.conn;
   const entry = connection instanceof Connection ? connection.entry(socket.nsp.name) : undefined;
-  return entry?.socket === socket && !entry.admitted;
+  return entry?.socket === socket && !entry.admitted && connectionOf(socket).readyState === "open" && !socket.connected;
 }

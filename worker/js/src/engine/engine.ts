@@ -21,7 +21,6 @@ export class Engine extends EventEmitter {
   readonly middlewares: Middleware[] = [];
   readonly #connections = new Map<Link, Map<number, Connection>>();
   readonly #onClose: () => void;
-  #onEmpty: (() => void)[] = [];
   /** The handshakes that wait for `start`. */
   #held: (() => void)[] | undefined = [];
 
@@ -39,6 +38,10 @@ export class Engine extends EventEmitter {
 
   /** The id of `socket.conn`. The client's Engine.IO session id is a different one, which never leaves the node. */
   generateId: (request: IncomingMessage) => string | Promise<string> = randomId;
+
+  get started(): boolean {
+    return !this.#held;
+  }
 
   /** Begins to decide about handshakes. */
   start(): void {
@@ -81,7 +84,6 @@ export class Engine extends EventEmitter {
       delete this.clients[connection.id];
       this.clientsCount--;
     }
-    if (this.#connections.size === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
     connection.closed(reason);
   }
 
@@ -95,9 +97,13 @@ export class Engine extends EventEmitter {
     }
   }
 
-  /** Resolves when there is no connection. */
-  async empty(): Promise<void> {
-    if (this.#connections.size > 0) await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
+  /** The connections on one link. */
+  of(link: Link): Connection[] {
+    return [...(this.#connections.get(link)?.values() ?? [])];
+  }
+
+  has(link: Link): boolean {
+    return this.#connections.has(link);
   }
 
   async #handshake(connection: Connection): Promise<void> {

@@ -6,12 +6,17 @@
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import type { ConnectionFrame, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
+import type { ConnectionFrame, Eviction, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
 import { dial } from "./dial.js";
-import { Link } from "./link.js";
+import { Link, TICK_MS } from "./link.js";
+import { Positions } from "./positions.js";
 
 const BACKOFF_MS = { first: 50, max: 1000 };
+/** How long the start waits for the nodes after the first one. */
+const START_TICKS = 8;
+/** While no node is reachable, every this many attempts are reported. */
+const REPORT_ATTEMPTS = 30;
 
 export interface ClusterOptions {
   url: URL;
@@ -22,7 +27,8 @@ export interface ClusterOptions {
 
 export interface ClusterHandler {
   hello(): Hello;
-  welcome(settings: NodeSettings): void;
+  welcome(link: Link, settings: NodeSettings): void;
+  evict(link: Link, eviction: Eviction): void;
   /** Returns false to get the same frame again in the next turn of the event loop. */
   connectionFrame(link: Link, frame: ConnectionFrame): boolean;
   relayed(sender: string, bytes: Buffer): void;
@@ -36,6 +42,8 @@ interface View {
   node: Member["node"] | undefined;
   members: Member[];
   workers: string[];
+  /** Those of `workers` that have revision 2 of the protocol. */
+  revised: string[];
   /** Whether every thread of the node knows the worker, so that no handshake is refused for lack of one. */
   ready: boolean;
   /** Completes the attempt to link; undefined once the link is established. */
@@ -43,6 +51,7 @@ interface View {
 }
 
 export class Cluster {
+  readonly positions = new Positions();
   readonly #options: ClusterOptions;
   readonly #handler: ClusterHandler;
   readonly #views = new Map<Link, View>();
@@ -50,6 +59,8 @@ export class Cluster {
   readonly #dialling = new Map<Member["node"], Promise<void>>();
   readonly #stopped = new AbortController();
   #lastMembers: Member[] = [];
+  #lastWorkers: string[] = [];
+  #started = false;
   #bootstrapping = false;
   #onEmpty: (() => void)[] = [];
 
@@ -64,14 +75,29 @@ export class Cluster {
     return [...this.#views.keys()];
   }
 
+  /** The links whose nodes respond or, if none does, all. */
+  get preferred(): Link[] {
+    const responsive = this.links.filter((link) => link.responsive);
+    return responsive.length > 0 ? responsive : this.links;
+  }
+
+  /** Whether all nodes and workers have revision 2 of the protocol. */
+  get revised(): boolean {
+    return [...this.#views].every(([link, view]) => link.revised && view.revised.length === view.workers.length);
+  }
+
+  isRevised(worker: string): boolean {
+    return [...this.#views.values()].some((view) => view.revised.includes(worker));
+  }
+
   /** The names of the nodes that assign clients to this worker. */
   get nodes(): string[] {
     return [...this.#views].flatMap(([link, view]) => (view.ready ? [link.name] : []));
   }
 
-  /** The ids of the workers that are linked to any node, including this one. */
+  /** The ids of the workers that are linked to any node, including this one. A silent node's list is outdated. */
   get workers(): Set<string> {
-    return new Set([...this.#views.values()].flatMap((view) => view.workers));
+    return new Set(this.preferred.flatMap((link) => this.#views.get(link)!.workers));
   }
 
   reaches(link: Link, worker: string): boolean {
@@ -82,14 +108,23 @@ export class Cluster {
     for (const link of this.#views.keys()) link.send(frame, volatile);
   }
 
+  /** Sends an operation that a client must not miss to all nodes. */
+  sendNumbered(frame: Buffer): void {
+    const position = this.positions.nextShared();
+    for (const link of this.#views.keys()) link.sendAt(position, frame);
+  }
+
   async sync(): Promise<void> {
     await Promise.all(this.links.map((link) => link.sync()));
   }
 
-  /** Resolves when one node is linked and each of the others has been tried once. */
+  /** Resolves when one node is linked and each of the others has been tried once, or does not respond. */
   async start(timeout: number): Promise<void> {
     await this.#bootstrap(performance.now() + timeout);
-    await Promise.all(this.#dialling.values());
+    const tried = Promise.all(this.#dialling.values()).then(() => true);
+    for (let tick = 0; tick < START_TICKS; tick++)
+      if (await Promise.race([tried, sleep(TICK_MS, false, { ref: false })])) break;
+    this.#started = true;
   }
 
   /** Keeps the open links but opens no more. */
@@ -118,7 +153,8 @@ export class Cluster {
         if (deadline !== undefined && isPermanent(error)) throw error;
         const failure = unreachable(`Starling at ${this.#options.url.origin}`, error);
         if (deadline !== undefined && performance.now() >= deadline) throw failure;
-        if (attempt === origins.length) this.#warn(failure);
+        failure.message += "; waiting for it";
+        if (attempt % (REPORT_ATTEMPTS * origins.length) === origins.length) this.#warn(failure);
       }
       await this.#backoff(Math.floor(attempt / origins.length));
     }
@@ -161,37 +197,63 @@ export class Cluster {
   /** Resolves when the node has listed the cluster and is ready to assign clients. */
   async #link(origin: string, node: Member["node"] | undefined): Promise<void> {
     const { key, bufferMax, report } = this.#options;
-    const socket = await dial(origin, key, this.#stopped.signal);
+    // If all links have ended at once, that must show before HELLO describes the others.
+    if (this.#started) await this.sync();
+    const { socket, node: reached, revised = false } = await dial(origin, key, this.#stopped.signal);
     if (this.#stopped.signal.aborted || (node !== undefined && !this.#missing(node))) return void socket.destroy();
-    const link = new Link(socket, origin, { frame: this.#frame, closed: this.#closed }, bufferMax, report);
+    if (node !== undefined && (revised ? reached !== node : this.#isShared(origin, node))) {
+      socket.destroy();
+      throw new Error("the address leads to another node; give each node a server.admin_listen that workers can reach");
+    }
+    const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
+    const link = Object.assign(new Link(socket, origin, handler, bufferMax, report), { revised });
+    const partial = this.positions.linked(reached ?? node, this.links) && this.#started;
+    const history = { position: this.positions.shared, peers: this.#lastWorkers, partial };
     await new Promise<void>((resolve, reject) => {
       // HELLO names the last broadcast before this link, so the link must get every later one.
-      link.send(frames.hello(this.#handler.hello()));
+      link.send(frames.hello({ ...this.#handler.hello(), ...history }));
       this.#views.set(link, {
         node,
         members: [],
         workers: [],
+        revised: [],
         ready: false,
         settle: (error) => (error ? reject(error) : resolve()),
       });
+      this.#handler.workersChanged();
     });
     await link.sync();
     const view = this.#views.get(link);
     if (view) view.ready = true;
   }
 
+  /** Whether another node is listed under the same address. */
+  #isShared(origin: string, node: Member["node"]): boolean {
+    return this.#members().some((member) => member.node !== node && this.#originOf(member) === origin);
+  }
+
+  readonly #responsivenessChanged = (link: Link): void => {
+    if (!link.responsive)
+      this.#warn(new StarlingError("node_unreachable", `${link.name} does not respond; calls go on without it`));
+    this.#handler.workersChanged();
+  };
+
   readonly #frame = (link: Link, frame: NodeFrame): boolean => {
     if ("conn" in frame) return this.#handler.connectionFrame(link, frame);
     const view = this.#views.get(link)!;
     if (frame.kind === "relayed") {
       this.#handler.relayed(frame.sender, frame.bytes);
+    } else if (frame.kind === "evict") {
+      this.#handler.evict(link, frame);
     } else if (frame.kind === "welcome") {
       view.node = frame.body.node;
       link.name = frame.body.name;
-      this.#handler.welcome(frame.body.settings);
+      this.#handler.welcome(link, frame.body.settings);
     } else if (frame.kind === "cluster") {
       this.#lastMembers = view.members = frame.body.nodes;
       view.workers = frame.body.workers;
+      view.revised = frame.body.revised ?? [];
+      this.#lastWorkers = [...this.workers];
       view.settle?.();
       view.settle = undefined;
       this.#handler.workersChanged();
@@ -201,8 +263,9 @@ export class Cluster {
   };
 
   readonly #closed = (link: Link, reason: StarlingError): void => {
-    const { settle } = this.#views.get(link)!;
+    const { node, settle } = this.#views.get(link)!;
     this.#views.delete(link);
+    this.positions.lost(node, this.links);
     if (settle) settle(reason);
     else this.#warn(reason);
     this.#handler.closed(link);

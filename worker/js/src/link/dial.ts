@@ -4,12 +4,21 @@ import { request as httpRequest, type IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
 import type { Socket } from "node:net";
 import { StarlingError } from "../errors.js";
+import { REVISION } from "../wire/outbound.js";
 
 const TIMEOUT_MS = 5000;
 const BODY_CHARS_MAX = 2000;
 
+/** A connection to a node, before HELLO. */
+export interface Dialled {
+  socket: Socket;
+  /** The node's number. A node with revision 1 of the protocol states it only after HELLO. */
+  node?: number | undefined;
+  revised?: boolean;
+}
+
 /** Rejects with the code `link_refused` if a retry cannot succeed, as with a wrong key. */
-export function dial(origin: string, key: string | undefined, signal: AbortSignal): Promise<Socket> {
+export function dial(origin: string, key: string | undefined, signal: AbortSignal): Promise<Dialled> {
   return new Promise((resolve, reject) => {
     const url = new URL("/api/workers/link", origin);
     const authorization = key ? { authorization: `Bearer ${key}` } : {};
@@ -24,9 +33,11 @@ export function dial(origin: string, key: string | undefined, signal: AbortSigna
     });
     request.on("error", reject);
     request.on("response", (response) => refusal(origin, response).then(reject, reject));
-    request.on("upgrade", (_response, socket, head) => {
+    request.on("upgrade", (response, socket, head) => {
       if (head.length > 0) socket.unshift(head);
-      resolve(socket.setNoDelay(true));
+      const revised = Number(response.headers["starling-revision"]) >= REVISION;
+      const node = revised ? Number(response.headers["starling-node"]) : undefined;
+      resolve({ socket: socket.setNoDelay(true), node, revised });
     });
     request.end();
   });

@@ -12,13 +12,17 @@ import { Splitter } from "../wire/reader.js";
 /** The credit that a node gets for client packets, in bytes. */
 export const WINDOW = 1024 * 1024;
 const BATCH_BYTES = 256 * 1024;
-const PING_MS = 2000;
 /** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
-const SILENT_TICKS_MAX = 5;
+export const TICK_MS = 250;
+const PING_TICKS = 8;
+/** A node that has been silent for this long is avoided. With revision 1 it pings only every 2 s. */
+const SUSPECT_TICKS = { revised: 6, unrevised: 12 };
+const SILENT_TICKS_MAX = 40;
 
 export interface LinkHandler {
   /** Returns false to get the same frame again in the next turn of the event loop. */
   frame(link: Link, frame: NodeFrame): boolean;
+  responsivenessChanged(link: Link): void;
   closed(link: Link, reason: StarlingError): void;
 }
 
@@ -35,19 +39,24 @@ export function nextRequest(): number {
 export class Link {
   /** The node's name, or its address until it has sent WELCOME. */
   name: string;
+  /** Whether the node has revision 2 of the protocol. */
+  revised = false;
   readonly #socket: Socket;
   readonly #handler: LinkHandler;
   readonly #bufferMax: number;
   readonly #report: Report;
   readonly #splitter = new Splitter();
   readonly #requests = new Map<number, Responder>();
-  readonly #heartbeat = setInterval(() => this.#tick(), PING_MS);
+  readonly #onSilent = new Set<() => void>();
+  readonly #heartbeat = setInterval(() => this.#tick(), TICK_MS);
   #batch: Buffer[] = [];
   #batchBytes = 0;
   #turn = 0;
   #scheduled = false;
   #deferred: NodeFrame | undefined;
   #consumed = 0;
+  #ticks = 0;
+  #responsive = true;
   #silentTicks = 0;
   #dropped = 0;
   #failure: StarlingError | undefined;
@@ -61,6 +70,7 @@ export class Link {
     this.#report = report;
     socket.on("data", (chunk: Buffer) => {
       this.#silentTicks = 0;
+      this.#setResponsive(true);
       this.#splitter.push(chunk);
       this.#schedule();
       if (!this.#deferred) this.#receive();
@@ -77,6 +87,24 @@ export class Link {
   /** Changes after all callbacks that the frames handled so far have queued with `process.nextTick`. */
   get turn(): number {
     return this.#turn;
+  }
+
+  /** False while the node is silent. The link stays open and keeps its frames, but no call waits for it. */
+  get responsive(): boolean {
+    return this.#responsive;
+  }
+
+  /** Calls `listener` once if the node is or falls silent. Returns the function that cancels that. */
+  whenSilent(listener: () => void): () => void {
+    this.#onSilent.add(listener);
+    if (!this.#responsive) queueMicrotask(() => this.#onSilent.delete(listener) && listener());
+    return () => this.#onSilent.delete(listener);
+  }
+
+  /** Sends an operation with its position among this worker's operations. */
+  sendAt(position: number, frame: Buffer): void {
+    if (this.revised) this.send(frames.position(position));
+    this.send(frame);
   }
 
   send(frame: Buffer, volatile = false): void {
@@ -107,20 +135,28 @@ export class Link {
     this.#requests.delete(request);
   }
 
-  /** Sends a request that has one response. Resolves to an error if the node refuses it or the link ends. */
+  /** Sends a request that has one response. Resolves to an error if the node refuses it, is silent or is gone. */
   request(frame: Buffer, request: number): Promise<ResponseFrame | StarlingError> {
     return new Promise((resolve) => {
-      this.expect(request, (response) => {
+      const settle: Responder = (response) => {
+        cancel();
         this.forget(request);
         const error = "kind" in response && response.kind === "reply" ? response.body.error : undefined;
-        resolve(error ? new StarlingError("request_failed", `${error.message} (${error.code})`) : response);
-      });
+        resolve(
+          error ? new StarlingError("request_failed", `${error.message} (${error.code})`, { cause: error }) : response,
+        );
+      };
+      const cancel = this.whenSilent(() =>
+        settle(new StarlingError("node_unreachable", `${this.name} does not respond`)),
+      );
+      this.expect(request, settle);
       this.send(frame);
     });
   }
 
-  /** Resolves when the node has applied all earlier frames, or the link has ended. */
+  /** Resolves when the node has applied all earlier frames, is silent or is gone. */
   async sync(): Promise<void> {
+    if (!this.#responsive) return;
     const request = nextRequest();
     await this.request(frames.sync(request), request);
   }
@@ -129,6 +165,7 @@ export class Link {
   end(): void {
     this.#flush();
     this.#socket.end();
+    this.whenSilent(() => this.#socket.destroy());
   }
 
   /** Ends the link at once. The first reason is the one that is reported. */
@@ -205,10 +242,19 @@ export class Link {
 
   #tick(): void {
     if (++this.#silentTicks > SILENT_TICKS_MAX) {
-      return this.fail("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * PING_MS} ms`);
+      return this.fail("link_lost", `the node sent nothing for ${SILENT_TICKS_MAX * TICK_MS} ms`);
     }
+    if (this.#silentTicks >= SUSPECT_TICKS[this.revised ? "revised" : "unrevised"]) this.#setResponsive(false);
+    if (++this.#ticks % PING_TICKS !== 0) return;
     this.send(frames.ping());
     this.#reportDropped();
+  }
+
+  #setResponsive(responsive: boolean): void {
+    if (this.#responsive === responsive) return;
+    this.#responsive = responsive;
+    this.#handler.responsivenessChanged(this);
+    if (!responsive) for (const listener of [...this.#onSilent]) if (this.#onSilent.delete(listener)) listener();
   }
 
   #reportDropped(): void {

@@ -4,10 +4,9 @@
 // applied.
 
 import type { Target } from "../wire/outbound.js";
-import type { Packet } from "../wire/packet.js";
+import { type Packet, sizeOf } from "../wire/packet.js";
 
 const BYTES_MAX = 32 * 1024 * 1024;
-const ENTRY_OVERHEAD = 200;
 /** How much earlier than a client's node this worker may get a broadcast. */
 const SKEW_MS = 1000;
 
@@ -54,7 +53,7 @@ export class Log {
     log.entries.set(entry.seq, entry);
     log.last = Math.max(log.last, entry.seq);
     this.#entries.add(entry);
-    this.#bytes += sizeOf(entry);
+    this.#bytes += sizeOf(entry.packet);
     if (this.#bytes > BYTES_MAX) this.#dropWhile(() => this.#bytes > BYTES_MAX * 0.9);
   }
 
@@ -105,16 +104,12 @@ export class Log {
     for (const entry of this.#entries) {
       if (!condition(entry)) return;
       this.#entries.delete(entry);
-      this.#bytes -= sizeOf(entry);
+      this.#bytes -= sizeOf(entry.packet);
       const { entries } = this.#workers.get(entry.worker)!;
       entries.delete(entry.seq);
       if (entries.size === 0) this.#workers.delete(entry.worker);
     }
   }
-}
-
-function sizeOf({ packet }: LogEntry): number {
-  return packet.attachments.reduce((sum, { length }) => sum + length, packet.text.length + ENTRY_OVERHEAD);
 }
 
 /** Interleaves the workers' entries by time without reordering those of one worker. */

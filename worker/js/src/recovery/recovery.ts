@@ -1,8 +1,10 @@
-// Connection state recovery across workers and nodes. Every worker holds all saved sessions and recent broadcasts.
+// Connection state recovery while any node or worker has revision 1 of the protocol, and for the sessions from that
+// time. Every worker then holds all saved sessions and recent broadcasts. Otherwise the cluster holds them.
 //
 // Invariants: a broadcast is relayed on each link before it is sent there, so a worker has every entry that a node's
 // token names; a session is restored only if no missed event is unknown.
 
+import type { Socket } from "socket.io";
 import type { Session } from "socket.io-adapter";
 import type { Peers } from "../adapter/peers.js";
 import { namesOf } from "../adapter/rooms.js";
@@ -10,7 +12,7 @@ import type { Connection } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
 import { frames, type Target } from "../wire/outbound.js";
-import { type Packet, withLastArgument } from "../wire/packet.js";
+import { copyOf, type Packet, withLastArgument } from "../wire/packet.js";
 import { formatToken, Log, type LogEntry, parseToken, type Token } from "./log.js";
 
 const SWEEP_MS = 10_000;
@@ -41,6 +43,10 @@ export class Recovery {
   readonly #resuming = new WeakMap<Connection, Map<string, { saved: Saved; token: Token }>>();
   readonly #sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
   #seq = 0;
+  /** The connections that have such sessions. */
+  readonly #connections = new Set<Socket["conn"]>();
+  #unrevised = false;
+  #neededUntil = 0;
   #lastFlush: Promise<unknown> = Promise.resolve();
   #nextFlush: Promise<unknown> | undefined;
 
@@ -52,8 +58,10 @@ export class Recovery {
     this.#report = report;
     peers.onImmediate<LogEntry>("broadcast", (entry) => this.#log.add(invert(entry)));
     peers.onImmediate<Saved>("session", (saved) => {
+      this.#prolong();
       if (saved.version > (this.#sessions.get(saved.pid)?.version ?? 0)) this.#sessions.set(saved.pid, invert(saved));
     });
+    peers.onImmediate("needed", () => this.#prolong());
     peers.on("flush", (_body, respond) => respond?.([]));
   }
 
@@ -62,9 +70,22 @@ export class Recovery {
     return this.#seq;
   }
 
-  /** Returns the broadcast's number. */
-  record(target: Target, local: boolean, { text, attachments }: Packet): number {
-    const packet = { text, attachments: attachments.map((attachment) => Buffer.from(attachment)) };
+  /** Notes a socket whose session the workers hold. */
+  track({ conn }: Socket): void {
+    if (conn.readyState === "closed" || this.#connections.has(conn)) return;
+    this.#connections.add(conn.once("close", () => this.#connections.delete(conn)));
+    this.#prolong();
+  }
+
+  workersChanged(): void {
+    if (this.#unrevised) this.#prolong();
+    this.#unrevised = !this.#cluster.revised;
+  }
+
+  /** Returns the broadcast's number, or 0 if no session can need it. */
+  record(target: Target, local: boolean, original: Packet): number {
+    if (!this.#unrevised && performance.now() > this.#neededUntil) return 0;
+    const packet = copyOf(original);
     const entry = { worker: this.#id, seq: ++this.#seq, at: performance.now(), target, local, packet };
     this.#log.add(entry);
     this.#peers.flood("broadcast", invert(entry));
@@ -131,6 +152,7 @@ export class Recovery {
 
   /** Sends a new peer what it cannot get from others: this worker's records and those of workers that have left. */
   backfill(peer: string): void {
+    if (this.#connections.size > 0) this.#peers.sendTo(peer, "needed", undefined);
     for (const entry of this.#log.entries) {
       if (!this.#peers.has(entry.worker)) this.#peers.sendTo(peer, "broadcast", invert(entry));
     }
@@ -176,7 +198,15 @@ export class Recovery {
     }
   }
 
+  #prolong(): void {
+    this.#neededUntil = performance.now() + this.#duration + 2 * SWEEP_MS;
+  }
+
   #sweep(): void {
+    if (this.#connections.size > 0) {
+      this.#prolong();
+      this.#peers.flood("needed", undefined);
+    }
     const before = performance.now() - this.#duration;
     for (const [pid, { at }] of this.#sessions) if (at < before) this.#sessions.delete(pid);
     // A client's last event is older than its disconnect. A stock server keeps events for up to a minute longer, too.

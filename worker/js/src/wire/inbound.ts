@@ -11,6 +11,7 @@ export interface NodeSettings {
   ping_timeout_ms: number;
   allow_eio3: boolean;
   history: string[];
+  recovery_window_ms?: number;
 }
 
 export interface Member {
@@ -35,10 +36,28 @@ export interface StoredEvent {
   packet: Packet;
 }
 
+/** What a node has of a socket that is resumed or recovered. */
+export interface Restoration {
+  /** 0 for a resumed socket. */
+  claim: number;
+  rooms: string[];
+  state: Buffer;
+}
+
+export interface Eviction {
+  kind: "evict";
+  number: number;
+  namespace: string;
+  id: string;
+  claim: number;
+}
+
 /** `size` is the credit that the frame used. */
 export type ConnectionFrame =
   | { kind: "open"; conn: number; handshake: Handshake }
   | { kind: "enter"; conn: number; namespace: string; id: string; packet: Packet; size: number }
+  | { kind: "restore"; conn: number; namespace: string; id: string; from: Restoration; packet: Packet }
+  | { kind: "release"; conn: number; timeout: number; optional: boolean }
   | { kind: "data"; conn: number; packet: Packet; size: number }
   | { kind: "upgraded" | "pong"; conn: number }
   | { kind: "closed"; conn: number; reason: string }
@@ -54,8 +73,9 @@ export type ResponseFrame =
 export type NodeFrame =
   | ConnectionFrame
   | ResponseFrame
+  | Eviction
   | { kind: "welcome"; body: { node: Member["node"]; name: string; settings: NodeSettings } }
-  | { kind: "cluster"; body: { nodes: Member[]; workers: string[] } }
+  | { kind: "cluster"; body: { nodes: Member[]; workers: string[]; revised?: string[] } }
   | { kind: "relayed"; sender: string; bytes: Buffer }
   | { kind: "ping" }
   | { kind: "error"; message: string };
@@ -109,6 +129,15 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "ping" };
     case 18:
       return { kind: "error", message: r.str() };
+    case 19: {
+      const [conn, namespace, id] = [r.u64(), r.str(), r.str()];
+      const from = { claim: r.u64(), rooms: r.strings(), state: r.bytes() };
+      return { kind: "restore", conn, namespace, id, from, packet: r.packet() };
+    }
+    case 20:
+      return { kind: "release", conn: r.u64(), timeout: r.u32(), optional: r.u8() === 1 };
+    case 21:
+      return { kind: "evict", number: r.u32(), namespace: r.str(), id: r.str(), claim: r.u64() };
     default:
       throw new RangeError(`unknown frame kind ${kind}`);
   }

@@ -7,8 +7,10 @@ export const VOLATILE = 1;
 export const LOCAL = 2;
 export const SUBMIT = 4;
 export const RESUBMIT = 8;
-/** The flag of `admit` for a restored session. */
+/** The flags of `admit`, for a session that the workers have restored and for one that the cluster holds. */
 export const REPLAY = 1;
+export const SESSION = 2;
+export const REVISION = 2;
 
 export interface Target {
   namespace: string;
@@ -24,6 +26,24 @@ export interface Hello {
   pongs: boolean;
   seq: number;
   number: number;
+  resume: boolean;
+  recovery_ms: number;
+}
+
+/** The part of HELLO that describes the worker's other links. */
+export interface LinkHistory {
+  position: number;
+  peers: string[];
+  partial: boolean;
+}
+
+/** What a worker has sent for a socket whose session the cluster holds. */
+export interface SessionReport {
+  readonly claim: number;
+  /** The position of the last `emit`. */
+  last: number;
+  /** The number of joins and leaves. */
+  changes: number;
 }
 
 export interface Publication {
@@ -44,7 +64,11 @@ function targeted(writer: Writer, { namespace, rooms, except }: Target): Writer 
 }
 
 export const frames = {
-  hello: (hello: Hello) => w.begin(65).json(hello).finish(),
+  hello: (hello: Hello & LinkHistory) =>
+    w
+      .begin(65)
+      .json({ ...hello, revision: REVISION })
+      .finish(),
   accept: (conn: number, headers: Headers) => w.begin(66).u64(conn).json({ headers }).finish(),
   refuse: (conn: number, status: number, headers: Headers, body: string) =>
     w.begin(67).u64(conn).json({ status, headers, body }).finish(),
@@ -83,6 +107,24 @@ export const frames = {
   credit: (bytes: number) => w.begin(84).u32(bytes).finish(),
   stop: (window: number) => w.begin(85).u32(window).finish(),
   ping: () => w.begin(86).finish(),
+  save: (conn: number, namespace: string, state: Buffer) => w.begin(87).u64(conn).str(namespace).bytes(state).finish(),
+  released: (conn: number, kept: boolean) => w.begin(88).u64(conn).u8(Number(kept)).finish(),
+  resumed: (conn: number, namespace: string) => w.begin(89).u64(conn).str(namespace).finish(),
+  ready: () => w.begin(90).finish(),
+  position: (position: number) => w.begin(91).u64(position).finish(),
+  emit: (conn: number, id: string, previous: number, packet: Packet) =>
+    w.begin(92).u64(conn).str(id).u64(previous).packet(packet).finish(),
+  park: (namespace: string, id: string, { claim, last, changes }: SessionReport, state: Buffer) =>
+    w
+      .begin(93)
+      .str(namespace)
+      .str(id)
+      .u64(claim)
+      .u64(last)
+      .u32(changes >>> 0)
+      .bytes(state)
+      .finish(),
+  evicted: (number: number) => w.begin(94).u32(number).finish(),
 };
 
 /** Clamps a duration to what a `u32` field and `setTimeout` accept. */

@@ -10,7 +10,9 @@ export interface Packet {
 export const NO_ATTACHMENTS: readonly Buffer[] = Object.freeze([]);
 
 /** Type, attachment count, namespace and ack id. */
-const HEADER = /^\d(?:(\d+)-)?(?:(\/[^,]*),?)?\d*/;
+const HEADER = /^\d(?:(\d+)-)?(?:(\/[^,]*),?)?(\d*)/;
+
+const RETAINED_OVERHEAD = 200;
 
 const encoder = new Encoder();
 
@@ -37,6 +39,27 @@ export function argumentsOf({ text, attachments }: Packet): unknown[] {
 /** Appends a last argument to an event. */
 export function withLastArgument({ text, attachments }: Packet, argument: string): Packet {
   return { text: `${text.slice(0, -1)},${JSON.stringify(argument)}]`, attachments };
+}
+
+/** A copy that later changes to the application's buffers do not affect. */
+export function copyOf(packet: Packet): Packet {
+  const { text, attachments } = packet;
+  return attachments.length === 0 ? packet : { text, attachments: attachments.map((each) => Buffer.from(each)) };
+}
+
+/** An estimate of the memory that a retained packet takes. */
+export function sizeOf({ text, attachments }: Packet): number {
+  return attachments.reduce((sum, { length }) => sum + length, text.length + RETAINED_OVERHEAD);
+}
+
+/** Gives an id to a packet of `encodeValue`. */
+export function withId({ text, attachments }: Packet, id: number): Packet {
+  return { text: text.replace("[", `${id}[`), attachments };
+}
+
+export function idOf(text: string): number | undefined {
+  const digits = HEADER.exec(text)?.[3];
+  return digits ? Number(digits) : undefined;
 }
 
 export function typeOf(text: string): PacketType {

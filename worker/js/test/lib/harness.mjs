@@ -1,9 +1,13 @@
 // Real nodes, workers in this process, and stock clients. Everything that a test starts is stopped after it.
 
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, afterEach, before } from "node:test";
+import { fileURLToPath } from "node:url";
 import { Server } from "socket.io";
 import { io as ioClient } from "socket.io-client";
 import { startCluster } from "../../../../xtask/e2e/lib/cluster.mjs";
@@ -80,6 +84,38 @@ export async function startWorker(nodes, setUp = () => {}, { server = {}, io = n
   defer(() => starling.close({ window: 0 }));
   await eventually(() => starling.nodes.length === nodes.length);
   return { io, starling, warnings };
+}
+
+/** Starts `process.mjs`. Its `output` collects what it prints. */
+export async function startProcess(nodes, name, options = {}) {
+  const script = fileURLToPath(new URL("process.mjs", import.meta.url));
+  const child = spawn(process.execPath, [script, nodes[0].admin, name, JSON.stringify(options)]);
+  const worker = Object.assign(child, { output: "", exited: once(child, "exit") });
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (worker.output += text));
+  defer(() => child.kill("SIGKILL") && worker.exited);
+  await eventually(() => worker.output.includes("linked"));
+  assert.equal(worker.output, `linked to ${nodes.length}\n`);
+  return worker;
+}
+
+/** Calls the HTTP API. */
+export async function post(node, path, body) {
+  const headers = { "content-type": "application/json" };
+  const response = await fetch(`${node.admin}/api/${path}`, { method: "POST", headers, body: JSON.stringify(body) });
+  assert.equal(response.status, 200, await response.text());
+}
+
+/** Waits until the cluster can lose a node, as after an earlier test that stopped one. */
+export async function healed(nodes) {
+  for (const node of nodes) await eventually(async () => (await node.cluster()).safe_to_lose_one);
+}
+
+/** Suspends a node until the test ends, or until the returned function is called. */
+export function freeze(node) {
+  const thaw = () => void node.child.kill("SIGCONT");
+  node.child.kill("SIGSTOP");
+  defer(thaw);
+  return thaw;
 }
 
 /** Waits until each worker knows `count` workers, including itself. */

@@ -171,8 +171,8 @@ fn encode_turn<'a>(
     for TurnEvent { message, at, event, notice } in events {
         // The notice carries the token from before the event, because the event itself may not arrive.
         let notice = notice.as_ref().filter(|_| encoding.positions).map(|notice| notice.with(&token));
-        if let Some((place, n)) = *at {
-            positions.advance(place, n);
+        if at.is_some() || message.source.is_some() {
+            at.iter().chain(&message.source).for_each(|(key, n)| positions.advance(*key, *n));
             token = positions.to_token();
         }
         let event = event.as_ref().map_or_else(|| message.payload.clone(), |event| event.with(&token));

@@ -1,18 +1,22 @@
 //! Which worker owns each connection of a shard.
 //!
 //! Invariants:
-//! - A connection belongs to one link from its handshake until it ends.
-//! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse, and nothing after it.
+//! - A connection belongs to one link at a time, or is held between two. Each link knows it by an id of its own.
+//! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse or release, and nothing after it.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytestring::ByteString;
 use protocol::engine::session::CloseReason;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
+use super::resume::{Moves, Phase, Saved};
 use crate::{
-    shard::gateway::SocketRef,
+    shard::gateway::{SocketRef, input_limits},
     util::conn_key::{ConnKey, OwnMap},
     worker::{
         ConnId,
@@ -22,6 +26,9 @@ use crate::{
     },
 };
 
+/// How often the input of a moving connection is looked at. The end of the move releases it at once.
+const MOVING_RETRY: Duration = Duration::from_secs(1);
+
 /// A handshake for which there is no session yet.
 struct Handshake {
     link: Arc<Link>,
@@ -29,18 +36,22 @@ struct Handshake {
     verdict: Option<oneshot::Sender<Verdict>>,
     /// The worker has already closed the connection.
     closed: bool,
+    saved: Option<Box<Saved>>,
 }
 
 /// A connection that belongs to a worker.
 pub(super) struct Owned {
     pub(super) id: ConnId,
+    /// Its worker or, while it is held, the last one.
     pub(super) link: Arc<Link>,
     /// The sockets whose CONNECT the worker has not decided on, oldest first.
     pub(super) reserved: Vec<SocketRef>,
     /// The namespaces whose socket has left the room that is named by its id.
     pub(super) outside_own_room: Vec<ByteString>,
-    /// The client takes the last argument of every event as its recovery token.
+    /// The client has a session that its worker holds, and takes the last argument of every event as its token.
     pub(super) recoverable: bool,
+    /// Present if the connection outlives its worker.
+    pub(super) saved: Option<Box<Saved>>,
 }
 
 impl Owned {
@@ -66,22 +77,29 @@ pub(in crate::shard::gateway) struct Connections {
     handshakes: OwnMap<ConnId, Handshake>,
     keys: OwnMap<ConnId, ConnKey>,
     owned: OwnMap<ConnKey, Owned>,
+    moves: Moves,
 }
 
 /// Handshakes.
 impl Connections {
     pub(super) fn new(shard: u8) -> Connections {
-        let (handshakes, keys, owned) = Default::default();
-        Connections { shard, next_serial: 0, handshakes, keys, owned }
+        let (handshakes, keys, owned, moves) = Default::default();
+        Connections { shard, next_serial: 0, handshakes, keys, owned, moves }
     }
 
     pub(super) fn offer(&mut self, link: &Arc<Link>, request: &Value) -> (ConnId, oneshot::Receiver<Verdict>) {
+        let (id, (verdict, decided)) = (self.open(link, request), oneshot::channel());
+        let saved = link.hello().resume.then(|| Box::new(Saved::new(request)));
+        self.handshakes.insert(id, Handshake { link: link.clone(), verdict: Some(verdict), closed: false, saved });
+        (id, decided)
+    }
+
+    fn open(&mut self, link: &Link, request: &Value) -> ConnId {
         self.next_serial += 1;
-        let (id, (verdict, decided)) = (ConnId::new(self.shard, self.next_serial), oneshot::channel());
+        let id = ConnId::new(self.shard, self.next_serial);
         link.add_connection();
         link.queue(Event::Open(id, request));
-        self.handshakes.insert(id, Handshake { link: link.clone(), verdict: Some(verdict), closed: false });
-        (id, decided)
+        id
     }
 
     /// Passes a worker's decision to the task that serves the handshake.
@@ -116,13 +134,78 @@ impl Connections {
     }
 
     /// Assigns a new session to the worker that accepted its handshake. Returns false if it has to be closed at once.
-    pub(in crate::shard::gateway) fn attach(&mut self, id: ConnId, key: ConnKey) -> bool {
-        let Some(Handshake { link, closed, .. }) = self.handshakes.remove(&id) else { return false };
-        let stays = !closed && !link.has_ended() && !link.is_stopping();
+    pub(super) fn attach(&mut self, id: ConnId, key: ConnKey) -> bool {
+        let Some(Handshake { link, closed, saved, .. }) = self.handshakes.remove(&id) else { return false };
+        let stays = !closed && (link.is_open() || saved.is_some());
         self.keys.insert(id, key);
         let (reserved, outside_own_room) = Default::default();
-        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, recoverable: false });
+        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, recoverable: false, saved });
         stays
+    }
+}
+
+/// Moves between workers.
+impl Connections {
+    pub(super) fn moves(&self) -> &Moves {
+        &self.moves
+    }
+
+    pub(in crate::shard::gateway) fn is_moving(&self, key: ConnKey) -> bool {
+        self.moves.phase(key).is_some()
+    }
+
+    /// Whether a moving connection's acks can be handled ahead of its other input.
+    pub(in crate::shard::gateway) fn takes_acks(&self, key: ConnKey) -> bool {
+        self.assigned(key).is_none_or(|owned| owned.link.has_credit())
+    }
+
+    pub(super) fn moves_mut(&mut self) -> &mut Moves {
+        &mut self.moves
+    }
+
+    pub(super) fn saved_mut(&mut self, key: ConnKey) -> Option<&mut Saved> {
+        self.get_mut(key)?.saved.as_deref_mut()
+    }
+
+    /// Takes a connection from its worker, which has released it or is gone.
+    pub(super) fn hold(&mut self, key: ConnKey, now: Instant) {
+        if let Some(Owned { id, link, .. }) = self.owned.get(&key)
+            && self.keys.remove(id).is_some()
+        {
+            link.remove_connection();
+            self.moves.set(key, Phase::Held, now);
+        }
+    }
+
+    /// Offers a held connection to a worker.
+    pub(super) fn assign(&mut self, key: ConnKey, link: &Arc<Link>, request: &Value, now: Instant) {
+        let id = self.open(link, request);
+        if let Some(owned) = self.owned.get_mut(&key) {
+            (owned.id, owned.link) = (id, link.clone());
+            self.keys.insert(id, key);
+            self.moves.set(key, Phase::Offered, now);
+        }
+    }
+
+    /// Drops what was saved for a socket that has disconnected.
+    pub(in crate::shard::gateway) fn forget_socket(&mut self, socket: &SocketRef) {
+        if let Some(saved) = self.saved_mut(socket.key) {
+            saved.remove(&socket.socket);
+        }
+    }
+
+    /// The connection, unless it is held.
+    fn assigned(&self, key: ConnKey) -> Option<&Owned> {
+        self.get(key).filter(|_| self.moves.phase(key) != Some(Phase::Held))
+    }
+
+    /// Whether the connection's worker has its socket in this namespace. During a move it may not have it yet.
+    pub(super) fn is_at_worker(&self, key: ConnKey, namespace: &str) -> bool {
+        match self.moves.phase(key) {
+            None | Some(Phase::Releasing) => true,
+            Some(Phase::Held | Phase::Offered) => false,
+            Some(Phase::Restoring) => !self.moves.is_offered(key, namespace),
+        }
     }
 }
 
@@ -142,22 +225,33 @@ impl Connections {
     }
 
     pub(super) fn belongs_to(&self, key: ConnKey, link: LinkId) -> bool {
-        self.get(key).is_some_and(|owned| owned.link.id() == link)
+        self.assigned(key).is_some_and(|owned| owned.link.id() == link)
     }
 
-    pub(super) fn of_link(&self, link: LinkId) -> Vec<ConnKey> {
-        self.owned.iter().filter(|(_, owned)| owned.link.id() == link).map(|(key, _)| *key).collect()
+    pub(super) fn keys(&self) -> impl Iterator<Item = ConnKey> {
+        self.owned.keys().copied()
     }
 
-    /// Whether the connection's input has to wait for its worker.
-    pub(in crate::shard::gateway) fn lacks_credit(&self, key: ConnKey) -> bool {
-        self.get(key).is_some_and(|owned| !owned.link.has_credit() && !owned.link.has_ended())
+    pub(super) fn of_link(&self, link: LinkId) -> impl Iterator<Item = ConnKey> {
+        self.keys().filter(move |key| self.belongs_to(*key, link))
+    }
+
+    /// When to try the connection's input again, if it has to wait for a worker.
+    pub(in crate::shard::gateway) fn delays_input(&self, key: ConnKey, now: Instant) -> Option<Instant> {
+        let Owned { link, saved, .. } = self.get(key)?;
+        // What a silent worker receives is lost if it never returns.
+        if self.is_moving(key) || (saved.is_some() && (link.has_ended() || link.is_silent())) {
+            return Some(now + MOVING_RETRY);
+        }
+        (!link.has_credit() && !link.has_ended()).then(|| now + input_limits::RETRY)
     }
 
     /// Ends the worker's ownership of a connection.
-    pub(in crate::shard::gateway) fn detach(&mut self, key: ConnKey, reason: CloseReason) {
-        if let Some(Owned { id, link, .. }) = self.owned.remove(&key) {
-            self.keys.remove(&id);
+    pub(super) fn detach(&mut self, key: ConnKey, reason: CloseReason) {
+        self.moves.end(key);
+        if let Some(Owned { id, link, .. }) = self.owned.remove(&key)
+            && self.keys.remove(&id).is_some()
+        {
             link.remove_connection();
             link.queue(Event::Closed(id, reason_text(reason)));
         }
@@ -175,22 +269,28 @@ impl Connections {
 
     /// Reports a join that the socket's worker did not request.
     pub(in crate::shard::gateway) fn notify_joined(&self, socket: &SocketRef, rooms: &[ByteString]) {
-        self.notify(socket.key, |conn| Event::Joined { conn, namespace: &socket.namespace, rooms });
+        self.notify_socket(socket, |conn| Event::Joined { conn, namespace: &socket.namespace, rooms });
     }
 
     /// Reports a leave that the socket's worker did not request.
     pub(in crate::shard::gateway) fn notify_left(&self, socket: &SocketRef, rooms: &[ByteString]) {
-        self.notify(socket.key, |conn| Event::Left { conn, namespace: &socket.namespace, rooms });
+        self.notify_socket(socket, |conn| Event::Left { conn, namespace: &socket.namespace, rooms });
     }
 
     /// Reports a disconnect that the socket's worker did not request.
     pub(in crate::shard::gateway) fn notify_disconnected(&self, socket: &SocketRef) {
-        self.notify(socket.key, |conn| Event::Disconnected { conn, namespace: &socket.namespace });
+        self.notify_socket(socket, |conn| Event::Disconnected { conn, namespace: &socket.namespace });
+    }
+
+    fn notify_socket<'a>(&self, socket: &SocketRef, event: impl FnOnce(ConnId) -> Event<'a>) {
+        if self.is_at_worker(socket.key, &socket.namespace) {
+            self.notify(socket.key, event);
+        }
     }
 
     /// Queues a frame for the connection's worker.
     pub(super) fn notify<'a>(&self, key: ConnKey, event: impl FnOnce(ConnId) -> Event<'a>) {
-        if let Some(owned) = self.get(key) {
+        if let Some(owned) = self.assigned(key) {
             owned.link.queue(event(owned.id));
         }
     }

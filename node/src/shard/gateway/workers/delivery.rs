@@ -12,28 +12,68 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use protocol::{engine::session::CloseReason, socketio::Parser};
+use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
+use protocol::{
+    engine::session::CloseReason,
+    socketio::{self, OpenEvent, Parser},
+};
 
 use super::{
     connections::Connections,
     selection::{self, Keys, Selector},
 };
 use crate::{
-    metrics::WorkerDrop,
+    metrics::{Sent, WorkerDrop},
     shard::{
         gateway::{
-            Gateway, SocketRef,
+            Gateway, SocketRef, epochs,
             fanout::{COPY_BYTES_MAX, Fanout},
         },
         outbox::behind_max,
+        recovery::{missed::publisher_of, room_hash, unordered_key},
         room::{DeliveryOptions, RoomId},
     },
     util::{
         conn_key::{ConnKey, OwnMap},
         log_limit::warn_limited,
     },
-    worker::{command::Target, link::LinkId},
+    worker::{
+        command::Target,
+        link::LinkId,
+        packet::{Kind, Packet},
+    },
 };
+
+/// A packet for clients, with what their recovery tokens record of it.
+#[derive(Clone, Copy)]
+pub(super) struct Message<'a> {
+    pub(super) frames: &'a Bytes,
+    /// The frames with the token for the sessions that workers hold themselves.
+    pub(super) with_worker_token: Option<&'a Bytes>,
+    pub(super) volatile: bool,
+    /// Its place in a room's history.
+    pub(super) stored: Option<(&'a RoomKey, Position)>,
+    /// The key of its worker in tokens, and its position there.
+    pub(super) source: Option<(u64, u64)>,
+}
+
+impl<'a> Message<'a> {
+    pub(super) fn of(frames: &'a Bytes) -> Message<'a> {
+        Message { frames, with_worker_token: None, volatile: false, stored: None, source: None }
+    }
+
+    pub(super) fn of_frame(frame: &'a Frame) -> Message<'a> {
+        Message {
+            stored: Some((&frame.room, Position { lineage: frame.lineage, n: frame.n })),
+            ..Message::of(&frame.payload)
+        }
+    }
+}
+
+/// The `source` of a worker's stored message that reaches a client before its marker.
+pub(super) fn unordered_source(frame: &Frame) -> Option<(u64, u64)> {
+    publisher_of(frame).map(|(source, position)| (unordered_key(&frame.room, source), position))
+}
 
 /// The output of a socket that awaits a replay.
 struct Hold {
@@ -83,60 +123,87 @@ impl<'a> Delivery<'a> {
     }
 
     /// Sends frames to the sockets that a target selects, except those of the connections in `skip`.
-    pub(super) fn broadcast(
-        &mut self,
-        target: &Target,
-        sender: LinkId,
-        frames: &Bytes,
-        volatile: bool,
-        skip: &[ConnKey],
-    ) {
+    pub(super) fn broadcast(&mut self, target: &Target, sender: LinkId, message: Message<'_>, skip: &[ConnKey]) {
         let selector =
             Selector { clients: self.fanout.clients, rooms: self.fanout.rooms, connections: self.connections };
         if let [room] = &selection::audience(target)[..]
             && !target.local
             && selector.namesake(room).is_none()
+            // A room has one payload for all members, so it cannot serve both kinds of token.
+            && !(message.with_worker_token.is_some() && selector.has_sessions(room))
         {
             if let Some(id) = selector.rooms.find(room) {
                 let mut excluded = selector.excluded(target);
                 excluded.extend(skip);
-                self.append(id, frames, volatile, excluded);
+                self.append(id, message, excluded);
             }
         } else {
             let recipients = selector.select(target, sender).into_iter().filter(|key| !skip.contains(key));
-            self.multicast(recipients, &target.namespace, frames, volatile);
+            self.multicast(recipients, &target.namespace, message);
         }
     }
 
     /// Sends the same frames to the sockets that these connections have in a namespace.
-    pub(super) fn multicast(
-        &mut self,
-        keys: impl Iterator<Item = ConnKey>,
-        namespace: &str,
-        frames: &Bytes,
-        volatile: bool,
-    ) {
+    pub(super) fn multicast(&mut self, keys: impl Iterator<Item = ConnKey>, namespace: &str, message: Message<'_>) {
         let queue_bytes = self.fanout.env.queue_bytes();
         for key in keys {
             let Some(connection) = self.fanout.clients.get(key) else { continue };
-            if volatile && connection.is_full(frames.len(), queue_bytes) {
+            if message.volatile && connection.is_full(message.frames.len(), queue_bytes) {
                 self.fanout.tally.missed += 1;
                 continue;
             }
             self.fanout.tally.deliveries += 1;
-            if !self.try_hold(key, namespace, frames) {
-                self.take_from_rooms(key);
-                self.write_shared(key, frames);
-            }
+            self.deliver(key, namespace, message, Delivery::write_shared);
         }
     }
 
-    /// Sends frames to a connection, unless its socket in `namespace` awaits a replay.
-    pub(super) fn send(&mut self, key: ConnKey, namespace: &str, frames: &Bytes) {
+    /// Sends a message to a connection's socket in `namespace`.
+    pub(super) fn send(&mut self, key: ConnKey, namespace: &str, message: Message<'_>) {
+        self.deliver(key, namespace, message, Delivery::write);
+    }
+
+    /// Sends and counts a packet that a worker has addressed to this connection.
+    pub(super) fn send_packet(&mut self, key: ConnKey, packet: &Packet, message: Message<'_>) {
+        let is_old = self.fanout.clients.get(key).is_some_and(|connection| connection.parser() == Parser::Old);
+        let converted = is_old.then(|| for_old_client(packet)).flatten();
+        self.send(key, packet.namespace(), converted.as_ref().map_or(message, Message::of));
+        self.fanout.tally.note_sent(match packet.kind() {
+            Kind::Connect => Sent::Connect,
+            Kind::Disconnect => Sent::Disconnect,
+            Kind::Event => Sent::Event,
+            Kind::Ack => Sent::Ack,
+            Kind::ConnectError => Sent::ConnectError,
+        });
+    }
+
+    fn deliver(&mut self, key: ConnKey, namespace: &str, message: Message<'_>, write: fn(&mut Self, ConnKey, &Bytes)) {
+        if let Some(notice) = self.position_notice(key, message) {
+            self.send(key, namespace, Message::of(&notice));
+        }
+        let frames = message.with_worker_token.unwrap_or(message.frames);
         if !self.try_hold(key, namespace, frames) {
             self.take_from_rooms(key);
-            self.write(key, frames);
+            let with_token = self.with_token(key, namespace, message);
+            write(self, key, with_token.as_ref().unwrap_or(frames));
         }
+    }
+
+    /// The notice that precedes a stored message, if the member has requested positions.
+    fn position_notice(&self, key: ConnKey, message: Message<'_>) -> Option<Bytes> {
+        let ((room, at), rooms) = (message.stored?, &self.fanout.rooms);
+        rooms
+            .get(rooms.find(room)?)?
+            .encoding_of(&key)?
+            .positions
+            .then(|| epochs::position_notice(self.fanout.env, room, Some(at)))
+    }
+
+    /// If the cluster holds the socket's session, advances it and returns the event with its token.
+    fn with_token(&mut self, key: ConnKey, namespace: &str, message: Message<'_>) -> Option<Bytes> {
+        let positions = &mut self.fanout.clients.get_mut(key)?.socket_mut(namespace)?.recovery.as_mut()?.positions;
+        let stored = message.stored.map(|(room, at)| (room_hash(room, at.lineage), at.n));
+        stored.into_iter().chain(message.source).for_each(|(key, n)| positions.advance(key, n));
+        Some(OpenEvent::of(message.frames)?.with(&positions.to_token()))
     }
 
     /// Ends a socket's hold, if it has one, and sends `replay` before the held output.
@@ -156,7 +223,9 @@ impl<'a> Delivery<'a> {
     }
 
     /// The fast path: appends frames to a room's log, once for all members.
-    fn append(&mut self, id: RoomId, frames: &Bytes, volatile: bool, mut excluded: Keys) {
+    fn append(&mut self, id: RoomId, message: Message<'_>, mut excluded: Keys) {
+        let Message { frames, with_worker_token, volatile, stored, source } = message;
+        let frames = with_worker_token.unwrap_or(frames);
         if self.output.last_room.replace(id) != Some(id) {
             self.take_from_other_rooms(id);
         }
@@ -174,7 +243,11 @@ impl<'a> Delivery<'a> {
         let excluded = excluded.iter().filter(|key| room.contains(key));
         let except: Vec<_> =
             excluded.filter_map(|key| Some(clients.get(*key)?.socket(namespace)?.id.clone())).collect();
-        self.fanout.append(id, frames, DeliveryOptions { at: None, except: &except, volatile });
+        self.fanout.append(
+            id,
+            frames,
+            DeliveryOptions { at: stored.map(|(_, at)| at), source, except: &except, volatile },
+        );
     }
 
     fn take_from_other_rooms(&mut self, id: RoomId) {
@@ -250,4 +323,17 @@ impl Hold {
         }
         fits
     }
+}
+
+/// The frames of a CONNECT or CONNECT_ERROR packet for a Socket.IO 2 client. Other packets need no conversion here.
+fn for_old_client(packet: &Packet) -> Option<Bytes> {
+    let nsp = packet.namespace().clone();
+    let packet = match packet.kind() {
+        Kind::Connect => socketio::Packet::Connect { nsp, auth: None },
+        Kind::ConnectError => socketio::Packet::ConnectError { nsp, data: Some(packet.body().into()) },
+        Kind::Disconnect | Kind::Event | Kind::Ack => return None,
+    };
+    let mut frames = Vec::new();
+    packet.encode_as(Parser::Old).put_frames(&mut frames);
+    Some(frames.into())
 }

@@ -17,6 +17,8 @@ use super::{
     membership::Membership,
     operation::{Operation, Snapshot, Step},
     order::Scheduler,
+    recovery::{Restorer, Tracker},
+    resume::Mover,
     selection::{Selector, room_key},
     sequencer::LATE_MAX,
     storage::{self, Request},
@@ -52,12 +54,9 @@ impl<'a> Driver<'a> {
     pub(in crate::shard::gateway) fn handle(&mut self, message: WorkerMessage) {
         let workers = &mut self.gateway.workers;
         match message {
-            WorkerMessage::Linked(link) => {
-                let (id, hello) = (link.id(), link.hello());
-                workers.sequencer.link(id, hello.id.clone(), hello.number);
-                let (seq, scheduler) = (hello.seq, Scheduler::default());
-                workers.peers.insert(id, Peer { link, scheduler, seq, closing: None, unlinked_at: None });
-            }
+            WorkerMessage::Linked(link) => self.link(link),
+            WorkerMessage::Evict { socket, claim } => Restorer::new(self.gateway, self.now).evict(&socket, claim),
+            WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::Batch(Batch { link, inputs, turn, memory, .. }) => {
                 workers.turn_shares.push(turn);
                 let Some(link) = workers.peers.get(&link).map(|peer| peer.link.clone()) else { return };
@@ -69,9 +68,47 @@ impl<'a> Driver<'a> {
                 let Some(peer) = workers.peers.get_mut(&id) else { return };
                 peer.unlinked_at = Some(self.now);
                 let link = peer.link.clone();
+                let source = link.hello().source();
+                if workers.peers.values().all(|peer| peer.unlinked_at.is_some() || peer.link.hello().source() != source)
+                {
+                    workers.sessions.received.unlink(source, self.now);
+                }
+                Mover::new(self.gateway, self.now).note_workers_changed();
                 let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
                 self.schedule(&link, Step::Shared(Shared::Stop(window.min(CLOSE_WINDOW_MAX))), None);
             }
+        }
+    }
+
+    fn link(&mut self, link: Arc<Link>) {
+        let (id, hello) = (link.id(), link.hello());
+        if hello.position > self.gateway.workers.sessions.received.of(hello.source()) {
+            self.handle_missed_operations(&link);
+        }
+        let Gateway { workers, env, .. } = &mut *self.gateway;
+        workers.sessions.received.expire(env.context.workers.journal().retention(), self.now);
+        if hello.is_revised() {
+            workers.sessions.received.advance(hello.source(), hello.position);
+        }
+        workers.sequencer.link(id, hello.id.clone(), hello.number);
+        let (seq, scheduler) = (hello.seq, Scheduler::default());
+        workers.peers.insert(id, Peer { link, scheduler, seq, closing: None, stop_by: None, unlinked_at: None });
+        Mover::new(self.gateway, self.now).note_workers_changed();
+    }
+
+    /// Handles a worker that has sent operations while it had no link to this node.
+    fn handle_missed_operations(&mut self, link: &Link) {
+        if !link.hello().partial {
+            // No node has them, as after a crash. Later recoveries must not depend on them.
+            return Tracker::new(self.gateway, self.now).renew_all();
+        }
+        // The clients can recover them from another node's journal, and otherwise learn that they have a gap.
+        for key in self.gateway.workers.connections.keys().collect::<Vec<_>>() {
+            warn_limited!(
+                worker = link.hello().name,
+                "closing the connections that missed broadcasts while a worker had no link"
+            );
+            executor::close(self.gateway, key, CloseReason::Rebalanced, self.now);
         }
     }
 
@@ -79,9 +116,16 @@ impl<'a> Driver<'a> {
         let (workers, request) =
             (&mut self.gateway.workers, |id, share| Request { link: link.clone(), id, _share: share });
         match input {
-            Input::Verdict(conn, verdict) => workers.connections.decide(link.id(), conn, *verdict),
+            Input::Verdict(conn, verdict) => match workers.connections.find(link.id(), conn) {
+                Some(key) => Mover::new(self.gateway, self.now).handle_verdict(key, link, &verdict),
+                None => workers.connections.decide(link.id(), conn, *verdict),
+            },
+            Input::Position(position) => workers.sessions.received.advance(link.hello().source(), position),
             Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, memory),
             Input::Shared(shared) => {
+                if let Some((position, _)) = shared.numbered() {
+                    workers.sessions.received.advance(link.hello().source(), position);
+                }
                 if let Shared::Marker(publish) = &shared {
                     let room = room_key(&publish.broadcast.target.namespace, &publish.room);
                     if !workers.sequencer.open_marker(link.id(), publish.number, room, self.now) {
@@ -135,9 +179,10 @@ impl<'a> Driver<'a> {
         link: &Arc<Link>,
         take: impl Fn(&mut Scheduler<Operation>, &Snapshot<'_>) -> Option<Operation>,
     ) -> bool {
-        let Gateway { env, clients, rooms, workers: Workers { peers, connections, sequencer, .. }, .. } = self.gateway;
+        let Gateway { env, clients, rooms, workers: Workers { peers, connections, sequencer, sessions, .. }, .. } =
+            self.gateway;
         let selector = Selector { clients, rooms, connections };
-        let shard = Snapshot { env, selector, sequencer, link: link.id(), now: self.now };
+        let shard = Snapshot { env, selector, sequencer, attempts: &sessions.attempts, link: link.id(), now: self.now };
         let Some(operation) = peers.get_mut(&link.id()).and_then(|peer| take(&mut peer.scheduler, &shard)) else {
             return false;
         };
@@ -166,6 +211,8 @@ impl<'a> Driver<'a> {
                 self.break_cycle();
             }
         }
+        Mover::new(self.gateway, self.now).place_held();
+        Tracker::new(self.gateway, self.now).write_records();
     }
 
     fn break_cycle(&mut self) {
@@ -181,7 +228,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Ends the waits that have timed out, and closes the next connections of workers that stop or are gone.
+    /// Ends the waits that have timed out, and moves or closes the next connections of workers that stop or are gone.
     pub(in crate::shard::gateway) fn handle_timeout(&mut self) {
         let (workers, now) = (&mut self.gateway.workers, self.now);
         if workers.next_tick.take_if(|at| *at <= now).is_none() {
@@ -207,10 +254,12 @@ impl<'a> Driver<'a> {
             if self.gateway.clients.socket(&socket).is_some() {
                 self.gateway.env.context.metrics.worker_dropped.of(WorkerDrop::Replay).inc();
                 warn_limited!("closing a recovered connection: its worker sent no replay within workers.timeout");
-                due.push(socket.key);
+                executor::close(self.gateway, socket.key, CloseReason::Rebalanced, now);
             }
         }
-        due.into_iter().for_each(|key| executor::close(self.gateway, key, CloseReason::Rebalanced, now));
+        let mut mover = Mover::new(self.gateway, now);
+        due.into_iter().for_each(|key| mover.evacuate(key));
+        mover.handle_timeout();
         Membership::new(self.gateway, now).retry();
     }
 }

@@ -5,23 +5,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
-use mesh::room::RoomKey;
-use protocol::{
-    engine::session::CloseReason,
-    socketio::{self, OpenEvent, Parser},
-};
+use mesh::{room::RoomKey, wire::message::Frame};
+use protocol::{engine::session::CloseReason, socketio::OpenEvent};
 
 use super::{
     acks::Group,
-    delivery::Delivery,
+    admission::Admission,
+    delivery::{Delivery, Message, unordered_source},
     membership::{HistoryJoin, Membership},
     operation::{self, Step},
+    recovery::{Restorer, Tracker},
+    resume::{Mover, Phase},
     selection::{Selector, room_key},
     sequencer::Release,
 };
 use crate::{
-    metrics::{RejectReason, Sent, WorkerWait},
+    metrics::{WorkerMove, WorkerWait},
     shard::{
         commands::DisconnectScope,
         gateway::{Gateway, SocketRef},
@@ -29,13 +28,16 @@ use crate::{
     },
     util::{conn_key::ConnKey, log_limit::warn_limited, pace::Pace},
     worker::{
+        ConnId,
         batch::{JointReply, Share, Shared},
         command::{Action, Broadcast, Bulk, BulkAction, Change, Publish},
-        event::Event,
         link::Link,
         packet::{Kind, Packet},
     },
 };
+
+/// A stopping worker's connections move at least this fast, so that a few need not take the whole window.
+const MOVE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A view for applying the operations of one link.
 pub(super) struct Executor<'a> {
@@ -48,7 +50,7 @@ impl Executor<'_> {
     pub(super) fn run(&mut self, step: Step) {
         match step {
             Step::Connection(key, action, share) => self.act(key, action, share),
-            Step::Shared(Shared::Broadcast(broadcast)) => self.broadcast(&broadcast, &[]),
+            Step::Shared(Shared::Broadcast(broadcast)) => self.broadcast(&broadcast, None, &[]),
             Step::Shared(Shared::BroadcastAck { broadcast, timeout, reply }) => {
                 self.broadcast_with_ack(&broadcast, timeout, &reply);
             }
@@ -61,18 +63,38 @@ impl Executor<'_> {
     }
 
     fn act(&mut self, key: ConnKey, action: Action, share: Option<Share>) {
+        // A worker may send frames for a connection after it has released it.
+        if !self.gateway.workers.connections.belongs_to(key, self.link.id()) {
+            if let Action::JoinHistory { request, .. } = action {
+                self.link.send_error(request, "not_found", "the socket has disconnected");
+            }
+            return;
+        }
         let socket_in = |namespace: &str| self.gateway.clients.socket_in(key, namespace);
         match action {
             Action::Write { volatile, packet } => self.write(key, &packet, volatile),
-            Action::Admit { namespace, replay, rooms, packet } => {
-                let owned = self.gateway.workers.connections.get_mut(key);
-                if let Some(socket) = owned.and_then(|owned| owned.take_reserved(&namespace, packet.body())) {
-                    self.admit(&socket, &packet, &Change::Join(rooms), replay);
+            Action::Admit(admit) => Admission::new(self.gateway, self.now).admit(key, self.link, admit),
+            Action::Emit { socket: id, position, previous, packet } => {
+                if let Some(socket) = socket_in(packet.namespace()).filter(|socket| socket.socket == id) {
+                    let source = self.link.hello().source();
+                    Tracker::new(self.gateway, self.now).note_emit(&socket, source, previous, position);
+                    let message = Message { source: Some((source, position)), ..Message::of(packet.frames()) };
+                    Delivery::of(self.gateway).send_packet(key, &packet, message);
                 }
             }
+            Action::Save { namespace, state } => {
+                let Some(socket) = socket_in(&namespace) else { return };
+                if let Some(saved) = self.gateway.workers.connections.saved_mut(key) {
+                    saved.save(&socket.socket, state.clone());
+                }
+                Tracker::new(self.gateway, self.now).note_state(&socket, state);
+            }
+            Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
+            Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
             Action::Membership { namespace, change } => {
                 if let Some(socket) = socket_in(&namespace) {
                     Membership::new(self.gateway, self.now).apply(&socket, &change);
+                    Tracker::new(self.gateway, self.now).count_change(&socket);
                 }
             }
             Action::JoinHistory { request, namespace, room, range } => match socket_in(&namespace) {
@@ -87,6 +109,10 @@ impl Executor<'_> {
                     Delivery::of(self.gateway).release(&socket, packets.iter().map(Packet::frames));
                 }
             }
+            // The client has to reconnect, which some do not after Engine.IO's close packet.
+            Action::Close if self.gateway.workers.connections.moves().phase(key) == Some(Phase::Restoring) => {
+                Mover::new(self.gateway, self.now).fail(key, WorkerMove::Refused);
+            }
             Action::Close => close(self.gateway, key, CloseReason::ServerClose, self.now),
         }
     }
@@ -98,19 +124,22 @@ impl Executor<'_> {
             gateway.tally.missed += 1;
             return;
         }
-        let converted = (connection.parser() == Parser::Old).then(|| for_old_client(packet)).flatten();
-        Delivery::of(gateway).send(key, namespace, converted.as_ref().unwrap_or(packet.frames()));
-        gateway.tally.note_sent(match packet.kind() {
-            Kind::Connect => Sent::Connect,
-            Kind::Disconnect => Sent::Disconnect,
-            Kind::Event => Sent::Event,
-            Kind::Ack => Sent::Ack,
-            Kind::ConnectError => Sent::ConnectError,
+        let connections = &mut gateway.workers.connections;
+        // The client is connected, and would not reconnect with fresh credentials after an error packet.
+        if packet.kind() == Kind::ConnectError && !connections.is_at_worker(key, namespace) {
+            return Mover::new(gateway, self.now).fail(key, WorkerMove::Refused);
+        }
+        let translated = packet.requested_ack().and_then(|id| {
+            let acks = connections.saved_mut(key)?.acks(&connection.socket(namespace)?.id)?;
+            Some(acks.for_client(id)).filter(|for_client| *for_client != id).map(|id| packet.frames_with_ack_id(id))
         });
+        Delivery::of(gateway).send_packet(key, packet, Message::of(translated.as_ref().unwrap_or(packet.frames())));
         if packet.kind() == Kind::ConnectError
-            && let Some(owned) = gateway.workers.connections.get_mut(key)
+            && let Some(socket) =
+                gateway.workers.connections.get_mut(key).and_then(|it| it.take_reserved(namespace, ""))
         {
-            owned.take_reserved(namespace, "");
+            gateway.workers.connections.forget_socket(&socket);
+            Restorer::new(gateway, self.now).cancel(&socket);
         } else if packet.kind() == Kind::Disconnect
             && let Some(socket) = gateway.clients.socket_in(key, namespace)
         {
@@ -119,45 +148,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Creates a socket, and writes its CONNECT packet before anything from its rooms.
-    fn admit(&mut self, socket: &SocketRef, connect: &Packet, rooms: &Change, replay: bool) {
-        let (gateway, key) = (&mut *self.gateway, socket.key);
-        if let Some(earlier) = gateway.clients.socket_in(key, &socket.namespace) {
-            gateway.remove_socket(&earlier, DisconnectReason::Dismissed, self.now);
-        }
-        if !gateway.env.settings.policy.enter_namespace(&socket.namespace) {
-            gateway.tally.rejected.push(RejectReason::Namespaces);
-            warn_limited!("closing a connection: too many namespaces of one pattern are in use (max_names)");
-            return close(gateway, key, CloseReason::Overloaded, self.now);
-        }
-        // The reservation proves that the connection exists.
-        gateway.clients.insert_socket(socket);
-        gateway.tally.sockets += 1;
-        if let Some(since) = gateway.clients.get_mut(key).and_then(|connection| connection.mark_connected()) {
-            gateway.env.context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
-        }
-        if let Some(owned) = gateway.workers.connections.get_mut(key) {
-            owned.recoverable = connect.body().contains(r#""pid""#);
-        }
-        gateway.webhooks.connected(&gateway.clients, socket);
-        self.write(key, connect, false);
-        let mut membership = Membership::new(self.gateway, self.now);
-        membership.enter_namespace(socket);
-        membership.apply(socket, rooms);
-        if replay {
-            let Gateway { workers, env, .. } = &mut *self.gateway;
-            workers.output.hold(socket.clone(), self.now + env.settings.extra.workers.timeout);
-            let token = workers.token(self.link.id());
-            workers.connections.notify(key, |conn| Event::Admitted {
-                conn,
-                namespace: &socket.namespace,
-                token: &token,
-            });
-        }
-    }
-
-    fn broadcast(&mut self, broadcast: &Broadcast, skip: &[ConnKey]) {
-        let Broadcast { target, volatile, seq, packet } = broadcast;
+    fn broadcast(&mut self, broadcast: &Broadcast, stored: Option<&Frame>, skip: &[ConnKey]) {
+        let Broadcast { target, volatile, position, seq, packet } = broadcast;
         let (workers, link) = (&mut self.gateway.workers, self.link.id());
         let mut with_token = None;
         if *seq > 0
@@ -166,8 +158,14 @@ impl Executor<'_> {
             peer.seq = *seq;
             with_token = OpenEvent::of(packet.frames()).map(|event| event.with(&workers.token(link)));
         }
-        let frames = with_token.as_ref().unwrap_or(packet.frames());
-        Delivery::of(self.gateway).broadcast(target, link, frames, *volatile, skip);
+        let message = Message {
+            frames: packet.frames(),
+            with_worker_token: with_token.as_ref(),
+            volatile: *volatile,
+            stored: stored.and_then(|frame| Message::of_frame(frame).stored),
+            source: (*position > 0).then(|| (self.link.hello().source(), *position)),
+        };
+        Delivery::of(self.gateway).broadcast(target, link, message, skip);
     }
 
     fn broadcast_with_ack(&mut self, broadcast: &Broadcast, timeout: Duration, reply: &JointReply) {
@@ -180,33 +178,44 @@ impl Executor<'_> {
         let waiting = recipients.iter().copied().collect();
         let group = Group { link: self.link.clone(), request: reply.request(), waiting, deadline: self.now + timeout };
         let frames = packet.frames_with_ack_id(self.gateway.workers.acks.expect(group, &self.gateway.env));
-        Delivery::of(self.gateway).multicast(recipients.into_iter(), &target.namespace, &frames, *volatile);
+        Delivery::of(self.gateway).multicast(
+            recipients.into_iter(),
+            &target.namespace,
+            Message { volatile: *volatile, ..Message::of(&frames) },
+        );
     }
 
     fn deliver_marker(&mut self, publish: &Publish) {
         let (gateway, link) = (&mut *self.gateway, self.link.id());
         let room = room_key(&publish.broadcast.target.namespace, &publish.room);
         let timed_out = !gateway.workers.sequencer.is_due(link, publish.number, &room)
-            && operation::awaits_frame(&gateway.env, Selector::of(gateway), &room, publish);
+            && operation::awaits_frame(
+                &gateway.env,
+                Selector::of(gateway),
+                &gateway.workers.sessions.attempts,
+                &room,
+                publish,
+            );
         if timed_out {
             gateway.env.context.metrics.worker_order_skipped.of(WorkerWait::Commit).inc();
             warn_limited!("delivering a worker's message to a history room without the order of the room's owner");
         }
         let (frame, skip) = gateway.workers.sequencer.close_marker(link, publish.number, &room).unzip();
-        if let Some(frame) = frame {
-            gateway.fanout().notify_listeners(&frame);
+        if let Some(frame) = &frame {
+            gateway.fanout().notify_listeners(frame);
         }
-        self.broadcast(&publish.broadcast, &skip.unwrap_or_default());
+        self.broadcast(&publish.broadcast, frame.as_deref(), &skip.unwrap_or_default());
         release_frames(self.gateway, &room, self.now);
         // The room's next frame may be the one that another worker's marker waits for.
         self.gateway.workers.stale |= self.gateway.workers.sequencer.has_frames(&room);
     }
 
-    fn bulk(&mut self, Bulk { target, action }: &Bulk) {
+    fn bulk(&mut self, Bulk { target, action, .. }: &Bulk) {
         for key in Selector::of(self.gateway).select(target, self.link.id()) {
             let Some(socket) = self.gateway.clients.socket_in(key, &target.namespace) else { continue };
             let connections = &self.gateway.workers.connections;
-            let is_own = connections.belongs_to(key, self.link.id());
+            let is_own =
+                connections.belongs_to(key, self.link.id()) && connections.is_at_worker(key, &target.namespace);
             match action {
                 BulkAction::Membership(change) => {
                     match change {
@@ -216,7 +225,8 @@ impl Executor<'_> {
                     }
                     Membership::new(self.gateway, self.now).apply(&socket, change);
                 }
-                BulkAction::Disconnect { .. } if is_own => {}
+                // The sender disconnects its own sockets, unless it has just released them.
+                BulkAction::Disconnect { .. } if is_own && !connections.is_moving(key) => {}
                 BulkAction::Disconnect { close: false } => self.disconnect(&socket),
                 BulkAction::Disconnect { close: true } => {
                     sockets_of(self.gateway, key).iter().for_each(|socket| self.disconnect(socket));
@@ -234,15 +244,34 @@ impl Executor<'_> {
         self.gateway.disconnect(socket, DisconnectScope::Namespace, self.now);
     }
 
-    /// Schedules all connections of the link to be closed, evenly over `window`.
+    /// Schedules all connections of the link to be moved or closed, evenly over `window`.
     fn begin_closing(&mut self, window: Duration) {
         let workers = &mut self.gateway.workers;
-        let keys = workers.connections.of_link(self.link.id());
-        if let Some(peer) = workers.peers.get_mut(&self.link.id()) {
-            let pace = Pace::new(keys.len(), window, self.now);
-            peer.closing = Some((keys, pace));
+        let keys: Vec<ConnKey> = workers.connections.of_link(self.link.id()).collect();
+        let Some(peer) = workers.peers.get_mut(&self.link.id()) else { return };
+        peer.stop_by = Some(self.now + window);
+        if self.link.hello().resume && peer.unlinked_at.is_some() {
+            return keys.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
         }
+        let needed = MOVE_INTERVAL.saturating_mul(u32::try_from(self.link.connections()).unwrap_or(u32::MAX));
+        let pace = Pace::new(keys.len(), if self.link.hello().resume { window.min(needed) } else { window }, self.now);
+        peer.closing = Some((keys, pace));
     }
+}
+
+/// Assigns a new session to the worker that accepted its handshake. Returns false if it has to be closed at once.
+pub(crate) fn attach(gateway: &mut Gateway, conn: ConnId, key: ConnKey, now: Instant) -> bool {
+    let stays = gateway.workers.connections.attach(conn, key);
+    if stays {
+        Mover::new(gateway, now).evacuate(key);
+    }
+    stays
+}
+
+/// Ends everything that worker mode has for a connection.
+pub(crate) fn detach(gateway: &mut Gateway, key: ConnKey, reason: CloseReason, now: Instant) {
+    Restorer::new(gateway, now).cancel_all(key);
+    gateway.workers.connections.detach(key, reason);
 }
 
 /// Delivers the oldest frames of a room, up to the first that waits for a marker.
@@ -253,13 +282,18 @@ pub(super) fn release_frames(gateway: &mut Gateway, room: &RoomKey, now: Instant
             warn_limited!("delivering a message of a history room before its worker's link has brought the marker");
         }
         let Some(mut keys) = only else {
-            gateway.fanout().append_frame(&frame);
+            gateway.fanout().append_frame(&frame, unordered_source(&frame));
             continue;
         };
         gateway.fanout().notify_listeners(&frame);
-        let joined = gateway.rooms.find(room).and_then(|id| gateway.rooms.get(id));
-        keys.retain(|key| joined.is_some_and(|room| room.contains(key)));
-        Delivery::of(gateway).multicast(keys.into_iter(), room.namespace(), &frame.payload, false);
+        let Some(id) = gateway.rooms.find(room) else { continue };
+        keys.retain(|key| gateway.rooms.get(id).is_some_and(|room| room.contains(key)));
+        Delivery::of(gateway).multicast(keys.iter().copied(), room.namespace(), Message::of_frame(&frame));
+        for key in keys {
+            if let Some(socket) = gateway.clients.socket_in(key, room.namespace()) {
+                Tracker::new(gateway, now).note_history(&socket, id, 1, false);
+            }
+        }
     }
 }
 
@@ -272,23 +306,10 @@ pub(super) fn close(gateway: &mut Gateway, key: ConnKey, reason: CloseReason, no
     gateway.close(key, reason, now);
     // A polling session stays until its client has fetched the rest. Neither its rooms nor its worker wait for that.
     gateway.remove_sockets(key, DisconnectReason::Closed(reason), now);
-    gateway.workers.connections.detach(key, reason);
+    detach(gateway, key, reason, now);
 }
 
-fn sockets_of(gateway: &Gateway, key: ConnKey) -> Vec<SocketRef> {
+pub(super) fn sockets_of(gateway: &Gateway, key: ConnKey) -> Vec<SocketRef> {
     let sockets = gateway.clients.get(key).into_iter().flat_map(|connection| &connection.sockets);
     sockets.map(|socket| SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() }).collect()
-}
-
-/// The frames of a CONNECT or CONNECT_ERROR packet for a Socket.IO 2 client. Other packets need no conversion here.
-fn for_old_client(packet: &Packet) -> Option<Bytes> {
-    let nsp = packet.namespace().clone();
-    let packet = match packet.kind() {
-        Kind::Connect => socketio::Packet::Connect { nsp, auth: None },
-        Kind::ConnectError => socketio::Packet::ConnectError { nsp, data: Some(packet.body().into()) },
-        Kind::Disconnect | Kind::Event | Kind::Ack => return None,
-    };
-    let mut frames = Vec::new();
-    packet.encode_as(Parser::Old).put_frames(&mut frames);
-    Some(frames.into())
 }

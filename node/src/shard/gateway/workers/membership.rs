@@ -11,16 +11,24 @@ use std::{
 
 use mesh::{
     room::RoomKey,
-    slot::{History, Want},
+    slot::{History, Position, Want},
+    wire::message::Frame,
 };
 use protocol::socketio::OpenEvent;
 use serde_json::json;
+use tokio::sync::oneshot;
 
-use super::{delivery::Delivery, selection::room_key};
+use super::{
+    delivery::{Delivery, Message},
+    recovery::Tracker,
+    selection::room_key,
+};
 use crate::{
     shard::{
-        gateway::{EVERYONE, Gateway, JoinParams, Requester, SocketRef, epochs, pending::JoinRequest},
+        gateway::{EVERYONE, Gateway, JoinParams, Requester, SocketRef, epochs, pending::JoinRequest, reply},
         handler::{Outcome, Refused, Then},
+        recovery::MISSED_MAX,
+        room::{JoinOptions, RoomId},
     },
     util::{envelope, log_limit::warn_limited},
     worker::{
@@ -49,6 +57,10 @@ enum Purpose {
     /// A join with history has to know whether its worker's last publish to the room is committed.
     Probe(HistoryJoin),
     Join(HistoryJoin),
+    /// The room of a new session's id. What it has stored was sent to the socket before the subscription.
+    OwnRoom(SocketRef),
+    /// A recovery reads what its session has missed.
+    Recovery(SocketRef, oneshot::Sender<History>),
 }
 
 /// A worker's request to join a room with history.
@@ -76,8 +88,12 @@ impl<'a> Membership<'a> {
         let joins = matches!(change, Change::Join(_));
         for name in change.rooms() {
             if *name == socket.socket {
-                self.set_in_own_room(socket, joins);
-            } else if joins {
+                self.mark_own_room(socket, joins);
+                if !self.has_session(socket) {
+                    continue;
+                }
+            }
+            if joins {
                 self.join(socket, &room_key(&socket.namespace, name));
             } else {
                 self.leave(socket, &room_key(&socket.namespace, name));
@@ -87,11 +103,35 @@ impl<'a> Membership<'a> {
 
     /// Puts a new socket into its namespace and into the room of its id.
     pub(super) fn enter_namespace(&mut self, socket: &SocketRef) {
-        self.set_in_own_room(socket, true);
+        self.mark_own_room(socket, true);
         self.join(socket, &RoomKey::new(&socket.namespace, EVERYONE));
+        // Only a session has to subscribe to that room: messages to other sockets are routed by their ids.
+        if self.has_session(socket) {
+            let room = RoomKey::new(&socket.namespace, &socket.socket);
+            self.add_member(socket, &room, false);
+            self.subscribe(room, Want::Last(MISSED_MAX), Purpose::OwnRoom(socket.clone()));
+        }
     }
 
-    fn set_in_own_room(&mut self, socket: &SocketRef, is_in: bool) {
+    fn has_session(&self, socket: &SocketRef) -> bool {
+        self.gateway.clients.socket(socket).is_some_and(|socket| socket.recovery.is_some())
+    }
+
+    /// Subscribes to a room for a recovery. Returns `None` for a room that can have no history.
+    pub(super) fn read_for_recovery(
+        &mut self,
+        socket: &SocketRef,
+        room: &RoomKey,
+        want: Want,
+    ) -> Option<oneshot::Receiver<History>> {
+        self.check_name(room).ok()?;
+        let (to, reply) = oneshot::channel();
+        self.subscribe(room.clone(), want, Purpose::Recovery(socket.clone(), to));
+        Some(reply)
+    }
+
+    /// Records whether a socket is in the room of its id.
+    pub(super) fn mark_own_room(&mut self, socket: &SocketRef, is_in: bool) {
         if let Some(owned) = self.gateway.workers.connections.get_mut(socket.key) {
             owned.outside_own_room.retain(|namespace| *namespace != socket.namespace);
             owned.outside_own_room.extend((!is_in).then(|| socket.namespace.clone()));
@@ -102,7 +142,7 @@ impl<'a> Membership<'a> {
         let rooms = &self.gateway.rooms;
         let known = rooms.find(room).and_then(|id| rooms.get(id));
         let is_subscribed = known.is_some_and(|room| !room.is_empty() || room.joining > 0);
-        self.add_member(socket, room);
+        self.add_member(socket, room, false);
         if !is_subscribed && self.check_name(room).is_ok() {
             let is_ordered = self.gateway.env.settings.extra.workers.has_history(room.room());
             self.subscribe(
@@ -113,10 +153,11 @@ impl<'a> Membership<'a> {
         }
     }
 
-    fn add_member(&mut self, socket: &SocketRef, room: &RoomKey) {
+    fn add_member(&mut self, socket: &SocketRef, room: &RoomKey, positions: bool) -> RoomId {
         Delivery::of(self.gateway).take_from_rooms(socket.key);
         let id = self.gateway.rooms.find_or_create(room);
-        self.gateway.add_member(socket, id, JoinParams::PLAIN.options);
+        self.gateway.add_member(socket, id, JoinOptions { positions, ..JoinOptions::default() });
+        id
     }
 
     fn leave(&mut self, socket: &SocketRef, room: &RoomKey) {
@@ -189,7 +230,7 @@ impl<'a> Membership<'a> {
     ) {
         let Subscription { room, purpose } = subscription;
         let workers = &mut self.gateway.workers;
-        if !matches!(purpose, Purpose::Members) {
+        if matches!(purpose, Purpose::Probe(_) | Purpose::Join(_)) {
             workers.unsettle(&room);
         }
         let history = match outcome {
@@ -197,6 +238,11 @@ impl<'a> Membership<'a> {
             Ok(_) => return,
             Err(why) => {
                 warn_limited!(reason = %why.message, "subscribing to a room of a worker failed; trying again");
+                if let Purpose::OwnRoom(socket) = &purpose
+                    && self.gateway.clients.socket(socket).is_some()
+                {
+                    return self.subscribe(room, Want::Last(MISSED_MAX), purpose);
+                }
                 workers.unsubscribed.insert(room.clone());
                 if let Purpose::Probe(join) | Purpose::Join(join) = purpose {
                     self.fail(&room, &join, &why);
@@ -210,6 +256,17 @@ impl<'a> Membership<'a> {
         }
         match purpose {
             Purpose::Members => {}
+            Purpose::OwnRoom(socket) if self.gateway.members().is_in(&socket, room.room()) => {
+                let members = self.gateway.members();
+                let frames: Vec<_> =
+                    history.frames.into_iter().filter(|it| !members.is_excluded(&socket, &it.except)).collect();
+                self.send_history(&socket, &room, &frames, false);
+            }
+            Purpose::OwnRoom(_) => {}
+            Purpose::Recovery(socket, to) => {
+                self.gateway.workers.sessions.attempts.add_history(&socket, &history.frames);
+                reply(to, history);
+            }
             Purpose::Probe(join) => self.complete_probe(room, join, &history),
             Purpose::Join(join) => self.replay(&room, &join, &history, past),
         }
@@ -230,9 +287,25 @@ impl<'a> Membership<'a> {
     /// Joins without history, because the worker already lists the socket as a member, and reports the failure.
     fn fail(&mut self, room: &RoomKey, join: &HistoryJoin, why: &Refused) {
         if self.gateway.clients.socket(&join.socket).is_some() {
-            self.add_member(&join.socket, room);
+            self.send_history(&join.socket, room, &[], join.range.positions);
+            Tracker::new(self.gateway, self.now).count_change(&join.socket);
         }
         join.link.send_error(join.request, why.code.as_str(), &why.message);
+    }
+
+    /// Makes a socket a member, and sends it old messages of the room.
+    fn send_history(&mut self, socket: &SocketRef, room: &RoomKey, frames: &[Arc<Frame>], positions: bool) {
+        let id = self.add_member(socket, room, positions);
+        let workers = &self.gateway.workers;
+        let token =
+            workers.connections.get(socket.key).filter(|it| it.recoverable).map(|it| workers.token(it.link.id()));
+        for frame in frames {
+            let with_token = token.as_ref().and_then(|token| Some(OpenEvent::of(&frame.payload)?.with(token)));
+            let message = Message { with_worker_token: with_token.as_ref(), ..Message::of_frame(frame) };
+            Delivery::of(self.gateway).send(socket.key, &socket.namespace, message);
+        }
+        self.gateway.tally.deliveries += frames.len() as u64;
+        Tracker::new(self.gateway, self.now).note_history(socket, id, frames.len(), positions);
     }
 
     /// Makes a socket a member, and sends it the requested part of the first `past` frames. The others follow live.
@@ -243,23 +316,17 @@ impl<'a> Membership<'a> {
         }
         let wanted = if range.since.is_some() { usize::MAX } else { range.last.unwrap_or(0) as usize };
         let frames = &history.frames[past.saturating_sub(wanted)..past];
-        self.add_member(socket, room);
-        let workers = &mut self.gateway.workers;
-        let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
-        workers.sequencer.add_joiner(room, socket.key, seen, self.now);
-        let is_recoverable = workers.connections.get(socket.key).is_some_and(|owned| owned.recoverable);
-        let token = is_recoverable.then(|| workers.token(link.id()));
-        for frame in frames {
-            let with_token = token.as_ref().and_then(|token| Some(OpenEvent::of(&frame.payload)?.with(token)));
-            Delivery::of(self.gateway).send(
-                socket.key,
-                &socket.namespace,
-                with_token.as_ref().unwrap_or(&frame.payload),
-            );
+        // A member that requests no history already receives every message.
+        if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
+            let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
+            self.gateway.workers.sequencer.add_joiner(room, socket.key, seen, self.now);
         }
-        self.gateway.tally.deliveries += frames.len() as u64;
+        self.send_history(socket, room, frames, range.positions);
+        Tracker::new(self.gateway, self.now).count_change(socket);
+        let head =
+            epochs::public_position(&self.gateway.env, room, Position { lineage: history.lineage, n: history.head });
         let complete = (history.complete || frames.len() == wanted) && history.recovered != Some(false);
-        let (epoch, count) = (envelope::epoch(history.lineage), frames.len());
+        let (epoch, count) = (envelope::epoch(head.lineage), frames.len());
         let offset = history.frames.get(past).map_or(history.head, |first_live| first_live.n - 1);
         let reply = json!({"epoch": epoch, "offset": offset, "count": count, "complete": complete});
         link.queue(Event::Reply(*request, &reply));

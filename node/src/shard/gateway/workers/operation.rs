@@ -8,6 +8,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::{
     connections::Connections,
     order::{Footprint, World},
+    recovery::Attempts,
     selection::{self, Selector, room_key, room_keys},
     sequencer::Sequencer,
     storage,
@@ -17,7 +18,7 @@ use crate::{
     util::conn_key::ConnKey,
     worker::{
         batch::{Share, Shared},
-        command::{Action, Broadcast, BulkAction, Publish, Target},
+        command::{Action, Admit, Broadcast, BulkAction, Publish, Target},
         link::LinkId,
     },
 };
@@ -46,6 +47,7 @@ pub(super) struct Snapshot<'a> {
     pub(super) env: &'a Env,
     pub(super) selector: Selector<'a>,
     pub(super) sequencer: &'a Sequencer,
+    pub(super) attempts: &'a Attempts,
     pub(super) link: LinkId,
     pub(super) now: Instant,
 }
@@ -54,14 +56,21 @@ impl Snapshot<'_> {
     fn is_marker_ready(&self, publish: &Publish) -> bool {
         let room = room_key(&publish.broadcast.target.namespace, &publish.room);
         self.sequencer.is_due(self.link, publish.number, &room)
-            || !awaits_frame(self.env, self.selector, &room, publish)
+            || !awaits_frame(self.env, self.selector, self.attempts, &room, publish)
             || self.sequencer.is_overdue(self.link, publish.number, self.now)
     }
 }
 
-/// Whether a marker's frame can reach this shard: the message is stored, and the room has members here.
-pub(super) fn awaits_frame(env: &Env, selector: Selector<'_>, room: &RoomKey, publish: &Publish) -> bool {
-    selector.members(room).next().is_some() && storage::is_stored(env, publish)
+/// Whether a marker's frame can reach this shard: the message is stored, and the room has members here, or
+/// clients that are recovering.
+pub(super) fn awaits_frame(
+    env: &Env,
+    selector: Selector<'_>,
+    attempts: &Attempts,
+    room: &RoomKey,
+    publish: &Publish,
+) -> bool {
+    selector.members(room).chain(attempts.watchers(room)).next().is_some() && storage::is_stored(env, publish)
 }
 
 impl World<Operation> for Snapshot<'_> {
@@ -97,7 +106,7 @@ impl World<Operation> for Snapshot<'_> {
     }
 
     fn any_member(&self, room: &RoomKey, test: &mut dyn FnMut(ConnKey) -> bool) -> bool {
-        self.selector.members(room).any(test)
+        self.selector.members(room).chain(self.attempts.watchers(room)).any(test)
     }
 }
 
@@ -114,13 +123,19 @@ fn of_broadcast(broadcast: &Broadcast) -> Footprint {
 /// operation that could select the socket through the connection.
 fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Vec<RoomKey> {
     match action {
-        Action::Admit { namespace, rooms, .. } => {
+        Action::Admit(Admit { namespace, rooms, .. }) => {
             let reserved = connections.get(key).into_iter().flat_map(|owned| &owned.reserved);
             let implicit = reserved.map(|socket| &*socket.socket).chain([EVERYONE]);
             implicit.map(|name| RoomKey::new(namespace, name)).chain(room_keys(namespace, rooms)).collect()
         }
         Action::Membership { namespace, change } => room_keys(namespace, change.rooms()),
         Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
-        Action::Write { .. } | Action::Replay { .. } | Action::Close => Vec::new(),
+        Action::Write { .. }
+        | Action::Replay { .. }
+        | Action::Close
+        | Action::Save { .. }
+        | Action::Released { .. }
+        | Action::Resumed { .. }
+        | Action::Emit { .. } => Vec::new(),
     }
 }

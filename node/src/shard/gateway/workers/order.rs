@@ -140,6 +140,14 @@ impl<T> Scheduler<T> {
         }
     }
 
+    /// The operations that have not run, oldest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.waiting
+            .iter()
+            .map(|(operation, _)| operation)
+            .chain(self.unexamined.iter().map(|(operation, _)| operation))
+    }
+
     /// The oldest waiting operation.
     pub(super) fn oldest(&self) -> Option<&T> {
         self.waiting.front().map(|(operation, _)| operation)

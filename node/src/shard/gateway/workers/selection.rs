@@ -8,6 +8,7 @@ use indexmap::IndexSet;
 use mesh::room::RoomKey;
 
 use super::connections::Connections;
+pub(super) use crate::worker::rooms::room_key;
 use crate::{
     shard::{
         gateway::{EVERYONE, Gateway, clients::Clients},
@@ -17,20 +18,8 @@ use crate::{
     worker::{command::Target, link::LinkId},
 };
 
-/// Precedes a name that could be taken for one of the gateway's internal rooms.
-const ESCAPE: char = '\u{2}';
-
 /// A set of connections in a reproducible order.
 pub(super) type Keys = IndexSet<ConnKey, foldhash::fast::RandomState>;
-
-/// The key of a room that a worker names. The name of an internal room is empty or starts with a control character.
-pub(super) fn room_key(namespace: &str, name: &str) -> RoomKey {
-    if name.chars().next().is_none_or(char::is_control) {
-        RoomKey::new(namespace, &format!("{ESCAPE}{name}"))
-    } else {
-        RoomKey::new(namespace, name)
-    }
-}
 
 pub(super) fn room_keys(namespace: &str, names: &[ByteString]) -> Vec<RoomKey> {
     names.iter().map(|name| room_key(namespace, name)).collect()
@@ -68,6 +57,11 @@ impl<'a> Selector<'a> {
     pub(super) fn members(self, room: &RoomKey) -> impl Iterator<Item = ConnKey> + use<'a> {
         let joined = self.rooms.find(room).and_then(|id| self.rooms.get(id));
         self.namesake(room).into_iter().chain(joined.into_iter().flat_map(|room| room.members().copied()))
+    }
+
+    /// Whether the cluster holds the session of any member.
+    pub(super) fn has_sessions(self, room: &RoomKey) -> bool {
+        self.rooms.find(room).and_then(|id| self.rooms.get(id)).is_some_and(|room| room.recoverable().next().is_some())
     }
 
     /// The members of a target's excepted rooms.

@@ -20,12 +20,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytestring::ByteString;
 use mesh::{room::RoomKey, wire::message::Frame};
 
 use crate::{
     util::{clock, conn_key::ConnKey},
-    worker::{PUBLISH_ID_PREFIX, link::LinkId},
+    worker::{PUBLISH_ID_PREFIX, link::LinkId, parse_publish_id},
 };
 
 /// How long a marker waits for its frame, or a frame for its marker. A failover of the room's owner takes less.
@@ -36,16 +35,6 @@ pub(super) const LATE_MAX: Duration = Duration::from_secs(30);
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// The most frames of one worker that are remembered as delivered before their markers.
 const EARLY_MAX: usize = 65_536;
-
-/// The deduplication id of a worker's publish.
-pub(super) fn publish_id(worker: &str, number: u64) -> ByteString {
-    format!("{PUBLISH_ID_PREFIX}{worker}-{number}").into()
-}
-
-fn parse_id(frame: &Frame) -> Option<(&str, u64)> {
-    let (worker, number) = frame.id.strip_prefix(PUBLISH_ID_PREFIX)?.split_once('-')?;
-    Some((worker, number.parse().ok()?))
-}
 
 /// The markers of one link.
 struct Publisher {
@@ -196,8 +185,10 @@ impl Sequencer {
     pub(super) fn confirm(&mut self, link: LinkId, room: &RoomKey, newest: &[Arc<Frame>], is_full: bool) {
         let Some(Publisher { worker, unconfirmed, .. }) = self.publishers.get_mut(&link) else { return };
         let Some(publish) = unconfirmed.get(room) else { return };
-        let is_listed =
-            newest.iter().filter_map(|it| parse_id(it)).any(|(of, at)| of == worker && at >= publish.number);
+        let is_listed = newest
+            .iter()
+            .filter_map(|it| parse_publish_id(&it.id))
+            .any(|(of, at)| of == worker && at >= publish.number);
         if is_listed || (is_full && newest.first().is_none_or(|oldest| oldest.time_ms >= publish.time_ms)) {
             unconfirmed.remove(room);
         }
@@ -227,7 +218,7 @@ impl Sequencer {
     }
 
     fn marker_of(&self, frame: &Frame) -> Marker {
-        let Some((worker, number)) = parse_id(frame) else { return Marker::None };
+        let Some((worker, number)) = parse_publish_id(&frame.id) else { return Marker::None };
         let mut links = self.publishers.iter().filter(|(_, it)| it.worker == worker && number > it.before);
         match links.find(|(_, publisher)| number <= publisher.last || publisher.linked) {
             Some((link, publisher)) if number > publisher.last => Marker::Expected(*link, number),
@@ -333,6 +324,11 @@ impl Sequencer {
             !(queue.frames.is_empty() && queue.joiners.is_empty())
         });
         self.rooms.iter().filter(|(_, queue)| !queue.frames.is_empty()).map(|(room, _)| room.clone()).collect()
+    }
+
+    /// The offset of a room's oldest frame that has not been delivered.
+    pub(super) fn oldest_offset(&self, room: &RoomKey) -> Option<u64> {
+        Some(self.rooms.get(room)?.frames.front()?.frame.n)
     }
 
     pub(super) fn has_frames(&self, room: &RoomKey) -> bool {

@@ -15,7 +15,6 @@ use protocol::{
 };
 use serde_json::json;
 
-use super::sequencer;
 use crate::{
     shard::{
         gateway::{Gateway, Requester, env::Env, pending::NO_POSITION},
@@ -27,6 +26,7 @@ use crate::{
         command::{Publish, Range},
         event::{Event, Item},
         link::Link,
+        publish_id,
     },
 };
 
@@ -63,7 +63,7 @@ pub(super) fn submit(gateway: &mut Gateway, request: Request, publish: &Publish,
     let message = slot::Publish {
         room: RoomKey::new(&target.namespace, &publish.room),
         flags: 0,
-        id: sequencer::publish_id(&request.link.hello().id, publish.number),
+        id: publish_id(&request.link.hello().id, publish.number).into(),
         from: Default::default(),
         // Copies, because the stored frame must not keep the link's read buffer alive.
         except: except.map(|name| (&**name).into()).collect(),
@@ -82,8 +82,12 @@ pub(super) fn submit(gateway: &mut Gateway, request: Request, publish: &Publish,
 
 /// Reads a page of a room's history.
 pub(super) fn read(gateway: &mut Gateway, request: Request, namespace: &str, room: &str, range: &Range) {
-    let since = range.since.map(|offset| (offset, range.epoch.as_deref().and_then(envelope::lineage)));
-    let want = Want::Page { limit: range.last.or(range.limit).unwrap_or(PAGE_DEFAULT), since, reverse: false };
+    let since = range.before.or(range.since).map(|offset| (offset, range.epoch.as_deref().and_then(envelope::lineage)));
+    let want = Want::Page {
+        limit: range.last.or(range.limit).unwrap_or(PAGE_DEFAULT),
+        since,
+        reverse: range.before.is_some(),
+    };
     let requester = Requester::Program.socket_ref();
     let token = match gateway.env.context.names.room(room) {
         Ok(()) => gateway.reader().history(&requester, &RoomKey::new(namespace, room), want),
@@ -106,7 +110,8 @@ impl Request {
             }
             Ok(Outcome::History(History { lineage, frames, complete, gap, .. })) => {
                 let page = json!({"epoch": envelope::epoch(lineage), "more": !complete, "gap": gap});
-                let items: Vec<Item> = frames.iter().filter_map(|frame| item(frame)).collect();
+                let mut items: Vec<Item> = frames.iter().filter_map(|frame| item(frame)).collect();
+                items.sort_unstable_by_key(|item| item.offset);
                 self.link.queue(Event::History { request: self.id, page: &page, items: &items });
             }
             Ok(_) => self.link.send_error(self.id, Code::Internal.as_str(), "the reply is of the wrong kind"),

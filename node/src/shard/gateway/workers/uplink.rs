@@ -8,12 +8,17 @@ use std::time::Instant;
 
 use protocol::{engine::session::CloseReason, socketio::Packet};
 
-use super::executor;
+use super::{
+    executor,
+    recovery::{Claimant, Restorer},
+};
 use crate::{
+    config::Recovery,
     metrics::{PacketType, RejectReason, WorkerDrop},
     shard::{
         gateway::{Gateway, SocketRef, sockets},
         handler::{Code, DisconnectReason, Refused},
+        recovery::RecoveryIntent,
     },
     util::{conn_key::ConnKey, log_limit::warn_limited},
     worker::event::Event,
@@ -42,8 +47,14 @@ impl<'a> Uplink<'a> {
             self.release_unused();
             return Some(packet);
         }
-        if self.gateway.workers.connections.get(self.key).is_some_and(|owned| !owned.link.has_ended()) {
-            self.forward(&packet);
+        if self
+            .gateway
+            .workers
+            .connections
+            .get(self.key)
+            .is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended())
+        {
+            self.forward(packet);
         } else {
             // The client must reconnect before any worker can handle its packets.
             self.gateway.env.context.metrics.worker_dropped.of(WorkerDrop::Packet).inc();
@@ -63,13 +74,13 @@ impl<'a> Uplink<'a> {
         }
     }
 
-    fn forward(&mut self, packet: &Packet) {
+    fn forward(&mut self, mut packet: Packet) {
         let (gateway, key) = (&mut *self.gateway, self.key);
         let received = &gateway.env.context.metrics.packets_received;
-        match packet {
-            Packet::Connect { nsp, .. } => {
+        match &packet {
+            Packet::Connect { nsp, auth } => {
                 received.of(PacketType::Connect).inc();
-                return self.enter(nsp, packet);
+                return self.enter(nsp, auth.as_deref(), &packet);
             }
             Packet::Disconnect { nsp } => {
                 received.of(PacketType::Disconnect).inc();
@@ -87,19 +98,41 @@ impl<'a> Uplink<'a> {
                 if let Some(expected) = gateway.acks.take(key, nsp, *id) {
                     return gateway.complete_ack(expected, Ok(args.clone()), self.now);
                 }
-                if gateway.workers.acks.complete(key, *id, packet, &gateway.env) {
+                if gateway.workers.acks.complete(key, *id, &packet, &gateway.env) {
                     return;
                 }
             }
             Packet::ConnectError { .. } => _ = received.of(PacketType::Invalid).inc(),
         }
+        if let Packet::Ack { nsp, id, .. } = &mut packet {
+            let Some(own) = self.ack_id_for_worker(nsp, *id) else { return };
+            *id = own;
+        }
         let packet = packet.encode();
-        gateway.workers.connections.notify(key, |conn| Event::Data(conn, &packet));
+        self.gateway.workers.connections.notify(key, |conn| Event::Data(conn, &packet));
     }
 
-    /// Reserves a socket id for a CONNECT, and passes both to the worker.
-    fn enter(&mut self, namespace: &str, packet: &Packet) {
+    /// Returns `None` for a late ack, which an earlier worker of the socket requested.
+    fn ack_id_for_worker(&mut self, namespace: &str, id: u64) -> Option<u64> {
+        let Gateway { workers, clients, env, .. } = &mut *self.gateway;
+        let (connections, socket) = (&mut workers.connections, clients.socket_in(self.key, namespace));
+        let is_expected =
+            connections.is_at_worker(self.key, namespace) && (socket.is_some() || !connections.is_moving(self.key));
+        let acks = socket.and_then(|socket| connections.saved_mut(self.key)?.acks(&socket.socket));
+        let own = acks.map_or(Some(id), |acks| acks.for_worker(id)).filter(|_| is_expected);
+        if own.is_none() {
+            env.context.metrics.worker_dropped.of(WorkerDrop::Ack).inc();
+            warn_limited!("dropping a client's ack that its present worker did not request");
+        }
+        own
+    }
+
+    /// Reserves a socket id for a CONNECT. Passes both to the worker, after an attempt to recover the client's session.
+    fn enter(&mut self, namespace: &str, auth: Option<&str>, packet: &Packet) {
         let (gateway, key, namespace) = (&mut *self.gateway, self.key, sockets::detach(namespace));
+        if gateway.workers.sessions.attempts.of_connection(key).any(|socket| socket.namespace == namespace) {
+            return executor::close(gateway, key, CloseReason::ParseError, self.now);
+        }
         let Some(connection) = gateway.clients.get(key) else { return };
         let Some(owned) = gateway.workers.connections.get_mut(key) else { return };
         if connection.sockets.len() + owned.reserved.len() >= gateway.env.settings.config.limits.namespaces {
@@ -110,8 +143,19 @@ impl<'a> Uplink<'a> {
         let Some(socket) = sockets::new_socket_id(&gateway.env, &connection.sid, &namespace) else {
             return gateway.close(key, CloseReason::ServerClose, self.now);
         };
-        let enter = Event::Enter { conn: owned.id, namespace: &namespace, socket: &socket, packet: &packet.encode() };
-        owned.link.queue(enter);
-        owned.reserved.push(SocketRef { key, namespace, socket });
+        let (socket, recovery_ms) = (SocketRef { key, namespace, socket }, owned.link.hello().recovery_ms);
+        let may_recover =
+            recovery_ms > 0 && !owned.has_reserved(&socket.namespace) && connection.socket(&socket.namespace).is_none();
+        owned.reserved.push(socket.clone());
+        if let Some(saved) = &mut owned.saved {
+            saved.insert(socket.socket.clone(), auth);
+        }
+        if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of(Recovery::Always, auth)
+        {
+            let window = gateway.env.settings.extra.workers.recovery_window_for(recovery_ms);
+            return Restorer::new(gateway, self.now).begin(Claimant { socket, pid, token, window }, packet.encode());
+        }
+        let (SocketRef { namespace, socket, .. }, packet) = (&socket, &packet.encode());
+        gateway.workers.connections.notify(key, |conn| Event::Enter { conn, namespace, socket, packet });
     }
 }

@@ -3,6 +3,7 @@
 use mesh::{NodeId, wire::message::Origin};
 
 use super::*;
+use crate::worker::publish_id;
 
 const A: LinkId = LinkId(0);
 const B: LinkId = LinkId(1);
@@ -23,7 +24,7 @@ fn frame(name: &str, offset: u64, worker: &str, number: u64) -> Arc<Frame> {
         origin: Origin { node: NodeId(0), generation: 0, shard: 0, oseq: 0 },
         time_ms: 0,
         flags: 0,
-        id: publish_id(worker, number),
+        id: publish_id(worker, number).into(),
         from: ByteString::new(),
         except: Vec::new(),
         payload: bytes::Bytes::new(),

@@ -52,6 +52,14 @@ fn samples() -> Vec<Vec<u8>> {
         body(84, &[word]),
         body(85, &[word]),
         body(86, &[]),
+        body(87, &[long, root, &text("state")]),
+        body(88, &[long, &[1]]),
+        body(89, &[long, root]),
+        body(90, &[]),
+        body(91, &[long]),
+        body(92, &[long, &text("id"), long, event]),
+        body(93, &[root, &text("id"), long, long, word, &text("state")]),
+        body(94, &[word]),
     ]
 }
 

@@ -1,5 +1,5 @@
 //! The recovery token: a client's position in each of its rooms, appended to every event of a recoverable session.
-//! Socket.IO calls it the offset.
+//! Socket.IO calls it the offset. In worker mode it also has a position for each worker, with the worker's id as the key.
 //!
 //! Invariants:
 //! - A token is absolute, so the server need not remember what it sent.
@@ -14,14 +14,13 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mesh::room::RoomKey;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::ROOMS_MAX;
-
 const VERSION: u8 = 1;
-/// The longest token that is parsed: a room hash and the longest varint for each room.
-const TEXT_MAX: usize = (3 + ROOMS_MAX * (8 + 10)) * 4 / 3 + 4;
+/// The longest token that is parsed: a key and the longest varint for each of 2,048 rooms and workers.
+const TEXT_MAX: usize = (3 + 2_048 * (8 + 10)) * 4 / 3 + 4;
 
 /// Hashes a room and its epoch (`lineage`), to identify the room in a recovery token.
 pub(crate) fn room_hash(room: &RoomKey, lineage: u64) -> u64 {
@@ -54,6 +53,33 @@ impl Positions {
     /// The offset in a room, or `None` if nothing was sent there since the session joined.
     pub(crate) fn at(&self, room_hash: u64) -> Option<u64> {
         self.0.binary_search_by_key(&room_hash, |(room_hash, _)| *room_hash).ok().map(|at| self.0[at].1)
+    }
+
+    /// As [`Positions::at`], with 0 for none.
+    pub(crate) fn of(&self, key: u64) -> u64 {
+        self.at(key).unwrap_or(0)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.0.iter().copied()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Advances to every position of `other`.
+    pub(crate) fn merge(&mut self, other: &Positions) {
+        other.iter().for_each(|(key, n)| self.advance(key, n));
+    }
+
+    /// Whether no position of `other` is ahead.
+    pub(crate) fn covers(&self, other: &Positions) -> bool {
+        other.iter().all(|(key, n)| self.of(key) >= n)
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(u64) -> bool) {
+        self.0.retain(|(key, _)| keep(*key));
     }
 
     /// Encodes the positions as a token, which needs no JSON escapes.
@@ -94,6 +120,26 @@ impl Positions {
             rest = tail;
         }
         Some(positions)
+    }
+}
+
+impl FromIterator<(u64, u64)> for Positions {
+    fn from_iter<I: IntoIterator<Item = (u64, u64)>>(pairs: I) -> Positions {
+        let mut positions = Positions::default();
+        pairs.into_iter().for_each(|(key, n)| positions.advance(key, n));
+        positions
+    }
+}
+
+impl Serialize for Positions {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.to_token())
+    }
+}
+
+impl<'de> Deserialize<'de> for Positions {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Positions, D::Error> {
+        Positions::from_token(&String::deserialize(deserializer)?).ok_or_else(|| D::Error::custom("invalid positions"))
     }
 }
 

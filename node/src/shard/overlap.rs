@@ -50,27 +50,27 @@ impl<'a> Overlap<'a> {
 }
 
 /// The room hashes unpacked from the digests in a message's list of exclusions.
-pub(super) struct Digests<'a>(HashSet<&'a [u8]>);
+pub(crate) struct Digests<'a>(HashSet<&'a [u8]>);
 
 impl<'a> Digests<'a> {
     /// Collects the digests in `except`. Does not allocate if there is none.
-    pub(super) fn among(except: &'a [ByteString]) -> Digests<'a> {
+    pub(crate) fn among(except: &'a [ByteString]) -> Digests<'a> {
         let digests = except.iter().filter_map(|name| name.strip_prefix(DIGEST_PREFIX));
         Digests(digests.flat_map(|hashes| hashes.as_bytes().chunks(HASH_CHARS)).collect())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether a digest contains this room or socket id.
-    pub(super) fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.contains(hash(name).as_bytes())
     }
 }
 
 /// Whether an excluded name is a digest (a packed list of room hashes) rather than a room or socket id.
-pub(super) fn is_digest(name: &str) -> bool {
+pub(crate) fn is_digest(name: &str) -> bool {
     name.starts_with(DIGEST_PREFIX)
 }
 

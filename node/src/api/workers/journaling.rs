@@ -1,0 +1,55 @@
+//! Numbers a link's commands, and writes those that a disconnected client could miss to the node's journal.
+
+use std::slice::from_ref;
+
+use bytes::Bytes;
+
+use crate::worker::{
+    command::{Action, Broadcast, Bulk, BulkAction, Change, Command, Publish},
+    journal::{self, Effect, Entry, Journal},
+};
+
+/// Gives a command its `position`, which may be 0 for none, and journals it.
+pub(super) fn record(journal: &Journal, source: u64, position: u64, command: &mut Command) {
+    if let Command::Broadcast(Broadcast { position: own, .. })
+    | Command::Publish(Publish { broadcast: Broadcast { position: own, .. }, .. })
+    | Command::Bulk(Bulk { position: own, .. })
+    | Command::Connection(_, Action::Emit { position: own, .. }) = command
+    {
+        *own = position;
+    }
+    if journal.is_enabled()
+        && let Some((namespace, entry)) = entry_of(command)
+    {
+        journal.append(namespace, if position > 0 { Entry { source, position, ..entry } } else { entry });
+    }
+    if position > 0 && !matches!(command, Command::Connection(..)) {
+        journal.advance(source, position);
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other commands do not concern a disconnected client")]
+fn entry_of(command: &Command) -> Option<(&str, Entry)> {
+    let (target, effect) = match command {
+        Command::Broadcast(broadcast @ Broadcast { volatile: false, .. })
+        | Command::Publish(Publish { broadcast, is_marker: true, .. }) => {
+            // A broadcast without a position is never replayed. Its entry only makes a recovery fail.
+            let frames = if broadcast.position > 0 { broadcast.packet.frames().clone() } else { Bytes::new() };
+            (&broadcast.target, Effect::Broadcast(frames))
+        }
+        Command::Bulk(Bulk { target, action, .. }) => match action {
+            BulkAction::Membership(Change::Join(rooms)) => (target, Effect::Join(journal::names(rooms))),
+            BulkAction::Membership(Change::Leave(rooms)) => (target, Effect::Leave(journal::names(rooms))),
+            BulkAction::Disconnect { .. } => (target, Effect::Disconnect),
+        },
+        Command::Connection(_, Action::Emit { socket, previous, packet, .. }) => {
+            let effect = Effect::Emit { previous: *previous, frames: packet.frames().clone() };
+            return Some((packet.namespace(), Entry::new(from_ref(socket), &[], effect)));
+        }
+        Command::Park { namespace, socket, park } => {
+            return Some((namespace, Entry::new(from_ref(socket), &[], Effect::Park(park.clone()))));
+        }
+        _ => return None,
+    };
+    Some((&target.namespace, Entry { local: target.local, ..Entry::new(&target.rooms, &target.except, effect) }))
+}

@@ -1,0 +1,78 @@
+//! Keeps clients away from a node that running workers have not reached, because they would miss broadcasts there.
+//!
+//! Invariants:
+//! - A node admits its first client only when it has a link to every worker that its peers have.
+//! - A node is not ready while it waits for that, or while only its peers have workers.
+//! - A cluster without any worker is ready, so that the first worker can reach it through a balancer.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use tokio::time::timeout;
+
+use super::directory;
+use crate::{
+    shard::{context::Context, journals},
+    state::health::Condition,
+    util::{clock, log_limit::warn_limited},
+    worker::link::Link,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A running worker links within this time, because it dials at least once a second.
+const LINK_TIME: Duration = Duration::from_secs(3);
+
+/// Updates the node's readiness. Never returns.
+pub(crate) async fn watch(context: &Context) {
+    if !context.settings().extra.workers.enabled {
+        return std::future::pending().await;
+    }
+    let (mut changes, mut first_link) = (context.workers.subscribe(), None::<Instant>);
+    context.health.set_missing_workers(Some("the node has not listed the cluster's workers yet".to_owned()));
+    while !context.health.is(Condition::Listening) {
+        tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
+    }
+    let mut last_ready = clock::now();
+    loop {
+        let is_complete = context.workers.is_complete();
+        let mut expected = BTreeMap::new();
+        if !is_complete || context.workers.links().is_empty() {
+            let elsewhere = directory::of_peers(context).await.flat_map(|node| node.workers);
+            expected.extend(elsewhere.filter(|it| !is_complete || it.state != "stopping").map(|it| (it.id, it.name)));
+        }
+        let (links, now) = (changes.borrow_and_update().clone(), clock::now());
+        expected.retain(|id, _| !is_linked(&links, id));
+        let names: Vec<String> = expected.into_values().collect();
+        let missing =
+            (!names.is_empty()).then(|| format!("workers of other nodes have not linked: {}", names.join(", ")));
+        match &missing {
+            None => last_ready = now,
+            Some(why) if now > last_ready + LINK_TIME => {
+                warn_limited!(
+                    why,
+                    "admitting no clients; check the workers' key, and that they can reach this admin port"
+                );
+            }
+            Some(_) => {}
+        }
+        context.health.set_missing_workers(missing);
+        if !is_complete && !links.is_empty() {
+            // If all nodes have restarted, only the workers know of each other. One may have ended since.
+            let has_waited = now >= *first_link.get_or_insert(now) + LINK_TIME;
+            let has_peers = links.iter().flat_map(|link| &link.hello().peers).all(|id| is_linked(&links, id));
+            if names.is_empty() && (has_peers || has_waited) {
+                context.workers.set_complete();
+                journals::announce_start(context).await;
+            }
+        }
+        let _ = timeout(POLL_INTERVAL, changes.changed()).await;
+    }
+}
+
+fn is_linked(links: &[Arc<Link>], worker: &str) -> bool {
+    links.iter().any(|link| link.hello().id == worker)
+}

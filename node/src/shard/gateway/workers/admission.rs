@@ -1,0 +1,142 @@
+//! Handles a worker's `ADMIT`, for a socket that is new, resumed or recovered.
+//!
+//! Invariant: afterwards the worker and the node list the same rooms for the socket, once the worker has read its link.
+
+use std::{collections::HashSet, time::Instant};
+
+use bytestring::ByteString;
+use protocol::engine::session::CloseReason;
+
+use super::{
+    delivery::{Delivery, Message},
+    executor::close,
+    membership::Membership,
+    recovery::{Restorer, Tracker},
+};
+use crate::{
+    config::Recovery,
+    metrics::RejectReason,
+    shard::{
+        gateway::{EVERYONE, Gateway, SocketRef},
+        handler::DisconnectReason,
+        recovery::{Phase, RecoveryIntent, Session},
+    },
+    util::{conn_key::ConnKey, log_limit::warn_limited},
+    worker::{
+        command::{Admit, Change},
+        event::Event,
+        link::Link,
+        rooms,
+    },
+};
+
+/// A view for admitting sockets.
+pub(super) struct Admission<'a> {
+    gateway: &'a mut Gateway,
+    now: Instant,
+}
+
+impl<'a> Admission<'a> {
+    pub(super) fn new(gateway: &'a mut Gateway, now: Instant) -> Admission<'a> {
+        Admission { gateway, now }
+    }
+
+    pub(super) fn admit(&mut self, key: ConnKey, link: &Link, admit: Admit) {
+        let (connections, namespace) = (&mut self.gateway.workers.connections, &admit.namespace);
+        if let Some(offered) = connections.moves_mut().take_offer(key, namespace) {
+            let Some(socket) = self.gateway.clients.socket_in(key, namespace) else {
+                return connections.notify(key, |conn| Event::Disconnected { conn, namespace });
+            };
+            Tracker::new(self.gateway, self.now).note_owner(&socket, link.hello().source());
+            return self.reconcile(&socket, &offered, &admit.rooms);
+        }
+        let reserved = connections.get_mut(key).and_then(|owned| owned.take_reserved(namespace, admit.packet.body()));
+        let Some(socket) = reserved else { return };
+        let mut restorer = Restorer::new(self.gateway, self.now);
+        if restorer.check(&socket).is_ok() {
+            restorer.admit(&socket, &admit);
+        } else if self.create(&socket, &admit) {
+            self.start(&socket, link, admit);
+        }
+    }
+
+    /// Creates a socket without rooms, and writes its CONNECT packet. Returns false if the connection is closed instead.
+    pub(super) fn create(&mut self, socket: &SocketRef, admit: &Admit) -> bool {
+        let (gateway, key) = (&mut *self.gateway, socket.key);
+        let Some(owned) = gateway.workers.connections.get_mut(key) else { return false };
+        owned.recoverable |= !admit.session && admit.packet.body().contains(r#""pid""#);
+        if let Some(earlier) = gateway.clients.socket_in(key, &socket.namespace) {
+            gateway.remove_socket(&earlier, DisconnectReason::Dismissed, self.now);
+        }
+        if !gateway.env.settings.policy.enter_namespace(&socket.namespace) {
+            gateway.tally.rejected.push(RejectReason::Namespaces);
+            warn_limited!("closing a connection: too many namespaces of one pattern are in use (max_names)");
+            close(gateway, key, CloseReason::Overloaded, self.now);
+            return false;
+        }
+        gateway.clients.insert_socket(socket);
+        gateway.tally.sockets += 1;
+        if let Some(since) = gateway.clients.get_mut(key).and_then(|connection| connection.mark_connected()) {
+            gateway.env.context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
+        }
+        gateway.webhooks.connected(&gateway.clients, socket);
+        Delivery::of(gateway).send_packet(key, &admit.packet, Message::of(admit.packet.frames()));
+        true
+    }
+
+    /// Gives a new socket its session and its rooms.
+    fn start(&mut self, socket: &SocketRef, link: &Link, admit: Admit) {
+        let intent = admit.session.then(|| RecoveryIntent::of(Recovery::Always, Some(admit.packet.body()))).flatten();
+        if let Some(RecoveryIntent::Recover { pid, .. }) = intent {
+            let (mut session, mut tracker) =
+                (Session::new(pid.into(), Phase::Live), Tracker::new(self.gateway, self.now));
+            session.trail = Some(Box::default());
+            tracker.open(socket, session);
+            tracker.note_owner(socket, link.hello().source());
+        }
+        let mut membership = Membership::new(self.gateway, self.now);
+        membership.enter_namespace(socket);
+        membership.apply(socket, &Change::Join(admit.rooms));
+        if admit.replay {
+            let Gateway { workers, env, .. } = &mut *self.gateway;
+            workers.output.hold(socket.clone(), self.now + env.settings.extra.workers.timeout);
+            let (namespace, token) = (&socket.namespace, &workers.token(link.id()));
+            workers.connections.notify(socket.key, |conn| Event::Admitted { conn, namespace, token });
+        }
+    }
+
+    /// Merges two sets of changes to the rooms that a worker was `offered`: its middleware's, which gave `listed`, and
+    /// those that other workers and the HTTP API made meanwhile.
+    pub(super) fn reconcile(&mut self, socket: &SocketRef, offered: &[ByteString], listed: &[ByteString]) {
+        let mut membership = Membership::new(self.gateway, self.now);
+        membership.apply(socket, &Change::Join(without(listed, offered)));
+        membership.apply(socket, &Change::Leave(without(offered, listed)));
+        let (actual, connections) = (rooms_of(self.gateway, socket), &self.gateway.workers.connections);
+        let (joined, mut left) = (without(&actual, listed), without(listed, &actual));
+        left.retain(|room| *room != socket.socket);
+        if connections.get(socket.key).is_some_and(|owned| owned.outside_own_room.contains(&socket.namespace)) {
+            left.push(socket.socket.clone());
+        }
+        if !joined.is_empty() {
+            connections.notify_joined(socket, &joined);
+        }
+        if !left.is_empty() {
+            connections.notify_left(socket, &left);
+        }
+    }
+}
+
+/// A socket's rooms as its worker lists them.
+pub(super) fn rooms_of(gateway: &Gateway, socket: &SocketRef) -> Vec<ByteString> {
+    for_worker(gateway.members().room_names(socket).into_iter(), &socket.socket)
+}
+
+/// The worker's names for the rooms of the socket `id`, without those that it is in implicitly.
+pub(super) fn for_worker<'a>(names: impl Iterator<Item = &'a str>, id: &str) -> Vec<ByteString> {
+    names.filter(|name| *name != EVERYONE && *name != id).map(|name| rooms::unescape(name).into()).collect()
+}
+
+fn without(rooms: &[ByteString], others: &[ByteString]) -> Vec<ByteString> {
+    let others: HashSet<&str> = others.iter().map(|room| &**room).collect();
+    rooms.iter().filter(|room| !others.contains(&room[..])).cloned().collect()
+}

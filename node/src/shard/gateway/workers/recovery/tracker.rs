@@ -1,0 +1,244 @@
+//! Keeps the session of a worker's connected socket up to date.
+//!
+//! Invariants:
+//! - Every change of the socket's rooms or worker, and its end, adds a checkpoint.
+//! - The record is written after the change. A recovery detects a record that lacks a change of the worker.
+
+use std::{
+    collections::HashSet,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use mesh::{room::RoomKey, slot::Position};
+
+use super::progress;
+use crate::{
+    shard::{
+        commands::DisconnectScope,
+        gateway::{Gateway, SocketRef, records::Timer, workers::executor::sockets_of},
+        recovery::{
+            Checkpoint, Fence, JoinedRoom, Positions, Session, Trail, WORKER_ROOMS_MAX, room_hash, unordered_key,
+        },
+        room::{JoinOptions, RoomId},
+    },
+    util::clock,
+};
+
+/// The time between two sessions of a shard that are all renewed at once.
+const RENEW_STEP: Duration = Duration::from_micros(500);
+
+/// A view for updating sessions. Its methods do nothing for a socket without a trail.
+pub(crate) struct Tracker<'a> {
+    gateway: &'a mut Gateway,
+    now: Instant,
+}
+
+impl<'a> Tracker<'a> {
+    pub(crate) fn new(gateway: &'a mut Gateway, now: Instant) -> Tracker<'a> {
+        Tracker { gateway, now }
+    }
+
+    /// Gives a socket its session, before it joins any room.
+    pub(crate) fn open(&mut self, socket: &SocketRef, session: Session) {
+        if let Some(state) = self.gateway.clients.socket_mut(socket) {
+            state.recovery = Some(Box::new(session));
+            self.gateway.records().activate(socket, self.now);
+        }
+    }
+
+    /// Records that a worker has admitted the socket.
+    pub(crate) fn note_owner(&mut self, socket: &SocketRef, source: u64) {
+        let position = self.gateway.workers.sessions.received.of(source);
+        if let Some(trail) = self.trail(socket) {
+            trail.set_owner(source, position);
+            self.checkpoint(socket, Checkpoint::default());
+        }
+    }
+
+    pub(crate) fn note_state(&mut self, socket: &SocketRef, state: Bytes) {
+        if let Some(trail) = self.trail(socket) {
+            trail.save(state);
+        }
+    }
+
+    pub(crate) fn note_emit(&mut self, socket: &SocketRef, source: u64, previous: u64, position: u64) {
+        if let Some(trail) = self.trail(socket) {
+            trail.note_emit(source, previous, position);
+        }
+    }
+
+    /// Counts a join or leave of the socket's worker that has taken effect.
+    pub(crate) fn count_change(&mut self, socket: &SocketRef) {
+        if let Some(trail) = self.trail(socket) {
+            trail.count_change();
+            self.mark_changed(socket);
+        }
+    }
+
+    pub(crate) fn note_join(&mut self, socket: &SocketRef, id: RoomId) {
+        if self.trail(socket).is_none() {
+            return;
+        }
+        let (fence, name) = (self.fence(id), self.gateway.rooms.get(id).map(|room| room.key.room().to_owned()));
+        let Some(session) = self.session(socket) else { return };
+        // A recovered session lists its rooms before the socket joins them.
+        if let Some(joined) = session.room_mut(id) {
+            joined.fence = joined.fence.or(fence);
+            return;
+        }
+        session.crowded |= session.rooms.len() >= WORKER_ROOMS_MAX;
+        if !session.crowded {
+            session.rooms.push(JoinedRoom { room: id, fence, options: JoinOptions::default() });
+        }
+        self.checkpoint(socket, Checkpoint { joined: name.into_iter().collect(), ..Checkpoint::default() });
+    }
+
+    pub(crate) fn note_leave(&mut self, socket: &SocketRef, id: RoomId) {
+        if self.session(socket).and_then(|session| session.remove_room(id)).is_some() {
+            let left = self.gateway.rooms.get(id).map(|room| room.key.room().to_owned()).into_iter().collect();
+            let required = self.sent_in(socket, id);
+            self.checkpoint(socket, Checkpoint { left, required, ..Checkpoint::default() });
+        }
+    }
+
+    /// Records that the client was sent a room's old messages, which a recovery does not send again.
+    pub(crate) fn note_history(&mut self, socket: &SocketRef, id: RoomId, count: usize, positions: bool) {
+        let Some(joined) = self.session(socket).and_then(|session| session.room_mut(id)) else { return };
+        joined.options.positions |= positions;
+        if count > 0 {
+            let required = self.sent_in(socket, id);
+            self.checkpoint(socket, Checkpoint { required, ..Checkpoint::default() });
+        }
+    }
+
+    pub(crate) fn note_end(&mut self, socket: &SocketRef) {
+        self.checkpoint(socket, Checkpoint::default());
+    }
+
+    /// Records a room's position from the reply to a subscription, also for the members that have joined without one.
+    pub(crate) fn note_subscribed(&mut self, id: RoomId, position: Position) {
+        if self.gateway.rooms.get_mut(id).is_some_and(|room| room.position.replace(position).is_none()) {
+            let fence = self.fence(id);
+            self.update_members(id, |session| {
+                if let Some(joined) = session.room_mut(id) {
+                    joined.fence = joined.fence.or(fence);
+                }
+            });
+        }
+    }
+
+    /// Records that a room's members may have missed messages. A worker's client gets no notice, so it cannot recover.
+    pub(crate) fn note_gap(&mut self, id: RoomId, position: Position) {
+        let Some(room) = self.gateway.rooms.get_mut(id) else { return };
+        room.position = Some(position);
+        self.gateway.workers.sessions.attempts.note_gap(&room.key);
+        self.update_members(id, |session| session.trail.iter_mut().for_each(|trail| trail.note_gap()));
+    }
+
+    /// Adds a checkpoint, so that the journals need not reach further back, and drops what the token no longer needs.
+    pub(crate) fn renew(&mut self, socket: &SocketRef) {
+        self.checkpoint(socket, Checkpoint::default());
+        let Gateway { clients, rooms, workers, env, .. } = &mut *self.gateway;
+        let Some(Session { trail: Some(trail), positions, rooms: joined, .. }) = clients.recovery_mut(socket) else {
+            return;
+        };
+        workers.sessions.received.expire(env.context.workers.journal().retention(), self.now);
+        let known = workers.sessions.received.all();
+        let mut keys: HashSet<u64> = known.iter().map(|(source, _)| source).collect();
+        for room in joined.iter().filter_map(|joined| rooms.get(joined.room)) {
+            keys.extend(room.position.map(|at| room_hash(&room.key, at.lineage)));
+            keys.extend(known.iter().map(|(source, _)| unordered_key(&room.key, source)));
+        }
+        trail.retain_workers(|source| known.at(source).is_some());
+        positions.retain(|key| keys.contains(&key) || trail.requires(key));
+    }
+
+    /// Schedules [`Tracker::renew`] for every session of this shard.
+    pub(crate) fn renew_all(&mut self) {
+        let gateway = &*self.gateway;
+        let sockets = gateway.workers.connections.keys().flat_map(|key| sockets_of(gateway, key));
+        let has_session = |socket: &SocketRef| gateway.clients.socket(socket).is_some_and(|it| it.recovery.is_some());
+        for (index, socket) in (0..).zip(sockets.filter(has_session).collect::<Vec<_>>()) {
+            self.gateway.schedule.set_timer(self.now + RENEW_STEP * index, &socket, Timer::Checkpoint);
+        }
+    }
+
+    /// Writes the records that have changed in this turn.
+    pub(crate) fn write_records(&mut self) {
+        for socket in std::mem::take(&mut self.gateway.workers.sessions.unwritten) {
+            self.gateway.records().write(&socket, self.now);
+        }
+    }
+
+    /// Adds a checkpoint with the joins, leaves and requirements of `next`.
+    fn checkpoint(&mut self, socket: &SocketRef, mut next: Checkpoint) {
+        if self.trail(socket).is_none() {
+            return;
+        }
+        self.gateway.fanout().deliver_socket(socket, DisconnectScope::Namespace);
+        let Gateway { clients, rooms, workers, env, .. } = &mut *self.gateway;
+        let Some(Session { trail: Some(trail), positions, .. }) = clients.recovery_mut(socket) else { return };
+        let is_in = |room: &RoomKey| {
+            room.namespace() == &*socket.namespace
+                && rooms.find(room).and_then(|id| rooms.get(id)).is_some_and(|room| room.is_recoverable(&socket.key))
+        };
+        (next.time_us, next.owner, next.applied) = (clock::wall_us(), trail.owner(), progress::applied(workers, is_in));
+        for (source, applied) in next.applied.iter() {
+            // The socket has joined a room in which an earlier operation waits. The token will not show that event.
+            if applied < positions.of(source) && applied < workers.sessions.received.of(source) {
+                next.required.advance(source, positions.of(source) + 1);
+            }
+        }
+        let received_us = next.time_us.saturating_sub(clock::micros(env.settings.heartbeat()));
+        trail.push(next, positions, workers.sessions.received.linked(), received_us);
+        self.mark_changed(socket);
+    }
+
+    /// The position after which a new member receives a room's stored messages.
+    fn fence(&self, id: RoomId) -> Option<Fence> {
+        let room = self.gateway.rooms.get(id)?;
+        let Position { lineage, n } = room.position?;
+        Some(Fence {
+            lineage,
+            n: self
+                .gateway
+                .workers
+                .sequencer
+                .oldest_offset(&room.key)
+                .map_or(n, |oldest| n.min(oldest.saturating_sub(1))),
+        })
+    }
+
+    /// The position of the last stored message of a room that the client was sent.
+    fn sent_in(&mut self, socket: &SocketRef, id: RoomId) -> Positions {
+        let key = self.gateway.rooms.get(id).and_then(|room| Some(room_hash(&room.key, room.position?.lineage)));
+        key.and_then(|key| Some((key, self.session(socket)?.positions.at(key)?))).into_iter().collect()
+    }
+
+    fn update_members(&mut self, id: RoomId, update: impl Fn(&mut Session)) {
+        let Gateway { clients, rooms, .. } = &*self.gateway;
+        let Some(room) = rooms.get(id) else { return };
+        let members: Vec<SocketRef> =
+            room.recoverable().filter_map(|key| clients.socket_in(*key, room.key.namespace())).collect();
+        for socket in members {
+            self.session(&socket).into_iter().for_each(&update);
+            self.mark_changed(&socket);
+        }
+    }
+
+    fn mark_changed(&mut self, socket: &SocketRef) {
+        if let Some(session) = self.session(socket) {
+            session.mark_changed();
+            self.gateway.workers.sessions.unwritten.push(socket.clone());
+        }
+    }
+
+    fn session(&mut self, socket: &SocketRef) -> Option<&mut Session> {
+        self.gateway.clients.recovery_mut(socket).filter(|session| session.trail.is_some())
+    }
+
+    fn trail(&mut self, socket: &SocketRef) -> Option<&mut Trail> {
+        self.session(socket)?.trail.as_deref_mut()
+    }
+}

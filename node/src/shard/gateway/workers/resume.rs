@@ -1,0 +1,24 @@
+//! Moves connections between workers without their clients noticing.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `saved` | What the next worker needs to know about a connection |
+//! | `moves` | The phase of each move |
+//! | `placement` | Which worker takes a connection, and when the load is evened out |
+//! | `mover` | The steps of a move |
+//!
+//! Invariants:
+//! - A moving connection's sockets stay in their rooms, and its input waits.
+//! - No packet of a client reaches two workers.
+//! - The old worker's output to the client precedes the new worker's.
+
+mod mover;
+mod moves;
+mod placement;
+mod saved;
+
+pub(super) use self::{
+    mover::Mover,
+    moves::{Moves, Phase},
+    saved::Saved,
+};

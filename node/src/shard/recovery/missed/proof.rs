@@ -1,0 +1,202 @@
+//! What a session needs from the journals, and whether their excerpts hold all of it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use mesh::room::RoomKey;
+
+use crate::{
+    metrics::RecoveryResult,
+    shard::recovery::{Checkpoint, Fence, Kind, Positions, Record, Trail, room_hash},
+    worker::journal::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED},
+};
+
+/// An unnumbered operation from this long before a checkpoint may not be part of it. That covers a command's wait for
+/// earlier messages, and a small difference between the nodes' clocks.
+const UNNUMBERED_MARGIN_US: u64 = 2_000_000;
+
+/// Operations by source and position.
+pub(crate) type Entries = BTreeMap<(u64, u64), Arc<Entry>>;
+
+/// A session whose client has returned.
+#[derive(Clone, Debug)]
+pub(crate) struct Absence {
+    /// Without its trail.
+    pub(super) record: Record,
+    pub(super) trail: Trail,
+    pub(super) last: Checkpoint,
+    pub(super) token: Positions,
+    pub(super) query: Query,
+}
+
+impl Absence {
+    pub(crate) fn new(namespace: &str, mut record: Record, token: Option<&str>) -> Result<Absence, RecoveryResult> {
+        // A client without a token has received no events.
+        let token = token.map_or(Some(Positions::default()), Positions::from_token).ok_or(RecoveryResult::BadToken)?;
+        let trail = *record.trail.take().ok_or(RecoveryResult::Unknown)?;
+        let checkpoints = trail.checkpoints();
+        let (first, last) = checkpoints.first().zip(checkpoints.last().cloned()).ok_or(RecoveryResult::Unknown)?;
+        if trail.has_gap() {
+            return Err(RecoveryResult::Lineage);
+        }
+        if !token.covers(&first.sent) || !checkpoints.iter().all(|checkpoint| token.covers(&checkpoint.required)) {
+            return Err(RecoveryResult::NotRetained);
+        }
+        // A client that has every event up to a checkpoint needs nothing from before it, however old its token is.
+        let mut broadcasts_after = token.clone();
+        for (source, _) in last.applied.iter() {
+            let from = checkpoints.iter().rposition(|it| it.sent.of(source) <= token.of(source)).unwrap_or(0);
+            broadcasts_after
+                .advance(source, checkpoints[from..].iter().map(|it| it.applied.of(source)).min().unwrap_or(0));
+        }
+        broadcasts_after.forget(UNNUMBERED);
+        broadcasts_after.advance(UNNUMBERED, first.time_us);
+        let mut changes_after = last.applied.clone();
+        changes_after.advance(UNNUMBERED, last.time_us.saturating_sub(UNNUMBERED_MARGIN_US).max(first.time_us));
+        let left = checkpoints.iter().flat_map(|checkpoint| &checkpoint.left);
+        let query = Query {
+            namespace: namespace.to_owned(),
+            socket: record.socket.clone(),
+            rooms: record.rooms.iter().map(|room| &room.name).chain(left).cloned().collect(),
+            broadcasts_after,
+            changes_after,
+            emits_after: token.clone(),
+        };
+        Ok(Absence { record, trail, last, token, query })
+    }
+
+    pub(crate) fn query(&self) -> &Query {
+        &self.query
+    }
+
+    pub(crate) fn trail(&self) -> &Trail {
+        &self.trail
+    }
+
+    /// The node at which the socket may still be connected.
+    pub(crate) fn live_at(&self) -> Option<u16> {
+        (self.record.kind == Kind::Live).then_some(self.record.node)
+    }
+
+    /// The last report of the socket's worker.
+    pub(crate) fn park<'a>(&self, entries: impl IntoIterator<Item = &'a Arc<Entry>>) -> Option<(&'a Entry, &'a Park)> {
+        entries.into_iter().find_map(|entry| {
+            let Effect::Park(park) = &entry.effect else { return None };
+            (park.claim == self.record.claim && self.trail.is_by_owner(entry.source, entry.position))
+                .then_some((&**entry, park))
+        })
+    }
+
+    /// Whether a worker that matters has no link to an excerpt's node, so that other nodes may have more from it.
+    pub(crate) fn lacks_link(&self, excerpt: &Excerpt) -> bool {
+        let is_linked = |source| excerpt.spans.iter().any(|span| span.source == source && span.ended_us.is_none());
+        !self.sources(&excerpt.spans).into_iter().all(is_linked)
+    }
+
+    /// The workers whose operations the session may have missed.
+    fn sources(&self, spans: &[Span]) -> BTreeSet<u64> {
+        let recent = spans.iter().filter(|span| span.ended_us.is_none_or(|ended| ended >= self.last.time_us));
+        let unreceived = self.last.sent.iter().filter(|(source, sent)| self.token.of(*source) < *sent);
+        let sources = recent.map(|span| span.source).chain(unreceived.map(|(source, _)| source));
+        sources.chain(self.trail.linked().iter().copied()).collect()
+    }
+
+    /// Merges excerpts. Fails unless they hold every operation that the session may have missed.
+    pub(crate) fn prove<'a>(
+        &self,
+        excerpts: impl Iterator<Item = &'a Excerpt> + Clone,
+    ) -> Result<Entries, RecoveryResult> {
+        let mut spans: Vec<Span> = excerpts.clone().flat_map(|excerpt| &excerpt.spans).copied().collect();
+        spans.sort_unstable_by_key(|span| span.after);
+        let sources = self.sources(&spans);
+        let is_old_enough = excerpts.clone().any(|excerpt| excerpt.since_us <= self.last.time_us);
+        if !is_old_enough || !sources.iter().all(|source| self.is_covered(*source, &spans)) {
+            return Err(RecoveryResult::NotRetained);
+        }
+        let mut entries = Entries::new();
+        for entry in excerpts.flat_map(|excerpt| &excerpt.entries) {
+            if entry.source == UNNUMBERED || sources.contains(&entry.source) || self.park([entry]).is_some() {
+                entries.entry((entry.source, entry.position)).or_insert_with(|| entry.clone());
+            }
+        }
+        let parked = match self.park(entries.values()) {
+            Some((_, park)) if park.state.is_empty() => return Err(RecoveryResult::Ended),
+            Some((_, park)) if park.changes != self.trail.changes() => return Err(RecoveryResult::Unfenced),
+            Some((entry, park)) => Some((entry.source, park.last)),
+            // Neither the socket's node nor its worker has reported how it ended.
+            None if self.record.kind == Kind::Live => return Err(RecoveryResult::Unreachable),
+            None if self.trail.state().is_empty() => return Err(RecoveryResult::Unknown),
+            None => None,
+        };
+        let mut chains = self.trail.emits().iter().copied().chain(parked);
+        if chains.all(|(source, last)| self.has_emits(source, last, &entries)) {
+            Ok(entries)
+        } else {
+            Err(RecoveryResult::NotRetained)
+        }
+    }
+
+    /// Whether a worker's spans, sorted by their starts, leave no gap from the session's position to their end.
+    fn is_covered(&self, source: u64, spans: &[Span]) -> bool {
+        let start = self.query.broadcasts_after.of(source).min(self.query.changes_after.of(source));
+        let mut own = spans.iter().filter(|span| span.source == source).peekable();
+        own.peek().is_some()
+            && own
+                .try_fold(start, |reached, span| (span.after <= reached).then(|| reached.max(span.upto)))
+                .is_some_and(|reached| reached >= self.last.applied.of(source))
+    }
+
+    /// Whether the chain of `EMIT`s that ends at `last` leads back to what the client has.
+    fn has_emits(&self, source: u64, mut last: u64, entries: &Entries) -> bool {
+        while last > self.token.of(source) {
+            match entries.get(&(source, last)).map(|entry| &entry.effect) {
+                Some(Effect::Emit { previous, .. }) if *previous < last => last = *previous,
+                _ => return false,
+            }
+        }
+        true
+    }
+
+    /// The positions that a shard must have applied before it takes the socket, or it would repeat operations.
+    pub(crate) fn frontier(&self, entries: &Entries) -> Positions {
+        // Only the socket's old node has received the position of an `EMIT`.
+        let is_shared = |at: &(u64, u64)| {
+            at.0 != self.trail.owner() && !self.trail.emits().iter().any(|last| last.0 == at.0 && last.1 >= at.1)
+        };
+        let parked = self.park(entries.values()).map(|(entry, _)| (entry.source, entry.position));
+        self.token.iter().filter(is_shared).chain(self.last.applied.iter()).chain(parked).collect()
+    }
+
+    /// The position after which the client lacks a room's stored messages, or `None` if the record has none.
+    pub(crate) fn position_in(&self, room: &RoomKey) -> Option<Fence> {
+        let Fence { lineage, n } = self.record.rooms.iter().find(|it| it.name == room.room())?.fence?;
+        Some(Fence { lineage, n: n.max(self.token.of(room_hash(room, lineage))) })
+    }
+
+    /// The earliest time at which the socket can have joined a room of its record.
+    pub(super) fn joined_us(&self, room: &str) -> u64 {
+        let checkpoints = self.trail.checkpoints();
+        let joined = checkpoints.iter().rfind(|checkpoint| checkpoint.joined.iter().any(|name| name == room));
+        joined.or(checkpoints.first()).map_or(0, |checkpoint| checkpoint.time_us)
+    }
+
+    /// Takes the worker's last report into the record, and gives the session to `node` and its worker `owner`.
+    pub(crate) fn take_over(&mut self, entries: &Entries, claim: u64, node: u16, owner: (u64, u64)) {
+        if let Some((entry, park)) = self.park(entries.values()) {
+            self.trail.note_emit(entry.source, 0, park.last);
+            self.trail.save(park.state.clone());
+        }
+        self.trail.set_owner(owner.0, owner.1);
+        (self.record.kind, self.record.claim, self.record.node) = (Kind::Away, claim, node);
+    }
+
+    pub(crate) fn claim(&self) -> u64 {
+        self.record.claim
+    }
+
+    pub(crate) fn to_record(&self, kind: Kind) -> Record {
+        Record { kind, trail: Some(self.trail.for_record(kind == Kind::Away)), ..self.record.clone() }
+    }
+}

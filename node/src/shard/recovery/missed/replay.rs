@@ -1,0 +1,222 @@
+//! Applies the operations that a session has missed to it, as if its socket had stayed connected.
+//!
+//! Invariant: the resulting trail also serves a client that loses its connection again during the replay.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
+
+use super::{
+    proof::{Absence, Entries},
+    timeline::{self, Step, publisher_of},
+};
+use crate::{
+    metrics::RecoveryResult,
+    shard::{
+        overlap::Digests,
+        recovery::{
+            Checkpoint, Fence, MISSED_BYTES_MAX, MISSED_MAX, Positions, RecordedRoom, Trail, room_hash, unordered_key,
+        },
+        room::JoinOptions,
+    },
+    worker::journal::{Effect, Entry, UNNUMBERED},
+};
+
+/// An event to send to the client.
+#[derive(Debug)]
+pub(crate) struct MissedEvent {
+    pub(crate) frames: Bytes,
+    /// Its place in a room's history.
+    pub(crate) stored: Option<(RoomKey, Position)>,
+    /// The key of its worker in the token, and its position there.
+    pub(crate) source: Option<(u64, u64)>,
+}
+
+/// A session after the operations that it has missed.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    pub(crate) events: Vec<MissedEvent>,
+    pub(crate) rooms: BTreeMap<String, RecordedRoom>,
+    /// Every room that the socket was in since its record was written, with the time of its first join.
+    pub(crate) visited: BTreeMap<String, u64>,
+    pub(crate) trail: Trail,
+    /// The client's positions before the events.
+    pub(crate) token: Positions,
+}
+
+impl Replay {
+    /// Applies `entries` and the stored messages of `rooms`. A worker's operations after its position in `limit` are
+    /// left out, because the socket will receive them live.
+    pub(crate) fn of(
+        absence: &Absence,
+        entries: &Entries,
+        rooms: &[Vec<Arc<Frame>>],
+        limit: &Positions,
+    ) -> Result<Replay, RecoveryResult> {
+        let recorded = absence.record.rooms.iter();
+        let replay = Replay {
+            events: Vec::new(),
+            rooms: recorded.clone().map(|room| (room.name.clone(), room.clone())).collect(),
+            visited: recorded.map(|room| (room.name.clone(), absence.joined_us(&room.name))).collect(),
+            trail: absence.trail.clone(),
+            token: absence.token.clone(),
+        };
+        let mut run =
+            Run { absence, limit, replay, applied: absence.last.applied.clone(), sent: absence.token.clone() };
+        let is_past = |entry: &&Entry| {
+            matches!(entry.effect, Effect::Emit { .. })
+                || limit.at(entry.source).is_none_or(|last| entry.position <= last)
+        };
+        for step in timeline::merge(entries.values().map(Arc::as_ref).filter(is_past), rooms) {
+            match step {
+                Step::Entry(entry, frame) => run.apply_entry(entry, frame)?,
+                Step::Frame(frame) => run.apply_frame(frame)?,
+            }
+        }
+        let Run { replay, sent, .. } = run;
+        let bytes: usize = replay.events.iter().map(|event| event.frames.len()).sum();
+        if replay.events.len() > MISSED_MAX as usize || bytes > MISSED_BYTES_MAX {
+            return Err(RecoveryResult::TooMuch);
+        }
+        if sent.covers(&absence.last.sent) { Ok(replay) } else { Err(RecoveryResult::NotRetained) }
+    }
+}
+
+struct Run<'a> {
+    absence: &'a Absence,
+    limit: &'a Positions,
+    replay: Replay,
+    applied: Positions,
+    /// The client's positions after the events so far.
+    sent: Positions,
+}
+
+impl Run<'_> {
+    fn apply_entry(&mut self, entry: &Entry, frame: Option<&Frame>) -> Result<(), RecoveryResult> {
+        let source = Some((entry.source, entry.position));
+        if entry.source != UNNUMBERED && !matches!(entry.effect, Effect::Emit { .. }) {
+            self.applied.advance(entry.source, entry.position);
+        }
+        match &entry.effect {
+            Effect::Emit { frames, previous } => {
+                if !self.replay.trail.emits().iter().any(|last| last.0 == entry.source && last.1 >= entry.position) {
+                    self.replay.trail.note_emit(entry.source, *previous, entry.position);
+                }
+                self.send(frames, None, source);
+            }
+            Effect::Park(_) => {}
+            _ if !self.selects(entry) => {}
+            // Nothing shows whether the client has it.
+            Effect::Broadcast(_) if entry.source == UNNUMBERED => return Err(RecoveryResult::NotRetained),
+            Effect::Broadcast(_) if frame.is_none() && self.came_unordered(entry) => {}
+            Effect::Broadcast(frames) => self.send(frames, frame, source),
+            Effect::Disconnect => return Err(RecoveryResult::Ended),
+            Effect::Join(rooms) => return self.change(entry, rooms, &[]),
+            Effect::Leave(rooms) => return self.change(entry, &[], rooms),
+        }
+        Ok(())
+    }
+
+    fn came_unordered(&self, entry: &Entry) -> bool {
+        let [room] = &entry.rooms[..] else { return false };
+        self.absence.token.of(unordered_key(&self.key(room), entry.source)) >= entry.position
+    }
+
+    fn apply_frame(&mut self, frame: &Frame) -> Result<(), RecoveryResult> {
+        let Some(room) = self.replay.rooms.get(frame.room.room()) else { return Ok(()) };
+        let time_us = timeline::time_us(frame);
+        let is_before_join =
+            room.fence.is_none() && self.replay.visited.get(&room.name).is_some_and(|at| time_us < *at);
+        if is_before_join || frame.n <= self.absence.token.of(room_hash(&frame.room, frame.lineage)) {
+            return Ok(());
+        }
+        if let Some((source, position)) = publisher_of(frame) {
+            let after = self.absence.query.broadcasts_after.at(source);
+            // A worker that the session does not list had ended before its last checkpoint, or started later.
+            if after.map_or(time_us < self.absence.last.time_us, |after| position <= after) {
+                return Ok(());
+            }
+            if self.limit.at(source).is_some_and(|last| position > last) {
+                return Err(RecoveryResult::Unreachable);
+            }
+        }
+        let (at, digests) = (self.checkpoint(|it| it.time_us <= time_us), Digests::among(&frame.except));
+        let known = self.replay.rooms.keys().chain(&self.absence.query.rooms).map(String::as_str);
+        let hashed = known.take_while(|_| !digests.is_empty()).filter(|name| digests.contains(name));
+        if !frame.except.iter().map(|name| &**name).chain(hashed).any(|name| self.was_in(name, at)) {
+            let source = publisher_of(frame).map(|(source, position)| (unordered_key(&frame.room, source), position));
+            self.send(&frame.payload, Some(frame), source);
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, frames: &Bytes, frame: Option<&Frame>, source: Option<(u64, u64)>) {
+        if let Some(frame) = frame {
+            self.sent.advance(room_hash(&frame.room, frame.lineage), frame.n);
+            if let Some(room) = self.replay.rooms.get_mut(frame.room.room()) {
+                room.fence.get_or_insert(Fence { lineage: frame.lineage, n: frame.n - 1 });
+            }
+        }
+        source.into_iter().for_each(|(key, position)| self.sent.advance(key, position));
+        let stored = frame.map(|frame| (frame.room.clone(), Position { lineage: frame.lineage, n: frame.n }));
+        self.replay.events.push(MissedEvent { frames: frames.clone(), stored, source });
+    }
+
+    fn change(&mut self, entry: &Entry, join: &[String], leave: &[String]) -> Result<(), RecoveryResult> {
+        let (last, mut next) = (&self.absence.last, Checkpoint::default());
+        for name in join {
+            self.replay.visited.entry(name.clone()).or_insert(entry.time_us);
+            self.replay.rooms.entry(name.clone()).or_insert_with(|| {
+                next.joined.push(name.clone());
+                RecordedRoom { name: name.clone(), fence: None, manner: JoinOptions::default() }
+            });
+        }
+        for name in leave {
+            let Some(room) = self.replay.rooms.remove(name) else { continue };
+            if let Some(key) = room.fence.map(|fence| room_hash(&self.key(name), fence.lineage)) {
+                next.required.advance(key, self.sent.of(key));
+            }
+            next.left.push(room.name);
+        }
+        if next.joined.is_empty() && next.left.is_empty() {
+            return Ok(());
+        }
+        // The socket either missed this command or has reverted it since.
+        if entry.source == UNNUMBERED && entry.time_us < last.time_us {
+            return Err(RecoveryResult::Unfenced);
+        }
+        let mut sent = last.sent.clone();
+        self.applied.iter().for_each(|(source, _)| sent.advance(source, self.sent.of(source)));
+        let (time_us, applied) = (entry.time_us.max(last.time_us), self.applied.clone());
+        self.replay.trail.append(Checkpoint { time_us, owner: last.owner, applied, sent, ..next });
+        Ok(())
+    }
+
+    fn selects(&self, entry: &Entry) -> bool {
+        let at = match entry.source {
+            UNNUMBERED => self.checkpoint(|it| it.time_us <= entry.time_us),
+            source => self.checkpoint(|it| it.applied.of(source) < entry.position),
+        };
+        (!entry.local || self.replay.trail.checkpoints()[at].owner == entry.source)
+            && entry.rooms.iter().any(|room| self.was_in(room, at))
+            && !entry.except.iter().any(|room| self.was_in(room, at))
+    }
+
+    /// The index of the last checkpoint before an operation.
+    fn checkpoint(&self, precedes: impl Fn(&Checkpoint) -> bool) -> usize {
+        self.replay.trail.checkpoints().iter().rposition(precedes).unwrap_or(0)
+    }
+
+    /// Whether the socket was in a room from the checkpoint `at` to the next.
+    fn was_in(&self, room: &str, at: usize) -> bool {
+        let names = |rooms: &[String]| rooms.iter().any(|name| name == room);
+        let next_change =
+            self.replay.trail.checkpoints()[at + 1..].iter().find(|it| names(&it.joined) || names(&it.left));
+        next_change.map_or_else(|| self.replay.rooms.contains_key(room), |change| names(&change.left))
+    }
+
+    fn key(&self, room: &str) -> RoomKey {
+        RoomKey::new(&self.absence.query.namespace, room)
+    }
+}

@@ -1,0 +1,76 @@
+//! One order for the workers' operations and the rooms' stored messages.
+//!
+//! Each worker and each room keeps its own order, and time decides the rest. A worker's message to a history room is in
+//! both orders. Where they contradict each other the worker's wins, as it does for connected clients.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    sync::Arc,
+};
+
+use mesh::wire::message::Frame;
+
+use crate::worker::{
+    journal::{Entry, source_of},
+    parse_publish_id,
+};
+
+/// One step of a timeline.
+pub(super) enum Step<'a> {
+    /// A worker's operation, with its stored message if the room's order could be kept.
+    Entry(&'a Entry, Option<&'a Frame>),
+    /// A stored message that is in no journal.
+    Frame(&'a Frame),
+}
+
+/// The worker that published a stored message, and the message's position among that worker's operations.
+pub(crate) fn publisher_of(frame: &Frame) -> Option<(u64, u64)> {
+    parse_publish_id(&frame.id).map(|(worker, number)| (source_of(worker), number))
+}
+
+/// A stored message follows the operations of the same millisecond, so that a removal from its room applies to it.
+pub(super) fn time_us(frame: &Frame) -> u64 {
+    frame.time_ms.saturating_mul(1_000).saturating_add(999)
+}
+
+/// Merges `entries`, which are sorted by position for each source, with the messages of each room.
+pub(super) fn merge<'a>(entries: impl Iterator<Item = &'a Entry>, rooms: &'a [Vec<Arc<Frame>>]) -> Vec<Step<'a>> {
+    let id = |entry: &Entry| (entry.source, entry.position);
+    let mut workers = BTreeMap::<u64, VecDeque<&Entry>>::new();
+    entries.for_each(|entry| workers.entry(entry.source).or_default().push_back(entry));
+    let journaled: HashSet<(u64, u64)> = workers.values().flatten().map(|entry| id(entry)).collect();
+    let rooms = rooms.iter().filter(|frames| !frames.is_empty());
+    let mut rooms: Vec<VecDeque<&Frame>> = rooms.map(|frames| frames.iter().map(Arc::as_ref).collect()).collect();
+    let mut room_of = HashMap::new();
+    for (room, frames) in rooms.iter().enumerate() {
+        room_of.extend(frames.iter().filter_map(|frame| Some((publisher_of(frame)?, room))));
+    }
+    let mut steps = Vec::new();
+    loop {
+        let is_due = |entry: &Entry| {
+            room_of
+                .get(&id(entry))
+                .is_none_or(|room| rooms[*room].front().and_then(|it| publisher_of(it)) == Some(id(entry)))
+        };
+        let entries = workers.values().filter_map(VecDeque::front);
+        let entry = entries.map(|entry| (!is_due(entry), entry.time_us, entry.source)).min();
+        let frames = rooms.iter().enumerate().filter_map(|(room, frames)| Some((*frames.front()?, room)));
+        let frames = frames.filter(|(frame, _)| publisher_of(frame).is_none_or(|id| !journaled.contains(&id)));
+        let frame = frames.map(|(frame, room)| (time_us(frame), room)).min();
+        if let Some((time, room)) = frame
+            && entry.is_none_or(|(waits, entry_time, _)| waits || time < entry_time)
+        {
+            steps.extend(rooms[room].pop_front().map(Step::Frame));
+        } else if let Some((waits, _, source)) = entry
+            && let Some(entry) = workers.get_mut(&source).and_then(VecDeque::pop_front)
+        {
+            let frame = room_of.get(&id(entry)).and_then(|room| {
+                let at = rooms[*room].iter().position(|frame| publisher_of(frame) == Some(id(entry)))?;
+                rooms[*room].remove(at)
+            });
+            steps.push(Step::Entry(entry, frame.filter(|_| !waits)));
+        } else {
+            return steps;
+        }
+    }
+}

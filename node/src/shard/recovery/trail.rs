@@ -1,0 +1,180 @@
+//! What the record of a worker's session holds beyond its rooms: where it stood in each worker's operations whenever
+//! those rooms changed.
+//!
+//! Nothing is recorded per event. The client's token gives the last event that it has from each worker, and the trail
+//! gives the rooms that the socket was in for each later one.
+
+use bytes::Bytes;
+use mesh::room::RoomKey;
+use serde::{Deserialize, Serialize};
+
+use crate::util::{
+    base64_bytes,
+    positions::{Positions, room_hash},
+};
+
+/// The most checkpoints of a trail. A client that lacks events from before the oldest does not recover.
+const CHECKPOINTS_MAX: usize = 32;
+/// Joins that follow each other within this time, with no operation in between, share a checkpoint.
+const SHARE_US: u64 = 10_000;
+
+/// The key in a token for a worker's messages to a history room that reached the client outside the worker's order.
+pub(crate) fn unordered_key(room: &RoomKey, source: u64) -> u64 {
+    room_hash(room, source)
+}
+
+/// A moment in the life of a session.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Checkpoint {
+    pub(crate) time_us: u64,
+    /// The socket's worker from here on.
+    pub(crate) owner: u64,
+    /// For each worker, the position up to which its operations had been applied to the socket.
+    pub(crate) applied: Positions,
+    /// For each worker, the last event that had been sent to the client.
+    pub(crate) sent: Positions,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) joined: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) left: Vec<String>,
+    /// Events that cannot be replayed, so that only a client that has them recovers.
+    #[serde(skip_serializing_if = "Positions::is_empty")]
+    pub(crate) required: Positions,
+}
+
+/// The recent checkpoints of a session, and its relation to its worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Trail {
+    /// Oldest first.
+    checkpoints: Vec<Checkpoint>,
+    /// The workers that were linked at the last checkpoint.
+    linked: Vec<u64>,
+    /// The socket's worker, and that worker's position when it got the socket.
+    owner: (u64, u64),
+    /// The joins and leaves of that worker that have been applied.
+    changes: u32,
+    /// The worker and the position of the last `EMIT`, for each time that a worker has had the socket.
+    emits: Vec<(u64, u64)>,
+    /// What the worker saved last.
+    #[serde(with = "base64_bytes", skip_serializing_if = "Bytes::is_empty")]
+    state: Bytes,
+    /// The client may have missed messages of a room while it was connected.
+    has_gap: bool,
+}
+
+impl Trail {
+    pub(crate) fn owner(&self) -> u64 {
+        self.owner.0
+    }
+
+    pub(crate) fn state(&self) -> &Bytes {
+        &self.state
+    }
+
+    pub(super) fn checkpoints(&self) -> &[Checkpoint] {
+        &self.checkpoints
+    }
+
+    pub(super) fn linked(&self) -> &[u64] {
+        &self.linked
+    }
+
+    pub(super) fn emits(&self) -> &[(u64, u64)] {
+        &self.emits
+    }
+
+    pub(super) fn changes(&self) -> u32 {
+        self.changes
+    }
+
+    pub(super) fn has_gap(&self) -> bool {
+        self.has_gap
+    }
+
+    /// Whether the socket's worker issued this operation after it got the socket.
+    pub(super) fn is_by_owner(&self, source: u64, position: u64) -> bool {
+        source == self.owner.0 && position > self.owner.1
+    }
+
+    /// Gives the socket to a worker whose last operation has this position.
+    pub(crate) fn set_owner(&mut self, source: u64, position: u64) {
+        (self.owner, self.changes) = ((source, position), 0);
+    }
+
+    pub(crate) fn save(&mut self, state: Bytes) {
+        self.state = state;
+    }
+
+    pub(crate) fn count_change(&mut self) {
+        self.changes = self.changes.wrapping_add(1);
+    }
+
+    pub(crate) fn note_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    pub(crate) fn note_emit(&mut self, source: u64, previous: u64, position: u64) {
+        self.emits.retain(|last| *last != (source, previous) && *last != (source, position));
+        self.emits.push((source, position));
+    }
+
+    pub(super) fn append(&mut self, checkpoint: Checkpoint) {
+        self.checkpoints.push(checkpoint);
+    }
+
+    /// Adds the checkpoint of a connected socket. Its client was sent `positions`, and has received what was sent before
+    /// `received_us`.
+    pub(crate) fn push(&mut self, mut next: Checkpoint, positions: &Positions, linked: Vec<u64>, received_us: u64) {
+        if let Some(last) = self.checkpoints.last() {
+            // The session's earlier node may have had more from a worker that has ended.
+            next.applied.merge(&last.applied.iter().filter(|(source, _)| !linked.contains(source)).collect());
+        }
+        next.sent = next.applied.iter().filter_map(|(source, _)| Some((source, positions.at(source)?))).collect();
+        self.linked = linked;
+        let continues = |last: &mut Checkpoint| {
+            (last.owner, &last.applied, &last.sent) == (next.owner, &next.applied, &next.sent)
+                && last.left.is_empty()
+                && next.left.is_empty()
+                && next.time_us < last.time_us + SHARE_US
+        };
+        if let Some(mut last) = self.checkpoints.pop_if(continues) {
+            last.joined.append(&mut next.joined);
+            last.required.merge(&next.required);
+            next = last;
+        }
+        self.checkpoints.push(next);
+        while let [oldest, second, rest @ ..] = &mut self.checkpoints[..]
+            && (second.time_us < received_us || rest.len() + 2 > CHECKPOINTS_MAX)
+        {
+            if oldest.time_us >= received_us {
+                second.required.merge(&oldest.required);
+            }
+            self.checkpoints.remove(0);
+        }
+        // The rooms before the first checkpoint do not matter.
+        (self.checkpoints[0].joined, self.checkpoints[0].left) = Default::default();
+        // A client that recovers has everything up to the first checkpoint. Each worker's last `EMIT` stays listed.
+        self.emits.retain(|(source, last)| *last >= self.checkpoints[0].sent.of(*source));
+    }
+
+    /// Whether a checkpoint requires a position under this key.
+    pub(crate) fn requires(&self, key: u64) -> bool {
+        self.checkpoints.iter().any(|checkpoint| checkpoint.required.at(key).is_some())
+    }
+
+    /// Forgets the workers that have been gone for long.
+    pub(crate) fn retain_workers(&mut self, is_known: impl Fn(u64) -> bool) {
+        self.emits.retain(|(source, _)| is_known(*source));
+        for checkpoint in &mut self.checkpoints {
+            checkpoint.applied.retain(&is_known);
+            checkpoint.sent.retain(&is_known);
+        }
+    }
+
+    /// A copy for the session's record. The state of a connected socket is left out, because its worker has it.
+    pub(super) fn for_record(&self, with_state: bool) -> Box<Trail> {
+        Box::new(Trail { state: if with_state { self.state.clone() } else { Bytes::new() }, ..self.clone() })
+    }
+}

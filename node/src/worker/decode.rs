@@ -1,0 +1,206 @@
+//! Decodes the frames that a worker sends.
+//!
+//! Invariant: decoding is total. Any bytes yield a command, a request for more bytes, or an error.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use serde::Deserialize;
+
+use super::{
+    ProtocolError,
+    command::{Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Hello, Publish, Target, Verdict},
+    fields::{FieldError, Fields},
+    journal::Park,
+    packet::{Kind, Packet},
+};
+
+/// The largest `length` of a frame.
+const FRAME_BYTES_MAX: usize = 256 << 20;
+/// The largest `length` of a link's first frame.
+const HELLO_BYTES_MAX: usize = 64 << 10;
+const ID_LENGTH: usize = 8;
+/// A longer name of a worker is cut off.
+const NAME_CHARS_MAX: usize = 64;
+/// The largest state that is saved for a socket.
+const STATE_BYTES_MAX: usize = 1 << 20;
+
+const VOLATILE: u8 = 1;
+const REPLAY: u8 = 1;
+const SESSION: u8 = 2;
+const LOCAL: u8 = 2;
+const SUBMIT: u8 = 4;
+const RESUBMIT: u8 = 8;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Response {
+    status: Option<u16>,
+    headers: Vec<(String, String)>,
+    body: Option<String>,
+}
+
+/// Removes the first frame from `buffer` and decodes it. Returns `None` while the frame is incomplete.
+pub(crate) fn decode(buffer: &mut BytesMut) -> Result<Option<Command>, ProtocolError> {
+    let Some(length) = next_length(buffer) else { return Ok(None) };
+    if !(1..=FRAME_BYTES_MAX).contains(&length) {
+        return Err(ProtocolError::Length(length));
+    }
+    if buffer.len() < 4 + length {
+        return Ok(None);
+    }
+    buffer.advance(4);
+    let kind = buffer.get_u8();
+    let mut fields = Fields::new(buffer.split_to(length - 1).freeze());
+    let malformed = |error: FieldError| ProtocolError::Malformed { kind, problem: error.to_string() };
+    let command = command(kind, &mut fields).map_err(malformed)?.ok_or(ProtocolError::UnknownKind(kind))?;
+    fields.finish().map_err(malformed)?;
+    Ok(Some(command))
+}
+
+/// As [`decode`], for the first frame of a link.
+pub(crate) fn decode_hello(buffer: &mut BytesMut) -> Result<Option<Hello>, ProtocolError> {
+    if let Some(length) = next_length(buffer).filter(|length| *length > HELLO_BYTES_MAX) {
+        return Err(ProtocolError::HelloLength(length));
+    }
+    match decode(buffer)? {
+        Some(Command::Hello(hello)) => Ok(Some(hello)),
+        Some(_) => Err(ProtocolError::Hello),
+        None => Ok(None),
+    }
+}
+
+fn next_length(buffer: &[u8]) -> Option<usize> {
+    buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
+}
+
+fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError> {
+    let millis = |fields: &mut Fields| fields.u32().map(|millis| Duration::from_millis(millis.into()));
+    Ok(Some(match kind {
+        65 => Command::Hello(hello(fields)?),
+        66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
+        68..=72 | 83 | 87..=89 | 92 => Command::Connection(fields.conn()?, action(kind, fields)?),
+        73 => {
+            let (target, flags) = target(fields)?;
+            let volatile = flags & VOLATILE != 0;
+            Command::Broadcast(Broadcast { target, volatile, position: 0, seq: fields.u64()?, packet: event(fields)? })
+        }
+        74 => {
+            let (request, timeout, (target, flags)) = (fields.u32()?, millis(fields)?, target(fields)?);
+            let broadcast =
+                Broadcast { target, volatile: flags & VOLATILE != 0, position: 0, seq: 0, packet: event(fields)? };
+            Command::BroadcastAck { request, timeout, broadcast }
+        }
+        75 | 76 => {
+            let ((target, _), rooms) = (target(fields)?, fields.list(Fields::str)?);
+            let change = if kind == 75 { Change::Join(rooms) } else { Change::Leave(rooms) };
+            Command::Bulk(Bulk { target, action: BulkAction::Membership(change), position: 0 })
+        }
+        77 => {
+            let (target, close) = target(fields)?;
+            Command::Bulk(Bulk { target, action: BulkAction::Disconnect { close: close == 1 }, position: 0 })
+        }
+        78 => Command::Publish(publish(fields)?),
+        79 => {
+            let (request, conn, namespace) = (fields.u32()?, fields.conn()?, fields.namespace()?);
+            let (room, range) = (fields.str()?, fields.json()?);
+            Command::Connection(conn, Action::JoinHistory { request, namespace, room, range })
+        }
+        80 => {
+            let (request, namespace) = (fields.u32()?, fields.namespace()?);
+            Command::Read { request, namespace, room: fields.str()?, range: fields.json()? }
+        }
+        81 => Command::Relay { receiver: fields.str()?, message: fields.bytes()? },
+        82 => Command::Sync { request: fields.u32()? },
+        84 => Command::Credit(fields.u32()?),
+        85 => Command::Stop(millis(fields)?),
+        86 => Command::Ping,
+        90 => Command::Ready,
+        91 => Command::Position(fields.u64()?),
+        93 => {
+            let (namespace, socket) = (fields.namespace()?, fields.str()?);
+            let park =
+                Park { claim: fields.u64()?, last: fields.u64()?, changes: fields.u32()?, state: state(fields)? };
+            Command::Park { namespace, socket, park }
+        }
+        94 => Command::Evicted { request: fields.u32()? },
+        _ => return Ok(None),
+    }))
+}
+
+fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
+    let rooms = |fields: &mut Fields| fields.list(Fields::str);
+    Ok(match kind {
+        68 => Action::Write { volatile: fields.u8()? & VOLATILE != 0, packet: fields.packet()? },
+        69 => {
+            let (namespace, flags) = (fields.namespace()?, fields.u8()?);
+            let (replay, session) = (flags & REPLAY != 0, flags & SESSION != 0);
+            Action::Admit(Admit { namespace, replay, session, rooms: rooms(fields)?, packet: fields.packet()? })
+        }
+        70 => Action::Membership { namespace: fields.namespace()?, change: Change::Join(rooms(fields)?) },
+        71 => Action::Membership { namespace: fields.namespace()?, change: Change::Leave(rooms(fields)?) },
+        83 => Action::Replay { namespace: fields.namespace()?, packets: fields.list(Fields::packet)? },
+        87 => Action::Save { namespace: fields.namespace()?, state: state(fields)? },
+        88 => Action::Released { kept: fields.u8()? == 1 },
+        89 => Action::Resumed { namespace: fields.namespace()? },
+        92 => Action::Emit { socket: fields.str()?, position: 0, previous: fields.u64()?, packet: event(fields)? },
+        _ => Action::Close,
+    })
+}
+
+/// Reads a socket's state. It is copied, because it outlives the link's read buffer. One that is too large is emptied.
+fn state(fields: &mut Fields) -> Result<Bytes, FieldError> {
+    let state = fields.bytes()?;
+    Ok(if state.len() <= STATE_BYTES_MAX { Bytes::copy_from_slice(&state) } else { Bytes::new() })
+}
+
+fn hello(fields: &mut Fields) -> Result<Hello, FieldError> {
+    let hello: Hello = fields.json()?;
+    if hello.id.len() != ID_LENGTH || !hello.id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+        return Err(FieldError::Invalid("the id must be 8 characters of A-Z, a-z and 0-9"));
+    }
+    // The name appears in logs and terminals.
+    let name = hello.name.chars().filter(|character| !character.is_control()).take(NAME_CHARS_MAX).collect();
+    Ok(Hello { name, ..hello })
+}
+
+fn verdict(accept: bool, response: Response) -> Result<Verdict, FieldError> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in response.headers {
+        // An application can derive a header from a client's input, so an invalid one must not end the link.
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
+            headers.try_append(name, value).map_err(|_| FieldError::Invalid("too many headers"))?;
+        }
+    }
+    if accept {
+        return Ok(Verdict::Accept(headers));
+    }
+    let status = response.status.and_then(|status| StatusCode::from_u16(status).ok());
+    let status = status.filter(|status| !status.is_informational()).unwrap_or(StatusCode::FORBIDDEN);
+    Ok(Verdict::Refuse { status, headers, body: response.body.unwrap_or_default() })
+}
+
+/// Reads a target, and the byte of flags that follows it in every frame.
+fn target(fields: &mut Fields) -> Result<(Target, u8), FieldError> {
+    let (namespace, rooms, except) = (fields.namespace()?, fields.list(Fields::str)?, fields.list(Fields::str)?);
+    let flags = fields.u8()?;
+    Ok((Target { namespace, rooms, except, local: flags & LOCAL != 0 }, flags))
+}
+
+fn event(fields: &mut Fields) -> Result<Packet, FieldError> {
+    let packet = fields.packet()?;
+    if packet.kind() == Kind::Event { Ok(packet) } else { Err(FieldError::Invalid("only an event can be broadcast")) }
+}
+
+fn publish(fields: &mut Fields) -> Result<Publish, FieldError> {
+    let (request, number, namespace, room) = (fields.u32()?, fields.u64()?, fields.namespace()?, fields.str()?);
+    let target = Target { namespace, rooms: vec![room.clone()], except: fields.list(Fields::str)?, local: false };
+    let flags = fields.u8()?;
+    let broadcast = Broadcast { target, volatile: false, position: 0, seq: fields.u64()?, packet: event(fields)? };
+    let submit = (flags & (SUBMIT | RESUBMIT) != 0).then_some(request);
+    Ok(Publish { number, room, submit, is_marker: flags & RESUBMIT == 0, broadcast })
+}

@@ -1,0 +1,25 @@
+//! The names under which the node knows the workers' rooms.
+//!
+//! Any string names a room of a worker, but the name of an internal room is empty or starts with a control character.
+//! Such names are escaped.
+
+use std::borrow::Cow;
+
+use mesh::room::RoomKey;
+
+const ESCAPE: char = '\u{2}';
+
+/// The node's name for a room that a worker names.
+pub(crate) fn escape(name: &str) -> Cow<'_, str> {
+    if name.chars().next().is_none_or(char::is_control) { format!("{ESCAPE}{name}").into() } else { name.into() }
+}
+
+/// The worker's name for a room of the node.
+pub(crate) fn unescape(name: &str) -> &str {
+    name.strip_prefix(ESCAPE).unwrap_or(name)
+}
+
+/// The key of a room that a worker names.
+pub(crate) fn room_key(namespace: &str, name: &str) -> RoomKey {
+    RoomKey::new(namespace, &escape(name))
+}

@@ -1,0 +1,40 @@
+// Numbers a worker's operations, and tracks which nodes may have missed some.
+
+import type { Member } from "../wire/inbound.js";
+import type { Link } from "./link.js";
+
+export class Positions {
+  #last = 0;
+  #shared = 0;
+  #hasLinked = false;
+  /** For each node without a link, the other links that were open when it lost that. */
+  readonly #survivors = new Map<Member["node"] | undefined, WeakSet<Link>>();
+
+  /** The position of the last operation for all nodes. */
+  get shared(): number {
+    return this.#shared;
+  }
+
+  /** The position for an operation that one node receives. */
+  next(): number {
+    return ++this.#last;
+  }
+
+  /** The position for an operation that all nodes receive. Those before the first link concern no client. */
+  nextShared(): number {
+    if (this.#hasLinked) this.#shared = this.#last + 1;
+    return this.next();
+  }
+
+  lost(node: Member["node"] | undefined, others: Link[]): void {
+    this.#survivors.set(node, new WeakSet(others));
+  }
+
+  /** Records a new link. Returns whether one of the `others` has carried the operations that its node has missed. */
+  linked(node: Member["node"] | undefined, others: Link[]): boolean {
+    this.#hasLinked = true;
+    const survivors = this.#survivors.get(node);
+    this.#survivors.delete(node);
+    return others.some((link) => survivors?.has(link) ?? true);
+  }
+}

@@ -1,0 +1,108 @@
+// A worker's part in the sessions that the cluster holds.
+//
+// `socket.emit` goes to the socket's node only. In case that node is lost, the worker keeps the events that the client
+// may not have received, and copies them to another node when the socket disconnects.
+
+import type { Socket } from "socket.io";
+import { connectionOf } from "../engine/connection.js";
+import type { Cluster } from "../link/cluster.js";
+import { frames, type SessionReport } from "../wire/outbound.js";
+import { copyOf, type Packet, sizeOf } from "../wire/packet.js";
+
+/** Above this total, each session keeps only its equal share of it. */
+const KEPT_BYTES = 16 * 1024 * 1024;
+/** The most that a client may miss. */
+const SESSION_BYTES_MAX = 4 * 1024 * 1024;
+
+interface Held extends SessionReport {
+  emits: { position: number; previous: number; packet: Packet }[];
+  bytes: number;
+  /** `last` at the client's previous pong. */
+  lastAtPong: number;
+}
+
+export class HeldSessions {
+  readonly #cluster: Cluster;
+  readonly #sessions = new Map<Socket, Held>();
+  #bytes = 0;
+
+  constructor(cluster: Cluster) {
+    this.#cluster = cluster;
+  }
+
+  open(socket: Socket, claim: number): void {
+    this.#sessions.set(socket, { claim, last: 0, changes: 0, emits: [], bytes: 0, lastAtPong: 0 });
+  }
+
+  /** Undefined if the cluster does not hold the socket's session. */
+  claimOf(socket: Socket | undefined): number | undefined {
+    return socket && this.#sessions.get(socket)?.claim;
+  }
+
+  /** Counts a join or a leave that was sent to the socket's node. */
+  countChange(socket: Socket): void {
+    const held = this.#sessions.get(socket);
+    if (held) held.changes++;
+  }
+
+  emit(socket: Socket, packet: Packet): void {
+    const [held, { link, conn }] = [this.#sessions.get(socket), connectionOf(socket)];
+    if (!held) return;
+    const position = this.#cluster.positions.next();
+    link.sendAt(position, frames.emit(conn, socket.id, held.last, packet));
+    held.emits.push({ position, previous: held.last, packet: copyOf(packet) });
+    held.last = position;
+    this.#count(held, sizeOf(packet));
+    const most = Math.min(SESSION_BYTES_MAX, this.#bytes > KEPT_BYTES ? KEPT_BYTES / this.#sessions.size : Infinity);
+    if (held.bytes > most) this.#dropWhile(held, () => held.bytes > 0.75 * most);
+  }
+
+  /** A pong replies to a ping that followed the previous pong, so the client has the events from before that. */
+  confirm(socket: Socket): void {
+    const held = this.#sessions.get(socket);
+    if (!held) return;
+    this.#dropWhile(held, (position) => position <= held.lastAtPong);
+    held.lastAtPong = held.last;
+  }
+
+  /** Sends the nodes the last state of a socket that has disconnected. An empty one ends the session. */
+  park(socket: Socket, state: string): void {
+    const held = this.#sessions.get(socket);
+    if (!held) return;
+    const others = this.#cluster.preferred.filter((link) => link.revised && link !== connectionOf(socket).link);
+    const backup = state ? others[Math.floor(Math.random() * others.length)] : undefined;
+    for (const { position, previous, packet } of held.emits)
+      backup?.sendAt(position, frames.emit(0, socket.id, previous, packet));
+    this.#sendPark(frames.park(socket.nsp.name, socket.id, held, Buffer.from(state)));
+  }
+
+  /** Ends a session that this worker cannot restore. */
+  discard(namespace: string, id: string, claim: number): void {
+    this.#sendPark(frames.park(namespace, id, { claim, last: 0, changes: 0 }, Buffer.alloc(0)));
+  }
+
+  forget(socket: Socket): void {
+    this.#bytes -= this.#sessions.get(socket)?.bytes ?? 0;
+    this.#sessions.delete(socket);
+  }
+
+  #sendPark(frame: Buffer): void {
+    const position = this.#cluster.positions.nextShared();
+    for (const link of this.#cluster.links) if (link.revised) link.sendAt(position, frame);
+  }
+
+  #dropWhile(held: Held, condition: (position: number) => boolean): void {
+    let dropped = 0;
+    for (const { position, packet } of held.emits) {
+      if (!condition(position)) break;
+      this.#count(held, -sizeOf(packet));
+      dropped++;
+    }
+    held.emits.splice(0, dropped);
+  }
+
+  #count(held: Held, bytes: number): void {
+    held.bytes += bytes;
+    this.#bytes += bytes;
+  }
+}

@@ -1,0 +1,85 @@
+// Sends each socket's state to its node when it has changed. Changes of `socket.data` cannot be observed, so every
+// socket is compared with its last state about once a second.
+
+import type { Socket } from "socket.io";
+import { admittedConnection, connectionOf } from "../engine/connection.js";
+import { messageOf, type Report, StarlingError } from "../errors.js";
+import { socketInternals } from "../internals.js";
+import { frames } from "../wire/outbound.js";
+import type { HeldSessions } from "./held.js";
+import { encodeState } from "./state.js";
+
+/** A round over all sockets takes this many steps, so that none blocks the event loop for long. */
+const STEPS = 9;
+const STEP_MS = 100;
+
+export class Saver {
+  readonly #held: HeldSessions;
+  readonly #report: Report;
+  /** Each socket with its last state. */
+  readonly #saved = new Map<Socket, string>();
+  readonly #reported = new Set<string>();
+  #round = this.#saved.keys();
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(held: HeldSessions, report: Report) {
+    this.#held = held;
+    this.#report = report;
+  }
+
+  /** Saves a socket now, and from now on until `forget`. */
+  save(socket: Socket): void {
+    const connection = admittedConnection(socket);
+    if (!connection) return;
+    const state = this.encode(socket);
+    if (state === this.#saved.get(socket)) return;
+    this.#saved.set(socket, state);
+    this.#timer ??= setInterval(() => this.#step(), STEP_MS).unref();
+    connection.link.send(frames.save(connection.conn, socket.nsp.name, Buffer.from(state)));
+  }
+
+  forget(socket: Socket): void {
+    this.#saved.delete(socket);
+    if (this.#saved.size > 0) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
+  }
+
+  /** Returns an empty state if the socket's data cannot be saved. */
+  encode(socket: Socket, rooms: Iterable<unknown> = socket.rooms): string {
+    const numbers = [...rooms].filter((room) => typeof room === "number");
+    const state = {
+      data: socket.data as unknown,
+      issued: socket.handshake.issued,
+      pid: socketInternals(socket).pid,
+      claim: this.#held.claimOf(socket),
+      id: connectionOf(socket).entry(socket.nsp.name)?.id === socket.id ? undefined : socket.id,
+      numbers: numbers.length > 0 ? numbers : undefined,
+    };
+    try {
+      return encodeState(state, this.#flattened);
+    } catch (error) {
+      this.#warnOnce(`socket.data cannot be saved, so its client will reconnect as a new one: ${messageOf(error)}`);
+      return "";
+    }
+  }
+
+  readonly #flattened = (name: string): void => {
+    this.#warnOnce(
+      `socket.data holds a ${name}. Only plain data is saved: rebuild the rest when socket.recovered is set`,
+    );
+  };
+
+  #warnOnce(message: string): void {
+    if (this.#reported.has(message)) return;
+    this.#reported.add(message);
+    this.#report(new StarlingError("data_not_saved", message));
+  }
+
+  #step(): void {
+    for (let left = Math.ceil(this.#saved.size / STEPS); left > 0; left--) {
+      const socket = this.#round.next().value ?? (this.#round = this.#saved.keys()).next().value;
+      if (socket) this.save(socket);
+    }
+  }
+}

@@ -1,0 +1,69 @@
+// Encodes what a node keeps of a socket for the next worker.
+//
+// The first byte names the format: `J` for JSON, or `V` for V8's serialization if JSON would change a value.
+
+import { isDate, isMap, isRegExp, isSet } from "node:util/types";
+import { deserialize, serialize } from "node:v8";
+
+const STATE_BYTES_MAX = 1024 * 1024;
+const DEPTH_MAX = 64;
+
+export interface State {
+  data: unknown;
+  /** `handshake.issued` */
+  issued: number;
+  pid?: string | undefined;
+  /** Present if the cluster holds the socket's session. */
+  claim?: number | undefined;
+  /** Present if the node knows the socket under another id. */
+  id?: string | undefined;
+  /** The rooms that the application has named by numbers. */
+  numbers?: number[] | undefined;
+}
+
+/**
+ * Returns a string, which is cheap to keep and compare. `flattened` receives the name of each class whose instance is
+ * saved as plain data. Throws if the state cannot be saved.
+ */
+export function encodeState(state: State, flattened: (name: string) => void): string {
+  let isJson = true;
+  const copy = (value: unknown, depth: number): unknown => {
+    if (depth > DEPTH_MAX) throw new TypeError("it is circular, or nested too deeply");
+    if (typeof value === "function" || typeof value === "symbol") return void flattened(typeof value);
+    if (typeof value !== "object" || value === null) {
+      if (typeof value === "bigint" || (typeof value === "number" && !Number.isFinite(value))) isJson = false;
+      return value;
+    }
+    const inner = (item: unknown) => copy(item, depth + 1);
+    if (Array.isArray(value)) return value.map(inner);
+    const prototype: unknown = Object.getPrototypeOf(value);
+    if (prototype !== Object.prototype && prototype !== null) {
+      const builtIn = copyBuiltIn(value, inner);
+      isJson &&= !builtIn;
+      if (builtIn) return builtIn;
+      flattened(value.constructor?.name);
+      if ("toJSON" in value && typeof value.toJSON === "function") return inner(value.toJSON());
+    }
+    return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, inner(item)]));
+  };
+  const plain = { ...state, data: copy(state.data, 0) };
+  const encoded = isJson ? `J${JSON.stringify(plain)}` : `V${serialize(plain).toString("base64")}`;
+  if (Buffer.byteLength(encoded) > STATE_BYTES_MAX) throw new RangeError("it is larger than 1 MiB");
+  return encoded;
+}
+
+function copyBuiltIn(value: object, inner: (item: unknown) => unknown): object | undefined {
+  if (isMap(value)) return new Map(Array.from(value, ([key, item]) => [inner(key), inner(item)]));
+  if (isSet(value)) return new Set(Array.from(value, inner));
+  return isDate(value) || isRegExp(value) || ArrayBuffer.isView(value) || value instanceof ArrayBuffer
+    ? value
+    : undefined;
+}
+
+/** Throws if another package, or a newer Node.js, has written the state. */
+export function decodeState(state: Buffer): State {
+  const [format, body] = [state.toString("latin1", 0, 1), state.toString("utf8", 1)];
+  if (format === "J") return JSON.parse(body) as State;
+  if (format === "V") return deserialize(Buffer.from(body, "base64")) as State;
+  throw new TypeError("its format is unknown");
+}

@@ -1,0 +1,202 @@
+// Connection state recovery that the cluster holds.
+
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import * as harness from "./lib/harness.mjs";
+
+const { connect, connectTo, eventually, next, post, range, received } = harness;
+const OPTIONS = { server: { connectionStateRecovery: {} } };
+
+/** Makes a client lose its connection. With `silently` the node does not notice, and goes on sending. */
+function drop(client, silently) {
+  const { engine } = client.io;
+  const { ws } = engine.transport;
+  if (silently) engine.transport.doClose = () => {};
+  harness.defer(() => ws.terminate());
+  engine.transport.onError("cut");
+}
+
+/** Resolves to whether the client has recovered. */
+async function reconnect(client, node) {
+  client.io.uri = node.url;
+  await next(client.connect(), "connect");
+  return Boolean(client.recovered);
+}
+
+/** The arguments of the client's events `n`, once everything that a worker has sent has arrived. */
+async function settled(client, { io }) {
+  await io
+    .to(client.id)
+    .timeout(20_000)
+    .emitWithAck("settled", void client.once("settled", (_, reply) => reply()));
+  return received(client, "n");
+}
+
+describe("recovery", () => {
+  const nodes = harness.sharedNodes(3, "store.history.size = 5");
+  const start = (setUp, options = OPTIONS) => harness.startWorker(nodes, setUp, options);
+  const publish = (room, n) => post(nodes[2], "publish", { room, event: "n", args: [n] });
+
+  async function member(worker, rooms, node = nodes[0]) {
+    const [client, socket] = await connectTo(worker, node);
+    socket.join(rooms);
+    await settled(client, worker);
+    return [client, socket];
+  }
+
+  for (const silently of [false, true]) {
+    const when = silently ? "before its node has noticed" : "while it is offline";
+
+    test(`a client gets what every source has sent ${when}`, async () => {
+      const [worker, other] = [await start(), await start()];
+      const chat = `chat:${silently}`;
+      const [ann, socket] = await member(worker, ["plain", chat]);
+      socket.data.cart = 3;
+      const { id } = ann;
+      const expected = [];
+      for (const node of [nodes[1], nodes[1], nodes[0]]) {
+        const own = [worker, other].map(({ io }) => io.sockets.sockets.get(id)).find(Boolean);
+        drop(ann, silently);
+        if (!silently) await next(own, "disconnect");
+        const n = () => expected[expected.push(`event ${expected.length}`) - 1];
+        own.emit("n", n());
+        own.to("plain").emit("n", "excluded");
+        for (const target of [["plain", chat], ...Array(8).fill(chat), id, []]) own.nsp.to(target).emit("n", n());
+        for (const each of [worker, other]) await each.starling.history(chat, { last: 1 });
+        for (const room of ["plain", chat, id, undefined]) await publish(room, n());
+        assert.equal(await reconnect(ann, node), true);
+        const got = await settled(ann, worker);
+        assert.deepEqual(got.toSorted(), expected.toSorted());
+        const ofWorker = expected.slice(-16, -4);
+        assert.deepEqual(
+          got.filter((each) => ofWorker.includes(each)),
+          ofWorker,
+        );
+        const sockets = await worker.io.in("plain").fetchSockets();
+        assert.deepEqual(
+          sockets.map((each) => [each.id, each.data]),
+          [[id, { cart: 3 }]],
+        );
+      }
+    });
+
+    test(`joins, leaves and disconnects apply ${when}`, async () => {
+      const worker = await start();
+      const { io } = worker;
+      const members = [];
+      for (const name of ["left", "joined", "api-left", "kicked", "api-kicked"])
+        members.push(await member(worker, name === "joined" ? name : [name, "private"]));
+      for (const [client] of members) drop(client, silently);
+      if (!silently) await eventually(() => io.sockets.sockets.size === 0);
+      await post(nodes[1], "leave", { room: "api-left", rooms: ["private"] });
+      await post(nodes[1], "disconnect", { room: "api-kicked" });
+      io.to("private").emit("n", 0);
+      io.in("left").socketsLeave("private");
+      io.in("joined").socketsJoin("private");
+      io.in("kicked").disconnectSockets();
+      io.to("private").emit("n", 1);
+      const results = [];
+      for (const [client] of members) results.push([await reconnect(client, nodes[1])]);
+      io.to("private").emit("n", 2);
+      for (const [at, [client]] of members.entries()) results[at].push(await settled(client, worker));
+      assert.deepEqual(results, [
+        [true, [0]],
+        [true, [1, 2]],
+        [true, []],
+        [false, []],
+        [false, []],
+      ]);
+    });
+  }
+
+  test("a flood fails only the recovery of its own room, and a forged token recovers nothing", async () => {
+    const worker = await start();
+    const clients = [];
+    for (const room of ["quiet", "busy", "quiet"]) clients.push((await member(worker, room))[0]);
+    for (const each of clients) drop(each);
+    await eventually(() => worker.io.sockets.sockets.size === 0);
+    worker.io.to("quiet").emit("n", 0);
+    for (const n of range(16)) worker.io.to("busy").emit("n", n, Buffer.alloc(512 * 1024));
+    await worker.io.timeout(20_000).emitWithAck("applied");
+    clients[2]._lastOffset = "forged";
+    assert.deepEqual(await Promise.all(clients.map((each) => reconnect(each, nodes[1]))), [true, false, false]);
+    assert.deepEqual(await Promise.all(clients.map((each) => settled(each, worker))), [[0], [], []]);
+  });
+
+  test("a session with many rooms survives a crash of the only worker", async () => {
+    const old = await harness.startProcess(nodes, "old", OPTIONS);
+    const ann = await connect(nodes[0]);
+    await ann.emitWithAck("keep", range(200).map(String), { cart: 3 });
+    await ann.emitWithAck("saved");
+    old.kill("SIGKILL");
+    await next(ann, "disconnect");
+    await publish("199", 0);
+    const worker = await start();
+    assert.equal(await reconnect(ann, nodes[1]), true);
+    assert.deepEqual(await settled(ann, worker), [0]);
+    const { rooms, data } = worker.io.sockets.sockets.get(ann.id);
+    assert.deepEqual([rooms.size, data], [201, { cart: 3 }]);
+  });
+
+  test("a session expires, and survives a refusal by middleware", async () => {
+    let refusal;
+    const setUp = (io) => io.use((_socket, go) => go(refusal));
+    const worker = await start(setUp, { server: { connectionStateRecovery: { skipMiddlewares: false } } });
+    const [ann] = await member(worker, "plain");
+    drop(ann);
+    refusal = new Error("not now");
+    await next(ann.connect(), "connect_error");
+    refusal = undefined;
+    worker.io.to("plain").emit("n", 0);
+    assert.equal(await reconnect(ann, nodes[1]), true);
+    assert.deepEqual(await settled(ann, worker), [0]);
+    await Promise.all([next(ann, "disconnect"), worker.starling.close({ window: 0 })]);
+    await start(undefined, { server: { connectionStateRecovery: { maxDisconnectionDuration: 1 } } });
+    assert.equal(await reconnect(ann, nodes[1]), false);
+  });
+
+  test("socket.emit reaches only the socket's node", async () => {
+    const [worker] = [await start(), await start()];
+    const [ann, socket] = await member(worker, []);
+    const bytes = () => nodes[1].metric("starling_worker_bytes_total");
+    const before = await bytes();
+    socket.emit("n", "x".repeat(500_000));
+    assert.equal((await settled(ann, worker)).length, 1);
+    assert.ok((await bytes()) - before < 100_000);
+  });
+
+  for (const how of ["frozen", "restarted"]) {
+    test(`a client of a ${how} node gets its own events and the broadcasts`, async () => {
+      await harness.healed(nodes);
+      const worker = await start();
+      const [ann] = await member(worker, ["plain", "chat:lost"], nodes[1]);
+      // A recovery completes only when the session's record is replicated.
+      drop(ann);
+      assert.equal(await reconnect(ann, nodes[1]), true);
+      const socket = worker.io.sockets.sockets.get(ann.id);
+      harness.freeze(nodes[1]);
+      drop(ann);
+      socket.emit("n", 0);
+      worker.io.to("chat:lost").emit("n", 1);
+      socket.emit("n", 2);
+      worker.io.to("plain").emit("n", 3);
+      if (how === "restarted") await nodes[1].stop("SIGKILL").then(() => nodes[1].start());
+      assert.equal(await reconnect(ann, nodes[how === "restarted" ? 1 : 2]), true);
+      assert.deepEqual(await settled(ann, worker), range(4));
+    });
+  }
+});
+
+describe("recovery on one node", () => {
+  const nodes = harness.sharedNodes(1);
+
+  test("a client does not recover if broadcasts were lost with the node", async () => {
+    const { io, starling } = await harness.startWorker(nodes, undefined, OPTIONS);
+    const ann = await connect(nodes[0]);
+    await nodes[0].stop();
+    io.emit("n", 0);
+    await nodes[0].start();
+    await eventually(() => starling.nodes.length === 1);
+    assert.equal(await reconnect(ann, nodes[0]), false);
+  });
+});
