@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-const WORKERS: [&str; 2] = ["worker-a", "worker-b"];
+const WORKERS: [&str; 2] = ["workerAA", "workerBB"];
 
 /// A connected socket of the first worker, and a node's journal.
 #[derive(Default)]

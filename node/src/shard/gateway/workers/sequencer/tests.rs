@@ -1,5 +1,6 @@
 //! Tests of the ways in which markers and frames meet, or fail to.
 
+use bytestring::ByteString;
 use mesh::{NodeId, wire::message::Origin};
 
 use super::*;
