@@ -118,7 +118,7 @@ fn simulate(target: &str, test: &str, arguments: &[(&str, String)]) -> Result<bo
 
 /// Runs a test of the membership simulator in a copy of the tree. Returns a description if a scenario fails.
 fn run_scenarios(copy: &TreeCopy, test: &str, seeds: u64) -> Result<Option<String>> {
-    let build = ["test", "--release", "--locked", "-p", "mesh", "--lib"];
+    let build = ["test", "--profile=quick", "--locked", "-p", "mesh", "--lib"];
     run::check(&mut copy.cargo(&[&build[..], &["--no-run"]].concat()))?;
     let mut cargo = copy.cargo(&[&build[..], &["--", "--ignored", "--exact", "--nocapture", test]].concat());
     let finished = run::tee(cargo.env("SIM_SEEDS", seeds.to_string()))?;
