@@ -161,8 +161,11 @@ workers:
   args: []
   env: []
   envFrom: []
-  # The application's own HTTP port, if it has one. It gets a readiness probe and the Service NAME-worker.
+  # The application's own HTTP port, if it has one. It gets a probe and the Service NAME-worker.
   port: null
+  # A free port, such as 3003. The worker package serves its state there, and the pod is ready only while it is linked
+  # to a node. Leave it unset only for a package that does not read STARLING_READY_PORT: its pods would never be ready.
+  readyPort: null
   resources: {}
   podAnnotations: {}
   # The default user is `node` in the official Node.js images.

@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 
 /// The options that no kustomization has.
 pub(super) const WORKERS: &str = "--set workers.enabled=true,workers.image=app:1,workers.port=8080 \
+    --set workers.readyPort=3003 \
     --set ingress.enabled=true,ingress.host=chat.example.com,ingress.tlsSecretName=chat,networkPolicy.enabled=true";
 const KEYS: &str = "k8s/chart/files/config-keys.txt";
 const REFERENCE: &str = "docs/reference/configuration-keys.md";
 
 /// Mistakes in the values, each with a text that the error must contain.
-const REFUSED: [(&str, &str); 15] = [
+const REFUSED: [(&str, &str); 16] = [
     ("replicaCount=3", "replicaCount"),
     ("replicas=three", "replicas"),
     ("image.tags=1", "tags"),
@@ -22,6 +23,7 @@ const REFUSED: [(&str, &str); 15] = [
     ("persistence.size=10GB", "size"),
     ("workers.enable=true", "enable"),
     ("workers.image=app:1", "needs workers.enabled"),
+    ("workers.port=8080,workers.readyPort=8080", "must differ"),
     ("config.limits.conections=5", "config.limits.conections is not a configuration key"),
     ("config.namespace[0].name=/,config.namespace[0].allow_joins=member", "config.namespace.allow_joins is not"),
     ("config.auth.jwt=true", "config.auth.jwt is a table"),
@@ -44,7 +46,37 @@ pub(super) fn check(report: &mut Report) -> Result<()> {
     let read = |file: &str| std::fs::read_to_string(run::root().join(file));
     report.add(KEYS, 1, key_differences(&read(KEYS)?, &read(REFERENCE)?));
     report.add("restarts", 1, restarts()?);
+    report.add("workers", 1, workers()?);
     Ok(())
+}
+
+/// Checks the workers' budget, spread and probes. Without `readyPort`, no probe may depend on the worker package.
+fn workers() -> Result<Vec<String>> {
+    const PARTS: [&str; 6] = [
+        "kind: PodDisruptionBudget",
+        "topologySpreadConstraints:",
+        "name: STARLING_READY_PORT value: \"3003\"",
+        "readinessProbe: httpGet: path: / port: 3003",
+        "readinessProbe: tcpSocket: port: http",
+        "startupProbe: tcpSocket: port: http",
+    ];
+    let mut findings = Vec::new();
+    for (values, expected) in [
+        ("workers.replicas=2", [true, true, false, false, false, false]),
+        ("workers.port=8080", [true, true, false, false, true, false]),
+        ("workers.readyPort=3003", [true, true, true, true, false, false]),
+        ("workers.port=8080,workers.readyPort=3003", [true, true, true, true, false, true]),
+    ] {
+        let mut helm = template("starling", &format!("--set workers.enabled=true,workers.image=app:1,{values}"))?;
+        let yaml = run::output(helm.args(["--show-only", "templates/workers.yaml"]))?;
+        let words = yaml.split_whitespace().collect::<Vec<_>>().join(" ");
+        for (part, expected) in PARTS.iter().zip(expected) {
+            if words.contains(part) != expected {
+                findings.push(format!("with {values}, `{part}` is {}", if expected { "missing" } else { "present" }));
+            }
+        }
+    }
+    Ok(findings)
 }
 
 /// Checks that a changed configuration restarts the pods, and that scaling does not.
