@@ -10,6 +10,8 @@ use std::process::{Command, Stdio};
 
 /// The version of cargo-nextest that is installed if it is missing.
 const NEXTEST: &str = "0.9.143";
+/// The version of cargo-semver-checks that is installed if it is missing. It must read the toolchain's rustdoc format.
+const SEMVER_CHECKS: &str = "0.47.0";
 /// The conda-forge package with `kubectl`, which includes kustomize.
 const KUBECTL_PACKAGE: &str = "kubernetes-client>=1.30";
 /// The oldest Node.js whose built-in test runner supports the suites.
@@ -45,13 +47,22 @@ pub(crate) fn everything() -> Result<()> {
 
 /// Installs cargo-nextest from source if it is missing.
 pub(crate) fn nextest() -> Result<()> {
+    subcommand("nextest", NEXTEST, &[])
+}
+
+/// Installs cargo-semver-checks from source if it is missing. Optimising it would take longer than many runs.
+pub(crate) fn semver_checks() -> Result<()> {
+    subcommand("semver-checks", SEMVER_CHECKS, &["--debug", "--config", "profile.dev.debug=false"])
+}
+
+fn subcommand(name: &str, wanted: &str, options: &[&str]) -> Result<()> {
     // Check through cargo, which also finds subcommands in its own `bin` folder when that is not on the search path.
-    let version = run::cargo(&["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    let version = run::cargo(&[name, "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
     if version.is_ok_and(|version| version.success()) {
         return Ok(());
     }
-    println!("installing cargo-nextest {NEXTEST} (once, some minutes)");
-    run::check(&mut run::cargo(&["install", "--locked", "cargo-nextest", "--version", NEXTEST]))
+    println!("installing cargo-{name} {wanted} (once, some minutes)");
+    run::check(run::cargo(&["install", "--locked", &format!("cargo-{name}"), "--version", wanted]).args(options))
 }
 
 /// Installs the npm packages of the end-to-end tests.
@@ -81,15 +92,16 @@ pub(crate) fn npm_of(folder: &Path) -> Result<()> {
 
 /// Builds `starling-client` and returns its folder.
 pub(crate) fn client() -> Result<PathBuf> {
-    let folder = run::root().join("client");
-    npm_of(&folder)?;
-    run::check(run::command("npm").args(["run", "build"]).current_dir(&folder))?;
-    Ok(folder)
+    npm_build(run::root().join("client"))
 }
 
 /// Builds `starling-worker` for Node.js and returns its folder.
 pub(crate) fn worker_js() -> Result<PathBuf> {
-    let folder = run::root().join("worker/js");
+    npm_build(run::root().join("worker/js"))
+}
+
+/// Builds the npm package in this folder, and returns the folder.
+pub(crate) fn npm_build(folder: PathBuf) -> Result<PathBuf> {
     npm_of(&folder)?;
     run::check(run::command("npm").args(["run", "build"]).current_dir(&folder))?;
     Ok(folder)

@@ -10,6 +10,7 @@ mod backend;
 mod bench;
 mod chaos;
 mod clock;
+mod compat;
 mod counts;
 mod default_limits;
 mod dist;
@@ -25,6 +26,7 @@ mod kube;
 mod macos;
 mod model;
 mod notices;
+mod released;
 mod run;
 mod server;
 mod sim;
@@ -58,6 +60,8 @@ enum Command {
     },
     /// Check the repository conventions.
     Tidy,
+    /// Check that Rust programs written for the latest release still compile against the library crates.
+    Compat(compat::Options),
     /// Type-check the `starling` binary for macOS, without building or running it.
     CheckMacos(macos::Options),
     /// Build the container image: target/image.tar, and the folder that the Dockerfile copies.
@@ -127,6 +131,7 @@ fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Test { only, list } => steps::test(&only, list),
         Command::Tidy => tidy::command(),
+        Command::Compat(options) => compat::command(&options),
         Command::CheckMacos(options) => macos::command(&options),
         Command::Image(options) => image::command(&options),
         Command::Dist(options) => dist::command(&options),
