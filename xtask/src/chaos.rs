@@ -2,7 +2,9 @@
 //!
 //! Invariant: `dist` binaries are the default, because the pauses of a debug build are not representative.
 
-use crate::{counts::Count, install, run, steps};
+pub(crate) mod workers;
+
+use crate::{counts::Count, install, released, run, steps};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use std::path::PathBuf;
@@ -23,8 +25,8 @@ pub(crate) struct Options {
     /// The directory for data, logs and records [default: `chaos` in the target directory].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// `form`, `kill`, `stop`, `cut`, `loss`, `scale`, `roll`, `sessions`, `operations` or `upgrade`, and its options:
-    /// see `chaos kill --help`.
+    /// `form`, `kill`, `stop`, `cut`, `loss`, `scale`, `roll`, `sessions`, `operations`, `upgrade` or `workers`, and
+    /// its options: see `chaos kill --help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
     chaos: Vec<String>,
 }
@@ -32,6 +34,9 @@ pub(crate) struct Options {
 /// Builds and runs the scenario. Returns true if every guarantee held.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
+    if let Some(("workers", arguments)) = options.chaos.split_first().map(|(first, rest)| (first.as_str(), rest)) {
+        return workers::command(options, arguments);
+    }
     if options.binary.is_some() {
         build(options.debug)?;
     } else if options.debug {
@@ -69,17 +74,7 @@ fn needs_released(arguments: &[String]) -> bool {
 
 /// Builds the released version from the git history in a directory of its own; returns its binary.
 pub(crate) fn build_released(debug: bool) -> Result<PathBuf> {
-    let folder = run::target().join(format!("released-{RELEASED}"));
-    let (archive, tree, target) = (folder.join("source.tar"), folder.join("tree"), folder.join("target"));
-    std::fs::create_dir_all(&tree).with_context(|| format!("cannot create {}", tree.display()))?;
-    run::check(run::command("git").args(["archive", RELEASED, "--output"]).arg(&archive))
-        .with_context(|| format!("cannot export commit {RELEASED}: fetch the full history, or pass --from FILE"))?;
-    // The extracted files have the commit's timestamp, so cargo does not rebuild them on later runs.
-    run::check(run::command("tar").arg("-xf").arg(&archive).arg("-C").arg(&tree))?;
-    let (profile, output) = if debug { ("dev", "debug") } else { ("release", "release") };
-    let mut cargo = run::cargo(&["build", "--profile", profile, "--locked", "-p", "node", "--bin", "starling"]);
-    run::check(cargo.current_dir(&tree).env("CARGO_TARGET_DIR", &target))?;
-    Ok(target.join(output).join("starling"))
+    released::build(RELEASED, debug).context("cannot build the released version: name its binary instead")
 }
 
 /// Runs the short scenarios of `cargo xtask test`: cluster formation, kills, scaling, a rolling restart, session
@@ -132,6 +127,10 @@ const SHORT: [&[&str]; 6] = [
 fn rounds(chaos: &mut Command, kind: &str) -> Result<Count> {
     chaos.arg("--binary").arg(steps::binaries().join("starling"));
     chaos.arg("--dir").arg(run::target().join("chaos").join(kind)).env("STARLING_E2E", install::e2e());
+    count_rounds(chaos, kind)
+}
+
+fn count_rounds(chaos: &mut Command, kind: &str) -> Result<Count> {
     let finished = run::tee(chaos)?;
     if finished.output.lines().any(|line| line.starts_with("SKIPPED: ")) {
         return Ok(Count::default());

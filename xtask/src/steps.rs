@@ -28,7 +28,7 @@ const fn step(name: &'static str, lane: Lane, description: &'static str, run: fn
     Step { name, lane, description, run }
 }
 
-const STEPS: [Step; 22] = [
+const STEPS: [Step; 23] = [
     step("fmt", Tools, "the sources are formatted", fmt),
     step("install", Tools, "what is missing is installed", installed),
     step("tidy", Tools, "the repository conventions hold", tidied),
@@ -49,6 +49,7 @@ const STEPS: [Step; 22] = [
     step("e2e-python", Processes, "python-socketio on one and on three processes", e2e_python),
     step("worker-js", Processes, "socket.io applications run behind real nodes", workers::js),
     step("worker-py", Processes, "python-socketio applications run behind real nodes", workers::python),
+    step("worker-chaos", Processes, "workers deploy and crash; clients lose nothing", chaos::workers::short),
     step("docs", Processes, "the commands in README.md and docs/ succeed", docs::run),
     step("nextest", Processes, "the other unit and integration tests of all crates", nextest),
 ];

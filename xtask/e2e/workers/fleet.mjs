@@ -1,0 +1,195 @@
+// The processes of a trial. The fleet starts and signals nodes and workers, and records each fault that it injects.
+
+import { spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { appendFileSync, openSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { Node, formed, freePorts } from "../lib/cluster.mjs";
+import { freeze } from "../lib/freeze.mjs";
+import { until } from "../lib/wait.mjs";
+import { now } from "./clock.mjs";
+
+export const WAIT_MS = 60_000;
+/** A node's report on its peers can be this old. */
+const REPORT_AGE_MS = 2500;
+const SETTINGS = `
+workers = { enabled = true, history = ["chat:*"], timeout = "12s" }
+socketio = { ping_interval = "3s", ping_timeout = "10s" }
+limits = { per_ip = 0, per_ip_rate = 0 }
+drain.window = "1s"
+`;
+
+export class Fleet {
+  #options;
+  #record;
+  #nodes = [];
+  #workers = [];
+  /** The processes that have started and have received no signal since. */
+  #healthy = new Set();
+  #signalled = new WeakSet();
+  #unsafeAt = 0;
+
+  constructor(options, record) {
+    [this.#options, this.#record] = [options, record];
+    process.once("exit", () => this.#workers.forEach(({ child }) => child.kill("SIGKILL")));
+  }
+
+  get nodes() {
+    return this.#nodes.filter((node) => this.#healthy.has(node));
+  }
+
+  get workers() {
+    return this.#workers.filter((worker) => this.#healthy.has(worker));
+  }
+
+  /** A node that is not running. */
+  get spare() {
+    return this.#nodes.find((node) => !this.#healthy.has(node));
+  }
+
+  #path(name) {
+    return join(this.#options.dir, name);
+  }
+
+  /** Starts three workers and three nodes at once, so that the workers have to wait. A version is `{binary, packages}`. */
+  async start(version) {
+    writeFileSync(this.#path("starling.toml"), SETTINGS);
+    writeFileSync(this.#path("cluster.key"), randomBytes(32).toString("hex"), { mode: 0o600 });
+    const ports = await freePorts(4);
+    this.#nodes = ports.map((own, index) => {
+      const name = `gw-${index}`;
+      const flags = ["--node", name, "--data-dir", this.#path(name), "--config", this.#path("starling.toml")];
+      flags.push("--cluster-key-file", this.#path("cluster.key"), "--mesh-listen", `127.0.0.1:${own.mesh}`);
+      flags.push("--listen", `127.0.0.1:${own.client}`, "--admin-listen", `127.0.0.1:${own.admin}`);
+      for (const other of ports.slice(0, 3)) if (other !== own) flags.push("--seed", `127.0.0.1:${other.mesh}`);
+      return new Node(name, flags, own, {});
+    });
+    await Promise.all(this.#nodes.slice(0, 3).flatMap((node) => [this.startWorker(version, node), this.startNode(node, version)]));
+  }
+
+  async startNode(node, { binary } = this.#options.current) {
+    node.binary = binary;
+    const ready = node.start();
+    const log = (text) => appendFileSync(this.#path(`${node.name}.log`), text);
+    for (const stream of [node.child.stdout, node.child.stderr]) stream.on("data", log);
+    this.#watch(node);
+    await ready;
+    this.#unsafeAt = now();
+    this.#healthy.add(node);
+  }
+
+  async startWorker({ packages } = this.#options.current, node = this.nodes[this.#workers.length % this.nodes.length]) {
+    const { language, python, groups, closeWindow } = this.#options;
+    const name = `w${this.#workers.length}`;
+    const journal = this.#path(`${name}.jsonl`);
+    writeFileSync(journal, "");
+    const [program, script] = language === "python" ? [python, "application.py"] : [process.execPath, "application.mjs"];
+    const settings = JSON.stringify({ name, url: node.admin, journal, groups, packages, closeWindow });
+    const child = spawn(program, [fileURLToPath(new URL(script, import.meta.url)), settings], {
+      stdio: ["pipe", "pipe", openSync(this.#path(`${name}.log`), "w")],
+      env: { ...process.env, PYTHONPATH: join(packages, "python/src"), PYTHONDONTWRITEBYTECODE: "1" },
+    });
+    const worker = { name, child, journal };
+    // `#watch` reports a worker that has exited.
+    child.stdin.on("error", () => {});
+    this.#workers.push(worker);
+    this.#watch(worker);
+    await this.command(worker, { command: "ping" });
+    this.#healthy.add(worker);
+    return worker;
+  }
+
+  #watch(member) {
+    const { child, name } = member;
+    child.once("exit", (code, signal) => {
+      this.#healthy.delete(member);
+      if (this.#signalled.has(child) && (code === 0 || signal === "SIGKILL")) return;
+      this.#record.failures.push({ kind: "exit", at: now(), text: `${name} exited with ${signal ?? code}: see ${name}.log` });
+    });
+  }
+
+  async command({ name, child }, command) {
+    let replied = false;
+    child.stdout.once("data", () => (replied = true));
+    child.stdin.write(`${JSON.stringify(command)}\n`);
+    await until(() => replied || child.exitCode !== null, WAIT_MS, () => `${name} to reply to ${command.command}`);
+    if (!replied) throw new Error(`${name} has exited`);
+  }
+
+  /** Records a fault that lasts while `inject` runs. */
+  async fault(kind, { name }, inject) {
+    const fault = { kind, target: name, from: now(), to: Number.MAX_VALUE };
+    this.#record.faults.push(fault);
+    await inject();
+    fault.to = now();
+    if (this.#nodes.some((node) => node.name === name)) this.#unsafeAt = fault.to;
+  }
+
+  stop(member) {
+    return this.fault("stop", member, () => this.#end(member, "SIGTERM"));
+  }
+
+  kill(member) {
+    return this.fault("kill", member, () => this.#end(member, "SIGKILL"));
+  }
+
+  /** Freezes a process while `during` runs, and then continues it. */
+  freeze(member, during) {
+    return this.fault("freeze", member, async () => {
+      await this.#suspend(member, during);
+      member.child.kill("SIGCONT");
+      this.#healthy.add(member);
+    });
+  }
+
+  /** Loses a process as with its machine: its connections stay open while `during` runs. */
+  lose(member, during) {
+    return this.fault("kill", member, async () => {
+      await this.#suspend(member, during);
+      await this.#end(member, "SIGKILL");
+    });
+  }
+
+  #suspend(member, during) {
+    this.#healthy.delete(member);
+    freeze(member.child.pid);
+    return during();
+  }
+
+  async #end(member, signal) {
+    let closed = false;
+    once(member.child, "close").then(() => (closed = true));
+    this.#healthy.delete(member);
+    this.#signalled.add(member.child);
+    member.child.kill(signal);
+    await until(() => closed, WAIT_MS, () => `${member.name} to exit after ${signal}`);
+  }
+
+  /** The links of this worker, as the nodes list them. */
+  async linksOf({ name }) {
+    const { nodes = [] } = await (await this.nodes[0].ask("/api/workers")).json();
+    return nodes.flatMap(({ workers }) => workers.filter((worker) => worker.name === name));
+  }
+
+  /** Waits until the cluster can lose another node, and every worker is linked to every node. */
+  async settled() {
+    await formed(this.nodes);
+    const isSafe = async () => {
+      const reports = await Promise.all(this.nodes.map((node) => node.cluster()));
+      if (!reports.every((report) => report.safe_to_lose_one)) this.#unsafeAt = now();
+      return now() > this.#unsafeAt + REPORT_AGE_MS;
+    };
+    await until(isSafe, WAIT_MS, () => "the cluster to be safe to lose a node");
+    for (const worker of this.workers) {
+      const isLinked = async () => (await this.linksOf(worker)).length === this.nodes.length;
+      await until(isLinked, WAIT_MS, () => `${worker.name} to link to every node`);
+    }
+  }
+
+  /** The complete entries of all workers' journals. */
+  journals() {
+    return this.#workers.flatMap(({ journal }) => readFileSync(journal, "utf8").split("\n").slice(0, -1).map((line) => JSON.parse(line)));
+  }
+}
