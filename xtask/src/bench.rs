@@ -13,6 +13,7 @@ pub(crate) mod crowd;
 mod mesh;
 mod peers;
 mod report;
+mod script;
 mod single;
 mod slices;
 mod suite;
@@ -130,14 +131,20 @@ fn measure_when_quiet(
     let others = |measurements: &[Measurement]| {
         measurements.iter().map(|measurement| measurement.background_cores).fold(0.0, f64::max)
     };
-    let mut measurements = suite::measure(suite, scenario, peers, binaries, options.smoke)?;
+    let measure = || match scenario.load {
+        [script::SCRIPT, ..] => {
+            peers.iter().map(|peer| script::measure(scenario, peer, binaries, options.smoke)).collect()
+        }
+        _ => suite::measure(suite, scenario, peers, binaries, options.smoke),
+    };
+    let mut measurements = measure()?;
     let tries = if options.once || options.smoke { 1 } else { TRIES };
     for _ in 1..tries {
         if others(&measurements) <= BACKGROUND_CORES_MAX {
             break;
         }
         println!("other programs used {:.2} cores; measuring again", others(&measurements));
-        let again = suite::measure(suite, scenario, peers, binaries, options.smoke)?;
+        let again = measure()?;
         if others(&again) < others(&measurements) {
             measurements = again;
         }

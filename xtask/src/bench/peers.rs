@@ -30,7 +30,7 @@ pub(super) enum Program {
     /// The application of `worker/js/bench`, as a stock Socket.IO server.
     Application,
     /// A Starling node with that application as its worker.
-    Worker,
+    Worker { resume: bool },
     /// uWebSockets, as a Python extension.
     UWebSockets,
     /// Debian's nats-server.
@@ -73,7 +73,7 @@ impl Deployment {
 impl Program {
     /// Whether clients connect to a Starling node.
     pub(super) fn is_node(self) -> bool {
-        matches!(self, Program::Starling | Program::Worker)
+        matches!(self, Program::Starling | Program::Worker { .. })
     }
 
     /// The program's name and version; `None` for programs whose code is all in this tree.
@@ -82,7 +82,7 @@ impl Program {
             Ok::<_, anyhow::Error>(run::output(run::command(program).arg("--version"))?.trim().to_owned())
         };
         Ok(match self {
-            Program::Starling | Program::Worker | Program::Rust("floor") => None,
+            Program::Starling | Program::Worker { .. } | Program::Rust("floor") => None,
             Program::Rust(_) => {
                 let version =
                     pinned(&run::root().join("xtask/peers/Cargo.lock"), "name = \"socketioxide\"\nversion = \"")?;
@@ -104,7 +104,7 @@ impl Program {
     /// The command that serves clients at this port.
     pub(super) fn command(self, core: Option<&str>, binaries: &Path, port: u16) -> Result<Command> {
         let mut command = match self {
-            Program::Starling | Program::Worker => on_core(core, binaries.join("starling")),
+            Program::Starling | Program::Worker { .. } => on_core(core, binaries.join("starling")),
             Program::Rust(binary) if binaries.join(binary).is_file() => on_core(core, binaries.join(binary)),
             Program::Rust(binary) => on_core(core, target().join("release").join(binary)),
             Program::SocketIo | Program::Application => on_core(core, "node"),
@@ -115,7 +115,7 @@ impl Program {
             Program::Starling | Program::Rust(_) => {}
             Program::SocketIo => drop(command.arg(install::e2e().join("socketio_peer.mjs"))),
             Program::Application => drop(command.arg("worker/js/bench/server.mjs")),
-            Program::Worker => drop(command.env("STARLING_WORKERS__ENABLED", "true")),
+            Program::Worker { .. } => drop(command.env("STARLING_WORKERS__ENABLED", "true")),
             Program::UWebSockets => drop(command.arg(uwebsockets_folder().join("server.py"))),
             Program::Nats => {
                 command.args(["--addr", "127.0.0.1", "--port", &port.to_string()]);
@@ -141,7 +141,7 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
     if takes_part(|program| program == Program::SocketIo) {
         install::npm()?;
     }
-    if takes_part(|program| matches!(program, Program::Application | Program::Worker)) {
+    if takes_part(|program| matches!(program, Program::Application | Program::Worker { .. })) {
         install::worker_js()?;
     }
     if takes_part(|program| program == Program::UWebSockets) {
@@ -166,15 +166,16 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
     }
     wire.configure_server(peer.program, &mut command, folder)?;
     let server = Server::start(command.args(peer.options), port)?;
-    let link_port = (peer.program == Program::Worker).then_some(admin);
-    let backend = link_port.map(|admin| start_worker(binaries, admin)).transpose()?;
+    let link_port = matches!(peer.program, Program::Worker { .. }).then_some(admin);
+    let backend = link_port.map(|admin| start_worker(peer, binaries, admin)).transpose()?;
     Ok(Deployment { servers: vec![server], backend, link_port })
 }
 
 /// Starts the application behind the node with this admin port. It listens only after it has linked.
-fn start_worker(binaries: &Path, admin: u16) -> Result<Server> {
+fn start_worker(peer: &Peer, binaries: &Path, admin: u16) -> Result<Server> {
     let port = free_port()?;
     let mut command = Program::Application.command(Some(SERVER_CORE), binaries, port)?;
+    command.args(matches!(peer.program, Program::Worker { resume: true }).then_some("--resume"));
     Server::start(command.args(["--starling", &format!("http://127.0.0.1:{admin}")]), port)
 }
 

@@ -22,7 +22,7 @@ const EXIT_EXPECTATION: i32 = 99;
 /// The generator options of scenarios that do not set them. The connection rate is one that most servers can accept.
 const DEFAULTS: [[&str; 2]; 3] = [["--payload", "128"], ["--procs", "1"], ["--arrivals", "3000"]];
 /// A smoke test divides the numbers of members and rooms by this.
-const SMOKE_DIVISOR: u32 = 50;
+pub(super) const SMOKE_DIVISOR: u32 = 50;
 
 /// A benchmark suite: the scenarios and servers whose results form one Markdown page.
 pub(super) struct Suite {
@@ -52,7 +52,7 @@ pub(super) struct Scenario {
     pub(super) peers: &'static [&'static str],
     pub(super) sharing: Sharing,
     pub(super) wire: Wire,
-    /// Command and options of the generator.
+    /// Command and options of the generator, or a script that measures by itself and its arguments.
     pub(super) load: &'static [&'static str],
     pub(super) metrics: &'static [Metric],
 }

@@ -83,7 +83,7 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
     let broker = match peer.program {
         Program::Starling | Program::Nats => None,
         Program::SocketIo | Program::Rust(_) | Program::UWebSockets => Some(redis()?),
-        Program::Application | Program::Worker => bail!("{} does not run as a cluster", peer.name),
+        Program::Application | Program::Worker { .. } => bail!("{} does not run as a cluster", peer.name),
     };
     let layout = Layout::new(peer.program, binaries, folder)?;
     let url = broker.as_ref().map(|redis| format!("redis://{}", redis.address()));

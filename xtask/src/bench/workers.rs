@@ -3,13 +3,17 @@
 //! Invariant: the node and its worker share the one core that the stock server gets, and both processes are measured.
 
 use super::peers::{self, EMIT, Peer, Program};
+use super::script::SCRIPT;
 use super::suite::{CORES, CPU, LOST, Metric, RATE, REORDERED, Scenario, Sharing, Suite};
 use super::wire::Wire;
 
 const STOCK: &str = "stock";
 const WORKER: &str = "node and worker";
+const REDIS: &str = "stock with Redis";
+const RESUME: &str = "with resume";
 
 const LINK: Metric = Metric { heading: "link B per broadcast", pointer: "/message/link_bytes" };
+const REQUEST_RATE: Metric = Metric { heading: "requests/s", pointer: "/message/per_second" };
 const REQUEST_CPU: Metric = Metric { heading: "CPU µs per request", pointer: "/message/cpu_us" };
 const ACK_P50: Metric = Metric { heading: "p50 ms", pointer: "/step/latency/publish/p50_ms" };
 const ACK_P99: Metric = Metric { heading: "p99 ms", pointer: "/step/latency/publish/p99_ms" };
@@ -21,15 +25,25 @@ pub(super) static SUITE: Suite = Suite {
             core, and the load generator runs on core 1, with WebSocket clients over loopback. CPU time and resident \
             memory are the sum of node and worker. Payloads have 128 B, and no room has history. `link B per \
             broadcast` is what the node received from the worker (`starling_worker_bytes_total`) divided by the \
-            broadcasts, so it includes a share of the clients' handshakes and joins.",
+            broadcasts, so it includes a share of the clients' handshakes and joins.\n\n\
+            `Resume memory` and `Resume deploy` use [another application](../xtask/e2e/workers/bench/application.mjs) \
+            and stock clients with their default reconnection delays. In the deploy, each of three processes stops \
+            when its replacement is ready: a stock server with `io.close()`, a worker with `starling.close()`. All of \
+            them share core 0 with Redis or the node. Each client sends a request every 10 s, and each process \
+            broadcasts five times a second to a hundredth of the clients. `lost` counts the requests and deliveries \
+            that never arrived. `pause` is a client's longest time between two acks; it is sampled on a hundredth of \
+            the clients, which send a request 50 ms after each ack, and includes those 50 ms. `handover` covers all \
+            clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.",
     file: "docs/benchmarks-workers.md",
     options: " --workers",
     scenarios: SCENARIOS,
     peers: &[
         Peer { name: STOCK, program: Program::Application, generator_options: &[], options: &[] },
-        Peer { name: WORKER, program: Program::Worker, generator_options: &[], options: &[] },
+        Peer { name: WORKER, program: Program::Worker { resume: false }, generator_options: &[], options: &[] },
+        Peer { name: REDIS, program: Program::Application, generator_options: &[], options: &[] },
+        Peer { name: RESUME, program: Program::Worker { resume: true }, generator_options: &[], options: &[] },
     ],
-    ratios: &[(WORKER, STOCK)],
+    ratios: &[(WORKER, STOCK), (RESUME, WORKER)],
     generator_core: Some("1"),
     start: peers::start,
 };
@@ -61,7 +75,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Broadcast",
         shows: "one room of 3,000 members, saturated with sixteen messages in flight",
-        peers: &[],
+        peers: &[STOCK, WORKER],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &broadcasts("3000", "16"),
@@ -70,7 +84,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Single broadcast",
         shows: "the same with one message in flight, so that each delivery needs its own system call",
-        peers: &[],
+        peers: &[STOCK, WORKER],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &broadcasts("3000", "1"),
@@ -79,7 +93,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Ack latency",
         shows: "one client sends a request and waits for its ack",
-        peers: &[],
+        peers: &[STOCK, WORKER],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &requests("1"),
@@ -88,16 +102,16 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Ack rate",
         shows: "100 such clients saturate the server",
-        peers: &[],
+        peers: &[STOCK, WORKER],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &requests("100"),
-        metrics: &[Metric { heading: "requests/s", pointer: "/message/per_second" }, REQUEST_CPU, CORES, ACK_P50],
+        metrics: &[REQUEST_RATE, REQUEST_CPU, CORES, ACK_P50],
     },
     Scenario {
         name: "Idle",
         shows: "10,000 idle members of 1,000 rooms",
-        peers: &[],
+        peers: &[STOCK, WORKER],
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &[
@@ -117,6 +131,45 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[
             Metric { heading: "memory added per client, B", pointer: "/step/server/rss_bytes_per_connection" },
             Metric { heading: "total memory, B", pointer: "/step/server/rss_bytes" },
+        ],
+    },
+    Scenario {
+        name: "Resume cost",
+        shows: "100 clients saturate the server with requests, each of which changes `socket.data`",
+        peers: &[WORKER, RESUME],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &requests("100"),
+        metrics: &[REQUEST_RATE, REQUEST_CPU, CORES],
+    },
+    Scenario {
+        name: "Resume memory",
+        shows: "the node's heap for each of 5,000 idle clients, and the bytes that resume has to keep",
+        peers: &[WORKER, RESUME],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[SCRIPT, "memory", "5000"],
+        metrics: &[
+            Metric { heading: "heap per connection, B", pointer: "/heap" },
+            Metric { heading: "handshake URL and headers, B", pointer: "/handshake" },
+            Metric { heading: "CONNECT, B", pointer: "/connect" },
+            Metric { heading: "`data`, B", pointer: "/data" },
+        ],
+    },
+    Scenario {
+        name: "Resume deploy",
+        shows: "a rolling deploy of three processes with 10,000 clients",
+        peers: &[REDIS, RESUME],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[SCRIPT, "deploy", "10000"],
+        metrics: &[
+            Metric { heading: "disconnects", pointer: "/disconnects" },
+            Metric { heading: "lost", pointer: "/lost" },
+            Metric { heading: "pause p99 ms", pointer: "/pause/p99" },
+            Metric { heading: "longest pause ms", pointer: "/pause/max" },
+            Metric { heading: "handover p99 ms", pointer: "/handover/p99" },
+            Metric { heading: "longest handover ms", pointer: "/handover/max" },
         ],
     },
 ];
