@@ -52,7 +52,11 @@ pub(crate) fn nextest() -> Result<()> {
 
 /// Installs cargo-semver-checks from source if it is missing. Optimising it would take longer than many runs.
 pub(crate) fn semver_checks() -> Result<()> {
-    subcommand("semver-checks", SEMVER_CHECKS, &["--debug", "--config", "profile.dev.debug=false"])
+    subcommand(
+        "semver-checks",
+        SEMVER_CHECKS,
+        &["--debug", "--config=profile.dev.debug=false", "--config=profile.dev.package.\"*\".opt-level=0"],
+    )
 }
 
 fn subcommand(name: &str, wanted: &str, options: &[&str]) -> Result<()> {
