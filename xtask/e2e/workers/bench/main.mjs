@@ -37,6 +37,8 @@ async function connectUpTo(count) {
 }
 
 async function memory(count) {
+  // The allocator counts the free blocks in its thread caches as allocated.
+  process.env._RJEM_MALLOC_CONF = "tcache:false";
   await servers.start(server, 1);
   // The first clients make the node allocate its fixed buffers.
   await connectUpTo(ROOMS);
