@@ -256,6 +256,7 @@ impl Handler for Peers {
             }
             Event::LinkUp { node, generation } => {
                 tracing::info!(%node, generation, "link up");
+                self.context.workers.journal().note_peer_linked(clock::wall_us());
                 self.to_all_shards(|| Message::Peer(PeerMessage::LinkUp { node, generation }));
             }
             Event::LinkDown { node, generation, reason } => {

@@ -52,6 +52,8 @@ pub(crate) struct Room {
     pub(crate) joining: usize,
     /// In worker mode, the position up to which this shard has received the room's messages, once it is subscribed.
     pub(crate) position: Option<Position>,
+    /// When `position` was last requested from the room's slot, in seconds since the shard started.
+    pub(crate) position_requested: u32,
     /// The stream for the default encoding, which most clients use.
     plain: Stream,
     /// The streams for other encodings. Each is kept while it has members, or a lagging client still reads its log.
@@ -70,6 +72,7 @@ impl Room {
             key,
             joining: 0,
             position: None,
+            position_requested: 0,
             plain: Stream::default(),
             others: Vec::new(),
             recoverable: None,

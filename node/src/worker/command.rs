@@ -80,9 +80,11 @@ pub(crate) struct Hello {
     pub(crate) recovery_ms: u64,
     /// The position of the last operation that the worker sent to all nodes before this link.
     pub(crate) position: u64,
+    /// The same without `PARK` frames, which no connected client can miss.
+    pub(crate) visible: Option<u64>,
     /// The other workers that it knew last.
     pub(crate) peers: Vec<String>,
-    /// The worker went on serving other nodes while it had no link to this one.
+    /// The worker went on running while it had no link to this node, unlike one that was frozen or cut off from all.
     pub(crate) partial: bool,
 }
 

@@ -149,6 +149,10 @@ impl Journal {
         self.state().bytes
     }
 
+    pub(crate) fn note_peer_linked(&self, now_us: u64) {
+        self.state().coverage.peer_linked_us = now_us;
+    }
+
     /// Starts the span of a link whose operations follow the position `after`.
     pub(crate) fn link(&self, source: u64, after: u64) {
         self.state().coverage.spans.push(Span { source, after, upto: after, ended_us: None });

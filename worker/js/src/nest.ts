@@ -2,9 +2,10 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { IoAdapter } from "@nestjs/platform-socket.io";
-import type { Server, ServerOptions } from "socket.io";
+import type { Server, ServerOptions, Socket } from "socket.io";
 import { createWorker } from "./create.js";
 import { StarlingError } from "./errors.js";
+import { workOf } from "./session/hooks.js";
 import type { Starling, StarlingOptions } from "./types.js";
 
 export interface StarlingIoAdapterOptions extends StarlingOptions {
@@ -58,6 +59,16 @@ export class StarlingIoAdapter extends IoAdapter {
     const worker = (this.#worker = createWorker(this.#server, this.#options));
     this.#resolve(worker.start(this.#options.connectTimeout, ready).then(() => worker));
     return this.#server;
+  }
+
+  /** NestJS runs handlers through RxJS, which hides from the socket that they are still running. */
+  override bindMessageHandlers(...[socket, handlers, transform]: Parameters<IoAdapter["bindMessageHandlers"]>): void {
+    const work = workOf(socket as unknown as Socket);
+    const track = (handler: (typeof handlers)[number]) => ({
+      ...handler,
+      callback: (...args: unknown[]) => work?.track(handler.callback(...args)) as Promise<unknown>,
+    });
+    super.bindMessageHandlers(socket, work ? handlers.map(track) : handlers, transform);
   }
 
   override async close(server: Server): Promise<void> {

@@ -131,9 +131,9 @@ describe("recovery", () => {
     old.kill("SIGKILL");
     await next(ann, "disconnect");
     await publish("199", 0);
-    const worker = await start();
+    const worker = await start((io) => io.on("connection", (socket) => socket.emit("n", 1)));
     assert.equal(await reconnect(ann, nodes[1]), true);
-    assert.deepEqual(await settled(ann, worker), [0]);
+    assert.deepEqual(await settled(ann, worker), [0, 1]);
     const { rooms, data } = worker.io.sockets.sockets.get(ann.id);
     assert.deepEqual([rooms.size, data], [201, { cart: 3 }]);
   });

@@ -136,6 +136,15 @@ describe("resume", () => {
     });
   }
 
+  test("a client that was refused does not recover its session past the middleware", async () => {
+    const options = { server: { connectionStateRecovery: {} } };
+    const old = await start(undefined, options);
+    const ann = await connect(nodes[0], { reconnection: true });
+    await start((io) => io.use((_socket, go) => go(new Error("banned"))), options);
+    const [[error]] = await Promise.all([next(ann, "connect_error"), old.starling.close()]);
+    assert.equal(error.message, "banned");
+  });
+
   test("changes during the new worker's middleware apply, and an open CONNECT is repeated", async () => {
     const waiting = [];
     const old = await serve((socket) => socket.join(["private", socket.handshake.auth.name]));
@@ -178,12 +187,15 @@ describe("resume", () => {
     const old = await serve((socket) => socket.on("slow", (reply) => (finish = reply)));
     const clients = await Promise.all(range(12).map(() => connect(nodes[0])));
     const slow = clients[0].emitWithAck("slow");
+    const before = await old.io.fetchSockets();
     const { io } = await start();
     await eventually(() => io.sockets.sockets.size >= 6);
     assert.ok(old.io.sockets.sockets.has(clients[0].id));
     finish("done");
     assert.equal(await slow, "done");
     assert.ok(clients.every((each) => each.connected));
+    for (const socket of before) socket.disconnect();
+    await eventually(() => clients.every((each) => !each.connected));
   });
 });
 

@@ -86,7 +86,7 @@ impl Gateway {
     pub(super) fn handle_record_timer(&mut self, socket_ref: &SocketRef, due: Timer, now: Instant) {
         match due {
             Timer::Renew => {
-                Tracker::new(self, now).renew(socket_ref);
+                Tracker::new(self, now).prepare_renewal(socket_ref);
                 self.records().renew(socket_ref, now);
             }
             Timer::Checkpoint => Tracker::new(self, now).renew(socket_ref),

@@ -15,6 +15,8 @@ use crate::util::{
 
 /// The most checkpoints of a trail. A client that lacks events from before the oldest does not recover.
 const CHECKPOINTS_MAX: usize = 32;
+/// One mark for the disconnect, and two renewals, of which the client may lack the messages before the later one.
+const ROOM_MARKS_MAX: usize = 3;
 /// Joins that follow each other within this time, with no operation in between, share a checkpoint.
 const SHARE_US: u64 = 10_000;
 
@@ -43,6 +45,15 @@ pub(crate) struct Checkpoint {
     pub(crate) required: Positions,
 }
 
+/// The positions of a session's rooms at one moment. A slot can prove that a room was quiet only since a recent
+/// position, and the token of a client that receives nothing does not advance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RoomMark {
+    pub(crate) heads: Positions,
+    /// The last message of each room that had been sent to the client.
+    pub(crate) sent: Positions,
+}
+
 /// The recent checkpoints of a session, and its relation to its worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -60,8 +71,14 @@ pub(crate) struct Trail {
     /// What the worker saved last.
     #[serde(with = "base64_bytes", skip_serializing_if = "Bytes::is_empty")]
     state: Bytes,
-    /// The client may have missed messages of a room while it was connected.
-    has_gap: bool,
+    /// The session must not be recovered: its client may have missed messages while connected, or was refused.
+    is_void: bool,
+    /// Oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    room_marks: Vec<RoomMark>,
+    /// When the session was last recovered. Its client may not have received the replay yet.
+    #[serde(skip)]
+    recovered_us: u64,
 }
 
 impl Trail {
@@ -89,8 +106,8 @@ impl Trail {
         self.changes
     }
 
-    pub(super) fn has_gap(&self) -> bool {
-        self.has_gap
+    pub(super) fn is_void(&self) -> bool {
+        self.is_void
     }
 
     /// Whether the socket's worker issued this operation after it got the socket.
@@ -111,13 +128,33 @@ impl Trail {
         self.changes = self.changes.wrapping_add(1);
     }
 
-    pub(crate) fn note_gap(&mut self) {
-        self.has_gap = true;
+    pub(crate) fn void(&mut self) {
+        self.is_void = true;
     }
 
     pub(crate) fn note_emit(&mut self, source: u64, previous: u64, position: u64) {
         self.emits.retain(|last| *last != (source, previous) && *last != (source, position));
         self.emits.push((source, position));
+    }
+
+    /// Whether an `EMIT` belongs to a chain that the trail lists.
+    pub(super) fn has_emit(&self, source: u64, position: u64) -> bool {
+        self.emits.iter().any(|last| last.0 == source && last.1 >= position)
+    }
+
+    pub(crate) fn note_recovery(&mut self, now_us: u64) {
+        self.recovered_us = now_us;
+    }
+
+    pub(crate) fn mark_rooms(&mut self, mark: RoomMark) {
+        self.room_marks.push(mark);
+        self.room_marks.drain(..self.room_marks.len().saturating_sub(ROOM_MARKS_MAX));
+    }
+
+    /// The offset up to which a client that has the message `received` needs nothing from a room.
+    pub(super) fn complete_upto(&self, room: u64, received: u64) -> u64 {
+        let reached = self.room_marks.iter().filter(|mark| mark.sent.of(room) <= received);
+        reached.map(|mark| mark.heads.of(room)).fold(received, u64::max)
     }
 
     pub(super) fn append(&mut self, checkpoint: Checkpoint) {
@@ -133,6 +170,7 @@ impl Trail {
         }
         next.sent = next.applied.iter().filter_map(|(source, _)| Some((source, positions.at(source)?))).collect();
         self.linked = linked;
+        let received_us = if received_us < self.recovered_us { 0 } else { received_us };
         let continues = |last: &mut Checkpoint| {
             (last.owner, &last.applied, &last.sent) == (next.owner, &next.applied, &next.sent)
                 && last.left.is_empty()
@@ -159,9 +197,9 @@ impl Trail {
         self.emits.retain(|(source, last)| *last >= self.checkpoints[0].sent.of(*source));
     }
 
-    /// Whether a checkpoint requires a position under this key.
-    pub(crate) fn requires(&self, key: u64) -> bool {
-        self.checkpoints.iter().any(|checkpoint| checkpoint.required.at(key).is_some())
+    /// Whether a checkpoint names this worker, or requires a position under this key.
+    pub(crate) fn names(&self, key: u64) -> bool {
+        self.checkpoints.iter().any(|checkpoint| checkpoint.required.at(key).or(checkpoint.applied.at(key)).is_some())
     }
 
     /// Forgets the workers that have been gone for long.

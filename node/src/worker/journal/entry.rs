@@ -117,6 +117,8 @@ pub(crate) struct Query {
 pub(crate) struct Excerpt {
     /// From this time on the journal knows every worker, and has every unnumbered operation.
     pub(crate) since_us: u64,
+    /// When the link to another node last came up. That node's earlier commands may not have arrived.
+    pub(crate) peer_linked_us: u64,
     pub(crate) spans: Vec<Span>,
     /// In no order. An entry can be listed once for each of its rooms.
     #[serde(with = "shared")]

@@ -208,7 +208,12 @@ export class Cluster {
     const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
     const link = Object.assign(new Link(socket, origin, handler, bufferMax, report), { revised });
     const partial = this.positions.linked(reached ?? node, this.links) && this.#started;
-    const history = { position: this.positions.shared, peers: this.#lastWorkers, partial };
+    const history = {
+      position: this.positions.shared,
+      visible: this.positions.visible,
+      peers: this.#lastWorkers,
+      partial,
+    };
     await new Promise<void>((resolve, reject) => {
       // HELLO names the last broadcast before this link, so the link must get every later one.
       link.send(frames.hello({ ...this.#handler.hello(), ...history }));
@@ -263,9 +268,10 @@ export class Cluster {
   };
 
   readonly #closed = (link: Link, reason: StarlingError): void => {
-    const { node, settle } = this.#views.get(link)!;
+    const { node, members, settle } = this.#views.get(link)!;
     this.#views.delete(link);
     this.positions.lost(node, this.links);
+    if (members.length === 1 && (!link.responsive || reason.code === "overflow")) this.positions.lostOnlyNode();
     if (settle) settle(reason);
     else this.#warn(reason);
     this.#handler.closed(link);

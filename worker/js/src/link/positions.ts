@@ -6,7 +6,9 @@ import type { Link } from "./link.js";
 export class Positions {
   #last = 0;
   #shared = 0;
+  #visible = 0;
   #hasLinked = false;
+  #lostOnlyNode = false;
   /** For each node without a link, the other links that were open when it lost that. */
   readonly #survivors = new Map<Member["node"] | undefined, WeakSet<Link>>();
 
@@ -15,14 +17,20 @@ export class Positions {
     return this.#shared;
   }
 
+  /** The position of the last one of those that a connected client could miss. */
+  get visible(): number {
+    return this.#visible;
+  }
+
   /** The position for an operation that one node receives. */
   next(): number {
     return ++this.#last;
   }
 
   /** The position for an operation that all nodes receive. Those before the first link concern no client. */
-  nextShared(): number {
+  nextShared({ visible = true } = {}): number {
     if (this.#hasLinked) this.#shared = this.#last + 1;
+    if (visible) this.#visible = this.#shared;
     return this.next();
   }
 
@@ -30,11 +38,18 @@ export class Positions {
     this.#survivors.set(node, new WeakSet(others));
   }
 
-  /** Records a new link. Returns whether one of the `others` has carried the operations that its node has missed. */
+  /** Records that the cluster's only node was silent while this worker ran. */
+  lostOnlyNode(): void {
+    this.#lostOnlyNode = true;
+  }
+
+  /** Records a new link. Returns whether its node was at fault, because the worker went on without it. */
   linked(node: Member["node"] | undefined, others: Link[]): boolean {
     this.#hasLinked = true;
     const survivors = this.#survivors.get(node);
     this.#survivors.delete(node);
-    return others.some((link) => survivors?.has(link) ?? true);
+    const wasOnlyNode = this.#lostOnlyNode;
+    this.#lostOnlyNode = false;
+    return wasOnlyNode || others.some((link) => survivors?.has(link) ?? true);
   }
 }

@@ -87,7 +87,7 @@ export class HeldSessions {
   }
 
   #sendPark(frame: Buffer): void {
-    const position = this.#cluster.positions.nextShared();
+    const position = this.#cluster.positions.nextShared({ visible: false });
     for (const link of this.#cluster.links) if (link.revised) link.sendAt(position, frame);
   }
 

@@ -1,5 +1,6 @@
 // Gives up a connection, so that its node can move it to another worker.
 
+import type { Socket } from "socket.io";
 import type { Connection } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
 import { socketInternals } from "../internals.js";
@@ -34,7 +35,8 @@ export class Releaser {
       );
     const finished = await until(() => connection.readyState !== "open" || isIdle(), timeout);
     if (connection.readyState !== "open") return;
-    if (optional && !finished) return link.send(frames.released(conn, true));
+    const canMove = () => finished && connection.sockets.every((socket) => this.#saver.encode(socket) !== "");
+    if (optional && !canMove()) return link.send(frames.released(conn, true));
     this.abandon(connection);
     // Otherwise the next worker's broadcasts for this client could overtake this one's.
     await this.#flush();
@@ -43,12 +45,25 @@ export class Releaser {
 
   /** Saves the connection's sockets and runs their `disconnect` handlers. */
   abandon(connection: Connection): void {
-    for (const socket of connection.sockets) this.#saver.save(socket);
+    const connected = connection.sockets.filter((socket) => socket.connected);
+    for (const socket of connected) this.#saver.save(socket);
     connection.released = true;
     try {
       this.#engine.remove(connection, "server shutting down");
     } catch (error) {
       rethrow(error);
     }
+    connected.forEach(forwardCalls);
   }
+}
+
+/** Code that still refers to a released socket, such as a result of `fetchSockets`, then acts on its successor. */
+function forwardCalls(socket: Socket): void {
+  const successor = socket.nsp.in(socket.id);
+  socket.join = (rooms) => successor.socketsJoin(rooms);
+  socket.leave = (room) => successor.socketsLeave(room);
+  socket.disconnect = (close) => {
+    successor.disconnectSockets(close);
+    return socket;
+  };
 }

@@ -137,16 +137,12 @@ export class Sessions {
       if (pid !== undefined && !this.#options.recovery) throw new Error("this worker has no connectionStateRecovery");
       const previous = socket.nsp.sockets.get(id);
       if (previous) this.evict(previous);
-      const unusedId = socket.id;
       Object.assign(internals, { id, pid, data, recovered: from.claim > 0 });
       if (from.claim === 0) Object.assign(socket.handshake, { issued, time: String(new Date(issued)) });
-      void socket.join(from.rooms.map((room) => numbers.find((number) => String(number) === room) ?? room) as string[]);
-      // socket.io cleans up only when the middleware ends, and by then another socket may have the id.
-      connection.setMaxListeners(0).once("close", () => {
-        if (!this.#entering.has(socket) || socket.nsp.sockets.has(id)) return;
-        internals._cleanup();
-        internals.id = unusedId;
-      });
+      void socket.join(
+        [id, ...from.rooms].map((room) => numbers.find((number) => String(number) === room) ?? room) as string[],
+      );
+      if (connection.listenerCount("close", dropUnadmitted) === 0) connection.once("close", dropUnadmitted);
       return from.claim || claim;
     } catch (cause) {
       const message = `a socket could not be restored, so its client must reconnect: ${messageOf(cause)}`;
@@ -203,4 +199,13 @@ export class Sessions {
       this.saver.forget(socket);
     }
   };
+}
+
+/** socket.io cleans up only when a socket's middleware ends, and by then its successor may have the same id. */
+function dropUnadmitted(this: Connection): void {
+  for (const socket of this.sockets) {
+    if (socket.rooms.size === 0 || socket.nsp.sockets.has(socket.id)) continue;
+    socketInternals(socket)._cleanup();
+    socketInternals(socket).id = newPid();
+  }
 }

@@ -30,10 +30,14 @@ export class Work {
   emit(emitter: EventEmitter, event: string, args: unknown[]): void {
     if (EventEmitter.captureRejections) return void EventEmitter.prototype.emit.call(emitter, event, ...args);
     for (const listener of emitter.rawListeners(event)) {
-      const result: unknown = listener.apply(emitter, args);
-      if (!(result instanceof Promise)) continue;
-      this.begin(result);
-      void result.finally(() => this.end(result));
+      this.track(listener.apply(emitter, args));
     }
+  }
+
+  /** Tracks a handler's result if it is a promise. Returns what takes its place. */
+  track(result: unknown): unknown {
+    if (!(result instanceof Promise)) return result;
+    this.begin(result);
+    return result.finally(() => this.end(result));
   }
 }

@@ -33,6 +33,7 @@ export interface Hello {
 /** The part of HELLO that describes the worker's other links. */
 export interface LinkHistory {
   position: number;
+  visible: number;
   peers: string[];
   partial: boolean;
 }

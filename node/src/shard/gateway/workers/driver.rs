@@ -98,8 +98,9 @@ impl<'a> Driver<'a> {
 
     /// Handles a worker that has sent operations while it had no link to this node.
     fn handle_missed_operations(&mut self, link: &Link) {
-        if !link.hello().partial {
-            // No node has them, as after a crash. Later recoveries must not depend on them.
+        let received = self.gateway.workers.sessions.received.of(link.hello().source());
+        if !link.hello().partial || link.hello().visible.is_some_and(|position| position <= received) {
+            // They concern no client, or are lost as in a crash. Later recoveries must not depend on them.
             return Tracker::new(self.gateway, self.now).renew_all();
         }
         // The clients can recover them from another node's journal, and otherwise learn that they have a gap.

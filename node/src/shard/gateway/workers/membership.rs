@@ -113,6 +113,11 @@ impl<'a> Membership<'a> {
         }
     }
 
+    /// Requests the current position of a room that has members.
+    pub(super) fn refresh(&mut self, room: RoomKey) {
+        self.subscribe(room, Want::Settled, Purpose::Members);
+    }
+
     fn has_session(&self, socket: &SocketRef) -> bool {
         self.gateway.clients.socket(socket).is_some_and(|socket| socket.recovery.is_some())
     }

@@ -38,8 +38,8 @@ impl Absence {
         let trail = *record.trail.take().ok_or(RecoveryResult::Unknown)?;
         let checkpoints = trail.checkpoints();
         let (first, last) = checkpoints.first().zip(checkpoints.last().cloned()).ok_or(RecoveryResult::Unknown)?;
-        if trail.has_gap() {
-            return Err(RecoveryResult::Lineage);
+        if trail.is_void() {
+            return Err(RecoveryResult::Ended);
         }
         if !token.covers(&first.sent) || !checkpoints.iter().all(|checkpoint| token.covers(&checkpoint.required)) {
             return Err(RecoveryResult::NotRetained);
@@ -89,15 +89,18 @@ impl Absence {
         })
     }
 
-    /// Whether a worker that matters has no link to an excerpt's node, so that other nodes may have more from it.
+    /// Whether other nodes may have more than an excerpt, because its node has lacked a link to a worker or to them.
     pub(crate) fn lacks_link(&self, excerpt: &Excerpt) -> bool {
         let is_linked = |source| excerpt.spans.iter().any(|span| span.source == source && span.ended_us.is_none());
-        !self.sources(&excerpt.spans).into_iter().all(is_linked)
+        excerpt.peer_linked_us > self.last.time_us || !self.sources(&excerpt.spans).into_iter().all(is_linked)
     }
 
     /// The workers whose operations the session may have missed.
     fn sources(&self, spans: &[Span]) -> BTreeSet<u64> {
-        let recent = spans.iter().filter(|span| span.ended_us.is_none_or(|ended| ended >= self.last.time_us));
+        let recent = spans.iter().filter(|span| {
+            span.ended_us.is_none_or(|ended| ended >= self.last.time_us)
+                || self.last.applied.at(span.source).is_some_and(|applied| applied < span.upto)
+        });
         let unreceived = self.last.sent.iter().filter(|(source, sent)| self.token.of(*source) < *sent);
         let sources = recent.map(|span| span.source).chain(unreceived.map(|(source, _)| source));
         sources.chain(self.trail.linked().iter().copied()).collect()
@@ -162,9 +165,7 @@ impl Absence {
     /// The positions that a shard must have applied before it takes the socket, or it would repeat operations.
     pub(crate) fn frontier(&self, entries: &Entries) -> Positions {
         // Only the socket's old node has received the position of an `EMIT`.
-        let is_shared = |at: &(u64, u64)| {
-            at.0 != self.trail.owner() && !self.trail.emits().iter().any(|last| last.0 == at.0 && last.1 >= at.1)
-        };
+        let is_shared = |at: &(u64, u64)| at.0 != self.trail.owner() && !self.trail.has_emit(at.0, at.1);
         let parked = self.park(entries.values()).map(|(entry, _)| (entry.source, entry.position));
         self.token.iter().filter(is_shared).chain(self.last.applied.iter()).chain(parked).collect()
     }
@@ -172,7 +173,8 @@ impl Absence {
     /// The position after which the client lacks a room's stored messages, or `None` if the record has none.
     pub(crate) fn position_in(&self, room: &RoomKey) -> Option<Fence> {
         let Fence { lineage, n } = self.record.rooms.iter().find(|it| it.name == room.room())?.fence?;
-        Some(Fence { lineage, n: n.max(self.token.of(room_hash(room, lineage))) })
+        let key = room_hash(room, lineage);
+        Some(Fence { lineage, n: n.max(self.trail.complete_upto(key, self.token.of(key))) })
     }
 
     /// The earliest time at which the socket can have joined a room of its record.
@@ -184,6 +186,13 @@ impl Absence {
 
     /// Takes the worker's last report into the record, and gives the session to `node` and its worker `owner`.
     pub(crate) fn take_over(&mut self, entries: &Entries, claim: u64, node: u16, owner: (u64, u64)) {
+        for entry in entries.values() {
+            if let Effect::Emit { previous, .. } = entry.effect
+                && !self.trail.has_emit(entry.source, entry.position)
+            {
+                self.trail.note_emit(entry.source, previous, entry.position);
+            }
+        }
         if let Some((entry, park)) = self.park(entries.values()) {
             self.trail.note_emit(entry.source, 0, park.last);
             self.trail.save(park.state.clone());

@@ -64,9 +64,12 @@ impl Replay {
         };
         let mut run =
             Run { absence, limit, replay, applied: absence.last.applied.clone(), sent: absence.token.clone() };
+        // The journal may already have an `EMIT` of the session's new worker.
         let is_past = |entry: &&Entry| {
-            matches!(entry.effect, Effect::Emit { .. })
-                || limit.at(entry.source).is_none_or(|last| entry.position <= last)
+            if matches!(entry.effect, Effect::Emit { .. }) {
+                return absence.trail.has_emit(entry.source, entry.position);
+            }
+            limit.at(entry.source).is_none_or(|last| entry.position <= last)
         };
         for step in timeline::merge(entries.values().map(Arc::as_ref).filter(is_past), rooms) {
             match step {
@@ -99,12 +102,7 @@ impl Run<'_> {
             self.applied.advance(entry.source, entry.position);
         }
         match &entry.effect {
-            Effect::Emit { frames, previous } => {
-                if !self.replay.trail.emits().iter().any(|last| last.0 == entry.source && last.1 >= entry.position) {
-                    self.replay.trail.note_emit(entry.source, *previous, entry.position);
-                }
-                self.send(frames, None, source);
-            }
+            Effect::Emit { frames, .. } => self.send(frames, None, source),
             Effect::Park(_) => {}
             _ if !self.selects(entry) => {}
             // Nothing shows whether the client has it.

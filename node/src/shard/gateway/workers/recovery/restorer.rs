@@ -35,7 +35,7 @@ use crate::{
             missed::{Absence, Entries, Replay},
         },
     },
-    util::{conn_key::ConnKey, log_limit::warn_limited},
+    util::{clock, conn_key::ConnKey, log_limit::warn_limited},
     worker::{
         command::Admit,
         event::{Event, Restore},
@@ -204,7 +204,8 @@ impl Restorer<'_> {
     }
 
     fn restore(&mut self, socket: &SocketRef, mut session: Session, replay: Replay) {
-        let Replay { events, rooms, trail, token, .. } = replay;
+        let Replay { events, rooms, mut trail, token, .. } = replay;
+        trail.note_recovery(clock::wall_us());
         let (gateway, owner) = (&mut *self.gateway, trail.owner());
         for room in rooms.values() {
             let id = gateway.rooms.find_or_create(&RoomKey::new(&socket.namespace, &room.name));
@@ -215,6 +216,8 @@ impl Restorer<'_> {
         Tracker::new(gateway, self.now).open(socket, session);
         joined.iter().for_each(|room| gateway.add_member(socket, room.room, room.options));
         Membership::new(gateway, self.now).mark_own_room(socket, rooms.contains_key(&*socket.socket));
+        // The client may have filled its token with anything.
+        Tracker::new(gateway, self.now).prune_token(socket);
         for event in &events {
             let stored = event.stored.as_ref().map(|(room, at)| (room, *at));
             Delivery::of(gateway).send(

@@ -16,9 +16,14 @@ use super::progress;
 use crate::{
     shard::{
         commands::DisconnectScope,
-        gateway::{Gateway, SocketRef, records::Timer, workers::executor::sockets_of},
+        gateway::{
+            Gateway, SocketRef,
+            records::Timer,
+            workers::{executor::sockets_of, membership::Membership},
+        },
         recovery::{
-            Checkpoint, Fence, JoinedRoom, Positions, Session, Trail, WORKER_ROOMS_MAX, room_hash, unordered_key,
+            Checkpoint, Fence, JoinedRoom, Positions, RoomMark, Session, Trail, WORKER_ROOMS_MAX, room_hash,
+            unordered_key,
         },
         room::{JoinOptions, RoomId},
     },
@@ -27,6 +32,9 @@ use crate::{
 
 /// The time between two sessions of a shard that are all renewed at once.
 const RENEW_STEP: Duration = Duration::from_micros(500);
+/// A room's position is requested again when it is this old, and the reply is expected within the delay.
+const POSITION_AGE_SECONDS: u32 = 60;
+const POSITION_DELAY: Duration = Duration::from_secs(3);
 
 /// A view for updating sessions. Its methods do nothing for a socket without a trail.
 pub(crate) struct Tracker<'a> {
@@ -80,6 +88,7 @@ impl<'a> Tracker<'a> {
         if self.trail(socket).is_none() {
             return;
         }
+        self.refresh_position(id);
         let (fence, name) = (self.fence(id), self.gateway.rooms.get(id).map(|room| room.key.room().to_owned()));
         let Some(session) = self.session(socket) else { return };
         // A recovered session lists its rooms before the socket joins them.
@@ -113,12 +122,22 @@ impl<'a> Tracker<'a> {
     }
 
     pub(crate) fn note_end(&mut self, socket: &SocketRef) {
-        self.checkpoint(socket, Checkpoint::default());
+        self.checkpoint_with_rooms(socket);
+    }
+
+    /// Keeps a session from being recovered.
+    pub(crate) fn void(&mut self, socket: &SocketRef) {
+        self.trail(socket).into_iter().for_each(Trail::void);
     }
 
     /// Records a room's position from the reply to a subscription, also for the members that have joined without one.
     pub(crate) fn note_subscribed(&mut self, id: RoomId, position: Position) {
-        if self.gateway.rooms.get_mut(id).is_some_and(|room| room.position.replace(position).is_none()) {
+        let Some(room) = self.gateway.rooms.get_mut(id) else { return };
+        if room.position.is_some_and(|known| known.lineage == position.lineage && known.n > position.n) {
+            return;
+        }
+        if room.position.replace(position).is_none() {
+            room.position_requested = self.gateway.env.uptime_seconds(self.now);
             let fence = self.fence(id);
             self.update_members(id, |session| {
                 if let Some(joined) = session.room_mut(id) {
@@ -133,25 +152,39 @@ impl<'a> Tracker<'a> {
         let Some(room) = self.gateway.rooms.get_mut(id) else { return };
         room.position = Some(position);
         self.gateway.workers.sessions.attempts.note_gap(&room.key);
-        self.update_members(id, |session| session.trail.iter_mut().for_each(|trail| trail.note_gap()));
+        self.update_members(id, |session| session.trail.iter_mut().for_each(|trail| trail.void()));
+    }
+
+    /// Requests the positions of the session's rooms, and schedules [`Tracker::renew`] for when they have arrived.
+    pub(crate) fn prepare_renewal(&mut self, socket: &SocketRef) {
+        let Some(rooms) = self.rooms(socket) else { return };
+        rooms.into_iter().for_each(|id| self.refresh_position(id));
+        self.gateway.schedule.set_timer(self.now + POSITION_DELAY, socket, Timer::Checkpoint);
     }
 
     /// Adds a checkpoint, so that the journals need not reach further back, and drops what the token no longer needs.
     pub(crate) fn renew(&mut self, socket: &SocketRef) {
-        self.checkpoint(socket, Checkpoint::default());
-        let Gateway { clients, rooms, workers, env, .. } = &mut *self.gateway;
+        self.checkpoint_with_rooms(socket);
+        let Gateway { workers, env, .. } = &mut *self.gateway;
+        workers.sessions.received.expire(env.context.workers.journal().retention(), self.now);
+        let known = workers.sessions.received.all();
+        self.trail(socket).into_iter().for_each(|trail| trail.retain_workers(|source| known.at(source).is_some()));
+        self.prune_token(socket);
+    }
+
+    /// Drops the positions that belong to no room or worker of the session.
+    pub(crate) fn prune_token(&mut self, socket: &SocketRef) {
+        let Gateway { clients, rooms, workers, .. } = &mut *self.gateway;
         let Some(Session { trail: Some(trail), positions, rooms: joined, .. }) = clients.recovery_mut(socket) else {
             return;
         };
-        workers.sessions.received.expire(env.context.workers.journal().retention(), self.now);
         let known = workers.sessions.received.all();
         let mut keys: HashSet<u64> = known.iter().map(|(source, _)| source).collect();
         for room in joined.iter().filter_map(|joined| rooms.get(joined.room)) {
             keys.extend(room.position.map(|at| room_hash(&room.key, at.lineage)));
             keys.extend(known.iter().map(|(source, _)| unordered_key(&room.key, source)));
         }
-        trail.retain_workers(|source| known.at(source).is_some());
-        positions.retain(|key| keys.contains(&key) || trail.requires(key));
+        positions.retain(|key| keys.contains(&key) || trail.names(key));
     }
 
     /// Schedules [`Tracker::renew`] for every session of this shard.
@@ -169,6 +202,37 @@ impl<'a> Tracker<'a> {
         for socket in std::mem::take(&mut self.gateway.workers.sessions.unwritten) {
             self.gateway.records().write(&socket, self.now);
         }
+    }
+
+    fn refresh_position(&mut self, id: RoomId) {
+        let uptime = self.gateway.env.uptime_seconds(self.now);
+        if let Some(room) = self.gateway.rooms.get_mut(id)
+            && room.position.is_some()
+            && uptime.saturating_sub(room.position_requested) >= POSITION_AGE_SECONDS
+        {
+            room.position_requested = uptime;
+            let room = room.key.clone();
+            Membership::new(self.gateway, self.now).refresh(room);
+        }
+    }
+
+    fn checkpoint_with_rooms(&mut self, socket: &SocketRef) {
+        let Some(rooms) = self.rooms(socket) else { return };
+        self.checkpoint(socket, Checkpoint::default());
+        let mut mark = RoomMark::default();
+        for id in rooms {
+            if let Some((room, Fence { lineage, n })) = self.gateway.rooms.get(id).zip(self.fence(id)) {
+                mark.heads.advance(room_hash(&room.key, lineage), n);
+                mark.sent.merge(&self.sent_in(socket, id));
+            }
+        }
+        if let Some(trail) = self.trail(socket) {
+            trail.mark_rooms(mark);
+        }
+    }
+
+    fn rooms(&mut self, socket: &SocketRef) -> Option<Vec<RoomId>> {
+        Some(self.session(socket)?.rooms.iter().map(|joined| joined.room).collect())
     }
 
     /// Adds a checkpoint with the joins, leaves and requirements of `next`.

@@ -18,7 +18,7 @@ use crate::{
         workers::{
             admission::rooms_of,
             executor::{close, sockets_of},
-            recovery::Restorer,
+            recovery::{Restorer, Tracker},
         },
     },
     util::{conn_key::ConnKey, log_limit::warn_limited},
@@ -101,6 +101,10 @@ impl<'a> Mover<'a> {
     pub(crate) fn fail(&mut self, key: ConnKey, result: WorkerMove) {
         self.gateway.env.context.metrics.worker_moves.of(result).inc();
         warn_limited!(reason = result.description(), "closing a connection that could not be resumed");
+        if result == WorkerMove::Refused {
+            // A recovered socket skips the middleware by default, so the client would be let in again.
+            sockets_of(self.gateway, key).iter().for_each(|socket| Tracker::new(self.gateway, self.now).void(socket));
+        }
         close(self.gateway, key, CloseReason::Rebalanced, self.now);
     }
 }
