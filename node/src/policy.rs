@@ -16,7 +16,13 @@
 //! - A refusal does not depend on whether the room exists.
 //! - A decision does not allocate.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use mesh::{
     room::RoomKey,
@@ -114,6 +120,8 @@ pub struct Policy {
     history: History,
     namespaces: Namespaces<Rules>,
     occupancy: Occupancy,
+    /// For how many seconds every namespace retains messages for the workers' sessions, or 0.
+    worker_retention: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -137,12 +145,23 @@ impl Policy {
             history: config.store.history.clone(),
             namespaces: Namespaces::new(config, Rules::new),
             occupancy: Occupancy::default(),
+            worker_retention: Arc::default(),
         }
     }
 
-    /// Takes over the namespace occupancy counts from the policy that this one replaces on reload.
-    pub(crate) fn inherit_occupancy(&mut self, previous: &Policy) {
+    /// Takes over what is not configured from the policy that this one replaces on reload.
+    pub(crate) fn inherit(&mut self, previous: &Policy) {
         self.occupancy = previous.occupancy.clone();
+        self.worker_retention = previous.worker_retention.clone();
+    }
+
+    /// Makes every namespace retain what a worker's session can have missed in this time.
+    pub(crate) fn retain_for_workers(&self, retention: Duration) {
+        self.worker_retention.fetch_max(retention.as_secs(), Relaxed);
+    }
+
+    fn worker_retention(&self) -> Duration {
+        Duration::from_secs(self.worker_retention.load(Relaxed))
     }
 
     /// Whether a namespace exists: by its name, or because it matches a pattern.
@@ -226,7 +245,10 @@ impl Policy {
 
     /// How long after a disconnect a client can recover its session.
     pub fn recovery_window(&self, namespace: &str) -> Duration {
-        self.namespaces.get(namespace).map_or(RECOVERY_WINDOW, |rules| rules.config.recovery_window)
+        self.namespaces
+            .get(namespace)
+            .map_or(RECOVERY_WINDOW, |rules| rules.config.recovery_window)
+            .max(self.worker_retention())
     }
 
     /// The limits on the history that clients can read in a room.
@@ -264,7 +286,8 @@ impl Retention for Policy {
     /// Retains the readable history, plus the messages that recovering sessions need.
     fn keep(&self, room: &RoomKey) -> RetentionLimits {
         let shown = self.show(room);
-        if self.recovery(room.namespace()) == Recovery::Off || recovery::is_record(room.room()) {
+        let is_off = self.recovery(room.namespace()) == Recovery::Off && self.worker_retention().is_zero();
+        if is_off || recovery::is_record(room.room()) {
             return shown;
         }
         let (size, ttl) = (shown.size.max(recovery::MISSED_MAX), shown.ttl.max(self.recovery_window(room.namespace())));

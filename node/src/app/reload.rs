@@ -112,7 +112,7 @@ impl ConfigReloader {
         context.authenticator.reconfigure(&config);
         context.permits.addresses().set_limits(&config.limits);
         let mut settings = Settings::new(config, extra);
-        settings.policy.inherit_occupancy(&before.policy);
+        settings.policy.inherit(&before.policy);
         if settings.policy.longest_ttl() > self.store_retention {
             needs_restart
                 .push(format!("a store that keeps history for longer than {} s", self.store_retention.as_secs()));

@@ -231,7 +231,7 @@ fn a_pattern_bounds_the_namespaces_in_use_also_across_a_reload() {
     let first = policy(PATTERNS);
     assert_eq!(["/tenant-1", "/tenant-2", "/tenant-2"].map(|name| first.enter_namespace(name)), [true; 3]);
     let mut second = policy(PATTERNS);
-    second.inherit_occupancy(&first);
+    second.inherit(&first);
     assert!(!second.enter_namespace("/tenant-3"));
     assert!(second.enter_namespace("/tenant-closed") && second.enter_namespace("/tenant-3/cursors"));
     second.leave_namespace("/tenant-2");

@@ -44,7 +44,7 @@ impl Settings {
             decoder: decoder(&config),
             client_limits: client_limits::Limits::new(&config),
             policy: if extra.workers.enabled {
-                Policy::new(&with_any_namespace(&config, extra.workers.recovery_window))
+                Policy::new(&with_any_namespace(&config))
             } else {
                 Policy::new(&config)
             },
@@ -64,18 +64,14 @@ impl Settings {
     }
 }
 
-/// Adds the pattern under which the workers' namespaces exist, unless the configuration has it. Every namespace
-/// retains what the workers' sessions need for recovery.
-fn with_any_namespace(config: &Config, recovery_window: Duration) -> Config {
+/// Adds the pattern under which the workers' namespaces exist, unless the configuration has it.
+fn with_any_namespace(config: &Config) -> Config {
     // The limits on connections, and on the namespaces of each, already bound the names.
     let max_names = config.limits.connections.saturating_mul(config.limits.namespaces);
     let any = Namespace { name: "/*".to_owned(), max_names, ..Namespace::default() };
     let mut config = config.clone();
     if config.namespaces.iter().all(|namespace| namespace.name != any.name) {
         config.namespaces.push(any);
-    }
-    for namespace in &mut config.namespaces {
-        (namespace.recovery, namespace.recovery_window) = (Recovery::Asked, recovery_window);
     }
     config
 }

@@ -16,11 +16,14 @@ function drop(client, silently) {
   engine.transport.onError("cut");
 }
 
-/** Resolves to whether the client has recovered. */
+/** Resolves to true if the client has recovered, and otherwise to the reason that the node has counted. */
 async function reconnect(client, node) {
+  const counters = async () =>
+    (await (await fetch(`${node.admin}/metrics`)).text()).match(/^starling_recoveries_total.*/gm);
+  const before = await counters();
   client.io.uri = node.url;
   await next(client.connect(), "connect");
-  return Boolean(client.recovered);
+  return client.recovered || (await counters()).find((line) => !before.includes(line))?.split('"')[1];
 }
 
 /** The arguments of the client's events `n`, once everything that a worker has sent has arrived. */
@@ -103,8 +106,8 @@ describe("recovery", () => {
         [true, [0]],
         [true, [1, 2]],
         [true, []],
-        [false, []],
-        [false, []],
+        ["ended", []],
+        ["ended", []],
       ]);
     });
   }
@@ -119,7 +122,8 @@ describe("recovery", () => {
     for (const n of range(16)) worker.io.to("busy").emit("n", n, Buffer.alloc(512 * 1024));
     await worker.io.timeout(20_000).emitWithAck("applied");
     clients[2]._lastOffset = "forged";
-    assert.deepEqual(await Promise.all(clients.map((each) => reconnect(each, nodes[1]))), [true, false, false]);
+    for (const [at, result] of [true, "not_retained", "bad_token"].entries())
+      assert.equal(await reconnect(clients[at], nodes[1]), result);
     assert.deepEqual(await Promise.all(clients.map((each) => settled(each, worker))), [[0], [], []]);
   });
 
@@ -152,7 +156,7 @@ describe("recovery", () => {
     assert.deepEqual(await settled(ann, worker), [0]);
     await Promise.all([next(ann, "disconnect"), worker.starling.close({ window: 0 })]);
     await start(undefined, { server: { connectionStateRecovery: { maxDisconnectionDuration: 1 } } });
-    assert.equal(await reconnect(ann, nodes[1]), false);
+    assert.equal(await reconnect(ann, nodes[1]), "expired");
   });
 
   test("socket.emit reaches only the socket's node", async () => {
@@ -197,6 +201,6 @@ describe("recovery on one node", () => {
     io.emit("n", 0);
     await nodes[0].start();
     await eventually(() => starling.nodes.length === 1);
-    assert.equal(await reconnect(ann, nodes[0]), false);
+    assert.equal(await reconnect(ann, nodes[0]), "not_retained");
   });
 });

@@ -133,7 +133,9 @@ fn begin_journal(context: &Context, hello: &Hello) {
     if hello.recovery_ms > 0 {
         // A session's record can be one renewal old, and its client can have been unreachable for one heartbeat.
         let window = settings.extra.workers.recovery_window_for(hello.recovery_ms);
-        journal.retain_for(window + RENEW_INTERVAL + settings.heartbeat(), clock::wall_us());
+        let retention = window + RENEW_INTERVAL + settings.heartbeat();
+        settings.policy.retain_for_workers(retention);
+        journal.retain_for(retention, clock::wall_us());
     }
     if hello.is_revised() {
         journal.link(hello.source(), hello.position);
