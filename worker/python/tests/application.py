@@ -147,7 +147,9 @@ async def run_asyncio():
         await web.TCPSite(runner, "127.0.0.1", int(PLACE)).start()
         await asyncio.to_thread(wait_for_end_of_input)
         os._exit(0)
-    starling = await use_starling(sio, url=PLACE, key=os.environ["WORKER_KEY"], name=NAME)
+    starling = await use_starling(
+        sio, url=PLACE, key=os.environ["WORKER_KEY"], name=NAME, resume="--resume" in sys.argv
+    )
     await asyncio.to_thread(wait_for_end_of_input)
     await starling.close(window=0.1)
 
@@ -155,6 +157,6 @@ async def run_asyncio():
 if KIND == "asyncio":
     asyncio.run(run_asyncio())
 else:
-    starling = use_starling(sio, url=PLACE, key=os.environ["WORKER_KEY"], name=NAME)
+    starling = use_starling(sio, url=PLACE, key=os.environ["WORKER_KEY"], name=NAME, resume="--resume" in sys.argv)
     wait_for_end_of_input()
     starling.close(window=0.1)

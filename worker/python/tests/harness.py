@@ -77,6 +77,9 @@ class Node:
         with contextlib.suppress(OSError), urllib.request.urlopen(request, timeout=TIMEOUT) as response:
             return json.load(response)
 
+    def worker_names(self):
+        return {worker["name"] for node in self.get("/api/workers")["nodes"] for worker in node["workers"]}
+
     def sees(self, count):
         cluster = self.get("/readyz") and self.get("/api/cluster")
         return cluster and sum(member["state"] == "alive" for member in cluster["members"]) == count
@@ -98,9 +101,10 @@ class Cluster:
 class Worker:
     """A process of `application.py`. With `python`, it uses the package that is installed for that interpreter."""
 
-    def __init__(self, kind, name, place, python=None):
+    def __init__(self, kind, name, place, python=None, resume=False):
         environment = {**os.environ, "WORKER_KEY": WORKER_KEY, "PYTHONPATH": "" if python else str(PACKAGE / "src")}
         command = [python or sys.executable, "-B", PACKAGE / "tests/application.py", kind, name, str(place)]
+        command += ["--resume"] if resume else []
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
 
     def wait_until_ready(self):

@@ -1,10 +1,11 @@
 """Workers and nodes that are killed, stopped or too slow."""
 
+import asyncio
 import signal
 
 import pytest
 import socketio
-from harness import WORKER_KEY, Worker, op, running, until
+from harness import TIMEOUT, WORKER_KEY, Worker, op, running, until
 from starling_worker import use_starling
 
 
@@ -109,4 +110,30 @@ async def test_output_to_a_stalled_node_is_bounded(cluster, urls, clients, caplo
     finally:
         await clients.close()
         await result(starling.close(window=0))
+    await cluster.ready()
+
+
+async def test_frozen_node_fails_no_call(cluster, urls, clients):
+    """The node is the one through which the worker submits and reads, and it owns some of the rooms."""
+    sio, node, rooms = socketio.AsyncServer(), cluster.nodes[0], [f"chat:frozen-{n}" for n in range(6)]
+    starling = await use_starling(sio, url=node.admin, key=WORKER_KEY)
+    frozen, healthy = await clients.connect(urls[0]), await clients.connect(urls[1])
+    for room in rooms:
+        await starling.join(healthy.id, room, last=0)
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        async with asyncio.timeout(TIMEOUT):
+            early = asyncio.gather(*(starling.history(room, last=1) for room in rooms))
+            await asyncio.sleep(0)
+            for room in rooms:
+                await sio.emit("event", room, to=room)
+            assert not (await starling.join(frozen.id, rooms[0], last=1)).complete
+            await early
+            for room in rooms:
+                assert [each.args for each in (await starling.history(room, last=9)).events] == [(room,)]
+            await sio.emit("end")
+            assert await healthy.received(7) == [*[("event", room) for room in rooms], ("end",)]
+            await starling.close(window=0)
+    finally:
+        node.process.send_signal(signal.SIGCONT)
     await cluster.ready()

@@ -196,6 +196,20 @@ async def test_history_has_no_gap_and_no_repeat(urls, clients, chat):
     assert await late.received(3) == [("n", 59, b"x"), ("end",), ("welcome",)]
 
 
+async def test_history_positions_and_older_pages(urls, clients, chat):
+    client = await clients.connect(urls[0])
+    (joined,) = await client.do(op("join", sid=client.id, room=chat, last=0, positions=True))
+    await client.do(*(op("emit", event="n", data=n, to=chat) for n in range(1, 6)))
+    events, place = await client.received(10), {"room": chat, "epoch": joined["epoch"]}
+    assert events[1::2] == [("n", n) for n in range(1, 6)]
+    assert events[::2] == [("room:position", {**place, "offset": n}) for n in range(1, 6)]
+    pages = await client.do(*(op("history", before=before, limit=2, **place) for before in (4, 2)))
+    assert [([each["offset"] for each in page["events"]], page["more"]) for page in pages] == [
+        ([2, 3], True),
+        ([1], False),
+    ]
+
+
 async def test_history_errors(urls, clients, chat):
     client = await clients.connect(urls[0])
     results = await client.do(op("join", sid=client.id, room="red", last=1), op("join", sid="gone", room=chat, last=1))

@@ -36,6 +36,12 @@ async def test_msgpack_serializer_and_asgi_scope(cluster, urls):
             await client.disconnect()
 
 
+async def test_asgi_scope_has_the_bytes_of_a_header(cluster, urls, clients):
+    async with linked(cluster) as sio:
+        client = await clients.connect(urls[0], headers={"X-City": "Zürich"})
+        assert dict(sio.get_environ(client.id)["asgi.scope"]["headers"])[b"x-city"] == "Zürich".encode()
+
+
 async def test_always_connect(cluster, urls, clients):
     async with linked(cluster, always_connect=True) as sio:
 

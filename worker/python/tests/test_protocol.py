@@ -86,7 +86,7 @@ def test_output_waits_for_the_upgrade_and_starts_with_hello():
 
 
 def test_refusal_carries_the_nodes_error():
-    link, body = new_link(), b'{"error":{"code":"starting","message":"not yet"}}'
+    link, body = new_link(), b'{"code":"starting","message":"not yet"}'
     assert list(link.receive(b"HTTP/1.1 503 Unavailable\r\nContent-Length: %d\r\n\r\n" % len(body))) == []
     with pytest.raises(Refused, match="HTTP 503: not yet") as caught:
         list(link.receive(body))
@@ -124,7 +124,7 @@ def test_discovery_dials_each_node_once_and_backs_off():
     assert discovery.due([], 0) == [SEED]
     discovery.update(seed, {"nodes": [{"node": "a", "admin": str(first)}, {"node": "b", "admin": str(second)}]})
     assert discovery.due([seed], 0) == [second]
-    for delay in (0.2, 0.4, 0.8, 1.6, 3.2, 5, 5):
+    for delay in (0.2, 0.4, 0.8, 1.6, 2, 2):
         discovery.link_ended(new_link(second), 0)
         assert discovery.due([seed], delay * 0.49) == [] and discovery.due([seed], delay) == [second]
     discovery.link_ended(seed, 0)

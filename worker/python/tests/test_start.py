@@ -19,7 +19,7 @@ def server(**options):
 
 def test_wrong_key_fails_and_leaves_the_server_usable(cluster):
     sio, url = server(), cluster.nodes[0].admin
-    with pytest.raises(StarlingError, match="HTTP 401"):
+    with pytest.raises(StarlingError, match="HTTP 401: .*key"):
         use_starling(sio, url=url, key="wrong")
     starling = use_starling(sio, url=url, key=WORKER_KEY)
     try:

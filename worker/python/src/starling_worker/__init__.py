@@ -5,7 +5,7 @@ import socket
 from collections.abc import Coroutine, Mapping
 from typing import Any, Protocol, overload
 
-from . import _asyncio, _threaded
+from . import _asyncio, _readiness, _threaded
 from ._application import Application
 from ._asyncio import AsyncStarling
 from ._errors import StarlingError
@@ -33,7 +33,8 @@ def use_starling(
     key: str | None = ...,
     name: str | None = ...,
     standby: bool = ...,
-    timeout: float = ...,
+    resume: bool = ...,
+    timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
 ) -> Coroutine[Any, Any, AsyncStarling]: ...
@@ -47,7 +48,8 @@ def use_starling(
     key: str | None = ...,
     name: str | None = ...,
     standby: bool = ...,
-    timeout: float = ...,
+    resume: bool = ...,
+    timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
 ) -> Starling: ...
@@ -60,7 +62,8 @@ def use_starling(
     key: str | None = None,
     name: str | None = None,
     standby: bool = False,
-    timeout: float = 30,
+    resume: bool = False,
+    timeout: float | None = None,
     max_buffer: int = 64 << 20,
     environ: Mapping[str, object] | None = None,
 ) -> Coroutine[Any, Any, AsyncStarling] | Starling:
@@ -74,7 +77,8 @@ def use_starling(
         key: An admin key with the role `worker`.
         name: The worker's name in the cluster's status. The default is the host name and the process id.
         standby: Receive connections only while no other worker is available.
-        timeout: How many seconds to wait for the first link.
+        resume: Connections outlive this worker: another one continues them with the same id, rooms and session.
+        timeout: How many seconds to wait for the first link. By default there is no limit.
         max_buffer: How many bytes of output may wait for one node before the worker ends that link.
         environ: Further entries for the environ of every connection.
 
@@ -82,7 +86,11 @@ def use_starling(
         StarlingError: The node refused the link or was unreachable, or the server is not supported.
     """
     name = name or f"{socket.gethostname()}-{os.getpid()}"
-    options = Options(Address.from_url(url), key.strip() if key else None, name, standby, max_buffer, environ or {})
+    key = key.strip() if key else None
+    options = Options(Address.from_url(url), key, name, standby, max_buffer, environ or {}, bool(resume))
+    ready_port = _readiness.configured_port()
     application = Application.inspect(sio)
     worker = Worker(application, options, timeout)
+    if ready_port:
+        _readiness.Probe(ready_port, worker.is_ready, worker.stopped.done).start()
     return _asyncio.start(worker) if application.server.is_asyncio_based() else _threaded.start(worker)

@@ -16,6 +16,7 @@ _SEAMS = (
     "_handle_eio_connect",
     "_handle_eio_disconnect",
     "_handle_eio_message",
+    "_handle_event_internal",
     "_send_packet",
     "environ",
     "packet_class",
@@ -29,6 +30,7 @@ _SEAMS = (
     "manager.basic_disconnect",
     "manager.basic_enter_room",
     "manager.basic_leave_room",
+    "manager.callbacks",
     "manager.rooms",
 )
 

@@ -6,8 +6,9 @@ import inspect
 import logging
 from collections.abc import Coroutine
 
+from . import _signals
 from ._dispatch import Job
-from ._history import History, Joined, parse_history, parse_joined, query
+from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
 from ._worker import Worker
 
@@ -33,15 +34,17 @@ class AsyncStarling:
         last: int | None = None,
         since: int | None = None,
         epoch: str | None = None,
+        positions: bool = False,
         namespace: str = "/",
     ) -> Joined:
         """Adds a client of this worker to a history room. It receives old events and then live ones.
 
         Pass `last` for that many recent events, or `since` and `epoch` for all events after an offset. In a connect
-        handler this call accepts the client, so authenticate the client first.
+        handler this call accepts the client, so authenticate the client first. With `positions` the client receives
+        `room:position` before each event.
         """
-        reply = self._worker.sockets.join_with_history(sid, namespace, room, query(last, since, epoch))
-        return parse_joined(await asyncio.wrap_future(reply))
+        reply = self._worker.sockets.join_with_history(sid, namespace, room, query(last, since, epoch), positions)
+        return await asyncio.wrap_future(reply)
 
     async def history(
         self,
@@ -49,12 +52,13 @@ class AsyncStarling:
         *,
         last: int | None = None,
         since: int | None = None,
+        before: int | None = None,
         epoch: str | None = None,
         limit: int | None = None,
         namespace: str = "/",
     ) -> History:
-        """Reads the `last` events of a history room, or up to `limit` events after the offset `since` of `epoch`."""
-        reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit))
+        """Reads the `last` events of a room, or up to `limit` events `since` or `before` an offset of `epoch`."""
+        reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit, before))
         return parse_history(await asyncio.wrap_future(reply), self._worker.application.server.packet_class)
 
     async def close(self, window: float = 5) -> None:
@@ -69,9 +73,13 @@ class AsyncStarling:
 
 async def start(worker: Worker) -> AsyncStarling:
     _spawn(_tick(worker))
+    started = asyncio.wrap_future(worker.started)
     try:
-        await asyncio.wrap_future(worker.started)
+        await asyncio.wait([started], timeout=_signals.AFTER_SECONDS)
+        with contextlib.nullcontext() if started.done() else _signals.observe(worker.stop_waiting):
+            await started
     except BaseException:
+        started.cancel()
         worker.abandon_start()
         raise
     # The caller can register handlers until its next `await`.
@@ -95,7 +103,12 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
 async def _tick(worker: Worker) -> None:
     while not worker.stopped.done():
         _advance(worker, [])
-        await asyncio.sleep(TICK_SECONDS)
+        try:
+            await asyncio.sleep(TICK_SECONDS)
+        except asyncio.CancelledError:
+            if worker.is_ready():
+                log.warning("The event loop ended without `await starling.close()`: the last events may not be sent")
+            raise
         worker.tick()
 
 

@@ -28,6 +28,12 @@ def _first_call_only(callback: Callback) -> Callback:
     return call
 
 
+def _is_held_in(socket: Socket, rooms: list[Hashable]) -> bool:
+    """Whether the socket is being resumed and its node has it in one of the rooms."""
+    frame = socket.restoring
+    return frame is not None and any(room in (None, frame.sid) or room_name(room) in frame.rooms for room in rooms)
+
+
 class Emitter:
     def __init__(self, server: Any, links: Links, sockets: Sockets) -> None:
         self._server = server
@@ -60,10 +66,13 @@ class Emitter:
             callback = _first_call_only(callback)
 
         with self._sockets.lock:
+            if len(rooms) == 1 and self._sockets.was_released(rooms[0]):
+                ignore_queue = False
             to_own_socket = len(rooms) == 1 and self._sockets.find(rooms[0], namespace) is not None
             if to_own_socket or (callback and ignore_queue):
                 self._write(self._members(namespace, room, skipped), payload, packet, callback)
                 return
+            skipped += self._former_members(namespace, rooms)
             pending = self._pending_members(namespace, rooms, skipped)
             self._write(pending, payload, packet, callback)
             # A history event can reach the node after the admission of a socket that has just received it.
@@ -87,7 +96,13 @@ class Emitter:
             return []
         candidates = (each for each in self._sockets.pending() if each.namespace == namespace)
         members = (each for each in candidates if any(self._sockets.is_member(each, room) for room in rooms))
-        return [socket for socket in members if socket.sid not in skipped]
+        return [socket for socket in members if socket.sid not in skipped and not _is_held_in(socket, rooms)]
+
+    def _former_members(self, namespace: str, rooms: list[Hashable]) -> list[str]:
+        """The resuming sockets that have left the rooms. Their nodes learn that only at their admission."""
+        held = (each for each in self._sockets.pending() if each.namespace == namespace and _is_held_in(each, rooms))
+        left = (each for each in held if each.restored_rooms.isdisjoint(map(room_name, rooms)))
+        return [each.sid for each in left if not any(self._sockets.is_member(each, room) for room in rooms)]
 
     def _write(self, sockets: list[Socket], payload: list[object], packet: Packet, callback: Callback | None) -> None:
         for socket in sockets:

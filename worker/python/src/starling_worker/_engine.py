@@ -1,10 +1,10 @@
 """Stands in for Engine.IO's socket, so that the server's sessions, `transport` and `eio.disconnect` keep working."""
 
-from threading import RLock
 from typing import Any
 
 from . import _outgoing
 from ._connection import Connection
+from ._sockets import Sockets
 
 
 class _EngineSocket:
@@ -13,11 +13,21 @@ class _EngineSocket:
     # Engine.IO's service task checks the heartbeat of each socket that is not closing. Here the node does that.
     closing = True
 
-    def __init__(self, server: Any, connection: Connection, lock: RLock) -> None:
-        self.session: dict[str, Any] = {}
+    def __init__(self, server: Any, connection: Connection, sockets: Sockets) -> None:
         self._server = server
         self._connection = connection
-        self._lock = lock
+        self._lock = sockets.lock
+        self._sessions = sockets.sessions
+
+    @property
+    def session(self) -> dict[str, Any]:
+        self._sessions.touch(self._connection)
+        return self._connection.sessions
+
+    @session.setter
+    def session(self, value: dict[str, Any]) -> None:
+        self._sessions.touch(self._connection)
+        self._connection.sessions = value
 
     @property
     def upgraded(self) -> bool:

@@ -7,6 +7,8 @@ from urllib.parse import unquote
 
 from ._wire import Json
 
+RESUMED = "starling.resumed"
+
 
 def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
     path, _, query = request["url"].partition("?")
@@ -37,6 +39,7 @@ def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
         "SERVER_PORT": port,
         "SERVER_PROTOCOL": "HTTP/1.1",
         "SERVER_SOFTWARE": "starling",
+        RESUMED: False,
         "wsgi.version": (1, 0),
         "wsgi.url_scheme": scheme,
         "wsgi.input": io.BytesIO(),
@@ -56,7 +59,7 @@ def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
             "root_path": "",
             "path": unquote(path),
             "query_string": query.encode(),
-            "headers": [(name.lower().encode(), value.encode()) for name, value in request["headers"]],
+            "headers": [(name.lower().encode(), value.encode("latin-1")) for name, value in request["headers"]],
             "client": (request["address"], 0),
         }
     return environ

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._convert import arguments
+from ._errors import StarlingError
 from ._incoming import Reply
 from ._wire import Json
 
@@ -12,7 +13,8 @@ from ._wire import Json
 class Joined:
     """The room's position at the join, and the number of old events that the client received.
 
-    `complete` is false if the room no longer has all events that were requested.
+    `complete` is false if the room no longer has all events that were requested. It is also false, and
+    `epoch` is empty, if the client's node did not reply.
     """
 
     epoch: str
@@ -35,7 +37,8 @@ class StoredEvent:
 class History:
     """Events of a room, oldest first.
 
-    `more` is true if the room has further events, and `gap` if it no longer has all events after `since`.
+    `more` is true if the room has further events (older ones, for `before`), and `gap` if it no longer has all events
+    after `since`.
     """
 
     epoch: str
@@ -44,16 +47,29 @@ class History:
     gap: bool
 
 
-def query(last: int | None, since: int | None, epoch: str | None, limit: int | None = None) -> Json:
+UNCONFIRMED_JOIN = Joined("", 0, 0, complete=False)
+
+
+def unsupported(option: str) -> StarlingError:
+    return StarlingError("unsupported", f"{option} needs revision 2 of the worker protocol: upgrade the nodes")
+
+
+def query(
+    last: int | None, since: int | None, epoch: str | None, limit: int | None = None, before: int | None = None
+) -> Json:
     """Validates the arguments, because a node ends a link that carries a malformed frame."""
-    for name, value, bits in (("last", last, 32), ("since", since, 53), ("limit", limit, 32)):
+    for name, value, bits in (("last", last, 32), ("since", since, 53), ("before", before, 53), ("limit", limit, 32)):
         if value is not None and (type(value) is not int or not 0 <= value < 2**bits):
             raise ValueError(f"{name} must be an integer from 0 to {2**bits - 1}")
-    if last is not None and since is None and epoch is None and limit is None:
-        return {"last": last}
-    if last is None and since is not None and isinstance(epoch, str) and epoch.isascii():
-        return {"since": since, "epoch": epoch} | ({} if limit is None else {"limit": limit})
-    raise ValueError("pass either last, or since and epoch")
+    starts = {
+        name: value for name, value in (("last", last), ("since", since), ("before", before)) if value is not None
+    }
+    if len(starts) == 1:
+        if last is not None and epoch is None and limit is None:
+            return starts
+        if last is None and isinstance(epoch, str) and epoch.isascii():
+            return {**starts, "epoch": epoch} | ({} if limit is None else {"limit": limit})
+    raise ValueError("pass either last, or since and epoch, or (to history) before and epoch")
 
 
 def parse_joined(reply: Reply) -> Joined:

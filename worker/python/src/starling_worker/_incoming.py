@@ -29,6 +29,22 @@ class Data(NamedTuple):
     cost: int
 
 
+class Restore(NamedTuple):
+    conn: int
+    namespace: str
+    sid: str
+    claim: int
+    rooms: tuple[str, ...]
+    state: bytes
+    packet: Packet
+
+
+class Release(NamedTuple):
+    conn: int
+    timeout_ms: int
+    optional: bool
+
+
 class Upgraded(NamedTuple):
     conn: int
 
@@ -69,7 +85,7 @@ class Error(NamedTuple):
     message: str
 
 
-ConnectionFrame = Open | Data | Upgraded | Closed | Membership | Disconnected
+ConnectionFrame = Open | Data | Restore | Release | Upgraded | Closed | Membership | Disconnected
 Frame = Welcome | Cluster | Reply | Ack | Error | ConnectionFrame
 
 
@@ -93,6 +109,8 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     14: lambda r, _: Ack(r.u32(), r.packet()),
     15: lambda r, _: Reply(r.u32(), r.document(), r.items(lambda: (r.u64(), r.u64(), r.packet()))),
     18: lambda r, _: Error(r.text()),
+    19: lambda r, _: Restore(r.u64(), r.text(), r.text(), r.u64(), r.items(r.text), r.blob(), r.packet()),
+    20: lambda r, _: Release(r.u64(), r.u32(), bool(r.u8())),
 }
 
 # PONG, RELAYED and ADMITTED serve features that python-socketio does not have. PING only keeps the link alive.

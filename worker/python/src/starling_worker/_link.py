@@ -5,12 +5,15 @@ from collections.abc import Callable, Iterator
 from . import _incoming, _outgoing, _upgrade
 from ._errors import StarlingError
 from ._options import Address, Options
-from ._wire import Json, Splitter
+from ._wire import Json, Splitter, blob
 
 # Time is counted in ticks of the driver, so that a blocked worker does not mistake its own pause for a silent node.
 TICK_SECONDS = 0.25
 _PING_TICKS = 8
 _SILENCE_TICKS = 40
+# A node sends PING every 250 ms, or in revision 1 every 2 s.
+_AVOID_TICKS = 6
+_AVOID_TICKS_OF_REVISION_1 = 12
 
 _WINDOW = 4 << 20
 
@@ -19,15 +22,20 @@ class Link:
     """Frames can be sent from the start: they are buffered until the upgrade is complete.
 
     The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
+    `on_upgrade` receives the number of a node of revision 2, and can raise an error to end the link before `HELLO`.
     """
 
     def __init__(self, address: Address, options: Options, hello: Json) -> None:
         self.address = address
         self.node: object = None
+        self.revision: int | None = None
+        self.resumes = False
         self.failure: StarlingError | None = None
         self.on_output: Callable[[], object] = lambda: None
         self.on_failure: Callable[[], object] = lambda: None
+        self.on_upgrade: Callable[[int], object] = lambda _: None
         self.upgrade_request = _upgrade.request(address, options.key)
+        self._resume = options.resume
         self._limit = options.max_buffer
         self._response: bytes | None = b""
         self._splitter = Splitter()
@@ -39,6 +47,16 @@ class Link:
     @property
     def ready(self) -> bool:
         return self.node is not None and self.failure is None
+
+    @property
+    def silent(self) -> bool:
+        """Whether requests must avoid the node. It still gets every broadcast, because it may only be paused."""
+        return self._ticks - self._last_input > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else _AVOID_TICKS)
+
+    def send_revised(self, frame: bytes) -> None:
+        """Sends a frame of revision 2, unless the node has revision 1."""
+        if self.revision != 1:
+            self.send(frame)
 
     def send(self, frame: bytes) -> None:
         if self.failure:
@@ -62,10 +80,11 @@ class Link:
         self._last_input = self._ticks
         if self._response is not None:
             self._response += data
-            rest = _upgrade.parse_response(self._response)
-            if rest is None:
+            accepted = _upgrade.parse_response(self._response)
+            if accepted is None:
                 return
-            self._response, data = None, rest
+            self._accept(accepted)
+            self._response, data = None, accepted.rest
             self.on_output()
         for body in self._splitter.feed(data):
             frame = _incoming.decode(body)
@@ -92,3 +111,13 @@ class Link:
             self.failure = failure
             self._output = bytearray()
             self.on_failure()
+
+    def _accept(self, accepted: _upgrade.Accepted) -> None:
+        if accepted.node is not None:
+            self.on_upgrade(accepted.node)
+        self.revision = accepted.revision
+        self.resumes = self._resume and self.revision > 1
+        if self.revision == 1:
+            bodies = Splitter().feed(bytes(self._output))
+            known = (body for body in bodies if body[0] < _outgoing.FIRST_KIND_OF_REVISION_2)
+            self._output = bytearray().join(map(blob, known))

@@ -1,7 +1,7 @@
 """The links to all nodes, and the operations that are sent on every link.
 
-Invariant: all events for history rooms are submitted through one link until that link is removed, so the rooms' owners
-store them in the order of issue.
+Invariant: all events for history rooms are submitted through one link until that link is removed or avoided. Its
+unconfirmed events are then resubmitted first, so the rooms' owners store all events in the order of issue.
 """
 
 import logging
@@ -11,15 +11,16 @@ import secrets
 import string
 import time
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 
 from . import _outgoing
 from ._errors import StarlingError
+from ._history import unsupported
 from ._incoming import Reply
 from ._link import Link
 from ._options import Address, Options
-from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, new_future
+from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
 from ._wire import Json, Packet, Target
 
 log = logging.getLogger("starling_worker")
@@ -32,29 +33,75 @@ class Links:
         self._id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
         self._links: list[Link] = []
         self._history: list[re.Pattern[str]] = []
+        self._position = 0
         self._published = 0
         self._submitter: Link | None = None
-        # The numbers of the events that await the owner's reply, and the reads that wait for events up to a number.
+        # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
         self._unconfirmed: OrderedDict[int, None] = OrderedDict()
-        self._reads: deque[tuple[int, Callable[[], None]]] = deque()
+        self._deferred: deque[tuple[int, Callable[[], None]]] = deque()
 
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links)
 
-    def add(self, address: Address) -> Link:
-        hello = {"id": self._id, "name": self._options.name, "standby": self._options.standby, "pongs": False}
-        link = Link(address, self._options, {**hello, "seq": 0, "number": self._published})
+    def add(self, address: Address, peers: Iterable[str] = (), partial: bool = False) -> Link:
+        hello = {
+            "id": self._id,
+            "name": self._options.name,
+            "standby": self._options.standby,
+            "pongs": False,
+            "seq": 0,
+            "number": self._published,
+            "revision": 2,
+            "resume": self._options.resume,
+            "position": self._position,
+            "peers": [peer for peer in peers if peer != self._id],
+            "partial": partial,
+        }
+        link = Link(address, self._options, hello)
         self._links.append(link)
         return link
 
     def remove(self, link: Link) -> None:
         self._links.remove(link)
-        if link is self._submitter:
-            self._submitter = None
-        self.requests.link_ended(link)
+        self._abandon(link, Until.LINK_END)
 
-    def oldest_ready(self) -> Link | None:
-        return next((link for link in self._links if link.ready), None)
+    def tick(self) -> None:
+        for link in self._links:
+            link.tick()
+        reached = Until.FAILOVER if self.responsive() else Until.SILENCE
+        for link in self._links:
+            if link.silent:
+                self._abandon(link, reached)
+
+    def responsive(self) -> list[Link]:
+        return [link for link in self._links if link.ready and not link.silent]
+
+    def preferred(self, revised: bool = False) -> Link | None:
+        """The oldest ready link, and a silent one only if there is no other."""
+        ready = (link for link in self._links if link.ready and not (revised and link.revision == 1))
+        return min(ready, key=lambda link: link.silent, default=None)
+
+    def sync(self) -> "list[Future[Reply]]":
+        return [self.requests.call(link, _outgoing.sync) for link in self.responsive()]
+
+    def flush(self) -> "Future[None]":
+        """Completes when the earlier history events are stored, and each responsive node has applied all output."""
+        flushed: Future[None] = new_future()
+
+        def sync() -> None:
+            syncs = self.sync()
+
+            def check(_: object = None) -> None:
+                if not flushed.done() and all(each.done() for each in syncs):
+                    flushed.set_result(None)
+
+            for each in syncs:
+                each.add_done_callback(check)
+            check()
+
+        self._deferred.append((self._published, sync))
+        self._send_due_requests()
+        return flushed
 
     def set_history(self, patterns: list[str]) -> None:
         self._history = [re.compile(".*".join(map(re.escape, each.split("*"))), re.DOTALL) for each in patterns]
@@ -63,6 +110,8 @@ class Links:
         return any(pattern.fullmatch(room) for pattern in self._history)
 
     def send_all(self, frame: bytes) -> None:
+        """Sends a broadcast or a bulk operation."""
+        self._advance_position()
         for link in self._links:
             link.send(frame)
 
@@ -87,34 +136,60 @@ class Links:
 
         self.requests.expect_ack(request, on_ack, time.monotonic())
         for link in self._links:
-            self.requests.send(link, request, frame, on_reply)
+            self.requests.send(link, request, frame, on_reply, Until.LINK_END)
 
     def read(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
         """Reads a room's history after this worker's earlier events have been stored, so that it includes them."""
         reply: Future[Reply] = new_future()
 
+        def on_reply(outcome: Reply | StarlingError) -> None:
+            if isinstance(outcome, Reply):
+                reply.set_result(outcome)
+            elif outcome.code == LINK_LOST:
+                send()
+            else:
+                reply.set_exception(outcome)
+
         def send() -> None:
-            if link := self.oldest_ready():
-                self.requests.call(link, lambda request: _outgoing.read(request, namespace, room, query), reply)
+            if link := self.preferred(revised="before" in query):
+                request = self.requests.next_id()
+                self.requests.send(
+                    link, request, _outgoing.read(request, namespace, room, query), on_reply, Until.FAILOVER
+                )
+            elif self.preferred():
+                reply.set_exception(unsupported("before"))
             else:
                 reply.set_exception(StarlingError("unreachable", "no node is linked"))
 
-        self._reads.append((self._published, send))
-        self._send_due_reads()
+        self._deferred.append((self._published, send))
+        self._send_due_requests()
         return reply
 
-    def _send_due_reads(self) -> None:
-        while self._reads and self._reads[0][0] < next(iter(self._unconfirmed), math.inf):
-            self._reads.popleft()[1]()
+    def _abandon(self, link: Link, reached: Until) -> None:
+        if link is self._submitter and reached >= Until.FAILOVER:
+            self._submitter = None
+        self.requests.abandon(link, reached)
+
+    def _advance_position(self) -> None:
+        """Numbers the next frame of every link."""
+        self._position += 1
+        frame = _outgoing.position(self._position)
+        for link in self._links:
+            link.send_revised(frame)
+
+    def _send_due_requests(self) -> None:
+        while self._deferred and self._deferred[0][0] < next(iter(self._unconfirmed), math.inf):
+            self._deferred.popleft()[1]()
 
     def _settle(self, number: int) -> None:
         del self._unconfirmed[number]
-        self._send_due_reads()
+        self._send_due_requests()
 
     def _publish(self, to: Target, packet: Packet) -> None:
         """One node submits the event to the room's owner. The others get a marker for its place in the order."""
-        number = self._published + 1
+        number = self._position + 1
         marker = _outgoing.publish(0, number, to, 0, packet)
+        self._advance_position()
         self._published = number
         self._unconfirmed[number] = None
         submitter = self._submit(number, to, _outgoing.SUBMIT, packet)
@@ -131,11 +206,13 @@ class Links:
                 log.warning("An event for room %r was not stored: %s", *to.rooms, outcome)
             self._settle(number)
 
-        link = self._submitter = self._submitter or self.oldest_ready()
+        link = self._submitter = self._submitter or self.preferred()
         if link is None:
             log.warning("An event for room %r may not have been stored: no node is linked", *to.rooms)
             self._settle(number)
         else:
             request = self.requests.next_id()
-            self.requests.send(link, request, _outgoing.publish(request, number, to, flags, packet), on_reply)
+            self.requests.send(
+                link, request, _outgoing.publish(request, number, to, flags, packet), on_reply, Until.FAILOVER
+            )
         return link

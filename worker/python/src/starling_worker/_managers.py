@@ -6,6 +6,7 @@ from typing import Any
 
 import socketio
 
+from ._convert import room_name
 from ._emitter import Emitter
 from ._sockets import Sockets
 
@@ -24,6 +25,15 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
             # The room None holds all sockets of a namespace.
             if room is None and eio_sid is not None:
                 self._sockets.add(sid, namespace, eio_sid)
+
+    def basic_leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        with self._sockets.lock:
+            super().basic_leave_room(sid, namespace, room)
+            socket = self._sockets.find(sid, namespace)
+            if socket and (name := room_name(room)) in socket.restored_rooms:
+                socket.restored_rooms.remove(name)
+                # A room that is not a literal, such as a UUID, was restored under its name on the nodes.
+                super().basic_leave_room(sid, namespace, name)
 
     def basic_disconnect(self, sid: str, namespace: str, **kwargs: Any) -> None:
         with self._sockets.lock:

@@ -31,6 +31,7 @@ class Options:
     standby: bool
     max_buffer: int
     environ: Mapping[str, object]
+    resume: bool = False
 
     def __post_init__(self) -> None:
         if self.key is not None and not (self.key.isascii() and self.key.isprintable()):

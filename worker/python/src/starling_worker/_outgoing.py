@@ -9,6 +9,7 @@ from ._wire import (
     Json,
     Packet,
     Target,
+    blob,
     document,
     frame,
     packet,
@@ -25,6 +26,9 @@ SUBMIT = 4
 RESUBMIT = 8
 
 PING = frame(86)
+READY = frame(90)
+
+FIRST_KIND_OF_REVISION_2 = 87
 
 
 def hello(details: Json) -> bytes:
@@ -103,3 +107,19 @@ def credit(amount: int) -> bytes:
 
 def stop(window_ms: int) -> bytes:
     return frame(85, u32(window_ms))
+
+
+def save(conn: int, namespace: str, state: bytes) -> bytes:
+    return frame(87, u64(conn), text(namespace), blob(state))
+
+
+def released(conn: int, kept: bool) -> bytes:
+    return frame(88, u64(conn), u8(kept))
+
+
+def resumed(conn: int, namespace: str) -> bytes:
+    return frame(89, u64(conn), text(namespace))
+
+
+def position(value: int) -> bytes:
+    return frame(91, u64(value))

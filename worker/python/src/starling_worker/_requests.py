@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from concurrent.futures import Future
+from enum import IntEnum, auto
 from typing import TypeVar
 
 from ._errors import StarlingError
@@ -20,6 +21,15 @@ ACK_SECONDS = 600
 LINK_LOST = "link_lost"
 
 
+class Until(IntEnum):
+    """How long a request waits for a node that does not reply. It then fails with `LINK_LOST`."""
+
+    SILENCE = auto()
+    FAILOVER = auto()
+    """The node is silent, and another one can take the request."""
+    LINK_END = auto()
+
+
 def new_future() -> "Future[T]":
     """A future that a waiter cannot cancel, so that setting its result never fails."""
     future: Future[T] = Future()
@@ -30,20 +40,20 @@ def new_future() -> "Future[T]":
 class Requests:
     def __init__(self) -> None:
         self._last_id = 0
-        self._replies: dict[tuple[Link, int], OnReply] = {}
+        self._replies: dict[tuple[Link, int], tuple[OnReply, Until]] = {}
         self._acks: dict[int, tuple[float, OnAck]] = {}
 
     def next_id(self) -> int:
         self._last_id = self._last_id % 0xFFFF_FFFF + 1
         return self._last_id
 
-    def send(self, link: Link, request: int, frame: bytes, on_reply: OnReply) -> None:
+    def send(self, link: Link, request: int, frame: bytes, on_reply: OnReply, until: Until) -> None:
         """`on_reply` is called exactly once: with the reply, the node's error, or the loss of the link."""
-        self._replies[link, request] = on_reply
+        self._replies[link, request] = on_reply, until
         link.send(frame)
 
-    def call(self, link: Link, encode: Callable[[int], bytes], into: "Future[Reply] | None" = None) -> "Future[Reply]":
-        future: Future[Reply] = into or new_future()
+    def call(self, link: Link, encode: Callable[[int], bytes]) -> "Future[Reply]":
+        future: Future[Reply] = new_future()
 
         def settle(outcome: Reply | StarlingError) -> None:
             if isinstance(outcome, Reply):
@@ -52,18 +62,20 @@ class Requests:
                 future.set_exception(outcome)
 
         request = self.next_id()
-        self.send(link, request, encode(request), settle)
+        self.send(link, request, encode(request), settle, Until.SILENCE)
         return future
 
     def on_reply(self, link: Link, reply: Reply) -> None:
         error = reply.result.get("error")
         outcome = StarlingError(error["code"], error["message"]) if error else reply
-        if on_reply := self._replies.pop((link, reply.request), None):
-            on_reply(outcome)
+        if waiting := self._replies.pop((link, reply.request), None):
+            waiting[0](outcome)
 
-    def link_ended(self, link: Link) -> None:
-        for key in [key for key in self._replies if key[0] is link]:
-            self._replies.pop(key)(StarlingError(LINK_LOST, f"the link to {link.address} ended: {link.failure}"))
+    def abandon(self, link: Link, reached: Until) -> None:
+        """Fails the link's requests that wait no longer than `reached`, in the order of issue."""
+        for key in [key for key, (_, until) in self._replies.items() if key[0] is link and until <= reached]:
+            on_reply, _ = self._replies.pop(key)
+            on_reply(StarlingError(LINK_LOST, f"the node at {link.address} did not reply"))
 
     def expect_ack(self, request: int, on_ack: OnAck, now: float) -> None:
         self._acks[request] = (now + ACK_SECONDS, on_ack)

@@ -9,11 +9,14 @@ from ._application import Application
 from ._dispatch import Dispatcher
 from ._emitter import Emitter
 from ._errors import StarlingError
+from ._handlers import Handlers
 from ._managers import AsyncManager, Manager
 from ._sockets import Sockets
 
 
-def install(application: Application, sockets: Sockets, emitter: Emitter, dispatcher: Dispatcher) -> Callable[[], None]:
+def install(
+    application: Application, sockets: Sockets, emitter: Emitter, dispatcher: Dispatcher, resume: bool
+) -> Callable[[], None]:
     """Returns a function that restores the server."""
     server = application.server
     if isinstance(server.manager, (Manager, AsyncManager)):
@@ -32,6 +35,8 @@ def install(application: Application, sockets: Sockets, emitter: Emitter, dispat
         (server.eio, "generate_id", dispatcher.generate_id),
         (server.eio, "handlers", {**server.eio.handlers, "connect": _refuse_direct_client}),
     ]
+    if resume:
+        changes.append((server, "start_background_task", Handlers(server, sockets).start_background_task))
     originals = [(owner, name, getattr(owner, name)) for owner, name, _ in changes]
     _assign(changes)
     server.manager.set_server(server)

@@ -4,37 +4,52 @@ python-socketio's manager holds the room tables. A change of those tables and th
 one lock, so that the nodes see changes in the same order as the worker.
 """
 
+import contextlib
 import re
+from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable
 from concurrent.futures import Future
-from threading import RLock
 from typing import Any
 
 from socketio.packet import CONNECT, CONNECT_ERROR, DISCONNECT
 
 from . import _outgoing
-from ._connection import Admission, Connection, Socket
+from ._connection import Admission, Connection, Socket, released_sids
 from ._convert import encode, room_from_name, room_name
 from ._errors import StarlingError
+from ._history import UNCONFIRMED_JOIN, Joined, parse_joined, unsupported
 from ._incoming import Membership, Reply
 from ._links import Links
+from ._lock import Lock
+from ._requests import LINK_LOST, Until, new_future
+from ._sessions import Sessions
 from ._wire import Json, Target
 
 _SOCKET_ID = re.compile(r"[A-Za-z0-9_-]{20}")
+_MAX_RELEASED = 100_000
 
 
 class Sockets:
-    def __init__(self, server: Any, links: Links, lock: RLock) -> None:
+    def __init__(self, server: Any, links: Links, lock: Lock) -> None:
         self.connections: dict[str, Connection] = {}
         self.lock = lock
+        self.sessions = Sessions(server)
         self._server = server
         self._links = links
         self._by_sid: dict[Hashable, Socket] = {}
         self._pending: set[Socket] = set()
+        self._leaving: dict[tuple[Hashable, str], Connection] = {}
+        self._released: OrderedDict[Hashable, None] = OrderedDict()
 
     def find(self, sid: Hashable, namespace: str) -> Socket | None:
         socket = self._by_sid.get(sid)
         return socket if socket and socket.namespace == namespace else None
+
+    def was_released(self, sid: Hashable) -> bool:
+        return sid in self._released
+
+    def end_release(self, socket: Socket) -> None:
+        self._leaving.pop((socket.sid, socket.namespace), None)
 
     def pending(self) -> Collection[Socket]:
         return self._pending
@@ -46,11 +61,23 @@ class Sockets:
         connection = self.connections[eio_sid]
         socket = connection.sockets[namespace] = self._by_sid[sid] = Socket(sid, namespace, connection)
         self._pending.add(socket)
+        self._released.pop(sid, None)
+        if socket.restoring:
+            socket.restored_rooms.update(socket.restoring.rooms)
+            for name in socket.restoring.rooms:
+                # python-socketio refuses to add a socket to the room of another socket.
+                with contextlib.suppress(ValueError):
+                    self.enter_room(sid, namespace, room_from_name(name))
 
     def remove(self, sid: str, namespace: str) -> None:
         if socket := self.find(sid, namespace):
             del self._by_sid[sid], socket.connection.sockets[namespace]
             self._pending.discard(socket)
+            if socket.connection.released:
+                self._leaving[sid, namespace] = socket.connection
+                self._released[sid] = None
+                if len(self._released) > _MAX_RELEASED:
+                    self._released.popitem(last=False)
 
     def send_packet(self, eio_sid: str, packet: Any) -> None:
         """Replaces `Server._send_packet`."""
@@ -62,6 +89,12 @@ class Sockets:
             socket = connection.sockets.get(packet.namespace or "/")
             if socket and packet.packet_type == CONNECT:
                 self._admit(socket, Admission.DONE)
+                self.sessions.save(connection)
+                return
+            is_refusal = packet.packet_type == CONNECT_ERROR or (packet.packet_type == DISCONNECT and packet.data)
+            if is_refusal and socket and socket.restoring and socket.admission is not Admission.PENDING:
+                # The credentials may only have expired, and a client does not reconnect after a DISCONNECT packet.
+                connection.link.send(_outgoing.close(connection.conn))
                 return
             if socket and packet.packet_type == CONNECT_ERROR and socket.admission is Admission.EARLY:
                 # The client is already connected, so the refusal becomes a disconnect, as with `always_connect`.
@@ -86,7 +119,7 @@ class Sockets:
             if socket:
                 self._server.manager.basic_leave_room(sid, namespace, room)
             # On the node a socket stays in its own room: `skip_sid` and other workers address it by that room.
-            if room == sid:
+            if room == sid or sid in released_sids.get():
                 return
             if socket is None:
                 self._send_for_remote(sid, namespace, lambda to: _outgoing.bulk_leave(to, room_name(room)))
@@ -102,9 +135,21 @@ class Sockets:
     def can_disconnect(self, sid: str, namespace: str) -> bool:
         """Whether the server must disconnect the socket itself. The nodes disconnect a socket of another worker."""
         with self.lock:
-            if self.find(sid, namespace):
-                return bool(self._server.manager.is_connected(sid, namespace))
-            self._send_for_remote(sid, namespace, _outgoing.bulk_disconnect)
+            if sid in released_sids.get():
+                return False
+            socket = self.find(sid, namespace)
+            if socket is None and (leaving := self._leaving.get((sid, namespace))):
+                # Until `RELEASED` the node leaves it to this worker to disconnect the socket.
+                self.send_packet(leaving.eio_sid, self._server.packet_class(DISCONNECT, namespace=namespace))
+            elif socket is None:
+                self._send_for_remote(sid, namespace, _outgoing.bulk_disconnect)
+            elif self._server.manager.is_connected(sid, namespace):
+                return True
+            elif socket.restoring:
+                # python-socketio cannot disconnect a socket during its connect handler.
+                socket.kicked = True
+            elif socket.connection.released:
+                self.send_packet(socket.connection.eio_sid, self._server.packet_class(DISCONNECT, namespace=namespace))
             return False
 
     def apply(self, connection: Connection, change: Membership) -> None:
@@ -123,7 +168,8 @@ class Sockets:
                 # python-socketio refuses to add a socket to the room of another socket.
                 connection.link.send(_outgoing.leave(connection.conn, socket.namespace, room_name(room)))
 
-    def join_with_history(self, sid: str, namespace: str, room: str, query: Json) -> "Future[Reply]":
+    def join_with_history(self, sid: str, namespace: str, room: str, query: Json, positions: bool) -> "Future[Joined]":
+        joined: Future[Joined] = new_future()
         with self.lock:
             socket = self.find(sid, namespace)
             if socket is None:
@@ -131,20 +177,35 @@ class Sockets:
             if not self._links.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             link, conn = socket.connection.link, socket.connection.conn
+            if positions and link.revision == 1:
+                raise unsupported("positions")
             if link.failure:
-                raise StarlingError("not_connected", f"the link to the node of {sid!r} has ended")
+                joined.set_result(UNCONFIRMED_JOIN)
+                return joined
+            # A resumed socket has never left its rooms, so it already has their events.
+            query = ({"last": 0} if room in socket.restored_rooms else query) | (
+                {"positions": True} if positions else {}
+            )
             if socket.admission is Admission.PENDING:
                 self._admit(socket, Admission.EARLY)
             was_member = self.is_member(socket, room)
             self._server.manager.basic_enter_room(sid, namespace, room)
 
-            def undo_if_failed(done: "Future[Reply]") -> None:
-                if done.exception() and not was_member and self.find(sid, namespace):
-                    self.leave_room(sid, namespace, room)
+            def on_reply(outcome: Reply | StarlingError) -> None:
+                if isinstance(outcome, Reply):
+                    joined.set_result(parse_joined(outcome))
+                elif outcome.code == LINK_LOST:
+                    # A node that was only paused still performs the join. Otherwise the socket is disconnected.
+                    joined.set_result(UNCONFIRMED_JOIN)
+                else:
+                    if not was_member and self.find(sid, namespace):
+                        self.leave_room(sid, namespace, room)
+                    joined.set_exception(outcome)
 
-            reply = self._links.requests.call(link, lambda n: _outgoing.join_history(n, conn, namespace, room, query))
-            reply.add_done_callback(undo_if_failed)
-            return reply
+            request = self._links.requests.next_id()
+            frame = _outgoing.join_history(request, conn, namespace, room, query)
+            self._links.requests.send(link, request, frame, on_reply, Until.SILENCE)
+            return joined
 
     def _send_for_remote(self, sid: object, namespace: str, frame: Callable[[Target], bytes]) -> None:
         """A frame addresses another worker's socket by its room, so any other name would select a whole room."""

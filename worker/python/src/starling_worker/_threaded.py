@@ -1,20 +1,25 @@
 """Runs a worker on threads, for `socketio.Server`. Under monkey patching the threads are greenlets."""
 
+import atexit
 import contextlib
 import logging
 import socket
 import threading
 import time
 from collections.abc import Callable
+from concurrent import futures
+from functools import partial
 
+from . import _signals
 from ._dispatch import Job
-from ._history import History, Joined, parse_history, parse_joined, query
+from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
 
 _CONNECT_SECONDS = 5
+_EXIT_SECONDS = 5
 
 
 class Starling:
@@ -31,15 +36,17 @@ class Starling:
         last: int | None = None,
         since: int | None = None,
         epoch: str | None = None,
+        positions: bool = False,
         namespace: str = "/",
     ) -> Joined:
         """Adds a client of this worker to a history room. It receives old events and then live ones.
 
         Pass `last` for that many recent events, or `since` and `epoch` for all events after an offset. In a connect
-        handler this call accepts the client, so authenticate the client first.
+        handler this call accepts the client, so authenticate the client first. With `positions` the client receives
+        `room:position` before each event.
         """
-        reply = self._worker.sockets.join_with_history(sid, namespace, room, query(last, since, epoch))
-        return parse_joined(reply.result())
+        reply = self._worker.sockets.join_with_history(sid, namespace, room, query(last, since, epoch), positions)
+        return reply.result()
 
     def history(
         self,
@@ -47,12 +54,13 @@ class Starling:
         *,
         last: int | None = None,
         since: int | None = None,
+        before: int | None = None,
         epoch: str | None = None,
         limit: int | None = None,
         namespace: str = "/",
     ) -> History:
-        """Reads the `last` events of a history room, or up to `limit` events after the offset `since` of `epoch`."""
-        reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit))
+        """Reads the `last` events of a room, or up to `limit` events `since` or `before` an offset of `epoch`."""
+        reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit, before))
         return parse_history(reply.result(), self._worker.application.server.packet_class)
 
     def close(self, window: float = 5) -> None:
@@ -62,18 +70,44 @@ class Starling:
 
     def wait(self) -> None:
         """Blocks until the worker has closed. This keeps a process without a web server running."""
-        self._worker.stopped.result()
+        _wait(self._worker.stopped)
 
 
 def start(worker: Worker) -> Starling:
     _spawn(_tick, worker)
     try:
-        worker.started.result()
+        futures.wait([worker.started], _signals.AFTER_SECONDS)
+        with contextlib.nullcontext() if worker.started.done() else _signals.observe(worker.stop_waiting):
+            _wait(worker.started)
     except BaseException:
         worker.abandon_start()
         raise
+    flush = atexit.register(partial(_flush_at_exit, worker))
+    worker.stopped.add_done_callback(lambda _: atexit.unregister(flush))
     worker.serve()
     return Starling(worker)
+
+
+def _wait(future: "futures.Future[None]") -> None:
+    """A signal can arrive on any thread, and Python runs its handler only when the main thread wakes up."""
+    # The handler may call `close`, so this thread must not hold a lock that the completion of the future needs.
+    pending = threading.Lock()
+    pending.acquire()
+    future.add_done_callback(lambda _: pending.release())
+    while not pending.acquire(timeout=TICK_SECONDS):
+        pass
+    future.result()
+
+
+def _flush_at_exit(worker: Worker) -> None:
+    """Sends the last output of a process that did not call `close`. Python 3.12 can start no handler thread by now."""
+    if worker.lock.inherited:
+        return
+    done, pending = futures.wait(worker.flush(), _EXIT_SECONDS)
+    if pending or not done or any(sync.exception() for sync in done):
+        log.warning("The process ends before every node has confirmed its output: the last events may not be sent")
+    if worker.sockets.connections:
+        log.warning("The process ends without `starling.close()`: its clients' last events may not be handled")
 
 
 def _spawn(target: Callable[..., None], *args: object) -> None:

@@ -1,6 +1,7 @@
 """The HTTP request and response that open a link."""
 
 import json
+from typing import NamedTuple
 
 from ._errors import ProtocolError, StarlingError
 from ._options import Address
@@ -8,12 +9,20 @@ from ._options import Address
 _MAX_RESPONSE = 64 << 10
 
 
+class Accepted(NamedTuple):
+    """A 101 response and the bytes after it. A node of revision 1 does not state its number."""
+
+    revision: int
+    node: int | None
+    rest: bytes
+
+
 class Refused(StarlingError):
     """The server replied with a status other than 101."""
 
     def __init__(self, status: int, body: bytes) -> None:
         try:
-            error = json.loads(body)["error"]
+            error = json.loads(body)
             code, message = str(error["code"]), str(error["message"])
         except (ValueError, LookupError, TypeError):
             code, message = "refused", "this is not the admin address of a Starling node"
@@ -28,8 +37,8 @@ def request(address: Address, key: str | None) -> bytes:
     return "\r\n".join([*lines, "", ""]).encode()
 
 
-def parse_response(received: bytes) -> bytes | None:
-    """Returns the bytes that follow a 101 response, or None while the response is incomplete."""
+def parse_response(received: bytes) -> Accepted | None:
+    """Returns None while the response is incomplete."""
     head, complete, rest = received.partition(b"\r\n\r\n")
     if not complete:
         if len(received) > _MAX_RESPONSE:
@@ -39,10 +48,12 @@ def parse_response(received: bytes) -> bytes | None:
     headers = dict(line.partition(":")[::2] for line in lines)
     try:
         status, length = int(status_line.split()[1]), int(headers.get("content-length", 0))
+        revision = int(headers.get("starling-revision", 1))
+        node = int(headers["starling-node"]) if "starling-node" in headers else None
     except (ValueError, IndexError):
         raise ProtocolError("the response is not HTTP") from None
     if status == 101:
-        return rest
+        return Accepted(revision, node, rest)
     if len(rest) < min(length, _MAX_RESPONSE):
         return None
     raise Refused(status, rest[:length])

@@ -4,21 +4,24 @@ One lock guards all state, including that of the links and sockets.
 """
 
 import logging
-import threading
+import math
 import time
 from concurrent.futures import Future
 from functools import partial
 
 from . import _outgoing, _seams
 from ._application import Application
-from ._discovery import Discovery
+from ._discovery import WRONG_NODE, Discovery
 from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
 from ._incoming import Ack, Cluster, Error, Frame, Reply, Welcome
 from ._link import Link
 from ._links import Links
-from ._options import Options
+from ._lock import Lock
+from ._notices import Notices
+from ._options import Address, Options
+from ._outages import Outages
 from ._requests import new_future
 from ._sockets import Sockets
 from ._upgrade import Refused
@@ -27,6 +30,8 @@ from ._wire import Json
 log = logging.getLogger("starling_worker")
 
 _STOP_GRACE_SECONDS = 5
+_FIRST_REMINDER_SECONDS = 1
+_REMINDER_SECONDS = 30
 
 
 class Worker:
@@ -35,8 +40,8 @@ class Worker:
     Jobs must wait for `serving`, because the application can register handlers until then.
     """
 
-    def __init__(self, application: Application, options: Options, timeout: float) -> None:
-        self.lock = threading.RLock()
+    def __init__(self, application: Application, options: Options, timeout: float | None) -> None:
+        self.lock = Lock()
         self.started: Future[None] = new_future()
         self.serving: Future[None] = new_future()
         self.stopped: Future[None] = new_future()
@@ -44,27 +49,33 @@ class Worker:
         self._links = Links(options)
         self._discovery = Discovery(options.seed)
         self.sockets = Sockets(application.server, self._links, self.lock)
-        self._dispatcher = Dispatcher(application.server, self.sockets, {**application.environ, **options.environ})
-        self._start_by = time.monotonic() + timeout
+        self._dispatcher = Dispatcher(
+            application.server, self._links, self.sockets, {**application.environ, **options.environ}
+        )
+        self._start_by = time.monotonic() + (math.inf if timeout is None else timeout)
+        self._remind_at = time.monotonic() + _FIRST_REMINDER_SECONDS
+        self._signalled = False
         self._start_failure = StarlingError("timeout", f"cannot link to {options.seed}: no reply")
         self._stop_by: float | None = None
         self._flushes: list[Future[Reply]] | None = None
         self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
-        self._reported: set[str] = set()
+        self._resume = options.resume
+        self._outages = Outages()
+        self._notices = Notices()
         emitter = Emitter(application.server, self._links, self.sockets)
-        self._restore_server = _seams.install(application, self.sockets, emitter, self._dispatcher)
+        self._restore_server = _seams.install(application, self.sockets, emitter, self._dispatcher, options.resume)
 
     def new_links(self) -> list[Link]:
         """The links that the driver must open now. It calls this after each other event, before it starts jobs."""
         with self.lock:
-            if self._stop_by is not None:
+            if self._stop_by is not None or not self._outages.settle(self._discovery.unlinked()):
                 return []
-            links = [self._links.add(address) for address in self._discovery.due([*self._links], time.monotonic())]
+            links = [self._dial(address) for address in self._discovery.due([*self._links], time.monotonic())]
             if not self.started.done() and self._discovered:
-                dialing = (link for link in self._links if not link.ready)
+                dialing = (link for link in self._links if not link.ready and not link.silent)
                 dialed = all(self._discovery.is_failing(link.address) for link in dialing)
-                if dialed and self._links.oldest_ready() and all(sync.done() for sync in self._start_syncs):
+                if dialed and self._links.preferred() and all(sync.done() for sync in self._start_syncs):
                     self.started.set_result(None)
             return links
 
@@ -73,6 +84,16 @@ class Worker:
         with self.lock:
             _seams.forbid_late_connect_handlers(self.application.server)
             self._release_jobs()
+            for link in self._links:
+                link.send_revised(_outgoing.READY)
+
+    def is_ready(self) -> bool:
+        with self.lock:
+            return self.serving.done() and self._stop_by is None and self._links.preferred() is not None
+
+    def stop_waiting(self) -> None:
+        """Makes the next tick complete `started` without a link. A signal handler calls this, so it takes no lock."""
+        self._signalled = True
 
     def receive(self, link: Link, data: bytes) -> list[Job]:
         jobs: list[Job] = []
@@ -94,25 +115,32 @@ class Worker:
                 self._report(link, failure)
             self._discovery.link_ended(link, time.monotonic())
             self._links.remove(link)
+            if link.node is not None and self._stop_by is None:
+                self._outages.link_ended(self._links.sync())
             return self._dispatcher.link_ended(link)
 
     def tick(self) -> None:
         with self.lock:
             now = time.monotonic()
-            for link in self._links:
-                link.tick()
+            self._links.tick()
+            if self._resume:
+                self.sockets.sessions.tick(self.sockets.connections.values())
             self._links.requests.expire_acks(now)
             if self._stop_by is not None:
                 self._continue_stop(overdue=now >= self._stop_by)
-            elif not self.started.done() and now >= self._start_by:
-                if self._links.oldest_ready():
-                    self.started.set_result(None)
-                else:
-                    self._fail_start()
+            elif not self.started.done():
+                self._continue_start(now)
+
+    def flush(self) -> "list[Future[Reply]]":
+        """Saves the sessions. The results complete when the nodes have applied all output."""
+        with self.lock:
+            for connection in self.sockets.connections.values():
+                self.sockets.sessions.save(connection)
+            return self._links.sync()
 
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
         with self.lock:
-            if self._links.oldest_ready() is None:
+            if self._links.preferred() is None:
                 raise StarlingError("unreachable", "no node is linked")
             if not self._links.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
@@ -124,7 +152,8 @@ class Worker:
         with self.lock:
             if self._stop_by is None:
                 self._stop_by = time.monotonic() + window + _STOP_GRACE_SECONDS
-                self._links.send_all(frame)
+                for link in self._links:
+                    link.send(frame)
 
     def abandon_start(self) -> None:
         """Ends the links and restores the server, unless a failed start has done that."""
@@ -133,14 +162,41 @@ class Worker:
                 self._start_failure = StarlingError("closed", "the start was interrupted")
                 self._fail_start()
 
+    def _dial(self, address: Address) -> Link:
+        linked = self.started.done() and self._links.preferred() is not None
+        is_partial = linked and self._outages.is_partial(self._discovery.node_at(address))
+        link = self._links.add(address, self._discovery.peers(), is_partial)
+        self._discovery.dialing(link)
+        if self.serving.done():
+            link.send_revised(_outgoing.READY)
+        return link
+
+    def _continue_start(self, now: float) -> None:
+        linked = self._links.preferred() is not None
+        if self._signalled or (linked and now >= self._start_by):
+            self.started.set_result(None)
+        elif now >= self._start_by:
+            self._fail_start()
+        elif not linked and now >= self._remind_at:
+            self._remind_at = now + _REMINDER_SECONDS
+            log.warning("Waiting for a node: %s", self._start_failure)
+
     def _release_jobs(self) -> None:
         if not self.serving.done():
             self.serving.set_result(None)
 
     def _continue_stop(self, overdue: bool) -> None:
         """Waits for the disconnect handlers, then for the nodes to apply their output, and then ends the links."""
-        if self._flushes is None and not self.sockets.connections:
-            self._flushes = [self._links.requests.call(link, _outgoing.sync) for link in self._links if link.ready]
+        busy = {connection.link for connection in self.sockets.connections.values()}
+        if all(link.silent for link in busy):
+            for link in self._links:
+                if link.silent and link.ready:
+                    log.warning("Closing without the silent node at %s, which may miss the last events", link.address)
+                    link.fail(StarlingError("timeout", "the node is silent"))
+        if busy:
+            self._flushes = None
+        elif self._flushes is None:
+            self._flushes = self._links.sync()
         if overdue or (self._flushes is not None and all(flush.done() for flush in self._flushes)):
             for link in self._links:
                 link.fail(StarlingError("closed", "the worker has stopped"))
@@ -161,8 +217,8 @@ class Worker:
             if isinstance(failure, Refused) and failure.permanent:
                 self._fail_start()
         elif link.node is not None:
-            log.warning("The link to %s ended, and its clients must reconnect: %s", link.address, failure)
-        elif not self._discovery.is_failing(link.address):
+            log.warning("The link to %s ended, and this worker lost its clients there: %s", link.address, failure)
+        elif failure.code != WRONG_NODE and not self._discovery.is_failing(link.address):
             log.warning("Cannot link to %s, whose clients miss this worker's broadcasts: %s", link.address, failure)
 
     def _handle(self, link: Link, frame: Frame) -> list[Job]:
@@ -185,12 +241,14 @@ class Worker:
 
     def _welcome(self, link: Link, details: Json) -> None:
         link.node = details["node"]
+        self._discovery.welcomed(link)
+        self._outages.linked(link.node)
+        if self._resume and not link.resumes:
+            self._notices.once("resume has no effect on nodes with revision 1 of the worker protocol: upgrade them")
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.
             self._start_syncs.append(self._links.requests.call(link, _outgoing.sync))
         self._links.set_history(details["settings"]["history"])
         log.info("Linked to node %s at %s", details["name"], link.address)
         for difference in self.application.differences(details["settings"]):
-            if difference not in self._reported:
-                self._reported.add(difference)
-                log.warning("A setting differs from that of node %s: %s", details["name"], difference)
+            self._notices.once(f"A setting differs from that of a node: {difference}")

@@ -1,0 +1,65 @@
+"""Counts each connection's running event handlers, and starts them in order, also in the burst after a move."""
+
+import threading
+from collections.abc import Callable
+from typing import Any
+
+from ._connection import Connection
+from ._sockets import Sockets
+
+# The head start of a thread. Unlike one long wait, several short ones cannot all expire while the process is paused.
+_TURNS = 5
+_TURN_SECONDS = 0.001
+# A resumed connection waits longer, for threads that a busy machine delays, until it has used up its extra turns.
+_RESUMED_TURNS = 100
+_EXTRA_TURNS = 2000
+
+
+class Handlers:
+    def __init__(self, server: Any, sockets: Sockets) -> None:
+        self._server = server
+        self._sockets = sockets
+        self._start = server.start_background_task
+
+    def start_background_task(self, target: Callable[..., object], *args: Any, **kwargs: Any) -> Any:
+        """Replaces `Server.start_background_task`, with which the server starts the handler of each event."""
+        if target != self._server._handle_event_internal:
+            return self._start(target, *args, **kwargs)
+        _server, _sid, eio_sid, *_ = args
+        connection = self._sockets.connections[eio_sid]
+        if self._server.is_asyncio_based():
+            task = self._start(target, *args, **kwargs)
+            self._count(connection, 1)
+            task.add_done_callback(lambda _: self._count(connection, -1))
+            return task
+        return self._start_thread(connection, lambda: target(*args, **kwargs))
+
+    def _start_thread(self, connection: Connection, handler: Callable[[], object]) -> Any:
+        # Tasks and greenlets start in the order of their creation. Threads that are created in a burst do not.
+        patient = connection.resumed and connection.extra_turns < _EXTRA_TURNS
+        for turn in range(_RESUMED_TURNS if patient else _TURNS):
+            if connection.last_handler is None or connection.last_handler.wait(_TURN_SECONDS):
+                break
+            connection.extra_turns += turn >= _TURNS
+            # The earlier handler may be waiting for the lock.
+            with self._sockets.lock:
+                pass
+        finished = threading.Event()
+        if self._server.async_mode == "threading":
+            connection.last_handler = finished
+
+        def run() -> None:
+            try:
+                handler()
+            finally:
+                finished.set()
+                self._count(connection, -1)
+
+        thread = self._start(run)
+        # The connection's job, which is the caller, reads the count only after this call.
+        self._count(connection, 1)
+        return thread
+
+    def _count(self, connection: Connection, change: int) -> None:
+        with self._sockets.lock:
+            connection.handlers += change
