@@ -80,7 +80,7 @@ pub fn serve(config: impl Into<Loaded>) -> anyhow::Result<()> {
 pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::Result<()> {
     let loaded = config.into();
     let (extra, Loaded { config, origins, sources, .. }) = (loaded.extra(), loaded);
-    let set_filter = start::log(&config.log)?;
+    let (set_filter, _flush) = start::log(&config.log)?;
     preflight::descriptors(&config, &origins)?;
     let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
     loop {

@@ -33,7 +33,7 @@ use crate::{
     platform,
     shard::context::Context,
     state::{health::Condition, peers::Census, threads},
-    util::clock,
+    util::{clock, log_queue},
 };
 
 mod changes;
@@ -234,6 +234,7 @@ impl Sampler {
         let census = Census::of(context);
         metrics.cluster_nodes_expected.set(bytes(census.expected() as u64));
         metrics.cluster_nodes_missing.set(bytes(census.missing() as u64));
+        metrics.log_lines_dropped.inc_by(log_queue::STDERR.dropped() - metrics.log_lines_dropped.get());
         self.sample_store(metrics, context);
         if let Some(mesh) = &context.mesh {
             self.sample_mesh(metrics, mesh);

@@ -221,6 +221,7 @@ metrics! {
     store_quarantines: Counter = "Stores that were damaged and moved aside";
     store_damaged_sections: Counter = "Stored messages that a read left out because their checksum was wrong";
     store_queue_bytes: Gauge = "Bytes queued for the store";
+    log_lines_dropped: Counter = "Log lines dropped because standard error was slow or unwritable";
     memory_limit_bytes: Gauge = "Memory limit for load shedding; 0 without a limit";
     memory_pressure: Gauge = "Load shed under memory pressure: 0 none, 1 new connections, 2 polling sessions, 3 slow consumers, 4 \
          volatile messages, 5 all publishes";

@@ -5,7 +5,7 @@
 //! - Names and encodings: `names`, `conn_key`, `sid_keys`, `envelope`.
 //! - Network and HTTP: `dual_stack`, `http_client`, `http_syntax`, `proxy_protocol`, `query`, `url`.
 //! - Key and certificate files: `key_file`, `certificate`, `tls_pair`, `file_watch`.
-//! - Safe output of client text: `log_limit`, `terminal`.
+//! - Logging and safe output of client text: `log_limit`, `log_queue`, `terminal`.
 
 pub(crate) mod certificate;
 pub(crate) mod clock;
@@ -17,6 +17,7 @@ pub(crate) mod http_client;
 pub(crate) mod http_syntax;
 pub(crate) mod key_file;
 pub(crate) mod log_limit;
+pub(crate) mod log_queue;
 pub(crate) mod mailbox;
 pub(crate) mod names;
 pub(crate) mod pace;

@@ -3,7 +3,7 @@
 //! All values increase monotonically, except those documented as gauges.
 
 use std::{
-    sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -68,6 +68,8 @@ pub(crate) struct Counters {
     pub(crate) quarantines: AtomicU64,
     pub(crate) losses: AtomicU64,
     pub(crate) stalls: AtomicU64,
+    /// Set when the supervisor has panicked.
+    pub(crate) crashed: AtomicBool,
 }
 
 impl Counters {

@@ -267,6 +267,11 @@ impl Store {
         self.0.queue.counters.stalls.load(Relaxed)
     }
 
+    /// Whether the thread that restarts the store's other threads has panicked. The store then stays degraded.
+    pub fn has_crashed(&self) -> bool {
+        self.0.queue.counters.crashed.load(Relaxed)
+    }
+
     /// The store's health, for the readiness check and the publish path. Costs one atomic load while the store is
     /// healthy.
     pub fn status(&self) -> Status {

@@ -70,7 +70,12 @@ impl Supervisor {
     ) -> io::Result<()> {
         let session = disk.and_then(|disk| self.begin(disk)).inspect_err(|fault| self.report(fault));
         let thread = thread::Builder::new().name("store".to_owned()).spawn(move || {
-            let outcome = self.run(session);
+            let outcome = catch_unwind(AssertUnwindSafe(|| self.run(session))).unwrap_or_else(|_| {
+                // No session may go on writing once the lock on the directory is released.
+                self.queue.end_session();
+                self.queue.counters.crashed.store(true, Relaxed);
+                Err(Fault::Panicked("store"))
+            });
             let queue = Arc::clone(&self.queue);
             // The lock on the directory is released before `close` returns.
             drop(self);

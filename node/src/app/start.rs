@@ -11,6 +11,7 @@ mod mesh_thread;
 mod slots;
 
 use std::{
+    io::Write as _,
     sync::{Arc, atomic::AtomicUsize},
     thread::{self, JoinHandle},
 };
@@ -244,7 +245,9 @@ fn log_started(context: &Context) {
         "serving"
     );
     if config.server.demo {
-        // Print to standard output instead of the log, because a new user looks for this line.
-        println!("Starling serves. Open http://{}/ for the demo chat.", config.server.listen);
+        // Print to standard output instead of the log, because a new user looks for this line. A closed pipe is
+        // ignored.
+        let _ =
+            writeln!(std::io::stdout(), "Starling serves. Open http://{}/ for the demo chat.", config.server.listen);
     }
 }

@@ -27,6 +27,7 @@ use crate::{
     config::{Config, EnumSet},
     metrics::{Hook, HookResult, Label, Metrics},
     shard::export::Call,
+    state::health::Health,
     util::{
         clock,
         http_client::{Client, Limits},
@@ -67,11 +68,18 @@ pub(crate) struct BackendParts {
 ///
 /// # Errors
 /// A message that names an unusable file, or the reason why the thread could not start.
-pub(crate) fn start(config: &Config, generation: u64, metrics: &Arc<Metrics>) -> Result<BackendParts, String> {
+pub(crate) fn start(
+    config: &Config,
+    generation: u64,
+    metrics: &Arc<Metrics>,
+    health: Arc<Health>,
+) -> Result<BackendParts, String> {
     if config.backend.url.is_none() && config.backend.webhooks.url.is_none() {
         return Ok(BackendParts::default());
     }
-    let Some(courier) = BackendClient::start(config, generation, metrics)? else { return Ok(BackendParts::default()) };
+    let Some(courier) = BackendClient::start(config, generation, metrics, health)? else {
+        return Ok(BackendParts::default());
+    };
     Ok(BackendParts { hooks: Backend::new(config, &courier)?, webhooks: Webhooks::start(config, &courier)? })
 }
 

@@ -127,7 +127,7 @@ pub(crate) fn start(
     let mut random = [0; 8];
     getrandom::fill(&mut random)?;
     let uid = socket_id::mint(context.node.0, 0, random, &context.sid_keys.signing());
-    let context = context.clone();
+    let (context, health) = (context.clone(), context.health.clone());
     let run = move || {
         let runtime = runtime::single_threaded()?;
         let node = handler::Node::new(context.clone());
@@ -163,8 +163,11 @@ pub(crate) fn start(
     };
     let guarded = move || match catch_unwind(AssertUnwindSafe(run)) {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::error!(%error, "the bridge to Redis could not start; clients are served without it"),
-        Err(_) => tracing::error!("the bridge to Redis panicked; clients are served without it"),
+        Ok(Err(error)) => {
+            tracing::error!(%error, "the bridge to Redis could not start");
+            health.note_ended_thread("bridge");
+        }
+        Err(_) => health.note_ended_thread("bridge"),
     };
     thread::Builder::new().name("bridge".into()).spawn(guarded).map(Some)
 }

@@ -3,12 +3,13 @@
 //! Invariants:
 //! - All state is atomic, so reading it never blocks.
 //! - An unwritable store fails readiness with a reason. Readiness returns when the store recovers.
-//! - Liveness depends only on the heartbeats of the node's own threads, because a restart fixes nothing else.
+//! - Liveness depends only on the node's own threads, because a restart fixes nothing else.
+//! - A thread that ends unexpectedly fails liveness and readiness until the node is restarted.
 //! - A disconnected Redis bridge is reported by the readiness probe but does not fail it.
 //! - Losing peers does not clear `Joined`, so that a network partition cannot take every node out of service.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 use std::time::{Duration, Instant};
@@ -44,6 +45,8 @@ pub struct Health {
     listening: AtomicBool,
     joined: AtomicBool,
     draining: AtomicBool,
+    /// The name of the first thread that ended unexpectedly.
+    ended_thread: OnceLock<&'static str>,
     start: Instant,
     /// Each thread's name and last heartbeat, in milliseconds since `start`.
     heartbeats: Vec<(String, AtomicU64)>,
@@ -87,6 +90,7 @@ impl Health {
             listening: AtomicBool::new(false),
             joined: AtomicBool::new(false),
             draining: AtomicBool::new(false),
+            ended_thread: OnceLock::new(),
             start: now,
             heartbeats: threads.iter().map(|name| (name.clone(), AtomicU64::new(0))).collect(),
         }
@@ -149,12 +153,19 @@ impl Health {
         }
     }
 
-    /// The liveness probe: passes if every thread has sent a recent heartbeat.
+    /// Records that a thread without heartbeats has ended although the node still needs it.
+    pub(crate) fn note_ended_thread(&self, thread: &'static str) {
+        if self.ended_thread.set(thread).is_ok() {
+            tracing::error!(thread, "a thread ended unexpectedly; the node must be restarted");
+        }
+    }
+
+    /// The liveness probe: passes if every thread is running and has sent a recent heartbeat.
     pub fn live(&self, now: Instant) -> Report {
         let now = self.millis(now);
         let max = HEARTBEAT_MAX.as_millis();
         let fresh = |beat: &AtomicU64| u128::from(now.saturating_sub(beat.load(Ordering::Relaxed))) < max;
-        report(self.heartbeats.iter().map(|(name, beat)| check(name, fresh(beat))))
+        report(self.heartbeats.iter().map(|(name, beat)| check(name, fresh(beat))).chain(self.ended_thread()))
     }
 
     /// The startup probe: passes if the store is open and clients can connect, or if the node had to wait for peers,
@@ -165,17 +176,23 @@ impl Health {
 
     /// The readiness probe: passes if this node should receive new clients.
     pub fn ready(&self) -> Report {
-        let mut report = report([
+        let checks = [
             self.store_open(),
             check("listening", self.is(Condition::Listening)),
             Check { why: self.waiting(), ..check("joined", self.is(Condition::Joined)) },
             check("not_draining", !self.is(Condition::Draining)),
-        ]);
+        ];
+        let mut report = report(checks.into_iter().chain(self.ended_thread()));
         // Clients are served without the bridge, so its failure is reported but does not affect `ok`.
         if let Some(why) = self.bridge_error.load().as_deref() {
             report.checks.push(Check { why: Some(why.clone()), ..check("bridge", false) });
         }
         report
+    }
+
+    fn ended_thread(&self) -> Option<Check> {
+        let failed = |name| Check { why: Some(format!("the {name} thread has ended")), ..check("threads", false) };
+        self.ended_thread.get().map(failed)
     }
 
     fn store_open(&self) -> Check {
@@ -195,4 +212,22 @@ fn check(name: &str, ok: bool) -> Check {
 fn report(checks: impl IntoIterator<Item = Check>) -> Report {
     let checks: Vec<Check> = checks.into_iter().collect();
     Report { ok: checks.iter().all(|check| check.ok), checks }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::util::clock;
+
+    #[test]
+    fn an_ended_thread_fails_liveness_and_readiness() {
+        let health = Health::new(&[], clock::now());
+        health.set_store(None);
+        [Condition::Listening, Condition::Joined].into_iter().for_each(|condition| health.set(condition, true));
+        assert!(health.live(clock::now()).ok && health.ready().ok);
+        health.note_ended_thread("backend");
+        for Report { ok, checks } in [health.live(clock::now()), health.ready()] {
+            assert_eq!((ok, checks.last().unwrap().why.as_deref()), (false, Some("the backend thread has ended")));
+        }
+    }
 }

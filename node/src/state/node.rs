@@ -81,6 +81,9 @@ impl NodeState {
 
     /// Reports the store's status to the health checks.
     pub(crate) fn note_store(&self) {
+        if self.store.has_crashed() {
+            self.health.note_ended_thread("store");
+        }
         match self.store.status() {
             Status::Ok => self.health.set_store(None),
             Status::Degraded(why) => self.health.set_store(Some(&why)),

@@ -337,3 +337,20 @@ fn a_catalog_that_cannot_be_examined_is_not_taken_to_be_missing() {
     until(|| store.status() == Status::Ok);
     assert_eq!(offsets(&store), [1]);
 }
+
+#[test]
+fn a_thread_that_panics_is_restarted_or_reported() {
+    let rig = Rig::new();
+    let store = rig.open().store;
+    // A blocked call panics when it receives a message.
+    rig.block("write").send(()).unwrap();
+    store.append(vec![record(1)]).unwrap();
+    until(|| store.stats().reopens == 1 && store.status() == Status::Ok);
+    assert_eq!((offsets(&store), store.has_crashed()), (vec![1], false));
+
+    rig.block("attach").send(()).unwrap();
+    rig.faults.broken.store(true, SeqCst);
+    store.append(vec![record(2)]).unwrap();
+    until(|| store.has_crashed());
+    assert!(!confirm(&store) && matches!(store.close(), Err(CloseError::Unwritten { records: 1, .. })));
+}

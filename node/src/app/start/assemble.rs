@@ -99,7 +99,8 @@ pub(super) fn assemble(
     let names = if extra.workers.enabled { names.without_builtins() } else { names };
     let authenticator = Authenticator::new(&config, names.clone(), metrics.clone());
     let authenticator = authenticator.map_err(|error| anyhow::anyhow!("auth.jwt: {error}"))?;
-    let behind = backend::start(&config, opened.generation, &metrics);
+    let health = Arc::new(Health::new(&threads.names(), clock::now()));
+    let behind = backend::start(&config, opened.generation, &metrics, health.clone());
     let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
     let live = SharedSettings::new(ArcSwap::from_pointee(Settings::new(config, extra)));
@@ -120,7 +121,7 @@ pub(super) fn assemble(
         mesh,
         workers: Registry::default(),
         metrics,
-        health: Arc::new(Health::new(&threads.names(), clock::now())),
+        health,
         threads,
     };
     let (shards, inboxes) = (0..shards).map(|_| mailbox()).unzip();

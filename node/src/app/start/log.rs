@@ -2,7 +2,7 @@
 //!
 //! Invariant: each event is one line, and no field can send control sequences to the terminal.
 
-use std::{fmt, io::IsTerminal};
+use std::{fmt, io::IsTerminal, thread, time::Duration};
 
 use anyhow::Context as _;
 use tracing_subscriber::{
@@ -15,7 +15,7 @@ use tracing_subscriber::{
 use crate::{
     app::reload::SetFilter,
     config::{Log, LogFormat},
-    util::terminal::needs_escape,
+    util::{log_queue, terminal::needs_escape},
 };
 
 /// The modules of version 0.1 that log and have another path now. A filter may still use the old path.
@@ -39,12 +39,24 @@ const MOVED_MODULES: [(&str, &str); 17] = [
     ("tally", "shard::counters"),
 ];
 
+/// How long a stopping node waits for standard error to accept its last lines.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Waits for the queued log lines when it is dropped.
+pub(in crate::app) struct FlushGuard;
+
+impl Drop for FlushGuard {
+    fn drop(&mut self) {
+        log_queue::STDERR.drain(FLUSH_TIMEOUT);
+    }
+}
+
 /// Starts logging to standard error, as text or JSON.
 ///
-/// Returns a function that replaces the log filter.
-pub(in crate::app) fn log(log: &Log) -> anyhow::Result<SetFilter> {
+/// Returns a function that replaces the log filter, and a guard to hold until the node has stopped.
+pub(in crate::app) fn log(log: &Log) -> anyhow::Result<(SetFilter, FlushGuard)> {
     let filter = EnvFilter::try_new(with_current_paths(&log.filter)).context("log.filter is not a filter")?;
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| &log_queue::STDERR);
     let (started, set_filter) = match log.format {
         LogFormat::Json => {
             let builder = builder.json().with_filter_reloading();
@@ -59,7 +71,8 @@ pub(in crate::app) fn log(log: &Log) -> anyhow::Result<SetFilter> {
         }
     };
     started.map_err(|error| anyhow::anyhow!("logging could not be set up: {error}"))?;
-    Ok(set_filter)
+    thread::Builder::new().name("log".to_owned()).spawn(|| log_queue::STDERR.write_forever(std::io::stderr()))?;
+    Ok((set_filter, FlushGuard))
 }
 
 fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {

@@ -2,9 +2,12 @@
 //!
 //! Invariant: this work runs on its own thread, so shards neither sign requests nor wait for them.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -15,6 +18,7 @@ use super::secret::Secret;
 use crate::{
     config::Config,
     metrics::Metrics,
+    state::health::Health,
     util::{
         clock, file_watch,
         http_client::{Client, HttpError, HttpResponse},
@@ -43,6 +47,7 @@ impl BackendClient {
         config: &Config,
         generation: u64,
         metrics: &Arc<Metrics>,
+        health: Arc<Health>,
     ) -> Result<Option<Arc<BackendClient>>, String> {
         let Some(file) = &config.backend.secret_file else { return Ok(None) };
         let runtime = runtime::single_threaded();
@@ -58,7 +63,12 @@ impl BackendClient {
         });
         let watcher = sender.clone();
         let thread = std::thread::Builder::new().name("backend".to_owned());
-        thread.spawn(move || runtime.block_on(watcher.watch_secret())).map_err(|error| error.to_string())?;
+        let run = move || {
+            // Only a panic ends this call, and the panic hook has printed it.
+            drop(catch_unwind(AssertUnwindSafe(|| runtime.block_on(watcher.watch_secret()))));
+            health.note_ended_thread("backend");
+        };
+        thread.spawn(run).map_err(|error| error.to_string())?;
         Ok(Some(sender))
     }
 
