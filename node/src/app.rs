@@ -50,7 +50,7 @@ use crate::{
         context::Context,
         handler::{self, Handler, NoHandler},
     },
-    state::{anti_entropy, auth, memory, shutdown::Urgency},
+    state::{anti_entropy, auth, memory, repair, shutdown::Urgency},
     util::{clock, runtime},
 };
 use start::{Node, Services, Serving, Started, StopTokens};
@@ -134,6 +134,7 @@ async fn run(
         result = serve_until_shutdown(node) => result,
         () = serve_admin(&context, &services, admin) => Ok(()),
         () = heartbeat(&context) => Ok(()),
+        () = repair::run(&context) => Ok(()),
         () = join::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),

@@ -262,6 +262,7 @@ impl Sampler {
         metrics.store_reopens.inc_by(now.reopens - before.reopens);
         metrics.store_quarantines.inc_by(now.quarantines - before.quarantines);
         metrics.store_damaged_sections.inc_by(now.damaged - before.damaged);
+        metrics.store_damaged_messages.set(bytes(context.store.damaged_slots().values().sum::<usize>() as u64));
     }
 
     fn sample_counters(&mut self, metrics: &metrics::Metrics, mesh: &Mesh) {

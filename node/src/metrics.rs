@@ -219,7 +219,9 @@ metrics! {
     store_stalls: Counter = "Times a read, write or sync of the store blocked for more than three seconds";
     store_reopens: Counter = "Times the store was opened again after an error";
     store_quarantines: Counter = "Stores that were damaged and moved aside";
-    store_damaged_sections: Counter = "Stored messages that a read left out because their checksum was wrong";
+    store_damaged_sections: Counter = "Times a read or the scrub met a stored message whose checksum was wrong";
+    store_damaged_messages: Gauge = "Stored messages that are known to be damaged and are not repaired yet";
+    store_repaired_messages: Counter = "Damaged messages that were replaced with a copy from another node";
     store_queue_bytes: Gauge = "Bytes queued for the store";
     log_lines_dropped: Counter = "Log lines dropped because standard error was slow or unwritable";
     memory_limit_bytes: Gauge = "Memory limit for load shedding; 0 without a limit";

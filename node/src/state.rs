@@ -3,6 +3,7 @@
 //! - Configuration in force: `settings`, `client_limits`.
 //! - Admission of clients: `auth` (tokens), `admission` and `ip_limits` (connection limits), `refusal` (error codes).
 //! - Condition of the process: `health`, `peers`, `threads`, `memory`, `shutdown`, `forwarding`.
+//! - Damaged history: `repair`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
 pub(crate) mod admission;
@@ -16,6 +17,7 @@ pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod peers;
 pub(crate) mod refusal;
+pub(crate) mod repair;
 pub(crate) mod replicated_set;
 pub(crate) mod settings;
 pub(crate) mod shutdown;

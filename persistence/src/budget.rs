@@ -43,6 +43,8 @@ pub(crate) struct Budget {
 pub(crate) enum Trigger {
     /// The store is full.
     Pressure,
+    /// The files of a segment are damaged.
+    Damage,
     /// The periodic sweep, which covers the segments that existed when it began.
     Sweep { before: u64, now_ms: u64 },
 }
@@ -140,6 +142,7 @@ impl Budget {
             let dead = segment.bytes() - segment.live_bytes();
             let is_sparse = dead >= DEAD_BYTES_MIN && dead * DEAD_ONE_IN >= segment.bytes();
             match trigger {
+                Trigger::Damage => segment.is_broken(),
                 Trigger::Pressure => segment.live_bytes() == 0 || is_sparse,
                 Trigger::Sweep { before, now_ms } => {
                     let expires_ms = segment.state().newest_ms.saturating_add(self.retention_ms);

@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use crate::{
     codec::{Input, put_bytes, put_delta, put_varint, to_usize},
-    error::Fault,
     frame::FileId,
 };
 
@@ -108,13 +107,10 @@ impl Checkpoint {
         Some(len).filter(|len| *len > 0)
     }
 
-    /// Fails if a file that the checkpoint needs is missing from `found` or too short.
-    pub(crate) fn check_files(&self, found: &BTreeMap<FileId, u64>) -> Result<(), Fault> {
-        let mut files = self.segments.keys().flat_map(|id| FileId::both(*id));
-        match files.find(|file| found.get(file).copied() < self.file_len(*file)) {
-            Some(file) => Err(Fault::Damaged(format!("a file of segment {} is missing or cut short", file.segment()))),
-            None => Ok(()),
-        }
+    /// The files that the checkpoint needs and that are missing from `found` or too short.
+    pub(crate) fn short_files(&self, found: &BTreeMap<FileId, u64>) -> Vec<FileId> {
+        let files = self.segments.keys().flat_map(|id| FileId::both(*id));
+        files.filter(|file| found.get(file).copied() < self.file_len(*file)).collect()
     }
 
     pub(crate) fn to_rows(&self) -> Rows {

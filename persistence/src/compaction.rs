@@ -4,20 +4,20 @@
 //! - Copies are not part of the log. They take effect with the checkpoint that lists them, which also drops the
 //!   originals.
 //! - A record that is deleted or superseded while it is being copied stays dead.
+//! - A damaged record is copied too, so that it can still be repaired.
 //! - Copies are sorted by time. A backfill mixes old and new records in a segment; sorting groups the records that
 //!   expire together.
 
+use bytes::Bytes;
+
 use crate::{
+    codec::to_usize,
     disk::Disk,
     error::Fault,
-    frame::{self, FileId, Header, Item},
-    index::{RecordLocation, Staged},
+    frame::{self, Header, Item},
+    index::Staged,
+    segment_log::{BATCH_BYTES, Located, SegmentLog, split},
 };
-
-/// The number of bytes copied per batch.
-const BATCH_BYTES: u64 = 1024 * 1024;
-
-type Live<'a> = (Header<'a>, RecordLocation);
 
 /// Moves all live records out of `victims`, which must be sealed and not pinned. The caller then saves a checkpoint.
 pub(crate) fn compact(disk: &Disk, victims: &[u64]) -> Result<(), Fault> {
@@ -25,21 +25,18 @@ pub(crate) fn compact(disk: &Disk, victims: &[u64]) -> Result<(), Fault> {
     for id in victims {
         let state = disk.index()?.segments().get(*id).filter(|it| it.live_bytes() > 0).map(|it| it.state().clone());
         if let Some(state) = state {
-            let whole = 0..state.log_len;
-            logs.push((*id, state, disk.read(FileId::Log(*id), &[whole])?.pop().unwrap_or_default()));
+            logs.push((*id, SegmentLog::read(disk, *id, state.log_len)?, state.dead));
         }
     }
-    let mut records: Vec<Live<'_>> = Vec::new();
-    for (id, state, log) in &logs {
-        let headers = frame::headers(log).filter(|_| log.len() as u64 == state.log_len);
-        let mut offset = 0;
-        for (ordinal, header) in (0..).zip(headers.ok_or_else(|| damaged(*id))?) {
-            if !state.dead.contains(ordinal) {
-                records.push((header, RecordLocation { segment: *id, ordinal, offset }));
-            }
-            offset += header.stored_len();
+    let (mut records, mut unlisted) = (Vec::new(), Vec::new());
+    for (id, log, dead) in &logs {
+        let is_broken = disk.index()?.segments().get(*id).is_some_and(|it| it.is_broken());
+        match log.records().filter(|_| !is_broken) {
+            Some(all) => records.extend(all.into_iter().filter(|(_, place)| !dead.contains(place.ordinal))),
+            None => unlisted.extend(from_index(disk, *id)?),
         }
     }
+    records.extend(unlisted.iter().map(|(room, (header, place))| (Header { room, ..*header }, *place)));
     records.sort_unstable_by_key(|(header, _)| (header.time_ms, header.n));
 
     let segment_bytes = disk.budget().segment_bytes(disk.index()?.segments().totals().bytes);
@@ -52,35 +49,36 @@ pub(crate) fn compact(disk: &Disk, victims: &[u64]) -> Result<(), Fault> {
     Ok(())
 }
 
-fn copy(disk: &Disk, segment: u64, batch: &[Live<'_>]) -> Result<(), Fault> {
-    let stored = disk.read_stored(batch)?;
-    if let Some(((_, place), _)) = batch.iter().zip(&stored).find(|(_, stored)| stored.is_empty()) {
-        return Err(damaged(place.segment));
+/// The live records of a segment whose log cannot be used, each after its room key. This walks the whole index.
+fn from_index(disk: &Disk, segment: u64) -> Result<Vec<(Vec<u8>, Located<'static>)>, Fault> {
+    tracing::error!(segment, "the files of a segment are damaged; its records are moved to a new one");
+    let (slots, mut found) = (disk.index()?.slots().len(), Vec::new());
+    for number in 0..slots {
+        let index = disk.index()?;
+        let slot = &index.slots()[number];
+        let all = slot.entries().ascending(0, None).map(|entry| (slot.header(&entry), entry.place)).chain(slot.meta());
+        let wanted = all.filter(|(_, place)| place.segment == segment);
+        found.extend(wanted.map(|(header, place)| (header.room.to_vec(), (Header { room: &[], ..header }, place))));
+    }
+    Ok(found)
+}
+
+fn copy(disk: &Disk, segment: u64, batch: &[Located<'_>]) -> Result<(), Fault> {
+    let (mut stored, mut intact) = (disk.read_stored(batch)?, Vec::new());
+    for ((header, _), stored) in batch.iter().zip(&mut stored) {
+        intact.push(header.matches(stored));
+        if stored.is_empty() {
+            *stored = Bytes::from(vec![0; to_usize(header.stored_len())]);
+        }
     }
     let items: Vec<Item<'_>> = batch.iter().map(|(header, _)| Item::Record(*header)).collect();
     let frame = frame::encode(frame::COMPACTED, &items);
     let end = disk.index()?.segments().end(segment);
     disk.write_copies(end, &stored, &frame, |index| {
-        let copies: Vec<_> = batch.iter().map(|(header, place)| (*header, index.segments().is_live(*place))).collect();
-        let mut staged = Staged::default();
+        let copies =
+            batch.iter().zip(intact).map(|((header, place), is_intact)| (*header, index.copy_of(*place, is_intact)));
+        let (copies, mut staged) = (copies.collect::<Vec<_>>(), Staged::default());
         index.restore(segment, frame.len() as u64, copies.into_iter(), &mut staged);
         index.insert(&mut staged);
     })
-}
-
-/// Splits records into runs of at most `bytes`, or of one larger record.
-fn split<'a, 'b>(mut records: &'a [Live<'b>], bytes: u64) -> impl Iterator<Item = &'a [Live<'b>]> {
-    std::iter::from_fn(move || {
-        let mut sum = 0;
-        let fitting = records.iter().take_while(|(header, _)| {
-            sum += header.size();
-            sum <= bytes
-        });
-        let count = fitting.count().max(1);
-        records.split_off(..count)
-    })
-}
-
-fn damaged(segment: u64) -> Fault {
-    Fault::Damaged(format!("segment {segment} cannot be compacted"))
 }

@@ -24,7 +24,7 @@ use crate::{
     fsutil,
     generation::{self, GenerationFile},
     legacy, quarantine, schema,
-    sled_engine::{DEFAULT_SEGMENT_BYTES, Database, MAIN_FILE, Options},
+    sled_engine::{self, DEFAULT_SEGMENT_BYTES, Database, MAIN_FILE, Options},
     volume::{CATALOG_FREE_BYTES, Location, Volume},
 };
 
@@ -114,11 +114,24 @@ impl Directory {
         }
         let reading = Duration::from_secs(fsutil::size(&root) / OPEN_BYTES_PER_SECOND);
         let options = Options { timeout: self.options().timeout.saturating_add(reading), ..self.options() };
-        let db = Database::open(&root, options)?;
-        match schema::read(&db)? {
-            Some(schema::SCHEMA) => db.close().and_then(|()| schema::stamp(&root)),
-            _ if has_segments => Err(Fault::Damaged("its schema number is missing".to_owned())),
-            _ => self.migrate(db, options),
+        let found = Database::open(&root, options).and_then(|db| Ok((schema::read(&db)?, db)));
+        match found {
+            Ok((Some(schema::SCHEMA), db)) => {
+                // sled panics if a sync fails while it closes, but the number is on disk already.
+                drop(db.close());
+                schema::stamp(&root)
+            }
+            Ok((_, db)) if !has_segments => self.migrate(db, options),
+            Ok(_) | Err(Fault::Damaged(_)) if has_segments && schema::was_stamped(&root)? => {
+                tracing::warn!("the database with the schema number is damaged and is written again");
+                if let Ok((_, db)) = found {
+                    drop(db.close());
+                }
+                sled_engine::destroy(&root)?;
+                schema::create(&root, self.options()).map_err(Fault::in_new_store)
+            }
+            Ok(_) => Err(Fault::Damaged("its schema number is missing".to_owned())),
+            Err(fault) => Err(fault),
         }
     }
 

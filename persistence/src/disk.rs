@@ -124,7 +124,12 @@ impl Disk {
         self.volume.delete_quarantine();
     }
 
-    pub(crate) fn read(&self, file: FileId, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, Fault> {
+    /// Reads one range; the result is empty unless the file holds all of it.
+    pub(crate) fn read_range(&self, file: FileId, range: Range<u64>) -> Result<Bytes, Fault> {
+        Ok(self.read(file, &[range])?.pop().unwrap_or_default())
+    }
+
+    fn read(&self, file: FileId, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, Fault> {
         self.watchdog.run("read", || self.volume.read(file, ranges))
     }
 
@@ -190,6 +195,13 @@ impl Disk {
         Ok(())
     }
 
+    /// Writes and syncs a new segment of one frame, which the index does not hold yet.
+    pub(crate) fn write_segment(&self, segment: u64, stored: &[Bytes], frame: &[u8]) -> Result<(), Fault> {
+        self.write(End { segment, log_len: 0, bodies_len: 0 }, stored.iter().map(|stored| &stored[..]), frame)?;
+        let mut files = FileId::both(segment).map(Some).into_iter().chain([None]);
+        files.try_for_each(|file| self.watchdog.run("sync", || self.volume.sync(file)))
+    }
+
     /// Syncs the files of a segment that compaction wrote.
     pub(crate) fn sync_copies(&self, segment: u64) -> Result<(), Fault> {
         self.sync_files(FileId::both(segment), true)
@@ -229,14 +241,19 @@ impl Disk {
 
     /// Saves the first checkpoint of a session, and removes data that a crash or failure left beyond it.
     pub(crate) fn begin(&self, run: Run) -> Result<(), Fault> {
-        self.sync(|| ())?;
         let (checkpoint, obsolete) = self.index()?.checkpoint(run);
+        // Zeros take the place of lost bodies. Their records count as damaged.
+        for file in checkpoint.short_files(&self.list()?) {
+            self.truncate(file, checkpoint.file_len(file))?;
+        }
+        lock(&self.unsynced).files.retain(|file| checkpoint.file_len(*file).is_some());
+        self.sync(|| ())?;
         self.save(checkpoint)?;
         let mut index = self.index()?;
         obsolete.into_iter().for_each(|id| index.segments_mut().remove(id));
         drop(index);
         let saved = Arc::clone(&lock(&self.saved));
-        for (file, len) in self.watchdog.run("listing of the files", || self.volume.list())? {
+        for (file, len) in self.list()? {
             let needed = saved.file_len(file);
             if needed != Some(len) {
                 self.truncate(file, needed)?;
@@ -245,11 +262,18 @@ impl Disk {
         Ok(())
     }
 
-    /// Fails if a file of the last checkpoint is missing or too short. Only the thread that saves checkpoints may call
-    /// it.
+    /// Marks the segments of the last checkpoint whose files are missing or too short, and fails if no file is left.
+    /// Only the thread that saves checkpoints may call it.
     pub(crate) fn check_files(&self) -> Result<(), Fault> {
         let saved = Arc::clone(&lock(&self.saved));
-        saved.check_files(&self.watchdog.run_steps("listing of the files", |_| Ok(self.volume.list()?))?)
+        let found = self.list()?;
+        for file in saved.short_files(&found) {
+            if found.is_empty() {
+                return Err(Fault::Gone);
+            }
+            self.index()?.segments_mut().mark_broken(file.segment());
+        }
+        Ok(())
     }
 
     /// Removes the records up to `cutoff` from the index, and returns their count.
@@ -261,6 +285,10 @@ impl Disk {
     pub(crate) fn expire(&self, now_ms: u64) -> Result<(), Fault> {
         let Some(time_ms) = self.budget.expired_ms(now_ms) else { return Ok(()) };
         self.trim(Cutoff::at(time_ms), now_ms, Removal::Expiry).map(drop)
+    }
+
+    fn list(&self) -> Result<BTreeMap<FileId, u64>, Fault> {
+        self.watchdog.run_steps("listing of the files", |_| Ok(self.volume.list()?))
     }
 
     fn save(&self, checkpoint: Checkpoint) -> Result<(), Fault> {

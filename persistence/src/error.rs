@@ -105,7 +105,7 @@ pub(crate) enum Fault {
     /// Another process holds the files.
     #[error("the files are still in use")]
     Busy,
-    /// The files cannot be trusted, and belong in quarantine.
+    /// The files do not hold what they should.
     #[error("damaged: {0}")]
     Damaged(String),
     /// A call into the file system did not return.
@@ -131,11 +131,17 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Converts a fault in the new store that a migration builds. Damage there must not quarantine the intact old
-    /// store.
+    /// Whether the disk refuses writes for lack of space.
+    pub(crate) fn is_full(&self) -> bool {
+        use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+        matches!(self, Fault::Full)
+            || matches!(self, Fault::Io(error) if [StorageFull, QuotaExceeded, FileTooLarge].contains(&error.kind()))
+    }
+
+    /// Converts a fault in a database that is being created. Damage there must not quarantine the existing history.
     pub(crate) fn in_new_store(self) -> Fault {
         if let Fault::Damaged(reason) = self {
-            return Fault::Io(io::Error::other(format!("the migration cannot write the new store: {reason}")));
+            return Fault::Io(io::Error::other(format!("a new database cannot be written: {reason}")));
         }
         self
     }

@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use rustix::io::Errno;
 
 use crate::{
     catalog::Catalog,
@@ -30,6 +31,11 @@ use crate::{
 pub(crate) const SEGMENTS_DIR: &str = "segments";
 /// An allowance for the lock, the generation and other small files of the data directory.
 const SMALL_FILES_BYTES: u64 = 16 * 1024;
+
+/// The unit in which a disk loses data.
+const SECTOR_BYTES: u64 = 4096;
+/// More unreadable sectors in one range are taken to be a failure of the whole disk.
+const BAD_SECTORS_MAX: usize = 256;
 
 /// The files of one store.
 pub(crate) struct Files {
@@ -54,12 +60,40 @@ impl Files {
         Ok(Files { data_dir, segments, identity, catalog: Mutex::new(catalog), overhead })
     }
 
+    /// Reads a range again after an I/O error, with zeros in place of the sectors that fail. It fails unless the disk
+    /// works otherwise, so that an outage is not mistaken for damage.
+    fn read_by_sector(&self, file: &File, range: &Range<u64>) -> io::Result<Vec<u8>> {
+        let (mut bytes, mut at, mut bad) = (Vec::new(), range.start, 0);
+        fsutil::probe(&self.segments)?;
+        while at < range.end {
+            let sector = at..(at + 1).next_multiple_of(SECTOR_BYTES).min(range.end);
+            match read_range(file, &sector) {
+                Err(error) if is_unreadable(&error) && bad < BAD_SECTORS_MAX => {
+                    bad += 1;
+                    bytes.resize(to_usize(sector.end - range.start), 0);
+                }
+                outcome => bytes.extend(outcome?),
+            }
+            at = sector.end;
+        }
+        fsutil::probe(&self.segments).map(|()| bytes)
+    }
+
     fn path(&self, file: FileId) -> PathBuf {
         self.segments.join(match file {
             FileId::Log(id) => format!("{id:010}.log"),
             FileId::Bodies(id) => format!("{id:010}.bodies"),
         })
     }
+}
+
+fn read_range(file: &File, range: &Range<u64>) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; to_usize(range.end - range.start)];
+    file.read_exact_at(&mut bytes, range.start).map(|()| bytes)
+}
+
+fn is_unreadable(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
 }
 
 fn parse_name(name: &str) -> Option<FileId> {
@@ -81,12 +115,18 @@ impl Volume for Files {
     }
 
     fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
-        let file = File::open(self.path(file))?;
+        let file = match File::open(self.path(file)) {
+            // The directory is still in its place, so only this file is lost.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.free_bytes().is_ok() => {
+                return Ok(vec![Bytes::new(); ranges.len()]);
+            }
+            file => file?,
+        };
         let read = |range: &Range<u64>| {
-            let mut bytes = vec![0; to_usize(range.end - range.start)];
-            match file.read_exact_at(&mut bytes, range.start) {
+            let again = |error| if is_unreadable(&error) { self.read_by_sector(&file, range) } else { Err(error) };
+            match read_range(&file, range).or_else(again) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Bytes::new()),
-                outcome => outcome.map(|()| bytes.into()),
+                outcome => outcome.map(Bytes::from),
             }
         };
         ranges.iter().map(read).collect()
@@ -98,7 +138,10 @@ impl Volume for Files {
 
     fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()> {
         let path = self.path(file);
-        len.map_or_else(|| fsutil::remove(&path), |len| File::options().write(true).open(&path)?.set_len(len))
+        len.map_or_else(
+            || fsutil::remove(&path),
+            |len| File::options().write(true).create(true).truncate(false).open(&path)?.set_len(len),
+        )
     }
 
     fn list(&self) -> io::Result<BTreeMap<FileId, u64>> {

@@ -132,7 +132,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    fn decode(input: &mut Input<'a>) -> Option<Item<'a>> {
+    pub(crate) fn decode(input: &mut Input<'a>) -> Option<Item<'a>> {
         let ([tag], slot) = (input.array()?, input.varint()?);
         Some(match tag {
             RECORD => {
@@ -181,6 +181,16 @@ pub(crate) fn decode(log: &[u8]) -> impl Iterator<Item = Frame<'_>> {
         Some(Frame { number, items, len: FRAME_HEADER_BYTES as u64 + u64::from(len) })
     })
     .fuse()
+}
+
+/// Whether `rest`, which does not begin with an intact frame, is what an interrupted write leaves: the start of a
+/// frame, or zeros.
+pub(crate) fn is_torn(rest: &[u8]) -> bool {
+    let Some((header, payload)) = rest.split_at_checked(FRAME_HEADER_BYTES) else { return true };
+    let len = Input::new(header).array().map_or(0, u32::from_be_bytes);
+    let is_complete = (1..=payload.len() as u64).contains(&len.into())
+        || !payload.is_empty() && header.ends_with(&checksum(0, &[payload]).to_be_bytes());
+    !is_complete && (1..rest.len()).all(|at| decode(&rest[at..]).next().is_none())
 }
 
 /// The records of a complete log, in order; `None` if any part of it is damaged.

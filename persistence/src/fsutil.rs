@@ -47,6 +47,14 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
+/// Checks that the disk of `dir` works, by writing and syncing a small file.
+pub(crate) fn probe(dir: &Path) -> io::Result<()> {
+    let probe = dir.join("probe");
+    fs::write(&probe, b"probe")?;
+    sync(&probe)?;
+    remove(&probe)
+}
+
 /// Writes `text` so that after a crash the file holds either it or its earlier content.
 pub(crate) fn replace(file: &Path, text: &str) -> io::Result<()> {
     let next = file.with_extension("next");

@@ -34,6 +34,15 @@ const FUTURE_MS: u64 = 3_600_000;
 /// Entries that arrived out of order and wait to be merged, by slot.
 type Late = BTreeMap<u16, Vec<Entry>>;
 
+/// The state in which a record is restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Live,
+    /// Live, but the body does not match its checksum.
+    Damaged,
+    Dead,
+}
+
 /// Why retention removes records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Removal {
@@ -139,19 +148,25 @@ impl Index {
     }
 
     /// Adds records that are not new writes: those of a checkpointed segment, or copies that compaction made. Each is
-    /// paired with whether it is live, and their frames take `len` bytes. The live ones are added to `staged`, which
+    /// paired with its condition, and their frames take `len` bytes. The live ones are added to `staged`, which
     /// must be passed to [`Index::insert`] before the index is used.
     pub(crate) fn restore<'a>(
         &mut self,
         segment: u64,
         len: u64,
-        records: impl Iterator<Item = (Header<'a>, bool)>,
+        records: impl Iterator<Item = (Header<'a>, Condition)>,
         staged: &mut Staged,
     ) {
         self.segments.add_log(segment, len);
-        for (header, is_live) in records {
+        for (header, condition) in records {
             let place = self.segments.add_record(segment, &header);
-            if is_live { staged.push(&header, place) } else { self.segments.mark_dead(place, &header) }
+            if condition == Condition::Damaged {
+                self.segments.mark_damaged(place, &header);
+            }
+            match condition {
+                Condition::Live | Condition::Damaged => staged.push(&header, place),
+                Condition::Dead => self.segments.mark_dead(place, &header),
+            }
         }
     }
 
@@ -203,15 +218,24 @@ impl Index {
         self.slots.iter_mut().for_each(|slot| slot.remove_meta(&mut self.segments));
     }
 
-    /// Removes the records that failed their checksum. Returns whether there were any.
-    pub(crate) fn remove_damaged(&mut self) -> bool {
-        let damaged = self.segments.damaged().clone();
-        if !damaged.is_empty() {
-            for slot in &mut self.slots {
-                slot.remove(|entry| damaged.contains(&entry.place), &mut self.segments);
-            }
+    pub(crate) fn remove_markers(&mut self) {
+        self.slots.iter_mut().for_each(|slot| slot.state_mut().marker = None);
+    }
+
+    /// The place of the live message with exactly this header.
+    pub(crate) fn find(&self, header: &Header<'_>) -> Option<RecordLocation> {
+        let slot = self.slot(header.slot)?;
+        let mut entries = slot.entries().ascending(header.n, None).take_while(|entry| entry.n == header.n);
+        entries.find(|entry| slot.header(entry) == *header).map(|entry| entry.place)
+    }
+
+    /// The condition of a copy of the record at `place`.
+    pub(crate) fn copy_of(&self, place: RecordLocation, is_intact: bool) -> Condition {
+        match (self.segments.is_live(place), is_intact) {
+            (true, true) => Condition::Live,
+            (true, false) => Condition::Damaged,
+            (false, _) => Condition::Dead,
         }
-        !damaged.is_empty()
     }
 
     /// A checkpoint of the current state, and the ids of the segments that it no longer needs.

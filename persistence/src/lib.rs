@@ -6,14 +6,14 @@
 //! - Only [`open`] and [`Store::close`] block. Every other call queues its work and returns.
 //! - All writes form one ordered log. A write is durable after the next group commit (every 50 ms by default), and a
 //!   crash preserves a prefix of the log.
-//! - The store may lose all its data (a damaged store is quarantined), but it reports the loss and never returns
-//!   corrupt data.
+//! - Damage costs the records that it hits. The store reports the loss and never returns corrupt data.
 //!
 //! | Layer | Modules |
 //! |---|---|
 //! | The handle | `store`, `queue` |
 //! | Threads | `supervisor` runs one `session` at a time, with its `writer` and `reclaimer`; `reader` serves reads |
 //! | An open store | `disk`, `index`, `budget`, `reading`, `compaction`, `recovery`, `opening` |
+//! | Damage | `scrub` finds it, `repair` replaces records, `salvage` rebuilds the index; `segment_log` |
 //! | Formats | `frame`, `checkpoint`, `generation`, `schema`, `legacy` |
 //! | Storage | `volume`, implemented by `memory` and by `directory`, `files`, `catalog` and `sled_engine` |
 
@@ -49,7 +49,11 @@ mod reader;
 mod reading;
 mod reclaimer;
 mod recovery;
+mod repair;
+mod salvage;
 mod schema;
+mod scrub;
+mod segment_log;
 mod session;
 mod signal;
 mod sled_engine;
@@ -72,6 +76,7 @@ use bytes::Bytes;
 pub use error::{AppendError, CloseError, OpenError, ReadError};
 pub use inspect::{copy_store, holds_store, is_in_use, store_bytes};
 pub use queue::{QUEUED_READS_MAX, Status};
+pub use repair::Damage;
 pub use stats::{COMMIT_BOUNDS_MS, Stats};
 pub use store::{Store, open};
 
@@ -164,7 +169,7 @@ pub struct Opened {
     /// durable when `open` returns, unless the disk was unusable.
     pub generation: u64,
     /// Whether the last run ended with a successful [`Store::close`], so that no accepted write is missing. False on a
-    /// first start and after a quarantine.
+    /// first start and after a rebuild or a quarantine.
     pub clean: bool,
     /// The highest offset that each slot ever held, including records that retention has since removed. `None` if the
     /// disk was unusable ([`Store::status`] has the reason): the offsets are then unknown, and the store retries later.
@@ -172,7 +177,7 @@ pub struct Opened {
     /// The last durable [`Store::put_meta`] value of each slot from the previous run. Opening removes these values from
     /// the disk, so they must be written again for the next run.
     pub meta: BTreeMap<u16, Bytes>,
-    /// Where the store was moved because it was damaged or too old to migrate; this store then started empty.
+    /// Where the store was moved because it could be neither rebuilt nor migrated; this store then started empty.
     pub quarantined: Option<PathBuf>,
 }
 

@@ -1,10 +1,11 @@
-//! Opens the disk of a store, at the start and again after a failure, and quarantines it if it cannot be trusted.
+//! Opens the disk of a store, at the start and again after a failure, and rebuilds it if it is damaged.
 //!
 //! Invariants:
-//! - Only damage leads to a quarantine. A slow, full or read-only disk, a held lock and a newer schema never do.
+//! - A store whose segments are of the current schema is never quarantined. A slow, full or read-only disk, a held
+//!   lock and a newer schema never lead to a quarantine either.
 //! - A reopen continues from the checkpoint in memory and cuts the log after the last durable frame. Later writes are
 //!   still queued and are written again, because a failed sync leaves their state on disk unknown.
-//! - If durable writes are missing at a reopen, the store starts empty rather than continue after a gap.
+//! - If durable writes are missing at a reopen, the store reports a loss and drops its markers.
 
 use std::{
     collections::BTreeMap,
@@ -22,9 +23,13 @@ use crate::{
     error::Fault,
     index::Index,
     recovery::Recovery,
+    salvage, scrub,
     volume::{CATALOG_FREE_BYTES, Location},
     watchdog::Watchdog,
 };
+
+/// A catalog that returns I/O errors at this many opens in a row is rebuilt.
+const CATALOG_ATTEMPTS: u32 = 4;
 
 /// The state that a failed session passes to the next one.
 struct Previous {
@@ -44,11 +49,12 @@ pub(crate) struct Found {
     pub(crate) inventory: BTreeMap<u16, SlotInventory>,
 }
 
-/// How an open lost the store's content.
+/// How an open lost some or all of the store's content.
 #[derive(Debug)]
 pub(crate) enum Loss {
     Quarantined(PathBuf),
     Deleted,
+    Rebuilt,
 }
 
 /// Opens one store for one run, as often as necessary.
@@ -60,11 +66,12 @@ pub(crate) struct Opener {
     generation: Option<u64>,
     previous: Option<Previous>,
     loss: Option<Loss>,
+    catalog_errors: u32,
 }
 
 impl Opener {
     pub(crate) fn new(location: Box<dyn Location>, budget: Budget, progress: Arc<AtomicU64>) -> Opener {
-        Opener { location, budget, progress, generation: None, previous: None, loss: None }
+        Opener { location, budget, progress, generation: None, previous: None, loss: None, catalog_errors: 0 }
     }
 
     /// The generation of this run.
@@ -97,6 +104,7 @@ impl Opener {
         let next = || self.location.read_generation().next(run.generation, now_ms);
         let generation = self.generation.unwrap_or_else(next).max(run.generation);
         disk.expire(now_ms)?;
+        scrub::verify_newest(&disk)?;
         let mut index = disk.index()?;
         if self.previous.is_none() {
             index.remove_metas();
@@ -114,6 +122,14 @@ impl Opener {
         Ok((disk, found))
     }
 
+    /// Loads the segments without writing anything, to serve reads while the disk is full. sled cannot open the catalog
+    /// without writing.
+    pub(crate) fn open_read_only(&mut self) -> Result<Disk, Fault> {
+        let (volume, watchdog) = (self.location.attach()?, Watchdog::default());
+        let index = salvage::rebuild(&Recovery::new(&*volume, &watchdog)?, &Checkpoint::default(), 0)?;
+        Ok(Disk::new(volume, watchdog, self.budget, Arc::default(), index))
+    }
+
     /// Returns the disk, the run that last used it, and the values of `put_meta` that an earlier run left.
     fn load(&mut self, is_new: bool) -> Result<(Disk, Run, BTreeMap<u16, Bytes>), Fault> {
         let (volume, watchdog) = (self.location.attach()?, Watchdog::new(Arc::clone(&self.progress)));
@@ -126,23 +142,55 @@ impl Opener {
             tracing::error!("the files of the store were deleted, starting empty");
             self.lose(Loss::Deleted);
         }
-        let (checkpoint, index, meta) =
-            if let Some(Previous { checkpoint, end_frame, next_segment, .. }) = &self.previous {
-                (Arc::clone(checkpoint), recovery.load(checkpoint, Some(*end_frame), *next_segment)?, BTreeMap::new())
-            } else {
-                let checkpoint = self.location.checkpoint()?;
-                if checkpoint.run.generation == 0 && recovery.has_files() {
-                    return Err(Fault::Damaged("its catalog is missing".to_owned()));
-                }
+        let (mut checkpoint, mut next_segment) = (Arc::default(), 0);
+        let loaded = if let Some(previous) = &self.previous {
+            (checkpoint, next_segment) = (Arc::clone(&previous.checkpoint), previous.next_segment);
+            recovery.load(&checkpoint, Some(previous.end_frame), next_segment)
+        } else {
+            self.read_catalog(recovery.has_files()).and_then(|found| {
+                checkpoint = Arc::new(found);
                 if !is_new {
                     self.location.read_generation().check(checkpoint.run.generation)?;
                 }
-                let index = recovery.load(&checkpoint, None, 0)?;
-                let meta = recovery.metas(&index)?;
-                (Arc::new(checkpoint), index, meta)
-            };
-        let run = checkpoint.run;
+                recovery.load(&checkpoint, None, 0)
+            })
+        };
+        let (index, run) = match loaded {
+            Err(Fault::Damaged(reason)) if recovery.has_files() => {
+                tracing::error!(reason, "the store is damaged and is rebuilt from its segments");
+                self.loss = Some(Loss::Rebuilt);
+                let index = salvage::rebuild(&recovery, &self.with_heads(&checkpoint), next_segment)?;
+                (index, Run { clean: false, ..checkpoint.run })
+            }
+            loaded => (loaded?, checkpoint.run),
+        };
+        let meta = if self.previous.is_none() { recovery.metas(&index)? } else { BTreeMap::new() };
         Ok((Disk::new(volume, watchdog, self.budget, checkpoint, index), run, meta))
+    }
+
+    fn read_catalog(&mut self, has_segments: bool) -> Result<Checkpoint, Fault> {
+        let found = self.location.checkpoint();
+        let is_unreadable = matches!(&found, Err(fault @ Fault::Io(_)) if !fault.is_full());
+        self.catalog_errors = if is_unreadable { self.catalog_errors + 1 } else { 0 };
+        match found {
+            Ok(found) if has_segments && found.run.generation == 0 => {
+                Err(Fault::Damaged("its catalog is missing".to_owned()))
+            }
+            Err(fault) if has_segments && self.catalog_errors >= CATALOG_ATTEMPTS => {
+                Err(Fault::Damaged(format!("its catalog cannot be read: {fault}")))
+            }
+            found => found,
+        }
+    }
+
+    /// Adds to a checkpoint how far the failed session had come, so that no offset or frame number is used again.
+    fn with_heads(&self, checkpoint: &Checkpoint) -> Checkpoint {
+        let mut checkpoint = checkpoint.clone();
+        if let Some(previous) = &self.previous {
+            checkpoint.next_frame = checkpoint.next_frame.max(previous.end_frame);
+            previous.heads.iter().for_each(|(slot, head)| checkpoint.slots.entry(*slot).or_default().head = *head);
+        }
+        checkpoint
     }
 
     /// Continues from an empty store that still knows which offsets the slots have used.

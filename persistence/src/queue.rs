@@ -19,7 +19,7 @@ use std::{
 };
 
 use crate::{
-    AppendError, Cursor, Page, Query, ReadError, ScanPage,
+    AppendError, Cursor, Page, Query, ReadError, Record, ScanPage,
     codec::to_usize,
     error::Fault,
     signal::{Signals, lock},
@@ -71,9 +71,10 @@ pub(crate) enum Stop {
 pub(crate) type Reply<T> = Box<dyn FnOnce(Result<T, ReadError>) + Send>;
 type Confirmation = Box<dyn FnOnce(bool) + Send>;
 
-/// A read or a scan. A read carries the time of its request. Scans carry their cursor and their limit in bytes.
+/// Work for the reader. A read carries the time of its request. Scans carry their cursor and their limit in bytes.
 pub(crate) enum Request {
     Read(Query, Instant, Reply<Page>),
+    Repair(Vec<Record>, Reply<usize>),
     ScanSlot(u16, Cursor, usize, Reply<ScanPage>),
     Scan(Box<dyn Fn(u16) -> bool + Send>, Cursor, usize, Reply<ScanPage>),
 }

@@ -1,4 +1,4 @@
-//! The thread that serves reads and scans. It waits for neither writes nor syncs.
+//! The thread that serves reads, scans and repairs. It does not wait for the writes and syncs of the log.
 //!
 //! Invariant: every accepted request gets exactly one reply, even while the store has no disk or after it was stopped.
 
@@ -6,7 +6,7 @@ use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     thread,
@@ -17,7 +17,8 @@ use crate::{
     error::Fault,
     queue::{Queue, Reply, Request},
     reading::Reading,
-    session::{IDLE, Session},
+    repair,
+    session::{CurrentSession, IDLE},
     signal::lock,
 };
 
@@ -27,27 +28,18 @@ type Failure = Box<dyn FnOnce(ReadError) + Send>;
 /// A reader thread. The supervisor replaces it when it may be blocked in a read.
 pub(crate) struct Reader {
     queue: Arc<Queue>,
-    session: Mutex<Weak<Session>>,
+    session: CurrentSession,
     replaced: AtomicBool,
     /// Set while a request is being served.
     failure: Mutex<Option<Failure>>,
 }
 
 impl Reader {
-    pub(crate) fn spawn(queue: Arc<Queue>) -> io::Result<Arc<Reader>> {
-        let reader = Arc::new(Reader {
-            queue,
-            session: Mutex::default(),
-            replaced: AtomicBool::new(false),
-            failure: Mutex::default(),
-        });
+    pub(crate) fn spawn(queue: Arc<Queue>, session: CurrentSession) -> io::Result<Arc<Reader>> {
+        let reader = Arc::new(Reader { queue, session, replaced: AtomicBool::new(false), failure: Mutex::default() });
         let running = Arc::clone(&reader);
         thread::Builder::new().name("store-read".to_owned()).spawn(move || running.run())?;
         Ok(reader)
-    }
-
-    pub(crate) fn set_session(&self, session: Weak<Session>) {
-        *lock(&self.session) = session;
     }
 
     pub(crate) fn is_serving(&self) -> bool {
@@ -115,6 +107,10 @@ impl Reader {
                 let reply = self.share(reply);
                 reply(self.execute(accepted, |it| it.read(&query)).inspect(|page| count_damaged(page.damaged)));
             }
+            Request::Repair(copies, reply) => {
+                let (reply, is_writable) = (self.share(reply), self.queue.status() == Status::Ok);
+                reply(self.execute(accepted, |it| if is_writable { repair::replace(it.disk, &copies) } else { Ok(0) }));
+            }
             Request::ScanSlot(slot, after, max_bytes, reply) => {
                 let reply = self.share(reply);
                 reply(self.execute(accepted, |it| it.scan_slot(slot, after, max_bytes)).inspect(scanned));
@@ -129,11 +125,8 @@ impl Reader {
     fn execute<T>(&self, accepted: u64, read: impl FnOnce(&Reading<'_>) -> Result<T, Fault>) -> Result<T, ReadError> {
         let queue = &self.queue;
         queue.counters.reads.fetch_add(1, Relaxed);
-        let on_damage = |records: usize| {
-            tracing::error!(records, "history on disk is damaged; the records are left out");
-            queue.counters.losses.fetch_add(1, Relaxed);
-        };
-        let session = lock(&self.session).upgrade();
+        let on_damage = |records: usize| tracing::error!(records, "history on disk is damaged");
+        let session = self.session.get();
         let result = match (session, queue.status()) {
             (Some(session), _) => {
                 let queued = &|filter: &dyn Fn(&_) -> bool| queue.unwritten(accepted, filter);

@@ -107,7 +107,7 @@ impl Selection {
     /// Adds a record, or counts it and returns false if it is known to be damaged.
     fn push(&mut self, index: &Index, (header, body): Candidate<'_>) -> bool {
         let body = match body {
-            Body::Stored(place) if index.segments().damaged().contains(&place) => {
+            Body::Stored(place) if index.segments().damaged().contains_key(&place) => {
                 self.damaged += 1;
                 return false;
             }
@@ -204,7 +204,7 @@ impl Reading<'_> {
                 }
             };
             let broken = wanted.iter().zip(&stored).filter(|((header, _), stored)| !header.matches(stored));
-            let broken: Vec<RecordLocation> = broken.map(|((_, place), _)| *place).collect();
+            let broken: Vec<_> = broken.map(|(record, _)| record).collect();
             if broken.is_empty() {
                 for ((at, ..), stored) in selection.stored.iter().zip(stored) {
                     selection.records[*at].body = stored.slice(CHECKSUM_BYTES..);
@@ -212,7 +212,8 @@ impl Reading<'_> {
                 return Ok((selection, extra));
             }
             let mut index = self.disk.index()?;
-            let found = broken.into_iter().filter(|place| index.segments_mut().mark_damaged(*place)).count();
+            let found =
+                broken.into_iter().filter(|(header, place)| index.segments_mut().mark_damaged(*place, header)).count();
             drop(index);
             if found > 0 {
                 (self.on_damage)(found);

@@ -1,4 +1,5 @@
 //! The thread that frees space and saves checkpoints: expiry, compaction, eviction, and the final checkpoint at a stop.
+//! It also runs the scrub.
 //!
 //! Invariant: a full store first deletes quarantined stores, then dead records, and finally its oldest live records.
 
@@ -11,6 +12,7 @@ use crate::{
     error::Fault,
     index::Removal,
     queue::Stop,
+    scrub::Scrub,
     session::{IDLE, Session},
     volume::{CATALOG_FREE_BYTES, WRITE_FREE_BYTES},
 };
@@ -24,12 +26,15 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
     let interval = disk.budget().sweep_interval();
     let mut next_sweep = clock::now() + interval;
     let mut sweep = None;
+    let mut scrub = Scrub::new(clock::now());
     let mut expiry_clock = ExpiryClock::new(session.now_ms(), clock::now());
     loop {
         let seen = queue.signals.reclaimer.count();
         let (free, stop) = (session.check_free_space()?, queue.stopping());
         match stop {
-            Some(stop) if queue.is_drained() && free >= CATALOG_FREE_BYTES => return finish(session, stop),
+            Some(stop) if queue.is_drained() && free >= CATALOG_FREE_BYTES => {
+                return finish(session, stop, free - CATALOG_FREE_BYTES);
+            }
             Some(_) if free < WRITE_FREE_BYTES => return Err(Fault::Full),
             Some(_) | None => {}
         }
@@ -40,8 +45,9 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             disk.expire(now_ms)?;
             sweep = Some(Trigger::Sweep { before: disk.index()?.segments().next_id(), now_ms });
         }
+        session.report_damage(scrub.step(disk, clock::now())?);
         if let Some(spare) = free.checked_sub(CATALOG_FREE_BYTES) {
-            if relieve_pressure(session, spare)? {
+            if reclaim(session, Trigger::Damage, spare)? || relieve_pressure(session, spare)? {
                 continue;
             }
             if let Some(trigger) = sweep
@@ -54,8 +60,8 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             }
         }
         session.update_gauges()?;
-        let until_sweep = next_sweep.saturating_duration_since(clock::now());
-        queue.signals.reclaimer.wait(seen, if stop.is_some() { DRAIN_POLL } else { until_sweep.min(IDLE) });
+        let until_due = next_sweep.min(scrub.due()).saturating_duration_since(clock::now());
+        queue.signals.reclaimer.wait(seen, if stop.is_some() { DRAIN_POLL } else { until_due.min(IDLE) });
     }
 }
 
@@ -84,7 +90,10 @@ fn reclaim(session: &Session, trigger: Trigger, spare: u64) -> Result<bool, Faul
     if victims.is_empty() {
         return Ok(false);
     }
+    let damaged = || disk.index().map(|index| index.segments().damaged().len());
+    let before = damaged()?;
     compaction::compact(disk, &victims)?;
+    session.report_damage(damaged()?.saturating_sub(before));
     session.checkpoint(false)?;
     Ok(true)
 }
@@ -104,8 +113,9 @@ fn evict(session: &Session, shortfall: u64) -> Result<bool, Fault> {
     Ok(false)
 }
 
-/// Saves the last checkpoint. A store that found damaged records has lost them, so its stop does not count as clean.
-fn finish(session: &Session, stop: Stop) -> Result<(), Fault> {
-    let was_damaged = session.disk().index()?.remove_damaged();
-    session.checkpoint(stop == Stop::Close && !was_damaged)
+/// Saves the last checkpoint. Broken segments are replaced first, while the index still describes their records.
+fn finish(session: &Session, stop: Stop, spare: u64) -> Result<(), Fault> {
+    session.disk().check_files()?;
+    while reclaim(session, Trigger::Damage, spare)? {}
+    session.checkpoint(stop == Stop::Close)
 }

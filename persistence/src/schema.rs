@@ -29,6 +29,12 @@ pub(crate) fn is_stamped(root: &Path) -> bool {
     fs::read_to_string(root.join(STAMP_FILE)).is_ok_and(|found| stamp_of(root).is_ok_and(|stamp| found == stamp))
 }
 
+/// Whether the checksum file names the current schema, whatever the state of the database.
+pub(crate) fn was_stamped(root: &Path) -> Result<bool, Fault> {
+    let file = root.join(STAMP_FILE);
+    Ok(file.try_exists()? && fs::read(file)?.starts_with(format!("{SCHEMA} ").as_bytes()))
+}
+
 /// The schema of a database; `None` if it has never been written to.
 pub(crate) fn read(db: &Database) -> Result<Option<u64>, Fault> {
     let mut found = None;

@@ -4,7 +4,7 @@
 //! of them may be blocked for ever; each ends at its next use of the disk or the queue.
 
 use std::{
-    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
+    sync::{Arc, Mutex, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -21,6 +21,20 @@ use crate::{
 
 /// How long a thread sleeps when nothing wakes it.
 pub(crate) const IDLE: Duration = Duration::from_secs(1);
+
+/// The session that serves reads, if there is one. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct CurrentSession(Arc<Mutex<Weak<Session>>>);
+
+impl CurrentSession {
+    pub(crate) fn get(&self) -> Option<Arc<Session>> {
+        lock(&self.0).upgrade()
+    }
+
+    pub(crate) fn set(&self, session: Weak<Session>) {
+        *lock(&self.0) = session;
+    }
+}
 
 /// The state shared by the threads of one session.
 pub(crate) struct Session {
@@ -39,7 +53,20 @@ impl Session {
     pub(crate) fn begin(disk: Disk, queue: Arc<Queue>, generation: u64, clock: WallClock) -> Result<Session, Fault> {
         let frame = disk.index()?.next_frame();
         let id = queue.begin_session(frame);
-        Ok(Session { id, generation, disk, queue, clock, demand: Mutex::default(), outcome: Mutex::default() })
+        Ok(Session { id, generation, ..Session::read_only(disk, queue, clock) })
+    }
+
+    /// A session that only serves reads. It has no threads, and the queue gives it no writes.
+    pub(crate) fn read_only(disk: Disk, queue: Arc<Queue>, clock: WallClock) -> Session {
+        Session { id: u64::MAX, generation: 0, disk, queue, clock, demand: Mutex::default(), outcome: Mutex::default() }
+    }
+
+    /// Logs and counts damaged records that were found other than by a read.
+    pub(crate) fn report_damage(&self, records: usize) {
+        if records > 0 {
+            tracing::error!(records, "history on disk is damaged");
+            self.queue.counters.damaged.fetch_add(records as u64, Relaxed);
+        }
     }
 
     pub(crate) fn id(&self) -> u64 {

@@ -6,6 +6,7 @@
 //! - With many write buffers in flight, all of sled's I/O threads can wait for the segment lock while its holder waits
 //!   for a truncation that is queued behind them. So there is no background flush, and callers flush after every few
 //!   dozen kilobytes.
+//! - sled reads a snapshot that a killed process left unfinished as if it were complete, so an open deletes it first.
 //! - sled's flush does not make the length of the file durable, so [`Database::sync`] syncs the file again.
 
 use std::{
@@ -20,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{clock, error::Fault};
+use crate::{clock, error::Fault, fsutil};
 
 /// The file that holds the data of a database.
 pub(crate) const MAIN_FILE: &str = "db";
@@ -154,7 +155,25 @@ impl Drop for Database {
     }
 }
 
+/// Deletes the closed database in `dir`, and leaves the other files there.
+pub(crate) fn destroy(dir: &Path) -> io::Result<()> {
+    remove_files(dir, |name| [MAIN_FILE, SETTINGS_FILE, "blobs"].contains(&name) || name.starts_with("snap."))
+}
+
+fn remove_files(dir: &Path, is_selected: impl Fn(&str) -> bool) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_name().to_str().is_some_and(&is_selected) {
+            fsutil::remove(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 fn open(dir: &Path, options: Options) -> Result<sled::Db, Fault> {
+    if dir.try_exists()? {
+        remove_files(dir, |name| name.ends_with(".generating"))?;
+    }
     for _ in 0..LOCK_RETRIES {
         let config = sled::Config::new().path(dir).segment_size(options.segment_bytes);
         match guard(|| config.cache_capacity(options.cache_bytes).flush_every_ms(None).open()) {
@@ -177,10 +196,8 @@ fn receive<T>(receiver: &Receiver<T>, timeout: Duration) -> Result<T, RecvTimeou
 }
 
 fn is_responsive(dir: &Path) -> io::Result<bool> {
-    let (start, probe) = (clock::now(), dir.join("probe"));
-    fs::write(&probe, b"probe")?;
-    File::open(&probe)?.sync_all()?;
-    fs::remove_file(&probe)?;
+    let start = clock::now();
+    fsutil::probe(dir)?;
     Ok(clock::now().saturating_duration_since(start) < RESPONSIVE)
 }
 

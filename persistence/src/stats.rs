@@ -35,7 +35,7 @@ pub struct Stats {
     pub errors: u64,
     /// Times the store was opened again after an error.
     pub reopens: u64,
-    /// The number of times that a read skipped a record with a wrong checksum.
+    /// The number of times that a read skipped a record with a wrong checksum, or the scrub found one.
     pub damaged: u64,
     /// Gauge: how long the last open with its verification took, in microseconds.
     pub open_micros: u64,

@@ -25,9 +25,12 @@ use crate::{
     clock::{self, WallClock},
     directory::Directory,
     error::Fault,
+    index::Index,
     memory::Memory,
     opening::{Loss, Opener},
     queue::{Queue, Request, Stop},
+    repair::{self, Damage},
+    session::CurrentSession,
     signal::lock,
     supervisor::{self, Supervisor},
     volume::Location,
@@ -52,10 +55,11 @@ pub(crate) struct Settings {
 /// Opens the store of `kind` and starts its threads. `now_ms` is the present time in Unix milliseconds: the generation
 /// is at least that, and the clock by which records expire starts there.
 ///
-/// A store of schema 2 or 3 is migrated. One that is damaged is moved to `quarantine-<n>` (the newest two are kept
-/// while `max_bytes` has room for them) and an empty one is started, which [`Opened::quarantined`] reports. A disk that
-/// cannot be used for now (full, read-only, no permission) is no error: [`Store::status`] is degraded,
-/// [`Opened::heads`] is `None`, and the store opens when it can.
+/// A store of schema 2 or 3 is migrated, and a damaged one is rebuilt from its segments ([`Store::was_rebuilt`]). If
+/// neither is possible, it is moved to `quarantine-<n>` (the newest two are kept while `max_bytes` has room for them)
+/// and an empty one is started, which [`Opened::quarantined`] reports. A disk that cannot be used for now (full,
+/// read-only, no permission) is no error: [`Store::status`] is degraded, [`Opened::heads`] is `None`, and the store
+/// opens when it can. A full disk serves reads meanwhile.
 ///
 /// # Errors
 /// See [`OpenError`]; nothing is left running.
@@ -94,15 +98,26 @@ pub(crate) fn open_at(
         Err(fault) => (Err(fault), None),
     };
     let generation = opener.generation(now_ms);
-    let quarantined = if let Some(Loss::Quarantined(path)) = opener.take_loss() { Some(path) } else { None };
+    let loss = opener.take_loss();
+    let (was_rebuilt, current) = (matches!(loss, Some(Loss::Rebuilt)), CurrentSession::default());
+    let quarantined = if let Some(Loss::Quarantined(path)) = loss { Some(path) } else { None };
     let (has_disk, found) = (found.is_some(), found.unwrap_or_default());
 
     let (queue, (done, stopped)) = (Arc::<Queue>::default(), mpsc::sync_channel(1));
     queue.counters.quarantines.store(u64::from(quarantined.is_some()), Relaxed);
+    queue.counters.errors.store(u64::from(was_rebuilt), Relaxed);
     queue.counters.open_took(clock::now().saturating_duration_since(start));
     let (queue_bytes, inventory, stopped) = (settings.queue_bytes, found.inventory, Mutex::new(stopped));
-    let store = Store(Arc::new(Handle { queue: Arc::clone(&queue), queue_bytes, inventory, progress, stopped }));
-    Supervisor::new(queue, opener, clock, settings.commit_interval, settings.tick)
+    let store = Store(Arc::new(Handle {
+        queue: Arc::clone(&queue),
+        queue_bytes,
+        inventory,
+        was_rebuilt,
+        current: current.clone(),
+        progress,
+        stopped,
+    }));
+    Supervisor::new(queue, current, opener, clock, settings.commit_interval, settings.tick)
         .and_then(|supervisor| supervisor.spawn(disk, done))
         .map_err(OpenError::Thread)?;
     let heads = has_disk.then_some(found.heads);
@@ -118,6 +133,8 @@ struct Handle {
     queue: Arc<Queue>,
     queue_bytes: usize,
     inventory: BTreeMap<u16, SlotInventory>,
+    was_rebuilt: bool,
+    current: CurrentSession,
     /// A counter that increases whenever the disk completes an operation.
     progress: Arc<AtomicU64>,
     stopped: Mutex<Receiver<Result<(), CloseError>>>,
@@ -257,9 +274,48 @@ impl Store {
     }
 
     /// The number of times that the running store lost durable data other than by retention or deletion: it was
-    /// quarantined, its files were deleted, or a read found damaged records. Costs one atomic load.
+    /// quarantined or rebuilt, or its files were deleted. A damaged body is not counted here, but listed by
+    /// [`Store::damaged`]. Costs one atomic load.
     pub fn losses(&self) -> u64 {
         self.0.queue.counters.losses.load(Relaxed)
+    }
+
+    /// Whether [`open`] had to rebuild the store from its segments. It then has no markers, and may lack records.
+    pub fn was_rebuilt(&self) -> bool {
+        self.0.was_rebuilt
+    }
+
+    /// The number of records that are known to be damaged, by slot. Takes time in proportion to that number.
+    pub fn damaged_slots(&self) -> BTreeMap<u16, usize> {
+        self.inspect(|index| {
+            let mut slots = BTreeMap::new();
+            index.segments().damaged().values().for_each(|(slot, _)| *slots.entry(*slot).or_default() += 1);
+            slots
+        })
+    }
+
+    /// The records of a slot that are known to be damaged, by room and offset. Reads skip them until they are repaired.
+    pub fn damaged(&self, slot: u16) -> Vec<Damage> {
+        self.inspect(|index| repair::list(index, slot))
+    }
+
+    /// Replaces each damaged record for which `copies` has one with the same slot, room, offset, time and length. Other
+    /// copies are ignored, and so are all while the store is degraded. `reply`, as in [`Store::read`], receives the
+    /// number of repaired records.
+    ///
+    /// # Errors
+    /// As [`Store::read`].
+    pub fn repair(
+        &self,
+        copies: Vec<Record>,
+        reply: impl FnOnce(Result<usize, ReadError>) + Send + 'static,
+    ) -> Result<(), ReadError> {
+        self.0.queue.push_request(Request::Repair(copies, Box::new(reply)))
+    }
+
+    /// Reads the index; returns the default while the store has none.
+    fn inspect<T: Default>(&self, read: impl FnOnce(&Index) -> T) -> T {
+        self.0.current.get().and_then(|session| Some(read(&*session.disk().index().ok()?))).unwrap_or_default()
     }
 
     /// How often a call into the file system blocked for more than three seconds.

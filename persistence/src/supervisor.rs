@@ -22,7 +22,7 @@ use crate::{
     queue::{Degradation, Queue},
     reader::Reader,
     reclaimer,
-    session::Session,
+    session::{CurrentSession, Session},
     writer,
 };
 
@@ -41,6 +41,9 @@ pub(crate) struct Supervisor {
     queue: Arc<Queue>,
     opener: Opener,
     reader: Arc<Reader>,
+    current: CurrentSession,
+    /// Serves reads until the first open succeeds, if the store started on a full disk.
+    read_only: Option<Arc<Session>>,
     clock: WallClock,
     commit_interval: Duration,
     tick: Duration,
@@ -51,14 +54,26 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     pub(crate) fn new(
         queue: Arc<Queue>,
+        current: CurrentSession,
         opener: Opener,
         clock: WallClock,
         commit_interval: Duration,
         tick: Duration,
     ) -> io::Result<Supervisor> {
-        let reader = Reader::spawn(Arc::clone(&queue))?;
+        let reader = Reader::spawn(Arc::clone(&queue), current.clone())?;
         let (abandon_ticks, backoff) = (ABANDON_TICKS, BACKOFF_MIN);
-        Ok(Supervisor { queue, opener, reader, clock, commit_interval, tick, abandon_ticks, backoff })
+        Ok(Supervisor {
+            queue,
+            opener,
+            reader,
+            current,
+            read_only: None,
+            clock,
+            commit_interval,
+            tick,
+            abandon_ticks,
+            backoff,
+        })
     }
 
     /// Starts a session on the disk of the first open, or goes on without one, and then starts the thread. `done`
@@ -69,6 +84,9 @@ impl Supervisor {
         done: SyncSender<Result<(), CloseError>>,
     ) -> io::Result<()> {
         let session = disk.and_then(|disk| self.begin(disk)).inspect_err(|fault| self.report(fault));
+        if session.as_ref().is_err_and(Fault::is_full) {
+            self.begin_read_only();
+        }
         let thread = thread::Builder::new().name("store".to_owned()).spawn(move || {
             let outcome = catch_unwind(AssertUnwindSafe(|| self.run(session))).unwrap_or_else(|_| {
                 // No session may go on writing once the lock on the directory is released.
@@ -134,10 +152,25 @@ impl Supervisor {
         }
     }
 
+    fn begin_read_only(&mut self) {
+        match self.opener.open_read_only() {
+            Ok(disk) => {
+                let session = Arc::new(Session::read_only(disk, Arc::clone(&self.queue), self.clock));
+                self.current.set(Arc::downgrade(self.read_only.insert(session)));
+            }
+            Err(error) => tracing::error!(%error, "history cannot be read until the disk has free space"),
+        }
+    }
+
     fn begin(&mut self, disk: Disk) -> Result<Arc<Session>, Fault> {
+        if let Some(read_only) = self.read_only.take() {
+            read_only.disk().abandon();
+        }
+        let damaged = disk.index()?.segments().damaged().len();
         let generation = self.opener.generation(self.clock.now_ms());
         let session = Arc::new(Session::begin(disk, Arc::clone(&self.queue), generation, self.clock)?);
-        self.reader.set_session(Arc::downgrade(&session));
+        self.current.set(Arc::downgrade(&session));
+        session.report_damage(damaged);
         let commit_interval = self.commit_interval;
         let started = session
             .update_gauges()
@@ -154,13 +187,13 @@ impl Supervisor {
     fn end(&mut self, session: &Session, fault: Option<&Fault>) {
         let (index, checkpoint) = session.disk().abandon();
         self.opener.remember(&index, checkpoint, self.queue.end_session());
-        self.reader.set_session(Weak::new());
+        self.current.set(Weak::new());
         let Some(fault) = fault else { return };
         self.report(fault);
         self.queue.set_degraded(Degradation::Stalled, None);
         // No watchdog covers a read that outlasts its session, whatever ended the session.
         if (matches!(fault, Fault::Stalled(_)) || self.reader.is_serving())
-            && let Ok(reader) = Reader::spawn(Arc::clone(&self.queue))
+            && let Ok(reader) = Reader::spawn(Arc::clone(&self.queue), self.current.clone())
         {
             std::mem::replace(&mut self.reader, reader).retire(fault);
         }

@@ -1,5 +1,6 @@
 //! Tests of the whole store on real files, through a volume that can block, fail or run out of space.
 
+mod damage;
 mod faults;
 mod model;
 mod space;
@@ -45,6 +46,8 @@ struct Faults {
     broken: AtomicBool,
     /// The file system reports too little free space for writing.
     full: AtomicBool,
+    /// The file system reports no free space at all.
+    exhausted: AtomicBool,
     /// The next call of this name blocks until the sender is dropped.
     trap: Mutex<Option<(&'static str, mpsc::Receiver<()>)>>,
     syncs: AtomicU64,
@@ -106,6 +109,9 @@ impl Volume for Faulty<Arc<dyn Volume>> {
         self.0.save(checkpoint, progress)
     }
     fn free_bytes(&self) -> Result<u64, Fault> {
+        if self.1.exhausted.load(SeqCst) {
+            return Ok(0);
+        }
         if self.1.full.load(SeqCst) { Ok(16 * MIB) } else { self.0.free_bytes() }
     }
     fn overhead(&self) -> Option<Overhead> {
@@ -171,6 +177,10 @@ impl Rig {
         let mut files: Vec<_> = all.filter(|path| path.extension().unwrap() == extension).collect();
         files.sort();
         files
+    }
+
+    fn catalog(&self) -> PathBuf {
+        crate::fsutil::numbered(&self.dir.path().join("history"), "catalog-").unwrap().pop().unwrap().1
     }
 
     fn file_bytes(&self) -> u64 {

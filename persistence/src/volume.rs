@@ -44,13 +44,14 @@ pub(crate) trait Volume: Send + Sync {
     /// Writes at the end of a file. Offset 0 creates it.
     fn write(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Reads ranges of a file. A range that the file does not hold completely is returned empty.
+    /// Reads ranges of a file. A range that the file does not hold completely is returned empty, and a
+    /// bad sector as zeros.
     fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>>;
 
     /// Makes the content of a file durable; with `None`, the names of the files.
     fn sync(&self, file: Option<FileId>) -> io::Result<()>;
 
-    /// Truncates a file to `len`, or deletes it if `len` is `None`.
+    /// Gives a file the length `len`, creating it if necessary, or deletes it if `len` is `None`.
     fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()>;
 
     /// All files, with their lengths.

@@ -65,7 +65,7 @@ fn a_directory_that_cannot_be_made_is_an_error_and_not_damage() {
 }
 
 #[test]
-fn damage_to_any_file_is_quarantined_unless_nothing_is_missing() {
+fn damage_to_any_file_costs_only_the_records_in_the_damaged_part() {
     let whole = tempfile::tempdir().unwrap();
     let catalog =
         fs::read_dir(filled(whole.path())).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -84,7 +84,13 @@ fn damage_to_any_file_is_quarantined_unless_nothing_is_missing() {
                 _ => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 0xA5),
             }
             if damage == "delete" { fs::remove_file(&file) } else { fs::write(&file, bytes) }.unwrap();
-            assert!(runs_after_damage(dir.path()) || !name.starts_with("segments"), "{damage} of {name}");
+            let expected = match damage {
+                _ if !name.starts_with("segments") => 1500,
+                "flip" => 1499,
+                _ => (150 * tenth).saturating_sub(10),
+            };
+            let kept = records_after_damage(dir.path());
+            assert!(kept >= expected, "{kept} records after the {damage} of {name} at {tenth}");
         }
     }
 }
@@ -123,7 +129,8 @@ fn a_quarantined_directory_stays_readable_and_only_two_are_kept() {
     let dir = tempfile::tempdir().unwrap();
     let mut last = PathBuf::new();
     for _ in 0..3 {
-        fs::write(filled(dir.path()).join("db"), b"").unwrap();
+        let files = filled(dir.path());
+        ["db", "schema"].iter().for_each(|name| fs::write(files.join(name), b"").unwrap());
         last = start(dir.path()).quarantined.unwrap();
         until(|| is_unlocked(dir.path()));
     }
@@ -176,24 +183,26 @@ fn filled(dir: &Path) -> PathBuf {
     dir.join("history")
 }
 
-/// Opens and uses a damaged store, and returns whether it was quarantined. If it was not, no record may be missing. In
-/// both cases a write made after the damage must survive a restart.
-fn runs_after_damage(dir: &Path) -> bool {
-    let Opened { store, quarantined, heads, .. } = start(dir);
-    let heads = heads.unwrap();
-    let page = read(&store, 1, usize::MAX);
-    if let Some(aside) = &quarantined {
-        assert!(aside.is_dir() && heads.is_empty() && page.records.is_empty());
-    } else {
-        assert!(page.records.iter().all(|r| r.body == body(r.n)));
-        assert_eq!((heads[&1], page.records.len()), (1500, 1500));
-    }
+/// Opens and uses a damaged store, and returns the number of its intact records. Any loss must be reported, and a write
+/// made after the damage must survive a restart.
+fn records_after_damage(dir: &Path) -> usize {
+    let Opened { store, quarantined, clean, .. } = start(dir);
+    let records = scan(&store);
+    assert!(quarantined.is_none() && records.iter().all(|record| record.body == body(record.n)));
+    assert!(records.len() + store.damaged(1).len() == 1500 || store.was_rebuilt() && !clean);
     store.append(vec![record(2, 1)]).unwrap();
     store.close().unwrap();
     let next = start(dir);
     assert!(next.clean && next.quarantined.is_none());
     assert_eq!(next.heads.unwrap()[&2], 1);
-    quarantined.is_some()
+    assert!(scan(&next.store) == records);
+    records.len()
+}
+
+fn scan(store: &Store) -> Vec<Record> {
+    let (reply, page) = mpsc::channel();
+    store.scan_slot(1, 0.into(), usize::MAX, move |page| reply.send(page).unwrap()).unwrap();
+    page.recv().unwrap().unwrap().records
 }
 
 fn body(n: u64) -> Bytes {

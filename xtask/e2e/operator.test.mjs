@@ -289,7 +289,7 @@ describe("doctor", () => {
     assert.deepEqual([readOnlyRoot.good, readOnlyRoot("store")[0].state], [true, "warn"]);
 
     const store = path(dataOf(sick), "history");
-    const main = path(store, "db");
+    const main = path(store, "segments", "0000000001.bodies");
     writeFileSync(main, randomBytes(statSync(main).size));
     const before = readFileSync(main);
     const found = examine(flags);

@@ -5,6 +5,7 @@
 mod dedupe;
 mod history;
 mod limits;
+mod loss;
 mod merged;
 mod resume;
 mod room_log;

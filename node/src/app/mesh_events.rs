@@ -42,6 +42,7 @@ use crate::{
     },
     state::{
         auth::Revoked,
+        repair,
         replicated_set::{self, ReplicatedSet as _},
         tombstones::Tombstones,
     },
@@ -163,6 +164,7 @@ impl Peers {
             Ok(Request::Balance(balance)) => {
                 responder.answer(self.rebalancer.handle_peer(balance).encode());
             }
+            Ok(Request::Facts { kind: repair::KIND, said }) => repair::serve(&self.context.store, said, responder),
             Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
                     directory::KIND => directory::reply(&self.context),

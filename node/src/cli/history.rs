@@ -24,6 +24,8 @@ struct Summary {
     totals: Totals,
     /// Whether the store was closed cleanly, so that its epochs continue.
     clean: bool,
+    /// The messages that an export left out.
+    damaged: u64,
 }
 
 pub(super) fn run(command: &HistoryCommand) -> Exit {
@@ -42,6 +44,13 @@ pub(super) fn run(command: &HistoryCommand) -> Exit {
             } else {
                 print_line(text);
             }
+            if summary.damaged > 0 {
+                print_error(format_args!(
+                    "error: the export is usable, but lacks {} damaged messages",
+                    summary.damaged
+                ));
+                return Exit::Failed;
+            }
             Exit::Ok
         }
         Err(error) => {
@@ -52,7 +61,7 @@ pub(super) fn run(command: &HistoryCommand) -> Exit {
 }
 
 fn format_summary(verb: &str, dir: &HistoryArgs, summary: &Summary) -> String {
-    let Summary { rooms, totals: Totals { messages, slots }, clean } = summary;
+    let Summary { rooms, totals: Totals { messages, slots }, clean, .. } = summary;
     if dir.json {
         return json!({ "rooms": rooms, "messages": messages, "slots": slots, "clean": clean }).to_string();
     }

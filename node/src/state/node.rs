@@ -16,6 +16,7 @@ use super::{
     admission::{AdmissionError, NewSession, Permits},
     auth::Authenticator,
     health::Health,
+    repair::Repairs,
     settings::{Settings, SharedSettings},
     shutdown::Shutdown,
     threads::Threads,
@@ -51,6 +52,7 @@ pub(crate) struct NodeState {
 
     // Storage and peers.
     pub(crate) store: Store,
+    pub(crate) repairs: Repairs,
     pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) mesh: Option<Mesh>,
     pub(crate) workers: Registry,

@@ -4,7 +4,7 @@
 //! - Segment ids rise and are never reused. A run never appends to a segment of an earlier run.
 //! - A segment counts towards the size of the store until its files are deleted.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use super::entries::RecordLocation;
 use crate::{checkpoint::SegmentState, frame::Header};
@@ -17,6 +17,8 @@ pub(crate) struct Segment {
     live_bytes: u64,
     /// Set while the segment can still grow. A pinned segment must not be compacted or deleted.
     pinned: bool,
+    /// Set if a file is missing or too short, or the log is damaged. Only the index then describes the records.
+    broken: bool,
 }
 
 impl Segment {
@@ -30,6 +32,10 @@ impl Segment {
 
     pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.broken
     }
 
     pub(crate) fn is_pinned(&self) -> bool {
@@ -66,8 +72,8 @@ pub(crate) struct Segments {
     next_id: u64,
     /// The segment that takes accepted writes, and when it was created.
     head: Option<(u64, u64)>,
-    /// Live records whose body failed its checksum.
-    damaged: HashSet<RecordLocation>,
+    /// The slot and offset of each live message whose body failed its checksum.
+    damaged: HashMap<RecordLocation, (u16, u64)>,
 }
 
 impl Segments {
@@ -167,6 +173,10 @@ impl Segments {
         segment.state.dead.insert(place.ordinal);
         segment.live_bytes -= size;
         *self.live_total(header) -= size;
+        self.clear_damaged(place);
+    }
+
+    pub(crate) fn clear_damaged(&mut self, place: RecordLocation) {
         if !self.damaged.is_empty() {
             self.damaged.remove(&place);
         }
@@ -177,11 +187,23 @@ impl Segments {
     }
 
     /// Notes that a record failed its checksum. Returns false if that was known or the record is no longer live.
-    pub(crate) fn mark_damaged(&mut self, place: RecordLocation) -> bool {
-        self.is_live(place) && self.damaged.insert(place)
+    pub(crate) fn mark_damaged(&mut self, place: RecordLocation, header: &Header<'_>) -> bool {
+        !header.room.is_empty() && self.is_live(place) && self.damaged.insert(place, (header.slot, header.n)).is_none()
     }
 
-    pub(crate) fn damaged(&self) -> &HashSet<RecordLocation> {
+    /// Seals a segment whose files are damaged, and marks it for compaction.
+    pub(crate) fn mark_broken(&mut self, id: u64) {
+        self.seal(id);
+        self.all.entry(id).and_modify(|segment| segment.broken = true);
+    }
+
+    /// Places the next record of a broken segment at `offset`, after bodies whose headers are lost.
+    pub(crate) fn skip_bodies_to(&mut self, id: u64, offset: u64) {
+        let len = &mut self.all.entry(id).or_default().state.bodies_len;
+        self.totals.bytes += offset - std::mem::replace(len, offset);
+    }
+
+    pub(crate) fn damaged(&self) -> &HashMap<RecordLocation, (u16, u64)> {
         &self.damaged
     }
 

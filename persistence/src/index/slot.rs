@@ -109,7 +109,7 @@ impl Slot {
         }
     }
 
-    pub(super) fn remove(&mut self, should_remove: impl Fn(&Entry) -> bool, segments: &mut Segments) {
+    fn remove(&mut self, should_remove: impl Fn(&Entry) -> bool, segments: &mut Segments) {
         let removed = self.entries.remove(usize::MAX, should_remove);
         self.release(&removed, segments);
     }

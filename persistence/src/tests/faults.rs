@@ -258,8 +258,8 @@ fn files_that_are_deleted_at_runtime_count_as_a_loss_and_take_the_markers_along(
         drop(stuck);
         until(|| store.losses() == 1 && store.status() == Status::Ok);
         let page = read(&store, query()).unwrap();
-        assert_eq!((page.records, page.trimmed_through), (vec![record(3)], 2));
-        assert_eq!(store.stats().quarantines, u64::from(!whole_directory));
+        assert_eq!((page.records, page.trimmed_through), (vec![record(3)], if whole_directory { 2 } else { 0 }));
+        assert_eq!((store.damaged(1).len(), store.stats().quarantines), (if whole_directory { 0 } else { 2 }, 0));
         store.close().unwrap();
         let again = rig.open();
         assert!(again.generation > generation && again.store.inventory()[&1].marker.is_none());
@@ -267,7 +267,7 @@ fn files_that_are_deleted_at_runtime_count_as_a_loss_and_take_the_markers_along(
 }
 
 #[test]
-fn a_damaged_body_is_never_returned_and_counts_as_one_loss() {
+fn a_damaged_body_is_never_returned_and_stays_known_after_a_restart() {
     let rig = Rig::new();
     let store = rig.open().store;
     store.append((1..=5).map(record).collect()).unwrap();
@@ -281,11 +281,11 @@ fn a_damaged_body_is_never_returned_and_counts_as_one_loss() {
     assert_eq!(page(3, true), (vec![1, 2], false, 1), "paging continues after it");
     assert_eq!(page(9, false), (vec![1, 2], true, 1));
     let scanned = scan_slot(&store, 1, 0, 999);
-    assert_eq!((scanned.records.len(), scanned.damaged, store.losses()), (4, 1, 1));
+    assert_eq!((scanned.records.len(), scanned.damaged, store.losses()), (4, 1, 0));
     store.close().unwrap();
     let again = rig.open();
-    assert!(!again.clean && again.quarantined.is_none());
-    assert_eq!(offsets(&again.store), [1, 2, 4, 5]);
+    assert!(again.clean && again.store.damaged_slots() == [(1, 1)].into());
+    assert_eq!(everything(&again.store), [1, 2, 4, 5].map(record));
 }
 
 #[test]
@@ -326,7 +326,7 @@ fn a_catalog_that_cannot_be_examined_is_not_taken_to_be_missing() {
     let store = rig.open().store;
     store.append(vec![record(1)]).unwrap();
     store.close().unwrap();
-    let (_, catalog) = crate::fsutil::numbered(&rig.dir.path().join("history"), "catalog-").unwrap().pop().unwrap();
+    let catalog = rig.catalog();
     let (ready, aside) = (catalog.join("ready"), catalog.join("aside"));
     fs::rename(&ready, &aside).unwrap();
     // A symlink loop causes an I/O error even for root, which ignores missing permissions.

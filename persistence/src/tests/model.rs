@@ -111,6 +111,7 @@ fn files_behave_like_a_sorted_map_across_stops_and_kills() {
     for round in 0..5 {
         let opened = rig.open();
         model.check_opened(&opened);
+        assert!(!opened.store.was_rebuilt(), "a kill is not damage");
         let store = opened.store;
         (0..120).for_each(|_| model.step(&store));
         assert!(confirm(&store));

@@ -161,7 +161,9 @@ fn a_quarantined_store_gives_way_to_history() {
     let store = rig.open().store;
     write(&rig, &store, (1..=1000).map(|n| large(1, n, NOW)));
     store.close().unwrap();
-    flip(&rig.files("log")[0], 20);
+    for name in ["history/db", "history/schema"] {
+        std::fs::write(rig.dir.path().join(name), b"").unwrap();
+    }
     let Opened { store, quarantined, .. } = rig.open();
     assert!(quarantined.as_ref().unwrap().exists());
     write(&rig, &store, (1..=1000).map(|n| large(1, n, NOW)));

@@ -92,7 +92,7 @@ const WHILE_UP = [
   { name: "the store is moved away", loses: true, hurt: ({ dir }) => (fs.renameSync(files(dir), path(dir, "elsewhere")), () => {}) },
   { name: "the main file is deleted", loses: true, hurt: ({ dir }) => (fs.rmSync(main(dir)), () => {}) },
   { name: "the catalog is deleted", hurt: ({ dir }) => (fs.rmSync(catalog(dir), { recursive: true }), () => {}) },
-  { name: "the main file is filled with garbage", loses: true, later: true, hurt: ({ dir }) => (write(main(dir), 0, garbage(at(main(dir), 1))), () => {}) },
+  { name: "the main file is filled with garbage", loses: true, hurt: ({ dir }) => (write(main(dir), 0, garbage(at(main(dir), 1))), () => {}) },
   {
     name: "a limit on the size of files is reached",
     refuses: true,
@@ -107,13 +107,13 @@ const WHILE_UP = [
 
 /** Causes that are there when the process starts and go away later. */
 const AT_START = [
-  { name: "the disk is full", mount: tmpfs, hurt: ({ dir }) => full(dir) },
+  { name: "the disk is full", reads: true, mount: tmpfs, hurt: ({ dir }) => full(dir) },
   {
     name: "the disk is read-only",
     mount: tmpfs,
     hurt: ({ dir }) => (run("mount", "-o", "remount,ro", dir), () => run("mount", "-o", "remount,rw", dir)),
   },
-].map((one) => ({ ...one, name: `at start: ${one.name}`, story: (subject) => atStart(subject, one.hurt) }));
+].map((one) => ({ ...one, name: `at start: ${one.name}`, story: (subject) => atStart(subject, one) }));
 
 /** What a process must refuse, and leave alone. */
 const REFUSED = [
@@ -132,6 +132,7 @@ export const SHORT = [
   "up: the data directory is deleted",
   "up: a limit on the size of files is reached",
   "up: the disk is full",
+  "at start: the disk is full",
   "at start: the disk is read-only",
   "refused: a second process on the same directory",
 ].map((name) => CASES.find((one) => one.name === name));
@@ -188,7 +189,7 @@ async function whileDown({ node, dir, sent }, damage) {
   return `kept ${kept} of ${ROOMS * MESSAGES}, ${quarantines} quarantined`;
 }
 
-async function whileUp({ node, dir, folder, sent }, { hurt, loses, later, refuses }) {
+async function whileUp({ node, dir, folder, sent }, { hurt, loses, refuses }) {
   const socket = await connect(node.url);
   const heal = await hurt({ node, dir, folder });
   const answers = await publishMeanwhile(socket, sent, HURT_MS);
@@ -197,11 +198,11 @@ async function whileUp({ node, dir, folder, sent }, { hurt, loses, later, refuse
   const healedMs = await takesMessages(socket, sent);
   if (!loses) await complete(socket, sent);
   const kept = await judge(socket, sent);
-  await goesOn(node, socket, sent, later);
+  await goesOn(node, socket, sent);
   return `${JSON.stringify(answers)} meanwhile, again after ${healedMs} ms, kept ${kept}`;
 }
 
-async function atStart({ node, dir, sent }, hurt) {
+async function atStart({ node, dir, sent }, { hurt, reads }) {
   await node.stop("SIGTERM");
   const heal = await hurt({ node, dir });
   node.start().catch(() => {});
@@ -209,6 +210,7 @@ async function atStart({ node, dir, sent }, hurt) {
   assert.notEqual((await readiness(node)).store_open, "ok");
   const answers = await publishMeanwhile(socket, sent, HURT_MS);
   assert.ok(answers.storage_full > 0 && !answers.ok, `acked what cannot be kept: ${JSON.stringify(answers)}`);
+  if (reads) await complete(socket, sent);
   const listener = await connect(node.url);
   const live = new Promise((heard) => listener.once("live", heard));
   await join(listener, "plain");
@@ -303,8 +305,8 @@ async function readable(socket, room) {
   return items;
 }
 
-/** All is kept over a clean stop, with its epoch; or, where damage shows only `later`, the epoch says that it is not. */
-async function goesOn(node, socket, sent, later = false) {
+/** All is kept over a clean stop, with its epoch. */
+async function goesOn(node, socket, sent) {
   await until(async () => (await readiness(node)).store_open === "ok", HEALED_MS, () => "the store to be open");
   const [first] = sent.keys();
   for (const [room, list] of sent) for (const n of range(0, 10)) await send(socket, room, 30_000 + list.length + n, sent);
@@ -316,10 +318,10 @@ async function goesOn(node, socket, sent, later = false) {
   await node.start();
   const back = await connectSoon(node);
   const same = (await done(back, "room:history", { room: first, limit: 1 })).epoch === epoch;
-  assert.equal(same, !later, "the epoch after a clean stop");
+  assert.ok(same, "the epoch after a clean stop");
   for (const [room, items] of before) {
     const after = await stored(back, room);
-    assert.deepEqual(after, same ? items : items.slice(0, after.length), `${room} after a clean stop`);
+    assert.deepEqual(after, items, `${room} after a clean stop`);
     const newest = sent.get(room).slice(-10).map((one) => one.n);
     assert.deepEqual(items.slice(-10).map((item) => item.n), newest, `the newest of ${room}`);
   }

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - A range has two bounds, a count and a direction, so each page continues where the last one ended, whatever the
 //!   size limit of a reply.
-//! - `recovered` and `gap` depend only on the frames' `prev` links. A range that cannot be proved contiguous is
-//!   reported as having a gap.
+//! - `recovered` and `gap` depend only on the frames' `prev` links and notices of `loss`. A range that cannot be
+//!   proved contiguous is reported as having a gap.
 //! - A reply holds only frames within the room's visible history ([`RetentionLimits`]). A room may retain more for
 //!   session recovery, which only [`Want::Missed`] can read.
 
@@ -180,7 +180,8 @@ pub(crate) struct RoomState {
 }
 
 /// Builds the reply to `want` from the frames found in `range`.
-pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, found: Found) -> History {
+pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, mut found: Found) -> History {
+    let has_loss = found.take_loss(&range);
     let known = range.is_known(room_state);
     let range = range.within(room_state);
     // If more pages follow, this page need not reach the room's last frame.
@@ -194,7 +195,7 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, found: F
         head: room_state.head,
         frames: found.frames,
         recovered: None,
-        complete: !is_truncated,
+        complete: !is_truncated && !has_loss,
         gap: false,
         members: None,
     };
@@ -213,6 +214,7 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, found: F
             }
         }
     }
+    history.gap |= has_loss;
     history
 }
 

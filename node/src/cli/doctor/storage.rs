@@ -152,11 +152,17 @@ fn check_copy(dir: &Path, bytes: u64) -> io::Result<Finding> {
         Err(error) => return Ok(Finding::fail(STORE, error.to_string(), "run the version that wrote it")),
     };
     let status = opened_copy.store.status();
+    let is_damaged = opened_copy.store.was_rebuilt() || !opened_copy.store.damaged_slots().is_empty();
     // The copy is discarded, so an error on close does not matter.
     let _ = opened_copy.store.close();
     if opened_copy.quarantined.is_some() {
         let to_do = "the node moves it aside and starts with no history; look at the disk (dmesg), copy the directory if it matters";
         return Ok(Finding::fail(STORE, "it is damaged", to_do));
+    }
+    if is_damaged {
+        let to_do =
+            "the node keeps the intact messages and fetches the others from its peers; look at the disk (dmesg)";
+        return Ok(Finding::fail(STORE, "it is damaged in part", to_do));
     }
     Ok(match status {
         Status::Ok if opened_copy.clean => Finding::ok(STORE, format!("{} MiB, closed cleanly", bytes / MIB)),

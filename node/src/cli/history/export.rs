@@ -74,11 +74,7 @@ fn write(offline: &OfflineStore, dir: &Path, out: &mut dyn Write) -> anyhow::Res
         totals.messages += 1;
         put(&Line::Message(record))
     })?;
-    anyhow::ensure!(
-        damaged == 0,
-        "{damaged} messages in the store are damaged and were removed from it: export again for the others"
-    );
     put(&Line::End(totals))?;
     out.flush().context("cannot write the file")?;
-    Ok(Summary { rooms: rooms.len(), totals, clean: offline.clean })
+    Ok(Summary { rooms: rooms.len(), totals, clean: offline.clean, damaged })
 }

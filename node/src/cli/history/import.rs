@@ -39,7 +39,7 @@ pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Summary> {
         Err(error) => Err(error),
     };
     offline.close()?;
-    filled.map(|clean| Summary { rooms, totals, clean })
+    filled.map(|clean| Summary { rooms, totals, clean, damaged: 0 })
 }
 
 /// Fails if the store has, or once had, messages in any of these slots.

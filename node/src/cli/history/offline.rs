@@ -14,7 +14,7 @@ use bytes::Bytes;
 use persistence::{AppendError, Config, Cursor, Kind, Record, ScanPage, Status, Store};
 
 use super::refuse_if_in_use;
-use crate::util::clock;
+use crate::{cli::print_error, state::repair, util::clock};
 
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// Approximate bytes read from the store at a time.
@@ -46,17 +46,24 @@ impl OfflineStore {
         if let Some(aside) = opened.quarantined {
             anyhow::bail!("the store was damaged or of another version; it is now in {}", aside.display());
         }
+        if opened.store.was_rebuilt() {
+            print_error("warning: the store was damaged and was rebuilt from its segments; messages may be missing");
+        }
         let clean = opened.clean;
         let states = if clean { opened.meta } else { BTreeMap::new() };
         Ok(OfflineStore { store: opened.store, heads: opened.heads.unwrap_or_default(), states, clean })
     }
 
-    /// Visits every message once, by slot and offset, and returns the number of damaged ones.
+    /// Visits every intact message once, by slot and offset, and returns the number of damaged ones. The messages next
+    /// to those carry a notice of the loss.
     pub(super) fn scan(&self, mut visit: impl FnMut(Record) -> anyhow::Result<()>) -> anyhow::Result<u64> {
         let mut damaged = 0;
         let mut next = Some(Cursor::default());
         while let Some(after) = next {
-            let page = self.page(after)?;
+            let mut page = self.page(after)?;
+            for records in page.records.chunk_by_mut(|a, b| a.slot == b.slot) {
+                repair::note_losses(records, &self.store.damaged(records[0].slot));
+            }
             damaged += page.damaged;
             next = page.next;
             page.records.into_iter().try_for_each(&mut visit)?;

@@ -6,15 +6,18 @@
 //! - The store never refuses an append; the slots apply backpressure instead.
 //! - Nothing here waits.
 
+mod reads;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mesh::{
-    slot::{Found, Scanned, Slots},
+    slot::Slots,
     wire::message::{Frame, Refusal},
 };
-use persistence::{Cursor, Query, Record, Status};
+use persistence::{Query, Record, Status};
 
+use self::reads::Reads;
 use crate::{
     metrics::DropReason,
     shard::{
@@ -26,13 +29,11 @@ use crate::{
     util::{log_limit::warn_limited, mailbox},
 };
 
-/// Bytes of a slot's history in one page of its scan.
-const SCAN_BYTES_MAX: usize = 256 * 1024;
-
 /// A shard's access to the store. Results arrive in the shard's mailbox.
 pub(super) struct StoreClient {
     context: Arc<Context>,
     shard: u8,
+    reads: Arc<Reads>,
     /// This turn's appends, which go to the store as one batch.
     appends: Vec<Record>,
     /// The last value of `Store::losses` that the slots were notified of.
@@ -41,7 +42,8 @@ pub(super) struct StoreClient {
 
 impl StoreClient {
     pub(super) fn new(env: &Env) -> StoreClient {
-        StoreClient { context: env.context.clone(), shard: env.shard, appends: Vec::new(), losses: 0 }
+        let reads = Reads::new(env.context.clone(), env.shard);
+        StoreClient { context: env.context.clone(), shard: env.shard, reads, appends: Vec::new(), losses: 0 }
     }
 
     /// Queues a frame for the store. `body` is the encoded frame.
@@ -84,30 +86,21 @@ impl StoreClient {
     /// Starts a history read. Returns `false` if the store refused it; no result arrives then.
     pub(super) fn read(&mut self, read: u64, query: Query, tally: &mut Tally) -> bool {
         self.flush(tally);
-        let mailbox = self.mailbox();
-        let started = self.context.store.read(query, move |page| {
-            let page = page.inspect_err(|error| warn_limited!(%error, "a read of history failed"));
-            let found = page.ok().map(|page| Found { frames: decode(page.records), more: page.more });
-            mailbox.send(Message::Store(StoreMessage::Read { read, found }));
-        });
+        let started = self.reads.request(read, query.slot).read(query);
         started.inspect_err(|error| warn_limited!(%error, "failed to read history")).is_ok()
     }
 
     /// Starts reading one page of a slot's records. Returns `false` if the store refused it; no result arrives then.
     pub(super) fn scan(&mut self, scan: u64, slot: u16, after: u64, tally: &mut Tally) -> bool {
         self.flush(tally);
-        let mailbox = self.mailbox();
-        let started = self.context.store.scan_slot(slot, Cursor::from(after), SCAN_BYTES_MAX, move |page| {
-            let scanned =
-                page.ok().map(|page| Scanned { frames: decode(page.records), next: page.next.map_or(0, u64::from) });
-            mailbox.send(Message::Store(StoreMessage::Scanned { scan, scanned }));
-        });
+        let started = self.reads.request(scan, slot).scan(after);
         started.inspect_err(|error| warn_limited!(%error, slot, "failed to scan a slot's history")).is_ok()
     }
 
     /// Deletes all records of a slot, including this turn's appends.
     pub(super) fn forget_slot(&mut self, slot: u16, tally: &mut Tally) {
         self.flush(tally);
+        self.reads.note_deletion(slot);
         if let Err(error) = self.context.store.forget_slot(slot) {
             tracing::error!(%error, slot, "failed to delete a slot's obsolete history");
         }
@@ -133,12 +126,6 @@ impl StoreClient {
     fn mailbox(&self) -> mailbox::Sender<Message> {
         self.context.shards[usize::from(self.shard)].clone()
     }
-}
-
-/// Decodes stored records into frames. The store has verified each checksum, so a record that does not decode is from
-/// another version, and is skipped.
-fn decode(records: Vec<Record>) -> Vec<Arc<Frame>> {
-    records.into_iter().filter_map(|record| Frame::decode(record.body).ok().map(Arc::new)).collect()
 }
 
 #[cfg(test)]

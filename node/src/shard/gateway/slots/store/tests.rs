@@ -3,10 +3,11 @@
 use mesh::{
     NodeId,
     room::RoomKey,
+    slot::Scanned,
     wire::message::{Frame, Origin},
 };
 
-use super::*;
+use super::{reads::SCAN_BYTES_MAX, *};
 use crate::{app::gateway_with_inbox, shard::handler::NoHandler, util::clock};
 
 #[tokio::test]
