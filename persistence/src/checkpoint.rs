@@ -37,13 +37,22 @@ pub(crate) struct Run {
     pub(crate) clean: bool,
 }
 
-/// One bit per record of a segment, set when the record is deleted, superseded, expired, evicted or moved.
+/// A set of small numbers, as one bit each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DeadSet(Vec<u8>);
+pub(crate) struct BitSet(Vec<u8>);
 
-impl DeadSet {
+impl BitSet {
     pub(crate) fn contains(&self, ordinal: u32) -> bool {
         self.0.get(to_usize(ordinal / 8)).is_some_and(|byte| byte & (1 << (ordinal % 8)) != 0)
+    }
+
+    /// Clears a bit, and returns whether it was set.
+    pub(crate) fn remove(&mut self, ordinal: u32) -> bool {
+        let was_set = self.contains(ordinal);
+        if was_set {
+            self.0[to_usize(ordinal / 8)] ^= 1 << (ordinal % 8);
+        }
+        was_set
     }
 
     pub(crate) fn insert(&mut self, ordinal: u32) {
@@ -62,7 +71,8 @@ pub(crate) struct SegmentState {
     pub(crate) bodies_len: u64,
     /// The newest timestamp of any record in the segment.
     pub(crate) newest_ms: u64,
-    pub(crate) dead: DeadSet,
+    /// The ordinals of the records that are deleted, superseded, expired, evicted or moved.
+    pub(crate) dead: BitSet,
 }
 
 /// The checkpointed state of a slot.
@@ -156,7 +166,7 @@ impl Checkpoint {
             }
             [SEGMENT_ROW] => {
                 let (log_len, bodies_len, newest_ms) = (value.varint()?, value.varint()?, value.varint()?);
-                let segment = SegmentState { log_len, bodies_len, newest_ms, dead: DeadSet::default() };
+                let segment = SegmentState { log_len, bodies_len, newest_ms, dead: BitSet::default() };
                 self.segments.insert(u64::from_be_bytes(key.array()?), segment);
             }
             [DEAD_ROW] => {
@@ -196,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_checkpoint_round_trips_through_small_rows() {
-        let mut dead = DeadSet::default();
+        let mut dead = BitSet::default();
         [0, 9, 4095, 70_001].into_iter().for_each(|ordinal| dead.insert(ordinal));
         let segment = SegmentState { log_len: 1, bodies_len: 2, newest_ms: 3, dead };
         let marker = Some(Bytes::from(vec![7; crate::MARKER_BYTES_MAX]));

@@ -95,7 +95,12 @@ impl Disk {
     pub(crate) fn abandon(&self) -> (Index, Arc<Checkpoint>) {
         self.watchdog.fence();
         let index = std::mem::take(&mut *lock(&self.index));
-        (index, Arc::clone(&lock(&self.saved)))
+        (index, self.saved())
+    }
+
+    /// The last checkpoint that was saved.
+    pub(crate) fn saved(&self) -> Arc<Checkpoint> {
+        Arc::clone(&lock(&self.saved))
     }
 
     pub(crate) fn space(&self) -> Result<Space, Fault> {
@@ -195,6 +200,15 @@ impl Disk {
         Ok(())
     }
 
+    /// Replaces parts of a segment's bodies. The next [`Disk::sync`] makes that durable.
+    pub(crate) fn overwrite(&self, segment: u64, parts: &[(u64, Vec<u8>)]) -> Result<(), Fault> {
+        if !parts.is_empty() {
+            self.watchdog.run("write", || self.volume.overwrite(FileId::Bodies(segment), parts))?;
+            lock(&self.unsynced).files.insert(FileId::Bodies(segment));
+        }
+        Ok(())
+    }
+
     /// Writes and syncs a new segment of one frame, which the index does not hold yet.
     pub(crate) fn write_segment(&self, segment: u64, stored: &[Bytes], frame: &[u8]) -> Result<(), Fault> {
         self.write(End { segment, log_len: 0, bodies_len: 0 }, stored.iter().map(|stored| &stored[..]), frame)?;
@@ -252,7 +266,7 @@ impl Disk {
         let mut index = self.index()?;
         obsolete.into_iter().for_each(|id| index.segments_mut().remove(id));
         drop(index);
-        let saved = Arc::clone(&lock(&self.saved));
+        let saved = self.saved();
         for (file, len) in self.list()? {
             let needed = saved.file_len(file);
             if needed != Some(len) {
@@ -265,7 +279,7 @@ impl Disk {
     /// Marks the segments of the last checkpoint whose files are missing or too short, and fails if no file is left.
     /// Only the thread that saves checkpoints may call it.
     pub(crate) fn check_files(&self) -> Result<(), Fault> {
-        let saved = Arc::clone(&lock(&self.saved));
+        let saved = self.saved();
         let found = self.list()?;
         for file in saved.short_files(&found) {
             if found.is_empty() {

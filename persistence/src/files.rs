@@ -114,6 +114,11 @@ impl Volume for Files {
             .write_all_at(bytes, offset)
     }
 
+    fn overwrite(&self, file: FileId, parts: &[(u64, Vec<u8>)]) -> io::Result<()> {
+        let file = File::options().write(true).open(self.path(file))?;
+        parts.iter().try_for_each(|(offset, bytes)| file.write_all_at(bytes, *offset))
+    }
+
     fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         let file = match File::open(self.path(file)) {
             // The directory is still in its place, so only this file is lost.

@@ -8,9 +8,10 @@
 //!   numbered from 1 without a gap, across segments. Frames that compaction wrote have the number 0.
 //! - A stored body is `crc u32 | body`, in the order of the records in the log. The checksum also covers the record's
 //!   slot, room, offset and time, but not its location, so compaction copies it unchanged.
+//! - The only change to written bytes is the erasure of a dead body, which leaves a mark and zeros.
 //! - Decoding accepts any bytes and never panics.
 
-use crate::codec::{Input, checksum, put_bytes, put_varint, varint_len};
+use crate::codec::{Input, checksum, put_bytes, put_varint, to_usize, varint_len};
 
 /// The number of a frame that compaction wrote. Recovery never replays it.
 pub(crate) const COMPACTED: u64 = 0;
@@ -72,6 +73,18 @@ impl Header<'_> {
         key[2..10].copy_from_slice(&self.n.to_be_bytes());
         key[10..].copy_from_slice(&self.time_ms.to_be_bytes());
         checksum(0, &[&key, self.room, body]).to_be_bytes()
+    }
+
+    /// What replaces the checksum of an erased body. By it a rebuild distinguishes a deletion from damage.
+    pub(crate) fn erasure_mark(&self) -> [u8; CHECKSUM_BYTES] {
+        self.checksum(&[]).map(|byte| !byte)
+    }
+
+    /// What replaces the stored body when it is erased.
+    pub(crate) fn erased(&self) -> Vec<u8> {
+        let mut erased = vec![0; to_usize(self.stored_len())];
+        erased[..CHECKSUM_BYTES].copy_from_slice(&self.erasure_mark());
+        erased
     }
 
     /// Whether `stored` is exactly this record's checksum and body.

@@ -134,6 +134,7 @@ impl Index {
                 Item::Forget(slot, room) => {
                     self.merge(std::mem::take(&mut late));
                     slot_mut(&mut self.slots, slot).forget(room, &mut self.segments);
+                    self.segments.schedule_erasure(slot);
                 }
                 Item::Marker(slot, value) => {
                     slot_mut(&mut self.slots, slot).state_mut().marker = Some(Bytes::copy_from_slice(value));
@@ -165,7 +166,10 @@ impl Index {
             }
             match condition {
                 Condition::Live | Condition::Damaged => staged.push(&header, place),
-                Condition::Dead => self.segments.mark_dead(place, &header),
+                Condition::Dead => {
+                    self.segments.mark_dead(place, &header);
+                    self.segments.schedule_erasure(header.slot);
+                }
             }
         }
     }

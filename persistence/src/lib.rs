@@ -12,7 +12,7 @@
 //! |---|---|
 //! | The handle | `store`, `queue` |
 //! | Threads | `supervisor` runs one `session` at a time, with its `writer` and `reclaimer`; `reader` serves reads |
-//! | An open store | `disk`, `index`, `budget`, `reading`, `compaction`, `recovery`, `opening` |
+//! | An open store | `disk`, `index`, `budget`, `reading`, `compaction`, `erasure`, `recovery`, `opening` |
 //! | Damage | `scrub` finds it, `repair` replaces records, `salvage` rebuilds the index; `segment_log` |
 //! | Formats | `frame`, `checkpoint`, `generation`, `schema`, `legacy` |
 //! | Storage | `volume`, implemented by `memory` and by `directory`, `files`, `catalog` and `sled_engine` |
@@ -33,6 +33,7 @@ mod codec;
 mod compaction;
 mod directory;
 mod disk;
+mod erasure;
 mod error;
 mod files;
 mod frame;

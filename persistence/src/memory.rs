@@ -39,6 +39,13 @@ impl Volume for MemoryVolume {
         Ok(())
     }
 
+    fn overwrite(&self, file: FileId, parts: &[(u64, Vec<u8>)]) -> io::Result<()> {
+        let mut files = lock(&self.files);
+        let content = files.get_mut(&file).ok_or(io::ErrorKind::NotFound)?;
+        parts.iter().for_each(|(offset, bytes)| content[to_usize(*offset)..][..bytes.len()].copy_from_slice(bytes));
+        Ok(())
+    }
+
     fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         let files = lock(&self.files);
         let content = files.get(&file).ok_or(io::ErrorKind::NotFound)?;

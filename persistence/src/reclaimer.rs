@@ -1,5 +1,5 @@
 //! The thread that frees space and saves checkpoints: expiry, compaction, eviction, and the final checkpoint at a stop.
-//! It also runs the scrub.
+//! It also runs the scrub and the erasure.
 //!
 //! Invariant: a full store first deletes quarantined stores, then dead records, and finally its oldest live records.
 
@@ -9,6 +9,7 @@ use crate::{
     budget::Trigger,
     clock::{self, ExpiryClock},
     compaction,
+    erasure::Erasure,
     error::Fault,
     index::Removal,
     queue::Stop,
@@ -26,7 +27,7 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
     let interval = disk.budget().sweep_interval();
     let mut next_sweep = clock::now() + interval;
     let mut sweep = None;
-    let mut scrub = Scrub::new(clock::now());
+    let (mut scrub, mut erasure) = (Scrub::new(clock::now()), Erasure::default());
     let mut expiry_clock = ExpiryClock::new(session.now_ms(), clock::now());
     loop {
         let seen = queue.signals.reclaimer.count();
@@ -43,10 +44,14 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             let now_ms = expiry_clock.advance(session.now_ms(), clock::now());
             disk.check_files()?;
             disk.expire(now_ms)?;
+            if free >= CATALOG_FREE_BYTES {
+                erasure.begin(session)?;
+            }
             sweep = Some(Trigger::Sweep { before: disk.index()?.segments().next_id(), now_ms });
         }
         session.report_damage(scrub.step(disk, clock::now())?);
         if let Some(spare) = free.checked_sub(CATALOG_FREE_BYTES) {
+            erasure.step(session)?;
             if reclaim(session, Trigger::Damage, spare)? || relieve_pressure(session, spare)? {
                 continue;
             }
@@ -57,6 +62,9 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             }
             if sweep.take().is_some() || disk.is_checkpoint_due() {
                 session.checkpoint(false)?;
+            }
+            if erasure.is_running() {
+                continue;
             }
         }
         session.update_gauges()?;

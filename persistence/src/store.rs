@@ -221,8 +221,8 @@ impl Store {
         self.0.queue.push_request(Request::ScanSlot(slot, after, max_bytes, Box::new(reply)))
     }
 
-    /// Deletes all records of a room that were accepted so far. No later read returns them, and their space is
-    /// reclaimed.
+    /// Deletes all records of a room that were accepted so far. No later read returns them, and the next sweep
+    /// overwrites their bodies. Sweeps are at most ten seconds apart.
     ///
     /// # Errors
     /// See [`AppendError`].

@@ -1,6 +1,7 @@
 //! Tests of the whole store on real files, through a volume that can block, fail or run out of space.
 
 mod damage;
+mod erasure;
 mod faults;
 mod model;
 mod space;
@@ -88,6 +89,9 @@ impl Location for Faulty<Directory> {
 impl Volume for Faulty<Arc<dyn Volume>> {
     fn write(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.1.enter("write").and_then(|()| self.0.write(file, offset, bytes))
+    }
+    fn overwrite(&self, file: FileId, parts: &[(u64, Vec<u8>)]) -> io::Result<()> {
+        self.1.enter("overwrite").and_then(|()| self.0.overwrite(file, parts))
     }
     fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         self.1.bytes_read.fetch_add(ranges.iter().map(|range| range.end - range.start).sum(), SeqCst);

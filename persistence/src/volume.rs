@@ -44,6 +44,9 @@ pub(crate) trait Volume: Send + Sync {
     /// Writes at the end of a file. Offset 0 creates it.
     fn write(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// Replaces existing bytes of a file. Each part comes with its offset.
+    fn overwrite(&self, file: FileId, parts: &[(u64, Vec<u8>)]) -> io::Result<()>;
+
     /// Reads ranges of a file. A range that the file does not hold completely is returned empty, and a
     /// bad sector as zeros.
     fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>>;

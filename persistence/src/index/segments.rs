@@ -4,10 +4,13 @@
 //! - Segment ids rise and are never reused. A run never appends to a segment of an earlier run.
 //! - A segment counts towards the size of the store until its files are deleted.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::entries::RecordLocation;
-use crate::{checkpoint::SegmentState, frame::Header};
+use crate::{
+    checkpoint::{BitSet, SegmentState},
+    frame::Header,
+};
 
 /// One segment.
 #[derive(Debug, Default)]
@@ -19,6 +22,8 @@ pub(crate) struct Segment {
     pinned: bool,
     /// Set if a file is missing or too short, or the log is damaged. Only the index then describes the records.
     broken: bool,
+    /// The slots whose dead records here may still have their bodies.
+    unerased: BitSet,
 }
 
 impl Segment {
@@ -72,6 +77,8 @@ pub(crate) struct Segments {
     next_id: u64,
     /// The segment that takes accepted writes, and when it was created.
     head: Option<(u64, u64)>,
+    /// The slots whose dead records the next erasure covers.
+    to_erase: BTreeSet<u16>,
     /// The slot and offset of each live message whose body failed its checksum.
     damaged: HashMap<RecordLocation, (u16, u64)>,
 }
@@ -171,6 +178,7 @@ impl Segments {
         let Some(segment) = self.all.get_mut(&place.segment) else { return };
         let size = header.size();
         segment.state.dead.insert(place.ordinal);
+        segment.unerased.insert(header.slot.into());
         segment.live_bytes -= size;
         *self.live_total(header) -= size;
         self.clear_damaged(place);
@@ -180,6 +188,21 @@ impl Segments {
         if !self.damaged.is_empty() {
             self.damaged.remove(&place);
         }
+    }
+
+    pub(crate) fn schedule_erasure(&mut self, slot: u16) {
+        self.to_erase.insert(slot);
+    }
+
+    /// Takes the slots that are scheduled for erasure, and the segments that hold dead records of them.
+    pub(crate) fn take_erasure(&mut self) -> (BTreeSet<u16>, Vec<u64>) {
+        let (slots, mut ids) = (std::mem::take(&mut self.to_erase), Vec::new());
+        for (id, segment) in &mut self.all {
+            if slots.iter().fold(false, |found, slot| segment.unerased.remove((*slot).into()) | found) {
+                ids.push(*id);
+            }
+        }
+        (slots, ids)
     }
 
     pub(crate) fn is_live(&self, place: RecordLocation) -> bool {

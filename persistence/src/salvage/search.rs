@@ -8,17 +8,19 @@ use crate::{
     frame::{CHECKSUM_BYTES, Header},
 };
 
-/// The first offset from `from` on at which `bodies` holds the stored body of `header`, and which `accept` accepts.
+/// The first offset from `from` on at which `bodies` holds the intact or erased body of `header`, and which `accept`
+/// accepts.
 pub(super) fn find(header: &Header<'_>, bodies: &[u8], from: usize, accept: impl Fn(usize) -> bool) -> Option<usize> {
     let len = to_usize(header.len);
     let first = bodies.get(from + CHECKSUM_BYTES..)?.get(..len)?;
     let zeros = vec![0; len];
     let constant = u32::from_be_bytes(header.checksum(&zeros));
+    let erased = u32::from_be_bytes(header.erasure_mark());
     let (entering, leaving) = (linear_parts(&[]), linear_parts(&zeros));
     let mut window = checksum(0, &[first]) ^ checksum(0, &[&zeros]);
     for at in from..bodies.len() {
         let (stored, body) = bodies[at..].split_first_chunk()?;
-        if u32::from_be_bytes(*stored) == window ^ constant && accept(at) {
+        if [window ^ constant, erased].contains(&u32::from_be_bytes(*stored)) && accept(at) {
             return Some(at);
         }
         let low = window.to_le_bytes()[0] ^ body.get(len)?;

@@ -55,7 +55,13 @@ pub(super) fn read<'a>(log: &'a [u8], bodies: &[u8]) -> Vec<Salvaged<'a>> {
     let candidates = candidates(log, bodies.len());
     let condition_at = |header: &Header<'_>, at: usize| {
         let stored = bodies.get(at..).and_then(|rest| rest.get(..to_usize(header.stored_len()))).unwrap_or_default();
-        if header.matches(stored) { Condition::Live } else { Condition::Damaged }
+        if header.matches(stored) {
+            Condition::Live
+        } else if stored.starts_with(&header.erasure_mark()) {
+            Condition::Dead
+        } else {
+            Condition::Damaged
+        }
     };
     let is_at = |header: &Header<'_>, at: usize| condition_at(header, at) != Condition::Damaged;
     // While `is_aligned`, the next body is known to start at `cursor`.
