@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A wall clock that gains more than this on monotonic time between two sweeps has jumped.
+/// A wall clock that gains more than this on monotonic time between two readings has jumped.
 const JUMP_MS: u64 = 10_000;
 /// A forward jump that lasts this long is taken to be a correction.
 const JUMP_ACCEPTED_AFTER: Duration = Duration::from_secs(600);

@@ -24,6 +24,7 @@ pub(crate) use self::{
     staged::Staged,
 };
 use crate::{
+    Retention,
     checkpoint::{Checkpoint, Run, SlotState},
     frame::{Header, Item},
 };
@@ -187,6 +188,18 @@ impl Index {
     pub(crate) fn trim(&mut self, slot: usize, cutoff: Cutoff, now_ms: u64, removal: Removal) -> usize {
         let (Some(slot), future_ms) = (self.slots.get_mut(slot), now_ms.saturating_add(FUTURE_MS)) else { return 0 };
         cutoff.age_in(slot.number()).map_or(0, |age| slot.trim(age, future_ms, removal, &mut self.segments))
+    }
+
+    /// Removes the records of one slot that cannot be read any more, and returns their size.
+    pub(crate) fn remove_unreadable(&mut self, slot: usize, retention: &dyn Retention, now_ms: u64) -> u64 {
+        let before = self.segments.totals().live_bytes;
+        self.slots[slot].remove_unreadable(retention, now_ms, &mut self.segments);
+        before - self.segments.totals().live_bytes
+    }
+
+    /// Removes the records of a room from before `time_ms`, and returns whether there were any.
+    pub(crate) fn remove_before(&mut self, slot: u16, room: &[u8], time_ms: u64) -> bool {
+        self.slots.get_mut(usize::from(slot)).is_some_and(|slot| slot.remove_before(room, time_ms, &mut self.segments))
     }
 
     /// The cutoff that removes at least `bytes` of the oldest records, or all records if there are fewer. `None` if

@@ -10,9 +10,9 @@
 //!
 //! | Layer | Modules |
 //! |---|---|
-//! | The handle | `store`, `queue` |
+//! | The handle | `store`, `queue`, `retention` |
 //! | Threads | `supervisor` runs one `session` at a time, with its `writer` and `reclaimer`; `reader` serves reads |
-//! | An open store | `disk`, `index`, `budget`, `reading`, `compaction`, `erasure`, `recovery`, `opening` |
+//! | An open store | `disk`, `index`, `budget`, `reading`, `compaction`, `erasure`, `trimmer`, `recovery`, `opening` |
 //! | Damage | `scrub` finds it, `repair` replaces records, `salvage` rebuilds the index; `segment_log` |
 //! | Formats | `frame`, `checkpoint`, `generation`, `schema`, `legacy` |
 //! | Storage | `volume`, implemented by `memory` and by `directory`, `files`, `catalog` and `sled_engine` |
@@ -51,6 +51,7 @@ mod reading;
 mod reclaimer;
 mod recovery;
 mod repair;
+mod retention;
 mod salvage;
 mod schema;
 mod scrub;
@@ -61,6 +62,7 @@ mod sled_engine;
 mod stats;
 mod store;
 mod supervisor;
+mod trimmer;
 mod volume;
 mod watchdog;
 mod write;
@@ -78,8 +80,9 @@ pub use error::{AppendError, CloseError, OpenError, ReadError};
 pub use inspect::{copy_store, holds_store, is_in_use, store_bytes};
 pub use queue::{QUEUED_READS_MAX, Status};
 pub use repair::Damage;
+pub use retention::{Retention, Window};
 pub use stats::{COMMIT_BOUNDS_MS, Stats};
-pub use store::{Store, open};
+pub use store::{Store, open, open_with};
 
 /// The longest room key (`namespace`, a zero byte, `room`) that a record may carry, in bytes.
 pub const ROOM_BYTES_MAX: usize = 4096;
@@ -100,7 +103,7 @@ pub struct Config {
     /// full.
     pub retention: Duration,
     /// The limit on the total size of the files, including quarantined stores. A full store first reclaims the space of
-    /// dead records, and then evicts the oldest live ones.
+    /// dead records and of those outside their [`Retention`], and then evicts the oldest live ones.
     pub max_bytes: u64,
     /// How long an accepted record may wait for its group commit.
     pub commit_interval: Duration,

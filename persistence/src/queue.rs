@@ -19,7 +19,7 @@ use std::{
 };
 
 use crate::{
-    AppendError, Cursor, Page, Query, ReadError, Record, ScanPage,
+    AppendError, Cursor, Page, Query, ReadError, Record, Retention, ScanPage,
     codec::to_usize,
     error::Fault,
     signal::{Signals, lock},
@@ -130,6 +130,7 @@ impl State {
 pub(crate) struct Queue {
     state: Mutex<State>,
     degraded: AtomicBool,
+    retention: Mutex<Option<Arc<dyn Retention>>>,
     pub(crate) counters: Counters,
     pub(crate) signals: Signals,
 }
@@ -322,6 +323,14 @@ impl Queue {
     pub(crate) fn is_drained(&self) -> bool {
         let state = lock(&self.state);
         state.writes.is_empty() && state.requests.is_empty() && state.reading.is_none()
+    }
+
+    pub(crate) fn retention(&self) -> Option<Arc<dyn Retention>> {
+        lock(&self.retention).clone()
+    }
+
+    pub(crate) fn set_retention(&self, retention: Option<Arc<dyn Retention>>) {
+        *lock(&self.retention) = retention;
     }
 
     pub(crate) fn status(&self) -> Status {

@@ -1,7 +1,8 @@
 //! The thread that frees space and saves checkpoints: expiry, compaction, eviction, and the final checkpoint at a stop.
 //! It also runs the scrub and the erasure.
 //!
-//! Invariant: a full store first deletes quarantined stores, then dead records, and finally its oldest live records.
+//! Invariant: a full store first deletes quarantined stores, then dead records, then unreadable ones, and finally its
+//! oldest readable records.
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::{
     queue::Stop,
     scrub::Scrub,
     session::{IDLE, Session},
+    trimmer::Trimmer,
     volume::{CATALOG_FREE_BYTES, WRITE_FREE_BYTES},
 };
 
@@ -26,7 +28,7 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
     let (queue, disk) = (session.queue(), session.disk());
     let interval = disk.budget().sweep_interval();
     let mut next_sweep = clock::now() + interval;
-    let mut sweep = None;
+    let (mut sweep, mut trimmer) = (None, Trimmer::default());
     let (mut scrub, mut erasure) = (Scrub::new(clock::now()), Erasure::default());
     let mut expiry_clock = ExpiryClock::new(session.now_ms(), clock::now());
     loop {
@@ -39,11 +41,14 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             Some(_) if free < WRITE_FREE_BYTES => return Err(Fault::Full),
             Some(_) | None => {}
         }
+        let now_ms = expiry_clock.advance(session.now_ms(), clock::now());
         if clock::now() >= next_sweep {
             next_sweep = clock::now() + interval;
-            let now_ms = expiry_clock.advance(session.now_ms(), clock::now());
             disk.check_files()?;
             disk.expire(now_ms)?;
+            if let Some(retention) = queue.retention() {
+                trimmer.remove_deleted(disk, &*retention)?;
+            }
             if free >= CATALOG_FREE_BYTES {
                 erasure.begin(session)?;
             }
@@ -52,7 +57,7 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
         session.report_damage(scrub.step(disk, clock::now())?);
         if let Some(spare) = free.checked_sub(CATALOG_FREE_BYTES) {
             erasure.step(session)?;
-            if reclaim(session, Trigger::Damage, spare)? || relieve_pressure(session, spare)? {
+            if reclaim(session, Trigger::Damage, spare)? || relieve_pressure(session, &mut trimmer, spare, now_ms)? {
                 continue;
             }
             if let Some(trigger) = sweep
@@ -74,7 +79,7 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
 }
 
 /// Takes one step towards freeing the slack of a full store. Returns false if there is nothing to do.
-fn relieve_pressure(session: &Session, spare: u64) -> Result<bool, Fault> {
+fn relieve_pressure(session: &Session, trimmer: &mut Trimmer, spare: u64, now_ms: u64) -> Result<bool, Fault> {
     let disk = session.disk();
     let shortfall = disk.space()?.shortfall(session.demand());
     if shortfall == 0 {
@@ -85,7 +90,8 @@ fn relieve_pressure(session: &Session, spare: u64) -> Result<bool, Fault> {
         session.queue().signals.writer.notify();
         return Ok(true);
     }
-    Ok(reclaim(session, Trigger::Pressure, spare)? || evict(session, shortfall)?)
+    let mut trim = || session.queue().retention().map_or(Ok(false), |it| trimmer.remove_unreadable(disk, &*it, now_ms));
+    Ok(reclaim(session, Trigger::Pressure, spare)? || trim()? || evict(session, shortfall)?)
 }
 
 /// Compacts and deletes one round of segments. Returns false if none is worth it.

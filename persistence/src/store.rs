@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use crate::{
     AppendError, CloseError, Cursor, Kind, MARKER_BYTES_MAX, OpenError, Opened, Page, Query, ROOM_BYTES_MAX, ReadError,
-    Record, ScanPage, SlotInventory, Stats, Status,
+    Record, Retention, ScanPage, SlotInventory, Stats, Status,
     budget::Budget,
     clock::{self, WallClock},
     directory::Directory,
@@ -64,6 +64,18 @@ pub(crate) struct Settings {
 /// # Errors
 /// See [`OpenError`]; nothing is left running.
 pub fn open(kind: Kind, now_ms: u64) -> Result<Opened, OpenError> {
+    open_kind(kind, None, now_ms)
+}
+
+/// Like [`open`], with the retention of each room.
+///
+/// # Errors
+/// As [`open`].
+pub fn open_with(kind: Kind, retention: Arc<dyn Retention>, now_ms: u64) -> Result<Opened, OpenError> {
+    open_kind(kind, Some(retention), now_ms)
+}
+
+fn open_kind(kind: Kind, rooms: Option<Arc<dyn Retention>>, now_ms: u64) -> Result<Opened, OpenError> {
     let tick = supervisor::TICK;
     match kind {
         Kind::Sled(config) => {
@@ -72,12 +84,12 @@ pub fn open(kind: Kind, now_ms: u64) -> Result<Opened, OpenError> {
             let budget = Budget::new(config.retention, config.max_bytes);
             let settings =
                 Settings { budget, commit_interval: config.commit_interval, queue_bytes: config.queue_bytes, tick };
-            open_at(Box::new(Directory::new(config)), dir, settings, now_ms)
+            open_at(Box::new(Directory::new(config)), dir, settings, rooms, now_ms)
         }
         Kind::Memory { retention, max_bytes, queue_bytes } => {
             let budget = Budget::new(retention, max_bytes);
             let settings = Settings { budget, commit_interval: Duration::from_millis(1), queue_bytes, tick };
-            open_at(Box::new(Memory::default()), PathBuf::new(), settings, now_ms)
+            open_at(Box::new(Memory::default()), PathBuf::new(), settings, rooms, now_ms)
         }
     }
 }
@@ -87,6 +99,7 @@ pub(crate) fn open_at(
     location: Box<dyn Location>,
     dir: PathBuf,
     settings: Settings,
+    retention: Option<Arc<dyn Retention>>,
     now_ms: u64,
 ) -> Result<Opened, OpenError> {
     let (start, clock, progress) = (clock::now(), WallClock::starting_at(now_ms), Arc::default());
@@ -104,6 +117,7 @@ pub(crate) fn open_at(
     let (has_disk, found) = (found.is_some(), found.unwrap_or_default());
 
     let (queue, (done, stopped)) = (Arc::<Queue>::default(), mpsc::sync_channel(1));
+    queue.set_retention(retention);
     queue.counters.quarantines.store(u64::from(quarantined.is_some()), Relaxed);
     queue.counters.errors.store(u64::from(was_rebuilt), Relaxed);
     queue.counters.open_took(clock::now().saturating_duration_since(start));
@@ -265,6 +279,11 @@ impl Store {
     /// `reply` must not block. It runs on a thread of the store, or inside this call if the answer is already known.
     pub fn confirm(&self, reply: impl FnOnce(bool) + Send + 'static) {
         self.0.queue.confirm(Box::new(reply));
+    }
+
+    /// Replaces the retention of rooms.
+    pub fn set_retention(&self, retention: Arc<dyn Retention>) {
+        self.0.queue.set_retention(Some(retention));
     }
 
     /// The slots that had live records or a marker when [`open`] returned. It is empty if the disk could not be used

@@ -4,6 +4,7 @@ mod damage;
 mod erasure;
 mod faults;
 mod model;
+mod retention;
 mod space;
 
 use std::{
@@ -153,7 +154,7 @@ impl Rig {
 
     fn open_on(&self, now_ms: u64) -> Opened {
         let location = Faulty(Directory::new(Config::new(self.dir.path())), Arc::clone(&self.faults));
-        open_at(Box::new(location), PathBuf::new(), self.settings, now_ms).unwrap()
+        open_at(Box::new(location), PathBuf::new(), self.settings, None, now_ms).unwrap()
     }
 
     /// Blocks the next call of this name until the result is dropped.

@@ -8,6 +8,7 @@ mod assemble;
 mod layers;
 mod log;
 mod mesh_thread;
+mod retention;
 mod slots;
 
 use std::{
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) use assemble::Services;
 use assemble::{Inboxes, assemble};
 pub(super) use log::log;
+use retention::StoreRetention;
 
 #[cfg(test)]
 use crate::shard::{gateway::Gateway, message::Message};
@@ -125,6 +127,7 @@ pub(super) fn begin(
     let mesh = bound.as_ref().map(|(mesh, _)| mesh.clone());
     let (outgoing, outward) = publishes_to_bridge(&config).then(mailbox).unzip();
     let (context, services, inboxes) = assemble((config, extra), handler, &opened, (mesh, outgoing), keys.as_ref())?;
+    context.store.set_retention(Arc::new(StoreRetention::Running(context.live.clone(), context.tombstones.clone())));
     context.note_store();
     let peers = Peers::new(context.clone(), services.rebalancer.clone(), services.webhooks.clone());
     let mesh = bound.map(|(_, thread)| thread.run(context.clone(), peers));
@@ -201,7 +204,8 @@ pub(crate) fn parts_alone(
 }
 
 fn open_store(config: &Config) -> anyhow::Result<Opened> {
-    let (retention, max_bytes) = (Policy::new(config).longest_ttl(), config.store.max_bytes.0);
+    let policy = Box::new(Policy::new(config));
+    let (retention, max_bytes) = (policy.longest_ttl(), config.store.max_bytes.0);
     let kind = match config.store.kind {
         StoreKind::Memory => {
             Kind::Memory { retention, max_bytes: memory::history_limit(config), queue_bytes: STORE_QUEUE_BYTES }
@@ -213,7 +217,7 @@ fn open_store(config: &Config) -> anyhow::Result<Opened> {
             ..persistence::Config::new(&config.store.dir)
         }),
     };
-    let opened = persistence::open(kind, clock::wall_ms())
+    let opened = persistence::open_with(kind, Arc::new(StoreRetention::Starting(policy)), clock::wall_ms())
         .with_context(|| format!("the store in {} could not be opened", config.store.dir.display()))?;
     if let Some(moved) = &opened.quarantined {
         tracing::error!(moved_to = %moved.display(), "the store could not be used and was moved away; history starts empty");

@@ -187,6 +187,12 @@ impl Entries {
         })
     }
 
+    /// Whether `room` has an entry from before `time_ms`.
+    pub(crate) fn has_before(&self, room: u32, time_ms: u64) -> bool {
+        let chunks = self.chunks.iter().filter(|chunk| chunk.oldest.0 < time_ms && chunk.may_hold(Some(room)));
+        chunks.flat_map(Chunk::iter).any(|entry| entry.room == room && entry.time_ms < time_ms)
+    }
+
     /// The age of the oldest entry of each chunk.
     pub(crate) fn chunk_ages(&self) -> impl DoubleEndedIterator<Item = Age> + ExactSizeIterator {
         self.chunks.iter().map(|chunk| chunk.oldest)

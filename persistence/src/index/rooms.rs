@@ -28,6 +28,11 @@ impl Rooms {
         self.rooms[to_usize(number)].1
     }
 
+    /// The key and the count of live records for each room number. An unused number has no records.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.rooms.iter().map(|(key, records)| (&key[..], *records))
+    }
+
     /// An exclusive upper bound on the room numbers.
     pub(crate) fn bound(&self) -> usize {
         self.rooms.len()

@@ -10,7 +10,7 @@ use super::{
     rooms::Rooms,
     segments::Segments,
 };
-use crate::{checkpoint::SlotState, codec::to_usize, frame::Header};
+use crate::{Retention, checkpoint::SlotState, codec::to_usize, frame::Header};
 
 /// How far the clocks of two nodes may differ without a gap appearing in a backfilled room.
 const CLOCK_SKEW_MS: u64 = 10_000;
@@ -109,7 +109,7 @@ impl Slot {
         }
     }
 
-    fn remove(&mut self, should_remove: impl Fn(&Entry) -> bool, segments: &mut Segments) {
+    pub(super) fn remove(&mut self, should_remove: impl Fn(&Entry) -> bool, segments: &mut Segments) {
         let removed = self.entries.remove(usize::MAX, should_remove);
         self.release(&removed, segments);
     }
@@ -139,6 +139,46 @@ impl Slot {
         }
         self.release(&removed, segments);
         removed.len()
+    }
+
+    /// Removes the first records of each room, as far as they lie outside all its readable windows.
+    pub(super) fn remove_unreadable(&mut self, retention: &dyn Retention, now_ms: u64, segments: &mut Segments) {
+        let Some((oldest_ms, _)) = self.entries.chunk_ages().min() else { return };
+        // For each room that may exceed its windows: those, and the times and offsets of its records.
+        let to_examine = |(key, count)| {
+            let windows = (count > 0).then(|| retention.readable(key))?;
+            let is_covered = windows.iter().any(|window| window.covers(count, oldest_ms, now_ms));
+            (!is_covered).then_some((windows, Vec::new(), Vec::new()))
+        };
+        let mut rooms: Vec<_> = self.rooms.iter().map(to_examine).collect();
+        if rooms.iter().all(Option::is_none) {
+            return;
+        }
+        for entry in self.entries.ascending(0, None) {
+            if let Some((_, times, offsets)) = &mut rooms[to_usize(entry.room)] {
+                times.push(entry.time_ms);
+                offsets.push(entry.n);
+            }
+        }
+        let through = rooms.into_iter().map(|room| {
+            let (windows, times, offsets) = room?;
+            let excluded = windows.iter().map(|window| window.excluded(&times, now_ms)).fold(times.len(), usize::min);
+            offsets[..excluded].last().copied()
+        });
+        let through: Vec<Option<u64>> = through.collect();
+        if let Some(last) = through.iter().flatten().max() {
+            self.state.trimmed = self.state.trimmed.max(*last);
+            self.remove(|entry| Some(entry.n) <= through[to_usize(entry.room)], segments);
+        }
+    }
+
+    /// Removes the records of a room from before `time_ms`, and returns whether there were any.
+    pub(super) fn remove_before(&mut self, room: &[u8], time_ms: u64, segments: &mut Segments) -> bool {
+        let Some(room) = self.rooms.number(room).filter(|room| self.entries.has_before(*room, time_ms)) else {
+            return false;
+        };
+        self.remove(|entry| entry.room == room && entry.time_ms < time_ms, segments);
+        true
     }
 
     fn release(&mut self, removed: &[Entry], segments: &mut Segments) {

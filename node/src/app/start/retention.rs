@@ -1,0 +1,44 @@
+//! Describes to the store which messages clients can still read, and which are deleted.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mesh::{room::RoomKey, slot::Retention as _};
+use persistence::{Retention, Window};
+
+use crate::{
+    policy::{Policy, recovery::RECORD_TTL},
+    state::{replicated_set::ReplicatedSet as _, settings::SharedSettings, tombstones::Tombstones},
+};
+
+/// The source of the rooms' limits.
+pub(super) enum StoreRetention {
+    /// The store opens before the node's state exists, and may have to make room at once.
+    Starting(Box<Policy>),
+    Running(SharedSettings, Arc<Tombstones>),
+}
+
+impl Retention for StoreRetention {
+    fn readable(&self, room: &[u8]) -> Vec<Window> {
+        let Some(room) = RoomKey::from_bytes(Bytes::copy_from_slice(room)) else { return Vec::new() };
+        match self {
+            StoreRetention::Starting(policy) => windows(policy, &room),
+            StoreRetention::Running(live, _) => windows(&live.load().policy, &room),
+        }
+    }
+
+    fn deleted_before(&self) -> Vec<(u16, Bytes, u64)> {
+        let StoreRetention::Running(_, tombstones) = self else { return Vec::new() };
+        let keyed =
+            tombstones.all().into_iter().map(|(namespace, room, time_ms)| (RoomKey::new(&namespace, &room), time_ms));
+        keyed.map(|(room, time_ms)| (room.slot(), room.as_bytes().clone(), time_ms)).collect()
+    }
+}
+
+/// The room's history, and the messages that a session can have missed.
+fn windows(policy: &Policy, room: &RoomKey) -> Vec<Window> {
+    let (shown, kept) = (policy.show(room), policy.keep(room));
+    // A session of a crashed node can recover until its record expires.
+    let absence = policy.recovery_window(room.namespace()).saturating_add(RECORD_TTL);
+    vec![Window::new(shown.size as usize, shown.ttl), Window::new(kept.size as usize, kept.ttl.min(absence))]
+}
