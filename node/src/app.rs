@@ -51,7 +51,7 @@ use crate::{
         handler::{self, Handler, NoHandler},
         journals,
     },
-    state::{anti_entropy, auth, memory, shutdown::Urgency},
+    state::{anti_entropy, auth, memory, repair, shutdown::Urgency},
     util::{clock, runtime},
 };
 use start::{Node, Services, Serving, Started, StopTokens};
@@ -81,7 +81,7 @@ pub fn serve(config: impl Into<Loaded>) -> anyhow::Result<()> {
 pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::Result<()> {
     let loaded = config.into();
     let (extra, Loaded { config, origins, sources, .. }) = (loaded.extra(), loaded);
-    let set_filter = start::log(&config.log)?;
+    let (set_filter, _flush) = start::log(&config.log)?;
     preflight::descriptors(&config, &origins)?;
     let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
     loop {
@@ -135,6 +135,7 @@ async fn run(
         result = serve_until_shutdown(node) => result,
         () = serve_admin(&context, &services, admin) => Ok(()),
         () = heartbeat(&context) => Ok(()),
+        () = repair::run(&context) => Ok(()),
         () = join::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),

@@ -33,7 +33,7 @@ use crate::{
     platform,
     shard::context::Context,
     state::{health::Condition, peers::Census, threads},
-    util::clock,
+    util::{clock, log_queue},
 };
 
 mod changes;
@@ -234,6 +234,7 @@ impl Sampler {
         let census = Census::of(context);
         metrics.cluster_nodes_expected.set(bytes(census.expected() as u64));
         metrics.cluster_nodes_missing.set(bytes(census.missing() as u64));
+        metrics.log_lines_dropped.inc_by(log_queue::STDERR.dropped() - metrics.log_lines_dropped.get());
         self.sample_store(metrics, context);
         if let Some(mesh) = &context.mesh {
             self.sample_mesh(metrics, mesh);
@@ -261,6 +262,7 @@ impl Sampler {
         metrics.store_reopens.inc_by(now.reopens - before.reopens);
         metrics.store_quarantines.inc_by(now.quarantines - before.quarantines);
         metrics.store_damaged_sections.inc_by(now.damaged - before.damaged);
+        metrics.store_damaged_messages.set(bytes(context.store.damaged_slots().values().sum::<usize>() as u64));
     }
 
     fn sample_counters(&mut self, metrics: &metrics::Metrics, mesh: &Mesh) {

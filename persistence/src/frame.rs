@@ -8,9 +8,10 @@
 //!   numbered from 1 without a gap, across segments. Frames that compaction wrote have the number 0.
 //! - A stored body is `crc u32 | body`, in the order of the records in the log. The checksum also covers the record's
 //!   slot, room, offset and time, but not its location, so compaction copies it unchanged.
+//! - The only change to written bytes is the erasure of a dead body, which leaves a mark and zeros.
 //! - Decoding accepts any bytes and never panics.
 
-use crate::codec::{Input, checksum, put_bytes, put_varint, varint_len};
+use crate::codec::{Input, checksum, put_bytes, put_varint, to_usize, varint_len};
 
 /// The number of a frame that compaction wrote. Recovery never replays it.
 pub(crate) const COMPACTED: u64 = 0;
@@ -74,6 +75,18 @@ impl Header<'_> {
         checksum(0, &[&key, self.room, body]).to_be_bytes()
     }
 
+    /// What replaces the checksum of an erased body. By it a rebuild distinguishes a deletion from damage.
+    pub(crate) fn erasure_mark(&self) -> [u8; CHECKSUM_BYTES] {
+        self.checksum(&[]).map(|byte| !byte)
+    }
+
+    /// What replaces the stored body when it is erased.
+    pub(crate) fn erased(&self) -> Vec<u8> {
+        let mut erased = vec![0; to_usize(self.stored_len())];
+        erased[..CHECKSUM_BYTES].copy_from_slice(&self.erasure_mark());
+        erased
+    }
+
     /// Whether `stored` is exactly this record's checksum and body.
     pub(crate) fn matches(&self, stored: &[u8]) -> bool {
         stored.len() as u64 == self.stored_len()
@@ -132,7 +145,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    fn decode(input: &mut Input<'a>) -> Option<Item<'a>> {
+    pub(crate) fn decode(input: &mut Input<'a>) -> Option<Item<'a>> {
         let ([tag], slot) = (input.array()?, input.varint()?);
         Some(match tag {
             RECORD => {
@@ -181,6 +194,16 @@ pub(crate) fn decode(log: &[u8]) -> impl Iterator<Item = Frame<'_>> {
         Some(Frame { number, items, len: FRAME_HEADER_BYTES as u64 + u64::from(len) })
     })
     .fuse()
+}
+
+/// Whether `rest`, which does not begin with an intact frame, is what an interrupted write leaves: the start of a
+/// frame, or zeros.
+pub(crate) fn is_torn(rest: &[u8]) -> bool {
+    let Some((header, payload)) = rest.split_at_checked(FRAME_HEADER_BYTES) else { return true };
+    let len = Input::new(header).array().map_or(0, u32::from_be_bytes);
+    let is_complete = (1..=payload.len() as u64).contains(&len.into())
+        || !payload.is_empty() && header.ends_with(&checksum(0, &[payload]).to_be_bytes());
+    !is_complete && (1..rest.len()).all(|at| decode(&rest[at..]).next().is_none())
 }
 
 /// The records of a complete log, in order; `None` if any part of it is damaged.

@@ -1,6 +1,8 @@
 //! The thread that frees space and saves checkpoints: expiry, compaction, eviction, and the final checkpoint at a stop.
+//! It also runs the scrub and the erasure.
 //!
-//! Invariant: a full store first deletes quarantined stores, then dead records, and finally its oldest live records.
+//! Invariant: a full store first deletes quarantined stores, then dead records, then unreadable ones, and finally its
+//! oldest readable records.
 
 use std::time::Duration;
 
@@ -8,10 +10,13 @@ use crate::{
     budget::Trigger,
     clock::{self, ExpiryClock},
     compaction,
+    erasure::Erasure,
     error::Fault,
     index::Removal,
     queue::Stop,
+    scrub::Scrub,
     session::{IDLE, Session},
+    trimmer::Trimmer,
     volume::{CATALOG_FREE_BYTES, WRITE_FREE_BYTES},
 };
 
@@ -23,25 +28,36 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
     let (queue, disk) = (session.queue(), session.disk());
     let interval = disk.budget().sweep_interval();
     let mut next_sweep = clock::now() + interval;
-    let mut sweep = None;
+    let (mut sweep, mut trimmer) = (None, Trimmer::default());
+    let (mut scrub, mut erasure) = (Scrub::new(clock::now()), Erasure::default());
     let mut expiry_clock = ExpiryClock::new(session.now_ms(), clock::now());
     loop {
         let seen = queue.signals.reclaimer.count();
         let (free, stop) = (session.check_free_space()?, queue.stopping());
         match stop {
-            Some(stop) if queue.is_drained() && free >= CATALOG_FREE_BYTES => return finish(session, stop),
+            Some(stop) if queue.is_drained() && free >= CATALOG_FREE_BYTES => {
+                return finish(session, stop, free - CATALOG_FREE_BYTES);
+            }
             Some(_) if free < WRITE_FREE_BYTES => return Err(Fault::Full),
             Some(_) | None => {}
         }
+        let now_ms = expiry_clock.advance(session.now_ms(), clock::now());
         if clock::now() >= next_sweep {
             next_sweep = clock::now() + interval;
-            let now_ms = expiry_clock.advance(session.now_ms(), clock::now());
             disk.check_files()?;
             disk.expire(now_ms)?;
+            if let Some(retention) = queue.retention() {
+                trimmer.remove_deleted(disk, &*retention)?;
+            }
+            if free >= CATALOG_FREE_BYTES {
+                erasure.begin(session)?;
+            }
             sweep = Some(Trigger::Sweep { before: disk.index()?.segments().next_id(), now_ms });
         }
+        session.report_damage(scrub.step(disk, clock::now())?);
         if let Some(spare) = free.checked_sub(CATALOG_FREE_BYTES) {
-            if relieve_pressure(session, spare)? {
+            erasure.step(session)?;
+            if reclaim(session, Trigger::Damage, spare)? || relieve_pressure(session, &mut trimmer, spare, now_ms)? {
                 continue;
             }
             if let Some(trigger) = sweep
@@ -52,15 +68,18 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             if sweep.take().is_some() || disk.is_checkpoint_due() {
                 session.checkpoint(false)?;
             }
+            if erasure.is_running() {
+                continue;
+            }
         }
         session.update_gauges()?;
-        let until_sweep = next_sweep.saturating_duration_since(clock::now());
-        queue.signals.reclaimer.wait(seen, if stop.is_some() { DRAIN_POLL } else { until_sweep.min(IDLE) });
+        let until_due = next_sweep.min(scrub.due()).saturating_duration_since(clock::now());
+        queue.signals.reclaimer.wait(seen, if stop.is_some() { DRAIN_POLL } else { until_due.min(IDLE) });
     }
 }
 
 /// Takes one step towards freeing the slack of a full store. Returns false if there is nothing to do.
-fn relieve_pressure(session: &Session, spare: u64) -> Result<bool, Fault> {
+fn relieve_pressure(session: &Session, trimmer: &mut Trimmer, spare: u64, now_ms: u64) -> Result<bool, Fault> {
     let disk = session.disk();
     let shortfall = disk.space()?.shortfall(session.demand());
     if shortfall == 0 {
@@ -71,7 +90,8 @@ fn relieve_pressure(session: &Session, spare: u64) -> Result<bool, Fault> {
         session.queue().signals.writer.notify();
         return Ok(true);
     }
-    Ok(reclaim(session, Trigger::Pressure, spare)? || evict(session, shortfall)?)
+    let mut trim = || session.queue().retention().map_or(Ok(false), |it| trimmer.remove_unreadable(disk, &*it, now_ms));
+    Ok(reclaim(session, Trigger::Pressure, spare)? || trim()? || evict(session, shortfall)?)
 }
 
 /// Compacts and deletes one round of segments. Returns false if none is worth it.
@@ -84,7 +104,10 @@ fn reclaim(session: &Session, trigger: Trigger, spare: u64) -> Result<bool, Faul
     if victims.is_empty() {
         return Ok(false);
     }
+    let damaged = || disk.index().map(|index| index.segments().damaged().len());
+    let before = damaged()?;
     compaction::compact(disk, &victims)?;
+    session.report_damage(damaged()?.saturating_sub(before));
     session.checkpoint(false)?;
     Ok(true)
 }
@@ -104,8 +127,9 @@ fn evict(session: &Session, shortfall: u64) -> Result<bool, Fault> {
     Ok(false)
 }
 
-/// Saves the last checkpoint. A store that found damaged records has lost them, so its stop does not count as clean.
-fn finish(session: &Session, stop: Stop) -> Result<(), Fault> {
-    let was_damaged = session.disk().index()?.remove_damaged();
-    session.checkpoint(stop == Stop::Close && !was_damaged)
+/// Saves the last checkpoint. Broken segments are replaced first, while the index still describes their records.
+fn finish(session: &Session, stop: Stop, spare: u64) -> Result<(), Fault> {
+    session.disk().check_files()?;
+    while reclaim(session, Trigger::Damage, spare)? {}
+    session.checkpoint(stop == Stop::Close)
 }

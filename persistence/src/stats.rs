@@ -3,7 +3,7 @@
 //! All values increase monotonically, except those documented as gauges.
 
 use std::{
-    sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -35,7 +35,7 @@ pub struct Stats {
     pub errors: u64,
     /// Times the store was opened again after an error.
     pub reopens: u64,
-    /// The number of times that a read skipped a record with a wrong checksum.
+    /// The number of times that a read skipped a record with a wrong checksum, or the scrub found one.
     pub damaged: u64,
     /// Gauge: how long the last open with its verification took, in microseconds.
     pub open_micros: u64,
@@ -68,6 +68,8 @@ pub(crate) struct Counters {
     pub(crate) quarantines: AtomicU64,
     pub(crate) losses: AtomicU64,
     pub(crate) stalls: AtomicU64,
+    /// Set when the supervisor has panicked.
+    pub(crate) crashed: AtomicBool,
 }
 
 impl Counters {

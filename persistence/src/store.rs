@@ -20,14 +20,17 @@ use bytes::Bytes;
 
 use crate::{
     AppendError, CloseError, Cursor, Kind, MARKER_BYTES_MAX, OpenError, Opened, Page, Query, ROOM_BYTES_MAX, ReadError,
-    Record, ScanPage, SlotInventory, Stats, Status,
+    Record, Retention, ScanPage, SlotInventory, Stats, Status,
     budget::Budget,
     clock::{self, WallClock},
     directory::Directory,
     error::Fault,
+    index::Index,
     memory::Memory,
     opening::{Loss, Opener},
     queue::{Queue, Request, Stop},
+    repair::{self, Damage},
+    session::CurrentSession,
     signal::lock,
     supervisor::{self, Supervisor},
     volume::Location,
@@ -52,14 +55,27 @@ pub(crate) struct Settings {
 /// Opens the store of `kind` and starts its threads. `now_ms` is the present time in Unix milliseconds: the generation
 /// is at least that, and the clock by which records expire starts there.
 ///
-/// A store of schema 2 or 3 is migrated. One that is damaged is moved to `quarantine-<n>` (the newest two are kept
-/// while `max_bytes` has room for them) and an empty one is started, which [`Opened::quarantined`] reports. A disk that
-/// cannot be used for now (full, read-only, no permission) is no error: [`Store::status`] is degraded,
-/// [`Opened::heads`] is `None`, and the store opens when it can.
+/// A store of schema 2 or 3 is migrated, and a damaged one is rebuilt from its segments ([`Store::was_rebuilt`]). If
+/// neither is possible, it is moved to `quarantine-<n>` (the newest two are kept while `max_bytes` has room for them)
+/// and an empty one is started, which [`Opened::quarantined`] reports. A disk that cannot be used for now (full,
+/// read-only, no permission) is no error: [`Store::status`] is degraded, [`Opened::heads`] is `None`, and the store
+/// opens when it can. A full disk serves reads meanwhile.
 ///
 /// # Errors
 /// See [`OpenError`]; nothing is left running.
 pub fn open(kind: Kind, now_ms: u64) -> Result<Opened, OpenError> {
+    open_kind(kind, None, now_ms)
+}
+
+/// Like [`open`], with the retention of each room.
+///
+/// # Errors
+/// As [`open`].
+pub fn open_with(kind: Kind, retention: Arc<dyn Retention>, now_ms: u64) -> Result<Opened, OpenError> {
+    open_kind(kind, Some(retention), now_ms)
+}
+
+fn open_kind(kind: Kind, rooms: Option<Arc<dyn Retention>>, now_ms: u64) -> Result<Opened, OpenError> {
     let tick = supervisor::TICK;
     match kind {
         Kind::Sled(config) => {
@@ -68,12 +84,12 @@ pub fn open(kind: Kind, now_ms: u64) -> Result<Opened, OpenError> {
             let budget = Budget::new(config.retention, config.max_bytes);
             let settings =
                 Settings { budget, commit_interval: config.commit_interval, queue_bytes: config.queue_bytes, tick };
-            open_at(Box::new(Directory::new(config)), dir, settings, now_ms)
+            open_at(Box::new(Directory::new(config)), dir, settings, rooms, now_ms)
         }
         Kind::Memory { retention, max_bytes, queue_bytes } => {
             let budget = Budget::new(retention, max_bytes);
             let settings = Settings { budget, commit_interval: Duration::from_millis(1), queue_bytes, tick };
-            open_at(Box::new(Memory::default()), PathBuf::new(), settings, now_ms)
+            open_at(Box::new(Memory::default()), PathBuf::new(), settings, rooms, now_ms)
         }
     }
 }
@@ -83,6 +99,7 @@ pub(crate) fn open_at(
     location: Box<dyn Location>,
     dir: PathBuf,
     settings: Settings,
+    retention: Option<Arc<dyn Retention>>,
     now_ms: u64,
 ) -> Result<Opened, OpenError> {
     let (start, clock, progress) = (clock::now(), WallClock::starting_at(now_ms), Arc::default());
@@ -94,15 +111,27 @@ pub(crate) fn open_at(
         Err(fault) => (Err(fault), None),
     };
     let generation = opener.generation(now_ms);
-    let quarantined = if let Some(Loss::Quarantined(path)) = opener.take_loss() { Some(path) } else { None };
+    let loss = opener.take_loss();
+    let (was_rebuilt, current) = (matches!(loss, Some(Loss::Rebuilt)), CurrentSession::default());
+    let quarantined = if let Some(Loss::Quarantined(path)) = loss { Some(path) } else { None };
     let (has_disk, found) = (found.is_some(), found.unwrap_or_default());
 
     let (queue, (done, stopped)) = (Arc::<Queue>::default(), mpsc::sync_channel(1));
+    queue.set_retention(retention);
     queue.counters.quarantines.store(u64::from(quarantined.is_some()), Relaxed);
+    queue.counters.errors.store(u64::from(was_rebuilt), Relaxed);
     queue.counters.open_took(clock::now().saturating_duration_since(start));
     let (queue_bytes, inventory, stopped) = (settings.queue_bytes, found.inventory, Mutex::new(stopped));
-    let store = Store(Arc::new(Handle { queue: Arc::clone(&queue), queue_bytes, inventory, progress, stopped }));
-    Supervisor::new(queue, opener, clock, settings.commit_interval, settings.tick)
+    let store = Store(Arc::new(Handle {
+        queue: Arc::clone(&queue),
+        queue_bytes,
+        inventory,
+        was_rebuilt,
+        current: current.clone(),
+        progress,
+        stopped,
+    }));
+    Supervisor::new(queue, current, opener, clock, settings.commit_interval, settings.tick)
         .and_then(|supervisor| supervisor.spawn(disk, done))
         .map_err(OpenError::Thread)?;
     let heads = has_disk.then_some(found.heads);
@@ -118,6 +147,8 @@ struct Handle {
     queue: Arc<Queue>,
     queue_bytes: usize,
     inventory: BTreeMap<u16, SlotInventory>,
+    was_rebuilt: bool,
+    current: CurrentSession,
     /// A counter that increases whenever the disk completes an operation.
     progress: Arc<AtomicU64>,
     stopped: Mutex<Receiver<Result<(), CloseError>>>,
@@ -204,8 +235,8 @@ impl Store {
         self.0.queue.push_request(Request::ScanSlot(slot, after, max_bytes, Box::new(reply)))
     }
 
-    /// Deletes all records of a room that were accepted so far. No later read returns them, and their space is
-    /// reclaimed.
+    /// Deletes all records of a room that were accepted so far. No later read returns them, and the next sweep
+    /// overwrites their bodies. Sweeps are at most ten seconds apart.
     ///
     /// # Errors
     /// See [`AppendError`].
@@ -250,6 +281,11 @@ impl Store {
         self.0.queue.confirm(Box::new(reply));
     }
 
+    /// Replaces the retention of rooms.
+    pub fn set_retention(&self, retention: Arc<dyn Retention>) {
+        self.0.queue.set_retention(Some(retention));
+    }
+
     /// The slots that had live records or a marker when [`open`] returned. It is empty if the disk could not be used
     /// then.
     pub fn inventory(&self) -> BTreeMap<u16, SlotInventory> {
@@ -257,14 +293,58 @@ impl Store {
     }
 
     /// The number of times that the running store lost durable data other than by retention or deletion: it was
-    /// quarantined, its files were deleted, or a read found damaged records. Costs one atomic load.
+    /// quarantined or rebuilt, or its files were deleted. A damaged body is not counted here, but listed by
+    /// [`Store::damaged`]. Costs one atomic load.
     pub fn losses(&self) -> u64 {
         self.0.queue.counters.losses.load(Relaxed)
+    }
+
+    /// Whether [`open`] had to rebuild the store from its segments. It then has no markers, and may lack records.
+    pub fn was_rebuilt(&self) -> bool {
+        self.0.was_rebuilt
+    }
+
+    /// The number of records that are known to be damaged, by slot. Takes time in proportion to that number.
+    pub fn damaged_slots(&self) -> BTreeMap<u16, usize> {
+        self.inspect(|index| {
+            let mut slots = BTreeMap::new();
+            index.segments().damaged().values().for_each(|(slot, _)| *slots.entry(*slot).or_default() += 1);
+            slots
+        })
+    }
+
+    /// The records of a slot that are known to be damaged, by room and offset. Reads skip them until they are repaired.
+    pub fn damaged(&self, slot: u16) -> Vec<Damage> {
+        self.inspect(|index| repair::list(index, slot))
+    }
+
+    /// Replaces each damaged record for which `copies` has one with the same slot, room, offset, time and length. Other
+    /// copies are ignored, and so are all while the store is degraded. `reply`, as in [`Store::read`], receives the
+    /// number of repaired records.
+    ///
+    /// # Errors
+    /// As [`Store::read`].
+    pub fn repair(
+        &self,
+        copies: Vec<Record>,
+        reply: impl FnOnce(Result<usize, ReadError>) + Send + 'static,
+    ) -> Result<(), ReadError> {
+        self.0.queue.push_request(Request::Repair(copies, Box::new(reply)))
+    }
+
+    /// Reads the index; returns the default while the store has none.
+    fn inspect<T: Default>(&self, read: impl FnOnce(&Index) -> T) -> T {
+        self.0.current.get().and_then(|session| Some(read(&*session.disk().index().ok()?))).unwrap_or_default()
     }
 
     /// How often a call into the file system blocked for more than three seconds.
     pub fn stalls(&self) -> u64 {
         self.0.queue.counters.stalls.load(Relaxed)
+    }
+
+    /// Whether the thread that restarts the store's other threads has panicked. The store then stays degraded.
+    pub fn has_crashed(&self) -> bool {
+        self.0.queue.counters.crashed.load(Relaxed)
     }
 
     /// The store's health, for the readiness check and the publish path. Costs one atomic load while the store is

@@ -1,7 +1,10 @@
 //! Tests of the whole store on real files, through a volume that can block, fail or run out of space.
 
+mod damage;
+mod erasure;
 mod faults;
 mod model;
+mod retention;
 mod space;
 
 use std::{
@@ -45,6 +48,8 @@ struct Faults {
     broken: AtomicBool,
     /// The file system reports too little free space for writing.
     full: AtomicBool,
+    /// The file system reports no free space at all.
+    exhausted: AtomicBool,
     /// The next call of this name blocks until the sender is dropped.
     trap: Mutex<Option<(&'static str, mpsc::Receiver<()>)>>,
     syncs: AtomicU64,
@@ -86,6 +91,9 @@ impl Volume for Faulty<Arc<dyn Volume>> {
     fn write(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.1.enter("write").and_then(|()| self.0.write(file, offset, bytes))
     }
+    fn overwrite(&self, file: FileId, parts: &[(u64, Vec<u8>)]) -> io::Result<()> {
+        self.1.enter("overwrite").and_then(|()| self.0.overwrite(file, parts))
+    }
     fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         self.1.bytes_read.fetch_add(ranges.iter().map(|range| range.end - range.start).sum(), SeqCst);
         self.1.enter("read").and_then(|()| self.0.read(file, ranges))
@@ -106,6 +114,9 @@ impl Volume for Faulty<Arc<dyn Volume>> {
         self.0.save(checkpoint, progress)
     }
     fn free_bytes(&self) -> Result<u64, Fault> {
+        if self.1.exhausted.load(SeqCst) {
+            return Ok(0);
+        }
         if self.1.full.load(SeqCst) { Ok(16 * MIB) } else { self.0.free_bytes() }
     }
     fn overhead(&self) -> Option<Overhead> {
@@ -143,7 +154,7 @@ impl Rig {
 
     fn open_on(&self, now_ms: u64) -> Opened {
         let location = Faulty(Directory::new(Config::new(self.dir.path())), Arc::clone(&self.faults));
-        open_at(Box::new(location), PathBuf::new(), self.settings, now_ms).unwrap()
+        open_at(Box::new(location), PathBuf::new(), self.settings, None, now_ms).unwrap()
     }
 
     /// Blocks the next call of this name until the result is dropped.
@@ -171,6 +182,10 @@ impl Rig {
         let mut files: Vec<_> = all.filter(|path| path.extension().unwrap() == extension).collect();
         files.sort();
         files
+    }
+
+    fn catalog(&self) -> PathBuf {
+        crate::fsutil::numbered(&self.dir.path().join("history"), "catalog-").unwrap().pop().unwrap().1
     }
 
     fn file_bytes(&self) -> u64 {

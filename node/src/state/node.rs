@@ -16,6 +16,7 @@ use super::{
     admission::{AdmissionError, NewSession, Permits},
     auth::Authenticator,
     health::Health,
+    repair::Repairs,
     settings::{Settings, SharedSettings},
     shutdown::Shutdown,
     threads::Threads,
@@ -51,6 +52,7 @@ pub(crate) struct NodeState {
 
     // Storage and peers.
     pub(crate) store: Store,
+    pub(crate) repairs: Repairs,
     pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) mesh: Option<Mesh>,
     pub(crate) workers: Registry,
@@ -81,6 +83,9 @@ impl NodeState {
 
     /// Reports the store's status to the health checks.
     pub(crate) fn note_store(&self) {
+        if self.store.has_crashed() {
+            self.health.note_ended_thread("store");
+        }
         match self.store.status() {
             Status::Ok => self.health.set_store(None),
             Status::Degraded(why) => self.health.set_store(Some(&why)),

@@ -4,10 +4,13 @@
 //! - Segment ids rise and are never reused. A run never appends to a segment of an earlier run.
 //! - A segment counts towards the size of the store until its files are deleted.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::entries::RecordLocation;
-use crate::{checkpoint::SegmentState, frame::Header};
+use crate::{
+    checkpoint::{BitSet, SegmentState},
+    frame::Header,
+};
 
 /// One segment.
 #[derive(Debug, Default)]
@@ -17,6 +20,10 @@ pub(crate) struct Segment {
     live_bytes: u64,
     /// Set while the segment can still grow. A pinned segment must not be compacted or deleted.
     pinned: bool,
+    /// Set if a file is missing or too short, or the log is damaged. Only the index then describes the records.
+    broken: bool,
+    /// The slots whose dead records here may still have their bodies.
+    unerased: BitSet,
 }
 
 impl Segment {
@@ -30,6 +37,10 @@ impl Segment {
 
     pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.broken
     }
 
     pub(crate) fn is_pinned(&self) -> bool {
@@ -66,8 +77,10 @@ pub(crate) struct Segments {
     next_id: u64,
     /// The segment that takes accepted writes, and when it was created.
     head: Option<(u64, u64)>,
-    /// Live records whose body failed its checksum.
-    damaged: HashSet<RecordLocation>,
+    /// The slots whose dead records the next erasure covers.
+    to_erase: BTreeSet<u16>,
+    /// The slot and offset of each live message whose body failed its checksum.
+    damaged: HashMap<RecordLocation, (u16, u64)>,
 }
 
 impl Segments {
@@ -165,11 +178,31 @@ impl Segments {
         let Some(segment) = self.all.get_mut(&place.segment) else { return };
         let size = header.size();
         segment.state.dead.insert(place.ordinal);
+        segment.unerased.insert(header.slot.into());
         segment.live_bytes -= size;
         *self.live_total(header) -= size;
+        self.clear_damaged(place);
+    }
+
+    pub(crate) fn clear_damaged(&mut self, place: RecordLocation) {
         if !self.damaged.is_empty() {
             self.damaged.remove(&place);
         }
+    }
+
+    pub(crate) fn schedule_erasure(&mut self, slot: u16) {
+        self.to_erase.insert(slot);
+    }
+
+    /// Takes the slots that are scheduled for erasure, and the segments that hold dead records of them.
+    pub(crate) fn take_erasure(&mut self) -> (BTreeSet<u16>, Vec<u64>) {
+        let (slots, mut ids) = (std::mem::take(&mut self.to_erase), Vec::new());
+        for (id, segment) in &mut self.all {
+            if slots.iter().fold(false, |found, slot| segment.unerased.remove((*slot).into()) | found) {
+                ids.push(*id);
+            }
+        }
+        (slots, ids)
     }
 
     pub(crate) fn is_live(&self, place: RecordLocation) -> bool {
@@ -177,11 +210,23 @@ impl Segments {
     }
 
     /// Notes that a record failed its checksum. Returns false if that was known or the record is no longer live.
-    pub(crate) fn mark_damaged(&mut self, place: RecordLocation) -> bool {
-        self.is_live(place) && self.damaged.insert(place)
+    pub(crate) fn mark_damaged(&mut self, place: RecordLocation, header: &Header<'_>) -> bool {
+        !header.room.is_empty() && self.is_live(place) && self.damaged.insert(place, (header.slot, header.n)).is_none()
     }
 
-    pub(crate) fn damaged(&self) -> &HashSet<RecordLocation> {
+    /// Seals a segment whose files are damaged, and marks it for compaction.
+    pub(crate) fn mark_broken(&mut self, id: u64) {
+        self.seal(id);
+        self.all.entry(id).and_modify(|segment| segment.broken = true);
+    }
+
+    /// Places the next record of a broken segment at `offset`, after bodies whose headers are lost.
+    pub(crate) fn skip_bodies_to(&mut self, id: u64, offset: u64) {
+        let len = &mut self.all.entry(id).or_default().state.bodies_len;
+        self.totals.bytes += offset - std::mem::replace(len, offset);
+    }
+
+    pub(crate) fn damaged(&self) -> &HashMap<RecordLocation, (u16, u64)> {
         &self.damaged
     }
 
