@@ -45,6 +45,7 @@ mod memory;
 mod opening;
 mod quarantine;
 mod queue;
+mod range_key;
 mod reader;
 mod reading;
 mod reclaimer;

@@ -15,6 +15,7 @@ use crate::{
     error::Fault,
     frame::{CHECKSUM_BYTES, Header},
     index::{Entry, Index, RecordLocation, Slot},
+    range_key,
     write::{self, Write},
 };
 
@@ -46,7 +47,7 @@ impl Overlay {
                 }
                 Write::Forget(_, room) => {
                     for records in overlay.records.values_mut() {
-                        records.retain(|record| !room.is_empty() && record.room != room);
+                        records.retain(|record| !range_key::selects(&room, &record.room, record.n));
                     }
                     overlay.forgotten.insert(room);
                 }
@@ -57,8 +58,7 @@ impl Overlay {
     }
 
     fn hides(&self, header: &Header<'_>) -> bool {
-        self.forgotten.contains(&[][..])
-            || self.forgotten.contains(header.room)
+        self.forgotten.iter().any(|key| range_key::selects(key, header.room, header.n))
             || self.records.get(&header.n).is_some_and(|records| records.iter().any(|it| it.room == header.room))
     }
 

@@ -214,6 +214,20 @@ impl Store {
         self.0.queue.push(vec![Write::Forget(slot, room)], Some(self.0.queue_bytes))
     }
 
+    /// Like [`Store::forget`], for the room's records at `offsets`. A full queue does not refuse it.
+    ///
+    /// # Errors
+    /// [`AppendError::Closed`], or the room key is invalid.
+    pub fn forget_range(
+        &self,
+        slot: u16,
+        room: &[u8],
+        offsets: &std::ops::RangeInclusive<u64>,
+    ) -> Result<(), AppendError> {
+        check_room(room)?;
+        self.0.queue.push(vec![Write::Forget(slot, crate::range_key::encode(room, offsets))], None)
+    }
+
     /// Like [`Store::forget`], for all rooms of a slot and its marker. A full queue does not refuse it.
     ///
     /// # Errors

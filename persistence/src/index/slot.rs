@@ -101,11 +101,12 @@ impl Slot {
     /// Removes the records of a room; with an empty key, all records and the marker.
     pub(super) fn forget(&mut self, room: &[u8], segments: &mut Segments) {
         (self.state.floor_n, self.state.floor_ms) = (0, 0);
+        let (room, offsets) = crate::range_key::decode(room);
         if room.is_empty() {
             self.state.marker = None;
             self.remove(|_| true, segments);
         } else if let Some(room) = self.rooms.number(room) {
-            self.remove(|entry| entry.room == room, segments);
+            self.remove(|entry| entry.room == room && offsets.contains(&entry.n), segments);
         }
     }
 
