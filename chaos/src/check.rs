@@ -103,7 +103,7 @@ pub(crate) struct Expectations {
     /// Rooms written on both sides of a partition. The minority side's messages must have a separate epoch, and at the
     /// end every room must have its original epoch.
     pub(crate) split: BTreeSet<String>,
-    /// Sessions on the minority side of a partition. Only these may miss messages and be notified of a gap.
+    /// Sessions on the minority side of a partition. Others may be notified of a gap only in the `split` rooms.
     pub(crate) minority: BTreeSet<String>,
     /// The `(room, message id)` pairs acked in earlier rounds, which must still be in the history.
     pub(crate) earlier: HashSet<(String, String)>,
@@ -274,7 +274,8 @@ fn check_rooms(entries: &[Entry], index: &Index<'_>, expected: &Expectations, ve
     }
 }
 
-/// Checks that only sessions on the minority side of a partition were notified of lost continuity.
+/// Checks that only sessions on the minority side of a partition, or in a room that a merge sorted, were notified of
+/// lost continuity.
 fn check_notices(entries: &[Entry], expected: &Expectations, verdict: &mut Verdict) {
     for Entry { who, what, .. } in entries {
         let notice = match what {
@@ -299,6 +300,7 @@ fn check_notices(entries: &[Entry], expected: &Expectations, verdict: &mut Verdi
         };
         if let Some((room, text)) = notice
             && !expected.minority.contains(who)
+            && !expected.split.contains(room)
         {
             verdict.report(Anomaly::Unproved, room, text);
         }

@@ -19,6 +19,7 @@
 //! | `replication` | Owner to replica: new frames, and the backfill of old ones |
 //! | `election` | Terms, votes, failover and planned moves |
 //! | `partition` | Starting an epoch without a quorum, and merging two epochs |
+//! | `sorting`, `deletion` | Putting merged history in order, and deleting a room's history |
 //! | `cold_start` | Saving slots at shutdown, and reopening them after the whole cluster has stopped |
 //! | `presence` | Member lists |
 //! | `status` | Counts for operators and for a drain |
@@ -41,6 +42,7 @@ use crate::{NodeId, wire::message::Refusal};
 mod api;
 mod cold_start;
 mod context;
+mod deletion;
 mod deprecated;
 mod dispatch;
 mod election;
@@ -50,6 +52,7 @@ mod presence;
 mod pubsub;
 mod read;
 mod replication;
+mod sorting;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -72,6 +75,7 @@ use read::Reads;
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
 use replication::{Backfill, Owner};
+use sorting::Sorting;
 pub use status::{COPIES, Census, Handover, HandoverWatch};
 
 /// The state of all slots on one shard of one node, in every role: owner, replica, witness and subscriber.
@@ -87,6 +91,8 @@ pub struct Slots {
     moves: Moves,
     /// Transfers of history to replicas.
     backfill: Backfill,
+    /// The slots whose history is being put in order after a merge.
+    sorting: Sorting,
     /// The slot state saved at the last shutdown, and the slots that have stored history but no owner yet.
     cold_start: ColdStart,
     /// Joins and history reads in flight.
@@ -107,6 +113,7 @@ impl Slots {
             terms: Terms::new(config.seed),
             moves: Moves::default(),
             backfill: Backfill::default(),
+            sorting: Sorting::default(),
             cold_start: ColdStart::new(std::mem::take(&mut config.resume)),
             reads: Reads::default(),
             presence: Presence::new(config.node, config.limits.ghost),

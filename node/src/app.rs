@@ -144,6 +144,7 @@ async fn run(
         () = key::retired::keep(&context) => Ok(()),
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
+        () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),
         () = memory::watch(&context) => Ok(()),
         () = admin_ui::serve_pages(&context, &services.visits, &services.api_keys) => Ok(()),
         () = socket_backup::replicate(&context, webhooks) => Ok(()),

@@ -9,6 +9,7 @@ pub(crate) mod admission;
 pub(crate) mod anti_entropy;
 pub(crate) mod auth;
 pub(crate) mod client_limits;
+pub(crate) mod epoch_marks;
 pub(crate) mod forwarding;
 pub(crate) mod health;
 pub(crate) mod ip_limits;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a message has one position, taken from its first ack or else from a history; a position has one message.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::{Anomaly, Expectations, Verdict};
 use crate::record::{Entry, Event, Item, Position};
@@ -69,12 +69,14 @@ pub(super) struct Index<'a> {
     positions: HashMap<&'a str, Vec<&'a Position>>,
     /// The message id at each offset, by room and epoch.
     by_epoch: HashMap<(&'a str, &'a str), BTreeMap<u64, &'a str>>,
+    /// The rooms that both sides of a partition wrote to.
+    split: BTreeSet<String>,
 }
 
 impl<'a> Index<'a> {
     /// Builds the index and reports messages that share a position.
     pub(super) fn build(entries: &'a [Entry], expected: &Expectations, verdict: &mut Verdict) -> Index<'a> {
-        let mut index = Index::default();
+        let mut index = Index { split: expected.split.clone(), ..Index::default() };
         for entry in entries {
             index.note_message(&entry.what, verdict);
         }
@@ -157,6 +159,11 @@ impl<'a> Index<'a> {
     pub(super) fn position_of(&self, mid: &str, epoch: Option<&str>) -> Option<&'a Position> {
         let positions = self.positions.get(mid)?;
         positions.iter().find(|at| Some(at.epoch.as_str()) == epoch).or(positions.first()).copied()
+    }
+
+    /// Whether the message may have got this position only when its room was sorted, after its delivery.
+    pub(super) fn is_sorted_position(&self, room: &str, mid: &str, at: &Position) -> bool {
+        self.split.contains(room) && self.outcomes.get(mid).is_none_or(|outcome| !outcome.acks.contains(&at))
     }
 
     /// The messages of an epoch after `offset`, in ascending order.

@@ -151,6 +151,9 @@ impl<'a> Member<'a> {
             );
         }
         let Some(position) = index.position_of(mid, self.span.as_ref().map(|span| span.epoch)) else { return };
+        if index.is_sorted_position(room, mid, position) {
+            return;
+        }
         let before = self.offsets.insert(&position.epoch, position.offset);
         if before.is_some_and(|before| before >= position.offset) {
             let before = before.unwrap_or_default();

@@ -121,7 +121,7 @@ pub enum Output {
         /// One encoded application frame.
         frame: Bytes,
     },
-    /// Append the frame to the store.
+    /// Append the frame to the store, and remove the frames that [`Frame::removes`] names.
     Append {
         /// The committed frame.
         frame: Arc<Frame>,

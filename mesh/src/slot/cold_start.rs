@@ -119,7 +119,11 @@ impl ColdStart {
     /// Opens a slot on a standalone node.
     pub(super) fn open_alone(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) -> SlotLog {
         let slot_log = match self.resume.remove(&number) {
-            Some(resume) => SlotLog::resume(resume, cx.config.started_ms),
+            Some(resume) => {
+                let mut slot_log = SlotLog::resume(resume, cx.config.started_ms);
+                slot_log.skip_to_clock(cx.config.started_ms);
+                slot_log
+            }
             None => {
                 let id = TermId { number: 1, lineage: terms.new_lineage_id() };
                 cx.disk.empty_log(number, id)
@@ -264,8 +268,9 @@ impl ColdStart {
             return None;
         }
         if let Some(proof) = self.dormant.proof(number).filter(|proof| proof.node == cx.config.node)
-            && let Some(slot_log) = self.take_saved_log(number, now, now_ms, cx)
+            && let Some(mut slot_log) = self.take_saved_log(number, now, now_ms, cx)
         {
+            slot_log.skip_to_clock(now_ms);
             let known = terms.get(number).map_or(0, |state| state.term.id.number);
             let id = TermId { number: proof.highest.max(known) + 1, ..proof.term.id };
             let term = Term { id, parent: proof.term.id, triple: self.initial_replica_set(number, now, cx) };

@@ -22,6 +22,7 @@ mod durable_replies;
 mod liveness;
 mod outputs;
 mod pace;
+mod removals;
 mod scans;
 mod stats;
 mod stores;
@@ -155,8 +156,14 @@ impl Context {
     /// Reports to `node` whether this node's store has failed, in the lane of `slot`.
     pub(super) fn send_store_state(&mut self, node: NodeId, slot: u16) {
         if self.stores.is_attached() {
+            self.send(node, slot, Notice::AppliesRemovals.encode());
             self.send(node, slot, Notice::Store { failed: self.stores.has_failed() }.encode());
         }
+    }
+
+    /// Whether the store of every linked peer applies [`Frame::removes`].
+    pub(super) fn peers_apply_removals(&self) -> bool {
+        self.liveness.linked().all(|node| self.stores.applies_removals(node))
     }
 
     /// The linked peers whose version understands [`Notice`] messages.

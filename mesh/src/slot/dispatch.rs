@@ -154,7 +154,7 @@ impl Slots {
             Control::InterestAdd { room } => self.handle_subscribe(from, &key(room)?),
             Control::InterestDrop { room } => self.slots.unsubscribe(from, &key(room)?, &mut self.cx),
             Control::InterestAck { room, lineage, head, last } => {
-                let room_state = RoomState { lineage, head, last };
+                let room_state = RoomState { lineage, head, last, is_moved: false };
                 self.handle_subscribe_ack(from, &key(room)?, room_state, now, now_ms);
             }
             Control::Published { slot, shard: MERGED, oseq, .. } => {
@@ -237,6 +237,7 @@ impl Slots {
             }
             TermMessage::Ack { term, n, whole: complete } => {
                 self.handle_ack(number, from, term, (n, complete), now, now_ms);
+                self.continue_sort(number);
             }
             TermMessage::Shown { term, n } => self.handle_commit(number, from, term, n, now, now_ms),
             TermMessage::Yield { term } => {
@@ -261,6 +262,7 @@ impl Slots {
     fn handle_notice(&mut self, from: NodeId, notice: Notice) {
         match notice {
             Notice::Store { failed } => self.cx.stores.note_peer(from, failed),
+            Notice::AppliesRemovals => self.cx.stores.note_applies_removals(from),
             Notice::Progress => self.cx.stats.progress.note_peer(),
             Notice::Holding { slot, holding } => {
                 self.cold_start.handle_holding(from, slot, holding, &self.terms, &self.cx);
@@ -327,6 +329,7 @@ impl Slots {
         match self.cx.scans.finish(scan) {
             Some(ScanPurpose::Peer(request, slot)) => serve_scanned(request, slot, scanned, &mut self.cx),
             Some(ScanPurpose::Merge(number)) => self.handle_merge_scanned(number, scanned, now, now_ms),
+            Some(ScanPurpose::Sort(number)) => self.handle_sort_scanned(number, scan, scanned),
             Some(ScanPurpose::Recovery(number)) => self.handle_recovery_page(number, scanned, now, now_ms),
             None => {}
         }

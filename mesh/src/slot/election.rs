@@ -310,6 +310,9 @@ impl Slots {
         let (Some(slot_log), Some(owner_state)) = (self.slots.log(number), self.terms.as_owner_mut(number)) else {
             return;
         };
+        if hands_over && owner_state.is_sorting() {
+            return;
+        }
         if hands_over && !(slot_log.tail.is_empty() && owner_state.acked == Some(slot_log.last_offset)) {
             owner_state.busy_ticks = owner_state.busy_ticks.saturating_add(1);
             return;

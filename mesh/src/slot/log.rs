@@ -17,7 +17,7 @@ pub(crate) use dedupe::{ID_WINDOW, RECENT_MAX};
 pub use history::{Found, History, Scanned, Want};
 pub(crate) use history::{HistoryReply, Range, RoomState, UNREACHABLE, assemble};
 pub use limits::{Limits, Retention, RetentionLimits};
-pub(crate) use merged::{MERGED, to_merged_frame};
+pub(crate) use merged::{MERGE_BITS, MERGED, to_merged_frame};
 pub use resume::Resume;
 pub(crate) use room_log::{RoomLog, from_memory};
 pub(crate) use shards::Shards;

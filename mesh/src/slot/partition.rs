@@ -122,6 +122,7 @@ impl Slots {
         let Scanned { frames, next } = scanned.unwrap_or_default();
         for frame in frames {
             slot_log.record_stored_publish(&frame, now, now_ms);
+            self.cx.disk.note_frame(&frame, &mut self.cx.outputs);
         }
         if next == 0 {
             self.finish_recovery_scan(number, now, now_ms);
@@ -138,7 +139,8 @@ impl Slots {
         owner_state.scanning_disk = false;
         let salvaged = std::mem::take(&mut owner_state.salvaged);
         let (limits, alone) = (self.cx.config.limits.clone(), self.terms.is_alone(number));
-        let rules = PublishContext { limits: &limits, storage: Ok(()), alone, remember: true, now, now_ms };
+        let rules =
+            PublishContext { limits: &limits, storage: Ok(()), alone, remember: true, deleted_ms: None, now, now_ms };
         for (oseq, frame) in (base + 1..).zip(salvaged) {
             let Some(slot_log) = self.slots.log_mut(number) else { return };
             let outcome = slot_log.publish(to_merged_frame(&frame, me, oseq, true), false, &rules);

@@ -121,7 +121,11 @@ impl Slots {
 
     /// Handles the store's reply to `Output::Read`; `None` if the read failed.
     pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
-        self.reader().handle_read(read, found, now_ms);
+        if self.reads.is_running(read) {
+            self.reader().handle_read(read, found, now_ms);
+        } else {
+            self.handle_sort_read(read, found);
+        }
     }
 
     /// Restarts a read after a failure or a change of owner.
@@ -245,6 +249,8 @@ impl Reader<'_> {
         let kept_ms = self.cx.config.limits.retention_of(&pending.room).oldest_ms(now_ms);
         pending.range.oldest_ms = pending.range.oldest_ms.max(kept_ms);
         found.expire(&pending.range);
+        let is_moved = self.cx.disk.removals().contains(&pending.room, pending.range.upto.saturating_add(1));
+        let room_state = RoomState { is_moved, ..room_state };
         if let (true, true, Some(last)) = (found.more, found.frames.is_empty(), last) {
             // All these frames have expired, so read on. Each step reads past `last`, so this terminates.
             pending.range.after = last;
@@ -339,6 +345,7 @@ impl Reader<'_> {
         let Some(want) = requester.want() else { return };
         let range = want.range(self.cx.config.limits.readable_by(want, room), now_ms);
         found.expire(&range);
+        found.drop_repeats();
         let excess = found.frames.len().saturating_sub(range.count as usize);
         if range.newest && excess > 0 {
             found.frames.drain(..excess);

@@ -31,6 +31,7 @@ mod rest;
 mod scenarios;
 mod schedule;
 mod simulation;
+mod sorting;
 mod volatile;
 mod votes;
 
@@ -436,6 +437,9 @@ impl Node {
                     Ok(&*frame),
                     "the stored bytes differ from the delivered frame"
                 );
+                if let Some(removed) = frame.removes() {
+                    self.store.retain(|other| other.room != frame.room || !removed.contains(&other.n));
+                }
                 self.store.push(frame);
             }
             Output::Read { read, room, after, upto, count, newest, size } => {
@@ -452,8 +456,10 @@ impl Node {
                 self.slots.handle_read(read, Some(found), now_ms);
             }
             Output::Forget { slot } => self.store.retain(|frame| frame.slot != slot),
-            Output::Scan { scan, slot, .. } => {
-                let frames = self.store.iter().filter(|frame| frame.slot == slot).cloned().collect();
+            Output::Scan { scan, slot, after } => {
+                let rest = self.store.iter().filter(|frame| frame.slot == slot && frame.n > after);
+                let by_n: BTreeMap<u64, &Arc<Frame>> = rest.map(|frame| (frame.n, frame)).collect();
+                let frames = by_n.into_values().cloned().collect();
                 self.slots.handle_scanned(scan, Some(Scanned { frames, next: 0 }), now, now_ms);
             }
             Output::Send { .. } | Output::Toss { .. } | Output::Fetch { .. } | Output::Respond { .. } => {

@@ -59,6 +59,7 @@ impl Slots {
             self.tick_slot(*number, now, now_ms);
         }
         self.tick_dormant(now, now_ms);
+        self.tick_sorting(&numbers);
         for number in &active {
             if self.slots.subscriber(*number).is_some() {
                 self.open_or_subscribe(*number);

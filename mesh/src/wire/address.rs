@@ -68,7 +68,7 @@ impl Address {
         if Notice::is(bytes) {
             return Ok(match Notice::decode(bytes)? {
                 Notice::Holding { slot, .. } => Address::Slot(slot),
-                Notice::Store { .. } | Notice::Progress => Address::Everybody,
+                Notice::Store { .. } | Notice::Progress | Notice::AppliesRemovals => Address::Everybody,
             });
         }
         let frame = match LaneKind::of(bytes)? {

@@ -25,6 +25,7 @@ pub mod message;
 pub(crate) mod notice;
 pub mod presence;
 pub mod request;
+pub(crate) mod rewrite;
 pub mod sockets;
 pub mod survey;
 pub mod triple;

@@ -24,6 +24,8 @@ pub(crate) enum Notice {
     Progress,
     /// The sender's stored data for a slot that has no owner. Repeated until the slot has one.
     Holding { slot: u16, holding: Holding },
+    /// The sender's store applies `Frame::removes`. Sent with `Store`. Earlier versions skip it.
+    AppliesRemovals,
 }
 
 /// One node's stored data for a slot that has no owner.
@@ -85,7 +87,8 @@ mod tests {
     #[test]
     fn notices_have_fixed_bytes_and_reach_the_right_shards() {
         let holding = Holding { last: 9, complete: true, stopped: None };
-        let cases: [(Notice, &[u8], Address); 3] = [
+        let cases: [(Notice, &[u8], Address); 4] = [
+            (Notice::AppliesRemovals, &[0x26, 3], Address::Everybody),
             (Notice::Store { failed: true }, &[0x26, 0, 1], Address::Everybody),
             (Notice::Progress, &[0x26, 1], Address::Everybody),
             (Notice::Holding { slot: 7, holding }, &[0x26, 2, 7, 9, 1, 0], Address::Slot(7)),

@@ -188,12 +188,11 @@ pub(super) struct ForgetAnswer {
 pub(super) async fn forget(caller: Caller, params: Room) -> Result<ForgetAnswer, ApiError> {
     let Room { room, namespace } = params;
     let emitter = caller.emitter(&namespace)?.to(&room);
-    // Take the deletion cutoff from the timestamps of the room's messages, not from this node's clock, so that later
-    // messages survive regardless of clock skew.
-    let newest = emitter.clone().history(Page { limit: 1_000, since: None, reverse: true }).await?;
-    let until_ms = newest.items.iter().map(|item| item.time_ms + 1).max().unwrap_or(0);
-    let unreachable = caller.state.node.delete_history(&RoomKey::new(&namespace, &room), until_ms).await?;
-    let History { epoch, .. } = emitter.history(Page { limit: 0, since: None, reverse: false }).await?;
+    let position = || emitter.clone().history(Page { limit: 0, since: None, reverse: false });
+    // This read validates the room's name, and fails if the slot's shard is overloaded.
+    position().await?;
+    let unreachable = caller.state.node.delete_history(&RoomKey::new(&namespace, &room)).await?;
+    let History { epoch, .. } = position().await?;
     Ok(ForgetAnswer { epoch, partial: unreachable.into() })
 }
 

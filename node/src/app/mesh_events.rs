@@ -169,6 +169,9 @@ impl Peers {
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),
+                    crate::state::epoch_marks::EpochMarks::KIND => {
+                        replicated_set::handle(self.context.tombstones.marks(), update)
+                    }
                     Revoked::KIND => replicated_set::handle(&Revocations(&self.context), update),
                     // A node without webhooks never reports a failed peer's sockets, so it confirms the backup without
                     // storing it.

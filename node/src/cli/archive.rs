@@ -141,7 +141,7 @@ impl Line {
 
 fn message(record: &Record) -> Option<String> {
     let frame = Frame::decode(record.body.clone()).ok()?;
-    // A frame that holds no event (none exists today) is still exported, without `event` and `args`.
+    // The record of a deletion holds no event, and is exported without `event` and `args`.
     let item = envelope::item(&frame).unwrap_or_else(|| {
         json!({ "offset": frame.n, "epoch": envelope::epoch(frame.lineage), "time_ms": frame.time_ms }).to_string()
     });

@@ -15,6 +15,7 @@
 mod audience;
 mod broadcast;
 mod deferred;
+mod deletion;
 mod deprecated;
 mod emitter;
 mod errors;

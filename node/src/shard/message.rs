@@ -12,7 +12,12 @@ use mesh::{
     NodeId, Responder, View,
     room::RoomKey,
     slot::{Answer, Change, Found, Handover, Member, Position, Publish, RequestId, Scanned, Want},
-    wire::{direct::Direct, message::Frame, request::Seats, sockets::Done},
+    wire::{
+        direct::Direct,
+        message::{Frame, Refusal},
+        request::Seats,
+        sockets::Done,
+    },
 };
 use protocol::{engine::session::CloseReason, sid::Sid, socketio::Args};
 use tokio::sync::oneshot;
@@ -152,8 +157,19 @@ pub(crate) enum AdminMessage {
     Handover { reply: oneshot::Sender<Handover> },
     /// Requests the replica set of a slot, as this node knows it.
     Seats { slot: u16, reply: oneshot::Sender<Seats> },
+    /// Deletes the history of a room whose slot this shard runs.
+    DeleteHistory { room: RoomKey, reply: oneshot::Sender<Deletion> },
     /// Closes up to `count` connections.
     Shed { count: usize, reason: CloseReason, reply: oneshot::Sender<ShedResult> },
+}
+
+/// The reply to [`AdminMessage::DeleteHistory`].
+#[derive(Debug)]
+pub(crate) enum Deletion {
+    Committed,
+    Refused(Refusal),
+    /// Nothing was done, because the version of a linked node would not apply the deletion.
+    Unsupported,
 }
 
 impl Weigh for Message {

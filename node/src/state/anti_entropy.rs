@@ -53,8 +53,8 @@ pub(crate) async fn run_anti_entropy<T: ReplicatedSet>(context: &NodeState, set:
         set.expire();
         sync_with_peer(context, set, round).await;
         let known = set.digest();
-        if std::mem::replace(&mut persisted, known) != known {
-            persist(context, set);
+        if persisted != known && persist(context, set) {
+            persisted = known;
         }
     }
 }
@@ -75,12 +75,15 @@ async fn sync_with_peer<T: ReplicatedSet>(context: &NodeState, set: &T, round: u
     }
 }
 
-/// Writes the set to its file if the store is on disk. This blocks, so never call it on the mesh thread.
-fn persist<T: ReplicatedSet>(context: &NodeState, set: &T) {
+/// Writes the set to its file if the store is on disk, and returns `false` if that fails. This blocks, so never call it
+/// on the mesh thread.
+fn persist<T: ReplicatedSet>(context: &NodeState, set: &T) -> bool {
     if context.settings().config.store.kind == StoreKind::Sled {
         let file = file(&context.settings().config.store.dir, T::KIND);
         if let Err(error) = write(&set.all(), &file) {
             tracing::error!(file = %file.display(), %error, "cannot write the replicated set to its file");
+            return false;
         }
     }
+    true
 }

@@ -1,9 +1,12 @@
 //! Tombstones for deleted room history. No node delivers a message that is older than its room's tombstone.
 //!
+//! Earlier versions delete history this way. This version adds a tombstone only while such a node is linked.
+//!
 //! Invariants:
 //! - A tombstone only moves forward in time.
 //! - Deleted messages on disk are never read again, and are removed when they expire.
-//! - Each deletion gives the room a new epoch: the slot's epoch XOR a mask derived from the tombstone.
+//! - Each deletion gives the room a new epoch: the slot's epoch XOR a mask derived from the tombstone and from
+//!   the room's mark (`epoch_marks`).
 
 use std::{collections::HashMap, path::Path, sync::Arc};
 
@@ -15,6 +18,7 @@ use mesh::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::state::{
+    epoch_marks::EpochMarks,
     replicated_set::{self, ReplicatedSet},
     settings::SharedSettings,
 };
@@ -27,6 +31,7 @@ const NAME_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) struct Tombstones {
     /// Per room, the time before which messages are deleted, in Unix milliseconds.
     rooms: ArcSwap<HashMap<RoomKey, u64>>,
+    marks: EpochMarks,
 }
 
 impl Tombstones {
@@ -34,7 +39,13 @@ impl Tombstones {
     pub(crate) fn read(directory: &Path) -> Tombstones {
         let forgotten = Tombstones::default();
         forgotten.add(&replicated_set::read(directory, Tombstones::KIND));
+        forgotten.marks.merge(replicated_set::read(directory, EpochMarks::KIND));
         forgotten
+    }
+
+    /// The marks of the rooms whose deletion is in their log.
+    pub(crate) fn marks(&self) -> &EpochMarks {
+        &self.marks
     }
 
     /// The time before which the room's messages are deleted, in Unix milliseconds; 0 if none are.
@@ -45,7 +56,7 @@ impl Tombstones {
 
     /// The XOR mask that turns the slot's epoch into the room's epoch; 0 if no history was deleted.
     pub(crate) fn epoch_mask(&self, room: &RoomKey) -> u64 {
-        match self.deleted_before(room) {
+        match self.deleted_before(room).wrapping_add(self.marks.of(room)) {
             0 => 0,
             until => xxh3_64(&until.to_be_bytes()),
         }

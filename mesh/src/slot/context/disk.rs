@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::outputs::Outputs;
+use super::{outputs::Outputs, removals::Removals};
 use crate::{
     SLOTS,
     slot::{
@@ -26,6 +26,21 @@ use crate::{
 
 /// First byte of a marker: `version u8 | lineage u64 | complete through u64, all ones = no holes`.
 const MARKER_VERSION: u8 = 1;
+/// The size of a marker. One more byte follows if the slot may be unsorted; earlier versions ignore it.
+const MARKER_BYTES: usize = 17;
+/// A slot is sorted once it has received no merged frame for this many ticks.
+const QUIET_TICKS: u8 = 5;
+
+/// Whether the stored frames of a slot are known to be in order of publication.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Order {
+    #[default]
+    Sorted,
+    /// A frame that may be misplaced was stored this many ticks ago.
+    Unknown(u8),
+    /// No such frame was stored since the last sort began.
+    Checking,
+}
 
 /// Which epoch's log the stored frames of a slot belong to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +57,7 @@ enum Content {
 #[derive(Clone, Copy, Debug, Default)]
 struct Entry {
     content: Content,
+    order: Order,
     /// The highest offset stored; 0 = none.
     last: u64,
     /// The highest offset known to have been used in the slot, even if the store no longer holds it.
@@ -50,7 +66,10 @@ struct Entry {
 
 /// The content of the store, by slot.
 #[derive(Debug)]
-pub(crate) struct Disk(Vec<Entry>);
+pub(crate) struct Disk {
+    slots: Vec<Entry>,
+    removals: Removals,
+}
 
 impl Disk {
     /// Creates the state for a store that has not listed its slots yet. `heads` holds the highest offset ever used in
@@ -59,19 +78,23 @@ impl Disk {
         let entry = |slot| {
             heads.get(&slot).map_or_else(Entry::default, |last| Entry {
                 content: Content::Unlisted,
+                order: Order::Sorted,
                 last: *last,
                 head: *last,
             })
         };
-        Disk((0..SLOTS).map(entry).collect())
+        Disk { slots: (0..SLOTS).map(entry).collect(), removals: Removals::default() }
     }
 
     /// Replaces the content with what the store listed: its slots, each with its highest offset and its marker.
     pub(crate) fn list<'a>(&mut self, slots: impl Iterator<Item = (u16, u64, Option<&'a Bytes>)>) {
-        self.0.iter_mut().for_each(|entry| *entry = Entry { head: entry.head, ..Entry::default() });
+        self.slots.iter_mut().for_each(|entry| *entry = Entry { head: entry.head, ..Entry::default() });
         for (slot, last, marker) in slots {
             let content = marker.and_then(|marker| decode(marker)).unwrap_or_default();
             self.update(slot, |entry| (entry.content, entry.last) = (content, last));
+            if marker.is_some_and(|marker| marker.len() > MARKER_BYTES) {
+                self.update(slot, |entry| entry.order = Order::Unknown(0));
+            }
         }
     }
 
@@ -134,18 +157,76 @@ impl Disk {
         let content = Content::Log { lineage, hole: first_missing };
         if self.entry(slot).content != content {
             self.update(slot, |entry| entry.content = content);
-            outputs.push(Effect::Mark { slot, marker: encode(lineage, first_missing) });
+            self.write_marker(slot, outputs);
         }
     }
 
     pub(crate) fn append(&mut self, frame: Arc<Frame>, bytes: Bytes, outputs: &mut Outputs) {
+        if frame.n < self.last(frame.slot) && self.removals.contains(&frame.room, frame.n) {
+            // The source of a backfill read this frame before it was removed.
+            return;
+        }
+        self.note_frame(&frame, outputs);
         self.update(frame.slot, |entry| entry.last = entry.last.max(frame.n));
         outputs.push_back(Output::Append { frame, bytes });
+    }
+
+    /// Records what a frame that is stored, or is about to be, means for the order of its slot.
+    pub(crate) fn note_frame(&mut self, frame: &Frame, outputs: &mut Outputs) {
+        let may_return = self.removals.note(frame) && !self.is_complete(frame.slot);
+        if may_return || frame.may_be_misplaced() {
+            self.set_order(frame.slot, Order::Unknown(0), outputs);
+        }
+    }
+
+    pub(crate) fn removals(&self) -> &Removals {
+        &self.removals
+    }
+
+    /// Whether the slot's frames are known to be in order of publication.
+    pub(crate) fn is_sorted(&self, slot: u16) -> bool {
+        self.entry(slot).order == Order::Sorted
+    }
+
+    /// Counts a tick, and returns whether the slot is due to be sorted.
+    pub(crate) fn tick_unsorted(&mut self, slot: u16) -> bool {
+        if let Order::Unknown(ticks @ ..QUIET_TICKS) = self.entry(slot).order {
+            self.update(slot, |entry| entry.order = Order::Unknown(ticks + 1));
+            return false;
+        }
+        !self.is_sorted(slot)
+    }
+
+    pub(crate) fn begin_sort(&mut self, slot: u16) {
+        self.update(slot, |entry| entry.order = Order::Checking);
+    }
+
+    /// Records that the frames which the slot had at [`Disk::begin_sort`] are in order.
+    pub(crate) fn note_sorted(&mut self, slot: u16, outputs: &mut Outputs) {
+        if self.entry(slot).order == Order::Checking {
+            self.set_order(slot, Order::Sorted, outputs);
+        }
+    }
+
+    fn set_order(&mut self, slot: u16, order: Order, outputs: &mut Outputs) {
+        let was_sorted = self.is_sorted(slot);
+        self.update(slot, |entry| entry.order = order);
+        if was_sorted != self.is_sorted(slot) {
+            self.write_marker(slot, outputs);
+        }
+    }
+
+    fn write_marker(&self, slot: u16, outputs: &mut Outputs) {
+        if let Content::Log { lineage, hole } = self.entry(slot).content {
+            let unsorted: &[u8] = if self.is_sorted(slot) { &[] } else { &[1] };
+            outputs.push(Effect::Mark { slot, marker: [&encode(lineage, hole), unsorted].concat().into() });
+        }
     }
 
     /// Removes the frames and the marker of a slot.
     pub(crate) fn forget(&mut self, slot: u16, outputs: &mut Outputs) {
         self.update(slot, |entry| *entry = Entry { head: entry.head.max(entry.last), ..Entry::default() });
+        self.removals.forget(slot);
         outputs.push_back(Output::Forget { slot });
     }
 
@@ -161,11 +242,11 @@ impl Disk {
     }
 
     fn entry(&self, slot: u16) -> Entry {
-        self.0.get(usize::from(slot)).copied().unwrap_or_default()
+        self.slots.get(usize::from(slot)).copied().unwrap_or_default()
     }
 
     fn update(&mut self, slot: u16, change: impl FnOnce(&mut Entry)) {
-        if let Some(entry) = self.0.get_mut(usize::from(slot)) {
+        if let Some(entry) = self.slots.get_mut(usize::from(slot)) {
             change(entry);
         }
     }

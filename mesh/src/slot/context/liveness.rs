@@ -17,6 +17,10 @@ use crate::{LANES, MemberState, NodeId, Table, View, wire::triple::Incarnation};
 pub(crate) const REACHABLE_WITHIN: Duration = Duration::from_millis(700);
 /// How long ownerless slots wait for peers that have not sent their terms yet.
 const TERMS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node that was paused reads its peers' messages before it proposes a term or gives up on a vote.
+const RESUME_GRACE: Duration = Duration::from_millis(300);
+/// A node gets that time at most this often, so that one which is always late still acts.
+const RESUME_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Cluster membership, links and failure detection, as one shard sees them.
 #[derive(Debug)]
@@ -31,6 +35,8 @@ pub(crate) struct Liveness {
     leaving: BTreeMap<NodeId, u64>,
     /// When data last arrived from each peer.
     last_seen: BTreeMap<NodeId, Instant>,
+    /// When this node last resumed from a pause.
+    resumed_at: Option<Instant>,
     /// The total bytes received from each peer, as of the last check.
     received: BTreeMap<NodeId, u64>,
     /// Per peer: the (shard, lane) pairs for which it has sent all its terms, and its shard count.
@@ -54,6 +60,7 @@ impl Liveness {
             members: BTreeMap::new(),
             leaving: BTreeMap::new(),
             last_seen: BTreeMap::new(),
+            resumed_at: None,
             received: BTreeMap::new(),
             terms_received: BTreeMap::new(),
             settled: false,
@@ -106,6 +113,22 @@ impl Liveness {
     /// Restarts every failure timeout. After a pause of this node, the silence of its peers proves nothing.
     pub(super) fn reset_timeouts(&mut self, now: Instant) {
         self.last_seen.values_mut().for_each(|reachable| *reachable = now);
+        self.note_resumed(now);
+    }
+
+    /// Records that this node has just resumed from a pause.
+    pub(crate) fn note_resumed(&mut self, now: Instant) {
+        self.resumed_at = self.resumed_at.filter(|at| now < *at + RESUME_INTERVAL).or(Some(now));
+    }
+
+    /// Whether this node may not have read the messages that arrived while it was paused.
+    pub(crate) fn has_just_resumed(&self, now: Instant) -> bool {
+        self.resumed_at.is_some_and(|at| now < at + RESUME_GRACE)
+    }
+
+    /// Whether a wait for a reply that began at `since` has timed out.
+    pub(crate) fn has_waited(&self, since: Instant, timeout: Duration, now: Instant) -> bool {
+        since + timeout <= now && !self.has_just_resumed(now)
     }
 
     /// Handles a peer's end marker: one of its shards has sent all its terms in that lane.

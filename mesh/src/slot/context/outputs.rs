@@ -123,6 +123,9 @@ impl Outputs {
     /// gap notice instead.
     pub(crate) fn deliver(&mut self, shards: Shards, frame: &Arc<Frame>) {
         if frame.is_history_only() {
+            if frame.is_deletion() && !frame.is_copy() {
+                return;
+            }
             self.gaps.insert(frame.room.clone(), (shards, Position { lineage: frame.lineage, n: frame.n }));
             return;
         }

@@ -5,10 +5,7 @@
 use std::collections::HashMap;
 
 use super::outputs::Outputs;
-use crate::slot::Output;
-
-/// The number of low bits of a publish sequence number (`oseq`) that count the frames within one epoch merge.
-const MERGE_BITS: u32 = 32;
+use crate::slot::{Output, log::MERGE_BITS};
 
 /// The purpose of a store scan, which determines where its result goes.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +16,8 @@ pub(crate) enum ScanPurpose {
     Merge(u16),
     /// This node starts an epoch and must recognize the publishes that it already has.
     Recovery(u16),
+    /// This node checks the order of the slot's history.
+    Sort(u16),
 }
 
 /// The running scans of one shard.
@@ -31,11 +30,12 @@ pub(crate) struct Scans {
 }
 
 impl Scans {
-    /// Requests the page of a slot that follows the cursor `after`.
-    pub(crate) fn start(&mut self, slot: u16, after: u64, purpose: ScanPurpose, outputs: &mut Outputs) {
+    /// Requests the page of a slot that follows the cursor `after`, and returns the id of the scan.
+    pub(crate) fn start(&mut self, slot: u16, after: u64, purpose: ScanPurpose, outputs: &mut Outputs) -> u64 {
         let scan = outputs.next_id();
         self.running.insert(scan, purpose);
         outputs.push_back(Output::Scan { scan, slot, after });
+        scan
     }
 
     /// Takes the purpose of a scan that the store has answered; `None` if the scan was cancelled.

@@ -15,6 +15,8 @@ const TICK: Duration = Duration::from_millis(100);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A longer interval between two ticks means that this node was paused.
 const LATE_TICK: Duration = Duration::from_millis(500);
+/// During a pause of this length, another node may have started a new epoch.
+const LONG_PAUSE: Duration = Duration::from_secs(3);
 /// The interval between retries for a slot with pending work.
 pub(crate) const RETRY: Duration = Duration::from_millis(250);
 /// The interval between sweeps, each of which evicts expired data from a share of the slots.
@@ -33,6 +35,7 @@ pub(crate) struct Timers {
     now_ms: u64,
     ticked: Option<Instant>,
     ticks: u32,
+    long_pause_ended: Option<Instant>,
     heartbeat_at: Option<Instant>,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
@@ -92,15 +95,29 @@ impl Timers {
         [self.sweep_at, self.ticked.map(|at| at + TICK), retry_at].into_iter().flatten().min()
     }
 
+    /// Whether the next tick is so late that this node must have been paused.
+    pub(crate) fn is_late(&self, now: Instant) -> bool {
+        self.ticked.is_some_and(|at| at + LATE_TICK < now)
+    }
+
+    /// Whether the messages that arrive now may have waited through a long pause of this node.
+    pub(crate) fn follows_long_pause(&self, now: Instant) -> bool {
+        self.ticked.is_some_and(|at| at + LONG_PAUSE < now) || self.long_pause_ended.is_some_and(|at| now < at + RETRY)
+    }
+
     /// Begins a tick if one is due.
     pub(crate) fn begin_tick(&mut self, now: Instant) -> Option<Tick> {
         let before = self.ticked.filter(|at| *at + TICK <= now)?;
+        if before + LONG_PAUSE < now {
+            self.long_pause_ended = Some(now);
+        }
+        let is_late = self.is_late(now);
         self.ticked = Some(now);
         let heartbeat_due = self.heartbeat_at.is_none_or(|at| at <= now);
         if heartbeat_due {
             self.heartbeat_at = Some(now + HEARTBEAT_INTERVAL);
         }
-        Some(Tick { is_late: before + LATE_TICK < now, heartbeat_due })
+        Some(Tick { is_late, heartbeat_due })
     }
 
     pub(crate) fn end_tick(&mut self) {

@@ -56,12 +56,15 @@ pub(crate) fn check_owner(
     // If two nodes opened the slot at once, each with the other as its replica, no ack will come, so wait less.
     let in_other_epoch = term.triple.replica.is_some_and(|replica| owner_state.is_in_other_epoch(replica, now));
     let timeout = if other == term.triple.replica || in_other_epoch { REPLICA_SILENT } else { VOTE_TIMEOUT };
-    if (other.is_some() || in_other_epoch) && unconfirmed_since.is_some_and(|since| since + timeout <= now) {
+    if (other.is_some() || in_other_epoch)
+        && unconfirmed_since.is_some_and(|since| cx.liveness.has_waited(since, timeout, now))
+    {
         // The replica has not acked in time and a competing epoch exists, so it must be in that epoch. The witness's
         // vote is enough to replace it.
         let can_vote = |witness: &Incarnation| {
             let has_left = other == Some(*witness) || owner_state.is_in_other_epoch(*witness, now);
-            owner_state.witness_confirmed && !has_left && !cx.liveness.is_gone(*witness)
+            // A witness that has not confirmed an elected term may only be stalled. The vote has its own timeout.
+            (owner_state.witness_confirmed || term.parent != term.id) && !has_left && !cx.liveness.is_gone(*witness)
         };
         let Some(witness) = term.triple.witness.filter(can_vote) else { return Transition::NewLineage };
         if voted.is_none() {
@@ -83,7 +86,7 @@ pub(crate) fn check_owner(
     if let Some((_, since)) = voted {
         let no_voter_left =
             term.triple.members().all(|incarnation| incarnation == cx.me() || cx.liveness.is_gone(incarnation));
-        if no_voter_left || since + VOTE_TIMEOUT <= now {
+        if no_voter_left || cx.liveness.has_waited(since, VOTE_TIMEOUT, now) {
             return Transition::NewLineage;
         }
         terms.request_votes(number, cx);
@@ -138,7 +141,7 @@ pub(crate) fn check_replica(
     let may_complete = complete || recover_from_witness(number, terms, backfill, now, cx);
     let cannot_take_over = !may_complete || witness.is_none_or(|witness| cx.liveness.is_gone(witness));
     let owner_lost = cx.liveness.is_silent(owner, OWNER_LOST, now);
-    let vote_timed_out = voted.is_some_and(|(_, since)| since + VOTE_TIMEOUT <= now);
+    let vote_timed_out = voted.is_some_and(|(_, since)| cx.liveness.has_waited(since, VOTE_TIMEOUT, now));
     if (cannot_take_over && owner_lost) || vote_timed_out {
         return Transition::NewLineage;
     }
@@ -148,7 +151,9 @@ pub(crate) fn check_replica(
     }
     if complete {
         let others = cx.liveness.candidates(number, now);
-        let others = || others.iter().copied().filter(|incarnation| *incarnation != owner);
+        // The old owner comes last. If it has only stalled, its vote may be needed to replace the new replica.
+        let stalled = Some(owner).filter(|owner| !cx.liveness.is_gone(*owner));
+        let others = || others.iter().copied().filter(|incarnation| *incarnation != owner).chain(stalled);
         // Prefer the witness as the new replica: its vote proves that it is alive.
         let replica = witness.filter(|witness| !cx.liveness.is_gone(*witness)).or_else(|| others().next());
         let spare = others().find(|incarnation| Some(*incarnation) != replica);

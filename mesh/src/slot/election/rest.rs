@@ -106,4 +106,5 @@ fn is_owner_at_rest(number: u16, state: &TermState, owner: &OwnerState, cx: &Con
         && owner.held.is_empty()
         && owner.deferred.is_empty()
         && cx.disk.is_complete(number)
+        && cx.disk.is_sorted(number)
 }

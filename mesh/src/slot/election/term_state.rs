@@ -20,9 +20,9 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    slot::{log::SlotLog, partition::Merge, pubsub::PublishQueue, read::DeferredRequest},
+    slot::{log::SlotLog, partition::Merge, pubsub::PublishQueue, read::DeferredRequest, sorting::Sort},
     wire::{
-        message::Frame,
+        message::{Frame, Origin},
         triple::{Incarnation, ReplicaSet, Term, TermId},
     },
 };
@@ -69,9 +69,11 @@ pub(crate) struct OwnerState {
     pub(crate) witness_confirmed: bool,
     /// The replica considered this owner dead and proposed the witness as owner. It will not ack in this term any more.
     pub(crate) deserted: bool,
-    /// A node that reported being in the replica set of another epoch, and the time of its report. That node will not
+    /// The nodes that reported being in the replica set of another epoch, with the time of each report. They will not
     /// replicate for this epoch.
-    pub(crate) in_other_epoch: Option<(Incarnation, Instant)>,
+    pub(crate) in_other_epoch: Vec<(Incarnation, Instant)>,
+    /// The offers to merge that were ignored in this term because a member had not confirmed it.
+    pub(crate) ignored_yields: u32,
     /// Frames up to this offset may have been committed in an earlier term, or in an epoch that was merged into this
     /// one.
     pub(crate) base: u64,
@@ -108,6 +110,8 @@ pub(crate) struct OwnerState {
     /// The publish sequence number after which this owner numbers the frames that it merges into another epoch; 0
     /// before its first merge.
     pub(crate) merge_base: u64,
+    /// The running sort of the slot's history.
+    pub(crate) sort: Option<Box<Sort>>,
 }
 
 /// The replica's state for one term: its copy of the log and the progress of its backfill.
@@ -132,8 +136,8 @@ pub(crate) struct ReplicaState {
     pub(crate) ack_lost: bool,
     /// Whether the witness has been notified that this copy is in sync.
     pub(crate) witness_notified: bool,
-    /// The (epoch, offset) pairs on the owner's disk, collected to find the frames that only this disk has.
-    pub(crate) positions: HashSet<(u64, u64)>,
+    /// The publishes on the owner's disk, collected to find the frames that only this disk has.
+    pub(crate) origins: HashSet<Origin>,
     /// The running merge of the frames that only this disk has into the owner's log.
     pub(crate) merge: Option<Box<Merge>>,
 }
@@ -244,7 +248,10 @@ impl TermState {
 
     /// Whether the owner accepts no publishes for now.
     pub(crate) fn is_closed(&self) -> bool {
-        self.is_suspended() || self.as_owner().is_some_and(|owner_state| owner_state.busy_ticks >= BUSY_TICKS)
+        self.is_suspended()
+            || self
+                .as_owner()
+                .is_some_and(|owner_state| owner_state.busy_ticks >= BUSY_TICKS || owner_state.is_sorting())
     }
 
     /// Whether the owner has stopped assigning offsets and committing, for a handover, a merge or a recovery scan.
@@ -268,10 +275,16 @@ impl TermState {
 }
 
 impl OwnerState {
+    /// Whether a sort is rewriting history, so that publishes, reads and a handover have to wait.
+    pub(crate) fn is_sorting(&self) -> bool {
+        self.sort.as_ref().is_some_and(|sort| sort.closes_slot())
+    }
+
     /// Whether the incarnation recently reported that it is in another epoch.
     pub(super) fn is_in_other_epoch(&self, incarnation: Incarnation, now: Instant) -> bool {
         self.in_other_epoch
-            .is_some_and(|(in_other_epoch, since)| in_other_epoch == incarnation && since + OTHER_EPOCH_TTL > now)
+            .iter()
+            .any(|&(in_other_epoch, since)| in_other_epoch == incarnation && since + OTHER_EPOCH_TTL > now)
     }
 
     /// Advances by one tick, and returns whether to send the unacknowledged frames again.
@@ -296,6 +309,7 @@ impl OwnerState {
             acked_at_last_tick: None,
             sent: 0,
             busy_ticks: 0,
+            ignored_yields: 0,
             refused_replica: false,
             ..self
         }
@@ -305,7 +319,7 @@ impl OwnerState {
 impl ReplicaState {
     /// The state of a replica that the owner has not contacted yet, with the log that it held before, if any.
     pub(crate) fn new(slot_log: Option<SlotLog>, complete: bool, (step, fence): (BackfillStep, u64)) -> ReplicaState {
-        let (durability, source, positions) = (Durability::Unknown, Source::Owner, HashSet::new());
+        let (durability, source, origins) = (Durability::Unknown, Source::Owner, HashSet::new());
         let (contacted, ack_lost, witness_notified) = (false, false, false);
         ReplicaState {
             slot_log,
@@ -318,7 +332,7 @@ impl ReplicaState {
             source,
             ack_lost,
             witness_notified,
-            positions,
+            origins,
             merge: None,
         }
     }

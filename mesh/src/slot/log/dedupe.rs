@@ -27,8 +27,8 @@ use crate::{
 pub(crate) const ID_WINDOW: Duration = Duration::from_secs(120);
 /// The most ids remembered per slot. Beyond this, the oldest is evicted early.
 const IDS_MAX: usize = 16_384;
-/// How long a publish that may be in two epochs is remembered. History is normally not retained longer, so no later
-/// merge resends it.
+/// How long a publish that may be in two epochs is remembered. If a later merge resends it, sorting removes the
+/// duplicate.
 pub(crate) const RESENT_WINDOW: Duration = Duration::from_secs(600);
 /// The most publishes per slot that are remembered because they may be in two epochs.
 const RESENT_MAX: usize = 16_384;

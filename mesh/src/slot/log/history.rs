@@ -8,7 +8,7 @@
 //! - A reply holds only frames within the room's visible history ([`RetentionLimits`]). A room may retain more for
 //!   session recovery, which only [`Want::Missed`] can read.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
@@ -160,12 +160,22 @@ pub struct Scanned {
 }
 
 impl Found {
-    /// Removes the frames that are past retention. When reading backwards, an expired frame also means that no more
+    /// Removes the frames that are past retention, and the records of deletions. When reading backwards, an expired frame also means that no more
     /// pages follow.
     pub(crate) fn expire(&mut self, range: &Range) {
         let before = self.frames.len();
-        self.frames.retain(|frame| frame.time_ms >= range.oldest_ms);
+        self.frames.retain(|frame| frame.time_ms >= range.oldest_ms && !frame.is_deletion());
         self.more &= !range.newest || self.frames.len() == before;
+    }
+
+    /// Keeps only the last frame of each publish. A room can hold several until it is sorted.
+    pub(crate) fn drop_repeats(&mut self) {
+        if self.frames.iter().any(|frame| frame.may_be_misplaced()) {
+            let mut origins = HashSet::new();
+            self.frames.reverse();
+            self.frames.retain(|frame| origins.insert(frame.origin));
+            self.frames.reverse();
+        }
     }
 }
 
@@ -177,6 +187,8 @@ pub(crate) struct RoomState {
     pub(crate) head: u64,
     /// The offset of the room's last frame, or an upper bound of it.
     pub(crate) last: u64,
+    /// For a backward read: the frames around its position have moved to other offsets.
+    pub(crate) is_moved: bool,
 }
 
 /// Builds the reply to `want` from the frames found in `range`.
@@ -207,7 +219,7 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, found: F
         Want::Page { since, reverse, .. } => {
             // Reading forward without a position returns the newest frames, so nothing follows them.
             history.complete = !found.more || (since.is_none() && !reverse && !is_truncated);
-            history.gap = since.is_some() && (!known || (!reverse && !contiguous));
+            history.gap = since.is_some() && (!known || if reverse { room_state.is_moved } else { !contiguous });
             if reverse {
                 history.frames.reverse();
             }
@@ -220,7 +232,8 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, found: F
 fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
     let mut cursor = after;
     for frame in frames {
-        if frame.prev > cursor {
+        // A copy that links to an earlier frame replaces the one at the cursor.
+        if frame.prev > cursor || (frame.is_copy() && frame.prev < cursor) {
             return false;
         }
         cursor = frame.n;
@@ -231,7 +244,7 @@ fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
 /// A node's reply to a peer's `Request::History`.
 ///
 /// Layout: `status u8 | lineage u64 | head u64 | last u64 | more u8 | (len u32, frame)*`. Status 0 has no further
-/// fields.
+/// fields, and status 2 stands for `RoomState::is_moved`. Earlier versions treat it like 1.
 #[derive(Clone, Debug)]
 pub(crate) enum HistoryReply {
     /// The node owns the slot and has read the range.
@@ -244,7 +257,7 @@ impl HistoryReply {
     pub(crate) fn encode(&self) -> Bytes {
         let HistoryReply::Found(room_state, found) = self else { return Bytes::from_static(&[0]) };
         let mut out = BytesMut::new();
-        out.put_u8(1);
+        out.put_u8(1 + u8::from(room_state.is_moved));
         out.put_u64(room_state.lineage);
         out.put_u64(room_state.head);
         out.put_u64(room_state.last);
@@ -258,7 +271,8 @@ impl HistoryReply {
     }
 
     pub(crate) fn decode(mut bytes: Bytes) -> Result<HistoryReply, DecodeError> {
-        if bytes.try_get_u8().map_err(short)? == 0 {
+        let status = bytes.try_get_u8().map_err(short)?;
+        if status == 0 {
             return Ok(HistoryReply::Unavailable);
         }
         let lineage = bytes.try_get_u64().map_err(short)?;
@@ -273,7 +287,7 @@ impl HistoryReply {
             }
             frames.push(Arc::new(Frame::decode(bytes.split_to(len))?));
         }
-        Ok(HistoryReply::Found(RoomState { lineage, head, last }, Found { frames, more }))
+        Ok(HistoryReply::Found(RoomState { lineage, head, last, is_moved: status == 2 }, Found { frames, more }))
     }
 }
 

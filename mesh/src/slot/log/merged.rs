@@ -2,16 +2,47 @@
 //!
 //! Such a frame has the merging node as its origin, and carries its first origin along for deduplication.
 
+use std::collections::VecDeque;
+
 use crate::{
     NodeId,
     wire::{
         message::{FLAG_HISTORY_ONLY, FLAG_MAYBE_DUPLICATE, Frame, Origin},
+        rewrite::BRANCH_MAX,
         triple::Incarnation,
     },
 };
 
 /// The reserved shard number in the origin of a merged frame, which a node resends from another epoch.
 pub(crate) const MERGED: u8 = u8::MAX;
+
+/// The number of low bits of a publish sequence number (`oseq`) that count the frames within one epoch merge.
+pub(crate) const MERGE_BITS: u32 = 32;
+/// The branch numbers set aside for each term, so that successive owners use different ones.
+const BRANCHES_PER_TERM: u64 = 8;
+/// The most branches that an owner distinguishes at a time.
+const BRANCHES_MAX: usize = 32;
+
+/// Numbers the merges that an owner receives, so that sorting can keep the order within each.
+#[derive(Debug, Default)]
+pub(super) struct Branches(VecDeque<((Origin, u16), u64)>);
+
+impl Branches {
+    /// The branch of a frame that arrives from a merging node in the term with this number.
+    pub(super) fn of(&mut self, frame: &Frame, term: u32) -> u16 {
+        let source = (Origin { oseq: frame.origin.oseq >> MERGE_BITS, ..frame.origin }, frame.branch());
+        let known = self.0.iter().find(|(known, _)| *known == source).map(|(_, count)| *count);
+        let count = known.unwrap_or_else(|| {
+            let count = self.0.back().map_or(0, |(_, last)| last + 1).max(u64::from(term) * BRANCHES_PER_TERM);
+            if self.0.len() == BRANCHES_MAX {
+                self.0.pop_front();
+            }
+            self.0.push_back((source, count));
+            count
+        });
+        1 + u16::try_from(count % u64::from(BRANCH_MAX)).unwrap_or(0)
+    }
+}
 
 /// Packs a merged frame's original origin into the epoch and offset fields, which are unused until a publish gets its
 /// position. The receiving owner needs the origin to detect duplicates. The origin's sequence number gets 40 bits,

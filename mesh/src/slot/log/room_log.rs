@@ -28,6 +28,10 @@ impl RoomLog {
 
     /// Appends `frame`, which must follow the last one, and evicts the oldest frames beyond the limits.
     pub(crate) fn push(&mut self, frame: Arc<Frame>, limits: &Limits) {
+        if frame.is_copy() || frame.is_deletion() {
+            // Only the owner's store knows which frames remain.
+            return self.clear();
+        }
         self.bytes += frame.payload.len();
         self.frames.push_back(frame);
         while self.frames.len() > limits.log_items || self.bytes > limits.log_bytes {

@@ -4,7 +4,7 @@
 //! without a replica has no tail: it commits each frame at once.
 //!
 //! Invariants:
-//! - The slot's offset rises by one per frame.
+//! - The slot's offset rises by one per frame, and jumps when a saved log is resumed.
 //! - A frame's `prev` is the offset of the room's previous frame. If the room was evicted, it is an upper bound of that
 //!   offset (`watermark`).
 //! - The tail holds every frame above the commit offset, in order.
@@ -26,7 +26,7 @@ use super::{
     dedupe::{DedupeCheck, Ids, Origins},
     history::RoomState,
     limits::Limits,
-    merged::{MERGED, unpack},
+    merged::{Branches, MERGED, unpack},
     resume::Resume,
     term_starts::TermStarts,
 };
@@ -35,11 +35,13 @@ use crate::{
     room::RoomKey,
     wire::{
         message::{FLAG_HISTORY_ONLY, Frame, Refusal},
+        rewrite::deletion_covers,
         triple::TermId,
     },
 };
 
 mod leases;
+mod offsets;
 mod room;
 mod subscribers;
 mod successor;
@@ -93,6 +95,8 @@ pub(crate) struct PublishContext<'a> {
     pub(crate) alone: bool,
     /// Whether to record the publish for deduplication, which is needed if the slot can change its owner.
     pub(crate) remember: bool,
+    /// For a merged frame: when its room's history was deleted.
+    pub(crate) deleted_ms: Option<u64>,
     pub(crate) now: Instant,
     pub(crate) now_ms: u64,
 }
@@ -143,6 +147,9 @@ pub(crate) struct SlotLog {
     pub(crate) leases: BTreeMap<RoomKey, Granted>,
     /// The number of namespace-wide rooms that had members at the last sweep.
     pub(crate) namespaces: usize,
+    branches: Branches,
+    /// The commit offset before a jump, until the next commit or change of owner.
+    saved_head: Option<u64>,
 }
 
 impl SlotLog {
@@ -162,6 +169,8 @@ impl SlotLog {
             first_sent_to: BTreeMap::new(),
             leases: BTreeMap::new(),
             namespaces: 0,
+            branches: Branches::default(),
+            saved_head: None,
         }
     }
 
@@ -178,7 +187,12 @@ impl SlotLog {
     pub(crate) fn to_resume(&self) -> Resume {
         let rooms = self.rooms.iter().filter(|(_, room)| room.last > self.watermark);
         let rooms: BTreeMap<RoomKey, u64> = rooms.map(|(key, room)| (key.clone(), room.last)).collect();
-        Resume { lineage: self.term.lineage, n: self.last_offset, rooms, watermark: self.watermark }
+        Resume {
+            lineage: self.term.lineage,
+            n: self.saved_head.unwrap_or(self.last_offset),
+            rooms,
+            watermark: self.watermark,
+        }
     }
 
     /// Returns the room, and creates it if needed. This copies the key, so code that runs for every frame looks in
@@ -195,7 +209,7 @@ impl SlotLog {
     /// The epoch, the commit offset and the room's last offset, against which history requests are evaluated.
     pub(crate) fn room_state(&self, key: &RoomKey) -> RoomState {
         let last = self.rooms.get(key).map_or(self.watermark, |room| room.last);
-        RoomState { lineage: self.term.lineage, head: self.committed, last }
+        RoomState { lineage: self.term.lineage, head: self.head(), last, is_moved: false }
     }
 
     /// Starts assigning offsets in `term`.
@@ -225,6 +239,7 @@ impl SlotLog {
         }
         let is_merged = origin.shard == MERGED;
         if is_merged {
+            frame.move_to_branch(self.branches.of(&frame, self.term.number));
             // Restore the merged frame's original origin so that deduplication recognizes it.
             frame.origin = unpack(&frame);
         }
@@ -236,7 +251,13 @@ impl SlotLog {
         let elsewhere = Some(frame.lineage).filter(|_| !is_merged && self.was_sent_elsewhere(&frame));
         // Store the publish as history only if it was first sent to another epoch, whose owner may have delivered it.
         frame.flags |= elsewhere.map_or(0, |_| FLAG_HISTORY_ONLY);
-        let outcome = self.assign_offset(frame, is_merged, context);
+        let mut outcome = self.assign_offset(frame, is_merged, context);
+        if let (Some(_), PublishOutcome::Refuse(Refusal::StorageFull | Refusal::Overloaded { .. })) =
+            (elsewhere, &outcome)
+        {
+            // These refusals promise that the publish had no effect, but a merge may still bring it.
+            outcome = PublishOutcome::Refuse(Refusal::Timeout);
+        }
         self.note_first_sent_to(elsewhere, &outcome);
         if is_new && !context.remember {
             // Skip the deduplication record: on a standalone node, a publish is never resent.
@@ -272,6 +293,13 @@ impl SlotLog {
         (frame.lineage, frame.term) = (term.lineage, term.number);
         if !is_merged {
             frame.time_ms = now_ms;
+        }
+        if context.deleted_ms.is_some_and(|deleted_ms| deletion_covers(deleted_ms, frame.time_ms, now_ms)) {
+            return PublishOutcome::Duplicate(Position { lineage: 0, n: 0 });
+        }
+        if frame.is_deletion() && !is_merged {
+            frame.move_to_branch(0);
+            frame.set_removes(&(0..=self.last_offset));
         }
         if !frame.id.is_empty()
             && let Some(stamp) = self.ids.position_of(&frame.room, &frame.id, now)
@@ -369,7 +397,7 @@ impl SlotLog {
 
     /// Commits a frame and adds it to the room's log within `limits`. With `None`, the room's log is cleared instead.
     fn commit(&mut self, frame: &Arc<Frame>, limits: Option<&Limits>, now_ms: u64) {
-        self.committed = frame.n;
+        (self.committed, self.saved_head) = (frame.n, None);
         let room = if let Some(room) = self.rooms.get_mut(&frame.room) { room } else { self.room(&frame.room) };
         // A backfill page may already have added this frame to the replica's room.
         if frame.n > room.last {

@@ -59,13 +59,6 @@ impl TermStarts {
         self.note(n, term);
     }
 
-    /// Whether `known` accounts for every frame up to `end`: the slot started empty, no term was evicted since, and all
-    /// epochs fit in the list.
-    pub(crate) fn is_exhaustive(&self, end: u64) -> bool {
-        let unknown_upto = self.0.get(1).map_or(end, |(first, _)| first.saturating_sub(1));
-        self.0.front() == Some(&(0, TermId::default())) && unknown_upto == 0 && self.known(end).last() == Some(&(0, 0))
-    }
-
     /// The last offset of each recent epoch, for a log that ends at `end`.
     pub(crate) fn known(&self, end: u64) -> Known {
         let mut known: Vec<(u64, u64)> = Vec::new();

@@ -3,23 +3,25 @@
 //! After a partition, the owner of the losing epoch publishes its frames to the winner under a reserved origin: each
 //! once, in order, with its original time. Members on the winning side receive them as new messages. Members on the
 //! losing side are notified of the new epoch. A node with old frames on its disk sends them to the owner in the same
-//! way.
+//! way. The owner then puts the history in order (`sorting`).
 //!
 //! Invariants:
 //! - No node leaves an epoch while it holds frames that the other epoch lacks, including frames of earlier epochs.
 //! - An owner that is merging neither assigns offsets nor commits.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use crate::{
     NodeId,
+    room::RoomKey,
     slot::{
         Scanned,
         context::{Context, ScanPurpose},
         log::{SlotLog, to_merged_frame},
     },
     wire::{
-        message::{FLAG_HISTORY_ONLY, Frame},
+        message::{FLAG_HISTORY_ONLY, Frame, Origin},
+        rewrite::deletion_covers,
         triple::{Known, Term},
     },
 };
@@ -37,8 +39,8 @@ pub(crate) struct Merge {
     into: Term,
     /// The frames that the target already has, as the last offset of each epoch.
     known: Known,
-    /// Further frames that the target has, as (epoch, offset), found by scanning its disk.
-    positions: HashSet<(u64, u64)>,
+    /// Further publishes that the target has, found by scanning its disk.
+    origins: HashSet<Origin>,
     /// The publish sequence number (`oseq`) that precedes that of the first merged frame.
     base: u64,
     /// How many frames were read so far.
@@ -51,14 +53,16 @@ pub(crate) struct Merge {
     sent: BTreeMap<u64, Frame>,
     /// The number of queued and unacked frames at the last tick. No change means that the merge has stalled.
     last_pending: usize,
+    /// The branch and the time of the last deletion that was read in each room.
+    deletions: HashMap<RoomKey, (u16, u64)>,
 }
 
 impl Merge {
-    pub(crate) fn new(into: Term, known: Known, positions: HashSet<(u64, u64)>, base: u64) -> Merge {
+    pub(crate) fn new(into: Term, known: Known, origins: HashSet<Origin>, base: u64) -> Merge {
         Merge {
             into,
             known,
-            positions,
+            origins,
             base,
             read: 0,
             after: Some(0),
@@ -66,12 +70,13 @@ impl Merge {
             waiting: VecDeque::new(),
             sent: BTreeMap::new(),
             last_pending: 0,
+            deletions: HashMap::new(),
         }
     }
 
     fn target_has(&self, frame: &Frame) -> bool {
         let known = self.known.iter().any(|(lineage, last)| frame.lineage == *lineage && frame.n <= *last);
-        known || self.positions.contains(&(frame.lineage, frame.n))
+        known || self.origins.contains(&frame.origin)
     }
 
     /// Whether `term` is a later term of the target epoch with a different owner.
@@ -136,6 +141,19 @@ impl Merge {
         is_target
     }
 
+    /// The time with which to send the next frame. The target compares merged frames with deletions by time, so a
+    /// frame that follows a deletion here must be dated after it, even if the clock was behind.
+    fn time_after_deletion(&mut self, frame: &Frame, now_ms: u64) -> u64 {
+        let seems_deleted = |(branch, deleted_ms): &&(u16, u64)| {
+            [0, *branch].contains(&frame.branch()) && deletion_covers(*deleted_ms, frame.time_ms, now_ms)
+        };
+        let time_ms = self.deletions.get(&frame.room).filter(seems_deleted).map_or(frame.time_ms, |(_, at)| at + 1);
+        if frame.is_deletion() {
+            self.deletions.insert(frame.room.detached(), (frame.branch(), time_ms));
+        }
+        time_ms
+    }
+
     /// Queues those frames of a stored page that the target lacks. `slot_log` is given if this node owns the slot.
     pub(super) fn add_page(&mut self, scanned: Option<Scanned>, slot_log: Option<&SlotLog>, now_ms: u64, cx: &Context) {
         let (me, limits) = (cx.me(), &cx.config.limits);
@@ -158,11 +176,13 @@ impl Merge {
                 // Count skipped frames too, so that a frame gets the same sequence number whichever owner it is sent
                 // to.
                 self.read += 1;
+                let time_ms = self.time_after_deletion(&frame, now_ms);
                 let (n, kept) = (frame.n, limits.retention_of(&frame.room));
                 if self.target_has(&frame) || kept.size == 0 || frame.time_ms < kept.oldest_ms(now_ms) {
                     continue;
                 }
                 let mut frame = to_merged_frame(&frame, me, self.base + self.read, frame.n <= exposed_upto);
+                frame.time_ms = time_ms;
                 if settled.contains(&n) && now_ms.saturating_sub(frame.time_ms) < DEDUPE_CERTAIN_MS {
                     frame.flags &= !FLAG_HISTORY_ONLY;
                 }

@@ -168,7 +168,7 @@ impl OpenSlots {
         if !owned.nodes.contains(&node) {
             owned.nodes.push(node);
         }
-        let RoomState { lineage, head, last } = slot_log.room_state(room);
+        let RoomState { lineage, head, last, .. } = slot_log.room_state(room);
         cx.send(node, number, Control::InterestAck { room: room.as_bytes(), lineage, head, last }.encode());
         cx.outputs.schedule(Due::Leases, number);
         true

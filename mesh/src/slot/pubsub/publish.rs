@@ -117,6 +117,11 @@ impl Slots {
             // to the next owner.
             return;
         }
+        if self.cx.timers.follows_long_pause(now) && self.slots.is_owned(number) {
+            // Another epoch may have accepted this publish long ago, and the present time would misplace it in the
+            // merge. If not, its origin still has it.
+            return self.cx.send(from, number, Control::Resend { slot: number }.encode());
+        }
         let is_new_to_members = origin.shard == MERGED && !frame.is_history_only();
         let Some(outcome) = self.append(frame, false, now, now_ms) else {
             return self.terms.send_not_owner(from, number, &mut self.cx);
@@ -146,7 +151,10 @@ impl Slots {
         let number = frame.slot;
         let (storage, alone, remember) =
             (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
-        let rules = PublishContext { limits: &self.cx.config.limits, storage, alone, remember, now, now_ms };
+        let deleted_ms =
+            if frame.origin.shard == MERGED { self.cx.disk.removals().deleted_ms(&frame.room) } else { None };
+        let rules =
+            PublishContext { limits: &self.cx.config.limits, storage, alone, remember, deleted_ms, now, now_ms };
         Some(self.slots.log_mut(number)?.publish(frame, is_new, &rules))
     }
 
@@ -318,7 +326,7 @@ fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes
     for node in nodes {
         cx.send(node, frame.slot, bytes.clone());
     }
-    if cx.config.limits.retention_of(&frame.room).size > 0 {
+    if cx.config.limits.retention_of(&frame.room).size > 0 || frame.is_deletion() {
         cx.disk.append(frame.clone(), bytes.clone(), &mut cx.outputs);
     }
     if frame.n > delivered {

@@ -32,16 +32,18 @@ pub(crate) enum DeferredRequest {
 }
 
 impl Owner<'_> {
-    /// Whether this owner has yet to commit frames that an earlier owner may have committed.
-    fn has_uncommitted_inherited(&self) -> bool {
-        self.state.as_owner().is_some_and(|owner_state| self.log.committed < owner_state.base)
+    /// Whether this owner has yet to commit frames that an earlier owner may have committed, or is rewriting frames.
+    fn must_defer(&self) -> bool {
+        self.state
+            .as_owner()
+            .is_some_and(|owner_state| self.log.committed < owner_state.base || owner_state.is_sorting())
     }
 
     /// Holds back a request while inherited frames are uncommitted, and returns whether it did. A full queue refuses
     /// the request.
     pub(super) fn defer(&mut self, request: impl FnOnce() -> DeferredRequest) -> bool {
-        let has_uncommitted_inherited = self.has_uncommitted_inherited();
-        let Some(owner_state) = self.state.as_owner_mut().filter(|_| has_uncommitted_inherited) else { return false };
+        let must_defer = self.must_defer();
+        let Some(owner_state) = self.state.as_owner_mut().filter(|_| must_defer) else { return false };
         if owner_state.deferred.len() < DEFERRED_MAX {
             owner_state.deferred.push(request());
         } else {
@@ -52,7 +54,7 @@ impl Owner<'_> {
 
     /// Takes the requests that were held back, if all inherited frames are committed.
     pub(crate) fn take_deferred(&mut self) -> Vec<DeferredRequest> {
-        let is_ready = !self.has_uncommitted_inherited();
+        let is_ready = !self.must_defer();
         self.state
             .as_owner_mut()
             .filter(|_| is_ready)

@@ -230,7 +230,7 @@ impl Backfill {
                 copy.step = if more.is_empty() { BackfillStep::Disk(since) } else { BackfillStep::Rooms(more) };
             }
             (Page::Disk(scanned), BackfillStep::Compare(_)) => {
-                copy.positions.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
+                copy.origins.extend(scanned.frames.iter().map(|frame| frame.origin));
                 copy.step = if scanned.next == 0 { BackfillStep::Merge } else { BackfillStep::Compare(scanned.next) };
             }
             (Page::Disk(Scanned { frames, next }), BackfillStep::Disk(_)) => {

@@ -83,7 +83,7 @@ impl TermState {
         let Some(slot_log) = self.any_copy_mut() else { return };
         while let Some(entry) = slot_log.commit_next(n, &cx.config.limits, now_ms) {
             slot_log.record_publish(&entry.frame, now);
-            if cx.config.limits.retention_of(&entry.frame.room).size > 0 {
+            if cx.config.limits.retention_of(&entry.frame.room).size > 0 || entry.frame.is_deletion() {
                 backfill.store(number, entry.frame, &entry.encoded, cx);
             }
         }

@@ -106,3 +106,18 @@ fn a_replica_does_not_complete_its_log_from_a_witness_that_owns_another_epoch() 
         assert_eq!(world.stored(2), []);
     }
 }
+
+#[test]
+fn a_minority_does_not_win_with_members_that_have_not_confirmed_its_term() {
+    let room = room_of(0, 3);
+    let (mut world, _, lineage) = healed(&room);
+    // The majority's terms are delayed until the minority has recruited both nodes, in a term above theirs.
+    let [owner, replica, witness] = [0, 1, 2].map(|node| Incarnation { node: NodeId(node), generation: 1 });
+    let parent = world.nodes[0].slots.terms.term(room.slot()).unwrap().id;
+    let triple = ReplicaSet { owner, replica: Some(replica), witness: Some(witness) };
+    let recruited = Term { id: TermId { number: parent.number + 9, ..parent }, parent, triple };
+    world.nodes[0].slots.enter_term(room.slot(), recruited, world.now, world.now_ms);
+    world.pass(Duration::from_secs(10));
+    assert_eq!(world.nodes[world.owner(&room)].slots.terms.lineage_of(room.slot()), lineage);
+    assert_eq!(world.history(1, &room, Want::Last(9)).frames.len(), 3);
+}

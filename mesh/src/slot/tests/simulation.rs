@@ -37,6 +37,7 @@ mod convergence;
 mod detector;
 mod faults;
 mod links;
+mod merges;
 mod moments;
 mod network;
 mod node;
@@ -59,7 +60,7 @@ type Ms = u64;
 
 /// The resolution of the virtual clock.
 const TICK: Ms = 10;
-const START_MS: u64 = 1_000_000_000;
+const START_MS: u64 = 1_800_000_000_000;
 
 /// A scheduled event of the simulation.
 #[derive(Debug)]
@@ -452,7 +453,7 @@ impl Simulation {
         let stored = others().flat_map(|(_, node)| node.store.of(slot)).map(|frame| frame.payload.clone());
         let entry = others().filter_map(|(_, node)| node.slots.as_ref()).flat_map(probe::uncommitted);
         let stored: BTreeSet<Key> = stored.chain(entry).filter_map(|payload| Key::decode(&payload)).collect();
-        last.retain(|key| !stored.contains(key));
+        last.retain(|key| !stored.contains(key) && !self.checker.may_be_deleted(&self.checker.messages[key]));
         if !last.is_empty() {
             self.checker.report(format!("node {at} deletes slot {slot}, and with it the last copy of {last:?}"));
         }

@@ -10,7 +10,7 @@ use bytestring::ByteString;
 use mesh::{
     LANES, NodeId, Responder, View,
     room::RoomKey,
-    slot::{Effect, Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
+    slot::{Answer, Effect, Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
     wire::request::Seats,
 };
 use persistence::Query;
@@ -28,7 +28,7 @@ use crate::{
     shard::{
         context::Context,
         counters::{Tally, note_dropped},
-        message::{Message, SlotEvent, SlotRequest, StoreMessage},
+        message::{Deletion, Message, SlotEvent, SlotRequest, StoreMessage},
         room::Rooms,
     },
     util::clock,
@@ -39,6 +39,8 @@ mod store;
 
 /// Maximum bytes of history in one reply. As JSON this stays below the 4 MiB that may be queued for a polling session.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The shard number in the request id of a deletion, whose reply goes to no socket. No shard has this number.
+const DELETION: u8 = u8::MAX;
 
 /// The slots of a shard, with their connections to the store and the mesh.
 pub(super) struct SlotDriver {
@@ -50,6 +52,8 @@ pub(super) struct SlotDriver {
     peer_requests: Slab<Responder>,
     /// The reply channels of requests for the progress of the slot handover during a drain.
     handover_replies: Vec<oneshot::Sender<Handover>>,
+    /// The reply channels of pending deletions, indexed by the token given to `Slots`.
+    deletions: Slab<oneshot::Sender<Deletion>>,
     gauges: Gauges,
 }
 
@@ -188,6 +192,14 @@ impl SlotDriver {
         self.slots.handle_fetched(read, body, clock::wall_ms());
     }
 
+    pub(super) fn delete_history(&mut self, room: RoomKey, to: oneshot::Sender<Deletion>, now: Instant) {
+        if !self.slots.can_delete() {
+            return reply(to, Deletion::Unsupported);
+        }
+        let ask = RequestId { shard: DELETION, token: self.deletions.insert(to) as u64 };
+        self.slots.handle_delete(room, ask, now, clock::wall_ms());
+    }
+
     pub(super) fn replica_set(&self, slot: u16) -> Seats {
         self.slots.seats(slot)
     }
@@ -211,6 +223,7 @@ impl SlotDriver {
             store: StoreClient::new(env),
             peer_requests: Slab::new(),
             handover_replies: Vec::new(),
+            deletions: Slab::new(),
             gauges: Gauges::default(),
         }
     }
@@ -266,10 +279,15 @@ impl SlotDriver {
             Output::Presence { shard, room, change } => {
                 return Some((shard, SlotEvent::PresenceChange { room, change }));
             }
+            Output::Answer { ask: RequestId { shard: DELETION, token }, answer: Answer::Published(result) } => {
+                if let Some(to) = usize::try_from(token).ok().and_then(|id| self.deletions.try_remove(id)) {
+                    reply(to, result.map_or_else(Deletion::Refused, |_| Deletion::Committed));
+                }
+            }
             Output::Answer { ask, answer } => return Some((ask.shard, SlotEvent::Answer { token: ask.token, answer })),
             Output::Send { to, lane, frame } => outgoing.send_to_peer(to, lane, frame),
             Output::Toss { to, lane, frame } => outgoing.send_best_effort(to, lane, frame),
-            Output::Append { frame, bytes } => self.store.append(&frame, bytes),
+            Output::Append { frame, bytes } => self.store.apply(&frame, bytes, tally),
             Output::Read { read, room, after, upto, count, newest, size } => {
                 let [limit, keep] = [count, size].map(|count| usize::try_from(count).unwrap_or(usize::MAX));
                 let (slot, room, max_bytes) = (room.slot(), room.as_bytes().clone(), READ_BYTES_MAX);

@@ -6,16 +6,12 @@
 
 use std::{fmt, sync::Arc};
 
-use super::{Ack, Args, Code, Emitter, Refused, Socket};
-use crate::{
-    shard::{
-        context::Context,
-        gateway::Requester,
-        message::{HandlerMessage, Message},
-    },
-    state::anti_entropy,
+use super::{Ack, Args, Emitter, Socket};
+use crate::shard::{
+    context::Context,
+    gateway::Requester,
+    message::{HandlerMessage, Message},
 };
-use mesh::room::RoomKey;
 use protocol::socket_id::{self, Place};
 
 /// A handle to a running node. It is cheap to clone, and can be kept for later use on any thread.
@@ -70,19 +66,6 @@ impl Node {
     /// Whether a namespace is the Admin UI's.
     pub(crate) fn is_admin_ui(&self, namespace: &str) -> bool {
         self.context.is_admin_ui(namespace)
-    }
-
-    /// Deletes a room's history up to `until_ms` (Unix milliseconds). Returns the names of the nodes that have not
-    /// confirmed it yet.
-    ///
-    /// # Errors
-    /// The limit on tombstones is reached. Nothing was deleted.
-    pub(crate) async fn delete_history(&self, room: &RoomKey, until_ms: u64) -> Result<Vec<String>, Refused> {
-        // Use a later time than the room's previous deletion, so that each deletion produces a new epoch.
-        let until_ms = until_ms.max(self.context.tombstones.deleted_before(room) + 1);
-        let tombstone = (room.namespace().to_owned(), room.room().to_owned(), until_ms);
-        let unconfirmed = anti_entropy::broadcast(&self.context, &*self.context.tombstones, tombstone).await;
-        unconfirmed.ok_or_else(|| Refused::new(Code::LimitReached, "too many rooms have deleted history"))
     }
 
     /// Whether a name is a socket id of this cluster, connected or not, including the form that Engine.IO 3 clients

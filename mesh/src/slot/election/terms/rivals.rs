@@ -5,15 +5,19 @@
 //! down.
 //!
 //! Invariant: both owners rank the epochs alike (`Term::outranks`), by the terms in these messages and not by earlier
-//! ones.
+//! ones. An owner accepts a merge only if it also wins without the members that have not confirmed its term.
 
 use std::{collections::HashSet, time::Instant};
 
 use super::{Terms, Transition};
 use crate::{
     slot::{context::Context, election::term_state::OwnerState, partition::Merge, pubsub::OpenSlots},
-    wire::triple::{Incarnation, Known, Term, TermMessage},
+    wire::triple::{Incarnation, Known, ReplicaSet, Term, TermMessage},
 };
+
+/// An owner drops a witness that has not confirmed its term after this many offers to merge, of which one comes per
+/// tick.
+const IGNORED_YIELDS_MAX: u32 = 30;
 
 impl Terms {
     /// The term of another epoch of the slot, if one is known.
@@ -57,6 +61,18 @@ impl Terms {
             // Ignoring the offer to merge is safe: the other owner repeats it.
             return Transition::Stay;
         }
+        if let Some(owner_state) = self.as_owner_mut(number) {
+            // An owner that was alone names its members without their votes, and they may be in the other epoch.
+            let replica = term.triple.replica.filter(|_| owner_state.acked.is_some());
+            let witness = term.triple.witness.filter(|_| owner_state.witness_confirmed);
+            let confirmed = Term { triple: ReplicaSet { replica, witness, ..term.triple }, ..term };
+            if !confirmed.outranks(theirs) {
+                // The failover check replaces a replica that does not confirm.
+                owner_state.ignored_yields += 1;
+                let drops_witness = replica.is_some() && owner_state.ignored_yields > IGNORED_YIELDS_MAX;
+                return if drops_witness { self.propose(number, confirmed.triple, now, cx) } else { Transition::Stay };
+            }
+        }
         if term.id.number > theirs.id.number {
             if let Some(owner_state) = self.as_owner_mut(number) {
                 // The other epoch accepts no more writes, so this one no longer needs a quorum.
@@ -84,7 +100,10 @@ impl Terms {
         let Some(state) = self.get(number) else { return false };
         let term = state.term;
         let free = |owner_state: &&OwnerState| {
-            owner_state.merge.is_none() && !owner_state.scanning_disk && state.voted.is_none()
+            owner_state.merge.is_none()
+                && !owner_state.scanning_disk
+                && !owner_state.is_sorting()
+                && state.voted.is_none()
         };
         let Some(owner_state) = state.as_owner().filter(free) else { return false };
         let other = into.triple.owner == from && into.id.lineage != term.id.lineage;
@@ -92,10 +111,10 @@ impl Terms {
             return false;
         }
         // Reuse the earlier base, so that each frame keeps its sequence number if the merge restarts with another
-        // target.
+        // target. A removal changes the numbering.
         let (named, fresh) = (owner_state.merge_base, cx.scans.merge_base(number));
         if let Some(owner_state) = self.as_owner_mut(number) {
-            owner_state.merge_base = if named == 0 { fresh } else { named };
+            owner_state.merge_base = if named == 0 || cx.disk.removals().has_any(number) { fresh } else { named };
             owner_state.merge = Some(Merge::new(into, known, HashSet::new(), owner_state.merge_base));
         }
         // A silent subscriber may already be in the other epoch, with clients that received frames of this one.

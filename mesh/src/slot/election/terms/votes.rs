@@ -54,6 +54,13 @@ impl Terms {
         let Some(term_state) = self.get_mut(number).filter(|term_state| term_state.voted.is_none()) else {
             return Transition::Stay;
         };
+        if cx.timers.is_late(now) {
+            cx.liveness.note_resumed(now);
+        }
+        if cx.liveness.has_just_resumed(now) {
+            // Another member may have proposed a term meanwhile. A second proposal would split the vote.
+            return Transition::Stay;
+        }
         let id = TermId { number: above.max(term_state.term.id.number) + 1, ..term_state.term.id };
         let next = Term { id, parent: term_state.term.id, triple: replica_set };
         term_state.voted = Some((next, now));
@@ -186,10 +193,10 @@ impl Terms {
         let Some(term_state) = self.get_mut(number) else { return };
         let is_ours = term_state.term.id.lineage == theirs.id.lineage;
         let Some(owner_state) = term_state.as_owner_mut() else { return };
-        if is_ours {
-            owner_state.in_other_epoch = owner_state.in_other_epoch.filter(|(incarnation, _)| *incarnation != from);
-        } else if theirs.triple.has(from) && theirs.triple.owner != from {
-            owner_state.in_other_epoch = Some((from, now));
+        let is_elsewhere = !is_ours && theirs.triple.has(from) && theirs.triple.owner != from;
+        if is_ours || is_elsewhere {
+            owner_state.in_other_epoch.retain(|(incarnation, _)| incarnation.node != from.node);
+            owner_state.in_other_epoch.extend(is_elsewhere.then_some((from, now)));
         }
     }
 
@@ -236,7 +243,7 @@ impl Terms {
         let id = TermId { number: above + 1, lineage: self.new_lineage_id() };
         // If a competing epoch exists, one of the two must merge into the other. Recruit no replica until then.
         let alone = ReplicaSet { owner: cx.me(), replica: None, witness: None };
-        let apart = before.as_ref().and_then(|term_state| term_state.as_owner()?.in_other_epoch);
+        let apart = before.as_ref().and_then(|term_state| term_state.as_owner()?.in_other_epoch.first());
         let is_one_of_two = rival.is_some() || apart.is_some();
         let term = Term::first(id, if is_one_of_two { alone } else { wanted });
         let still = before.as_ref().and_then(|term_state| term_state.as_owner()?.missing_quorum);

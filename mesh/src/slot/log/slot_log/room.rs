@@ -39,6 +39,9 @@ impl SlotRoom {
     /// Fills the room from a backfill page. Newer frames that were replicated meanwhile stay after those of the page.
     pub(crate) fn refill(&mut self, last: u64, newest_ms: u64, frames: Vec<Arc<Frame>>, limits: &Limits) {
         let newer: Vec<Arc<Frame>> = self.log.range(last, u64::MAX).cloned().collect();
+        // The page's frames are useless if later ones were not cached, as after a deletion.
+        let is_adjacent = newer.first().map_or(self.last <= last || self.newest_ms == 0, |next| next.prev <= last);
+        let (frames, last) = if is_adjacent { (frames, last) } else { (Vec::new(), self.last) };
         self.log.clear();
         for frame in frames.into_iter().chain(newer) {
             self.log.push(frame, limits);

@@ -55,6 +55,10 @@ impl SlotLog {
 
     /// Adds a replicated or inherited frame to the deduplication state.
     pub(crate) fn record_publish(&mut self, frame: &Frame, now: Instant) {
+        if frame.is_copy() {
+            // A resend must get the position that the first attempt got.
+            return;
+        }
         let stamp = Position { lineage: frame.lineage, n: frame.n };
         self.origins.record(frame.origin, Ok(stamp), now);
         if frame.is_maybe_duplicate() {

@@ -39,6 +39,7 @@ impl Subscriber {
         }
         slot_log.rooms.values_mut().for_each(|room| room.nodes.clear());
         slot_log.leases.clear();
+        slot_log.reveal_jump();
         subscriber
     }
 

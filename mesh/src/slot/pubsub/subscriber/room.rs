@@ -112,7 +112,7 @@ impl Subscription {
     }
 
     pub(crate) fn room_state(&self) -> RoomState {
-        RoomState { lineage: self.lineage.unwrap_or(0), head: self.head, last: self.last }
+        RoomState { lineage: self.lineage.unwrap_or(0), head: self.head, last: self.last, is_moved: false }
     }
 
     /// Accepts a frame if it directly follows the room's last one.

@@ -21,6 +21,7 @@ use crate::{
         partition::Merge,
     },
     wire::{
+        message::Origin,
         request::{Part, Seats},
         triple::{Incarnation, Known},
     },
@@ -36,7 +37,7 @@ pub(crate) struct Offer {
     /// The current step; `BackfillStep::Done` before the offer has started.
     pub(super) step: BackfillStep,
     known: Known,
-    positions: HashSet<(u64, u64)>,
+    origins: HashSet<Origin>,
     pub(crate) merge: Option<Merge>,
 }
 
@@ -80,7 +81,7 @@ impl Backfill {
             begins_at: now + DELAY,
             step: BackfillStep::Done,
             known: Known::default(),
-            positions: HashSet::new(),
+            origins: HashSet::new(),
             merge: None,
         });
         if offer.step == BackfillStep::Done && offer.begins_at <= now {
@@ -127,11 +128,10 @@ impl Backfill {
                     self.offers.remove(&number);
                     return;
                 }
-                offer.step =
-                    if starts.is_exhaustive(u64::MAX) { BackfillStep::Merge } else { BackfillStep::Compare(0) };
+                offer.step = BackfillStep::Compare(0);
             }
             Some(Page::Disk(scanned)) => {
-                offer.positions.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
+                offer.origins.extend(scanned.frames.iter().map(|frame| frame.origin));
                 offer.step = if scanned.next == 0 { BackfillStep::Merge } else { BackfillStep::Compare(scanned.next) };
             }
             // The request is repeated at the next tick.
@@ -140,11 +140,11 @@ impl Backfill {
         if offer.step != BackfillStep::Merge {
             return self.requests.enqueue(number);
         }
-        let (known, positions) = (offer.known, std::mem::take(&mut offer.positions));
+        let (known, origins) = (offer.known, std::mem::take(&mut offer.origins));
         let base = cx.scans.merge_base(number);
         let Some(into) = terms.term(number) else { return };
         if let Some(offer) = self.offers.get_mut(&number) {
-            offer.merge = Some(Merge::new(into, known, positions, base));
+            offer.merge = Some(Merge::new(into, known, origins, base));
         }
         self.continue_merge(number, terms, cx);
     }

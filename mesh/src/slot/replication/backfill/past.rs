@@ -2,8 +2,8 @@
 //!
 //! A node that restarts or comes from another epoch may hold frames that the owner lacks. Before its disk is rewritten,
 //! it merges those frames into the owner's log, as after a partition. Usually there are none, and the owner's term
-//! history proves that. If that history is incomplete, because the owner started from a disk or an unfinished backfill,
-//! the replica first lists the owner's stored frames.
+//! history proves that. Otherwise the replica first lists the owner's stored frames, which may include those of
+//! another disk with the same messages.
 //!
 //! Invariants:
 //! - Frames committed meanwhile are buffered and written afterwards.
@@ -61,17 +61,17 @@ impl Backfill {
         if cx.disk.adopt(number, slot_log.term.lineage, &known, &mut cx.outputs) {
             return self.finish_reconcile(number, terms, cx);
         }
-        if copy.step == BackfillStep::Disk(0) && !slot_log.starts.is_exhaustive(slot_log.last_offset) {
-            (copy.step, copy.positions) = (BackfillStep::Compare(0), HashSet::new());
+        if copy.step == BackfillStep::Disk(0) {
+            (copy.step, copy.origins) = (BackfillStep::Compare(0), HashSet::new());
             return;
         }
-        let positions = std::mem::take(&mut copy.positions);
+        let origins = std::mem::take(&mut copy.origins);
         copy.step = BackfillStep::Merge;
         let base = cx.scans.merge_base(number);
         let Some(state) = terms.get_mut(number) else { return };
         let term = state.term;
         if let Some(copy) = state.as_replica_mut() {
-            copy.merge = Some(Box::new(Merge::new(term, known, positions, base)));
+            copy.merge = Some(Box::new(Merge::new(term, known, origins, base)));
         }
         self.continue_merge(number, terms, cx);
     }

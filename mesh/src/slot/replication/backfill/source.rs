@@ -51,7 +51,8 @@ pub(crate) fn serve_page(
         BackfillStep::Rooms(after) => RoomsPage::of(slot_log, &after, since).encode(),
         BackfillStep::Starts => RoomsPage::starts_of(slot_log).encode(),
         BackfillStep::Disk(after) => {
-            return cx.scans.start(slot, after, ScanPurpose::Peer(request, slot), &mut cx.outputs);
+            cx.scans.start(slot, after, ScanPurpose::Peer(request, slot), &mut cx.outputs);
+            return;
         }
         BackfillStep::CheckReplica | BackfillStep::Compare(_) | BackfillStep::Merge | BackfillStep::Done => {
             return refuse(request, cx);

@@ -58,10 +58,19 @@ pub(super) struct MessageRecord {
     /// The publisher stayed on a healthy node until the reply, so the latency check applies.
     pub(super) undisturbed: bool,
     pub(super) attempts: u32,
+    /// A sort gave the message a new position.
+    pub(super) sorted: bool,
     /// The incarnations that stored the message, at any position, and have not deleted it.
     pub(super) holders: BTreeSet<(usize, u64)>,
     /// The incarnations that ever held the message.
     pub(super) held: BTreeSet<(usize, u64)>,
+}
+
+/// A request to delete a room's history.
+pub(super) struct Deletion {
+    pub(super) room: usize,
+    pub(super) sent: Ms,
+    pub(super) acked: Option<Ms>,
 }
 
 /// The guarantees that a run must meet.
@@ -89,6 +98,9 @@ pub(super) struct Checker {
     pub(super) crashes: Vec<Ms>,
     /// The number of acked messages that were lost permissibly, because no holder survived.
     pub(super) lost: usize,
+    pub(super) deletions: Vec<Deletion>,
+    /// No clock was set, so merged history must be in the true order of publication.
+    pub(super) clocks_agree: bool,
 }
 
 impl Checker {
@@ -102,6 +114,8 @@ impl Checker {
             violations: Vec::new(),
             crashes: Vec::new(),
             lost: 0,
+            deletions: Vec::new(),
+            clocks_agree: true,
         }
     }
 
@@ -151,9 +165,15 @@ impl Checker {
             }
             let range = (segment.lineage, segment.after + 1)..=(segment.lineage, upto);
             let was: Vec<(u64, Key)> = self.delivered[room].range(range).map(|(place, key)| (place.1, *key)).collect();
-            if let Some(missed) =
-                was.iter().find(|frame| !segment.seen.contains(frame) && !segment.known.contains(&frame.1))
-            {
+            // A join after a sort has a message only at its new position.
+            let has_moved = |key: &Key| {
+                self.messages
+                    .get(key)
+                    .is_some_and(|record| record.sorted && segment.seen.iter().any(|(_, seen)| seen == key))
+            };
+            if let Some(missed) = was.iter().find(|frame| {
+                !segment.seen.contains(frame) && !segment.known.contains(&frame.1) && !has_moved(&frame.1)
+            }) {
                 let (after, last) = (segment.after, segment.last());
                 self.report(format!(
                     "gap undetected: member {member} of room {room} saw {after}..{last} of epoch {:x}{} without \
@@ -193,11 +213,18 @@ impl Checker {
         }
         for (key, record) in self.messages.iter().filter(|(_, record)| record.room == room) {
             let Some((stamp, acked)) = record.ack else { continue };
+            // The ack may still have been on its way to the publisher at the crash.
             let late = |crash: &Ms| {
-                self.rules.loss_window.is_some_and(|loss_window| *crash >= acked && *crash <= acked + loss_window)
+                self.rules
+                    .loss_window
+                    .is_some_and(|loss_window| *crash >= record.first_sent && *crash <= acked + loss_window)
             };
             match at.get(key).map(Vec::as_slice) {
-                Some([place]) if place.0 == stamp.lineage && place.1 != stamp.n => {
+                Some(_) if self.must_be_deleted(record, acked) => {
+                    found.push(format!("undeleted: {key:?} in room {room}"));
+                }
+                None if self.may_be_deleted(record) => {}
+                Some([place]) if place.0 == stamp.lineage && place.1 != stamp.n && !record.sorted => {
                     found.push(format!("moved: {key:?} was acked as {stamp:?} and is at {place:?} of room {room}"));
                 }
                 Some(_) => {}
@@ -222,10 +249,37 @@ impl Checker {
         }
         self.violations.extend(found);
         self.check_order(room, history);
+        if self.clocks_agree {
+            self.check_publication_order(room, history);
+        }
+    }
+
+    pub(super) fn may_be_deleted(&self, record: &MessageRecord) -> bool {
+        let mut deletions = self.deletions.iter().filter(|deletion| deletion.room == record.room);
+        deletions.any(|deletion| deletion.acked.is_none_or(|acked| record.first_sent <= acked))
+    }
+
+    fn must_be_deleted(&self, record: &MessageRecord, acked: Ms) -> bool {
+        let mut deletions = self.deletions.iter().filter(|deletion| deletion.room == record.room);
+        deletions.any(|deletion| deletion.acked.is_some() && acked < deletion.sent)
+    }
+
+    /// Checks that no message follows one that was sent after its ack, across all publishers and epochs.
+    fn check_publication_order(&mut self, room: usize, history: &[(LogPosition, Key)]) {
+        let mut latest = None;
+        for (_, key) in history {
+            let Some(record) = self.messages.get(key) else { continue };
+            if let Some(((sent, before), (_, acked))) = latest.zip(record.ack)
+                && acked < sent
+            {
+                self.violations.push(format!("unsorted: room {room}: {before:?} before {key:?}"));
+            }
+            latest = latest.max(Some((record.first_sent, *key)));
+        }
     }
 
     /// Checks that a message acked before another was sent precedes it, for one publisher within one epoch. Merged
-    /// messages are exempt, because they are appended after the existing ones.
+    /// messages are exempt, because their order depends on clocks.
     fn check_order(&mut self, room: usize, history: &[(LogPosition, Key)]) {
         let mut newest: BTreeMap<(u64, u32), (u64, Key)> = BTreeMap::new();
         for (place, key) in history {
@@ -235,6 +289,7 @@ impl Checker {
                 && record.attempts == 1
                 && self.messages.get(before).is_some_and(|before| {
                     before.attempts == 1
+                        && (!before.sorted || before.ack.is_some_and(|(stamp, _)| stamp.lineage == place.0))
                         && record.ack.is_some_and(|(stamp, at)| stamp.lineage == place.0 && at < before.first_sent)
                 })
             {

@@ -64,6 +64,8 @@ pub(super) enum ClientRequest {
     Join(usize),
     /// A history read by the checker.
     Reading,
+    /// The deletion with this index in the checker.
+    Delete(usize),
 }
 
 impl Simulation {
@@ -308,6 +310,10 @@ impl Simulation {
                         self.schedule(wait, Event::Join(client));
                     }
                 }
+            }
+            (ClientRequest::Delete(index), Answer::Published(result)) => {
+                self.checker.deletions[index].acked = result.ok().map(|_| self.now);
+                self.count(if result.is_ok() { "deletions" } else { "failed deletions" });
             }
             (ClientRequest::Reading, Answer::History(result)) => drop(self.readings.insert((node, token), result)),
             (asked, answer) => self.checker.report(format!("unexpected reply to {asked:?}: {answer:?}")),

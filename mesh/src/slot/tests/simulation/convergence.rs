@@ -52,6 +52,9 @@ impl Simulation {
             if probe::offered(slots) > 0 {
                 unconverged.push(format!("N{at} has unreconciled frames of slots that other nodes own"));
             }
+            if probe::owned_terms(slots).any(|(slot, _)| !slots.cx.disk.is_sorted(slot)) {
+                unconverged.push(format!("N{at} owns unsorted slots"));
+            }
             match probe::incomplete(slots) {
                 0 => {}
                 rooms => unconverged.push(format!("N{at} is missing frames of {rooms} rooms")),

@@ -147,6 +147,7 @@ impl Simulation {
     fn set_clock(&mut self, at: usize) {
         let clock = i64::try_from(self.rng.below(2 * CLOCK_MAX)).unwrap() - i64::try_from(CLOCK_MAX).unwrap();
         self.count("set clocks");
+        self.checker.clocks_agree = false;
         self.trace.note(self.now, at, "clock is set", &[], || format!("to {clock} ms from the true time"));
         self.nodes[at].clock = clock;
     }
@@ -278,6 +279,8 @@ impl Simulation {
     pub(super) fn end_faults(&mut self) {
         self.trace.note(self.now, 0, "all faults end", &[], String::new);
         self.network.blocked.clear();
+        // These links carry traffic again, so their idle timeouts must not fire.
+        self.agenda.retain(|_, event| !matches!(event, Event::Idle { .. }));
         for at in 0..self.nodes.len() {
             self.nodes[at].full.clear();
             self.set_storage(at, true);

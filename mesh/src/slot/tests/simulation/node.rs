@@ -42,6 +42,7 @@ pub(super) enum Input {
     Publish { room: usize, key: Key, ids: bool, ask: RequestId },
     PublishVolatile { room: usize, number: u64 },
     Join { room: usize, want: Want, ask: RequestId },
+    Delete { room: usize, ask: RequestId },
     Leave { room: usize, shard: u8 },
     History { room: usize, want: Want, ask: RequestId },
 }
@@ -297,6 +298,7 @@ impl Simulation {
             Input::Join { room, want, ask: request_id } => {
                 slots.handle_join(&rooms[room].clone(), want, request_id, now, now_ms);
             }
+            Input::Delete { room, ask } => slots.handle_delete(rooms[room].clone(), ask, now, now_ms),
             Input::Leave { room, shard } => slots.handle_leave(&rooms[room].clone(), shard, now),
             Input::History { room, want, ask: request_id } => {
                 slots.handle_history(&rooms[room].clone(), want, request_id, now_ms);
@@ -371,11 +373,15 @@ impl Simulation {
                 self.nodes[at].holds.entry(frame.slot).or_default().insert(place);
                 if let Some(record) = Key::decode(&frame.payload).and_then(|key| self.checker.messages.get_mut(&key)) {
                     record.holders.insert((at, generation));
+                    record.sorted |= frame.is_copy();
                     record.held.insert((at, generation));
                 }
                 self.trace.note(now, at, "keeps", &[frame.lineage, frame.n], || {
                     format!("{:?} n {} of {:x}", Key::decode(&frame.payload), frame.n, frame.lineage)
                 });
+                if frame.is_copy() {
+                    self.count("copies");
+                }
                 self.nodes[at].store.write(Write::Frame(frame), now);
             }
             Output::Forget { slot } => {

@@ -83,6 +83,7 @@ impl Simulation {
     fn replace_each_disk(&mut self) -> Option<()> {
         for at in 0..3 {
             self.wait_until_safe()?;
+            self.check_archive();
             let away = 200 + self.rng.below(4_000);
             self.crash(at, away, true);
             self.pass(away).then_some(())?;

@@ -91,6 +91,17 @@ const RUNS: &[Run] = &[
     Run { name: "full-lanes", plan: |_| full_lanes(), script: Simulation::inject_random_faults },
     Run { name: "drain-unheard", plan: |_| blocked_lane(), script: Simulation::drain_witness_unnoticed },
     Run { name: "halves", plan: |_| halves(), script: Simulation::partition_in_halves },
+    Run {
+        name: "two-disks-return",
+        plan: |_| Plan { rooms: 6, slots: 2, publishers: 8, ..black_out() },
+        script: Simulation::return_two_disks,
+    },
+    Run {
+        name: "cut-deletions",
+        plan: |_| Plan { rules: LENIENT, ..several() },
+        script: Simulation::delete_while_partitioned,
+    },
+    Run { name: "heal-stall", plan: |_| Plan { rules: LENIENT, ..several() }, script: Simulation::stall_while_healing },
     Run { name: "black-out", plan: |_| black_out(), script: Simulation::black_out },
     Run { name: "replace-disks", plan: |_| filled(), script: |sim| _ = sim.replace_disks() },
     Run {
@@ -709,6 +720,25 @@ fn lost_and_late_messages_violate_no_guarantee() {
 fn overlapping_faults_violate_no_guarantee() {
     let sums = check("storm", 1..9);
     assert!(sums["acked"] > 1_000 && sums["pauses"] > 5 && sums["terms"] > 20, "{sums:?}");
+}
+
+#[test]
+fn merged_history_has_each_message_once_and_in_order_unless_it_was_deleted() {
+    for name in ["two-disks-return", "cut-deletions"] {
+        let sums = check(name, SEEDS);
+        assert!(sums["copies"] > 100 && sums["deletions"] >= 5, "{name}: {sums:?}");
+    }
+}
+
+#[test]
+fn the_majority_keeps_its_epoch_when_one_of_its_nodes_stalls_during_a_merge() {
+    assert_eq!(check("heal-stall", 1..21)["pauses"], 20);
+}
+
+/// In these seeds two epochs receive the same publish: one after a long pause, or one with a full disk.
+#[test]
+fn a_publish_that_reached_two_epochs_is_neither_misplaced_nor_refused() {
+    assert!(check("jumpy", 88..89)["pauses"] > 0 && check("storm", 373..374)["full disks"] > 0);
 }
 
 /// The entry point of `cargo xtask sim slot`.

@@ -48,7 +48,11 @@ impl Content {
             Write::Frame(frame) => {
                 let head = self.heads.entry(frame.slot).or_default();
                 *head = frame.n.max(*head);
-                self.frames.entry(frame.slot).or_default().insert(frame.n, frame);
+                let frames = self.frames.entry(frame.slot).or_default();
+                if let Some(removed) = frame.removes() {
+                    frames.retain(|n, other| other.room != frame.room || !removed.contains(n));
+                }
+                frames.insert(frame.n, frame);
             }
             Write::Marker(slot, marker) => drop(self.markers.insert(slot, marker)),
             Write::Forget(slot) => drop((self.frames.remove(&slot), self.markers.remove(&slot))),

@@ -44,8 +44,22 @@ impl StoreClient {
         StoreClient { context: env.context.clone(), shard: env.shard, appends: Vec::new(), losses: 0 }
     }
 
+    /// Queues a frame for the store, and removes the frames that it replaces or deletes.
+    pub(super) fn apply(&mut self, frame: &Frame, body: Bytes, tally: &mut Tally) {
+        let Some(offsets) = frame.removes() else { return self.append(frame, body) };
+        // A crash can separate the two writes. It must neither lose a message nor keep deleted ones behind their
+        // deletion.
+        let (before, after) = if frame.is_deletion() { (None, Some(body)) } else { (Some(body), None) };
+        before.into_iter().for_each(|body| self.append(frame, body));
+        self.flush(tally);
+        if let Err(error) = self.context.store.forget_range(frame.slot, frame.room.as_bytes(), &offsets) {
+            tracing::error!(%error, slot = frame.slot, "failed to remove messages from a room's history");
+        }
+        after.into_iter().for_each(|body| self.append(frame, body));
+    }
+
     /// Queues a frame for the store. `body` is the encoded frame.
-    pub(super) fn append(&mut self, frame: &Frame, body: Bytes) {
+    fn append(&mut self, frame: &Frame, body: Bytes) {
         let room = frame.room.as_bytes().clone();
         self.appends.push(Record { slot: frame.slot, room, n: frame.n, time_ms: frame.time_ms, body });
     }

@@ -1,0 +1,123 @@
+// History after two nodes return with old disks, after deletions, and after data directories are copied back.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { cpSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { isDeepStrictEqual } from "node:util";
+import { freshRoom, range } from "./lib/client.mjs";
+import { starling, startCluster } from "./lib/cluster.mjs";
+import { until } from "./lib/wait.mjs";
+
+const WAIT_MS = 60_000;
+
+async function start(t, size, environment = {}) {
+  const cluster = await startCluster(size, [], environment);
+  t.after(() => cluster.stop());
+  return { nodes: cluster.nodes, directory: (node) => join(cluster.folder, node.name) };
+}
+
+/** Calls the API. A slot that has no owner yet requests a retry. */
+async function call(node, path, body, method) {
+  let reply;
+  const attempt = async () => {
+    reply = await (await node.ask(`/api/${path}`, body && JSON.stringify(body), undefined, method)).json();
+    return !["overloaded", "timeout"].includes(reply.code);
+  };
+  await until(attempt, WAIT_MS, () => `a reply to ${path}`);
+  assert.equal(reply.code, undefined);
+  return reply;
+}
+
+async function publish(node, rooms, numbers) {
+  const positions = [];
+  for (const n of numbers) {
+    const send = (room) => call(node, "publish", { room, event: "m", args: [n], id: `${n}` });
+    positions.push(...(await Promise.all(rooms.map(send))));
+  }
+  return positions;
+}
+
+const forget = (node, rooms) => Promise.all(rooms.map((room) => call(node, `rooms/${room}/history`, undefined, "DELETE")));
+const all = (nodes, method, ...args) => Promise.all(nodes.map((node) => node[method](...args)));
+const freshRooms = () => range(0, 12).map(freshRoom);
+
+/** Waits until the owner of each room reports a replica in sync, and the cluster is safe. */
+async function replicated(node, rooms) {
+  const inSync = async (room) => (await call(node, `rooms/${room}`)).replica_whole;
+  const holds = async () => (await Promise.all(rooms.map(inSync))).every(Boolean) && (await node.cluster()).safe_to_lose_one;
+  await until(holds, WAIT_MS, () => "two copies of each room");
+}
+
+async function converges(node, rooms, expected) {
+  let found;
+  const numbers = async (room) => (await call(node, `rooms/${room}/history?limit=100`)).items.map(({ args }) => args[0]);
+  const holds = async () => {
+    found = await Promise.all(rooms.map(numbers));
+    return found.every((history) => isDeepStrictEqual(history, expected));
+  };
+  await until(holds, WAIT_MS, () => `${expected} in each room, not ${JSON.stringify(found)}`);
+}
+
+test("disks that return late add their messages once and in order, unless those were deleted", async (t) => {
+  const { nodes } = await start(t, 3, { STARLING_STORE__HISTORY__SIZE: "6" });
+  const [[stays, ...leave], kept, deleted] = [nodes, freshRooms(), freshRooms()];
+  const rooms = [...kept, ...deleted];
+  await publish(stays, rooms, range(0, 4));
+  await replicated(stays, rooms);
+  await all(nodes, "stop");
+  await all(nodes, "start");
+  await replicated(stays, rooms);
+  await all(leave, "stop", "SIGKILL");
+  await forget(stays, deleted);
+  await publish(stays, rooms, range(4, 8));
+  await all(leave, "start");
+  await replicated(stays, rooms);
+  await converges(stays, kept, range(2, 8));
+  await converges(stays, deleted, range(4, 8));
+});
+
+test("a deletion holds when an older export is restored beside newer ones", async (t) => {
+  const { nodes, directory } = await start(t, 3);
+  const [kept, deleted] = [freshRooms(), freshRooms()];
+  const history = (verb, node) =>
+    execFileSync(starling(), ["history", verb, `${directory(node)}.jsonl`, "--data-dir", directory(node)], { stdio: "pipe" });
+  await publish(nodes[0], [...kept, ...deleted], [1, 2]);
+  await nodes[2].stop();
+  await forget(nodes[0], deleted);
+  await publish(nodes[0], [...kept, ...deleted], [3]);
+  await all(nodes, "stop");
+  for (const node of nodes) {
+    history("export", node);
+    rmSync(directory(node), { recursive: true });
+    history("import", node);
+  }
+  await all(nodes, "start");
+  await replicated(nodes[0], [...kept, ...deleted]);
+  await converges(nodes[2], kept, [1, 2, 3]);
+  await converges(nodes[2], deleted, [3]);
+});
+
+for (const size of [1, 3]) {
+  test(`data directories that are copied back repeat no position in a cluster of ${size}`, async (t) => {
+    const { nodes, directory } = await start(t, size);
+    const rooms = [freshRoom()];
+    const restart = async (from, to) => {
+      if (size > 1) await replicated(nodes[0], rooms);
+      await all(nodes, "stop");
+      for (const path of nodes.map(directory)) {
+        rmSync(path + to, { recursive: true, force: true });
+        cpSync(path + from, path + to, { recursive: true });
+      }
+      await all(nodes, "start");
+    };
+    await publish(nodes[0], rooms, [1]);
+    await restart("", "-copy");
+    const [lost] = await publish(nodes[0], rooms, [2]);
+    await restart("-copy", "");
+    const [next] = await publish(nodes[0], rooms, [3]);
+    assert.ok(next.epoch !== lost.epoch || next.offset > lost.offset, JSON.stringify([lost, next]));
+    await converges(nodes[0], rooms, [1, 3]);
+  });
+}
