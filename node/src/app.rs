@@ -148,6 +148,7 @@ async fn run(
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = api::workers::readiness::watch(&context) => Ok(()),
         () = journals::expire(&context) => Ok(()),
+        () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),
         () = memory::watch(&context) => Ok(()),
         () = admin_ui::serve_pages(&context, &services.visits, &services.api_keys) => Ok(()),
         () = socket_backup::replicate(&context, webhooks) => Ok(()),
