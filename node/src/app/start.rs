@@ -15,6 +15,7 @@ use std::{
     io::Write as _,
     sync::{Arc, atomic::AtomicUsize},
     thread::{self, JoinHandle},
+    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -40,13 +41,12 @@ use crate::{
     config::{Config, Extra, StoreKind, preflight},
     extensions::redis,
     platform,
-    policy::Policy,
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
         export::Outbound,
         handler::Handler,
     },
-    state::memory,
+    state::{memory, settings::Settings},
     util::{
         clock, dual_stack,
         mailbox::{self, mailbox},
@@ -111,7 +111,7 @@ pub(super) fn begin(
     earlier: u64,
 ) -> anyhow::Result<Started> {
     preflight::volume(&config)?;
-    let mut opened = open_store(&config)?;
+    let mut opened = open_store(&config, &extra)?;
     opened.generation = opened.generation.max(earlier.saturating_add(1));
     preflight::claim_volume(&config);
     let listeners = platform::listen(dual_stack::bindable(config.server.listen), config.server.shards)
@@ -197,15 +197,19 @@ pub(crate) fn parts_alone(
     let loaded = load(&Sources::of_text(Some(&text)));
     let loaded = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?;
     let (extra, config) = (loaded.extra(), loaded.config);
-    let opened = open_store(&config)?;
+    let opened = open_store(&config, &extra)?;
     let (context, _, mut inboxes) = assemble((config, extra), Arc::new(handler), &opened, (None, None), None)?;
     let slots = slots::restore(&context, &opened, 0)?;
     Ok((context, slots, inboxes.remove(0)))
 }
 
-fn open_store(config: &Config) -> anyhow::Result<Opened> {
-    let policy = Box::new(Policy::new(config));
-    let (retention, max_bytes) = (policy.longest_ttl(), config.store.max_bytes.0);
+fn open_store(config: &Config, extra: &Extra) -> anyhow::Result<Opened> {
+    let settings = Settings::new(config.clone(), extra.clone());
+    // No worker has linked yet, so the store allows for the longest window that one can request.
+    let for_workers = if extra.workers.enabled { settings.worker_retention(u64::MAX) } else { Duration::ZERO };
+    let policy = Box::new(settings.policy);
+    policy.retain_for_workers(for_workers);
+    let (retention, max_bytes) = (policy.longest_ttl().max(for_workers), config.store.max_bytes.0);
     let kind = match config.store.kind {
         StoreKind::Memory => {
             Kind::Memory { retention, max_bytes: memory::history_limit(config), queue_bytes: STORE_QUEUE_BYTES }

@@ -64,7 +64,7 @@ impl Task<'_> {
             match self.collect(&absence).await {
                 // The socket's node may be about to write a newer record.
                 Err(why) if why != RecoveryResult::Ended && absence.live_at().is_some() && clock::now() < deadline => {
-                    sleep(RETRY).await
+                    sleep(RETRY).await;
                 }
                 result => break result?,
             }

@@ -10,7 +10,7 @@ use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
 use crate::{
     config::{Config, Extra, Namespace, Recovery},
-    policy::Policy,
+    policy::{Policy, recovery::RENEW_INTERVAL},
     state::client_limits,
 };
 
@@ -56,6 +56,12 @@ impl Settings {
     /// The longest time that a node takes to notice an unreachable client.
     pub(crate) fn heartbeat(&self) -> Duration {
         self.session.ping_interval + self.session.ping_timeout
+    }
+
+    /// How long messages are retained for the sessions of a worker that requests a recovery window of `millis`.
+    pub(crate) fn worker_retention(&self, millis: u64) -> Duration {
+        // A session's record can be one renewal old, and its client can have been unreachable for one heartbeat.
+        self.extra.workers.recovery_window_for(millis) + RENEW_INTERVAL + self.heartbeat()
     }
 
     /// Whether a recovered socket can be known by an id that points to another shard or node.

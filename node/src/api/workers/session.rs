@@ -22,7 +22,6 @@ use tokio::{
 use super::{directory::Directory, dispatch::Dispatcher};
 use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
-    policy::recovery::RENEW_INTERVAL,
     shard::{context::Context, message::Message},
     util::{clock, dual_stack::canonical, log_limit::warn_limited},
     worker::{
@@ -131,9 +130,7 @@ async fn run(
 fn begin_journal(context: &Context, hello: &Hello) {
     let (journal, settings) = (context.workers.journal(), context.settings());
     if hello.recovery_ms > 0 {
-        // A session's record can be one renewal old, and its client can have been unreachable for one heartbeat.
-        let window = settings.extra.workers.recovery_window_for(hello.recovery_ms);
-        let retention = window + RENEW_INTERVAL + settings.heartbeat();
+        let retention = settings.worker_retention(hello.recovery_ms);
         settings.policy.retain_for_workers(retention);
         journal.retain_for(retention, clock::wall_us());
     }

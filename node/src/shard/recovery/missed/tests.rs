@@ -83,10 +83,10 @@ impl World {
                 self.events.push((frames, self.sent.to_token()));
             }
             Effect::Join(joined) if self.rooms.insert(joined[0].clone()) => {
-                self.checkpoint(Checkpoint { joined, ..Checkpoint::default() })
+                self.checkpoint(Checkpoint { joined, ..Checkpoint::default() });
             }
             Effect::Leave(left) if self.rooms.remove(&left[0]) => {
-                self.checkpoint(Checkpoint { left, ..Checkpoint::default() })
+                self.checkpoint(Checkpoint { left, ..Checkpoint::default() });
             }
             Effect::Join(_) | Effect::Leave(_) | Effect::Disconnect | Effect::Park(_) => {}
         }

@@ -220,7 +220,7 @@ impl Mover<'_> {
                     self.hold(key);
                 }
                 Phase::Offered | Phase::Restoring if since + timeout <= self.now && !is_silent() => {
-                    self.fail(key, WorkerMove::Timeout)
+                    self.fail(key, WorkerMove::Timeout);
                 }
                 // The link of a worker that stays silent ends, and the move then starts again.
                 Phase::Releasing | Phase::Held | Phase::Offered | Phase::Restoring => {}
