@@ -1,10 +1,13 @@
 // Connection state recovery that the cluster holds.
 
 import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
 import { describe, test } from "node:test";
+import { freePorts } from "../../../xtask/e2e/lib/cluster.mjs";
 import * as harness from "./lib/harness.mjs";
 
 const { connect, connectTo, eventually, next, post, range, received } = harness;
+const [{ client: REDIS_PORT }] = await freePorts(1);
 const OPTIONS = { server: { connectionStateRecovery: {} } };
 
 /** Makes a client lose its connection. With `silently` the node does not notice, and goes on sending. */
@@ -202,5 +205,31 @@ describe("recovery on one node", () => {
     await nodes[0].start();
     await eventually(() => starling.nodes.length === 1);
     assert.equal(await reconnect(ann, nodes[0]), "not_retained");
+  });
+});
+
+describe("recovery with the Redis bridge", () => {
+  const bridge = `bridge.redis = { url = "redis://127.0.0.1:${REDIS_PORT}", channels = [{ name = "jobs" }] }`;
+  const nodes = harness.sharedNodes(2, bridge);
+
+  test("a client gets what was published on Redis while it was offline", async () => {
+    const redis = spawn("redis-server", ["--port", REDIS_PORT, "--bind", "127.0.0.1", "--save", ""], {
+      stdio: "ignore",
+    });
+    harness.defer(() => redis.kill("SIGKILL"));
+    const leaders = () => Promise.all(nodes.map((node) => node.metric("starling_bridge_leads")));
+    await eventually(async () => (await leaders()).includes(1));
+    const join = (io) => io.on("connection", (socket) => socket.join("plain"));
+    const worker = await harness.startWorker(nodes, join, OPTIONS);
+    const [ann, bob] = [await connect(nodes[0]), await connect(nodes[0])];
+    await Promise.all([ann, bob].map((each) => settled(each, worker)));
+    for (const data of range(3)) {
+      if (data === 1) await settled(ann, worker).then(() => drop(ann));
+      const message = JSON.stringify({ channel: "plain", event: "n", data });
+      execFileSync("redis-cli", ["-p", REDIS_PORT, "publish", "jobs", message]);
+      await next(bob, "n");
+    }
+    assert.equal(await reconnect(ann, nodes[1]), true);
+    assert.deepEqual(await settled(ann, worker), range(3));
   });
 });

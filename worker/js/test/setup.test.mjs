@@ -150,12 +150,12 @@ describe("a node with keys", () => {
 
   test("a missing key and a key with another role are refused at once", async () => {
     const url = nodes[0].admin;
-    await assert.rejects(useStarling(new Server(), { url }), { code: "link_refused", message: /401/ });
+    await assert.rejects(useStarling(new Server(), { url }), { code: "link_refused", message: /401: .*key/ });
     await assert.rejects(useStarling(new Server(), { url, key: readKey }), { code: "link_refused", message: /403/ });
   });
 
-  test("a worker links with its key", async () => {
-    await startWorker(nodes, echo, { key });
+  test("a worker links with its key, as read from a file", async () => {
+    await startWorker(nodes, echo, { key: `${key}\n` });
     assert.equal(await (await connect(nodes[0])).emitWithAck("echo", 1), 1);
   });
 });

@@ -21,7 +21,7 @@ export interface Dialled {
 export function dial(origin: string, key: string | undefined, signal: AbortSignal): Promise<Dialled> {
   return new Promise((resolve, reject) => {
     const url = new URL("/api/workers/link", origin);
-    const authorization = key ? { authorization: `Bearer ${key}` } : {};
+    const authorization = key ? { authorization: `Bearer ${key.trim()}` } : {};
     const headers = { connection: "Upgrade", upgrade: "starling-worker/1", ...authorization };
     const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { headers, agent: false });
     const abort = () => request.destroy(new Error("the worker is closing"));
@@ -56,7 +56,7 @@ async function refusal(origin: string, response: IncomingMessage): Promise<Error
 
 function reasonIn(body: string): string | undefined {
   try {
-    return (JSON.parse(body) as { error?: { message?: string } }).error?.message;
+    return (JSON.parse(body) as { message?: string }).message;
   } catch {
     return undefined;
   }
