@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A tombstone only moves forward in time.
-//! - Deleted messages on disk are never read again, and are removed when they expire.
+//! - Deleted messages on disk are never read again, and the store erases them.
 //! - Each deletion gives the room a new epoch: the slot's epoch XOR a mask derived from the tombstone and from
 //!   the room's mark (`epoch_marks`).
 
