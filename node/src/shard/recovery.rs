@@ -22,7 +22,7 @@ use serde::Deserialize;
 pub(crate) use decide::{RejoinPlan, StoredRecord, choose, plan};
 pub(crate) use record::{Fence, Kind, Record, RecordedRoom};
 pub(crate) use session::{JoinedRoom, PendingConnect, Phase, RecoveryAttempt, Session};
-pub(crate) use trail::{Checkpoint, RoomMark, Trail, unordered_key};
+pub(crate) use trail::{Checkpoint, Departure, RoomMark, Trail, unordered_key};
 
 pub(crate) use crate::policy::recovery::{MISSED_MAX, RECORDS_KEPT, is_record};
 pub(crate) use crate::util::positions::{Positions, room_hash};

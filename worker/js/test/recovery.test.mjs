@@ -86,6 +86,24 @@ describe("recovery", () => {
       }
     });
 
+    test(`a client gets a room's stored messages up to its removal ${when}`, async () => {
+      const worker = await start();
+      const rooms = ["private", `chat:private:${silently}`];
+      const [[ann, socket], [bob]] = [await member(worker, rooms), await member(worker, rooms)];
+      const send = async (n) => {
+        await Promise.all([next(bob, "n"), publish(rooms[0], n)]);
+        await Promise.all([next(bob, "n"), worker.io.to(rooms[1]).emit("n", n + 1)]);
+      };
+      drop(ann, silently);
+      if (!silently) await next(socket, "disconnect");
+      await send(0);
+      worker.io.in(socket.id).socketsLeave(rooms);
+      await worker.io.to("nobody").timeout(20_000).emitWithAck("applied");
+      await send(2);
+      assert.equal(await reconnect(ann, nodes[1]), true);
+      assert.deepEqual((await settled(ann, worker)).toSorted(), [0, 1]);
+    });
+
     test(`joins, leaves and disconnects apply ${when}`, async () => {
       const worker = await start();
       const { io } = worker;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use mesh::room::RoomKey;
 use serde::{Deserialize, Serialize};
 
+use super::record::Fence;
 use crate::util::{
     base64_bytes,
     positions::{Positions, room_hash},
@@ -40,9 +41,29 @@ pub(crate) struct Checkpoint {
     pub(crate) joined: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) left: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) departures: Vec<Departure>,
     /// Events that cannot be replayed, so that only a client that has them recovers.
     #[serde(skip_serializing_if = "Positions::is_empty")]
     pub(crate) required: Positions,
+}
+
+/// The stored messages that a client was sent in a room that it has left: those after `fence`, up to `last`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Departure {
+    pub(super) room: String,
+    /// The room's key in a token.
+    pub(super) key: u64,
+    pub(super) fence: Fence,
+    pub(super) last: u64,
+}
+
+impl Departure {
+    /// Returns `None` if the client was sent no stored message since it joined.
+    pub(crate) fn of(room: &RoomKey, fence: Fence, sent: &Positions) -> Option<Departure> {
+        let key = room_hash(room, fence.lineage);
+        (sent.of(key) > fence.n).then(|| Departure { room: room.room().to_owned(), key, fence, last: sent.of(key) })
+    }
 }
 
 /// The positions of a session's rooms at one moment. A slot can prove that a room was quiet only since a recent
@@ -174,6 +195,7 @@ impl Trail {
         let continues = |last: &mut Checkpoint| {
             (last.owner, &last.applied, &last.sent) == (next.owner, &next.applied, &next.sent)
                 && last.left.is_empty()
+                && last.departures.is_empty()
                 && next.left.is_empty()
                 && next.time_us < last.time_us + SHARE_US
         };
@@ -188,6 +210,7 @@ impl Trail {
         {
             if oldest.time_us >= received_us {
                 second.required.merge(&oldest.required);
+                oldest.departures.iter().for_each(|it| second.required.advance(it.key, it.last));
             }
             self.checkpoints.remove(0);
         }
@@ -199,7 +222,9 @@ impl Trail {
 
     /// Whether a checkpoint names this worker, or requires a position under this key.
     pub(crate) fn names(&self, key: u64) -> bool {
-        self.checkpoints.iter().any(|checkpoint| checkpoint.required.at(key).or(checkpoint.applied.at(key)).is_some())
+        self.checkpoints.iter().any(|Checkpoint { required, applied, departures, .. }| {
+            required.at(key).or(applied.at(key)).is_some() || departures.iter().any(|it| it.key == key)
+        })
     }
 
     /// Forgets the workers that have been gone for long.

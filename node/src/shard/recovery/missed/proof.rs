@@ -9,7 +9,7 @@ use mesh::room::RoomKey;
 
 use crate::{
     metrics::RecoveryResult,
-    shard::recovery::{Checkpoint, Fence, Kind, Positions, Record, Trail, room_hash},
+    shard::recovery::{Checkpoint, Departure, Fence, Kind, Positions, Record, Trail, room_hash},
     worker::journal::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED},
 };
 
@@ -29,6 +29,8 @@ pub(crate) struct Absence {
     pub(super) last: Checkpoint,
     pub(super) token: Positions,
     pub(super) query: Query,
+    /// The rooms that the socket has left, and of which its client lacks stored messages.
+    pub(super) departures: BTreeMap<String, Departure>,
 }
 
 impl Absence {
@@ -43,6 +45,14 @@ impl Absence {
         }
         if !token.covers(&first.sent) || !checkpoints.iter().all(|checkpoint| token.covers(&checkpoint.required)) {
             return Err(RecoveryResult::NotRetained);
+        }
+        let mut departures = BTreeMap::new();
+        for departure in checkpoints.iter().flat_map(|it| &it.departures).filter(|it| token.of(it.key) < it.last) {
+            // Only one stay in a room can be replayed.
+            let has_returned = record.rooms.iter().any(|room| room.name == departure.room);
+            if has_returned || departures.insert(departure.room.clone(), departure.clone()).is_some() {
+                return Err(RecoveryResult::NotRetained);
+            }
         }
         // A client that has every event up to a checkpoint needs nothing from before it, however old its token is.
         let mut broadcasts_after = token.clone();
@@ -64,7 +74,7 @@ impl Absence {
             changes_after,
             emits_after: token.clone(),
         };
-        Ok(Absence { record, trail, last, token, query })
+        Ok(Absence { record, trail, last, token, query, departures })
     }
 
     pub(crate) fn query(&self) -> &Query {
@@ -172,7 +182,8 @@ impl Absence {
 
     /// The position after which the client lacks a room's stored messages, or `None` if the record has none.
     pub(crate) fn position_in(&self, room: &RoomKey) -> Option<Fence> {
-        let Fence { lineage, n } = self.record.rooms.iter().find(|it| it.name == room.room())?.fence?;
+        let joined = self.record.rooms.iter().find(|it| it.name == room.room()).and_then(|it| it.fence);
+        let Fence { lineage, n } = joined.or(self.departures.get(room.room()).map(|it| it.fence))?;
         let key = room_hash(room, lineage);
         Some(Fence { lineage, n: n.max(self.trail.complete_upto(key, self.token.of(key))) })
     }

@@ -16,7 +16,8 @@ use crate::{
     shard::{
         overlap::Digests,
         recovery::{
-            Checkpoint, Fence, MISSED_BYTES_MAX, MISSED_MAX, Positions, RecordedRoom, Trail, room_hash, unordered_key,
+            Checkpoint, Departure, Fence, MISSED_BYTES_MAX, MISSED_MAX, Positions, RecordedRoom, Trail, room_hash,
+            unordered_key,
         },
         room::JoinOptions,
     },
@@ -47,7 +48,7 @@ pub(crate) struct Replay {
 
 impl Replay {
     /// Applies `entries` and the stored messages of `rooms`. A worker's operations after its position in `limit` are
-    /// left out, because the socket will receive them live.
+    /// left out, because the socket will receive them live. Without `rooms`, the result only shows which to read.
     pub(crate) fn of(
         absence: &Absence,
         entries: &Entries,
@@ -55,10 +56,11 @@ impl Replay {
         limit: &Positions,
     ) -> Result<Replay, RecoveryResult> {
         let recorded = absence.record.rooms.iter();
+        let visited = recorded.clone().map(|room| &room.name).chain(absence.departures.keys());
         let replay = Replay {
             events: Vec::new(),
-            rooms: recorded.clone().map(|room| (room.name.clone(), room.clone())).collect(),
-            visited: recorded.map(|room| (room.name.clone(), absence.joined_us(&room.name))).collect(),
+            rooms: recorded.map(|room| (room.name.clone(), room.clone())).collect(),
+            visited: visited.map(|name| (name.clone(), absence.joined_us(name))).collect(),
             trail: absence.trail.clone(),
             token: absence.token.clone(),
         };
@@ -82,7 +84,8 @@ impl Replay {
         if replay.events.len() > MISSED_MAX as usize || bytes > MISSED_BYTES_MAX {
             return Err(RecoveryResult::TooMuch);
         }
-        if sent.covers(&absence.last.sent) { Ok(replay) } else { Err(RecoveryResult::NotRetained) }
+        let has_stored = rooms.is_empty() || absence.departures.values().all(|it| sent.of(it.key) >= it.last);
+        if has_stored && sent.covers(&absence.last.sent) { Ok(replay) } else { Err(RecoveryResult::NotRetained) }
     }
 }
 
@@ -122,11 +125,12 @@ impl Run<'_> {
     }
 
     fn apply_frame(&mut self, frame: &Frame) -> Result<(), RecoveryResult> {
-        let Some(room) = self.replay.rooms.get(frame.room.room()) else { return Ok(()) };
-        let time_us = timeline::time_us(frame);
-        let is_before_join =
-            room.fence.is_none() && self.replay.visited.get(&room.name).is_some_and(|at| time_us < *at);
-        if is_before_join || frame.n <= self.absence.token.of(room_hash(&frame.room, frame.lineage)) {
+        let (name, time_us) = (frame.room.room(), timeline::time_us(frame));
+        let is_member = match self.replay.rooms.get(name) {
+            Some(room) => room.fence.is_some() || self.replay.visited.get(name).is_none_or(|at| time_us >= *at),
+            None => self.absence.departures.get(name).is_some_and(|departure| frame.n <= departure.last),
+        };
+        if !is_member || frame.n <= self.absence.token.of(room_hash(&frame.room, frame.lineage)) {
             return Ok(());
         }
         if let Some((source, position)) = publisher_of(frame) {
@@ -164,6 +168,9 @@ impl Run<'_> {
     fn change(&mut self, entry: &Entry, join: &[String], leave: &[String]) -> Result<(), RecoveryResult> {
         let (last, mut next) = (&self.absence.last, Checkpoint::default());
         for name in join {
+            if self.absence.departures.contains_key(name) {
+                return Err(RecoveryResult::NotRetained);
+            }
             self.replay.visited.entry(name.clone()).or_insert(entry.time_us);
             self.replay.rooms.entry(name.clone()).or_insert_with(|| {
                 next.joined.push(name.clone());
@@ -172,9 +179,7 @@ impl Run<'_> {
         }
         for name in leave {
             let Some(room) = self.replay.rooms.remove(name) else { continue };
-            if let Some(key) = room.fence.map(|fence| room_hash(&self.key(name), fence.lineage)) {
-                next.required.advance(key, self.sent.of(key));
-            }
+            next.departures.extend(room.fence.and_then(|fence| Departure::of(&self.key(name), fence, &self.sent)));
             next.left.push(room.name);
         }
         if next.joined.is_empty() && next.left.is_empty() {

@@ -22,7 +22,7 @@ use crate::{
             workers::{executor::sockets_of, membership::Membership},
         },
         recovery::{
-            Checkpoint, Fence, JoinedRoom, Positions, RoomMark, Session, Trail, WORKER_ROOMS_MAX, room_hash,
+            Checkpoint, Departure, Fence, JoinedRoom, Positions, RoomMark, Session, Trail, WORKER_ROOMS_MAX, room_hash,
             unordered_key,
         },
         room::{JoinOptions, RoomId},
@@ -104,11 +104,16 @@ impl<'a> Tracker<'a> {
     }
 
     pub(crate) fn note_leave(&mut self, socket: &SocketRef, id: RoomId) {
-        if self.session(socket).and_then(|session| session.remove_room(id)).is_some() {
-            let left = self.gateway.rooms.get(id).map(|room| room.key.room().to_owned()).into_iter().collect();
-            let required = self.sent_in(socket, id);
-            self.checkpoint(socket, Checkpoint { left, required, ..Checkpoint::default() });
+        let Some(joined) = self.session(socket).and_then(|session| session.remove_room(id)) else { return };
+        let (sent, mut next) = (self.sent_in(socket, id), Checkpoint::default());
+        if let Some(room) = self.gateway.rooms.get(id) {
+            next.left.push(room.key.room().to_owned());
+            match joined.fence {
+                Some(fence) => next.departures.extend(Departure::of(&room.key, fence, &sent)),
+                None => next.required = sent,
+            }
         }
+        self.checkpoint(socket, next);
     }
 
     /// Records that the client was sent a room's old messages, which a recovery does not send again.
