@@ -1,10 +1,13 @@
-// The parts that need no node: room patterns, the recovery log, and the comparison of settings.
+// The parts that need no node: room patterns, the relay, the recovery log, and the comparison of settings.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { matches } from "../dist/adapter/rooms.js";
+import { Relay } from "../dist/link/relay.js";
 import { Log, parseToken } from "../dist/recovery/log.js";
 import { differences } from "../dist/settings.js";
+import { frames } from "../dist/wire/outbound.js";
+import { argumentsOf, encodeValue, withId } from "../dist/wire/packet.js";
 
 test("a star matches any run of characters", () => {
   const matching = [
@@ -86,4 +89,17 @@ test("each option that differs from the node's is named", () => {
     differences("/ws", options, node).map((sentence) => sentence.split(" ")[0]),
     ["path", "pingInterval", "pingTimeout", "maxHttpBufferSize", "allowEIO3", "cors.origin", "cookie"],
   );
+});
+
+test("the relay delivers each message once, also if a later one was the first to arrive", () => {
+  const got = [];
+  const relay = new Relay("own", {}, (_sender, packet) => got.push(...argumentsOf(packet)));
+  for (const serial of [3, 5, 1, 2, 2, 3, 4, 5]) relay.receive("peer", withId(encodeValue(serial), serial));
+  assert.deepEqual(got, [3, 1, 2, 4, 5]);
+});
+
+test("the relay replies to a worker that no node has listed yet", () => {
+  const sent = [];
+  new Relay("own", { sendToAll: (frame) => sent.push(frame) }).reply("peer", encodeValue(1));
+  assert.deepEqual(sent, [frames.relay("peer", encodeValue(1))]);
 });

@@ -156,9 +156,9 @@ export class Peers {
     if (request === undefined) return undefined;
     return (body) => {
       try {
-        this.#relay.send(worker, encodeValue({ type: "response", request, body }));
+        this.#relay.reply(worker, encodeValue({ type: "response", request, body }));
       } catch (error) {
-        this.#relay.send(worker, encodeValue({ type: "response", request, error: messageOf(error) }));
+        this.#relay.reply(worker, encodeValue({ type: "response", request, error: messageOf(error) }));
       }
     };
   }

@@ -11,12 +11,15 @@ import type { Link } from "./link.js";
 
 /** How long later messages wait for one that is missing. */
 const GAP_MS = 1000;
+const SKIPPED_MAX = 16;
 /** Longer than a silent node keeps its link, after which no copy can arrive. */
 const REMEMBER_MS = 60_000;
 
 interface Inbox {
   next: number;
   early: Map<number, Packet>;
+  /** The serials that were passed over, from the first of a pair up to the second. They are delivered late. */
+  skipped: [number, number][];
   usedAt: number;
   timer?: NodeJS.Timeout | undefined;
 }
@@ -70,12 +73,28 @@ export class Relay {
     for (const link of route.links) link.send(frame);
   }
 
+  /** Sends a message that may arrive twice. A request can arrive before any node has listed its sender. */
+  reply(worker: string, message: Packet): void {
+    if (this.#routes.has(worker)) this.send(worker, message);
+    else this.#cluster.sendToAll(frames.relay(worker, message));
+  }
+
   receive(sender: string, message: Packet): void {
     const serial = idOf(message.text);
     if (serial === undefined) return this.#deliver(sender, message);
-    const inbox = this.#inboxes.get(sender) ?? { next: serial, early: new Map<number, Packet>(), usedAt: 0 };
+    const inbox: Inbox = this.#inboxes.get(sender) ?? {
+      next: serial,
+      early: new Map(),
+      skipped: [[0, serial]],
+      usedAt: 0,
+    };
     this.#inboxes.set(sender, inbox);
     inbox.usedAt = performance.now();
+    const gap = inbox.skipped.find(([from, to]) => from <= serial && serial < to);
+    if (gap) {
+      gap[0] = serial + 1;
+      this.#deliver(sender, message);
+    }
     if (serial < inbox.next) return;
     inbox.early.set(serial, message);
     this.#drain(sender, inbox);
@@ -90,7 +109,9 @@ export class Relay {
     }
     if (inbox.early.size === 0) return;
     inbox.timer ??= setTimeout(() => {
-      inbox.next = [...inbox.early.keys()].reduce((lowest, serial) => Math.min(lowest, serial));
+      const next = [...inbox.early.keys()].reduce((lowest, serial) => Math.min(lowest, serial));
+      inbox.skipped = [...inbox.skipped.slice(1 - SKIPPED_MAX), [inbox.next, next]];
+      inbox.next = next;
       this.#drain(sender, inbox);
     }, GAP_MS).unref();
   }
