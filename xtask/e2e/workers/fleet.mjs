@@ -30,6 +30,7 @@ export class Fleet {
   #healthy = new Set();
   #signalled = new WeakSet();
   #unsafeAt = 0;
+  #recoveries = new Map();
 
   constructor(options, record) {
     [this.#options, this.#record] = [options, record];
@@ -171,6 +172,21 @@ export class Fleet {
   async linksOf({ name }) {
     const { nodes = [] } = await (await this.nodes[0].ask("/api/workers")).json();
     return nodes.flatMap(({ workers }) => workers.filter((worker) => worker.name === name));
+  }
+
+  /** Why the running nodes have refused recoveries since the last call: a count for each reason. */
+  async refusedRecoveries() {
+    const refused = {};
+    for (const node of this.nodes) {
+      const text = await (await fetch(`${node.admin}/metrics`)).text();
+      for (const [, why, count] of text.matchAll(/^starling_recoveries_total\{\w+="(\w+)"\} (\d+)/gm)) {
+        const key = `${node.child.pid} ${why}`;
+        const added = Number(count) - (this.#recoveries.get(key) ?? 0);
+        this.#recoveries.set(key, Number(count));
+        if (added > 0 && why !== "recovered") refused[why] = (refused[why] ?? 0) + added;
+      }
+    }
+    return refused;
   }
 
   /** Waits until the cluster can lose another node, and every worker is linked to every node. */

@@ -87,6 +87,7 @@ export class Trial {
     await run(this);
     await this.settle();
     await pause(1000);
+    for (const [why, count] of Object.entries(await this.#fleet.refusedRecoveries())) console.log(`            ${count} not recovered: ${why}`);
   }
 
   async #start(version) {

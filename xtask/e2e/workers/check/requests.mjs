@@ -14,7 +14,7 @@ export function* requests(record, client) {
       if (handled?.at < previous?.at) yield violation("handled-out-of-order", `was handled by ${where(handled)}, and ${previous.n} by ${where(previous)}`);
       previous = handled ?? previous;
       if (ack !== undefined && ack !== n) yield violation("wrong-ack", `got the ack of ${ack}`);
-      if (ack !== undefined || at >= record.reliableUntil(connection)) continue;
+      if (ack !== undefined || (handled?.at ?? at) >= record.reliableUntil(connection)) continue;
       if (handled && !record.isHit(handled.source, ["kill"], handled.at)) yield violation("no-ack", `was handled by ${where(handled)}`);
       if (!handled && !wentToKilledWorker(record, client, connection, at)) yield violation("not-handled", "reached no handler");
     }
