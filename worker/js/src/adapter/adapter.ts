@@ -62,6 +62,8 @@ export class StarlingAdapter extends Adapter {
 
   /** Records a join that the node already has. */
   joined(id: string, rooms: Set<Room>): void {
+    const socket = this.nsp.sockets.get(id);
+    if (socket) this.#services.sessions.saver.touch(socket);
     void super.addAll(id, rooms);
   }
 

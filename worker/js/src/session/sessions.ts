@@ -132,7 +132,7 @@ export class Sessions {
     const [connection, internals] = [connectionOf(socket), socketInternals(socket)];
     if (connection.readyState !== "open") return undefined;
     try {
-      const { data, issued, pid, claim, id = nodeId, numbers = [] } = decodeState(from.state);
+      const { data, issued, pid, claim, id = nodeId, numbers = [] } = decodeState(from.state.toString());
       // Its events would be missing from the session.
       if (pid !== undefined && !this.#options.recovery) throw new Error("this worker has no connectionStateRecovery");
       const previous = socket.nsp.sockets.get(id);
