@@ -122,6 +122,7 @@ pub(crate) enum Action {
     Replay { namespace: ByteString, packets: Vec<Packet> },
     Close,
     Save { namespace: ByteString, state: Bytes },
+    Adopt { namespace: ByteString, pid: ByteString },
     Released { kept: bool },
     Resumed { namespace: ByteString },
     Emit { socket: ByteString, position: u64, previous: u64, packet: Packet },

@@ -83,7 +83,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 83 | 87..=89 | 92 => Command::Connection(fields.conn()?, action(kind, fields)?),
+        68..=72 | 83 | 87..=89 | 92 | 110 => Command::Connection(fields.conn()?, action(kind, fields)?),
         73 => {
             let (target, flags) = target(fields)?;
             let volatile = flags & VOLATILE != 0;
@@ -148,6 +148,7 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         88 => Action::Released { kept: fields.u8()? == 1 },
         89 => Action::Resumed { namespace: fields.namespace()? },
         92 => Action::Emit { socket: fields.str()?, position: 0, previous: fields.u64()?, packet: event(fields)? },
+        110 => Action::Adopt { namespace: fields.namespace()?, pid: fields.str()? },
         _ => Action::Close,
     })
 }

@@ -169,9 +169,9 @@ export class Worker implements Starling {
         this.#compareSettings();
       },
       connectionFrame: (link, frame) => this.#route(link, frame),
-      evict: (link, { number, namespace, id, claim }) => {
-        const socket = serverInternals(this.#io)._nsps.get(namespace)?.sockets.get(id);
-        if (socket && (this.#sessions.held.claimOf(socket) ?? claim) < claim) this.#sessions.evict(socket);
+      evict: (link, { number, id, claim }) => {
+        const socket = this.#sessions.held.outdated(id, claim);
+        if (socket) this.#sessions.evict(socket);
         link.send(frames.evicted(number));
       },
       relayed: (sender, bytes) => this.#peers.receive(sender, bytes),

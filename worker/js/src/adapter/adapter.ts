@@ -36,7 +36,7 @@ export class StarlingAdapter extends Adapter {
   constructor(namespace: Namespace, services: Services) {
     super(namespace);
     this.#services = services;
-    services.sessions.adopt(namespace, trackOutgoingListeners);
+    services.sessions.install(namespace, trackOutgoingListeners);
   }
 
   override serverCount(): Promise<number> {

@@ -125,6 +125,7 @@ export const frames = {
       .u32(changes >>> 0)
       .bytes(state)
       .finish(),
+  adopt: (conn: number, namespace: string, pid: string) => w.begin(110).u64(conn).str(namespace).str(pid).finish(),
   evicted: (number: number) => w.begin(94).u32(number).finish(),
 };
 

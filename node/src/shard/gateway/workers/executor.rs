@@ -89,6 +89,11 @@ impl Executor<'_> {
                 }
                 Tracker::new(self.gateway, self.now).note_state(&socket, state);
             }
+            Action::Adopt { namespace, pid } => {
+                if let Some(socket) = socket_in(&namespace) {
+                    Admission::new(self.gateway, self.now).adopt(&socket, self.link, &pid);
+                }
+            }
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
             Action::Membership { namespace, change } => {

@@ -113,6 +113,23 @@ impl<'a> Membership<'a> {
         }
     }
 
+    /// Records a socket's present rooms in the session that it has just got.
+    pub(super) fn make_recoverable(&mut self, socket: &SocketRef) {
+        for id in self.gateway.clients.socket(socket).map(|it| it.rooms.to_vec()).unwrap_or_default() {
+            let Some(room) = self.gateway.rooms.get_mut(id) else { continue };
+            let Some(encoding) = room.encoding_of(&socket.key) else { continue };
+            room.remove(&socket.key);
+            room.insert_recoverable(socket.key, encoding);
+            let mut tracker = Tracker::new(self.gateway, self.now);
+            tracker.note_join(socket, id);
+            tracker.note_history(socket, id, 0, encoding.positions);
+        }
+        let owned = self.gateway.workers.connections.get(socket.key);
+        if owned.is_some_and(|owned| !owned.outside_own_room.contains(&socket.namespace)) {
+            self.join(socket, &RoomKey::new(&socket.namespace, &socket.socket));
+        }
+    }
+
     /// Requests the current position of a room that has members.
     pub(super) fn refresh(&mut self, room: RoomKey) {
         self.subscribe(room, Want::Settled, Purpose::Members);

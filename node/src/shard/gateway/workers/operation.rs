@@ -134,6 +134,7 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         | Action::Replay { .. }
         | Action::Close
         | Action::Save { .. }
+        | Action::Adopt { .. }
         | Action::Released { .. }
         | Action::Resumed { .. }
         | Action::Emit { .. } => Vec::new(),

@@ -13,7 +13,6 @@ use super::{
     recovery::{Claimant, Restorer},
 };
 use crate::{
-    config::Recovery,
     metrics::{PacketType, RejectReason, WorkerDrop},
     shard::{
         gateway::{Gateway, SocketRef, sockets},
@@ -150,8 +149,7 @@ impl<'a> Uplink<'a> {
         if let Some(saved) = &mut owned.saved {
             saved.insert(socket.socket.clone(), auth);
         }
-        if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of(Recovery::Always, auth)
-        {
+        if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth) {
             let window = gateway.env.settings.extra.workers.recovery_window_for(recovery_ms);
             return Restorer::new(gateway, self.now).begin(Claimant { socket, pid, token, window }, packet.encode());
         }
