@@ -127,6 +127,8 @@ async fn run(
     let Started { node, admin, keys } = start::begin(config, handler, earlier)?;
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
+    let vetting = api::workers::vetting::Vetting(&context);
+    vetting.load();
     let configuration = ConfigReloader::new(&context, services.api_keys.clone(), sources, set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port is served from before the first client until after the last, so startup and shutdown can be
@@ -147,6 +149,7 @@ async fn run(
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = api::workers::readiness::watch(&context) => Ok(()),
+        () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
         () = journals::expire(&context) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),
         () = memory::watch(&context) => Ok(()),

@@ -31,6 +31,7 @@ pub(crate) mod preflight;
 mod problem;
 mod reload;
 mod render;
+pub(crate) mod route_by;
 mod secret;
 mod source;
 mod spelling;
@@ -281,7 +282,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     spelling::normalize(&mut config);
     let mesh_port = config.cluster.mesh_listen.port();
     config.cluster.advertise = extra.cluster.advertise.and_then(|advertise| advertise.readings(mesh_port).next());
-    defaults::apply_dependent_defaults(&mut config, &origins, sources.file.is_some());
+    defaults::apply_dependent_defaults(&mut config, &origins, sources.file.is_some(), extra.workers.enabled);
     // If the file is not valid TOML, all its values are missing, and cross-key rules would report false problems.
     if file_is_readable {
         check::check(&config, &extra, &origins, &mut problems);

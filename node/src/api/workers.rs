@@ -5,6 +5,7 @@
 //! | `session` | One link from `HELLO` to its end |
 //! | `dispatch` | Passes a link's commands to the shards, within the link's budgets |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
+//! | `vetting` | Decides which workers serve clients |
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
 //! | `directory` | The admin addresses and the workers of all nodes |
 
@@ -13,6 +14,7 @@ mod dispatch;
 mod journaling;
 pub(crate) mod readiness;
 mod session;
+pub(crate) mod vetting;
 
 use axum::{
     extract::{Request, State as Extract},

@@ -26,7 +26,7 @@ use protocol::{sid::Sid, socketio::Args};
 use tokio::sync::Notify;
 
 use crate::{
-    api::workers::directory,
+    api::workers::{directory, vetting::Vetting},
     cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
     metrics,
@@ -169,6 +169,7 @@ impl Peers {
             Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
                     directory::KIND => directory::reply(&self.context),
+                    Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
                     journals::KIND => journals::reply(&self.context, update),
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),

@@ -127,7 +127,9 @@ impl Checker<'_> {
         self.within("limits.name_bytes", &limits.name_bytes, &1, &1_024);
         self.within("limits.queue_bytes", &limits.queue_bytes, &Size(16 * KIB), &Size(GIB));
         self.within("limits.attachments", &limits.attachments, &0, &1_000);
-        self.within("limits.json_depth", &limits.json_depth, &1, &128);
+        // serde_json parses the messages for built-in rooms. The search for attachments in any message is recursive.
+        let depth_max = if self.extra.workers.enabled { 1_000 } else { 128 };
+        self.within("limits.json_depth", &limits.json_depth, &1, &depth_max);
         self.within("limits.packets_per_poll", &limits.packets_per_poll, &1, &100_000);
         self.within("limits.fragments", &limits.fragments, &1, &1_000_000);
         self.within("limits.connect_bytes", &limits.connect_bytes, &Size(KIB), &Size(1536 * KIB));

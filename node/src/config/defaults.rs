@@ -78,8 +78,16 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
 }
 
 /// Sets the defaults that depend on other values.
-pub(super) fn apply_dependent_defaults(config: &mut Config, origins: &BTreeMap<String, Origin>, has_file: bool) {
+pub(super) fn apply_dependent_defaults(
+    config: &mut Config,
+    origins: &BTreeMap<String, Origin>,
+    has_file: bool,
+    has_workers: bool,
+) {
     let unset = |path: &str| !origins.contains_key(path);
+    if has_workers {
+        config.limits.suit_workers(config.socketio.max_payload, origins);
+    }
     config.limits.follow_max_payload(config.socketio.max_payload, origins);
     config.development = !has_file && config.server.listen.ip().is_loopback();
     if config.development {

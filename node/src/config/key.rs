@@ -290,6 +290,9 @@ keys! {
         workers.timeout in extra: "How long a worker may send nothing, not even its pings, before the node ends its link.";
         workers.resume_timeout in extra: "How long a node holds the connections of a worker with `resume` while no worker can take them.";
         workers.recovery_window in extra: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
+        workers.route_by in extra: "Connections with the same value share a worker: \"query:NAME\", \"cookie:NAME\", \"header:NAME\" or\n\
+            \"namespace\". Give every node the same setting.";
+        workers.client_buffer in extra: "The most output that may wait for a worker's client that keeps reading.";
     {admin.keys}: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
          loopback only and needs no key.";
     [[bridge.redis.channels as "bridge.redis.channels"]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \

@@ -72,10 +72,10 @@ label! {
         ClientClose = "client_close", "The client requested the close.";
         ServerClose = "server_close", "This node closed the connection.";
         ConnectTimeout = "connect_timeout", "No namespace was joined in time.";
-        SlowConsumer = "slow_consumer", "Too much data was queued for the client.";
+        SlowConsumer = "slow_consumer", "The client read too slowly: `limits.queue_bytes`, `limits.lag_timeout`, `workers.client_buffer`.";
         Draining = "draining", "This node is shutting down.";
         Rebalanced = "rebalanced", "Rebalancing moved the client off this node.";
-        RateLimited = "rate_limited", "The client far exceeded a rate limit.";
+        RateLimited = "rate_limited", "The client far exceeded a rate limit such as `limits.messages_per_second`.";
         Unauthorized = "unauthorized", "The client's token expired or was revoked.";
         Overloaded = "overloaded", "The connection was shed under memory pressure.";
     }

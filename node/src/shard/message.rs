@@ -23,6 +23,7 @@ use protocol::{engine::session::CloseReason, sid::Sid, socketio::Args};
 use tokio::sync::oneshot;
 
 use crate::{
+    metrics::RejectReason,
     shard::{
         commands::Command,
         deflate::Window,
@@ -66,7 +67,7 @@ pub(crate) enum HttpMessage {
     /// More of a slow POST body has arrived.
     PostProgress { sid: Sid },
     /// The body of the POST never arrived or was too large.
-    PostAborted { sid: Sid },
+    PostAborted { sid: Sid, why: Option<RejectReason> },
     /// Checks whether the session exists on this shard.
     Find { sid: Sid, reply: oneshot::Sender<bool> },
     /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.

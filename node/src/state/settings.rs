@@ -18,6 +18,10 @@ use crate::{
 /// instead if it is shorter.
 const POLLING_CLOSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// In worker mode, attachments may add this many times `socketio.max_payload` to a message, up to a fixed size.
+const ATTACHED_PAYLOADS: usize = 32;
+const ATTACHED_BYTES_MAX: usize = 32 << 20;
+
 /// An immutable snapshot of the configuration and the values derived from it.
 #[derive(Debug)]
 pub(crate) struct Settings {
@@ -25,7 +29,7 @@ pub(crate) struct Settings {
     pub(crate) extra: Extra,
     /// Parameters of new Engine.IO sessions.
     pub(crate) session: Arc<SessionConfig>,
-    /// Limits for decoding client messages.
+    /// Limits for the messages that the node itself publishes.
     pub(crate) decoder: DecoderLimits,
     /// Per-client rate limits.
     pub(crate) client_limits: client_limits::Limits,
@@ -51,6 +55,15 @@ impl Settings {
             config,
             extra,
         }
+    }
+
+    /// Limits for decoding client messages. A stock server applies its size limit to each attachment separately.
+    pub(crate) fn client_decoder(&self) -> DecoderLimits {
+        if !self.extra.workers.enabled {
+            return self.decoder;
+        }
+        let bytes = self.decoder.bytes + (self.decoder.bytes * ATTACHED_PAYLOADS).min(ATTACHED_BYTES_MAX);
+        DecoderLimits { bytes, json_depth: self.config.limits.json_depth, ..self.decoder }
     }
 
     /// The longest time that a node takes to notice an unreachable client.
@@ -100,6 +113,6 @@ fn decoder(config: &Config) -> DecoderLimits {
         attachments: config.limits.attachments,
         bytes: config.socketio.max_payload.bytes(),
         name_bytes: config.limits.name_bytes,
-        json_depth: config.limits.json_depth,
+        json_depth: config.limits.json_depth.min(DecoderLimits::NONE.json_depth),
     }
 }

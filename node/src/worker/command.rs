@@ -11,6 +11,7 @@ use super::{
     ConnId,
     journal::{self, Park},
     packet::Packet,
+    profile::Profile,
 };
 
 /// One frame of a worker.
@@ -45,6 +46,7 @@ pub(crate) enum Command {
     Stop(Duration),
     Ping,
     Ready,
+    Profile(Profile),
     /// Numbers the next frame.
     Position(u64),
     Park {
@@ -86,6 +88,8 @@ pub(crate) struct Hello {
     pub(crate) peers: Vec<String>,
     /// The worker went on running while it had no link to this node, unlike one that was frozen or cut off from all.
     pub(crate) partial: bool,
+    /// Absent for a worker that does not describe its application.
+    pub(crate) profile: Option<Profile>,
 }
 
 impl Hello {
@@ -121,6 +125,7 @@ pub(crate) enum Action {
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
     Replay { namespace: ByteString, packets: Vec<Packet> },
     Close,
+    Drain,
     Save { namespace: ByteString, state: Bytes },
     Adopt { namespace: ByteString, pid: ByteString },
     Released { kept: bool },

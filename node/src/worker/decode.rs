@@ -83,7 +83,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 83 | 87..=89 | 92 | 110 => Command::Connection(fields.conn()?, action(kind, fields)?),
+        68..=72 | 83 | 87..=89 | 92 | 110 | 112 => Command::Connection(fields.conn()?, action(kind, fields)?),
         73 => {
             let (target, flags) = target(fields)?;
             let volatile = flags & VOLATILE != 0;
@@ -128,6 +128,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
             Command::Park { namespace, socket, park }
         }
         94 => Command::Evicted { request: fields.u32()? },
+        111 => Command::Profile(fields.json()?),
         _ => return Ok(None),
     }))
 }
@@ -149,6 +150,7 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         89 => Action::Resumed { namespace: fields.namespace()? },
         92 => Action::Emit { socket: fields.str()?, position: 0, previous: fields.u64()?, packet: event(fields)? },
         110 => Action::Adopt { namespace: fields.namespace()?, pid: fields.str()? },
+        112 => Action::Drain,
         _ => Action::Close,
     })
 }

@@ -29,6 +29,8 @@ pub(crate) enum Event<'a> {
     History { request: u32, page: &'a Value, items: &'a [Item] },
     Admitted { conn: ConnId, namespace: &'a str, token: &'a str },
     Ping,
+    Drained(ConnId),
+    Cause(ConnId, &'a str),
     Error(&'a str),
     Restore(ConnId, &'a Restore<'a>),
     Release { conn: ConnId, timeout: Duration, optional: bool },
@@ -85,6 +87,8 @@ impl Event<'_> {
             Event::Ack(request, packet) => frame.kind(14).u32(request).packet(packet),
             Event::History { request, page, items } => frame.kind(15).u32(request).json(page).items(items),
             Event::Admitted { conn, namespace, token } => frame.kind(16).u64(conn.0).str(namespace).str(token),
+            Event::Drained(conn) => frame.kind(30).u64(conn.0),
+            Event::Cause(conn, cause) => frame.kind(31).u64(conn.0).str(cause),
             Event::Ping => frame.kind(17),
             Event::Error(message) => frame.kind(18).str(message),
             Event::Restore(conn, Restore { namespace, socket, claim, rooms, state, connect }) => frame

@@ -14,6 +14,7 @@ use super::{
     command::Hello,
     journal::Journal,
     link::{Link, LinkId},
+    profile::Facts,
 };
 use crate::metrics::WorkerLinkEnd;
 
@@ -26,6 +27,7 @@ pub(crate) struct Registry {
     closing: CancellationToken,
     admitting: CancellationToken,
     journal: Journal,
+    facts: Facts,
 }
 
 impl Registry {
@@ -53,6 +55,10 @@ impl Registry {
     /// Returns a receiver that is notified when a link is added or removed.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<Arc<Link>>> {
         self.links.subscribe()
+    }
+
+    pub(crate) fn facts(&self) -> &Facts {
+        &self.facts
     }
 
     pub(crate) fn journal(&self) -> &Journal {

@@ -15,6 +15,11 @@ export interface StarlingOptions {
   resume?: boolean;
   /** A standby worker gets connections only while no other worker is linked. Default: false. */
   standby?: boolean;
+  /**
+   * Whether this worker gets clients. By default a server without middleware and handlers gets none, once the cluster
+   * has had a worker with either.
+   */
+  serveClients?: boolean;
   /** The worker's name in the node's status and log. Default: host name and process id. */
   name?: string;
   /** How long `useStarling` retries while the node is unreachable or starting, in ms. Default: no limit. */
@@ -22,8 +27,8 @@ export interface StarlingOptions {
   /** Clients wait in their handshake until this resolves, for an application that adds middleware later. */
   ready?: Promise<unknown>;
   /**
-   * Bytes buffered for one node before its link is ended. Volatile events are dropped from a quarter of it. Default: 64
-   * MiB.
+   * Bytes buffered for one node before its link is ended. Volatile events are dropped from a quarter of it, or 16
+   * MiB. Default: 256 MiB.
    */
   maxBufferSize?: number;
   /** Receives problems that no caller awaits, such as a lost link. Default: `process.emitWarning`. */

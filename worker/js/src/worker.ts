@@ -16,6 +16,7 @@ import { History } from "./history.js";
 import { serverInternals, socketInternals } from "./internals.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
+import { Profiler } from "./profile.js";
 import { serveReadiness } from "./readiness.js";
 import { Recovery } from "./recovery/recovery.js";
 import { Releaser } from "./session/release.js";
@@ -27,7 +28,7 @@ import type { ConnectionFrame, NodeSettings } from "./wire/inbound.js";
 import { frames, milliseconds } from "./wire/outbound.js";
 
 const ID_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-const BUFFER_BYTES = 64 * 1024 * 1024;
+const BUFFER_BYTES = 256 * 1024 * 1024;
 const CLOSE_WINDOW_MS = 5000;
 /** How long each step of closing waits for the nodes beyond the window. */
 const CLOSE_GRACE_MS = 5000;
@@ -44,6 +45,7 @@ export class Worker implements Starling {
   readonly #history: History;
   readonly #sessions: Sessions;
   readonly #releaser: Releaser | undefined;
+  readonly #profiler: Profiler;
   readonly #stopProbe: () => void;
   readonly #reportedDifferences = new Set<string>();
   #settings: NodeSettings | undefined;
@@ -67,6 +69,7 @@ export class Worker implements Starling {
     const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, resume, report }));
     this.#releaser = resume ? new Releaser(engine, sessions.saver, () => this.#flush()) : undefined;
     this.#history = new History(cluster, broadcaster, sessions, report);
+    this.#profiler = new Profiler(io, engine, cluster, options.serveClients, report);
     bindEngine(io, this.#engine, report, () => this.#compareSettings());
     installAdapter(io, { cluster, broadcaster, peers, recovery, sessions }, report);
     if (resume) {
@@ -91,6 +94,7 @@ export class Worker implements Starling {
   }
 
   #open(): void {
+    if (!this.#unlinking) this.#profiler.start();
     this.#engine.start();
     for (const link of this.#cluster.links) if (link.revised) link.send(frames.ready());
   }
@@ -140,6 +144,7 @@ export class Worker implements Starling {
       await nextTurn();
       await this.#flush();
       this.#stopProbe();
+      this.#profiler.stop();
       this.#recovery?.close();
       await this.#cluster.close();
     })());
@@ -152,6 +157,7 @@ export class Worker implements Starling {
         const duration = serverInternals(this.#io)._opts.connectionStateRecovery?.maxDisconnectionDuration ?? 0;
         const features = {
           pongs: true,
+          profile: this.#profiler.profile,
           resume: Boolean(this.#releaser),
           recovery_ms: this.#recovery ? Math.max(1, milliseconds(duration)) : 0,
         };
@@ -220,6 +226,10 @@ export class Worker implements Starling {
       case "pong":
         for (const socket of connection.sockets) this.#sessions.held.confirm(socket);
         return connection.pong();
+      case "drained":
+        return connection.drained();
+      case "cause":
+        return connection.explain(frame.cause);
       case "upgraded":
         return connection.upgrade();
       case "closed":

@@ -58,7 +58,7 @@ pub(crate) struct WorkerReport {
     pub(crate) id: String,
     /// The name that the worker states.
     pub(crate) name: String,
-    /// `active`, `standby`, `stopping`, or `slow` if it has missed its pings or has no credit.
+    /// `active`, `standby`, `stopping`, `job` if it gets no clients, or `slow` if it has missed its pings or has no credit.
     pub(crate) state: String,
     /// Its client connections on this node.
     pub(crate) connections: usize,
@@ -69,7 +69,12 @@ pub(crate) struct WorkerReport {
 impl WorkerReport {
     fn of(link: &Link) -> WorkerReport {
         let hello = link.hello();
-        let states = [(link.is_stopping(), "stopping"), (!link.is_responsive(), "slow"), (hello.standby, "standby")];
+        let states = [
+            (link.is_stopping(), "stopping"),
+            (!link.is_serving(), "job"),
+            (!link.is_responsive(), "slow"),
+            (hello.standby, "standby"),
+        ];
         WorkerReport {
             id: hello.id.clone(),
             name: hello.name.clone(),

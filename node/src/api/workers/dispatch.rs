@@ -8,7 +8,7 @@ use std::sync::Arc;
 use mesh::room::RoomKey;
 use tokio::sync::Semaphore;
 
-use super::journaling;
+use super::{journaling, vetting::Vetting};
 use crate::{
     metrics::WorkerDrop,
     shard::{context::Context, message::Message},
@@ -151,7 +151,15 @@ impl<'a> Dispatcher<'a> {
             }
             // The shards take the positions of other commands from the commands themselves.
             Command::Park { .. } => batches.inputs.iter_mut().for_each(|inputs| inputs.push(Input::Position(position))),
-            Command::Ready => batches.link.set_ready(),
+            Command::Ready => {
+                batches.link.set_ready();
+                Vetting(batches.context).review();
+            }
+            Command::Profile(profile) => {
+                Vetting(batches.context).accept(&batches.link.hello().id, &profile).map_err(ProtocolError::Refused)?;
+                batches.link.set_profile(profile);
+                Vetting(batches.context).review();
+            }
             Command::Evicted { request } => batches.link.confirm_eviction(request),
             Command::Hello(_) => return Err(ProtocolError::Hello),
             Command::Ping => {}
@@ -179,6 +187,7 @@ impl<'a> Dispatcher<'a> {
             }
             Command::Stop(window) => {
                 batches.link.set_stopping();
+                Vetting(batches.context).review();
                 batches.push_shared(&Shared::Stop(window));
             }
         }

@@ -19,7 +19,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
-use super::{directory::Directory, dispatch::Dispatcher};
+use super::{directory::Directory, dispatch::Dispatcher, vetting::Vetting};
 use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
     shard::{context::Context, message::Message},
@@ -94,11 +94,15 @@ async fn run(
     reader: &mut Reader<'_>,
     writer: &mut Writer<'_>,
 ) -> End {
+    if let Some(Err(why)) = hello.profile.as_ref().map(|profile| Vetting(context).accept(&hello.id, profile)) {
+        return (WorkerLinkEnd::Refused, why);
+    }
     // Written directly, because other tasks can queue frames as soon as the link is registered.
     Event::Welcome(&welcome(context)).encode(&mut writer.buffer);
     begin_journal(context, &hello);
     let link = context.workers.insert(hello, context.settings().session.max_payload);
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
+    Vetting(context).review();
     context.metrics.workers.inc();
     let (reason, message) = tokio::select! {
         biased;
@@ -120,6 +124,7 @@ async fn run(
         );
     }
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Unlinked(link.id()))));
+    Vetting(context).review();
     context.metrics.workers.dec();
     let mut last = Vec::new();
     link.take_output(&mut last);
@@ -184,7 +189,12 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) -> E
         let ids = |keep: fn(&Hello) -> bool| -> Vec<&str> {
             linked.iter().map(|link| link.hello()).filter(|hello| keep(hello)).map(|hello| &*hello.id).collect()
         };
-        let cluster = json!({"nodes": directory.nodes(), "workers": ids(|_| true), "revised": ids(Hello::is_revised)});
+        let cluster = json!({
+            "nodes": directory.nodes(),
+            "workers": ids(|_| true),
+            "revised": ids(Hello::is_revised),
+            "guarded": context.workers.facts().is_guarded(),
+        });
         if cluster != sent && !directory.nodes().is_empty() {
             link.send(Event::Cluster(&cluster));
             sent = cluster;
@@ -198,7 +208,8 @@ fn broken(error: &io::Error) -> End {
 
 impl From<ProtocolError> for End {
     fn from(error: ProtocolError) -> End {
-        (WorkerLinkEnd::Malformed, error.to_string())
+        let is_refused = matches!(error, ProtocolError::Refused(_));
+        (if is_refused { WorkerLinkEnd::Refused } else { WorkerLinkEnd::Malformed }, error.to_string())
     }
 }
 

@@ -71,7 +71,10 @@ impl Gateway {
                     input_limits::extend_deadlines(connection, &self.env, now);
                 }
             }
-            HttpMessage::PostAborted { sid } => {
+            HttpMessage::PostAborted { sid, why } => {
+                if let Some((key, why)) = self.clients.find_session(&sid).zip(why) {
+                    self.explain_close(key, why);
+                }
                 self.with_session(&sid, now, |session| session.handle_post_aborted(now));
             }
             HttpMessage::Find { sid, reply: to } => reply(to, self.clients.find_session(&sid).is_some()),

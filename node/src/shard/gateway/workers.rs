@@ -15,6 +15,7 @@
 //! | `executor` | Applies one operation |
 //! | `selection` | The sockets that a target selects |
 //! | `delivery` | Writes to clients, keeping unicasts and room broadcasts in order |
+//! | `backlogs` | Watches the clients that are far behind, or whose worker waits for them |
 //! | `membership` | Joins and leaves, with and without history |
 //! | `storage` | Submits messages to their rooms' owners, and reads history |
 //! | `acks` | The acks for a worker's broadcasts |
@@ -26,6 +27,7 @@
 
 mod acks;
 mod admission;
+mod backlogs;
 mod connections;
 mod delivery;
 mod driver;
@@ -67,6 +69,7 @@ pub(crate) use self::{
 };
 use super::env::Env;
 use crate::{
+    config::route_by::RouteBy,
     shard::room::Rooms,
     util::{clock, conn_key::ConnKey, pace::Pace},
     worker::{
@@ -74,6 +77,7 @@ use crate::{
         batch::Share,
         command::Verdict,
         link::{self, Link, LinkId},
+        route::RouteKey,
     },
 };
 
@@ -88,6 +92,8 @@ struct Peer {
     seq: u64,
     /// The connections that remain to be moved or closed because the worker stops or is gone.
     closing: Option<(Vec<ConnKey>, Pace)>,
+    /// How many more ticks may be skipped because the next workers are still busy with earlier moves.
+    slack: u8,
     /// When the closing window ends.
     stop_by: Option<Instant>,
     unlinked_at: Option<Instant>,
@@ -104,6 +110,7 @@ pub(crate) struct Workers {
     enabled: bool,
     /// Makes nodes prefer different workers among equally loaded ones.
     rotation: usize,
+    routes_by_namespace: bool,
     peers: BTreeMap<LinkId, Peer>,
     connections: Connections,
     sequencer: Sequencer,
@@ -132,6 +139,7 @@ impl Workers {
         Workers {
             enabled: env.settings.extra.workers.enabled,
             rotation: usize::from(env.context.node.0),
+            routes_by_namespace: env.settings.extra.workers.route_by == Some(RouteBy::Namespace),
             peers: BTreeMap::new(),
             connections: Connections::new(env.shard),
             sequencer: Sequencer::default(),
@@ -163,10 +171,28 @@ impl Workers {
 
     /// Offers a client's handshake to a worker. Returns `None` if there is none. The caller must end every offer with
     /// [`Workers::end_handshake`].
-    pub(crate) fn begin_handshake(&mut self, request: &Value) -> Option<(ConnId, oneshot::Receiver<Verdict>)> {
-        let links = self.peers.values().map(|peer| &*peer.link).filter(|link| !link.is_congested());
-        let peer = self.peers.get(&link::choose(links, self.rotation)?.id())?;
-        Some(self.connections.offer(&peer.link, request))
+    pub(crate) fn begin_handshake(
+        &mut self,
+        request: &Value,
+        route: Option<RouteKey>,
+    ) -> Option<(ConnId, oneshot::Receiver<Verdict>)> {
+        let link = route.and_then(|route| self.worker_for(route)).or_else(|| {
+            let links = self.peers.values().map(|peer| &*peer.link).filter(|link| !link.is_congested());
+            Some(&self.peers.get(&link::choose(links, self.rotation)?.id())?.link)
+        });
+        let link = link.filter(|link| !link.is_congested())?.clone();
+        // The connection may have to move once its first namespace is known.
+        let may_move = link.hello().resume || self.routes_by_namespace;
+        Some(self.connections.offer(&link, request, route, may_move))
+    }
+
+    fn worker_for(&self, route: RouteKey) -> Option<&Arc<Link>> {
+        route.worker(self.peers.values().map(|peer| &peer.link))
+    }
+
+    /// Whether a key belongs to another worker than `link`.
+    fn is_elsewhere(&self, route: RouteKey, link: &Link) -> bool {
+        self.worker_for(route).is_some_and(|worker| worker.id() != link.id())
     }
 
     /// Ends a handshake. If no session has been opened for it, the worker is notified that the client is gone.

@@ -60,6 +60,7 @@ export class Cluster {
   readonly #stopped = new AbortController();
   #lastMembers: Member[] = [];
   #lastWorkers: string[] = [];
+  #guarded = false;
   #started = false;
   #bootstrapping = false;
   #onEmpty: (() => void)[] = [];
@@ -84,6 +85,11 @@ export class Cluster {
   /** Whether all nodes and workers have revision 2 of the protocol. */
   get revised(): boolean {
     return [...this.#views].every(([link, view]) => link.revised && view.revised.length === view.workers.length);
+  }
+
+  /** Whether the cluster has ever had a worker with middleware or handlers. */
+  get guarded(): boolean {
+    return this.#guarded;
   }
 
   isRevised(worker: string): boolean {
@@ -258,6 +264,7 @@ export class Cluster {
       this.#lastMembers = view.members = frame.body.nodes;
       view.workers = frame.body.workers;
       view.revised = frame.body.revised ?? [];
+      this.#guarded ||= frame.body.guarded ?? false;
       this.#lastWorkers = [...this.workers];
       view.settle?.();
       view.settle = undefined;

@@ -12,6 +12,7 @@ import { Splitter } from "../wire/reader.js";
 /** The credit that a node gets for client packets, in bytes. */
 export const WINDOW = 1024 * 1024;
 const BATCH_BYTES = 256 * 1024;
+const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
 /** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
 export const TICK_MS = 250;
 const PING_TICKS = 8;
@@ -52,6 +53,7 @@ export class Link {
   #batch: Buffer[] = [];
   #batchBytes = 0;
   #turn = 0;
+  #welcomed = false;
   #scheduled = false;
   #deferred: NodeFrame | undefined;
   #consumed = 0;
@@ -110,7 +112,7 @@ export class Link {
   send(frame: Buffer, volatile = false): void {
     if (!this.#socket.writable) return;
     const buffered = this.#batchBytes + this.#socket.writableLength;
-    if (volatile && buffered > this.#bufferMax / 4) {
+    if (volatile && buffered > Math.min(this.#bufferMax / 4, VOLATILE_BYTES_MAX)) {
       this.#dropped++;
     } else if (buffered > this.#bufferMax) {
       this.fail(
@@ -230,9 +232,10 @@ export class Link {
   }
 
   #handle(frame: NodeFrame): boolean {
+    this.#welcomed ||= frame.kind === "welcome";
     try {
       if ("request" in frame) this.#requests.get(frame.request)?.(frame);
-      else if (frame.kind === "error") this.fail("link_lost", frame.message);
+      else if (frame.kind === "error") this.fail(this.#welcomed ? "link_lost" : "link_refused", frame.message);
       else if (frame.kind !== "ping") return this.#handler.frame(this, frame);
     } catch (error) {
       rethrow(error);

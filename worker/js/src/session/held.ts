@@ -63,6 +63,7 @@ export class HeldSessions {
     link.sendAt(position, frames.emit(conn, held.id, held.last, packet));
     held.emits.push({ position, previous: held.last, packet: copyOf(packet) });
     held.last = position;
+    connectionOf(socket).noteOutput();
     this.#count(held, sizeOf(packet));
     const most = Math.min(SESSION_BYTES_MAX, this.#bytes > KEPT_BYTES ? KEPT_BYTES / this.#sessions.size : Infinity);
     if (held.bytes > most) this.#dropWhile(held, () => held.bytes > 0.75 * most);

@@ -59,7 +59,8 @@ export type ConnectionFrame =
   | { kind: "restore"; conn: number; namespace: string; id: string; from: Restoration; packet: Packet }
   | { kind: "release"; conn: number; timeout: number; optional: boolean }
   | { kind: "data"; conn: number; packet: Packet; size: number }
-  | { kind: "upgraded" | "pong"; conn: number }
+  | { kind: "upgraded" | "pong" | "drained"; conn: number }
+  | { kind: "cause"; conn: number; cause: string }
   | { kind: "closed"; conn: number; reason: string }
   | { kind: "joined" | "left"; conn: number; namespace: string; rooms: string[] }
   | { kind: "disconnected"; conn: number; namespace: string }
@@ -75,7 +76,7 @@ export type NodeFrame =
   | ResponseFrame
   | Eviction
   | { kind: "welcome"; body: { node: Member["node"]; name: string; settings: NodeSettings } }
-  | { kind: "cluster"; body: { nodes: Member[]; workers: string[]; revised?: string[] } }
+  | { kind: "cluster"; body: { nodes: Member[]; workers: string[]; revised?: string[]; guarded?: boolean } }
   | { kind: "relayed"; sender: string; bytes: Buffer }
   | { kind: "ping" }
   | { kind: "error"; message: string };
@@ -138,6 +139,10 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "release", conn: r.u64(), timeout: r.u32(), optional: r.u8() === 1 };
     case 21:
       return { kind: "evict", number: r.u32(), namespace: r.str(), id: r.str(), claim: r.u64() };
+    case 30:
+      return { kind: "drained", conn: r.u64() };
+    case 31:
+      return { kind: "cause", conn: r.u64(), cause: r.str() };
     default:
       throw new RangeError(`unknown frame kind ${kind}`);
   }

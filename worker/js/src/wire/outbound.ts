@@ -28,6 +28,15 @@ export interface Hello {
   number: number;
   resume: boolean;
   recovery_ms: number;
+  profile: Profile;
+}
+
+/** What a worker states about its application. */
+export interface Profile {
+  handlers: boolean;
+  path: string | undefined;
+  clients: boolean | undefined;
+  guarded: boolean;
 }
 
 /** The part of HELLO that describes the worker's other links. */
@@ -126,6 +135,8 @@ export const frames = {
       .bytes(state)
       .finish(),
   adopt: (conn: number, namespace: string, pid: string) => w.begin(110).u64(conn).str(namespace).str(pid).finish(),
+  profile: (profile: Profile) => w.begin(111).json(profile).finish(),
+  drain: (conn: number) => w.begin(112).u64(conn).finish(),
   evicted: (number: number) => w.begin(94).u32(number).finish(),
 };
 

@@ -34,6 +34,7 @@ def use_starling(
     name: str | None = ...,
     standby: bool = ...,
     resume: bool = ...,
+    serve_clients: bool | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -49,6 +50,7 @@ def use_starling(
     name: str | None = ...,
     standby: bool = ...,
     resume: bool = ...,
+    serve_clients: bool | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -63,8 +65,9 @@ def use_starling(
     name: str | None = None,
     standby: bool = False,
     resume: bool = False,
+    serve_clients: bool | None = None,
     timeout: float | None = None,
-    max_buffer: int = 64 << 20,
+    max_buffer: int = 256 << 20,
     environ: Mapping[str, object] | None = None,
 ) -> Coroutine[Any, Any, AsyncStarling] | Starling:
     """Links a server to every node of a cluster. Clients arrive at once, so register the handlers first.
@@ -78,6 +81,8 @@ def use_starling(
         name: The worker's name in the cluster's status. The default is the host name and the process id.
         standby: Receive connections only while no other worker is available.
         resume: Connections outlive this worker: another one continues them with the same id, rooms and session.
+        serve_clients: Whether this worker gets clients. By default a server without handlers gets none, once the
+            cluster has had a worker with handlers.
         timeout: How many seconds to wait for the first link. By default there is no limit.
         max_buffer: How many bytes of output may wait for one node before the worker ends that link.
         environ: Further entries for the environ of every connection.
@@ -87,7 +92,7 @@ def use_starling(
     """
     name = name or f"{socket.gethostname()}-{os.getpid()}"
     key = key.strip() if key else None
-    options = Options(Address.from_url(url), key, name, standby, max_buffer, environ or {}, bool(resume))
+    options = Options(Address.from_url(url), key, name, standby, max_buffer, environ or {}, bool(resume), serve_clients)
     ready_port = _readiness.configured_port()
     application = Application.inspect(sio)
     worker = Worker(application, options, timeout)

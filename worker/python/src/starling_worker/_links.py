@@ -43,7 +43,7 @@ class Links:
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links)
 
-    def add(self, address: Address, peers: Iterable[str] = (), partial: bool = False) -> Link:
+    def add(self, address: Address, peers: Iterable[str] = (), partial: bool = False, profile: Json | None = None) -> Link:
         hello = {
             "id": self._id,
             "name": self._options.name,
@@ -56,6 +56,7 @@ class Links:
             "position": self._position,
             "peers": [peer for peer in peers if peer != self._id],
             "partial": partial,
+            "profile": profile,
         }
         link = Link(address, self._options, hello)
         self._links.append(link)

@@ -32,6 +32,7 @@ class Options:
     max_buffer: int
     environ: Mapping[str, object]
     resume: bool = False
+    serve_clients: bool | None = None
 
     def __post_init__(self) -> None:
         if self.key is not None and not (self.key.isascii() and self.key.isprintable()):

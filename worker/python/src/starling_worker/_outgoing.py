@@ -35,6 +35,10 @@ def hello(details: Json) -> bytes:
     return frame(65, document(details))
 
 
+def profile(details: Json) -> bytes:
+    return frame(111, document(details))
+
+
 def accept(conn: int) -> bytes:
     return frame(66, u64(conn), document({"headers": []}))
 

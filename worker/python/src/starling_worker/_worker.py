@@ -15,13 +15,14 @@ from ._discovery import WRONG_NODE, Discovery
 from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
-from ._incoming import Ack, Cluster, Error, Frame, Reply, Welcome
+from ._incoming import Ack, Cause, Cluster, Error, Frame, Reply, Welcome
 from ._link import Link
 from ._links import Links
 from ._lock import Lock
 from ._notices import Notices
 from ._options import Address, Options
 from ._outages import Outages
+from ._profile import Profiler
 from ._requests import new_future
 from ._sockets import Sockets
 from ._upgrade import Refused
@@ -61,6 +62,7 @@ class Worker:
         self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
         self._resume = options.resume
+        self._profiler = Profiler(application, options.serve_clients)
         self._outages = Outages()
         self._notices = Notices()
         emitter = Emitter(application.server, self._links, self.sockets)
@@ -83,6 +85,7 @@ class Worker:
         """Lets the jobs run. The driver calls this once, after `started`."""
         with self.lock:
             _seams.forbid_late_connect_handlers(self.application.server)
+            self._profiler.send_changes(self._links)
             self._release_jobs()
             for link in self._links:
                 link.send_revised(_outgoing.READY)
@@ -130,6 +133,8 @@ class Worker:
                 self._continue_stop(overdue=now >= self._stop_by)
             elif not self.started.done():
                 self._continue_start(now)
+            elif self.serving.done():
+                self._profiler.send_changes(self._links)
 
     def flush(self) -> "list[Future[Reply]]":
         """Saves the sessions. The results complete when the nodes have applied all output."""
@@ -165,7 +170,9 @@ class Worker:
     def _dial(self, address: Address) -> Link:
         linked = self.started.done() and self._links.preferred() is not None
         is_partial = linked and self._outages.is_partial(self._discovery.node_at(address))
-        link = self._links.add(address, self._discovery.peers(), is_partial)
+        profile = self._profiler.profile()
+        link = self._links.add(address, self._discovery.peers(), is_partial, profile)
+        self._profiler.note_hello(link, profile)
         self._discovery.dialing(link)
         if self.serving.done():
             link.send_revised(_outgoing.READY)
@@ -214,7 +221,7 @@ class Worker:
     def _report(self, link: Link, failure: StarlingError) -> None:
         if not self._discovered and not self.started.done():
             self._start_failure = StarlingError(failure.code, f"cannot link to {link.address}: {failure}")
-            if isinstance(failure, Refused) and failure.permanent:
+            if failure.code == "link_refused" or (isinstance(failure, Refused) and failure.permanent):
                 self._fail_start()
         elif link.node is not None:
             log.warning("The link to %s ended, and this worker lost its clients there: %s", link.address, failure)
@@ -228,13 +235,16 @@ class Worker:
             case Cluster():
                 self._discovery.update(link, frame.details)
                 self._discovered = True
+                self._profiler.note_cluster(frame.details)
             case Reply():
                 self._links.requests.on_reply(link, frame)
             case Ack():
                 if on_ack := self._links.requests.take_ack(frame):
                     return [iter([partial(on_ack, frame.packet)])]
+            case Cause():
+                self._notices.count(f"A node is closing a client's connection: {frame.cause}")
             case Error():
-                raise StarlingError("node_error", frame.message)
+                raise StarlingError("link_refused" if link.node is None else "node_error", frame.message)
             case _:
                 return self._dispatcher.receive(link, frame)
         return []
