@@ -10,7 +10,7 @@ const nested = (depth, leaf) => (depth > 0 ? { in: nested(depth - 1, leaf) } : l
 const CHUNK = Buffer.alloc(100_000);
 
 describe("traffic with the default limits", () => {
-  const nodes = harness.sharedNodes(1);
+  const nodes = harness.sharedNodes(2);
 
   test("many namespaces, attachments, deep JSON and a large auth are accepted", async () => {
     const echo = (socket) => socket.on("echo", (value, reply) => reply(value));
@@ -38,6 +38,13 @@ describe("traffic with the default limits", () => {
       assert.deepEqual(received(client, "chunk"), range(400));
     });
   }
+
+  test("disconnect names the limit for a POST that another node has forwarded", async () => {
+    const [client, socket] = await connectTo(await harness.startWorker(nodes), nodes[0], { transports: ["polling"] });
+    client.io.engine.transport.opts.port = new URL(nodes[1].url).port;
+    client.emit("upload", "x".repeat(2e6));
+    assert.match((await next(socket, "disconnect"))[1].message, /socketio.max_payload/);
+  });
 
   for (const [transport, value, cause] of [
     ["websocket", "x".repeat(2e6), /socketio.max_payload/],

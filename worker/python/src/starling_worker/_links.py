@@ -43,7 +43,9 @@ class Links:
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links)
 
-    def add(self, address: Address, peers: Iterable[str] = (), partial: bool = False, profile: Json | None = None) -> Link:
+    def add(
+        self, address: Address, peers: Iterable[str] = (), partial: bool = False, profile: Json | None = None
+    ) -> Link:
         hello = {
             "id": self._id,
             "name": self._options.name,
