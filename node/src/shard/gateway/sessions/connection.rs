@@ -43,6 +43,9 @@ pub(super) fn open(
         (Layer::SocketIo | Layer::EngineIo, _) => (Decoder::new(settings.client_decoder()), None),
     };
     let mut session = Session::new(settings.session.clone(), transport, &sid, now);
+    if new_session.is_python {
+        session.omit_close_packet();
+    }
     if new_session.long_responses {
         session.allow_long_responses();
     }
