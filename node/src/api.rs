@@ -71,6 +71,7 @@ pub use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
 use refusal::ApiError;
 pub use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
 use routes::CALLS;
+pub(crate) use serve::serve_with_tls;
 pub use serve::{Balancers, serve};
 pub use tap::TAPS_MAX;
 

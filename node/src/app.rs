@@ -141,7 +141,7 @@ async fn run(
         () = join::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),
-        () = tls::watch(services.port.tls.as_ref(), &context.metrics) => Ok(()),
+        () = tls::watch([services.port.tls.as_ref(), services.admin_tls.as_ref()], &context.metrics) => Ok(()),
         () = auth::watch(&context.authenticator) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &revocations) => Ok(()),
         () = key::watch(&context, keys) => Ok(()),
@@ -264,7 +264,7 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: toki
         let context = context.clone();
         Arc::new(move |address| context.settings().config.server.trusted_proxies.contains(address)) as api::Balancers
     });
-    api::serve(listener, state, balancers).await;
+    api::serve_with_tls(listener, state, balancers, services.admin_tls.clone()).await;
 }
 
 /// Shuts the node down, in the reverse order of startup.

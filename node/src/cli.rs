@@ -185,6 +185,9 @@ struct DevArgs {
     /// Run in worker mode: your own Socket.IO application serves the clients. Rooms named chat:* have a history.
     #[arg(long)]
     workers: bool,
+    /// Forward all other requests to your application, such as `http://127.0.0.1:8080`.
+    #[arg(long, value_name = "URL")]
+    upstream: Option<crate::config::Url>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -2,6 +2,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
+//! | `socket` | The connection, with or without TLS |
 //! | `session` | One link from `HELLO` to its end |
 //! | `dispatch` | Passes a link's commands to the shards, within the link's budgets |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
@@ -14,6 +15,7 @@ mod dispatch;
 mod journaling;
 pub(crate) mod readiness;
 mod session;
+mod socket;
 pub(crate) mod vetting;
 
 use axum::{
@@ -21,11 +23,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http::{StatusCode, header};
-use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 
-use self::directory::WorkersReport;
+use self::{directory::WorkersReport, socket::LinkSocket};
 use super::{
     Shared,
     access::{Caller, CallerRole},
@@ -61,8 +61,8 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
     let (context, upgrade) = (state.node.context().clone(), hyper::upgrade::on(&mut request));
     state.node.context().workers.spawn(async move {
         // An error means that the worker disconnected before the response.
-        if let Ok(Ok(parts)) = upgrade.await.map(|upgraded| upgraded.downcast::<TokioIo<TcpStream>>()) {
-            session::serve(&context, parts.io.into_inner(), &parts.read_buf).await;
+        if let Some(socket) = upgrade.await.ok().and_then(LinkSocket::take) {
+            session::serve(&context, socket).await;
         }
     });
     let identity = [("starling-node", state.node.context().node.0), ("starling-revision", REVISION)];

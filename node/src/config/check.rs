@@ -7,6 +7,7 @@ mod auth;
 mod backend;
 mod bridge;
 mod namespaces;
+mod server;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use super::secret::{is_world_readable, read_key_file};
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
 use super::{Code, Config, Drain, Extra, Origin, Problem, Size};
-use crate::{config::ADMIN_UI_NAMESPACE, util::tls_pair::CertificatePair};
+use crate::config::ADMIN_UI_NAMESPACE;
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -40,7 +41,7 @@ pub(super) fn check(config: &Config, extra: &Extra, origins: &BTreeMap<String, O
     checker.page();
     auth::check(&mut checker);
     checker.listeners();
-    checker.tls();
+    server::check(&mut checker);
     checker.cluster();
     backend::check(&mut checker);
     bridge::check(&mut checker);
@@ -194,27 +195,6 @@ impl Checker<'_> {
         if a.port() != 0 && a.port() == b.port() && overlapping {
             let message = format!("\"server.admin_listen\" and \"server.listen\" are both port {}", a.port());
             self.refuse(Code::Conflict, "server.admin_listen", message, "");
-        }
-    }
-
-    fn tls(&mut self) {
-        match (&self.config.server.tls.cert, &self.config.server.tls.key) {
-            (None, None) => {}
-            (Some(cert), Some(key)) => {
-                if let Err(reason) = CertificatePair::read(cert, key) {
-                    let hint = "give a PEM chain and the key it was made with";
-                    self.refuse(Code::Tls, "server.tls.cert", format!("\"server.tls\": {reason}"), hint);
-                }
-                self.warn_if_world_readable("server.tls.key", key);
-            }
-            (Some(_), None) => {
-                let message = "\"server.tls.cert\" needs \"server.tls.key\"";
-                self.refuse(Code::Tls, "server.tls.cert", message, "set both, or none to serve without TLS");
-            }
-            (None, Some(_)) => {
-                let message = "\"server.tls.key\" needs \"server.tls.cert\"";
-                self.refuse(Code::Tls, "server.tls.key", message, "set both, or none to serve without TLS");
-            }
         }
     }
 

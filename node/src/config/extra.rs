@@ -4,11 +4,12 @@
 //! Further keys are read from the same sources into [`Extra`], whose fields have the paths of the keys. A running node
 //! has them in `Settings::extra`.
 
-use super::{Size, advertise::Advertise, workers::Workers};
+use super::{Size, TlsFiles, Url, advertise::Advertise, workers::Workers};
 
 /// The values of all keys that are marked `in extra` in the key table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Extra {
+    pub(crate) server: ExtraServer,
     pub(crate) cluster: ExtraCluster,
     pub(crate) compression: Compression,
     pub(crate) workers: Workers,
@@ -18,11 +19,25 @@ impl Extra {
     /// These settings with the values of `found` that can change while a node runs.
     pub(crate) fn merge_reloadable(&self, found: &Extra) -> Extra {
         Extra {
+            server: self.server.clone(),
             cluster: found.cluster.clone(),
             compression: found.compression.clone(),
             workers: self.workers.merge_reloadable(&found.workers),
         }
     }
+}
+
+/// Further keys of `[server]`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ExtraServer {
+    /// The application that receives the requests which the client port does not serve itself.
+    pub(crate) upstream: Option<Url>,
+    /// Further certificates of the client port.
+    pub(crate) certificates: Vec<TlsFiles>,
+    /// The certificate of the admin port.
+    pub(crate) admin_tls: TlsFiles,
+    /// Where workers reach the admin port, if not at `server.admin_listen`.
+    pub(crate) admin_url: Option<Url>,
 }
 
 /// Further keys of `[cluster]`.

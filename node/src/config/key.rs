@@ -21,7 +21,7 @@ use super::bridge::Channel;
 use super::namespace::{Namespace, RoomRule};
 use super::value::Setting;
 use super::workers::KeyRow;
-use super::{Config, Extra};
+use super::{Config, Extra, TlsFiles};
 
 /// One key of a table that is read into a `T`.
 pub struct Key<T: 'static = Config> {
@@ -60,6 +60,10 @@ pub(super) trait Row: Default + 'static {
 
 impl Row for KeyRow {
     const KEYS: &'static [Key<KeyRow>] = API_KEY_KEYS;
+}
+
+impl Row for TlsFiles {
+    const KEYS: &'static [Key<TlsFiles>] = CERTIFICATE_KEYS;
 }
 
 impl Row for Namespace {
@@ -151,6 +155,12 @@ keys! {
         server.tls.cert: "PEM file with the certificate chain of the client port, which then accepts only TLS.\nA changed file is \
              reloaded within seconds; open connections are not affected.";
         server.tls.key: "PEM file with the private key of the certificate.";
+        server.admin_tls.cert in extra: "PEM file with the certificate chain of the admin port, which then accepts both TLS and plain HTTP.";
+        server.admin_tls.key in extra: "PEM file with the private key of that certificate.";
+        server.admin_url in extra: "URL at which workers reach this node's admin port, such as that of a TLS proxy for this node alone.\n\
+            Workers whose own URL has another scheme use the address of `admin_listen`.";
+        server.upstream in extra: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
+            that it does not serve itself.";
 
         admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\". Sign in with a key of \
              admin.keys.";
@@ -293,6 +303,8 @@ keys! {
         workers.route_by in extra: "Connections with the same value share a worker: \"query:NAME\", \"cookie:NAME\", \"header:NAME\" or\n\
             \"namespace\". Give every node the same setting.";
         workers.client_buffer in extra: "The most output that may wait for a worker's client that keeps reading.";
+    (server.certificates): "A further certificate of the client port, for clients that request one of its names (SNI).\n\
+         All others get that of server.tls. Repeat the table for more.";
     {admin.keys}: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
          loopback only and needs no key.";
     [[bridge.redis.channels as "bridge.redis.channels"]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \
@@ -300,6 +312,14 @@ keys! {
     [[namespaces as "namespace"]]: "A namespace that clients may use. Repeat the table for more. Except in development mode (no file, loopback \
          address),\nonly the listed namespaces exist, and they allow only what is set here. Access levels: \
          \"nobody\",\n\"anonymous\" (every client), \"authenticated\", \"member\" (of the room).";
+    }
+}
+
+keys! {
+    /// Every key of a `[[server.certificates]]`.
+    CERTIFICATE_KEYS: TlsFiles {
+        cert: "PEM file with the certificate chain.";
+        key: "PEM file with its private key.";
     }
 }
 

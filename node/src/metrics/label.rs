@@ -41,9 +41,11 @@ macro_rules! label {
 }
 
 mod cluster;
+mod upstream;
 mod workers;
 
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
+pub use upstream::UpstreamResult;
 pub use workers::{WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait};
 
 label! {

@@ -53,7 +53,11 @@ pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
     let text = String::from_utf8_lossy(&content).replace("\\r", "\r").replace("\\n", "\n");
     // Concatenated files have a byte order mark in the middle.
     let lines = text.split(['\r', '\n']).map(|line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}'));
-    Ok(lines.flat_map(split_at_markers).filter(|line| !line.is_empty()).flat_map(|line| line.bytes().chain(*b"\n")).collect())
+    Ok(lines
+        .flat_map(split_at_markers)
+        .filter(|line| !line.is_empty())
+        .flat_map(|line| line.bytes().chain(*b"\n"))
+        .collect())
 }
 
 /// Gives each `BEGIN` and `END` marker a line of its own. They share one if files without a last line break were joined,

@@ -68,7 +68,11 @@ impl CertificatePair {
         // rustls can compare the keys too, but only for a first certificate of X.509 version 3.
         let public = signer.public_key().map(|public| public.to_vec()).unwrap_or_default();
         let (certificates, leaf) = in_order(certificates, &public).ok_or_else(|| {
-            format!("{} does not serve with {}: no certificate there was issued for this key", key.display(), cert.display())
+            format!(
+                "{} does not serve with {}: no certificate there was issued for this key",
+                key.display(),
+                cert.display()
+            )
         })?;
         Ok(CertificatePair {
             names: certificates.first().map(dns_names).unwrap_or_default(),
@@ -83,13 +87,14 @@ type Chain = Vec<CertificateDer<'static>>;
 
 /// Reads all certificates of a file. The error continues a sentence that begins with the file's name.
 fn certificates(pem: &[u8]) -> Result<Chain, String> {
-    CertificateDer::from_pem_slice(pem).map_err(|error| format!("holds no certificate: {}", diagnose::pem(pem, &error)))?;
+    CertificateDer::from_pem_slice(pem)
+        .map_err(|error| format!("holds no certificate: {}", diagnose::pem(pem, &error)))?;
     let chain: Result<Chain, _> = CertificateDer::pem_slice_iter(pem).collect();
     let chain = chain.map_err(|error| format!("has a damaged certificate: {}", diagnose::pem(pem, &error)))?;
     // The parser skips a certificate that lacks one of its markers.
-    let markers = pem.split(|byte| *byte == b'\n').filter(|line| {
-        line.starts_with(b"-----BEGIN CERTIFICATE-") || line.starts_with(b"-----END CERTIFICATE-")
-    });
+    let markers = pem
+        .split(|byte| *byte == b'\n')
+        .filter(|line| line.starts_with(b"-----BEGIN CERTIFICATE-") || line.starts_with(b"-----END CERTIFICATE-"));
     if markers.count() != 2 * chain.len() {
         return Err("has a damaged certificate: its BEGIN or END line is missing".to_owned());
     }
@@ -103,7 +108,8 @@ fn certificates(pem: &[u8]) -> Result<Chain, String> {
 fn in_order(mut rest: Chain, public_key: &[u8]) -> Option<(Chain, Certificate)> {
     let mut chain = Chain::new();
     let mut take = |is_next: &dyn Fn(&Certificate) -> bool| {
-        let mut parsed = rest.iter().enumerate().filter_map(|(index, der)| Some((index, Certificate::parse(der).ok()?)));
+        let mut parsed =
+            rest.iter().enumerate().filter_map(|(index, der)| Some((index, Certificate::parse(der).ok()?)));
         let (index, found) = parsed.find(|(_, certificate)| is_next(certificate))?;
         chain.push(rest.remove(index));
         Some(found)

@@ -38,6 +38,9 @@ pub(crate) struct NodeWorkers {
     pub(crate) ordinal: u16,
     /// The address of the node's admin port.
     pub(crate) admin: SocketAddr,
+    /// Its `server.admin_url`, if that is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) url: Option<String>,
     /// Its workers, in the order in which they linked.
     pub(crate) workers: Vec<WorkerReport>,
     /// Connections that wait for a worker to resume them.
@@ -92,6 +95,7 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         node: settings.config.cluster.node.clone(),
         ordinal: node.node.0,
         admin: settings.config.server.admin_listen,
+        url: settings.extra.server.admin_url.as_ref().map(|url| url.uri().to_string()),
         workers: node.workers.links().iter().map(|link| WorkerReport::of(link)).collect(),
         held: node.metrics.worker_connections_held.get().unsigned_abs(),
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
@@ -154,6 +158,8 @@ pub(super) struct Address {
     node: u16,
     name: String,
     admin: SocketAddr,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url: Option<String>,
 }
 
 /// The admin addresses for one link. Each process of a peer is requested until it has replied once.
@@ -179,8 +185,12 @@ impl Directory {
         self.known.retain(|peer, _| peers.contains(peer));
         peers.retain(|peer| !self.known.contains_key(peer));
         self.known.extend(request(node, peers.into_iter()).await);
-        let address =
-            |entry: &NodeWorkers| Address { node: entry.ordinal, name: entry.node.clone(), admin: entry.admin };
+        let address = |entry: &NodeWorkers| Address {
+            node: entry.ordinal,
+            name: entry.node.clone(),
+            admin: entry.admin,
+            url: entry.url.clone(),
+        };
         self.nodes = self.known.values().chain([&own(node, Some(self.local))]).map(address).collect();
         self.nodes.sort_by_key(|address| address.node);
     }

@@ -8,22 +8,23 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{
-        TcpStream,
-        tcp::{ReadHalf, WriteHalf},
-    },
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
-use super::{directory::Directory, dispatch::Dispatcher, vetting::Vetting};
+use super::{
+    directory::Directory,
+    dispatch::Dispatcher,
+    socket::{LinkSocket, ReadHalf, WriteHalf},
+    vetting::Vetting,
+};
 use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
     shard::{context::Context, message::Message},
-    util::{clock, dual_stack::canonical, log_limit::warn_limited},
+    util::{clock, log_limit::warn_limited},
     worker::{
         ProtocolError,
         batch::WorkerMessage,
@@ -49,12 +50,9 @@ const READ_BYTES: usize = 64 * 1024;
 /// Why a link ends, with a message for the log and the worker.
 type End = (WorkerLinkEnd, String);
 
-/// Serves a link until it ends. `rest` was read beyond the upgrade request.
-pub(super) async fn serve(context: &Context, mut stream: TcpStream, rest: &Bytes) {
-    let (Ok(local), Ok(remote)) = (stream.local_addr().map(canonical), stream.peer_addr().map(canonical)) else {
-        return;
-    };
-    let (socket_in, socket_out) = stream.split();
+/// Serves a link until it ends.
+pub(super) async fn serve(context: &Context, socket: LinkSocket) {
+    let LinkSocket { input: socket_in, output: socket_out, rest, local, remote } = socket;
     let mut reader = Reader { socket: socket_in, buffer: BytesMut::from(&rest[..]), context };
     let mut writer = Writer { socket: socket_out, buffer: Vec::new(), written: 0, metrics: &context.metrics };
     let hello = tokio::select! {
@@ -203,7 +201,9 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) -> E
 }
 
 fn broken(error: &io::Error) -> End {
-    (WorkerLinkEnd::Closed, error.to_string())
+    // TLS reports the end of a connection without its closing message as an error.
+    let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
+    (WorkerLinkEnd::Closed, if is_end { "the worker closed the link".to_owned() } else { error.to_string() })
 }
 
 impl From<ProtocolError> for End {
@@ -214,7 +214,7 @@ impl From<ProtocolError> for End {
 }
 
 struct Reader<'a> {
-    socket: ReadHalf<'a>,
+    socket: ReadHalf,
     buffer: BytesMut,
     context: &'a Context,
 }
@@ -281,7 +281,7 @@ impl Reader<'_> {
 }
 
 struct Writer<'a> {
-    socket: WriteHalf<'a>,
+    socket: WriteHalf,
     buffer: Vec<u8>,
     /// The bytes of `buffer` that have been sent.
     written: usize,
@@ -312,6 +312,6 @@ impl Writer<'_> {
         self.written = 0;
         self.buffer.clear();
         self.buffer.shrink_to(4 * READ_BYTES);
-        Ok(())
+        self.socket.flush().await
     }
 }
