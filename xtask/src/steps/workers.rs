@@ -21,6 +21,9 @@ pub(super) fn js() -> Result<Count> {
     let mut node = run::command("node");
     node.args(["--test", "--test-concurrency=2", "--test-reporter=spec", "--test-timeout=300000"]);
     node.args(&files).current_dir(&folder);
+    install::npm()?;
+    install::balancers()?;
+    node.env("CHROMIUM", install::chromium()?).env("WORKER_PYTHON", install::worker_python()?);
     counted(&run::tee(with_binaries(&mut node)?)?, counts::node)
 }
 
