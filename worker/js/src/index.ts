@@ -14,6 +14,7 @@ export type {
   JoinResult,
   Starling,
   StarlingOptions,
+  TlsOptions,
 } from "./types.js";
 
 /**

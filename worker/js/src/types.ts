@@ -1,13 +1,19 @@
 // The public types of the package.
 
+import type { SecureContextOptions } from "node:tls";
 import type { Socket } from "socket.io";
 import type { StarlingError } from "./errors.js";
+
+/** The authorities to trust, and a client certificate for a proxy that requires one. */
+export type TlsOptions = Pick<SecureContextOptions, "ca" | "cert" | "key" | "passphrase" | "pfx">;
 
 export interface StarlingOptions {
   /** The admin address of any node, such as `http://127.0.0.1:3001`. The worker finds the other nodes. */
   url: string;
   /** An admin key with the role `worker`. None is needed on loopback while the node has no keys. */
   key?: string | undefined;
+  /** For an `https` url. Default: the authorities that Node.js trusts. */
+  tls?: TlsOptions | undefined;
   /**
    * Clients stay connected when this worker stops or crashes. Another worker runs the middleware and `connection` for
    * them, with the same id, handshake, rooms and `data`, and with `socket.recovered` set. Default: false.

@@ -58,7 +58,8 @@ export class Worker implements Starling {
     const report = (this.#report = options.onWarning ?? warningPrinter());
     this.#stopProbe = serveReadiness(() => this.#engine.started && this.nodes.length > 0 && !this.#closing, report);
     const bufferMax = options.maxBufferSize ?? BUFFER_BYTES;
-    const cluster = (this.#cluster = new Cluster({ url, key: options.key, bufferMax, report }, this.#handler(options)));
+    const { key, tls } = options;
+    const cluster = (this.#cluster = new Cluster({ url, key, tls, bufferMax, report }, this.#handler(options)));
     const broadcaster = (this.#broadcaster = new Broadcaster(cluster, report));
     const peers = (this.#peers = new Peers(this.id, cluster, report));
     const duration = serverOptions.connectionStateRecovery?.maxDisconnectionDuration;

@@ -86,8 +86,8 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, folder):
-        (folder / "starling.toml").write_text(CONFIG)
+    def __init__(self, folder, settings=""):
+        (folder / "starling.toml").write_text(CONFIG + settings)
         for name, key in {"cluster": secrets.token_hex(32), "worker": WORKER_KEY, "admin": ADMIN_KEY}.items():
             (folder / f"{name}.key").touch(0o600)
             (folder / f"{name}.key").write_text(key)

@@ -6,11 +6,13 @@
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { messageOf, type Report, StarlingError } from "../errors.js";
+import type { TlsOptions } from "../types.js";
 import type { ConnectionFrame, Eviction, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
 import { dial } from "./dial.js";
 import { Link, TICK_MS } from "./link.js";
 import { Positions } from "./positions.js";
+import { tlsFor } from "./tls.js";
 
 const BACKOFF_MS = { first: 50, max: 1000 };
 /** How long the start waits for the nodes after the first one. */
@@ -21,6 +23,7 @@ const REPORT_ATTEMPTS = 30;
 export interface ClusterOptions {
   url: URL;
   key: string | undefined;
+  tls?: TlsOptions | undefined;
   bufferMax: number;
   report: Report;
 }
@@ -180,7 +183,7 @@ export class Cluster {
       try {
         await this.#link(this.#originOf(member), node);
       } catch (error) {
-        if (attempt === 0) this.#warn(unreachable(`${member.name} at ${member.admin}`, error));
+        if (attempt === 0) this.#warn(unreachable(`${member.name} at ${this.#originOf(member)}`, error));
         tried();
         await this.#backoff(attempt);
       }
@@ -203,13 +206,14 @@ export class Cluster {
   /** Resolves when the node has listed the cluster and is ready to assign clients. */
   async #link(origin: string, node: Member["node"] | undefined): Promise<void> {
     const { key, bufferMax, report } = this.#options;
+    const tls = tlsFor(origin, this.#options.url, this.#options.tls);
     // If all links have ended at once, that must show before HELLO describes the others.
     if (this.#started) await this.sync();
-    const { socket, node: reached, revised = false } = await dial(origin, key, this.#stopped.signal);
+    const { socket, node: reached, revised = false } = await dial(origin, key, this.#stopped.signal, tls);
     if (this.#stopped.signal.aborted || (node !== undefined && !this.#missing(node))) return void socket.destroy();
     if (node !== undefined && (revised ? reached !== node : this.#isShared(origin, node))) {
       socket.destroy();
-      throw new Error("the address leads to another node; give each node a server.admin_listen that workers can reach");
+      throw new Error("the address leads to another node; give each its own server.admin_listen or server.admin_url");
     }
     const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
     const link = Object.assign(new Link(socket, origin, handler, bufferMax, report), { revised });
@@ -288,7 +292,8 @@ export class Cluster {
   };
 
   #originOf(member: Member): string {
-    return `${this.#options.url.protocol}//${member.admin}`;
+    const { protocol } = this.#options.url;
+    return member.url?.startsWith(protocol) ? member.url : `${protocol}//${member.admin}`;
   }
 
   #warn(warning: StarlingError): void {

@@ -18,6 +18,8 @@ export interface Member {
   node: string | number;
   name: string;
   admin: string;
+  /** The node's `server.admin_url`. */
+  url?: string;
 }
 
 export interface Handshake {

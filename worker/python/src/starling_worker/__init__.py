@@ -3,9 +3,10 @@
 import os
 import socket
 from collections.abc import Coroutine, Mapping
+from ssl import SSLContext
 from typing import Any, Protocol, overload
 
-from . import _asyncio, _readiness, _threaded
+from . import _asyncio, _readiness, _threaded, _tls
 from ._application import Application
 from ._asyncio import AsyncStarling
 from ._errors import StarlingError
@@ -31,6 +32,7 @@ def use_starling(
     url: str,
     *,
     key: str | None = ...,
+    tls: SSLContext | None = ...,
     name: str | None = ...,
     standby: bool = ...,
     resume: bool = ...,
@@ -47,6 +49,7 @@ def use_starling(
     url: str,
     *,
     key: str | None = ...,
+    tls: SSLContext | None = ...,
     name: str | None = ...,
     standby: bool = ...,
     resume: bool = ...,
@@ -62,6 +65,7 @@ def use_starling(
     url: str,
     *,
     key: str | None = None,
+    tls: SSLContext | None = None,
     name: str | None = None,
     standby: bool = False,
     resume: bool = False,
@@ -78,6 +82,7 @@ def use_starling(
         sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).
         url: The admin address of any node, such as `http://127.0.0.1:3001`.
         key: An admin key with the role `worker`.
+        tls: The context for an `https` url. The default trusts the system's authorities.
         name: The worker's name in the cluster's status. The default is the host name and the process id.
         standby: Receive connections only while no other worker is available.
         resume: Connections outlive this worker: another one continues them with the same id, rooms and session.
@@ -92,7 +97,18 @@ def use_starling(
     """
     name = name or f"{socket.gethostname()}-{os.getpid()}"
     key = key.strip() if key else None
-    options = Options(Address.from_url(url), key, name, standby, max_buffer, environ or {}, bool(resume), serve_clients)
+    seed = Address.from_url(url)
+    options = Options(
+        seed,
+        key,
+        name,
+        standby,
+        max_buffer,
+        environ or {},
+        bool(resume),
+        serve_clients,
+        tls=_tls.context_for(seed, tls),
+    )
     ready_port = _readiness.configured_port()
     application = Application.inspect(sio)
     worker = Worker(application, options, timeout)

@@ -132,10 +132,13 @@ async def _run_job(worker: Worker, job: Job) -> None:
 async def _run_link(worker: Worker, link: Link) -> None:
     reason = "the node closed the connection"
     try:
-        reader, writer = await asyncio.wait_for(asyncio.open_connection(*link.address), _CONNECT_SECONDS)
+        name = link.server_name if link.tls else None
+        opening = asyncio.open_connection(link.address.host, link.address.port, ssl=link.tls, server_hostname=name)
+        reader, writer = await asyncio.wait_for(opening, _CONNECT_SECONDS)
         await _exchange(worker, link, reader, writer)
     except OSError as error:
         reason = str(error) or "the connection timed out"
+        link.connection_failed(error)
     except Exception as error:
         log.exception("The link to %s failed unexpectedly", link.address)
         reason = repr(error)

@@ -15,7 +15,7 @@ _FIRST_DELAY = 0.2
 _MAX_DELAY = 2.0
 
 WRONG_NODE = "wrong_node"
-_REMEDY = "Set server.admin_listen on each node to an address of its own that workers can reach"
+_REMEDY = "Set server.admin_listen or server.admin_url on each node to an address of its own that workers can reach"
 
 
 class Discovery:
@@ -56,7 +56,7 @@ class Discovery:
     def update(self, link: Link, cluster: Json) -> None:
         """Records the nodes that one node reports. The worker links to every node that any node reports."""
         nodes = (node for node in cluster["nodes"] if node["admin"])
-        listed = {(Address.from_url(f"http://{node['admin']}"), node["node"]) for node in nodes}
+        listed = {(self._address_of(node), node["node"]) for node in nodes}
         self._views[link] = listed, cluster.get("workers", [])
         self._delays.pop(link.address, None)
         self._merge()
@@ -83,6 +83,10 @@ class Discovery:
     def is_failing(self, address: Address) -> bool:
         """Whether a link to the address has ended and no later one has succeeded."""
         return address in self._delays
+
+    def _address_of(self, node: Json) -> Address:
+        scheme, url = "https://" if self._seed.secure else "http://", node.get("url", "")
+        return Address.from_url(url if url.startswith(scheme) else scheme + node["admin"])
 
     def _verify(self, link: Link, node: int) -> None:
         if self._is_misled(link, node) or node in self._reached.values():

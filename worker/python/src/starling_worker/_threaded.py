@@ -14,6 +14,7 @@ from . import _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
+from ._tls import TlsStream
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
@@ -143,13 +144,16 @@ def _run_job(worker: Worker, job: Job) -> None:
 def _run_link(worker: Worker, link: Link) -> None:
     reason = "the node closed the connection"
     try:
-        with socket.create_connection(link.address, _CONNECT_SECONDS) as stream:
-            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with socket.create_connection((link.address.host, link.address.port), _CONNECT_SECONDS) as tcp:
+            tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            stream = TlsStream(tcp, link.tls, link.server_name) if link.tls else tcp
             stream.sendall(link.upgrade_request)
-            stream.settimeout(None)
+            tcp.settimeout(None)
             _exchange(worker, link, stream)
     except OSError as error:
         reason = str(error)
+        with worker.lock:
+            link.connection_failed(error)
     except Exception as error:
         log.exception("The link to %s failed unexpectedly", link.address)
         reason = repr(error)
@@ -157,7 +161,7 @@ def _run_link(worker: Worker, link: Link) -> None:
         _advance(worker, worker.link_ended(link, reason))
 
 
-def _exchange(worker: Worker, link: Link, stream: socket.socket) -> None:
+def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None:
     """Reads on this thread and writes on another, until the link fails or the node closes it."""
     wake, ended = threading.Event(), threading.Event()
 
