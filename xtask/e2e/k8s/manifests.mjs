@@ -113,8 +113,7 @@ export class Chart {
 export class Overlay {
   #installation;
   #name;
-  /** @type {Variant | undefined} */
-  #applied;
+  #applied = false;
 
   /**
    * @param {Installation} installation
@@ -138,7 +137,7 @@ export class Overlay {
     writeFileSync(join(folder, "kustomization.yaml"), JSON.stringify(kustomization, null, 2));
     if (!this.#applied) await this.#createSecrets();
     await installation.kubectl("apply", "--kustomize", folder);
-    this.#applied = variant;
+    this.#applied = true;
   }
 
   async #createSecrets() {

@@ -54,7 +54,8 @@ fn unlabelled() -> Vec<Value> {
         "containers": [container], "volumes": [{"name": "config", "configMap": {"name": "settings"}}, {"name": "keys", "secret": {}}]
     });
     let workload = json!({
-        "replicas": 3, "serviceName": "mesh", "podManagementPolicy": "Parallel", "updateStrategy": {"type": "RollingUpdate"},
+        "replicas": 3,
+        "serviceName": "mesh", "podManagementPolicy": "Parallel", "updateStrategy": {"type": "RollingUpdate"},
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
         "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}
     });
