@@ -71,6 +71,8 @@ pub(crate) struct Hello {
     pub(crate) standby: bool,
     /// The worker receives a `PONG` for each pong of a client.
     pub(crate) pongs: bool,
+    /// The worker receives `INTEREST`.
+    pub(crate) interest: bool,
     /// The last recoverable broadcast before this link.
     pub(crate) seq: u64,
     /// The last publish before this link.

@@ -158,6 +158,7 @@ export class Worker implements Starling {
         const duration = serverInternals(this.#io)._opts.connectionStateRecovery?.maxDisconnectionDuration ?? 0;
         const features = {
           pongs: true,
+          interest: true,
           profile: this.#profiler.profile,
           resume: Boolean(this.#releaser),
           recovery_ms: this.#recovery ? Math.max(1, milliseconds(duration)) : 0,

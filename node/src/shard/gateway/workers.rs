@@ -17,6 +17,7 @@
 //! | `delivery` | Writes to clients, keeping unicasts and room broadcasts in order |
 //! | `backlogs` | Watches the clients that are far behind, or whose worker waits for them |
 //! | `membership` | Joins and leaves, with and without history |
+//! | `interest` | Reports to the workers which rooms may have members here |
 //! | `storage` | Submits messages to their rooms' owners, and reads history |
 //! | `acks` | The acks for a worker's broadcasts |
 //! | `admission` | Creates the sockets that a worker admits |
@@ -32,6 +33,7 @@ mod connections;
 mod delivery;
 mod driver;
 mod executor;
+mod interest;
 mod membership;
 mod operation;
 mod order;
@@ -53,8 +55,8 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use self::{
-    acks::GroupAcks, connections::Connections, delivery::Output, membership::HistoryJoin, operation::Operation,
-    order::Scheduler, recovery::Sessions, sequencer::Sequencer,
+    acks::GroupAcks, connections::Connections, delivery::Output, interest::Interest, membership::HistoryJoin,
+    operation::Operation, order::Scheduler, recovery::Sessions, sequencer::Sequencer,
 };
 pub(super) use self::{
     driver::Driver,
@@ -77,6 +79,7 @@ use crate::{
         batch::Share,
         command::Verdict,
         link::{self, Link, LinkId},
+        rooms,
         route::RouteKey,
     },
 };
@@ -116,6 +119,7 @@ pub(crate) struct Workers {
     sequencer: Sequencer,
     output: Output,
     acks: GroupAcks,
+    interest: Interest,
     sessions: Sessions,
     /// When the workers' loads are compared next.
     rebalance_at: Option<Instant>,
@@ -145,6 +149,7 @@ impl Workers {
             sequencer: Sequencer::default(),
             output: Output::default(),
             acks: GroupAcks::default(),
+            interest: Interest::default(),
             sessions: Sessions::default(),
             rebalance_at: None,
             reported_held: 0,
@@ -219,6 +224,9 @@ impl Workers {
     /// Registers a room's new member with the order of every worker.
     pub(super) fn note_member(&mut self, room: &RoomKey, member: ConnKey) {
         self.peers.values_mut().for_each(|peer| peer.scheduler.note_member(room, member));
+        if self.enabled {
+            self.interest.add(rooms::unescape(room.room()));
+        }
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
@@ -230,6 +238,7 @@ impl Workers {
         if !self.enabled {
             return;
         }
+        self.interest.report(self.peers.values().map(|peer| &*peer.link), now);
         self.peers.values().for_each(|peer| peer.link.flush());
         self.turn_shares.clear();
         let held = i64::try_from(self.connections.moves().len()).unwrap_or(i64::MAX);
@@ -240,6 +249,8 @@ impl Workers {
             && self.output.is_idle()
             && self.acks.is_empty()
             && held == 0
+            && !self.interest.has_changes()
+            && !self.interest.needs_sweep()
             && self.rebalance_at.is_none()
             && !self.sessions.has_unwritten();
         if !is_idle || !self.unsubscribed.is_empty() || self.peers.values().any(Peer::needs_ticks) {

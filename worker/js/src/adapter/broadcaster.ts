@@ -48,9 +48,9 @@ export class Broadcaster {
     if (flags === 0 && rooms.length === 1 && this.hasHistory(rooms[0]!)) {
       this.#publish({ number: this.#cluster.positions.nextShared(), namespace, room: rooms[0]!, except, seq, packet });
     } else if (flags & VOLATILE) {
-      this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), true);
+      this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), true, rooms);
     } else {
-      this.#cluster.sendNumbered(frames.broadcast(target, flags, seq, packet));
+      this.#cluster.sendNumbered(frames.broadcast(target, flags, seq, packet), rooms);
     }
   }
 

@@ -10,6 +10,7 @@ import type { TlsOptions } from "../types.js";
 import type { ConnectionFrame, Eviction, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
 import { dial } from "./dial.js";
+import { bucketOf } from "./interest.js";
 import { Link, TICK_MS } from "./link.js";
 import { Positions } from "./positions.js";
 import { tlsFor } from "./tls.js";
@@ -113,14 +114,20 @@ export class Cluster {
     return this.#views.get(link)?.workers.includes(worker) ?? false;
   }
 
-  sendToAll(frame: Buffer, volatile = false): void {
-    for (const link of this.#views.keys()) link.send(frame, volatile);
+  /** With `rooms`, a node that has no members in them gets the frame a little later. */
+  sendToAll(frame: Buffer, volatile = false, rooms: readonly string[] = []): void {
+    const buckets = rooms.map(bucketOf);
+    for (const link of this.#views.keys()) link.send(frame, volatile, !link.interest.mayHave(buckets));
   }
 
-  /** Sends an operation that a client must not miss to all nodes. */
-  sendNumbered(frame: Buffer): void {
-    const position = this.positions.nextShared();
-    for (const link of this.#views.keys()) link.sendAt(position, frame);
+  /** As `sendToAll`, for an operation that a client must not miss. */
+  sendNumbered(frame: Buffer, rooms: readonly string[] = []): void {
+    const [position, buckets] = [frames.position(this.positions.nextShared()), rooms.map(bucketOf)];
+    for (const link of this.#views.keys()) {
+      const lazy = !link.interest.mayHave(buckets);
+      if (link.revised) link.send(position, false, lazy);
+      link.send(frame, false, lazy);
+    }
   }
 
   async sync(): Promise<void> {

@@ -8,11 +8,14 @@ import { messageOf, type Report, StarlingError } from "../errors.js";
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
+import { Interest } from "./interest.js";
 
 /** The credit that a node gets for client packets, in bytes. */
 export const WINDOW = 1024 * 1024;
 const BATCH_BYTES = 256 * 1024;
 const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
+/** The longest wait of a frame that probably has no recipient on its node. Each write wakes the node. */
+const LAZY_MS = 20;
 /** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
 export const TICK_MS = 250;
 const PING_TICKS = 8;
@@ -42,6 +45,7 @@ export class Link {
   name: string;
   /** Whether the node has revision 2 of the protocol. */
   revised = false;
+  readonly interest = new Interest();
   readonly #socket: Socket;
   readonly #handler: LinkHandler;
   readonly #bufferMax: number;
@@ -52,6 +56,7 @@ export class Link {
   readonly #heartbeat = setInterval(() => this.#tick(), TICK_MS);
   #batch: Buffer[] = [];
   #batchBytes = 0;
+  #lazyTimer: NodeJS.Timeout | undefined;
   #turn = 0;
   #welcomed = false;
   #scheduled = false;
@@ -109,7 +114,8 @@ export class Link {
     this.send(frame);
   }
 
-  send(frame: Buffer, volatile = false): void {
+  /** A `lazy` frame waits a little for others to share its write. */
+  send(frame: Buffer, volatile = false, lazy = false): void {
     if (!this.#socket.writable) return;
     const buffered = this.#batchBytes + this.#socket.writableLength;
     if (volatile && buffered > Math.min(this.#bufferMax / 4, VOLATILE_BYTES_MAX)) {
@@ -123,7 +129,8 @@ export class Link {
       this.#batch.push(frame);
       this.#batchBytes += frame.length;
       if (this.#batchBytes >= BATCH_BYTES) this.#flush();
-      else this.#schedule();
+      else if (!lazy) this.#schedule();
+      else if (this.#batch.length === 1) (this.#lazyTimer ??= setTimeout(() => this.#flush(), LAZY_MS)).refresh();
     }
   }
 
@@ -236,6 +243,7 @@ export class Link {
     try {
       if ("request" in frame) this.#requests.get(frame.request)?.(frame);
       else if (frame.kind === "error") this.fail(this.#welcomed ? "link_lost" : "link_refused", frame.message);
+      else if (frame.kind === "interest") this.interest.update(frame.added, frame.removed);
       else if (frame.kind !== "ping") return this.#handler.frame(this, frame);
     } catch (error) {
       rethrow(error);

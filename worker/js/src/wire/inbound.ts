@@ -80,6 +80,7 @@ export type NodeFrame =
   | { kind: "welcome"; body: { node: Member["node"]; name: string; settings: NodeSettings } }
   | { kind: "cluster"; body: { nodes: Member[]; workers: string[]; revised?: string[]; guarded?: boolean } }
   | { kind: "relayed"; sender: string; bytes: Buffer }
+  | { kind: "interest"; added: number[]; removed: number[] }
   | { kind: "ping" }
   | { kind: "error"; message: string };
 
@@ -145,6 +146,8 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "drained", conn: r.u64() };
     case 31:
       return { kind: "cause", conn: r.u64(), cause: r.str() };
+    case 32:
+      return { kind: "interest", added: r.list(() => r.u32()), removed: r.list(() => r.u32()) };
     default:
       throw new RangeError(`unknown frame kind ${kind}`);
   }

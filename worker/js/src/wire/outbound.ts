@@ -24,6 +24,7 @@ export interface Hello {
   window: number;
   standby: boolean;
   pongs: boolean;
+  interest: boolean;
   seq: number;
   number: number;
   resume: boolean;

@@ -76,6 +76,7 @@ impl<'a> Admission<'a> {
         }
         gateway.clients.insert_socket(socket);
         gateway.tally.sockets += 1;
+        gateway.workers.interest.add(&socket.socket);
         if let Some(since) = gateway.clients.get_mut(key).and_then(|connection| connection.mark_connected()) {
             gateway.env.context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
         }

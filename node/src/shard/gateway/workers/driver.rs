@@ -13,6 +13,7 @@ use protocol::engine::session::CloseReason;
 
 use super::{
     Peer, Workers,
+    admission::rooms_of,
     executor::{self, Executor, release_frames},
     membership::Membership,
     operation::{Operation, Snapshot, Step},
@@ -96,6 +97,7 @@ impl<'a> Driver<'a> {
             workers.sessions.received.advance(hello.source(), hello.position);
         }
         workers.sequencer.link(id, hello.id.clone(), hello.number);
+        workers.interest.greet(&link);
         let (seq, scheduler) = (hello.seq, Scheduler::default());
         workers.peers.insert(
             id,
@@ -274,5 +276,11 @@ impl<'a> Driver<'a> {
         due.into_iter().for_each(|key| mover.evacuate(key));
         mover.handle_timeout();
         Membership::new(self.gateway, now).retry();
+        if self.gateway.workers.interest.needs_sweep() {
+            let gateway = &*self.gateway;
+            let sockets = gateway.workers.connections.keys().flat_map(|key| executor::sockets_of(gateway, key));
+            let rooms: Vec<_> = sockets.flat_map(|it| rooms_of(gateway, &it).into_iter().chain([it.socket])).collect();
+            self.gateway.workers.interest.sweep(&rooms);
+        }
     }
 }
