@@ -1,6 +1,8 @@
 // The documented nginx and HAProxy files, through restarts of the only worker and of the nodes.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { get } from "node:http";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { balancers } from "../../../xtask/e2e/lib/balancers.mjs";
@@ -8,6 +10,15 @@ import { fetchRaw } from "../../../xtask/e2e/lib/raw.mjs";
 import { connect, defer, range, sharedNodes, startWorker } from "./lib/harness.mjs";
 
 const handshake = async ({ url }) => (await fetchRaw(`${url}/socket.io/?EIO=4&transport=polling`)).status;
+
+async function upgrade({ url }) {
+  const key = { "sec-websocket-key": "dGhlIHNhbXBsZSBub25jZQ==", "sec-websocket-version": "13" };
+  const headers = { connection: "Upgrade", upgrade: "websocket", ...key };
+  const request = get(`${url}/socket.io/?EIO=4&transport=websocket`, { headers, agent: false });
+  const [response] = await Promise.race([once(request, "upgrade"), once(request, "response")]);
+  response.socket.destroy();
+  return response.statusCode;
+}
 
 describe("behind a balancer", () => {
   const nodes = sharedNodes(3, 'server.trusted_proxies = ["127.0.0.1"]');
@@ -30,10 +41,11 @@ describe("behind a balancer", () => {
       defer(proxy.close);
       for (const node of nodes) {
         const restarted = node.stop().then(() => node.start()).then(() => true);
-        do statuses.add(await handshake(proxy));
-        while (!(await Promise.race([restarted, sleep(50)])));
+        do {
+          for (const status of await Promise.all([handshake(proxy), upgrade(proxy)])) statuses.add(status);
+        } while (!(await Promise.race([restarted, sleep(50)])));
       }
-      assert.deepEqual([...statuses], [200]);
+      assert.deepEqual([...statuses], [200, 101]);
     });
   }
 });
