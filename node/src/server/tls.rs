@@ -130,5 +130,5 @@ pub(crate) async fn watch(ports: [Option<&Tls>; 2], metrics: &Metrics) {
         file_watch::watch(&what, &metrics.tls_reloads, async || pair.reload().inspect(|_| report_expiry())).await;
     }))
     .await;
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
