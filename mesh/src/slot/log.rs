@@ -24,7 +24,7 @@ pub(crate) use room_log::{RoomLog, from_memory};
 pub(crate) use shards::Shards;
 pub(crate) use slot_log::{Nodes, PublishContext, PublishOutcome, SlotLog, SlotRoom, Waiter};
 pub(crate) use slot_map::SlotMap;
-pub(crate) use term_starts::TermStarts;
+pub(crate) use term_starts::{Skipped, TermStarts};
 
 /// Identifies a request from a shard of this node, so that the reply can be routed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

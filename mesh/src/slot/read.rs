@@ -34,6 +34,7 @@ use crate::{
 
 mod deferred;
 mod pending;
+mod position;
 
 pub(crate) use deferred::DeferredRequest;
 pub(crate) use pending::{PendingJoin, Reads};
@@ -189,7 +190,12 @@ impl Reader<'_> {
         if let Some((known, log)) = self.slots.room_view(room) {
             // Read your writes: a publisher that was just acked on another node must find its message, and only the
             // owner is sure to have it.
-            if !needs_owner && let Some(found) = from_memory(log, range.within(known)) {
+            let bounded = range.within(known);
+            let may_have_moved = position::applies(bounded, known) && log.range(0, bounded.upto + 1).len() == 0;
+            if !needs_owner
+                && !may_have_moved
+                && let Some(found) = from_memory(log, bounded)
+            {
                 return self.finish(room, requester, known, found, now_ms);
             }
             room_state = Some(known);
@@ -245,16 +251,23 @@ impl Reader<'_> {
             // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
             return self.handle_read_failure(&pending);
         }
+        if let Some(page) = pending.unverified.take() {
+            let is_moved = position::has_moved(&pending, &found);
+            return self.handle_found(pending, RoomState { is_moved, ..room_state }, page, now_ms);
+        }
         let last = found.frames.last().map(|frame| frame.n);
         let kept_ms = self.cx.config.limits.retention_of(&pending.room).oldest_ms(now_ms);
         pending.range.oldest_ms = pending.range.oldest_ms.max(kept_ms);
         found.expire(&pending.range);
-        let is_moved = self.cx.disk.removals().contains(&pending.room, pending.range.upto.saturating_add(1));
-        let room_state = RoomState { is_moved, ..room_state };
         if let (true, true, Some(last)) = (found.more, found.frames.is_empty(), last) {
             // All these frames have expired, so read on. Each step reads past `last`, so this terminates.
             pending.range.after = last;
             return self.dispatch(pending);
+        }
+        if position::applies(pending.range, room_state) {
+            let read = self.cx.outputs.next_id();
+            self.cx.outputs.push_back(position::look_up(read, &pending));
+            return self.reads.start(read, PendingRead { unverified: Some(found), ..pending });
         }
         self.handle_found(pending, room_state, found, now_ms);
     }

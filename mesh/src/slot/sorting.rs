@@ -85,6 +85,11 @@ impl Slots {
         }
     }
 
+    /// Whether an owned slot may have merged messages that a sort has yet to put in order.
+    pub(super) fn awaits_sort(&self, number: u16) -> bool {
+        !self.cx.disk.is_sorted(number) && self.cx.stores.is_attached() && self.cx.peers_apply_removals()
+    }
+
     fn start_sorts(&mut self) {
         while self.sorting.running.len() < SORTS_MAX
             && let Some(number) = self.sorting.waiting.pop_first()

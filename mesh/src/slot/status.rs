@@ -32,7 +32,8 @@ pub struct Census {
     /// Slots that this node owns.
     pub owned: u32,
     /// Slots whose history could be lost if one node fails: owned slots without two durable copies, replicated slots
-    /// whose owner is gone, and slots with frames on this disk that no owner has.
+    /// whose owner is gone, and slots with frames on this disk that no owner has. An owned slot also counts until
+    /// the history that it has merged is sorted.
     pub single_copy: u32,
     /// Slots for which this node is an in-sync replica, ready to take over.
     pub replica_in_sync: u32,
@@ -70,7 +71,7 @@ impl Slots {
         let mut census = Census { single_copy: self.count_unreplicated(), ..Census::default() };
         for (number, _) in self.slots.logs() {
             census.owned += 1;
-            census.single_copy += u32::from(!self.terms.has_two_copies(number, &self.cx));
+            census.single_copy += u32::from(!self.terms.has_two_copies(number, &self.cx) || self.awaits_sort(number));
         }
         for (_, state) in self.terms.iter() {
             match &state.role {

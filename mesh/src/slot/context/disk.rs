@@ -16,7 +16,7 @@ use crate::{
     SLOTS,
     slot::{
         Effect, Output,
-        log::{SlotLog, TermStarts},
+        log::{Skipped, SlotLog, TermStarts},
     },
     wire::{
         message::Frame,
@@ -135,6 +135,17 @@ impl Disk {
             }
             Content::Log { .. } | Content::Unmarked | Content::Unlisted => None,
         }
+    }
+
+    /// Stops trusting the slot's marker if the stored frames end at an offset that the owner's log skipped. Returns
+    /// whether they do.
+    pub(crate) fn unmark_if_diverged(&mut self, slot: u16, skipped: &Skipped) -> bool {
+        let Entry { content: Content::Log { hole, .. }, last, .. } = self.entry(slot) else { return false };
+        let has_diverged = skipped.contains(last) || hole.is_some_and(|hole| skipped.contains(hole));
+        if has_diverged {
+            self.update(slot, |entry| entry.content = Content::Unmarked);
+        }
+        has_diverged
     }
 
     /// Marks the slot's stored frames as part of the log of the epoch `lineage`, if that log contains them all. `known`

@@ -234,8 +234,8 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, mut foun
 fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
     let mut cursor = after;
     for frame in frames {
-        // A copy that links to an earlier frame replaces the one at the cursor.
-        if frame.prev > cursor || (frame.is_copy() && frame.prev < cursor) {
+        // A copy or a restored frame that links to an earlier one may replace the frame at the cursor.
+        if frame.prev > cursor || (frame.is_history_only() && frame.prev < cursor) {
             return false;
         }
         cursor = frame.n;

@@ -104,12 +104,14 @@ pub(crate) struct PendingRead {
     pub(super) room_state: Option<RoomState>,
     pub(super) found: Found,
     pub(super) attempts: u8,
+    /// The result of a backward read, while the store looks up the position that it started from.
+    pub(super) unverified: Option<Found>,
 }
 
 impl PendingRead {
     pub(crate) fn new(room: RoomKey, requester: Requester, range: Range, room_state: Option<RoomState>) -> PendingRead {
         let range = room_state.map_or(range, |room_state| range.within(room_state));
-        PendingRead { room, requester, range, room_state, found: Found::default(), attempts: 0 }
+        PendingRead { room, requester, range, room_state, found: Found::default(), attempts: 0, unverified: None }
     }
 }
 

@@ -228,6 +228,12 @@ impl Backfill {
                 let more = page.more.clone();
                 page.merge_into(slot_log, copy.fence, &cx.config.limits, now);
                 copy.step = if more.is_empty() { BackfillStep::Disk(since) } else { BackfillStep::Rooms(more) };
+                if cx.disk.unmark_if_diverged(number, &slot_log.starts.skipped()) {
+                    // The disk is no prefix of the log after all. Its rewrite also removes the frames stored meanwhile.
+                    self.pending_rewrites.insert(number, Vec::new());
+                    copy.fence = slot_log.committed;
+                    copy.restart();
+                }
             }
             (Page::Disk(scanned), BackfillStep::Compare(_)) => {
                 copy.origins.extend(scanned.frames.iter().map(|frame| frame.origin));

@@ -96,7 +96,9 @@ impl Plan {
             }
         }
         let (last, mut prev) = (stored.last()?.n, stored.get(kept)?.prev);
-        let beyond_size = wanted.len().saturating_sub(size.max(1));
+        // One more message is copied than clients can read. The first readable one then links to no earlier position, so
+        // a read from any of them reports a gap.
+        let beyond_size = wanted.len().saturating_sub(size + 1);
         if kept < beyond_size {
             wanted.drain(usize::from(deletion.is_some())..beyond_size);
             (kept, prev) = (0, last);
@@ -165,7 +167,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_messages_are_copied() {
-        assert_eq!(plan(&log(&[(0, 7), (0, 8), (1, 1), (1, 2)]), 3), Some((vec![2, 7, 8], 0..=4)));
+        assert_eq!(plan(&log(&[(0, 7), (0, 8), (1, 1), (1, 2)]), 2), Some((vec![2, 7, 8], 0..=4)));
     }
 
     #[test]

@@ -30,6 +30,7 @@ impl SlotLog {
     pub(crate) fn skip_to_clock(&mut self, now_ms: u64) {
         let to = now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(OFFSETS_PER_MS).min(CLOCK_OFFSET_MAX);
         if self.tail.is_empty() && to > self.last_offset {
+            self.starts.skip(self.last_offset + 1..to);
             self.saved_head = Some(self.committed);
             (self.last_offset, self.committed) = (to, to);
         }
