@@ -21,7 +21,7 @@ use super::{
     Scanned, Slots,
     context::{Due, ScanPurpose},
     election::{OwnerState, Role},
-    log::{MERGED, PublishContext, PublishOutcome, Waiter, to_merged_frame},
+    log::{MERGED, PublishContext, PublishOutcome, Waiter, mergeable, to_merged_frame},
     pubsub::Slot,
 };
 use crate::{NodeId, wire::message::Frame};
@@ -141,7 +141,7 @@ impl Slots {
         let (limits, alone) = (self.cx.config.limits.clone(), self.terms.is_alone(number));
         let rules =
             PublishContext { limits: &limits, storage: Ok(()), alone, remember: true, deleted_ms: None, now, now_ms };
-        for (oseq, frame) in (base + 1..).zip(salvaged) {
+        for (oseq, frame) in (base + 1..).zip(salvaged.into_iter().filter_map(mergeable)) {
             let Some(slot_log) = self.slots.log_mut(number) else { return };
             let outcome = slot_log.publish(to_merged_frame(&frame, me, oseq, true), false, &rules);
             if let PublishOutcome::Refuse(why) = outcome {

@@ -29,12 +29,13 @@ use super::{
 use crate::{
     NodeId,
     room::RoomKey,
-    wire::{message::Frame, request::Request},
+    wire::{message::Frame, notice::Notice, request::Request},
 };
 
 mod deferred;
 mod pending;
 mod position;
+mod top_up;
 
 pub(crate) use deferred::DeferredRequest;
 pub(crate) use pending::{PendingJoin, Reads};
@@ -75,6 +76,10 @@ impl Slots {
             return;
         }
         self.open(number);
+        if self.cx.disk.edits().is_recent(number, self.cx.timers.now_ms()) {
+            // The peer may have missed a notice while its subscription was broken.
+            self.cx.send(from, number, Notice::edited(room).encode());
+        }
         if !self.slots.subscribe(from, room, &mut self.cx) {
             self.terms.send_not_owner(from, number, &mut self.cx);
         }
@@ -224,6 +229,7 @@ impl Reader<'_> {
         let Range { after, upto, lineage: of, count, newest, size, oldest_ms } = pending.range;
         let output = match self.slots.get(room.slot()) {
             Some(Slot::Owner(owner)) => {
+                let Range { after, upto, count, .. } = pending.top_up.rest(pending.range);
                 let after = after.max(floor(owner, &room, size));
                 Output::Read { read, room, after, upto, count, newest, size }
             }
@@ -242,7 +248,7 @@ impl Reader<'_> {
     /// Handles the store's reply. Frames beyond the room's retention are left out.
     fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
         let Some(mut pending) = self.reads.finish(read) else { return };
-        let (Some(mut found), Some(room_state)) = (found, pending.room_state) else {
+        let (Some(found), Some(room_state)) = (found, pending.room_state) else {
             return self.handle_read_failure(&pending);
         };
         if !self.cx.disk.is_complete(pending.room.slot())
@@ -255,6 +261,7 @@ impl Reader<'_> {
             let is_moved = position::has_moved(&pending, &found);
             return self.handle_found(pending, RoomState { is_moved, ..room_state }, page, now_ms);
         }
+        let Some(mut found) = pending.top_up.add(found, pending.range) else { return self.dispatch(pending) };
         let last = found.frames.last().map(|frame| frame.n);
         let kept_ms = self.cx.config.limits.retention_of(&pending.room).oldest_ms(now_ms);
         pending.range.oldest_ms = pending.range.oldest_ms.max(kept_ms);
@@ -359,10 +366,9 @@ impl Reader<'_> {
         let range = want.range(self.cx.config.limits.readable_by(want, room), now_ms);
         found.expire(&range);
         found.drop_repeats();
-        let excess = found.frames.len().saturating_sub(range.count as usize);
-        if range.newest && excess > 0 {
-            found.frames.drain(..excess);
-            found.more = true;
+        if range.newest {
+            let mut places = 0..range.count;
+            found.keep_while(true, |_| places.next().is_some());
         }
         let mut history = assemble(want, range, room_state, found);
         match requester {

@@ -21,6 +21,7 @@ use crate::{
 };
 
 mod census;
+mod editing;
 mod epochs;
 mod minority;
 mod occupancy;

@@ -18,6 +18,8 @@ pub(crate) enum ScanPurpose {
     Recovery(u16),
     /// This node checks the order of the slot's history.
     Sort(u16),
+    /// A backup, a restore or an edit reads the slot.
+    Page(u16),
 }
 
 /// The running scans of one shard.

@@ -89,6 +89,10 @@ impl Default for Limits {
 impl Limits {
     /// The history that a room retains.
     pub(crate) fn retention_of(&self, room: &RoomKey) -> RetentionLimits {
+        if room.holds_edits() {
+            // A record must outlast its message, whichever room that is in.
+            return RetentionLimits { size: u32::MAX, ttl: Duration::MAX, since_ms: 0 };
+        }
         self.retention.as_ref().map_or_else(|| self.default_retention(), |retention| retention.keep(room))
     }
 

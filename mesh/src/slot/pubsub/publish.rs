@@ -22,6 +22,7 @@ use crate::{
     slot::{
         Answer, Position, Publish, RequestId, Slots,
         context::{Context, Due},
+        editing::notify_subscribers,
         election::{Role, TermState},
         log::{MERGED, PublishContext, PublishOutcome, SlotLog, Waiter},
         replication::Owner,
@@ -40,13 +41,7 @@ const WINDOW_BYTES: usize = 512 * 1024;
 impl Slots {
     /// Publishes a message from this node. The reply is `Answer::Published`.
     pub fn handle_publish(&mut self, publish: Publish, request_id: RequestId, now: Instant, now_ms: u64) {
-        self.next_oseq += 1;
-        let origin = Origin {
-            node: self.cx.config.node,
-            generation: self.cx.config.generation,
-            shard: self.cx.config.shard,
-            oseq: self.next_oseq,
-        };
+        let origin = self.next_origin();
         let slot = publish.room.slot();
         let frame = Frame {
             slot,
@@ -71,6 +66,13 @@ impl Slots {
         } else {
             self.publish_frame(frame, request_id, true, now, now_ms);
         }
+    }
+
+    /// The origin of this shard's next publish.
+    pub(crate) fn next_origin(&mut self) -> Origin {
+        self.next_oseq += 1;
+        let config = &self.cx.config;
+        Origin { node: config.node, generation: config.generation, shard: config.shard, oseq: self.next_oseq }
     }
 
     /// Publishes a local frame, for the first time or again after a change of owner.
@@ -151,8 +153,12 @@ impl Slots {
         let number = frame.slot;
         let (storage, alone, remember) =
             (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
-        let deleted_ms =
-            if frame.origin.shard == MERGED { self.cx.disk.removals().deleted_ms(&frame.room) } else { None };
+        let (storage, remember) = (storage.and(self.admits_rewrite(&frame)), remember || frame.is_restored());
+        let deleted_ms = if frame.origin.shard == MERGED || frame.is_restored() {
+            self.cx.disk.removals().deleted_ms(&frame.room)
+        } else {
+            None
+        };
         let rules =
             PublishContext { limits: &self.cx.config.limits, storage, alone, remember, deleted_ms, now, now_ms };
         Some(self.slots.log_mut(number)?.publish(frame, is_new, &rules))
@@ -328,6 +334,9 @@ fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes
     }
     if cx.config.limits.retention_of(&frame.room).size > 0 || frame.is_deletion() {
         cx.disk.append(frame.clone(), bytes.clone(), &mut cx.outputs);
+    }
+    if frame.room.holds_edits() {
+        notify_subscribers(slot_log, frame, cx);
     }
     if frame.n > delivered {
         cx.outputs.deliver(shards, frame);

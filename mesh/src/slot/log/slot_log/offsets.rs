@@ -20,6 +20,7 @@ impl SlotLog {
     /// Appends a copy that has the next offset to the tail.
     pub(crate) fn append_copy(&mut self, copy: Frame) {
         self.last_offset = copy.n;
+        self.rewrites.note(&copy);
         self.room(&copy.room).last_assigned = copy.n;
         let copy = Frame { lineage: self.term.lineage, term: self.term.number, ..copy };
         self.push(Arc::new(copy), Bytes::new(), TermId::default());
@@ -42,7 +43,7 @@ impl SlotLog {
     }
 
     /// The offset from which readers continue. A jump is not visible before the next commit.
-    pub(super) fn head(&self) -> u64 {
+    pub(crate) fn head(&self) -> u64 {
         self.saved_head.unwrap_or(self.committed)
     }
 }

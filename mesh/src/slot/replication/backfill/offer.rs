@@ -135,7 +135,7 @@ impl Backfill {
                 }
             }
             Some(Page::Disk(scanned)) => {
-                offer.origins.extend(scanned.frames.iter().map(|frame| frame.origin));
+                offer.origins.extend(scanned.frames.iter().flat_map(|frame| frame.held_keys()));
                 offer.step = if scanned.next == 0 { BackfillStep::Merge } else { BackfillStep::Compare(scanned.next) };
             }
             // The request is repeated at the next tick.
