@@ -1,8 +1,9 @@
 //! The admin port: the HTTP API for backends and operators, health probes, metrics and a status page.
 //!
 //! `serve` accepts connections and `access` checks the API key. `routes` is the table of all endpoints, from which
-//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `tap`, `operations` and `rights`. They
-//! use the same operations as embedding programs, and reach higher layers through the traits in [`State`].
+//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `edits`, `backup`, `tap`, `operations`
+//! and `rights`. They use the same operations as embedding programs, and reach higher layers through the traits in
+//! [`State`].
 //!
 //! Invariants:
 //! - Probes and metrics need no authentication. Everything else needs an API key, or a loopback listener if no key is
@@ -12,10 +13,12 @@
 //! - Cluster-wide requests have a deadline, and their responses list the nodes that did not reply.
 
 mod access;
+pub(crate) mod backup;
 mod body;
 mod cluster;
 mod deprecated;
 mod drain;
+mod edits;
 mod openapi;
 mod operations;
 mod page;

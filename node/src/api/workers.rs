@@ -12,6 +12,7 @@
 
 pub(crate) mod directory;
 mod dispatch;
+mod edits;
 mod journaling;
 pub(crate) mod readiness;
 mod session;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use bytestring::ByteString;
 use http::{HeaderMap, StatusCode};
+use mesh::room::RoomKey;
 use serde::Deserialize;
 
 use super::{
@@ -35,6 +36,7 @@ pub(crate) enum Command {
         room: ByteString,
         range: Range,
     },
+    Edit(Edit),
     Relay {
         receiver: ByteString,
         message: Bytes,
@@ -57,6 +59,17 @@ pub(crate) enum Command {
     Evicted {
         request: u32,
     },
+}
+
+/// A request to remove or replace one stored message.
+#[derive(Debug)]
+pub(crate) struct Edit {
+    pub(crate) request: u32,
+    pub(crate) room: RoomKey,
+    pub(crate) epoch: String,
+    pub(crate) offset: u64,
+    /// The new event; `None` to remove the message.
+    pub(crate) packet: Option<Packet>,
 }
 
 /// What a worker states about itself when it links.

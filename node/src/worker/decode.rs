@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use mesh::room::RoomKey;
 use serde::Deserialize;
 
 use super::{
     ProtocolError,
-    command::{Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Hello, Publish, Target, Verdict},
+    command::{Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Hello, Publish, Target, Verdict},
     fields::{FieldError, Fields},
     journal::Park,
     packet::{Kind, Packet},
@@ -129,6 +130,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
         }
         94 => Command::Evicted { request: fields.u32()? },
         111 => Command::Profile(fields.json()?),
+        120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
     }))
 }
@@ -197,6 +199,12 @@ fn target(fields: &mut Fields) -> Result<(Target, u8), FieldError> {
 fn event(fields: &mut Fields) -> Result<Packet, FieldError> {
     let packet = fields.packet()?;
     if packet.kind() == Kind::Event { Ok(packet) } else { Err(FieldError::Invalid("only an event can be broadcast")) }
+}
+
+fn edit(fields: &mut Fields, replaces: bool) -> Result<Edit, FieldError> {
+    let (request, room) = (fields.u32()?, RoomKey::new(&fields.namespace()?, &fields.str()?));
+    let (epoch, offset) = (fields.str()?.to_string(), fields.u64()?);
+    Ok(Edit { request, room, epoch, offset, packet: replaces.then(|| event(fields)).transpose()? })
 }
 
 fn publish(fields: &mut Fields) -> Result<Publish, FieldError> {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use mesh::room::RoomKey;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc::UnboundedSender};
 
 use super::{journaling, vetting::Vetting};
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     worker::{
         ProtocolError,
         batch::{Batch, Input, JointReply, Share, Shared, WorkerMessage},
-        command::{Action, Command, Publish},
+        command::{Action, Command, Edit, Publish},
         event::Event,
         link::Link,
     },
@@ -31,6 +31,8 @@ const COMMAND_BYTES: usize = 256;
 /// Bytes of submitted messages without a reply, and the least that one is charged. A slot accepts twice as much.
 const SUBMITTED_BYTES: usize = 2 << 20;
 const SUBMITTED_BYTES_MIN: usize = 4 << 10;
+/// Bytes of edits that have no reply.
+const EDITED_BYTES: usize = 8 << 20;
 /// Joins with history that have no reply.
 const JOINS: usize = 256;
 /// Reads of history that have no reply.
@@ -122,12 +124,14 @@ pub(super) struct Dispatcher<'a> {
     submitted: Budget,
     joins: Budget,
     reads: Budget,
+    edited: Budget,
+    edits: UnboundedSender<(Edit, Share)>,
     /// The position of the next frame, or 0.
     position: u64,
 }
 
 impl<'a> Dispatcher<'a> {
-    pub(super) fn new(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
+    pub(super) fn new(context: &'a Context, link: Arc<Link>, edits: UnboundedSender<(Edit, Share)>) -> Dispatcher<'a> {
         let inputs = context.shards.iter().map(|_| Vec::new()).collect();
         let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
         Dispatcher {
@@ -135,6 +139,8 @@ impl<'a> Dispatcher<'a> {
             submitted: Budget::new(SUBMITTED_BYTES),
             joins: Budget::new(JOINS),
             reads: Budget::new(READS),
+            edited: Budget::new(EDITED_BYTES),
+            edits,
             position: 0,
         }
     }
@@ -181,6 +187,11 @@ impl<'a> Dispatcher<'a> {
             Command::Read { request, namespace, room, range } => {
                 let (key, share) = (RoomKey::new(&namespace, &room), batches.take_share(&self.reads, 1).await);
                 batches.push_for_room(&key, Input::Read { request, namespace, room, range, share });
+            }
+            Command::Edit(edit) => {
+                let share = batches.take_share(&self.edited, COMMAND_BYTES + bytes).await;
+                // The receiver lives as long as the link is read.
+                drop(self.edits.send((edit, share)));
             }
             Command::Sync { request } => {
                 batches.push_shared(&Shared::Sync(JointReply::empty(batches.link.clone(), request)));

@@ -12,12 +12,14 @@ use bytes::{Buf, BytesMut};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
+    sync::mpsc,
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
 use super::{
     directory::Directory,
     dispatch::Dispatcher,
+    edits,
     socket::{LinkSocket, ReadHalf, WriteHalf},
     vetting::Vetting,
 };
@@ -102,6 +104,7 @@ async fn run(
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
     Vetting(context).review();
     context.metrics.workers.inc();
+    let (edits, edit_queue) = mpsc::unbounded_channel();
     let (reason, message) = tokio::select! {
         biased;
         (reason, message) = link.ended() => (reason, message.to_owned()),
@@ -109,7 +112,8 @@ async fn run(
         end = ping(&link) => end,
         end = announce(context, &link, directory) => end,
         error = writer.run(&link) => broken(&error),
-        end = reader.run(&link) => end,
+        end = edits::run(context, &link, edit_queue) => end,
+        end = reader.run(&link, Dispatcher::new(context, link.clone(), edits)) => end,
     };
     link.end(reason, &message);
     context.workers.remove(link.id());
@@ -229,8 +233,7 @@ impl Reader<'_> {
         }
     }
 
-    async fn run(&mut self, link: &Arc<Link>) -> End {
-        let mut dispatcher = Dispatcher::new(self.context, link.clone());
+    async fn run(&mut self, link: &Arc<Link>, mut dispatcher: Dispatcher<'_>) -> End {
         loop {
             let decoded = self.dispatch_buffered(&mut dispatcher).await;
             // The commands before a malformed frame still take effect.

@@ -149,7 +149,7 @@ impl Gateway {
             }
             AdminMessage::Handover { reply: to } => self.slots.request_handover(to),
             AdminMessage::Seats { slot, reply: to } => reply(to, self.slots.replica_set(slot)),
-            AdminMessage::DeleteHistory { room, reply: to } => self.slots.delete_history(room, to, now),
+            AdminMessage::Stored { request, replies } => self.slots.handle_stored(request, &replies, now),
             AdminMessage::Shed { count, reason, reply: to } => {
                 let mut round = self.overload.begin_shedding(count, &self.clients);
                 while let Some(key) = self.overload.next_to_shed(&mut round, &mut self.clients, &self.pending) {

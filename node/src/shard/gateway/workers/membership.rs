@@ -280,8 +280,11 @@ impl<'a> Membership<'a> {
             Purpose::Members => {}
             Purpose::OwnRoom(socket) if self.gateway.members().is_in(&socket, room.room()) => {
                 let members = self.gateway.members();
-                let frames: Vec<_> =
-                    history.frames.into_iter().filter(|it| !members.is_excluded(&socket, &it.except)).collect();
+                let frames: Vec<_> = history
+                    .frames
+                    .into_iter()
+                    .filter(|it| !it.is_removed() && !members.is_excluded(&socket, &it.except))
+                    .collect();
                 self.send_history(&socket, &room, &frames, false);
             }
             Purpose::OwnRoom(_) => {}
@@ -337,7 +340,8 @@ impl<'a> Membership<'a> {
             return link.send_error(*request, "not_found", "the socket has disconnected");
         }
         let wanted = if range.since.is_some() { usize::MAX } else { range.last.unwrap_or(0) as usize };
-        let frames = &history.frames[past.saturating_sub(wanted)..past];
+        let messages: Vec<_> = history.frames[..past].iter().filter(|frame| !frame.is_removed()).cloned().collect();
+        let frames = &messages[messages.len().saturating_sub(wanted)..];
         // A member that requests no history already receives every message.
         if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
             let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
