@@ -8,6 +8,7 @@ export { type ErrorCode, StarlingError } from "./errors.js";
 export type {
   HistoryEvent,
   HistoryPage,
+  HistoryPosition,
   HistoryQuery,
   HistoryRange,
   JoinOptions,

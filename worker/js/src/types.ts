@@ -57,6 +57,14 @@ export type HistoryQuery = (HistoryRange | { before: number; epoch: string }) & 
   limit?: number;
 };
 
+/** The position of a stored event. */
+export interface HistoryPosition {
+  epoch: string;
+  offset: number;
+  /** Default: `/`. */
+  namespace?: string;
+}
+
 export interface JoinResult {
   /** The number of old events that were sent to the client. */
   count: number;
@@ -98,6 +106,13 @@ export interface Starling {
   join(socket: Socket, room: string | number, range: JoinOptions): Promise<JoinResult>;
   /** Reads stored events of a room that matches `workers.history`. */
   history(room: string | number, query: HistoryQuery): Promise<HistoryPage>;
+  /**
+   * Removes one event from a room's history, and erases it. Members are not notified. Resolves to false if the
+   * position is unknown.
+   */
+  remove(room: string | number, position: HistoryPosition): Promise<boolean>;
+  /** Like `remove`, but another event takes the position and the time. A removed event cannot be replaced. */
+  replace(room: string | number, position: HistoryPosition, event: string, ...args: unknown[]): Promise<boolean>;
   /**
    * Stops the worker gracefully: it gets no new clients, and its clients move to other workers over `window` ms
    * (default: 5,000). Resolves when their `disconnect` handlers have been called and the links are closed.

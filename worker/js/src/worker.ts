@@ -22,7 +22,15 @@ import { Recovery } from "./recovery/recovery.js";
 import { Releaser } from "./session/release.js";
 import { Sessions } from "./session/sessions.js";
 import { differences } from "./settings.js";
-import type { HistoryPage, HistoryQuery, JoinOptions, JoinResult, Starling, StarlingOptions } from "./types.js";
+import type {
+  HistoryPage,
+  HistoryPosition,
+  HistoryQuery,
+  JoinOptions,
+  JoinResult,
+  Starling,
+  StarlingOptions,
+} from "./types.js";
 import { atMost, until } from "./wait.js";
 import type { ConnectionFrame, NodeSettings } from "./wire/inbound.js";
 import { frames, milliseconds } from "./wire/outbound.js";
@@ -106,6 +114,14 @@ export class Worker implements Starling {
 
   history(room: string | number, query: HistoryQuery): Promise<HistoryPage> {
     return this.#history.read(String(room), query);
+  }
+
+  remove(room: string | number, position: HistoryPosition): Promise<boolean> {
+    return this.#history.edit(String(room), position);
+  }
+
+  replace(room: string | number, position: HistoryPosition, event: string, ...args: unknown[]): Promise<boolean> {
+    return this.#history.edit(String(room), position, [event, ...args]);
   }
 
   close({ window = CLOSE_WINDOW_MS } = {}): Promise<void> {

@@ -72,7 +72,8 @@ def perform(operations):
         if sid := arguments.pop("report_to", None):
             arguments["callback"] = lambda *args, sid=sid: sio.emit("callback", args, to=sid)
         try:
-            result = yield getattr(starling if method in ("join", "history") else sio, method)(**arguments)
+            target = starling if method in ("join", "history", "remove", "replace") else sio
+            result = yield getattr(target, method)(**arguments)
         except StarlingError as error:
             result = error.code
         results.append(plain(result))

@@ -108,6 +108,12 @@ export const frames = {
     w.begin(79).u32(request).u64(conn).str(namespace).str(room).json(range).finish(),
   read: (request: number, namespace: string, room: string, range: object) =>
     w.begin(80).u32(request).str(namespace).str(room).json(range).finish(),
+  /** `REPLACE`, or without a packet `REMOVE`. */
+  edit(request: number, namespace: string, room: string, epoch: string, offset: number, packet?: Packet) {
+    w.begin(packet ? 121 : 120);
+    w.u32(request).str(namespace).str(room).str(epoch).u64(offset);
+    return (packet ? w.packet(packet) : w).finish();
+  },
   relay: (receiver: string, message: Packet) => w.begin(81).str(receiver).nestedPacket(message).finish(),
   sync: (request: number) => w.begin(82).u32(request).finish(),
   replay(conn: number, namespace: string, packets: readonly Packet[]) {

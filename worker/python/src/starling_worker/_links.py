@@ -21,7 +21,7 @@ from ._incoming import Reply
 from ._link import Link
 from ._options import Address, Options
 from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
-from ._wire import Json, Packet, Target
+from ._wire import Packet, Target
 
 log = logging.getLogger("starling_worker")
 
@@ -141,8 +141,8 @@ class Links:
         for link in self._links:
             self.requests.send(link, request, frame, on_reply, Until.LINK_END)
 
-    def read(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
-        """Reads a room's history after this worker's earlier events have been stored, so that it includes them."""
+    def call_history(self, encode: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
+        """Sends a request once this worker's earlier events are stored. `feature` names what needs revision 2."""
         reply: Future[Reply] = new_future()
 
         def on_reply(outcome: Reply | StarlingError) -> None:
@@ -154,13 +154,11 @@ class Links:
                 reply.set_exception(outcome)
 
         def send() -> None:
-            if link := self.preferred(revised="before" in query):
+            if link := self.preferred(revised=feature is not None):
                 request = self.requests.next_id()
-                self.requests.send(
-                    link, request, _outgoing.read(request, namespace, room, query), on_reply, Until.FAILOVER
-                )
-            elif self.preferred():
-                reply.set_exception(unsupported("before"))
+                self.requests.send(link, request, encode(request), on_reply, Until.FAILOVER)
+            elif feature and self.preferred():
+                reply.set_exception(unsupported(feature))
             else:
                 reply.set_exception(StarlingError("unreachable", "no node is linked"))
 

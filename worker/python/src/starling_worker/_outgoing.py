@@ -101,6 +101,12 @@ def read(request: int, namespace: str, room: str, query: Json) -> bytes:
     return frame(80, u32(request), text(namespace), text(room), document(query))
 
 
+def edit(request: int, namespace: str, room: str, epoch: str, offset: int, message: Packet | None) -> bytes:
+    """`REPLACE`, or without a message `REMOVE`."""
+    fields = u32(request), text(namespace), text(room), text(epoch), u64(offset)
+    return frame(120, *fields) if message is None else frame(121, *fields, packet(message))
+
+
 def sync(request: int) -> bytes:
     return frame(82, u32(request))
 

@@ -64,6 +64,18 @@ class Starling:
         reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit, before))
         return parse_history(reply.result(), self._worker.application.server.packet_class)
 
+    def remove(self, room: str, *, epoch: str, offset: int, namespace: str = "/") -> bool:
+        """Erases one stored event, without notifying members. Returns false if the position is unknown."""
+        reply = self._worker.edit_history(namespace, room, epoch, offset)
+        return bool(reply.result().result["found"])
+
+    def replace(
+        self, room: str, event: str, data: object = None, *, epoch: str, offset: int, namespace: str = "/"
+    ) -> bool:
+        """Like `remove`, but another event takes the position and the time. `data` is as for `emit`."""
+        reply = self._worker.edit_history(namespace, room, epoch, offset, (event, data))
+        return bool(reply.result().result["found"])
+
     def close(self, window: float = 5) -> None:
         """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
         self._worker.stop(window)

@@ -6,6 +6,7 @@ One lock guards all state, including that of the links and sockets.
 import logging
 import math
 import time
+from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 
@@ -15,6 +16,7 @@ from ._discovery import WRONG_NODE, Discovery
 from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
+from ._history import check_position, replacement
 from ._incoming import Ack, Cause, Cluster, Error, Frame, Reply, Welcome
 from ._link import Link
 from ._links import Links
@@ -144,12 +146,25 @@ class Worker:
             return self._links.sync()
 
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
+        frame = partial(_outgoing.read, namespace=namespace, room=room, query=query)
+        return self._call_history(room, frame, "before" if "before" in query else None)
+
+    def edit_history(
+        self, namespace: str, room: str, epoch: str, offset: int, event: tuple[str, object] | None = None
+    ) -> "Future[Reply]":
+        """Replaces a stored event with this name and data, or removes it."""
+        check_position(namespace, epoch, offset)
+        message = replacement(self.application.server.packet_class, namespace, *event) if event else None
+        frame = partial(_outgoing.edit, namespace=namespace, room=room, epoch=epoch, offset=offset, message=message)
+        return self._call_history(room, frame, "replace" if event else "remove")
+
+    def _call_history(self, room: str, frame: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
         with self.lock:
             if self._links.preferred() is None:
                 raise StarlingError("unreachable", "no node is linked")
             if not self._links.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
-            return self._links.read(namespace, room, query)
+            return self._links.call_history(frame, feature)
 
     def stop(self, window: float) -> None:
         """Makes the nodes move this worker's clients within `window` seconds. Later ticks complete the stop."""
