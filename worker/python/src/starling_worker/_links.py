@@ -21,7 +21,7 @@ from ._incoming import Reply
 from ._link import Link
 from ._options import Address, Options
 from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
-from ._wire import Packet, Target
+from ._wire import Json, Packet, Target
 
 log = logging.getLogger("starling_worker")
 
