@@ -17,7 +17,7 @@ const [MEGABYTES, BYTES, ROOMS] = [values.megabytes, values.bytes, values.rooms]
 const PER_ROOM = Math.ceil((MEGABYTES * 1e6) / BYTES / ROOMS);
 const [COMMAND_MIB_MAX, NODE_MIB_MAX] = [128, 512];
 const SETTINGS = {
-  STARLING_STORE__HISTORY__SIZE: "1000000",
+  STARLING_STORE__HISTORY__SIZE: "100000",
   STARLING_STORE__HISTORY__TTL: "24h",
   STARLING_STORE__MAX_BYTES: `${2 * MEGABYTES + 512}MiB`,
 };
