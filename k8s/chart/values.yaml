@@ -82,6 +82,8 @@ resources:
 
 # Nodes prefer separate zones and machines. With true, a node stays Pending rather than share a machine with another.
 requireSeparateMachines: false
+# The pod label that sets cluster.zone; "" for none. Kubernetes 1.35 and later copy this one from the pod's machine.
+zoneLabel: topology.kubernetes.io/zone
 nodeSelector: {}
 tolerations: []
 affinity: {}

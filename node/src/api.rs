@@ -36,6 +36,7 @@ mod serve;
 mod sockets;
 mod tap;
 pub(crate) mod workers;
+pub(crate) mod zones;
 
 #[cfg(test)]
 mod tests;
@@ -69,7 +70,7 @@ pub use cluster::{
 };
 use drain::DrainOrder;
 pub use drain::Stop;
-pub(crate) use operations::BootstrapReport;
+pub(crate) use operations::{BootstrapReport, ClusterStatus};
 pub use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
 use refusal::ApiError;
 pub use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};

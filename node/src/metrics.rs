@@ -185,6 +185,7 @@ metrics! {
     slots_open: By<SlotRole, Gauge> = "Slots in use in which this node has a role";
     handover_freeze_seconds: Times = "How long delivery paused in a slot that this node handed over";
     slots_single_copy: Gauge = "Slots in use and owned here that would lose data if this node failed";
+    slots_zone_unsafe: Gauge = "Slots in use and owned here that are not settled in three zones; 0 without a zone";
     api_requests: By<ApiResult, Counter> = "HTTP API requests, by result";
     api_key_reloads: By<ReloadResult, Counter> = "HTTP API key reloads, by result";
     cluster_members: By<MemberState, Gauge> = "Members of the cluster as this node sees them";

@@ -87,6 +87,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- with .Values.zoneLabel }}
+            - name: STARLING_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['{{ . }}']
+            {{- end }}
             - name: POD_IP
               valueFrom:
                 fieldRef:

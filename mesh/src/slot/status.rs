@@ -87,6 +87,23 @@ impl Slots {
         census
     }
 
+    /// Counts the owned slots that are not in three zones, or have yet to move. It is 0 on a node without a zone. Like
+    /// [`Slots::census`], it visits every slot.
+    pub fn zone_unsafe(&self) -> usize {
+        let Some(table) = self.cx.liveness.table().filter(|table| table.zone(self.cx.config.node).is_some()) else {
+            return 0;
+        };
+        let is_unsafe = |(number, state): &(&u16, &TermState)| {
+            let ReplicaSet { owner, replica, witness } = state.term.triple;
+            let nodes = [Some(owner), replica, witness].map(|member| Some(member?.node));
+            let zones = nodes.map(|node| table.zone(node?));
+            let is_spread = matches!(zones, [Some(a), Some(b), Some(c)] if a != b && b != c && a != c);
+            let has_all_votes = state.term.triple.members().all(|member| self.cx.liveness.is_member(member));
+            !(is_spread && has_all_votes && nodes == table.triple(**number))
+        };
+        self.terms.iter().filter(|(_, state)| state.as_owner().is_some()).filter(is_unsafe).count()
+    }
+
     /// Counts the slots for which the cluster still relies on this shard. Like [`Slots::census`], it visits every slot.
     pub fn handover(&self) -> Handover {
         let unreplicated = self.count_unreplicated();

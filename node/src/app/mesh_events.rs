@@ -26,7 +26,10 @@ use protocol::{sid::Sid, socketio::Args};
 use tokio::sync::Notify;
 
 use crate::{
-    api::workers::{directory, vetting::Vetting},
+    api::{
+        workers::{directory, vetting::Vetting},
+        zones,
+    },
     cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
     metrics,
@@ -170,6 +173,7 @@ impl Peers {
                 let known = match kind {
                     directory::KIND => directory::reply(&self.context),
                     Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
+                    zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),

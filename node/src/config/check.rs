@@ -31,6 +31,7 @@ const STOP_MARGIN: Duration = Duration::from_secs(30);
 const HISTORY_TTL_MIN: Duration = Duration::from_secs(1);
 const HISTORY_TTL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 const HISTORY_SIZE_MAX: usize = 100_000;
+const ZONE_BYTES_MAX: usize = 63;
 
 /// Appends an error for every rule that `config` breaks, and any warnings.
 pub(super) fn check(config: &Config, extra: &Extra, origins: &BTreeMap<String, Origin>, problems: &mut Vec<Problem>) {
@@ -214,6 +215,11 @@ impl Checker<'_> {
         if self.extra.cluster.expected_nodes > 1 && cluster.key_file.is_none() {
             let message = "\"cluster.expected_nodes\" needs \"cluster.key_file\": without it the node runs alone";
             self.refuse(Code::Cluster, "cluster.expected_nodes", message, MAKE_A_KEY);
+        }
+        let zone = &self.extra.cluster.zone;
+        if zone.len() > ZONE_BYTES_MAX || !zone.bytes().all(|byte| byte.is_ascii_graphic()) {
+            let message = format!("\"cluster.zone\" needs at most {ZONE_BYTES_MAX} ASCII characters, without spaces");
+            self.refuse(Code::Cluster, "cluster.zone", message, "");
         }
         let numbered = self.origins.contains_key("cluster.ordinal") || ordinal_of(&cluster.node).is_some();
         if !cluster.seeds.is_empty() && !numbered {

@@ -20,7 +20,7 @@ impl Extra {
     pub(crate) fn merge_reloadable(&self, found: &Extra) -> Extra {
         Extra {
             server: self.server.clone(),
-            cluster: found.cluster.clone(),
+            cluster: ExtraCluster { zone: self.cluster.zone.clone(), ..found.cluster.clone() },
             compression: found.compression.clone(),
             workers: self.workers.merge_reloadable(&found.workers),
         }
@@ -45,6 +45,8 @@ pub(crate) struct ExtraServer {
 pub(crate) struct ExtraCluster {
     /// The smallest number of nodes with which the cluster is meant to run; 0 if unknown.
     pub(crate) expected_nodes: u16,
+    /// This node's failure zone; empty for none.
+    pub(crate) zone: String,
     /// `cluster.advertise` as it was written.
     pub(crate) advertise: Option<Advertise>,
 }

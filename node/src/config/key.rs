@@ -186,6 +186,8 @@ keys! {
         cluster.seeds: "Nodes to join, as HOST:PORT. Host names are resolved again periodically.";
         cluster.expected_nodes in extra: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\
             until it reaches a majority of the cluster, or a node that already serves. 0: it serves alone after 10 s.";
+        cluster.zone in extra: "Failure zone of this node, such as \"eu-west-1a\". While every node has one, the owner, replica and\n\
+            witness of a room are in different zones, if there are enough.";
         cluster.key_file: "File with the key that all nodes share, at least 32 bytes. Without it the node runs alone.\nA file with \
              the same name plus `.previous` holds a second accepted key, for rotation.";
         cluster.presence_ghost: "How long the room members of an unreachable node stay listed. A shorter partition does not affect \

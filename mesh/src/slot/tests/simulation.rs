@@ -47,6 +47,7 @@ mod runs;
 mod store;
 mod trace;
 mod volatile;
+mod zones;
 
 use checker::{Checker, Guarantees, Key, LogPosition};
 use clients::{ClientRequest, Member, Publisher};
@@ -99,6 +100,8 @@ struct Plan {
     /// The number of nodes that are running at the start, and at the end.
     begins_with: usize,
     ends_with: usize,
+    /// Node `n` is in zone `n % zones`; 0 for no zones.
+    zones: usize,
     rooms: usize,
     slots: usize,
     publishers: usize,

@@ -45,7 +45,7 @@ impl Simulation {
         owned.map(|(slot, term)| (slot, term.id.lineage)).collect()
     }
 
-    fn any_node(&mut self) -> usize {
+    pub(super) fn any_node(&mut self) -> usize {
         usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap()
     }
 
@@ -55,7 +55,7 @@ impl Simulation {
         at
     }
 
-    fn delete(&mut self, at: usize, room: usize) {
+    pub(super) fn delete(&mut self, at: usize, room: usize) {
         self.tokens += 1;
         self.client_requests.insert(self.tokens, ClientRequest::Delete(self.checker.deletions.len()));
         self.checker.deletions.push(Deletion { room, sent: self.now, acked: None });

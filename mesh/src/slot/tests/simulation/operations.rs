@@ -21,7 +21,7 @@ pub(super) struct Archive {
 
 impl Simulation {
     /// Whether the nodes report that any one of them may be lost, as `starling status` does.
-    fn is_safe(&self) -> bool {
+    pub(super) fn is_safe(&self) -> bool {
         let census = self.census();
         let serving = self.nodes.iter().filter(|node| node.takes_clients()).count();
         serving >= 3 && census.single_copy + census.replica_syncing == 0 && self.is_agreed()
@@ -62,7 +62,7 @@ impl Simulation {
         Some(())
     }
 
-    fn wait_until(&mut self, what: &str, holds: impl Fn(&Simulation) -> bool) -> Option<()> {
+    pub(super) fn wait_until(&mut self, what: &str, holds: impl Fn(&Simulation) -> bool) -> Option<()> {
         let since = self.now;
         while !holds(self) {
             self.pass(100).then_some(())?;
@@ -74,7 +74,7 @@ impl Simulation {
         Some(())
     }
 
-    fn wait_until_safe(&mut self) -> Option<()> {
+    pub(super) fn wait_until_safe(&mut self) -> Option<()> {
         self.pass(200).then_some(())?;
         self.wait_until("the cluster is safe", Simulation::is_safe)
     }
@@ -92,7 +92,7 @@ impl Simulation {
     }
 
     /// Drains all nodes, up to `skew` apart. When all have exited, starts `starting` nodes.
-    fn stop_and_start(&mut self, skew: Ms, starting: usize) -> Option<()> {
+    pub(super) fn stop_and_start(&mut self, skew: Ms, starting: usize) -> Option<()> {
         // Stop requiring two copies: the last running node commits without a replica.
         self.full = false;
         for (at, _) in self.alive() {

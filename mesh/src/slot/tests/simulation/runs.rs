@@ -17,6 +17,7 @@ const QUIET: Plan = Plan {
     nodes: 3,
     begins_with: 3,
     ends_with: 3,
+    zones: 0,
     rooms: 2,
     slots: 1,
     publishers: 4,
@@ -146,6 +147,13 @@ const RUNS: &[Run] = &[
         },
         script: |sim| _ = sim.full_stop_after_restart(),
     },
+    Run { name: "lose-zone", plan: |_| zoned(), script: |sim| _ = sim.lose_zones() },
+    Run { name: "restart-in-zone", plan: |_| zoned(), script: |sim| _ = sim.restart_in_zone() },
+    Run {
+        name: "lose-one-of-two-zones",
+        plan: |_| Plan { zones: 2, rules: LENIENT, ..zoned() },
+        script: |sim| _ = sim.lose_one_of_two_zones(),
+    },
     Run { name: "two-nodes", plan: |_| two(), script: Simulation::fault_one_of_two },
     Run { name: "one-node", plan: |_| one(), script: Simulation::restart_one },
     Run { name: "jumpy", plan: jumpy, script: Simulation::inject_random_faults },
@@ -187,6 +195,11 @@ fn blocked_lane() -> Plan {
 /// Three nodes on each side of a partition, so that both sides can form a full replica set.
 fn halves() -> Plan {
     Plan { nodes: 6, begins_with: 6, ends_with: 6, members: 12, rules: LENIENT, ..QUIET }
+}
+
+/// Six nodes in three zones.
+fn zoned() -> Plan {
+    Plan { nodes: 6, begins_with: 6, ends_with: 6, zones: 3, rooms: 8, slots: 8, publishers: 8, ..several() }
 }
 
 fn several() -> Plan {
@@ -273,7 +286,7 @@ impl Simulation {
             .filter(|at| self.nodes[*at].is_up())
             .map(|at| crate::NodeId(u16::try_from(at).unwrap()))
             .collect();
-        usize::from(detector::table(&up).triple(self.rooms[0].slot())[role].unwrap().0)
+        usize::from(detector::table(&up, self.zones()).triple(self.rooms[0].slot())[role].unwrap().0)
     }
 
     /// Runs the workload for a random time of up to two seconds.
@@ -739,6 +752,19 @@ fn the_majority_keeps_its_epoch_when_one_of_its_nodes_stalls_during_a_merge() {
 #[test]
 fn a_publish_that_reached_two_epochs_is_neither_misplaced_nor_refused() {
     assert!(check("jumpy", 88..89)["pauses"] > 0 && check("storm", 373..374)["full disks"] > 0);
+}
+
+#[test]
+fn a_zone_may_be_lost_at_any_moment_but_only_if_the_nodes_know_their_zones() {
+    assert_eq!(check("lose-zone", 1..5)["crashes"], 16);
+    assert_eq!(check("lose-one-of-two-zones", 1..5)["crashes"], 12);
+    let unaware = Run { name: "", plan: |_| Plan { zones: 0, ..zoned() }, script: |sim| _ = sim.lose_zones() };
+    assert!((1..5).any(|seed| !play(&unaware, seed, false).broken.is_empty()));
+}
+
+#[test]
+fn a_planned_move_never_puts_both_copies_in_one_zone() {
+    assert!(check("restart-in-zone", 1..7)["handovers"] > 6);
 }
 
 /// The entry point of `cargo xtask sim slot`.
