@@ -31,6 +31,7 @@ mod timers;
 
 pub(crate) use disk::Disk;
 use durable_replies::DurableReplies;
+pub(crate) use durable_replies::HeldReply;
 use liveness::Liveness;
 pub(crate) use liveness::REACHABLE_WITHIN;
 pub(crate) use outputs::{Due, Outputs};

@@ -347,9 +347,7 @@ impl Slots {
 
     /// Handles the store's reply to [`Effect::Confirm`](super::Effect::Confirm).
     pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
-        for ((node, _), reply) in self.cx.durable_replies.confirm(slot, id, durable, &mut self.cx.outputs) {
-            self.cx.send(node, slot, reply);
-        }
+        self.release_replies(id, durable);
         self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);
     }
 

@@ -8,6 +8,7 @@ mod backend;
 mod bridge;
 mod namespaces;
 mod server;
+mod sync;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -49,6 +50,7 @@ pub(super) fn check(config: &Config, extra: &Extra, origins: &BTreeMap<String, O
     checker.api_keys();
     checker.admin_ui();
     namespaces::check(&mut checker);
+    sync::check(&mut checker);
     workers::check(&mut checker);
 }
 

@@ -12,6 +12,7 @@ pub(crate) struct Extra {
     pub(crate) server: ExtraServer,
     pub(crate) cluster: ExtraCluster,
     pub(crate) compression: Compression,
+    pub(crate) store: ExtraStore,
     pub(crate) workers: Workers,
 }
 
@@ -22,6 +23,7 @@ impl Extra {
             server: self.server.clone(),
             cluster: ExtraCluster { zone: self.cluster.zone.clone(), ..found.cluster.clone() },
             compression: found.compression.clone(),
+            store: found.store.clone(),
             workers: self.workers.merge_reloadable(&found.workers),
         }
     }
@@ -49,6 +51,13 @@ pub(crate) struct ExtraCluster {
     pub(crate) zone: String,
     /// `cluster.advertise` as it was written.
     pub(crate) advertise: Option<Advertise>,
+}
+
+/// Further keys of `[store]`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ExtraStore {
+    /// The patterns of the namespaces whose publishes are acknowledged only when they are on disk.
+    pub(crate) sync_namespaces: Vec<String>,
 }
 
 /// `[compression]`

@@ -199,6 +199,8 @@ keys! {
         store.dir: "Directory of the embedded store.";
         store.max_bytes: "Maximum size of the store's files, most of which is history. The oldest history is evicted first.\nA \
              store in memory is limited to a quarter of `limits.memory_bytes`.";
+        store.sync_namespaces in extra: "Namespaces whose stored messages are acknowledged only after a sync to disk, such as\n\
+            \"/orders\", or \"/*\" for all. A power cut then loses none of them. Use the same value on all nodes.";
         store.history.size: "Maximum number of messages retained per room.";
         store.history.ttl: "Maximum age of retained messages.";
 

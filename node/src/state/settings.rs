@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
 use crate::{
-    config::{Config, Extra, Namespace, Recovery},
+    config::{Config, Extra, Namespace, Recovery, pattern::Pattern},
     policy::{Policy, recovery::RENEW_INTERVAL},
     state::client_limits,
 };
@@ -35,6 +35,8 @@ pub(crate) struct Settings {
     pub(crate) client_limits: client_limits::Limits,
     /// Authorization rules and history retention.
     pub(crate) policy: Policy,
+    /// `store.sync_namespaces`
+    pub(crate) sync_namespaces: Vec<Pattern>,
 }
 
 /// A shared handle to the current settings.
@@ -52,6 +54,7 @@ impl Settings {
             } else {
                 Policy::new(&config)
             },
+            sync_namespaces: extra.store.sync_namespaces.iter().map(|name| Pattern::new(name)).collect(),
             config,
             extra,
         }
