@@ -60,6 +60,8 @@ pub(super) struct MessageRecord {
     pub(super) attempts: u32,
     /// A sort gave the message a new position.
     pub(super) sorted: bool,
+    /// An injected fault has destroyed the last durable copy.
+    pub(super) destroyed: bool,
     /// The incarnations that stored the message, at any position, and have not deleted it.
     pub(super) holders: BTreeSet<(usize, u64)>,
     /// The incarnations that ever held the message.
@@ -71,6 +73,8 @@ pub(super) struct Deletion {
     pub(super) room: usize,
     pub(super) sent: Ms,
     pub(super) acked: Option<Ms>,
+    /// An injected fault has destroyed the last durable copy of its record.
+    pub(super) destroyed: bool,
 }
 
 /// The guarantees that a run must meet.
@@ -78,7 +82,8 @@ pub(super) struct Deletion {
 pub(super) struct Guarantees {
     /// No epoch may change and no message may be lost, whatever happens to a single node.
     pub(super) strict: bool,
-    /// Messages acked within this time before a crash may be lost, as when no other node survives.
+    /// Messages acked within this time before a crash may be lost, as when no other node survives. No others
+    /// may be lost, and with 0 none at all.
     pub(super) loss_window: Option<Ms>,
     /// The longest that a publisher on a healthy node may wait for its ack.
     pub(super) max_wait: Option<Ms>,
@@ -215,9 +220,9 @@ impl Checker {
             let Some((stamp, acked)) = record.ack else { continue };
             // The ack may still have been on its way to the publisher at the crash.
             let late = |crash: &Ms| {
-                self.rules
-                    .loss_window
-                    .is_some_and(|loss_window| *crash >= record.first_sent && *crash <= acked + loss_window)
+                self.rules.loss_window.is_some_and(|loss_window| {
+                    loss_window > 0 && *crash >= record.first_sent && *crash <= acked + loss_window
+                })
             };
             match at.get(key).map(Vec::as_slice) {
                 Some(_) if self.must_be_deleted(record, acked) => {
@@ -228,7 +233,7 @@ impl Checker {
                     found.push(format!("moved: {key:?} was acked as {stamp:?} and is at {place:?} of room {room}"));
                 }
                 Some(_) => {}
-                None if self.crashes.iter().any(late) => self.lost += 1,
+                None if record.destroyed || self.crashes.iter().any(late) => self.lost += 1,
                 None if stamp.lineage == lineage => {
                     found.push(format!(
                         "lost: {key:?} was acked as {stamp:x?} and is missing from room {room}, in the same epoch"
@@ -261,7 +266,7 @@ impl Checker {
 
     fn must_be_deleted(&self, record: &MessageRecord, acked: Ms) -> bool {
         let mut deletions = self.deletions.iter().filter(|deletion| deletion.room == record.room);
-        deletions.any(|deletion| deletion.acked.is_some() && acked < deletion.sent)
+        deletions.any(|deletion| deletion.acked.is_some() && !deletion.destroyed && acked < deletion.sent)
     }
 
     /// Checks that no message follows one that was sent after its ack, across all publishers and epochs.

@@ -58,7 +58,7 @@ impl Simulation {
     pub(super) fn delete(&mut self, at: usize, room: usize) {
         self.tokens += 1;
         self.client_requests.insert(self.tokens, ClientRequest::Delete(self.checker.deletions.len()));
-        self.checker.deletions.push(Deletion { room, sent: self.now, acked: None });
+        self.checker.deletions.push(Deletion { room, sent: self.now, acked: None, destroyed: false });
         self.input(at, Input::Delete { room, ask: RequestId { shard: 0, token: self.tokens } });
     }
 }

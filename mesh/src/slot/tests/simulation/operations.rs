@@ -74,7 +74,7 @@ impl Simulation {
         Some(())
     }
 
-    pub(super) fn wait_until_safe(&mut self) -> Option<()> {
+    fn wait_until_safe(&mut self) -> Option<()> {
         self.pass(200).then_some(())?;
         self.wait_until("the cluster is safe", Simulation::is_safe)
     }
@@ -92,7 +92,7 @@ impl Simulation {
     }
 
     /// Drains all nodes, up to `skew` apart. When all have exited, starts `starting` nodes.
-    pub(super) fn stop_and_start(&mut self, skew: Ms, starting: usize) -> Option<()> {
+    fn stop_and_start(&mut self, skew: Ms, starting: usize) -> Option<()> {
         // Stop requiring two copies: the last running node commits without a replica.
         self.full = false;
         for (at, _) in self.alive() {

@@ -72,6 +72,8 @@ pub(super) struct Store {
     accepted: u64,
     /// Until this time no write becomes durable, and reads are slow.
     slow_until: Ms,
+    /// No write becomes durable, and every confirmation fails.
+    pub(super) is_full: bool,
     /// The time that writing one frame takes.
     pub(super) frame_cost: Ms,
     /// What the last graceful shutdown saved, until the next start.
@@ -110,7 +112,7 @@ impl Store {
 
     /// Makes the writes durable whose time has come.
     pub(super) fn commit(&mut self, now: Ms) {
-        while !self.is_slow(now) && self.waiting.front().is_some_and(|(due, _)| *due <= now) {
+        while !self.is_full && !self.is_slow(now) && self.waiting.front().is_some_and(|(due, _)| *due <= now) {
             if let Some((_, write)) = self.waiting.pop_front() {
                 self.durable.apply(write);
             }
@@ -124,6 +126,19 @@ impl Store {
             (self.durable, self.saved) = Default::default();
         }
         self.waiting.clear();
+        self.now = self.durable.clone();
+    }
+
+    /// A copy of the data directory.
+    pub(super) fn copy(&self) -> Store {
+        let (durable, saved) = (self.durable.clone(), self.saved.clone());
+        Store { now: durable.clone(), durable, saved, ..Store::default() }
+    }
+
+    /// Damages records of a closed store. The rebuild keeps the other frames, but no marker and no saved state.
+    pub(super) fn damage(&mut self, mut is_hit: impl FnMut() -> bool) {
+        self.durable.frames.values_mut().for_each(|frames| frames.retain(|_, _| !is_hit()));
+        (self.durable.markers, self.saved) = Default::default();
         self.now = self.durable.clone();
     }
 

@@ -30,8 +30,6 @@ impl Simulation {
     pub(super) fn lose_one_of_two_zones(&mut self) -> Option<()> {
         self.pass(5_000).then_some(())?;
         (self.any_node() % 2..6).step_by(2).for_each(|at| self.crash(at, Ms::MAX, true));
-        self.checker.crashes.clear();
-        self.checker.rules.loss_window = Some(0);
         self.pass(15_000).then_some(())
     }
 
