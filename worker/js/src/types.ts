@@ -99,6 +99,11 @@ export interface Starling {
   /** The names of the nodes that are linked now. */
   readonly nodes: string[];
   /**
+   * Calls the synchronous function `emit`, and resolves when the cluster has acknowledged the events that it sent to
+   * history rooms. Rejects if one of them may not be stored, or if there was none.
+   */
+  stored(emit: () => void): Promise<void>;
+  /**
    * Joins a room that matches `workers.history`. The client gets the old events and then the live ones, with no gap and
    * no repeat. If the history cannot be read, the socket still joins, and the result has `complete: false`. A resumed
    * or recovered socket that is still in the room gets no old events.

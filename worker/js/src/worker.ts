@@ -108,6 +108,10 @@ export class Worker implements Starling {
     for (const link of this.#cluster.links) if (link.revised) link.send(frames.ready());
   }
 
+  stored(emit: () => void): Promise<void> {
+    return this.#broadcaster.stored(emit);
+  }
+
   join(socket: Socket, room: string | number, range: JoinOptions): Promise<JoinResult> {
     return this.#history.join(socket, room as string, range);
   }

@@ -103,6 +103,23 @@ def do(sid, operations):
 
 
 @handler
+def store(sid, room, size):
+    def blocking():
+        with starling.stored():
+            sio.emit("text", "x" * size, to=room)
+
+    async def awaiting():
+        async with starling.stored():
+            await sio.emit("text", "x" * size, to=room)
+
+    try:
+        yield awaiting() if KIND == "asyncio" else blocking()
+    except StarlingError as error:
+        return error.code
+    return "stored"
+
+
+@handler
 def describe(sid):
     environ = yield sio.get_environ(sid)
     tables = [sio.environ, sio.eio.sockets, sio.manager.rooms["/"][None]]

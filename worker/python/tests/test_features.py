@@ -222,6 +222,12 @@ async def test_history_events_are_removed_and_replaced(urls, clients, chat):
     assert await client.received(2) == [("new", b"x"), ("n", 2)]
 
 
+async def test_stored_reports_whether_the_owner_acknowledged(urls, clients, chat):
+    client = await clients.connect(urls[0])
+    results = [await client.call("store", case, timeout=TIMEOUT) for case in [(chat, 2**21), ("red", 1), (chat, 1)]]
+    assert results == ["publish_failed", "publish_failed", "stored"]
+
+
 async def test_history_errors(urls, clients, chat):
     client = await clients.connect(urls[0])
     results = await client.do(op("join", sid=client.id, room="red", last=1), op("join", sid="gone", room=chat, last=1))

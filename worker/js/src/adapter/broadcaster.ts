@@ -28,6 +28,8 @@ export class Broadcaster {
   /** The messages without a reply by number, in rising order, each with its request on the submitting link. */
   readonly #unconfirmed = new Map<number, { publication: Publication; request: number }>();
   readonly #waiters: { upTo: number; resolve: () => void }[] = [];
+  /** The running calls of `stored`, each for the messages with numbers in `after + 1` to `upTo`. */
+  readonly #receipts = new Set<Receipt>();
 
   constructor(cluster: Cluster, report: Report) {
     this.#cluster = cluster;
@@ -106,6 +108,21 @@ export class Broadcaster {
     await new Promise<void>((resolve) => this.#waiters.push({ upTo: this.#number, resolve }));
   }
 
+  /** Calls `emit`, and waits until the owners have acknowledged its messages for history rooms. */
+  async stored(emit: () => void): Promise<void> {
+    const receipt: Receipt = { after: this.#number, upTo: Infinity };
+    this.#receipts.add(receipt);
+    try {
+      emit();
+      receipt.upTo = this.#number;
+      if (receipt.upTo === receipt.after) throw new StarlingError("publish_failed", "no stored event was emitted");
+      await this.confirmed();
+      if (receipt.failure) throw receipt.failure;
+    } finally {
+      this.#receipts.delete(receipt);
+    }
+  }
+
   /** Submits the messages that have no reply through another link, if that is needed and possible. */
   linksChanged(): void {
     const previous = this.#submitter;
@@ -158,8 +175,16 @@ export class Broadcaster {
     }
     if (failure === undefined) return;
     const message = `the history of room ${JSON.stringify(room)} of ${namespace} may lack an event: ${failure}`;
-    this.#report(new StarlingError("publish_failed", message));
+    const error = new StarlingError("publish_failed", message);
+    for (const receipt of this.#receipts) if (receipt.after < number && number <= receipt.upTo) receipt.failure = error;
+    this.#report(error);
   }
+}
+
+interface Receipt {
+  after: number;
+  upTo: number;
+  failure?: StarlingError;
 }
 
 function randomOf<T>(items: T[]): T | undefined {

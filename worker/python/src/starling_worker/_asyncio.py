@@ -4,12 +4,13 @@ import asyncio
 import contextlib
 import inspect
 import logging
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Coroutine
 
 from . import _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
+from ._receipts import collect_receipts
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
@@ -25,6 +26,17 @@ class AsyncStarling:
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
+
+    @contextlib.asynccontextmanager
+    async def stored(self) -> AsyncIterator[None]:
+        """Waits at the end of the block until the cluster has acknowledged the block's events for history rooms.
+
+        Raises `StarlingError` if one of them may not be stored, or if there was none.
+        """
+        with collect_receipts() as receipts:
+            yield
+        for receipt in receipts:
+            await asyncio.wrap_future(receipt)
 
     async def join(
         self,

@@ -20,6 +20,7 @@ from ._history import unsupported
 from ._incoming import Reply
 from ._link import Link
 from ._options import Address, Options
+from ._receipts import issue_receipt
 from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
 from ._wire import Json, Packet, Target
 
@@ -37,7 +38,7 @@ class Links:
         self._published = 0
         self._submitter: Link | None = None
         # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
-        self._unconfirmed: OrderedDict[int, None] = OrderedDict()
+        self._unconfirmed: OrderedDict[int, Future[None] | None] = OrderedDict()
         self._deferred: deque[tuple[int, Callable[[], None]]] = deque()
 
     def __iter__(self) -> Iterator[Link]:
@@ -182,8 +183,12 @@ class Links:
         while self._deferred and self._deferred[0][0] < next(iter(self._unconfirmed), math.inf):
             self._deferred.popleft()[1]()
 
-    def _settle(self, number: int) -> None:
-        del self._unconfirmed[number]
+    def _settle(self, number: int, failure: str | None) -> None:
+        receipt = self._unconfirmed.pop(number)
+        if receipt and failure is None:
+            receipt.set_result(None)
+        elif receipt:
+            receipt.set_exception(StarlingError("publish_failed", f"the history may lack an event: {failure}"))
         self._send_due_requests()
 
     def _publish(self, to: Target, packet: Packet) -> None:
@@ -192,7 +197,7 @@ class Links:
         marker = _outgoing.publish(0, number, to, 0, packet)
         self._advance_position()
         self._published = number
-        self._unconfirmed[number] = None
+        self._unconfirmed[number] = issue_receipt()
         submitter = self._submit(number, to, _outgoing.SUBMIT, packet)
         for link in self._links:
             if link is not submitter:
@@ -205,12 +210,12 @@ class Links:
                     self._submit(number, to, _outgoing.SUBMIT | _outgoing.RESUBMIT, packet)
                     return
                 log.warning("An event for room %r was not stored: %s", *to.rooms, outcome)
-            self._settle(number)
+            self._settle(number, outcome.message if isinstance(outcome, StarlingError) else None)
 
         link = self._submitter = self._submitter or self.preferred()
         if link is None:
             log.warning("An event for room %r may not have been stored: no node is linked", *to.rooms)
-            self._settle(number)
+            self._settle(number, "no node is linked")
         else:
             request = self.requests.next_id()
             self.requests.send(

@@ -6,7 +6,7 @@ import logging
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent import futures
 from functools import partial
 
@@ -14,6 +14,7 @@ from . import _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
+from ._receipts import collect_receipts
 from ._tls import TlsStream
 from ._worker import Worker
 
@@ -28,6 +29,17 @@ class Starling:
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
+
+    @contextlib.contextmanager
+    def stored(self) -> Iterator[None]:
+        """Waits at the end of the block until the cluster has acknowledged the block's events for history rooms.
+
+        Raises `StarlingError` if one of them may not be stored, or if there was none.
+        """
+        with collect_receipts() as receipts:
+            yield
+        for receipt in receipts:
+            receipt.result()
 
     def join(
         self,
