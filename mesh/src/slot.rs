@@ -75,7 +75,7 @@ use presence::Presence;
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::OccupancyChange;
-use pubsub::{Occupancy, OpenSlots, Slot, Subscriber, first_oseq, send_lease_updates};
+use pubsub::{Occupancy, OpenSlots, Slot, StoredIds, Subscriber, first_oseq, send_lease_updates};
 use read::Reads;
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
@@ -111,6 +111,8 @@ pub struct Slots {
     presence: Presence,
     /// The rooms that were reported as occupied.
     occupancy: Occupancy,
+    /// The scans for publish ids after the start of a standalone node.
+    stored_ids: StoredIds,
     /// The sequence number of this shard's last publish.
     next_oseq: u64,
 }
@@ -129,6 +131,7 @@ impl Slots {
             reads: Reads::default(),
             presence: Presence::new(config.node, config.limits.ghost),
             occupancy: Occupancy::default(),
+            stored_ids: StoredIds::default(),
             next_oseq: first_oseq(config.generation),
             cx: Context::new(config),
         }

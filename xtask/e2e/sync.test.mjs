@@ -7,7 +7,7 @@ import { startCluster } from "./lib/cluster.mjs";
 import { withNodes } from "./lib/configured.mjs";
 import { VolatileDisks } from "./lib/volatile_disk.mjs";
 import { until } from "./lib/wait.mjs";
-import { WAIT_MS, Writer, call } from "./lib/writers.mjs";
+import { WAIT_MS, Writer, call, callUntilServed } from "./lib/writers.mjs";
 
 async function start(t, size) {
   const disks = new VolatileDisks();
@@ -67,6 +67,8 @@ for (const size of [1, 3]) {
     await disks.cutPower(cluster);
     await restart();
     await hasAcknowledged(writer);
+    await callUntilServed(nodes[0], "publish", { namespace, ...message });
+    assert.deepEqual((await writer.read()).numbers, [0, 1]);
   });
 }
 

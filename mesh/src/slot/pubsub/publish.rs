@@ -100,6 +100,12 @@ impl Slots {
         }
         let waiter = Waiter::Local(request_id, deadline);
         let syncs = self.cx.config.limits.syncs(&frame.room);
+        if syncs && let Some(queue) = self.stored_ids.queue(number, now_ms, &mut self.cx) {
+            if let Err((request_id, refusal)) = queue.push(frame, request_id, deadline) {
+                self.cx.outputs.send_reply(request_id, refusal);
+            }
+            return;
+        }
         let result = match self.append(frame, is_new, now, now_ms) {
             // The original position is no longer known, so the publish may have taken effect.
             None | Some(PublishOutcome::OutOfOrder | PublishOutcome::Ignore) => Some(Err(Refusal::Timeout)),
