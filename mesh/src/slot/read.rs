@@ -333,8 +333,9 @@ impl Reader<'_> {
         let Some((room_state, log)) = self.slots.room_view(&pending.room) else {
             return self.handle_read_failure(&pending);
         };
-        if asked.lineage != room_state.lineage {
-            // The epoch changed during the read, so read again.
+        let is_reached = join.want.position().is_some_and(|(after, _)| asked.head < after && after <= room_state.head);
+        if asked.lineage != room_state.lineage || is_reached {
+            // The epoch changed during the read, or the log reached a position that the read ignored. Read again.
             return self.read_history(&pending.room, pending.requester, join.want, now_ms);
         }
         if room_state.last > pending.range.upto {
