@@ -209,7 +209,7 @@ mod tests {
     fn a_node_without_a_zone_turns_zones_off_but_one_that_is_joining_does_not() {
         let all = nodes(0..6);
         let mut known = zones(&all, 3);
-        assert_eq!(fingerprint(&Table::with_zones(&all, known.clone())), 1234);
+        assert_eq!(fingerprint(&Table::with_zones(&all, known.clone())), 10_600_058_559_980_932_264);
         known.remove(&NodeId(5));
         assert!(Table::with_zones(&all, known.clone()).share_zone(NodeId(0), NodeId(3)));
         known.insert(NodeId(5), None);

@@ -62,6 +62,8 @@ pub(super) struct MessageRecord {
     pub(super) sorted: bool,
     /// An injected fault has destroyed the last durable copy.
     pub(super) destroyed: bool,
+    /// The publisher repeated the message after all its holders had died, so members may receive it again.
+    pub(super) orphaned: bool,
     /// The incarnations that stored the message, at any position, and have not deleted it.
     pub(super) holders: BTreeSet<(usize, u64)>,
     /// The incarnations that ever held the message.
@@ -176,8 +178,13 @@ impl Checker {
                     .get(key)
                     .is_some_and(|record| record.sorted && segment.seen.iter().any(|(_, seen)| seen == key))
             };
+            // A cluster that starts from old copies cannot know what followed them.
+            let is_destroyed = |key: &Key| self.messages.get(key).is_some_and(|record| record.destroyed);
             if let Some(missed) = was.iter().find(|frame| {
-                !segment.seen.contains(frame) && !segment.known.contains(&frame.1) && !has_moved(&frame.1)
+                !segment.seen.contains(frame)
+                    && !segment.known.contains(&frame.1)
+                    && !has_moved(&frame.1)
+                    && !is_destroyed(&frame.1)
             }) {
                 let (after, last) = (segment.after, segment.last());
                 self.report(format!(
@@ -257,6 +264,10 @@ impl Checker {
         if self.clocks_agree {
             self.check_publication_order(room, history);
         }
+    }
+
+    pub(super) fn may_repeat(&self, key: Key) -> bool {
+        !self.rules.strict && self.messages.get(&key).is_some_and(|record| record.orphaned)
     }
 
     pub(super) fn may_be_deleted(&self, record: &MessageRecord) -> bool {

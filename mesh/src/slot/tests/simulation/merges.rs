@@ -1,7 +1,10 @@
 //! Scenarios that end in a merge: disks that return late, deletions on either side, and a stall while a partition heals.
 
 use super::{ClientRequest, Input, Ms, Simulation, checker::Deletion, probe};
-use crate::slot::RequestId;
+use crate::{
+    slot::{RequestId, log::MERGED},
+    wire::message::{Control, LaneMessage},
+};
 
 impl Simulation {
     /// Kills two nodes at once. The third serves alone, and the two return with their disks in any order.
@@ -37,6 +40,16 @@ impl Simulation {
         self.pause(stalled, lasts);
         if self.pass(20_000) && self.owned_epochs() != before {
             self.checker.report(format!("epoch: the majority had {before:x?} and has {:x?}", self.owned_epochs()));
+        }
+    }
+
+    /// Checks that a node accepts a merged frame only once that is durable.
+    pub(super) fn check_merge_reply(&mut self, at: usize, sent: &bytes::Bytes) {
+        if let Ok(LaneMessage::Control(Control::Published { slot, shard: MERGED, lineage, n, .. })) =
+            LaneMessage::decode(sent)
+            && self.nodes[at].store.is_queued(slot, (lineage, n))
+        {
+            self.checker.report(format!("node {at} accepts the merged frame {n} before it is durable"));
         }
     }
 

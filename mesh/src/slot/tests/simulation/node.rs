@@ -360,6 +360,7 @@ impl Simulation {
                 self.handle_reply(at, request_id, answer);
             }
             Output::Send { to, lane, frame } => {
+                self.check_merge_reply(at, &frame);
                 if !self.send(at, usize::from(to.0), lane, frame) {
                     refused.push((to, lane));
                 }

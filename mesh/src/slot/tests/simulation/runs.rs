@@ -725,10 +725,10 @@ fn a_full_stop_keeps_every_epoch_when_a_restarted_node_misses_the_last_terms() {
     assert_eq!(check("full-stop-after-restart", 1..9)["clean stops"], 48);
 }
 
-/// In this seed an owner without a replica crashes right after it has accepted the last frames of a merge.
+/// In this seed a restored log jumps past a member's position while its join reads the store.
 #[test]
-fn a_node_keeps_its_copy_until_a_lone_owner_has_stored_the_merged_frames() {
-    assert!(check("storm", 26..27)["crashes"] > 0);
+fn a_join_from_beyond_a_restored_log_repeats_no_message() {
+    assert!(check("old-copies", 15..16)["restored disks"] > 0);
 }
 
 #[test]

@@ -102,6 +102,12 @@ impl Store {
         self.waiting.len()
     }
 
+    /// Whether the frame at this position waits to become durable.
+    pub(super) fn is_queued(&self, slot: u16, place: (u64, u64)) -> bool {
+        let is_it = |write: &Write| matches!(write, Write::Frame(it) if it.slot == slot && (it.lineage, it.n) == place);
+        self.waiting.iter().any(|(_, write)| is_it(write))
+    }
+
     pub(super) fn slow_down(&mut self, until: Ms) {
         self.slow_until = until;
     }
