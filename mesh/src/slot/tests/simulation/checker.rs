@@ -180,11 +180,16 @@ impl Checker {
             };
             // A cluster that starts from old copies cannot know what followed them.
             let is_destroyed = |key: &Key| self.messages.get(key).is_some_and(|record| record.destroyed);
+            let is_deleted = |(n, key): &(u64, Key)| {
+                segment.seen.first().is_none_or(|(first, _)| n < first)
+                    && self.messages.get(key).is_some_and(|record| self.may_be_deleted(record))
+            };
             if let Some(missed) = was.iter().find(|frame| {
                 !segment.seen.contains(frame)
                     && !segment.known.contains(&frame.1)
                     && !has_moved(&frame.1)
                     && !is_destroyed(&frame.1)
+                    && !is_deleted(frame)
             }) {
                 let (after, last) = (segment.after, segment.last());
                 self.report(format!(

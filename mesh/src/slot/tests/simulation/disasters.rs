@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Event, Fault, Key, Ms, START_MS, Simulation, convergence::CONVERGES_WITHIN, store::Store};
+use super::{
+    Event, Fault, Key, Ms, START_MS, Simulation, checker::MessageRecord, convergence::CONVERGES_WITHIN, store::Store,
+};
 
 /// A fault from which the cluster recovers before the next.
 #[derive(Clone, Copy, Debug)]
@@ -96,8 +98,13 @@ impl Simulation {
             self.trace.note(self.now, at, what, &[], String::new);
             change(self, at);
         }
-        for key in before.difference(&self.durable_keys()) {
-            self.checker.messages.get_mut(key)?.destroyed = true;
+        let after = self.durable_keys();
+        let is_destroyed = |(key, record): &(&Key, &MessageRecord)| {
+            let was_not_due = !record.held.is_empty() && (record.ack.is_none() || self.checker.may_be_deleted(record));
+            !after.contains(key) && (before.contains(key) || was_not_due)
+        };
+        for key in self.checker.messages.iter().filter(is_destroyed).map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.checker.messages.get_mut(&key)?.destroyed = true;
         }
         for deletion in &mut self.checker.deletions {
             let frames = self.nodes.iter().flat_map(|node| node.store.safe_frames());
