@@ -64,6 +64,8 @@ pub(super) struct MessageRecord {
     pub(super) destroyed: bool,
     /// The publisher repeated the message after all its holders had died, so members may receive it again.
     pub(super) orphaned: bool,
+    /// A newer disk brought the message back after a restore, at a new position and with a gap notice.
+    pub(super) merged_back: bool,
     /// The incarnations that stored the message, at any position, and have not deleted it.
     pub(super) holders: BTreeSet<(usize, u64)>,
     /// The incarnations that ever held the message.
@@ -179,7 +181,8 @@ impl Checker {
                     .is_some_and(|record| record.sorted && segment.seen.iter().any(|(_, seen)| seen == key))
             };
             // A cluster that starts from old copies cannot know what followed them.
-            let is_destroyed = |key: &Key| self.messages.get(key).is_some_and(|record| record.destroyed);
+            let is_destroyed =
+                |key: &Key| self.messages.get(key).is_some_and(|record| record.destroyed || record.merged_back);
             let is_deleted = |(n, key): &(u64, Key)| {
                 segment.seen.first().is_none_or(|(first, _)| n < first)
                     && self.messages.get(key).is_some_and(|record| self.may_be_deleted(record))
@@ -241,7 +244,9 @@ impl Checker {
                     found.push(format!("undeleted: {key:?} in room {room}"));
                 }
                 None if self.may_be_deleted(record) => {}
-                Some([place]) if place.0 == stamp.lineage && place.1 != stamp.n && !record.sorted => {
+                Some([place])
+                    if place.0 == stamp.lineage && place.1 != stamp.n && !record.sorted && !record.merged_back =>
+                {
                     found.push(format!("moved: {key:?} was acked as {stamp:?} and is at {place:?} of room {room}"));
                 }
                 Some(_) => {}

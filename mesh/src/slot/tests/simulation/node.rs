@@ -375,6 +375,7 @@ impl Simulation {
                 if let Some(record) = Key::decode(&frame.payload).and_then(|key| self.checker.messages.get_mut(&key)) {
                     record.holders.insert((at, generation));
                     record.sorted |= frame.is_copy();
+                    record.merged_back |= frame.branch() != 0 && self.counts.contains_key("restored disks");
                     record.held.insert((at, generation));
                 }
                 self.trace.note(now, at, "keeps", &[frame.lineage, frame.n], || {

@@ -725,6 +725,12 @@ fn a_full_stop_keeps_every_epoch_when_a_restarted_node_misses_the_last_terms() {
     assert_eq!(check("full-stop-after-restart", 1..9)["clean stops"], 48);
 }
 
+/// In this seed a node has saved a higher term than the one in which restored nodes resume.
+#[test]
+fn state_from_before_a_restore_is_not_saved_again() {
+    assert!(check("old-copies", 45..46)["restored disks"] > 0);
+}
+
 /// In this seed a restored log jumps past a member's position while its join reads the store.
 #[test]
 fn a_join_from_beyond_a_restored_log_repeats_no_message() {
