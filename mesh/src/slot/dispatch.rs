@@ -340,7 +340,7 @@ impl Slots {
             Some(ScanPurpose::Merge(number)) => self.handle_merge_scanned(number, scanned, now, now_ms),
             Some(ScanPurpose::Sort(number)) => self.handle_sort_scanned(number, scan, scanned),
             Some(ScanPurpose::Page(number)) => self.handle_page_scanned(number, scan, scanned),
-            Some(ScanPurpose::Ids(number)) => self.handle_ids_page(number, scanned, now, now_ms),
+            Some(ScanPurpose::Ids(number)) => self.handle_ids_page(number, scanned.as_ref(), now, now_ms),
             Some(ScanPurpose::Recovery(number)) => self.handle_recovery_page(number, scanned, now, now_ms),
             None => {}
         }

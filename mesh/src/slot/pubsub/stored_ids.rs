@@ -40,8 +40,8 @@ impl StoredIds {
 
 impl Slots {
     /// Records the ids of one page, and continues the waiting publishes after the last. A failed scan refuses them.
-    pub(crate) fn handle_ids_page(&mut self, slot: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        if let Some((page, slot_log)) = scanned.as_ref().zip(self.slots.log_mut(slot)) {
+    pub(crate) fn handle_ids_page(&mut self, slot: u16, scanned: Option<&Scanned>, now: Instant, now_ms: u64) {
+        if let Some((page, slot_log)) = scanned.zip(self.slots.log_mut(slot)) {
             let with_ids = page.frames.iter().filter(|frame| !frame.id.is_empty());
             with_ids.for_each(|frame| slot_log.record_stored_publish(frame, now, now_ms));
             if page.next != 0 {
