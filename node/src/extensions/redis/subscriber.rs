@@ -149,9 +149,11 @@ impl Subscriber<'_, '_> {
         if settings.mode == BridgeMode::Both {
             channels.extend(self.bridge.namespaces().iter().map(|namespace| names.request(namespace)));
         }
-        // Commands must also arrive for namespaces that match a `*` pattern, and so have no subscription of their own.
-        let has_patterns = self.bridge.context.settings().config.namespaces.iter().any(|one| one.name.contains('*'));
-        if settings.mode != BridgeMode::Both || has_patterns {
+        // Commands must also arrive for the namespaces that have no subscription of their own: those that match a `*`
+        // pattern, and those of workers.
+        let node = self.bridge.context.settings();
+        let has_patterns = node.config.namespaces.iter().any(|one| one.name.contains('*'));
+        if settings.mode != BridgeMode::Both || has_patterns || node.extra.workers.enabled {
             patterns.push(names.requests());
         }
         (patterns, channels)
