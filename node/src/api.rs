@@ -49,7 +49,7 @@ use axum::extract::{Extension, Request, State as Extract};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{MethodFilter, get, on};
+use axum::routing::{MethodFilter, get, on, post};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -133,7 +133,7 @@ fn router(state: State) -> Router {
         .with_state(state)
 }
 
-/// Builds a route for each entry of `CALLS`.
+/// Builds a route for each entry of `CALLS`, and the one for emitters.
 fn api() -> Router<Shared> {
     let (mut router, bodies) = (Router::new(), body::BodyReader::new());
     for call in CALLS {
@@ -145,7 +145,8 @@ fn api() -> Router<Shared> {
         };
         router = router.route(call.path, on(method, answer));
     }
-    router
+    let emit = move |Extract(state): Extract<Shared>, request| workers::emitters::emit(state, bodies, request);
+    router.route(workers::emitters::PATH, post(emit))
 }
 
 fn probe(report: Report) -> Response {

@@ -150,6 +150,7 @@ async fn run(
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = api::workers::readiness::watch(&context) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
+        () = api::workers::emitters::hub::run(&context) => Ok(()),
         () = journals::expire(&context) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),
         () = memory::watch(&context) => Ok(()),

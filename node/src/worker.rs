@@ -15,10 +15,12 @@
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `route` | The worker for a key of `workers.route_by` |
 //! | `batch` | What a link passes to a shard |
+//! | `emitted` | The batches of emitters |
 
 pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod decode;
+pub(crate) mod emitted;
 pub(crate) mod event;
 mod fields;
 pub(crate) mod journal;
@@ -82,4 +84,6 @@ pub(crate) enum ProtocolError {
     Hello,
     #[error("{0}")]
     Refused(String),
+    #[error("a batch must consist of at most 4,096 whole frames of the kinds BROADCAST, BULK_* and RELAY")]
+    Batch,
 }

@@ -9,10 +9,14 @@
 //! | `vetting` | Decides which workers serve clients |
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
 //! | `directory` | The admin addresses and the workers of all nodes |
+//! | `emitters` | `POST /api/workers/emit`, for processes without clients |
+//! | `exporting` | Passes a link's commands to the Redis bridge |
 
 pub(crate) mod directory;
 mod dispatch;
 mod edits;
+pub(crate) mod emitters;
+mod exporting;
 mod journaling;
 pub(crate) mod readiness;
 mod session;
@@ -72,14 +76,23 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
 }
 
 fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {
-    request.extensions().get().copied().unwrap_or(CallerRole::NONE).require_worker()?;
-    let context = state.node.context();
-    if !context.settings().extra.workers.enabled {
-        return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
-    }
+    check_caller(state, request)?;
     if request.headers().get(header::UPGRADE).is_none_or(|protocol| protocol != PROTOCOL) {
         return Err(ApiError::bad_request(format!("this node supports only the header Upgrade: {PROTOCOL}")));
     }
+    check_running(state)
+}
+
+fn check_caller(state: &Shared, request: &Request) -> Result<(), ApiError> {
+    request.extensions().get().copied().unwrap_or(CallerRole::NONE).require_worker()?;
+    if !state.node.context().settings().extra.workers.enabled {
+        return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
+    }
+    Ok(())
+}
+
+fn check_running(state: &Shared) -> Result<(), ApiError> {
+    let context = state.node.context();
     if !state.health.is(Condition::Listening) {
         return Err(Refused::new(Code::Overloaded, "this node is starting").into());
     }

@@ -51,6 +51,7 @@ use crate::{
         tombstones::Tombstones,
     },
     util::{clock, mailbox},
+    worker::emitted,
 };
 
 /// The mesh event handler, which forwards each event to the mailboxes of the shards that it concerns.
@@ -169,6 +170,9 @@ impl Peers {
                 responder.answer(self.rebalancer.handle_peer(balance).encode());
             }
             Ok(Request::Facts { kind: repair::KIND, said }) => repair::serve(&self.context.store, said, responder),
+            Ok(Request::Facts { kind: emitted::KIND, said }) => {
+                self.context.workers.emitted().send(emitted::Input::Peer(body.slice_ref(said), responder));
+            }
             Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
                     directory::KIND => directory::reply(&self.context),

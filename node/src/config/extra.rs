@@ -10,6 +10,7 @@ use super::{Size, TlsFiles, Url, advertise::Advertise, workers::Workers};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Extra {
     pub(crate) server: ExtraServer,
+    pub(crate) bridge: ExtraBridge,
     pub(crate) cluster: ExtraCluster,
     pub(crate) compression: Compression,
     pub(crate) store: ExtraStore,
@@ -21,6 +22,7 @@ impl Extra {
     pub(crate) fn merge_reloadable(&self, found: &Extra) -> Extra {
         Extra {
             server: self.server.clone(),
+            bridge: self.bridge.clone(),
             cluster: ExtraCluster { zone: self.cluster.zone.clone(), ..found.cluster.clone() },
             compression: found.compression.clone(),
             store: found.store.clone(),
@@ -40,6 +42,25 @@ pub(crate) struct ExtraServer {
     pub(crate) admin_tls: TlsFiles,
     /// Where workers reach the admin port, if not at `server.admin_listen`.
     pub(crate) admin_url: Option<Url>,
+}
+
+/// Further keys of `[bridge]`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ExtraBridge {
+    pub(crate) redis: ExtraRedis,
+}
+
+/// Further keys of `[bridge.redis]`.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ExtraRedis {
+    /// The channels of python-socketio's `RedisManager` that are bridged in worker mode.
+    pub(crate) python_channels: Vec<String>,
+}
+
+impl Default for ExtraRedis {
+    fn default() -> ExtraRedis {
+        ExtraRedis { python_channels: vec!["socketio".to_owned(), "flask-socketio".to_owned()] }
+    }
 }
 
 /// Further keys of `[cluster]`.

@@ -281,6 +281,7 @@ keys! {
         bridge.redis.mode: "\"in\": messages from Redis reach clients here. \"out\": messages from clients are published to \
              Redis.\n\"both\": servers with the Redis adapter and this cluster act as one system.";
         bridge.redis.namespaces: "Namespaces that are bridged. Empty: all that exist.";
+        bridge.redis.python_channels in extra: "Channels of python-socketio's RedisManager that are bridged in worker mode.";
         bridge.redis.commands: "Commands that Redis publishers may run on clients, in addition to emitting: \"join\", \"leave\", \
              \"disconnect\".";
 

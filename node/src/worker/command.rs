@@ -161,7 +161,7 @@ pub(crate) struct Admit {
 }
 
 /// Rooms that a socket joins or leaves.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Change {
     Join(Vec<ByteString>),
     Leave(Vec<ByteString>),
@@ -176,7 +176,7 @@ impl Change {
 }
 
 /// The sockets in any of `rooms`, or in the whole namespace if there is none, that are in no room of `except`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) namespace: ByteString,
     pub(crate) rooms: Vec<ByteString>,
@@ -186,7 +186,7 @@ pub(crate) struct Target {
 }
 
 /// A packet for many sockets.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Broadcast {
     pub(crate) target: Target,
     pub(crate) volatile: bool,
@@ -206,7 +206,7 @@ pub(crate) struct Bulk {
     pub(crate) position: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum BulkAction {
     Membership(Change),
     Disconnect { close: bool },

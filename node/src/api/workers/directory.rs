@@ -117,9 +117,10 @@ pub(crate) fn reply(node: &NodeState) -> Option<Vec<u8>> {
 }
 
 /// One process of another node, with the IP address of its mesh port.
-type Peer = (NodeId, u64, IpAddr);
+pub(super) type Peer = (NodeId, u64, IpAddr);
 
-fn peers(node: &NodeState) -> Vec<Peer> {
+/// The other nodes that are not down.
+pub(super) fn peers(node: &NodeState) -> Vec<Peer> {
     let Some(view) = node.mesh.as_ref().map(mesh::Mesh::view) else { return Vec::new() };
     let others = view.members.iter().chain(&view.outside).filter(|member| member.node != node.node);
     let alive = others.filter(|member| member.state != MemberState::Down);
@@ -162,6 +163,12 @@ pub(super) struct Address {
     url: Option<String>,
 }
 
+impl Address {
+    pub(super) fn of(entry: &NodeWorkers) -> Address {
+        Address { node: entry.ordinal, name: entry.node.clone(), admin: entry.admin, url: entry.url.clone() }
+    }
+}
+
 /// The admin addresses for one link. Each process of a peer is requested until it has replied once.
 pub(super) struct Directory {
     /// The address at which the worker has reached this node.
@@ -185,13 +192,7 @@ impl Directory {
         self.known.retain(|peer, _| peers.contains(peer));
         peers.retain(|peer| !self.known.contains_key(peer));
         self.known.extend(request(node, peers.into_iter()).await);
-        let address = |entry: &NodeWorkers| Address {
-            node: entry.ordinal,
-            name: entry.node.clone(),
-            admin: entry.admin,
-            url: entry.url.clone(),
-        };
-        self.nodes = self.known.values().chain([&own(node, Some(self.local))]).map(address).collect();
+        self.nodes = self.known.values().chain([&own(node, Some(self.local))]).map(Address::of).collect();
         self.nodes.sort_by_key(|address| address.node);
     }
 }

@@ -3,21 +3,21 @@
 //! Invariant: a command is passed on only with a share of each budget that it needs. Waiting for a share stops the link
 //! from being read. The commands before it are passed on first, because the share may be free only after they have run.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use mesh::room::RoomKey;
-use tokio::sync::{Semaphore, mpsc::UnboundedSender};
+use tokio::sync::{
+    OwnedSemaphorePermit, Semaphore,
+    mpsc::{UnboundedSender, unbounded_channel},
+};
 
-use super::{journaling, vetting::Vetting};
+use super::{exporting, journaling, vetting::Vetting};
 use crate::{
-    metrics::WorkerDrop,
     shard::{context::Context, message::Message},
-    util::log_limit::warn_limited,
     worker::{
         ProtocolError,
         batch::{Batch, Input, JointReply, Share, Shared, WorkerMessage},
         command::{Action, Command, Edit, Publish},
-        event::Event,
         link::Link,
     },
 };
@@ -99,10 +99,11 @@ impl Batches<'_> {
         budget.take(amount).await
     }
 
-    async fn flush(&mut self) {
+    /// Returns the share that the shards hold until they have applied the commands.
+    async fn flush(&mut self) -> Weak<OwnedSemaphorePermit> {
         let bytes = std::mem::take(&mut self.bytes);
         if self.inputs.iter().all(Vec::is_empty) {
-            return;
+            return Weak::new();
         }
         let (memory, turn) = (self.deferred.take(bytes).await, self.turn.take(bytes).await);
         for (shard, inputs) in self.context.shards.iter().zip(&mut self.inputs).filter(|(_, it)| !it.is_empty()) {
@@ -115,6 +116,7 @@ impl Batches<'_> {
                 memory,
             })));
         }
+        Arc::downgrade(&memory)
     }
 }
 
@@ -145,11 +147,17 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
+    /// For the link of emitters, which send no edits.
+    pub(super) fn for_emitters(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
+        Dispatcher::new(context, link, unbounded_channel().0)
+    }
+
     /// Handles a command whose frame has `bytes` bytes, or adds it to the batches of the shards that it concerns.
     pub(super) async fn dispatch(&mut self, mut command: Command, bytes: usize) -> Result<(), ProtocolError> {
         let batches = &mut self.batches;
         let (journal, position) = (batches.context.workers.journal(), std::mem::take(&mut self.position));
         journaling::record(journal, batches.link.hello().source(), position, &mut command);
+        exporting::export(batches.context, &batches.link.hello().id, &command);
         match command {
             Command::Position(next) => {
                 self.position = next;
@@ -170,7 +178,9 @@ impl<'a> Dispatcher<'a> {
             Command::Hello(_) => return Err(ProtocolError::Hello),
             Command::Ping => {}
             Command::Credit(bytes) => batches.link.add_credit(bytes),
-            Command::Relay { receiver, message } => self.relay(&receiver, &message),
+            Command::Relay { receiver, message } => {
+                batches.context.workers.relay(&batches.link.hello().id, &receiver, &message, &batches.context.metrics);
+            }
             Command::Verdict(conn, verdict) => batches.push(conn.shard(), Input::Verdict(conn, verdict)),
             Command::Connection(conn, action) => {
                 let reads_history = matches!(action, Action::JoinHistory { .. });
@@ -211,6 +221,21 @@ impl<'a> Dispatcher<'a> {
         self.batches.flush().await;
     }
 
+    /// Dispatches an emitter's command under a position, which may be 0 for none.
+    pub(super) async fn dispatch_at(&mut self, position: u64, command: Command, bytes: usize) {
+        self.position = position;
+        // Only `HELLO` fails, which an emitter cannot send.
+        let _ = self.dispatch(command, bytes).await;
+    }
+
+    /// Flushes, and records that nothing up to `position` is missing. The result dangles once all is applied.
+    pub(super) async fn flush_at(&mut self, position: u64) -> Weak<OwnedSemaphorePermit> {
+        let batches = &mut self.batches;
+        batches.context.workers.journal().advance(batches.link.hello().source(), position);
+        batches.inputs.iter_mut().for_each(|inputs| inputs.push(Input::Position(position)));
+        batches.flush().await
+    }
+
     async fn publish(&mut self, publish: Arc<Publish>, bytes: usize) {
         if let Some(request) = publish.submit {
             let share = self.batches.take_share(&self.submitted, bytes.max(SUBMITTED_BYTES_MIN)).await;
@@ -219,20 +244,6 @@ impl<'a> Dispatcher<'a> {
         }
         if publish.is_marker {
             self.batches.push_shared(&Shared::Marker(publish));
-        }
-    }
-
-    fn relay(&self, receiver: &str, message: &[u8]) {
-        let Batches { context, link: sender, .. } = &self.batches;
-        for link in context.workers.links() {
-            if link.hello().id == receiver || (receiver.is_empty() && link.id() != sender.id()) {
-                if link.has_room_for(message.len()) {
-                    link.send(Event::Relayed { sender: &sender.hello().id, message });
-                } else {
-                    context.metrics.worker_dropped.of(WorkerDrop::Relay).inc();
-                    warn_limited!("dropping a message between workers: it does not fit into its receiver's queue");
-                }
-            }
         }
     }
 }

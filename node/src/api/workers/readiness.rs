@@ -69,6 +69,7 @@ pub(crate) async fn watch(context: &Context) {
                 if !context.workers.facts().is_guarded() && links.iter().any(|link| link.profile().is_some()) {
                     anti_entropy::sync_with_all(context, &Vetting(context)).await;
                 }
+                super::emitters::learn_positions(context).await;
                 context.workers.set_complete();
                 journals::announce_start(context).await;
             }

@@ -111,7 +111,12 @@ async fn run(
         () = context.workers.closing().cancelled() => (WorkerLinkEnd::Shutdown, "the node is shutting down".to_owned()),
         end = ping(&link) => end,
         end = announce(context, &link, directory) => end,
-        error = writer.run(&link) => broken(&error),
+        end = async {
+            let end = broken(&writer.run(&link).await);
+            // The last frames of a worker that has just ended may still be unread.
+            sleep(FAREWELL_TIMEOUT).await;
+            end
+        } => end,
         end = edits::run(context, &link, edit_queue) => end,
         end = reader.run(&link, Dispatcher::new(context, link.clone(), edits)) => end,
     };
@@ -164,6 +169,7 @@ fn welcome(context: &Context) -> Value {
             "allow_eio3": socketio.allow_eio3,
             "parser": "default",
             "recovery_window_ms": settings.extra.workers.recovery_window.as_millis(),
+            "redis": context.outbound.is_some(),
             "history": settings.extra.workers.history,
         },
     })

@@ -24,7 +24,7 @@ use crate::{
     },
     shard::{
         context::Context,
-        export::{Outbound, WebhookSink},
+        export::{Export, WebhookSink},
         handler::{Handler, Layer},
         message::Message,
     },
@@ -72,7 +72,7 @@ pub(super) fn assemble(
     (config, extra): (Config, Extra),
     handler: Arc<dyn Handler>,
     opened: &Opened,
-    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Outbound>>),
+    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Export>>),
     keys: Option<&ClusterKeys>,
 ) -> anyhow::Result<(Arc<Context>, Services, Inboxes)> {
     anyhow::ensure!(

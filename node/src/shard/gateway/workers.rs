@@ -60,7 +60,7 @@ use self::{
 };
 pub(super) use self::{
     driver::Driver,
-    executor::{attach, detach},
+    executor::{attach, detach, sockets_of},
     membership::Membership,
     recovery::Tracker,
     uplink::Uplink,

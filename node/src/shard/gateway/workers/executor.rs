@@ -321,7 +321,7 @@ pub(super) fn close(gateway: &mut Gateway, key: ConnKey, reason: CloseReason, no
     detach(gateway, key, reason, now);
 }
 
-pub(super) fn sockets_of(gateway: &Gateway, key: ConnKey) -> Vec<SocketRef> {
+pub(crate) fn sockets_of(gateway: &Gateway, key: ConnKey) -> Vec<SocketRef> {
     let sockets = gateway.clients.get(key).into_iter().flat_map(|connection| &connection.sockets);
     sockets.map(|socket| SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() }).collect()
 }
