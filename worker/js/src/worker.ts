@@ -7,6 +7,7 @@ import type { Server, Socket } from "socket.io";
 import { adapterOf } from "./adapter/adapter.js";
 import { Broadcaster } from "./adapter/broadcaster.js";
 import { installAdapter } from "./adapter/install.js";
+import { Migration } from "./adapter/migration.js";
 import { Peers } from "./adapter/peers.js";
 import { bindEngine } from "./engine/bind.js";
 import type { Connection } from "./engine/connection.js";
@@ -49,6 +50,7 @@ export class Worker implements Starling {
   readonly #engine: Engine;
   readonly #broadcaster: Broadcaster;
   readonly #peers: Peers;
+  readonly #migration: Migration;
   readonly #recovery: Recovery | undefined;
   readonly #history: History;
   readonly #sessions: Sessions;
@@ -69,6 +71,7 @@ export class Worker implements Starling {
     const { key, tls } = options;
     const cluster = (this.#cluster = new Cluster({ url, key, tls, bufferMax, report }, this.#handler(options)));
     const broadcaster = (this.#broadcaster = new Broadcaster(cluster, report));
+    const migration = (this.#migration = new Migration(cluster, report));
     const peers = (this.#peers = new Peers(this.id, cluster, report));
     const duration = serverOptions.connectionStateRecovery?.maxDisconnectionDuration;
     this.#io = io;
@@ -80,7 +83,7 @@ export class Worker implements Starling {
     this.#history = new History(cluster, broadcaster, sessions, report);
     this.#profiler = new Profiler(io, engine, cluster, options.serveClients, report);
     bindEngine(io, this.#engine, report, () => this.#compareSettings());
-    installAdapter(io, { cluster, broadcaster, peers, recovery, sessions }, report);
+    installAdapter(io, { id: this.id, cluster, broadcaster, peers, migration, recovery, sessions, report });
     if (resume) {
       const close = io.close.bind(io);
       io.close = (done) => this.close().then(() => close(done));
@@ -194,6 +197,7 @@ export class Worker implements Starling {
         }
         this.#settings = settings;
         this.#broadcaster.historyRooms = settings.history;
+        this.#migration.active = Boolean(settings.redis);
         this.#compareSettings();
       },
       connectionFrame: (link, frame) => this.#route(link, frame),

@@ -9,7 +9,8 @@ import { describe, test } from "node:test";
 import { createServer } from "node:tls";
 import { issue, table } from "../../../xtask/e2e/lib/certificates.mjs";
 import { formed } from "../../../xtask/e2e/lib/cluster.mjs";
-import { connect, defer, eventually, range, sharedNodes, startWorker } from "./lib/harness.mjs";
+import { Emitter } from "../dist/emitter.js";
+import { connect, defer, eventually, next, range, sharedNodes, startWorker } from "./lib/harness.mjs";
 
 /** It is not valid for the addresses that the nodes report. */
 const certificate = issue("localhost");
@@ -42,6 +43,16 @@ describe("nodes with server.admin_tls", () => {
     const { warnings } = await startWorker(nodes, echo, { url: https(nodes[0]), tls });
     await assertEchoes(nodes);
     assert.deepEqual(warnings, []);
+  });
+
+  test("an emitter verifies the certificate", async () => {
+    await startWorker(nodes, echo);
+    const [ann, url] = [await connect(nodes[1]), https(nodes[0])];
+    const [trusting, other] = [new Emitter({ url, tls }), new Emitter({ url, onWarning() {} })];
+    other.emit("n", 1);
+    await assert.rejects(other.close(), /tls\.ca/);
+    trusting.emit("n", 2);
+    assert.deepEqual((await Promise.all([next(ann, "n"), trusting.close()]))[0], [2]);
   });
 
   test("a worker without TLS still links", async () => {

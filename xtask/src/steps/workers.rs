@@ -11,6 +11,7 @@ use std::path::PathBuf;
 /// Builds `worker/js`, which type-checks it, and runs its tests. Two files run at a time, because each mostly waits for
 /// its own nodes.
 pub(super) fn js() -> Result<Count> {
+    install::redis()?;
     let folder = install::worker_js()?;
     let mut files: Vec<PathBuf> = Vec::new();
     for entry in std::fs::read_dir(folder.join("test"))? {
@@ -29,6 +30,7 @@ pub(super) fn js() -> Result<Count> {
 
 /// Runs Ruff with the package's own rules, mypy and pytest on `worker/python`.
 pub(super) fn python() -> Result<Count> {
+    install::redis()?;
     let interpreter = install::worker_python()?;
     let module = |arguments: &[&str]| {
         let mut python = run::command(&interpreter);

@@ -24,6 +24,7 @@ export class Broadcaster {
   readonly #cluster: Cluster;
   readonly #report: Report;
   #number = 0;
+  #wasUnlinked = false;
   #submitter: Link | undefined;
   /** The messages without a reply by number, in rising order, each with its request on the submitting link. */
   readonly #unconfirmed = new Map<number, { publication: Publication; request: number }>();
@@ -47,6 +48,7 @@ export class Broadcaster {
 
   broadcast(target: Target, flags: number, seq: number, packet: Packet): void {
     const { namespace, rooms, except } = target;
+    this.#checkLinked();
     if (flags === 0 && rooms.length === 1 && this.hasHistory(rooms[0]!)) {
       this.#publish({ number: this.#cluster.positions.nextShared(), namespace, room: rooms[0]!, except, seq, packet });
     } else if (flags & VOLATILE) {
@@ -132,6 +134,15 @@ export class Broadcaster {
       previous.forget(request);
       this.#submit(publication, SUBMIT | RESUBMIT);
     }
+  }
+
+  /** Warns about the first of the broadcasts that reach no node. */
+  #checkLinked(): void {
+    const [wasUnlinked, isUnlinked] = [this.#wasUnlinked, this.#cluster.links.length === 0];
+    this.#wasUnlinked = isUnlinked;
+    if (!isUnlinked || wasUnlinked) return;
+    const message = "broadcasts are lost while no node is linked: await useStarling first, or use an Emitter";
+    this.#report(new StarlingError("node_unreachable", message));
   }
 
   #ackArguments(packet: Packet): unknown[] | undefined {

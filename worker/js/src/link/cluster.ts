@@ -9,6 +9,7 @@ import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { TlsOptions } from "../types.js";
 import type { ConnectionFrame, Eviction, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
+import { originOf } from "./address.js";
 import { dial } from "./dial.js";
 import { bucketOf } from "./interest.js";
 import { Link, TICK_MS } from "./link.js";
@@ -299,8 +300,7 @@ export class Cluster {
   };
 
   #originOf(member: Member): string {
-    const { protocol } = this.#options.url;
-    return member.url?.startsWith(protocol) ? member.url : `${protocol}//${member.admin}`;
+    return originOf(member, this.#options.url);
   }
 
   #warn(warning: StarlingError): void {

@@ -41,6 +41,17 @@ export function nextRequest(): number {
 }
 
 export class Link {
+  /** The links that are flushed when the process exits, so that `process.exit()` can directly follow an emit. */
+  static readonly #open = new Set<Link>();
+
+  static #flushAll(this: void): void {
+    for (const link of Link.#open) {
+      link.#flush();
+      if (link.#socket.writableLength === 0) continue;
+      console.error(`StarlingWarning: events for ${link.name} may be lost: await starling.close() before the exit`);
+    }
+  }
+
   /** The node's name, or its address until it has sent WELCOME. */
   name: string;
   /** Whether the node has revision 2 of the protocol. */
@@ -75,6 +86,7 @@ export class Link {
     this.#handler = handler;
     this.#bufferMax = bufferMax;
     this.#report = report;
+    if (Link.#open.add(this).size === 1) process.on("exit", Link.#flushAll);
     socket.on("data", (chunk: Buffer) => {
       this.#silentTicks = 0;
       this.#setResponsive(true);
@@ -86,6 +98,7 @@ export class Link {
     socket.on("end", () => socket.destroy());
     socket.on("close", () => {
       clearInterval(this.#heartbeat);
+      if (Link.#open.delete(this) && Link.#open.size === 0) process.off("exit", Link.#flushAll);
       this.#state = "ended";
       this.#schedule();
     });

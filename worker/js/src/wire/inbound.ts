@@ -10,6 +10,8 @@ export interface NodeSettings {
   ping_interval_ms: number;
   ping_timeout_ms: number;
   allow_eio3: boolean;
+  /** Whether the Redis bridge passes broadcasts to other servers. */
+  redis?: boolean;
   history: string[];
   recovery_window_ms?: number;
 }

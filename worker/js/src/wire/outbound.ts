@@ -115,6 +115,7 @@ export const frames = {
     return (packet ? w.packet(packet) : w).finish();
   },
   relay: (receiver: string, message: Packet) => w.begin(81).str(receiver).nestedPacket(message).finish(),
+  relayToRedis: (namespace: string, args: unknown[]) => w.begin(81).str(`redis:${namespace}`).json(args).finish(),
   sync: (request: number) => w.begin(82).u32(request).finish(),
   replay(conn: number, namespace: string, packets: readonly Packet[]) {
     w.begin(83).u64(conn).str(namespace).u32(packets.length);
