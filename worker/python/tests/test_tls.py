@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 import socketio
 from harness import TIMEOUT, WORKER_KEY, Cluster, Worker, running, until
-from starling_worker import StarlingError, use_starling
+from starling_worker import Emitter, StarlingError, use_starling
 
 
 @pytest.fixture(scope="module")
@@ -60,6 +60,17 @@ async def test_a_failed_handshake_ends_the_start_with_its_remedy(secure, cluster
         with pytest.raises((StarlingError, ValueError), match=remedy):
             if inspect.iscoroutine(starting := use_starling(server(), url, key=WORKER_KEY, tls=tls)):
                 await starting
+
+
+async def test_an_emitter_verifies_the_certificate(secure, pem, clients):
+    url = https(secure.nodes[0])
+    with running(Worker("asyncio", "a", secure.nodes[0].admin)):
+        client = await clients.connect(secure.nodes[1].url)
+        with pytest.raises(StarlingError, match="SSL_CERT_FILE"):
+            Emitter(url, key=WORKER_KEY).emit("n", 1)
+        with Emitter(url, key=WORKER_KEY, tls=ssl.create_default_context(cafile=pem)) as emitter:
+            emitter.emit("n", 2)
+        assert await client.received(1) == [("n", 2)]
 
 
 async def test_a_node_is_dialed_at_its_admin_url(secure, pem, clients, monkeypatch):

@@ -11,11 +11,12 @@ from ._application import Application
 from ._asyncio import AsyncStarling
 from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
+from ._jobs import Emitter
 from ._options import Address, Options
 from ._threaded import Starling
 from ._worker import Worker
 
-__all__ = ["AsyncStarling", "History", "Joined", "Starling", "StarlingError", "StoredEvent", "use_starling"]
+__all__ = ["AsyncStarling", "Emitter", "History", "Joined", "Starling", "StarlingError", "StoredEvent", "use_starling"]
 
 
 class _AsyncServer(Protocol):

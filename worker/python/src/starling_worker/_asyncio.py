@@ -6,7 +6,7 @@ import inspect
 import logging
 from collections.abc import AsyncIterator, Coroutine
 
-from . import _signals
+from . import _forks, _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
@@ -16,6 +16,7 @@ from ._worker import Worker
 log = logging.getLogger("starling_worker")
 
 _CONNECT_SECONDS = 5
+_EXIT_SECONDS = 5
 
 # The event loop holds only weak references to its tasks.
 _tasks: set[asyncio.Task[None]] = set()
@@ -87,8 +88,9 @@ class AsyncStarling:
 
     async def close(self, window: float = 5) -> None:
         """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
-        self._worker.stop(window)
-        await self.wait()
+        if not self._worker.lock.inherited:
+            self._worker.stop(window)
+            await self.wait()
 
     async def wait(self) -> None:
         """Waits until the worker has closed. This keeps a process without a web server running."""
@@ -130,8 +132,8 @@ async def _tick(worker: Worker) -> None:
         try:
             await asyncio.sleep(TICK_SECONDS)
         except asyncio.CancelledError:
-            if worker.is_ready():
-                log.warning("The event loop ended without `await starling.close()`: the last events may not be sent")
+            if worker.is_ready() and worker.sockets.connections:
+                log.warning("The event loop ended without `await starling.close()`: client events may be lost")
             raise
         worker.tick()
 
@@ -159,7 +161,8 @@ async def _run_link(worker: Worker, link: Link) -> None:
         name = link.server_name if link.tls else None
         opening = asyncio.open_connection(link.address.host, link.address.port, ssl=link.tls, server_hostname=name)
         reader, writer = await asyncio.wait_for(opening, _CONNECT_SECONDS)
-        await _exchange(worker, link, reader, writer)
+        with _forks.private(writer.get_extra_info("socket")):
+            await _exchange(worker, link, reader, writer)
     except OSError as error:
         reason = str(error) or "the connection timed out"
         link.connection_failed(error)
@@ -187,7 +190,26 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
     try:
         while link.failure is None and (data := await reader.read(1 << 16)):
             _advance(worker, worker.receive(link, data))
+    except asyncio.CancelledError:
+        await _flush_at_exit(worker, link, reader, writer)
+        raise
     finally:
         link.on_failure = lambda: None
         writing.cancel()
         writer.transport.abort()
+
+
+async def _flush_at_exit(
+    worker: Worker, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
+    """Sends a link's last output. `asyncio.run` cancels all tasks when its coroutine has returned, and awaits them."""
+    if not link.ready:
+        return
+    sync = worker.flush_link(link)
+    writer.write(link.take_output())
+    with contextlib.suppress(OSError):
+        async with asyncio.timeout(_EXIT_SECONDS):
+            while not sync.done() and (data := await reader.read(1 << 16)):
+                worker.receive(link, data)
+    if not sync.done():
+        log.warning("The event loop ends before %s has confirmed the output: events may not be sent", link.address)

@@ -35,6 +35,9 @@ class Discovery:
         """The ids of the workers that the nodes reported last."""
         return sorted(self._peers)
 
+    def addresses(self) -> list[Address]:
+        return list(self._nodes)
+
     def unlinked(self) -> set[object]:
         return set(self._nodes.values()) - set(self._reached.values())
 
@@ -56,7 +59,7 @@ class Discovery:
     def update(self, link: Link, cluster: Json) -> None:
         """Records the nodes that one node reports. The worker links to every node that any node reports."""
         nodes = (node for node in cluster["nodes"] if node["admin"])
-        listed = {(self._address_of(node), node["node"]) for node in nodes}
+        listed = {(self._seed.of_peer(node), node["node"]) for node in nodes}
         self._views[link] = listed, cluster.get("workers", [])
         self._delays.pop(link.address, None)
         self._merge()
@@ -83,10 +86,6 @@ class Discovery:
     def is_failing(self, address: Address) -> bool:
         """Whether a link to the address has ended and no later one has succeeded."""
         return address in self._delays
-
-    def _address_of(self, node: Json) -> Address:
-        scheme, url = "https://" if self._seed.secure else "http://", node.get("url", "")
-        return Address.from_url(url if url.startswith(scheme) else scheme + node["admin"])
 
     def _verify(self, link: Link, node: int) -> None:
         if self._is_misled(link, node) or node in self._reached.values():

@@ -30,6 +30,7 @@ log = logging.getLogger("starling_worker")
 class Links:
     def __init__(self, options: Options) -> None:
         self.requests = Requests()
+        self.on_ack_request: Callable[[], None] = lambda: None
         self._options = options
         self._id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
         self._links: list[Link] = []
@@ -127,6 +128,7 @@ class Links:
 
     def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck) -> None:
         """Calls `on_ack` for the first client that acknowledges the event."""
+        self.on_ack_request()
         request = self.requests.next_id()
         frame = _outgoing.broadcast_ack(request, ACK_SECONDS * 1000, to, packet)
         candidates = len(self._links)

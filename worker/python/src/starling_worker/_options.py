@@ -22,6 +22,11 @@ class Address(NamedTuple):
         secure = parts.scheme == "https"
         return cls(parts.hostname, parts.port or (443 if secure else 80), secure)
 
+    def of_peer(self, node: Mapping[str, str]) -> "Address":
+        """The address of a node that another has listed, with the scheme of this one."""
+        scheme, url = "https://" if self.secure else "http://", node.get("url", "")
+        return Address.from_url(url if url.startswith(scheme) else scheme + node["admin"])
+
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 

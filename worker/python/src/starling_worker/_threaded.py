@@ -3,6 +3,8 @@
 import atexit
 import contextlib
 import logging
+import multiprocessing.util
+import os
 import socket
 import threading
 import time
@@ -10,7 +12,7 @@ from collections.abc import Callable, Iterator
 from concurrent import futures
 from functools import partial
 
-from . import _signals
+from . import _forks, _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
@@ -90,8 +92,9 @@ class Starling:
 
     def close(self, window: float = 5) -> None:
         """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
-        self._worker.stop(window)
-        self.wait()
+        if not self._worker.lock.inherited:
+            self._worker.stop(window)
+            self.wait()
 
     def wait(self) -> None:
         """Blocks until the worker has closed. This keeps a process without a web server running."""
@@ -109,6 +112,9 @@ def start(worker: Worker) -> Starling:
         raise
     flush = atexit.register(partial(_flush_at_exit, worker))
     worker.stopped.add_done_callback(lambda _: atexit.unregister(flush))
+    if multiprocessing.parent_process():
+        # Such a child ends without running the handlers of `atexit`.
+        multiprocessing.util.Finalize(None, flush, exitpriority=0)
     worker.serve()
     return Starling(worker)
 
@@ -126,7 +132,7 @@ def _wait(future: "futures.Future[None]") -> None:
 
 def _flush_at_exit(worker: Worker) -> None:
     """Sends the last output of a process that did not call `close`. Python 3.12 can start no handler thread by now."""
-    if worker.lock.inherited:
+    if worker.lock.inherited or worker.stopped.done():
         return
     done, pending = futures.wait(worker.flush(), _EXIT_SECONDS)
     if pending or not done or any(sync.exception() for sync in done):
@@ -135,8 +141,20 @@ def _flush_at_exit(worker: Worker) -> None:
         log.warning("The process ends without `starling.close()`: its clients' last events may not be handled")
 
 
-def _spawn(target: Callable[..., None], *args: object) -> None:
-    threading.Thread(target=target, args=args, name="starling-worker", daemon=True).start()
+def _spawn(target: Callable[..., None], *args: object) -> threading.Thread:
+    pid = os.getpid()
+
+    def run() -> None:
+        try:
+            target(*args)
+        finally:
+            # A greenlet survives `fork`, and then fails at the worker's lock. Ending it would fail in `threading`.
+            if os.getpid() != pid:
+                threading.Event().wait()
+
+    thread = threading.Thread(target=run, name="starling-worker", daemon=True)
+    thread.start()
+    return thread
 
 
 def _advance(worker: Worker, jobs: list[Job]) -> None:
@@ -173,7 +191,8 @@ def _run_link(worker: Worker, link: Link) -> None:
             stream = TlsStream(tcp, link.tls, link.server_name) if link.tls else tcp
             stream.sendall(link.upgrade_request)
             tcp.settimeout(None)
-            _exchange(worker, link, stream)
+            with _forks.private(tcp):
+                _exchange(worker, link, stream)
     except OSError as error:
         reason = str(error)
         with worker.lock:
@@ -210,8 +229,7 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
 
     with worker.lock:
         link.on_output, link.on_failure = wake.set, interrupt
-    writer = threading.Thread(target=write, name="starling-worker", daemon=True)
-    writer.start()
+    writer = _spawn(write)
     try:
         while link.failure is None and (data := stream.recv(1 << 16)):
             _advance(worker, worker.receive(link, data))

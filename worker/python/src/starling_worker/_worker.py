@@ -8,7 +8,7 @@ import math
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from functools import partial
+from functools import cache, partial
 
 from . import _outgoing, _seams
 from ._application import Application
@@ -18,6 +18,7 @@ from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
 from ._history import check_position, replacement
 from ._incoming import Ack, Cause, Cluster, Error, Frame, Reply, Welcome
+from ._jobs import Operations
 from ._link import Link
 from ._links import Links
 from ._lock import Lock
@@ -26,6 +27,7 @@ from ._options import Address, Options
 from ._outages import Outages
 from ._profile import Profiler
 from ._requests import new_future
+from ._sender import TIMEOUT_SECONDS, Sender
 from ._sockets import Sockets
 from ._upgrade import Refused
 from ._wire import Json
@@ -35,6 +37,10 @@ log = logging.getLogger("starling_worker")
 _STOP_GRACE_SECONDS = 5
 _FIRST_REMINDER_SECONDS = 1
 _REMINDER_SECONDS = 30
+_NO_ACKS_FROM_REDIS = (
+    "A callback does not run for a client of a server on Redis: emit it there, "
+    'or set bridge.redis.mode to "in" if no such server is left'
+)
 
 
 class Worker:
@@ -68,7 +74,15 @@ class Worker:
         self._outages = Outages()
         self._notices = Notices()
         emitter = Emitter(application.server, self._links, self.sockets)
-        self._restore_server = _seams.install(application, self.sockets, emitter, self._dispatcher, options.resume)
+
+        @cache
+        def in_child() -> Operations:
+            sender = Sender(options.seed, options.key, options.tls, TIMEOUT_SECONDS, self._discovery.addresses())
+            return Operations(sender, application.server.packet_class)
+
+        self._restore_server = _seams.install(
+            application, self.sockets, emitter, in_child, self._dispatcher, options.resume
+        )
 
     def new_links(self) -> list[Link]:
         """The links that the driver must open now. It calls this after each other event, before it starts jobs."""
@@ -144,6 +158,14 @@ class Worker:
             for connection in self.sockets.connections.values():
                 self.sockets.sessions.save(connection)
             return self._links.sync()
+
+    def flush_link(self, link: Link) -> "Future[Reply]":
+        """As `flush`, for one link."""
+        with self.lock:
+            for connection in self.sockets.connections.values():
+                if connection.link is link:
+                    self.sockets.sessions.save(connection)
+            return self._links.requests.call(link, _outgoing.sync)
 
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
         frame = partial(_outgoing.read, namespace=namespace, room=room, query=query)
@@ -274,6 +296,8 @@ class Worker:
             # A node assigns connections to the worker only after all its shards have processed the link.
             self._start_syncs.append(self._links.requests.call(link, _outgoing.sync))
         self._links.set_history(details["settings"]["history"])
+        if details["settings"].get("redis"):
+            self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
         log.info("Linked to node %s at %s", details["name"], link.address)
         for difference in self.application.differences(details["settings"]):
             self._notices.once(f"A setting differs from that of a node: {difference}")
