@@ -133,7 +133,7 @@ impl<'a> StoredHistory<'a> {
                 StoredReply::Unsupported => return Ok(None),
                 StoredReply::Refused(why) => refusal = refusal.or(Some(why)),
                 StoredReply::Slots(_) | StoredReply::Page(_) | StoredReply::Committed => {
-                    (last, count) = (Some(reply), count + 1)
+                    (last, count) = (Some(reply), count + 1);
                 }
             }
         }

@@ -274,7 +274,7 @@ impl SlotDriver {
                 return Some((shard, SlotEvent::PresenceChange { room, change }));
             }
             Output::Answer { ask: RequestId { shard: stored::SHARD, token }, answer } => {
-                self.stored.finish(token, answer)
+                self.stored.finish(token, answer);
             }
             Output::Answer { ask, answer } => return Some((ask.shard, SlotEvent::Answer { token: ask.token, answer })),
             Output::Send { to, lane, frame } => outgoing.send_to_peer(to, lane, frame),

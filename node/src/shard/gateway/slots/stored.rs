@@ -28,7 +28,7 @@ impl StoredRequests {
         match request {
             _ if !slots.can_delete() => send(to, StoredReply::Unsupported),
             StoredRequest::Restore(_) | StoredRequest::Edit { .. } if !slots.can_edit() => {
-                send(to, StoredReply::Unsupported)
+                send(to, StoredReply::Unsupported);
             }
             StoredRequest::ListSlots => {
                 send(to, slots.slots_in_use().map_or(StoredReply::Refused(Refusal::BUSY), StoredReply::Slots));
@@ -39,7 +39,7 @@ impl StoredRequests {
             }
             StoredRequest::Delete(room) => slots.handle_delete(room, ask(), now, now_ms),
             StoredRequest::Edit { message, read_at, content } => {
-                slots.handle_edit(&message, read_at, content, ask(), now, now_ms)
+                slots.handle_edit(&message, read_at, content, ask(), now, now_ms);
             }
         }
     }
