@@ -64,6 +64,8 @@ impl Slots {
             Some(Role::Observer(kept)) => (OwnerState::default(), kept),
             None => (OwnerState::default(), None),
         };
+        // A running copy deduplicates as it would after a failover. A scan would block the slot for no gain.
+        let knows_publishes = slot_log.is_some();
         let slot_log = slot_log.or(self.cold_start.claim(number, now, now_ms, &self.cx));
         self.backfill.cancel_request(number);
         let mut reads = owner_state.scanning_disk;
@@ -85,7 +87,7 @@ impl Slots {
                 if slot_log.is_none() {
                     self.salvage_delivered(number);
                 }
-                reads = self.cx.disk.holds(number);
+                reads = !knows_publishes && self.cx.disk.holds(number);
                 let slot_log = slot_log.unwrap_or_else(|| self.cx.disk.empty_log(number, id));
                 self.take_over(number, slot_log, Some(id), now, now_ms);
                 if reads {
