@@ -1,6 +1,5 @@
 // Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path.
 
-import type { EventEmitter } from "node:events";
 import type { Namespace, Server } from "socket.io";
 import type { Engine } from "./engine/engine.js";
 import { type Report, StarlingError } from "./errors.js";
@@ -52,7 +51,6 @@ export class Profiler {
   start(): void {
     this.#timer = setInterval(() => this.#inspect(), INSPECT_MS).unref();
     this.send();
-    if (!this.#handlers) (this.#io.sockets as EventEmitter).on("newListener", () => queueMicrotask(() => this.send()));
   }
 
   stop(): void {
