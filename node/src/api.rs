@@ -1,9 +1,8 @@
 //! The admin port: the HTTP API for backends and operators, health probes, metrics and a status page.
 //!
 //! `serve` accepts connections and `access` checks the API key. `routes` is the table of all endpoints, from which
-//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `edits`, `backup`, `tap`, `operations`
-//! and `rights`. They use the same operations as embedding programs, and reach higher layers through the traits in
-//! [`State`].
+//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `tap`, `operations` and `rights`. They
+//! use the same operations as embedding programs, and reach higher layers through the traits in [`State`].
 //!
 //! Invariants:
 //! - Probes and metrics need no authentication. Everything else needs an API key, or a loopback listener if no key is
@@ -13,12 +12,10 @@
 //! - Cluster-wide requests have a deadline, and their responses list the nodes that did not reply.
 
 mod access;
-pub(crate) mod backup;
 mod body;
 mod cluster;
 mod deprecated;
 mod drain;
-mod edits;
 mod openapi;
 mod operations;
 mod page;
@@ -36,7 +33,6 @@ mod serve;
 mod sockets;
 mod tap;
 pub(crate) mod workers;
-pub(crate) mod zones;
 
 #[cfg(test)]
 mod tests;
@@ -49,7 +45,7 @@ use axum::extract::{Extension, Request, State as Extract};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{MethodFilter, get, on, post};
+use axum::routing::{MethodFilter, get, on};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -70,12 +66,11 @@ pub use cluster::{
 };
 use drain::DrainOrder;
 pub use drain::Stop;
-pub(crate) use operations::{BootstrapReport, ClusterStatus};
+pub(crate) use operations::BootstrapReport;
 pub use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
 use refusal::ApiError;
 pub use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
 use routes::CALLS;
-pub(crate) use serve::serve_with_tls;
 pub use serve::{Balancers, serve};
 pub use tap::TAPS_MAX;
 
@@ -133,7 +128,7 @@ fn router(state: State) -> Router {
         .with_state(state)
 }
 
-/// Builds a route for each entry of `CALLS`, and the one for emitters.
+/// Builds a route for each entry of `CALLS`.
 fn api() -> Router<Shared> {
     let (mut router, bodies) = (Router::new(), body::BodyReader::new());
     for call in CALLS {
@@ -145,8 +140,7 @@ fn api() -> Router<Shared> {
         };
         router = router.route(call.path, on(method, answer));
     }
-    let emit = move |Extract(state): Extract<Shared>, request| workers::emitters::emit(state, bodies, request);
-    router.route(workers::emitters::PATH, post(emit))
+    router
 }
 
 fn probe(report: Report) -> Response {

@@ -20,8 +20,7 @@ spec:
     - host: {{ required "ingress.enabled needs ingress.host" .host | quote }}
       http:
         paths:
-          {{- $path := ($.Values.config.socketio).path | default "/socket.io/" }}
-          - path: {{ empty ($.Values.config.server).upstream | ternary $path "/" | quote }}
+          - path: {{ ($.Values.config.socketio).path | default "/socket.io/" | quote }}
             pathType: Prefix
             backend:
               service:

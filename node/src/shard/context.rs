@@ -7,7 +7,7 @@ use std::{ops::Deref, sync::Arc};
 use protocol::sid::Sid;
 
 use super::{
-    export::{Export, WebhookSink},
+    export::{Outbound, WebhookSink},
     handler::{Handler, Layer},
     message::Message,
 };
@@ -28,7 +28,7 @@ pub(crate) struct Context {
     /// The webhook sender, if webhooks are configured.
     pub(crate) webhooks: Option<Arc<dyn WebhookSink>>,
     /// The mailbox of the Redis bridge, if it forwards messages.
-    pub(crate) outbound: Option<mailbox::Sender<Export>>,
+    pub(crate) outbound: Option<mailbox::Sender<Outbound>>,
 }
 
 impl Deref for Context {

@@ -5,14 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use bytestring::ByteString;
 use http::{HeaderMap, StatusCode};
-use mesh::room::RoomKey;
 use serde::Deserialize;
 
 use super::{
     ConnId,
     journal::{self, Park},
     packet::Packet,
-    profile::Profile,
 };
 
 /// One frame of a worker.
@@ -36,7 +34,6 @@ pub(crate) enum Command {
         room: ByteString,
         range: Range,
     },
-    Edit(Edit),
     Relay {
         receiver: ByteString,
         message: Bytes,
@@ -48,7 +45,6 @@ pub(crate) enum Command {
     Stop(Duration),
     Ping,
     Ready,
-    Profile(Profile),
     /// Numbers the next frame.
     Position(u64),
     Park {
@@ -59,17 +55,6 @@ pub(crate) enum Command {
     Evicted {
         request: u32,
     },
-}
-
-/// A request to remove or replace one stored message.
-#[derive(Debug)]
-pub(crate) struct Edit {
-    pub(crate) request: u32,
-    pub(crate) room: RoomKey,
-    pub(crate) epoch: String,
-    pub(crate) offset: u64,
-    /// The new event; `None` to remove the message.
-    pub(crate) packet: Option<Packet>,
 }
 
 /// What a worker states about itself when it links.
@@ -84,8 +69,6 @@ pub(crate) struct Hello {
     pub(crate) standby: bool,
     /// The worker receives a `PONG` for each pong of a client.
     pub(crate) pongs: bool,
-    /// The worker receives `INTEREST`.
-    pub(crate) interest: bool,
     /// The last recoverable broadcast before this link.
     pub(crate) seq: u64,
     /// The last publish before this link.
@@ -103,8 +86,6 @@ pub(crate) struct Hello {
     pub(crate) peers: Vec<String>,
     /// The worker went on running while it had no link to this node, unlike one that was frozen or cut off from all.
     pub(crate) partial: bool,
-    /// Absent for a worker that does not describe its application.
-    pub(crate) profile: Option<Profile>,
 }
 
 impl Hello {
@@ -140,9 +121,7 @@ pub(crate) enum Action {
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
     Replay { namespace: ByteString, packets: Vec<Packet> },
     Close,
-    Drain,
     Save { namespace: ByteString, state: Bytes },
-    Adopt { namespace: ByteString, pid: ByteString },
     Released { kept: bool },
     Resumed { namespace: ByteString },
     Emit { socket: ByteString, position: u64, previous: u64, packet: Packet },
@@ -161,7 +140,7 @@ pub(crate) struct Admit {
 }
 
 /// Rooms that a socket joins or leaves.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum Change {
     Join(Vec<ByteString>),
     Leave(Vec<ByteString>),
@@ -176,7 +155,7 @@ impl Change {
 }
 
 /// The sockets in any of `rooms`, or in the whole namespace if there is none, that are in no room of `except`.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) namespace: ByteString,
     pub(crate) rooms: Vec<ByteString>,
@@ -186,7 +165,7 @@ pub(crate) struct Target {
 }
 
 /// A packet for many sockets.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Broadcast {
     pub(crate) target: Target,
     pub(crate) volatile: bool,
@@ -206,7 +185,7 @@ pub(crate) struct Bulk {
     pub(crate) position: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum BulkAction {
     Membership(Change),
     Disconnect { close: bool },

@@ -10,7 +10,6 @@ export type ErrorCode =
   | "settings_differ"
   | "adapter_replaced"
   | "direct_connection"
-  | "no_clients"
   | "overflow"
   | "volatile_dropped"
   | "publish_failed"

@@ -8,14 +8,12 @@ export { type ErrorCode, StarlingError } from "./errors.js";
 export type {
   HistoryEvent,
   HistoryPage,
-  HistoryPosition,
   HistoryQuery,
   HistoryRange,
   JoinOptions,
   JoinResult,
   Starling,
   StarlingOptions,
-  TlsOptions,
 } from "./types.js";
 
 /**

@@ -113,7 +113,8 @@ export class Chart {
 export class Overlay {
   #installation;
   #name;
-  #applied = false;
+  /** @type {Variant | undefined} */
+  #applied;
 
   /**
    * @param {Installation} installation
@@ -135,9 +136,15 @@ export class Overlay {
     writeFileSync(join(folder, "starling.toml"), this.#configuration(k8s, variant));
     const kustomization = this.#kustomization(relative(folder, k8s), variant);
     writeFileSync(join(folder, "kustomization.yaml"), JSON.stringify(kustomization, null, 2));
-    if (!this.#applied) await this.#createSecrets();
+    if (!this.#applied) {
+      await this.#createSecrets();
+    } else if (variant.connectionsPerPod && !this.#applied.connectionsPerPod) {
+      // The step that k8s/components/hpa prescribes for a running installation.
+      const annotation = "kubectl.kubernetes.io/last-applied-configuration";
+      await installation.kubectl("annotate", "statefulset", installation.name, `${annotation}-`);
+    }
     await installation.kubectl("apply", "--kustomize", folder);
-    this.#applied = true;
+    this.#applied = variant;
   }
 
   async #createSecrets() {

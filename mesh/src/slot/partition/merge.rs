@@ -17,7 +17,7 @@ use crate::{
     slot::{
         Scanned,
         context::{Context, ScanPurpose},
-        log::{Skipped, SlotLog, mergeable, to_merged_frame},
+        log::{SlotLog, to_merged_frame},
     },
     wire::{
         message::{FLAG_HISTORY_ONLY, Frame, Origin},
@@ -39,8 +39,6 @@ pub(crate) struct Merge {
     into: Term,
     /// The frames that the target already has, as the last offset of each epoch.
     known: Known,
-    /// The exceptions from `known`.
-    skipped: Skipped,
     /// Further publishes that the target has, found by scanning its disk.
     origins: HashSet<Origin>,
     /// The publish sequence number (`oseq`) that precedes that of the first merged frame.
@@ -64,7 +62,6 @@ impl Merge {
         Merge {
             into,
             known,
-            skipped: Skipped::default(),
             origins,
             base,
             read: 0,
@@ -77,16 +74,9 @@ impl Merge {
         }
     }
 
-    /// Also sends the frames at the offsets that the target's log skipped.
-    pub(crate) fn including(self, skipped: Skipped) -> Merge {
-        Merge { skipped, ..self }
-    }
-
     fn target_has(&self, frame: &Frame) -> bool {
-        let (epoch, n) = frame.revised_at();
-        let known = self.known.iter().any(|(lineage, last)| epoch == *lineage && n <= *last);
-        let known = known && !self.skipped.contains(n);
-        known || frame.superseding_keys().iter().any(|key| self.origins.contains(key))
+        let known = self.known.iter().any(|(lineage, last)| frame.lineage == *lineage && frame.n <= *last);
+        known || self.origins.contains(&frame.origin)
     }
 
     /// Whether `term` is a later term of the target epoch with a different owner.
@@ -182,7 +172,7 @@ impl Merge {
         if let Some(Scanned { frames, next }) = scanned {
             self.after = Some(next).filter(|next| *next != 0);
             let last = if next == 0 { inherited } else { Vec::new() };
-            for frame in frames.into_iter().chain(last).filter_map(mergeable) {
+            for frame in frames.into_iter().chain(last) {
                 // Count skipped frames too, so that a frame gets the same sequence number whichever owner it is sent
                 // to.
                 self.read += 1;

@@ -8,25 +8,22 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    sync::mpsc,
+    net::{
+        TcpStream,
+        tcp::{ReadHalf, WriteHalf},
+    },
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
-use super::{
-    directory::Directory,
-    dispatch::Dispatcher,
-    edits,
-    socket::{LinkSocket, ReadHalf, WriteHalf},
-    vetting::Vetting,
-};
+use super::{directory::Directory, dispatch::Dispatcher};
 use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
     shard::{context::Context, message::Message},
-    util::{clock, log_limit::warn_limited},
+    util::{clock, dual_stack::canonical, log_limit::warn_limited},
     worker::{
         ProtocolError,
         batch::WorkerMessage,
@@ -52,9 +49,12 @@ const READ_BYTES: usize = 64 * 1024;
 /// Why a link ends, with a message for the log and the worker.
 type End = (WorkerLinkEnd, String);
 
-/// Serves a link until it ends.
-pub(super) async fn serve(context: &Context, socket: LinkSocket) {
-    let LinkSocket { input: socket_in, output: socket_out, rest, local, remote } = socket;
+/// Serves a link until it ends. `rest` was read beyond the upgrade request.
+pub(super) async fn serve(context: &Context, mut stream: TcpStream, rest: &Bytes) {
+    let (Ok(local), Ok(remote)) = (stream.local_addr().map(canonical), stream.peer_addr().map(canonical)) else {
+        return;
+    };
+    let (socket_in, socket_out) = stream.split();
     let mut reader = Reader { socket: socket_in, buffer: BytesMut::from(&rest[..]), context };
     let mut writer = Writer { socket: socket_out, buffer: Vec::new(), written: 0, metrics: &context.metrics };
     let hello = tokio::select! {
@@ -94,31 +94,20 @@ async fn run(
     reader: &mut Reader<'_>,
     writer: &mut Writer<'_>,
 ) -> End {
-    if let Some(Err(why)) = hello.profile.as_ref().map(|profile| Vetting(context).accept(&hello.id, profile)) {
-        return (WorkerLinkEnd::Refused, why);
-    }
     // Written directly, because other tasks can queue frames as soon as the link is registered.
     Event::Welcome(&welcome(context)).encode(&mut writer.buffer);
     begin_journal(context, &hello);
     let link = context.workers.insert(hello, context.settings().session.max_payload);
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
-    Vetting(context).review();
     context.metrics.workers.inc();
-    let (edits, edit_queue) = mpsc::unbounded_channel();
     let (reason, message) = tokio::select! {
         biased;
         (reason, message) = link.ended() => (reason, message.to_owned()),
         () = context.workers.closing().cancelled() => (WorkerLinkEnd::Shutdown, "the node is shutting down".to_owned()),
         end = ping(&link) => end,
         end = announce(context, &link, directory) => end,
-        end = async {
-            let end = broken(&writer.run(&link).await);
-            // The last frames of a worker that has just ended may still be unread.
-            sleep(FAREWELL_TIMEOUT).await;
-            end
-        } => end,
-        end = edits::run(context, &link, edit_queue) => end,
-        end = reader.run(&link, Dispatcher::new(context, link.clone(), edits)) => end,
+        error = writer.run(&link) => broken(&error),
+        end = reader.run(&link) => end,
     };
     link.end(reason, &message);
     context.workers.remove(link.id());
@@ -131,7 +120,6 @@ async fn run(
         );
     }
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Unlinked(link.id()))));
-    Vetting(context).review();
     context.metrics.workers.dec();
     let mut last = Vec::new();
     link.take_output(&mut last);
@@ -169,7 +157,6 @@ fn welcome(context: &Context) -> Value {
             "allow_eio3": socketio.allow_eio3,
             "parser": "default",
             "recovery_window_ms": settings.extra.workers.recovery_window.as_millis(),
-            "redis": context.outbound.is_some(),
             "history": settings.extra.workers.history,
         },
     })
@@ -197,12 +184,7 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) -> E
         let ids = |keep: fn(&Hello) -> bool| -> Vec<&str> {
             linked.iter().map(|link| link.hello()).filter(|hello| keep(hello)).map(|hello| &*hello.id).collect()
         };
-        let cluster = json!({
-            "nodes": directory.nodes(),
-            "workers": ids(|_| true),
-            "revised": ids(Hello::is_revised),
-            "guarded": context.workers.facts().is_guarded(),
-        });
+        let cluster = json!({"nodes": directory.nodes(), "workers": ids(|_| true), "revised": ids(Hello::is_revised)});
         if cluster != sent && !directory.nodes().is_empty() {
             link.send(Event::Cluster(&cluster));
             sent = cluster;
@@ -211,20 +193,17 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) -> E
 }
 
 fn broken(error: &io::Error) -> End {
-    // TLS reports the end of a connection without its closing message as an error.
-    let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
-    (WorkerLinkEnd::Closed, if is_end { "the worker closed the link".to_owned() } else { error.to_string() })
+    (WorkerLinkEnd::Closed, error.to_string())
 }
 
 impl From<ProtocolError> for End {
     fn from(error: ProtocolError) -> End {
-        let is_refused = matches!(error, ProtocolError::Refused(_));
-        (if is_refused { WorkerLinkEnd::Refused } else { WorkerLinkEnd::Malformed }, error.to_string())
+        (WorkerLinkEnd::Malformed, error.to_string())
     }
 }
 
 struct Reader<'a> {
-    socket: ReadHalf,
+    socket: ReadHalf<'a>,
     buffer: BytesMut,
     context: &'a Context,
 }
@@ -239,7 +218,8 @@ impl Reader<'_> {
         }
     }
 
-    async fn run(&mut self, link: &Arc<Link>, mut dispatcher: Dispatcher<'_>) -> End {
+    async fn run(&mut self, link: &Arc<Link>) -> End {
+        let mut dispatcher = Dispatcher::new(self.context, link.clone());
         loop {
             let decoded = self.dispatch_buffered(&mut dispatcher).await;
             // The commands before a malformed frame still take effect.
@@ -290,7 +270,7 @@ impl Reader<'_> {
 }
 
 struct Writer<'a> {
-    socket: WriteHalf,
+    socket: WriteHalf<'a>,
     buffer: Vec<u8>,
     /// The bytes of `buffer` that have been sent.
     written: usize,
@@ -321,6 +301,6 @@ impl Writer<'_> {
         self.written = 0;
         self.buffer.clear();
         self.buffer.shrink_to(4 * READ_BYTES);
-        self.socket.flush().await
+        Ok(())
     }
 }

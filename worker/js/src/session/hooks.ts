@@ -2,7 +2,7 @@
 
 import type { Socket } from "socket.io";
 import type { SocketInternals } from "../internals.js";
-import { ACK_MS, type Group, Work } from "./work.js";
+import { ACK_MS, Work } from "./work.js";
 
 export interface SocketHooks {
   /** Runs `socket.emit`, which `proceed` calls. */
@@ -50,28 +50,22 @@ function tracking(base: Hooked): Partial<Hooked> & ThisType<Hooked> {
   return {
     ack(id) {
       const send = base.ack.call(this, id);
-      let group: Group | undefined = this[WORK].begin(ACK_MS);
+      this[WORK].begin(id, ACK_MS);
       return (...args) => {
-        this[WORK].end(group);
-        group = undefined;
+        this[WORK].end(id);
         send(...args);
       };
     },
     dispatch(event) {
-      if (this.fns.length === 0) return process.nextTick(runHandlers, this, event);
-      let group: Group | undefined = this[WORK].begin();
+      const hasMiddleware = this.fns.length > 0;
+      if (hasMiddleware) this[WORK].begin(event);
       this.run(event, (error) =>
         process.nextTick(() => {
-          this[WORK].end(group);
-          group = undefined;
+          if (hasMiddleware) this[WORK].end(event);
           if (error) this._onerror(error);
-          else runHandlers(this, event);
+          else if (this.connected) this[WORK].emit(outer(this), event[0] as string, event.slice(1));
         }),
       );
     },
   };
-}
-
-function runHandlers(socket: Hooked, event: unknown[]): void {
-  if (socket.connected) socket[WORK].emit(outer(socket), event[0] as string, event.slice(1));
 }

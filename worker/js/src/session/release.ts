@@ -1,6 +1,5 @@
 // Gives up a connection, so that its node can move it to another worker.
 
-import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Socket } from "socket.io";
 import type { Connection } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
@@ -18,8 +17,6 @@ export class Releaser {
   readonly #engine: Engine;
   readonly #saver: Saver;
   readonly #flush: () => Promise<void>;
-  /** One flush serves all connections that are released in the same turn. */
-  #sharedFlush: Promise<void> | undefined;
 
   /** `flush` resolves when this worker's operations have taken effect on all nodes. */
   constructor(engine: Engine, saver: Saver, flush: () => Promise<void>) {
@@ -42,10 +39,7 @@ export class Releaser {
     if (optional && !canMove()) return link.send(frames.released(conn, true));
     this.abandon(connection);
     // Otherwise the next worker's broadcasts for this client could overtake this one's.
-    await (this.#sharedFlush ??= nextTurn().then(() => {
-      this.#sharedFlush = undefined;
-      return this.#flush();
-    }));
+    await this.#flush();
     link.send(frames.released(conn, false));
   }
 
@@ -59,20 +53,17 @@ export class Releaser {
     } catch (error) {
       rethrow(error);
     }
-    for (const socket of connected) Object.assign(socket, FORWARDED);
+    connected.forEach(forwardCalls);
   }
 }
 
 /** Code that still refers to a released socket, such as a result of `fetchSockets`, then acts on its successor. */
-const FORWARDED: Pick<Socket, "join" | "leave" | "disconnect"> & ThisType<Socket> = {
-  join(rooms) {
-    this.nsp.in(this.id).socketsJoin(rooms);
-  },
-  leave(room) {
-    this.nsp.in(this.id).socketsLeave(room);
-  },
-  disconnect(close) {
-    this.nsp.in(this.id).disconnectSockets(close);
-    return this;
-  },
-};
+function forwardCalls(socket: Socket): void {
+  const successor = socket.nsp.in(socket.id);
+  socket.join = (rooms) => successor.socketsJoin(rooms);
+  socket.leave = (room) => successor.socketsLeave(room);
+  socket.disconnect = (close) => {
+    successor.disconnectSockets(close);
+    return socket;
+  };
+}

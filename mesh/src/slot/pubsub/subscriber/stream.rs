@@ -22,10 +22,7 @@ use crate::{
         log::{Range, RoomState},
         read::PendingJoin,
     },
-    wire::{
-        message::{Control, Frame},
-        notice::Notice,
-    },
+    wire::message::{Control, Frame},
 };
 
 /// The next step after the owner has acknowledged a subscription.
@@ -161,15 +158,6 @@ impl Subscriber {
         self.schedule_retry(now, cx);
     }
 
-    /// Handles [`Notice::Edited`]: drops the room's cached frames.
-    pub(crate) fn handle_edited(&mut self, notice: Notice) {
-        let Some((_, subscription)) = self.rooms.iter_mut().find(|(room, _)| Notice::edited(room) == notice) else {
-            return;
-        };
-        subscription.log.clear();
-        subscription.is_fetch_outdated = matches!(subscription.stream, Stream::CatchingUp { .. });
-    }
-
     /// Marks the stream of `room` as broken. The next retry subscribes again.
     pub(crate) fn mark_for_resubscribe(&mut self, room: &RoomKey) {
         if let Some(subscription) = self.rooms.get_mut(room) {
@@ -215,9 +203,6 @@ impl Subscriber {
                 subscription.advance(&frame, &cx.config.limits);
                 news.push(Ok(frame));
             }
-        }
-        if std::mem::take(&mut subscription.is_fetch_outdated) {
-            subscription.log.clear();
         }
         for new in news {
             match new {

@@ -133,9 +133,7 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         Action::Write { .. }
         | Action::Replay { .. }
         | Action::Close
-        | Action::Drain
         | Action::Save { .. }
-        | Action::Adopt { .. }
         | Action::Released { .. }
         | Action::Resumed { .. }
         | Action::Emit { .. } => Vec::new(),

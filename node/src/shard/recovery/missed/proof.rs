@@ -43,10 +43,7 @@ impl Absence {
         if trail.is_void() {
             return Err(RecoveryResult::Ended);
         }
-        if trail.precedes_adoption(&token)
-            || !token.covers(&first.sent)
-            || !checkpoints.iter().all(|checkpoint| token.covers(&checkpoint.required))
-        {
+        if !token.covers(&first.sent) || !checkpoints.iter().all(|checkpoint| token.covers(&checkpoint.required)) {
             return Err(RecoveryResult::NotRetained);
         }
         let mut departures = BTreeMap::new();
