@@ -6,3 +6,7 @@ for key in cluster.key admin.key; do
     head -c 32 /dev/urandom | base64 > "$key"
   fi
 done
+# compose.workers.yaml passes this key, so that workers need no access to the other two.
+if [ -n "${WORKER_KEY:-}" ]; then
+  echo "$WORKER_KEY" > worker.key
+fi

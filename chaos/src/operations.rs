@@ -1,4 +1,4 @@
-//! `chaos operations` and `chaos upgrade`: stored history must survive everything that an operator does.
+//! `chaos operations` and `chaos upgrade`: stored history must survive operations, crashes and bad disks.
 //!
 //! `plan` chooses the steps, `trial` runs them on `nodes`, `publish` writes the `workload` and records acknowledgements
 //! in the `ledger`, and `read` compares all history with the ledger. This file holds the command line.
@@ -6,7 +6,10 @@
 //! Invariants: the run ends at the first failure and then keeps the nodes' logs and data; the same arguments give the
 //! same steps.
 
+mod action;
 mod api;
+mod disk;
+mod findings;
 mod ledger;
 mod nodes;
 mod plan;
@@ -49,9 +52,12 @@ pub(crate) struct OperationsArgs {
     /// Seed of the random choices: the steps, their nodes and their pauses.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Number of random steps; the first 8 include every kind [default: 8, after an upgrade 0].
+    /// Number of random steps [default: one of each kind, after an upgrade 0].
     #[arg(long, conflicts_with = "kinds")]
     steps: Option<usize>,
+    /// Draw the random steps only from the kinds `double-crash` to `delete`.
+    #[arg(long, conflicts_with = "kinds")]
+    faults: bool,
     /// Run these steps, separated by commas, instead of random ones.
     #[arg(long, value_delimiter = ',')]
     kinds: Vec<Kind>,
@@ -91,7 +97,7 @@ pub(crate) struct UpgradeArgs {
 
 /// `chaos operations`; true if every check passed.
 pub(crate) async fn run(args: OperationsArgs) -> Result<bool> {
-    let steps = args.plan(Kind::ALL.len())?;
+    let steps = args.plan(args.random_kinds().len())?;
     execute(&args, &args.binary, &steps).await
 }
 
@@ -104,10 +110,14 @@ pub(crate) async fn upgrade(UpgradeArgs { from, trial: args }: UpgradeArgs) -> R
 }
 
 impl OperationsArgs {
+    fn random_kinds(&self) -> &'static [Kind] {
+        if self.faults { Kind::faults() } else { Kind::all() }
+    }
+
     fn plan(&self, default_steps: usize) -> Result<Vec<Step>> {
         let planner = Planner::new(self.seed);
         if self.kinds.is_empty() {
-            Ok(planner.random(self.steps.unwrap_or(default_steps)))
+            Ok(planner.random(self.random_kinds(), self.steps.unwrap_or(default_steps)))
         } else {
             planner.listed(&self.kinds)
         }

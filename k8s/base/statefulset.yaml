@@ -78,6 +78,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Kubernetes 1.35 and later copy this label from the machine to the pod. Without it the node has no zone.
+            - name: STARLING_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             - name: POD_IP
               valueFrom:
                 fieldRef:

@@ -53,8 +53,8 @@ api:
 tls:
   secretName: ""
 
-# Exposes the Socket.IO path. k8s/samples has the annotations for common controllers. Add the controller's networks to
-# config.server.trusted_proxies.
+# Exposes the Socket.IO path, or every path with config.server.upstream. k8s/samples has the annotations for common
+# controllers. Add the controller's networks to config.server.trusted_proxies.
 ingress:
   enabled: false
   className: ""
@@ -82,6 +82,8 @@ resources:
 
 # Nodes prefer separate zones and machines. With true, a node stays Pending rather than share a machine with another.
 requireSeparateMachines: false
+# The pod label that sets cluster.zone; "" for none. Kubernetes 1.35 and later copy this one from the pod's machine.
+zoneLabel: topology.kubernetes.io/zone
 nodeSelector: {}
 tolerations: []
 affinity: {}
@@ -116,6 +118,9 @@ autoscaling:
   enabled: false
   minReplicas: 3
   maxReplicas: 10
+  # For `helm template` and Argo CD: leaves the count out, so that an apply does not reset it. On a running
+  # installation, follow "Autoscale" in the guide first.
+  omitReplicas: false
   # Per node: 60 % of the default limits.connections, which leaves room for the clients of a failed node.
   connections: 12000
   # Removing a pod disconnects its clients, so scale down late, and one pod at a time.

@@ -19,6 +19,8 @@ metadata:
     nginx.org/lb-method: least_conn
     # A draining node refuses new sessions with 503 and no side effects, so retry on the next node.
     nginx.org/proxy-next-upstream: error timeout http_503
+    # Otherwise nginx avoids a pod for 10 s after one 503, which all pods send while the only worker restarts.
+    nginx.org/max-fails: "0"
 spec:
   ingressClassName: nginx
   tls:

@@ -55,6 +55,12 @@ pub struct Driver {
 
 /// Binds the socket and prepares everything; must be called in the runtime that will run the driver.
 pub fn bind(config: Config) -> Result<Driver, BindError> {
+    bind_in_zone(config, "")
+}
+
+/// Like [`bind`], for a node in a failure zone; an empty name means none, and only 63 bytes count. While all members
+/// have a zone, each slot is spread over as many zones as possible.
+pub fn bind_in_zone(config: Config, zone: &str) -> Result<Driver, BindError> {
     let bound = endpoint::bind(&config)?;
     let mut rng = SplitMix::new(random_seed());
     let me = Identity {
@@ -65,7 +71,7 @@ pub fn bind(config: Config) -> Result<Driver, BindError> {
         addr: config.advertise.unwrap_or_else(|| reachable(bound.address)),
         name: config.name.as_str().into(),
     };
-    let membership = Membership::new(me.clone(), &config.timings, rng.next(), clock::now());
+    let membership = Membership::new(me.clone(), zone, &config.timings, rng.next(), clock::now());
     let shared = Shared {
         me: ArcSwap::from_pointee(me),
         links: ArcSwap::from_pointee(BTreeMap::new()),

@@ -51,7 +51,7 @@ mod udp;
 mod view;
 
 pub use config::{Config, Timings};
-pub use driver::{Driver, bind};
+pub use driver::{Driver, bind, bind_in_zone};
 pub use error::{BatchError, BindError, KeyError, RequestError, RotateError, RunError, SendError};
 pub use event::{Event, Handler, Responder};
 pub use handle::{LaneInfo, LinkInfo, LinkState, Mesh};

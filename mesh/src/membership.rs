@@ -18,6 +18,7 @@ mod roster;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod zones;
 
 use std::{
     collections::VecDeque,
@@ -30,7 +31,7 @@ use std::{
 use bytes::Bytes;
 use foca::{Foca, Member, NoCustomBroadcast, Notification, PeriodicParams, State, Timer};
 
-use self::{codec::PacketCodec, roster::Roster, timers::Timers};
+use self::{codec::PacketCodec, roster::Roster, timers::Timers, zones::KnownZones};
 use crate::{
     NodeId, Timings, View,
     identity::Identity,
@@ -98,11 +99,11 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Creates a cluster that contains only this node; its first view is ready to be polled.
-    pub(crate) fn new(me: Identity, timings: &Timings, seed: u64, now: Instant) -> Membership {
+    pub(crate) fn new(me: Identity, zone: &str, timings: &Timings, seed: u64, now: Instant) -> Membership {
         let mut rng = SplitMix::new(seed);
         let foca = Foca::new(me, foca_config(timings, 1), SplitMix::new(rng.next()), PacketCodec);
         let mut membership = Membership {
-            roster: Roster::new(foca.identity(), timings.settle),
+            roster: Roster::new(foca.identity(), zone, timings.settle),
             timers: Timers::new(timings.lag_limit, timings.lag_pause),
             timings: timings.clone(),
             foca,
@@ -162,8 +163,11 @@ impl Membership {
     }
 
     /// Handles a peer's roster, received as a request or as a reply.
-    pub(crate) fn handle_roster(&mut self, body: Bytes, now: Instant) -> Result<(), CodecError> {
-        let members = decode_roster(body)?;
+    pub(crate) fn handle_roster(&mut self, mut body: Bytes, now: Instant) -> Result<(), CodecError> {
+        let members = decode_roster(&mut body)?;
+        if let Some(sender) = members.first() {
+            self.roster.add_zones(KnownZones::decode(sender.id(), &body)?, now);
+        }
         let me = self.foca.identity().node;
         for member in members.iter().filter(|member| member.id().node == me) {
             self.handle_own_entry(member);
@@ -190,13 +194,13 @@ impl Membership {
         self.apply(vec![Member::alive(peer)], now);
     }
 
-    /// The encoded roster to send to a peer: this node and all known members.
+    /// The encoded roster to send to a peer: this node, all known members, and their zones.
     pub(crate) fn roster(&self) -> Bytes {
         let me = self.foca.identity().clone();
         let incarnation = if self.refuted.0 == me.edition { self.refuted.1 } else { 0 };
         let state = if self.left { State::Down } else { State::Alive };
         let me = Member::new(me, incarnation, state);
-        encode_roster(std::iter::once(&me).chain(self.peers()))
+        self.roster.zones().append_to(encode_roster(std::iter::once(&me).chain(self.peers())))
     }
 
     /// Announces `ip`, the address that peers observe, as this node's address.

@@ -2,14 +2,20 @@
 //! 4,096 slots.
 //!
 //! Invariants:
-//! - The table is a pure function of the set of ordinals, identical on every node, architecture and build (see the
-//!   golden tests).
-//! - The three nodes of a slot are distinct.
-//! - When a node is removed, each slot that it owned goes to the slot's former replica, so a crash moves no data.
+//! - The table is a pure function of the ordinals and their zones, identical on every node, architecture and build
+//!   (see the golden tests).
+//! - The three nodes of a slot are distinct, and lie in as many zones as possible.
+//! - Zones never change a slot's owner. The owner chooses the other two nodes, so nodes that know different zones do
+//!   not compete.
+//! - When a node is removed, each slot that it owned goes to the slot's former replica or stays in its zone.
 //!
 //! The ring is built once per view; a lookup is an array index.
 
-use std::hash::{Hash, Hasher};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
 
 use hashring::HashRing;
 
@@ -49,28 +55,64 @@ impl Hash for SlotKey {
     }
 }
 
+/// The zone of each node, or `None` for a node that has none. A node whose zone is not known yet has no entry.
+pub(crate) type Zones = BTreeMap<NodeId, Option<Arc<str>>>;
+
 /// The placement table: the owner, replica and witness of each slot.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Table {
     slots: Vec<[Option<NodeId>; 3]>,
+    zones: Zones,
+    uses_zones: bool,
 }
 
 impl Table {
     /// The table of these nodes; order and repetitions do not matter. No nodes give a table without owners.
     pub fn build(nodes: &[NodeId]) -> Table {
+        Table::with_zones(nodes, Zones::new())
+    }
+
+    /// Like [`Table::build`], but spreads each slot over zones, unless one of `nodes` is known to have none. A node
+    /// whose zone is not known yet counts as a zone of its own, so that a join does not undo the placement.
+    pub(crate) fn with_zones(nodes: &[NodeId], zones: Zones) -> Table {
         let mut nodes = nodes.to_vec();
         nodes.sort_unstable();
         nodes.dedup();
         let order = ring_order(&nodes);
         let mut ring = HashRing::new();
         ring.batch_add(order.clone());
+        let known = || nodes.iter().filter_map(|node| zones.get(node));
+        let uses_zones = known().next().is_some() && known().all(Option::is_some);
+        let domain = |node: NodeId| zones.get(&node).filter(|_| uses_zones).ok_or(node);
+        let domains = nodes.iter().copied().map(domain).collect::<BTreeSet<_>>().len();
+        let place = |start: usize| {
+            let around = || order[start..].iter().chain(&order[..start]).map(|point| point.node);
+            let mut three = [None; 3];
+            fill_distinct(&mut three[..domains.min(3)], around(), domain);
+            fill_distinct(&mut three[..nodes.len().min(3)], around(), |node| node);
+            three
+        };
         let slots = (0..SLOTS)
             .map(|slot| match ring.get(&SlotKey(slot)) {
-                Some(point) => first_three(&order, point.position),
+                Some(point) => place(point.position),
                 None => [None; 3],
             })
             .collect();
-        Table { slots }
+        Table { slots, zones, uses_zones }
+    }
+
+    /// The zone of a node, if it is known to have one.
+    pub fn zone(&self, node: NodeId) -> Option<&str> {
+        self.zones.get(&node)?.as_deref()
+    }
+
+    pub(crate) fn zones(&self) -> &Zones {
+        &self.zones
+    }
+
+    /// Whether the placement uses zones, and these nodes are in the same one.
+    pub(crate) fn share_zone(&self, a: NodeId, b: NodeId) -> bool {
+        self.uses_zones && self.zone(a).is_some_and(|zone| self.zone(b) == Some(zone))
     }
 
     /// The slot's owner; `None` if there are no nodes or `slot` is not below [`SLOTS`].
@@ -78,8 +120,8 @@ impl Table {
         self.triple(slot)[0]
     }
 
-    /// The slot's owner, replica and witness: the next distinct nodes on the ring. An entry is `None` if the cluster
-    /// has too few nodes.
+    /// The slot's owner, replica and witness: the next distinct nodes on the ring, in distinct zones if possible. An
+    /// entry is `None` if the cluster has too few nodes.
     pub fn triple(&self, slot: u16) -> [Option<NodeId>; 3] {
         self.slots.get(usize::from(slot)).copied().unwrap_or_default()
     }
@@ -102,20 +144,16 @@ fn ring_order(nodes: &[NodeId]) -> Vec<Point> {
     ring.into_iter().enumerate().map(|(position, point)| Point { position, ..point }).collect()
 }
 
-/// The first three distinct nodes from `start` around the ring.
-fn first_three(order: &[Point], start: usize) -> [Option<NodeId>; 3] {
-    let mut three = [None; 3];
-    let mut found = 0;
-    for point in order[start..].iter().chain(&order[..start]) {
-        if !three.contains(&Some(point.node)) {
-            three[found] = Some(point.node);
-            found += 1;
-            if found == three.len() {
-                break;
-            }
-        }
+/// Fills the empty `roles` with the first `nodes` whose key differs from those of all earlier roles.
+fn fill_distinct<K: Eq>(
+    roles: &mut [Option<NodeId>],
+    mut nodes: impl Iterator<Item = NodeId>,
+    key: impl Fn(NodeId) -> K,
+) {
+    for at in 0..roles.len() {
+        let is_new = |node: &NodeId| roles[..at].iter().flatten().all(|earlier| key(*earlier) != key(*node));
+        roles[at] = roles[at].or_else(|| nodes.find(is_new));
     }
-    three
 }
 
 #[cfg(test)]
@@ -146,6 +184,36 @@ mod tests {
             [fingerprint(&three), fingerprint(&Table::build(&nodes(0..100)))],
             [3_769_799_240_222_930_049, 2_278_855_167_070_479_267]
         );
+    }
+
+    /// Puts node `n` in zone `n % count`.
+    fn zones(nodes: &[NodeId], count: u16) -> Zones {
+        nodes.iter().map(|node| (*node, Some((node.0 % count).to_string().into()))).collect()
+    }
+
+    #[test]
+    fn each_slot_keeps_its_owner_and_spans_as_many_zones_as_there_are() {
+        for (size, count) in [(3, 1), (4, 2), (4, 3), (6, 3), (11, 5)] {
+            let all = nodes(0..size);
+            let (plain, table) = (Table::build(&all), Table::with_zones(&all, zones(&all, count)));
+            for slot in 0..SLOTS {
+                let three = table.triple(slot).map(Option::unwrap);
+                let spread = usize::from(count.min(3));
+                assert_eq!(three[..spread].iter().map(|node| node.0 % count).collect::<BTreeSet<_>>().len(), spread);
+                assert_eq!((BTreeSet::from(three).len(), table.owner(slot)), (3, plain.owner(slot)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_node_without_a_zone_turns_zones_off_but_one_that_is_joining_does_not() {
+        let all = nodes(0..6);
+        let mut known = zones(&all, 3);
+        assert_eq!(fingerprint(&Table::with_zones(&all, known.clone())), 10_600_058_559_980_932_264);
+        known.remove(&NodeId(5));
+        assert!(Table::with_zones(&all, known.clone()).share_zone(NodeId(0), NodeId(3)));
+        known.insert(NodeId(5), None);
+        assert_eq!(fingerprint(&Table::with_zones(&all, known)), fingerprint(&Table::build(&all)));
     }
 
     #[test]

@@ -20,6 +20,8 @@
 //! | `election` | Terms, votes, failover and planned moves |
 //! | `partition` | Starting an epoch without a quorum, and merging two epochs |
 //! | `sorting`, `deletion` | Putting merged history in order, and deleting a room's history |
+//! | `editing` | Removing or replacing one message |
+//! | `scanning`, `restoring` | Reading a slot for a backup, and adding a backup to it |
 //! | `cold_start` | Saving slots at shutdown, and reopening them after the whole cluster has stopped |
 //! | `presence` | Member lists |
 //! | `status` | Counts for operators and for a drain |
@@ -45,6 +47,7 @@ mod context;
 mod deletion;
 mod deprecated;
 mod dispatch;
+mod editing;
 mod election;
 mod log;
 mod partition;
@@ -52,6 +55,8 @@ mod presence;
 mod pubsub;
 mod read;
 mod replication;
+mod restoring;
+mod scanning;
 mod sorting;
 mod status;
 #[cfg(test)]
@@ -70,11 +75,14 @@ use presence::Presence;
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::OccupancyChange;
-use pubsub::{Occupancy, OpenSlots, Slot, Subscriber, first_oseq, send_lease_updates};
+use pubsub::{Occupancy, OpenSlots, Slot, StoredIds, Subscriber, first_oseq, send_lease_updates};
 use read::Reads;
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
 use replication::{Backfill, Owner};
+pub use restoring::Inventory;
+pub use scanning::Scan;
+use scanning::Scanning;
 use sorting::Sorting;
 pub use status::{COPIES, Census, Handover, HandoverWatch};
 
@@ -93,6 +101,8 @@ pub struct Slots {
     backfill: Backfill,
     /// The slots whose history is being put in order after a merge.
     sorting: Sorting,
+    /// The pages that are being read for backups, restores and edits.
+    scanning: Scanning,
     /// The slot state saved at the last shutdown, and the slots that have stored history but no owner yet.
     cold_start: ColdStart,
     /// Joins and history reads in flight.
@@ -101,6 +111,8 @@ pub struct Slots {
     presence: Presence,
     /// The rooms that were reported as occupied.
     occupancy: Occupancy,
+    /// The scans for publish ids after the start of a standalone node.
+    stored_ids: StoredIds,
     /// The sequence number of this shard's last publish.
     next_oseq: u64,
 }
@@ -114,10 +126,12 @@ impl Slots {
             moves: Moves::default(),
             backfill: Backfill::default(),
             sorting: Sorting::default(),
+            scanning: Scanning::default(),
             cold_start: ColdStart::new(std::mem::take(&mut config.resume)),
             reads: Reads::default(),
             presence: Presence::new(config.node, config.limits.ghost),
             occupancy: Occupancy::default(),
+            stored_ids: StoredIds::default(),
             next_oseq: first_oseq(config.generation),
             cx: Context::new(config),
         }

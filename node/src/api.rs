@@ -1,8 +1,9 @@
 //! The admin port: the HTTP API for backends and operators, health probes, metrics and a status page.
 //!
 //! `serve` accepts connections and `access` checks the API key. `routes` is the table of all endpoints, from which
-//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `tap`, `operations` and `rights`. They
-//! use the same operations as embedding programs, and reach higher layers through the traits in [`State`].
+//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `edits`, `backup`, `tap`, `operations`
+//! and `rights`. They use the same operations as embedding programs, and reach higher layers through the traits in
+//! [`State`].
 //!
 //! Invariants:
 //! - Probes and metrics need no authentication. Everything else needs an API key, or a loopback listener if no key is
@@ -12,10 +13,12 @@
 //! - Cluster-wide requests have a deadline, and their responses list the nodes that did not reply.
 
 mod access;
+pub(crate) mod backup;
 mod body;
 mod cluster;
 mod deprecated;
 mod drain;
+mod edits;
 mod openapi;
 mod operations;
 mod page;
@@ -33,6 +36,7 @@ mod serve;
 mod sockets;
 mod tap;
 pub(crate) mod workers;
+pub(crate) mod zones;
 
 #[cfg(test)]
 mod tests;
@@ -45,7 +49,7 @@ use axum::extract::{Extension, Request, State as Extract};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{MethodFilter, get, on};
+use axum::routing::{MethodFilter, get, on, post};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -66,11 +70,12 @@ pub use cluster::{
 };
 use drain::DrainOrder;
 pub use drain::Stop;
-pub(crate) use operations::BootstrapReport;
+pub(crate) use operations::{BootstrapReport, ClusterStatus};
 pub use rebalance::{NodeMoves, Rebalance, RebalanceReport, RebalanceRequest};
 use refusal::ApiError;
 pub use rights::{RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest};
 use routes::CALLS;
+pub(crate) use serve::serve_with_tls;
 pub use serve::{Balancers, serve};
 pub use tap::TAPS_MAX;
 
@@ -128,7 +133,7 @@ fn router(state: State) -> Router {
         .with_state(state)
 }
 
-/// Builds a route for each entry of `CALLS`.
+/// Builds a route for each entry of `CALLS`, and the one for emitters.
 fn api() -> Router<Shared> {
     let (mut router, bodies) = (Router::new(), body::BodyReader::new());
     for call in CALLS {
@@ -140,7 +145,8 @@ fn api() -> Router<Shared> {
         };
         router = router.route(call.path, on(method, answer));
     }
-    router
+    let emit = move |Extract(state): Extract<Shared>, request| workers::emitters::emit(state, bodies, request);
+    router.route(workers::emitters::PATH, post(emit))
 }
 
 fn probe(report: Report) -> Response {

@@ -127,6 +127,8 @@ async fn run(
     let Started { node, admin, keys } = start::begin(config, handler, earlier)?;
     let (context, services) = (node.context.clone(), node.services.clone());
     key::retired::load(&context);
+    let vetting = api::workers::vetting::Vetting(&context);
+    vetting.load();
     let configuration = ConfigReloader::new(&context, services.api_keys.clone(), sources, set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port is served from before the first client until after the last, so startup and shutdown can be
@@ -139,7 +141,7 @@ async fn run(
         () = join::watch(&context) => Ok(()),
         () = services.rebalancer.run() => Ok(()),
         () = configuration.run(&context, hangup) => Ok(()),
-        () = tls::watch(services.port.tls.as_ref(), &context.metrics) => Ok(()),
+        () = tls::watch([services.port.tls.as_ref(), services.admin_tls.as_ref()], &context.metrics) => Ok(()),
         () = auth::watch(&context.authenticator) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &revocations) => Ok(()),
         () = key::watch(&context, keys) => Ok(()),
@@ -147,6 +149,8 @@ async fn run(
         () = services.api_keys.watch(&context.metrics) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, &*context.tombstones) => Ok(()),
         () = api::workers::readiness::watch(&context) => Ok(()),
+        () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
+        () = api::workers::emitters::hub::run(&context) => Ok(()),
         () = journals::expire(&context) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),
         () = memory::watch(&context) => Ok(()),
@@ -261,7 +265,7 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: toki
         let context = context.clone();
         Arc::new(move |address| context.settings().config.server.trusted_proxies.contains(address)) as api::Balancers
     });
-    api::serve(listener, state, balancers).await;
+    api::serve_with_tls(listener, state, balancers, services.admin_tls.clone()).await;
 }
 
 /// Shuts the node down, in the reverse order of startup.

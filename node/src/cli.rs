@@ -111,7 +111,7 @@ enum Command {
     Rebalance(RebalanceArgs),
     /// Check whether this machine can run the configured node; exits 1 if not.
     Doctor(DoctorArgs),
-    /// Export or import the stored history of a stopped node.
+    /// Back up or restore the history of a running cluster; export or import that of a stopped node.
     #[command(subcommand)]
     History(HistoryCommand),
     /// Create and inspect client tokens.
@@ -185,6 +185,9 @@ struct DevArgs {
     /// Run in worker mode: your own Socket.IO application serves the clients. Rooms named chat:* have a history.
     #[arg(long)]
     workers: bool,
+    /// Forward all other requests to your application, such as `http://127.0.0.1:8080`.
+    #[arg(long, value_name = "URL")]
+    upstream: Option<crate::config::Url>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -232,6 +235,10 @@ struct DoctorArgs {
 
 #[derive(Debug, Subcommand)]
 enum HistoryCommand {
+    /// Write the history of a running cluster to one file.
+    Backup(history::FileArgs),
+    /// Add the messages of a backup or an export to a running cluster. Safe to repeat.
+    Restore(history::FileArgs),
     /// Write all history in a data directory as JSON Lines.
     Export {
         /// File to create; standard output if left out.

@@ -31,6 +31,7 @@ pub(crate) mod preflight;
 mod problem;
 mod reload;
 mod render;
+pub(crate) mod route_by;
 mod secret;
 mod source;
 mod spelling;
@@ -43,7 +44,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use key::Diagnostics;
@@ -136,6 +137,13 @@ pub struct TlsFiles {
     pub cert: Option<PathBuf>,
     /// PEM file with the certificate's private key.
     pub key: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    /// The certificate file and the key file, if both are set.
+    pub(crate) fn paths(&self) -> Option<(&Path, &Path)> {
+        self.cert.as_deref().zip(self.key.as_deref())
+    }
 }
 
 /// `[socketio]`: protocol settings that clients see.
@@ -281,7 +289,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     spelling::normalize(&mut config);
     let mesh_port = config.cluster.mesh_listen.port();
     config.cluster.advertise = extra.cluster.advertise.and_then(|advertise| advertise.readings(mesh_port).next());
-    defaults::apply_dependent_defaults(&mut config, &origins, sources.file.is_some());
+    defaults::apply_dependent_defaults(&mut config, &extra, &origins, sources.file.is_some());
     // If the file is not valid TOML, all its values are missing, and cross-key rules would report false problems.
     if file_is_readable {
         check::check(&config, &extra, &origins, &mut problems);

@@ -240,6 +240,7 @@ fn message(payload: &Bytes) {
     }
     let _ = Question::decode(payload, &LIMITS);
     let _ = requests::read(payload);
+    let _ = crate::extensions::redis::python::read(payload, &LIMITS);
 }
 
 /// Parses the lines of a history file, both as given and with their fields corrected to match the frame, so that later

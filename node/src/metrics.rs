@@ -32,7 +32,7 @@ pub use label::{
     ApiResult, BridgeDrop, CloseReason, Direction, DropReason, ForwardKind, ForwardResult, HandshakeError, Hook,
     HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
     RecoveryResult, RejectReason, ReloadResult, Replay, Sent, SlotRole, Source, TokenResult, Transport, UpgradeResult,
-    Webhook, WebhookResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait,
+    UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait,
 };
 
 pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
@@ -126,8 +126,11 @@ metrics! {
     config_last_reload_successful: Gauge = "1 if the last configuration reload succeeded";
     config_last_reload_timestamp_seconds: Gauge = "When the configuration was last read, Unix time";
     tls_reloads: By<ReloadResult, Counter> = "TLS certificate reloads, by result";
-    tls_certificate_expiry_seconds: Gauge = "Expiry of the client port's certificate, Unix time; 0 without TLS";
+    tls_certificate_expiry_seconds: Gauge = "Earliest expiry of the node's certificates, Unix time; 0 without TLS";
     upgrades: By<UpgradeResult, Counter> = "Upgrades from polling to WebSocket";
+    upstream_requests: By<UpstreamResult, Counter> = "Requests for server.upstream, by result";
+    upstream_open_requests: Gauge = "Requests to server.upstream whose response has not ended";
+    upstream_websockets: Gauge = "Open WebSockets to server.upstream";
     forwarded_requests: ByTwo<ForwardKind, ForwardResult, Counter> = "Requests forwarded to the node that holds their session, by result";
     forwarded_upgrades: Gauge = "Open WebSockets here whose session is on another node";
     forwarded_bytes: By<Direction, Counter> = "Bytes of requests and WebSockets forwarded between nodes";
@@ -182,6 +185,7 @@ metrics! {
     slots_open: By<SlotRole, Gauge> = "Slots in use in which this node has a role";
     handover_freeze_seconds: Times = "How long delivery paused in a slot that this node handed over";
     slots_single_copy: Gauge = "Slots in use and owned here that would lose data if this node failed";
+    slots_zone_unsafe: Gauge = "Slots in use and owned here that are not settled in three zones; 0 without a zone";
     api_requests: By<ApiResult, Counter> = "HTTP API requests, by result";
     api_key_reloads: By<ReloadResult, Counter> = "HTTP API key reloads, by result";
     cluster_members: By<MemberState, Gauge> = "Members of the cluster as this node sees them";

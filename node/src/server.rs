@@ -1,18 +1,21 @@
 //! The client port: serves HTTP/1.1 with hyper and routes each request.
 //!
-//! `acceptor` accepts a connection and completes TLS (`tls`). `site` serves the health check and the `assets`. An
-//! Engine.IO request passes `remote_addr` and `cors`, and `websocket` if it is an upgrade. `home` then routes it to
+//! `acceptor` accepts a connection and completes TLS (`tls`), and `connection` reads its requests. `site` serves the
+//! health check and the `assets`, and `upstream` forwards unknown paths to the application.
+//!
+//! An Engine.IO request passes `remote_addr` and `cors`, and `websocket` if it is an upgrade. `home` then routes it to
 //! `transport` if its session is on this node, or else to `forward`. `compression` negotiates how replies are compressed.
 //!
 //! Invariants:
 //! - Checks run in the order of the reference server: transport, origin, session, then method, upgrade and version.
 //! - A session keeps its protocol version.
-//! - Every response carries the CORS headers that apply to the request's origin.
+//! - Every response of the node's own carries the CORS headers that apply to the request's origin.
 //! - Request headers are limited in size, number and time.
 
 mod acceptor;
 pub mod assets;
 mod compression;
+mod connection;
 mod cors;
 pub(crate) mod forward;
 mod handover;
@@ -22,10 +25,11 @@ mod reserve;
 mod site;
 pub(crate) mod tls;
 pub(crate) mod transport;
+mod upstream;
 mod websocket;
 mod worker_handshake;
 
-use std::{convert::Infallible, rc::Rc, time::Duration};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use compression::Offer;
@@ -33,18 +37,15 @@ use handover::{LocalSession, hand_over};
 use home::SessionLocation;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
 use mesh::Pipe;
 use protocol::{
     engine::{Revision, session::Refusal},
     sid::Sid,
 };
 use remote_addr::{ClientInfo, RemoteAddr};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::oneshot,
-};
+use tokio::sync::oneshot;
 use websocket::{Invalid, is_upgrade};
 
 use crate::{
@@ -56,7 +57,7 @@ use crate::{
         poll_reply::PollReply,
     },
     state::admission::AdmissionError,
-    util::{clock, http_syntax, query::Query},
+    util::{clock, http_client::streaming::Origin, query::Query},
 };
 
 pub(crate) use acceptor::accept;
@@ -65,77 +66,15 @@ pub(crate) use acceptor::accept;
 const RETRY_AFTER: &str = "5";
 /// The `Retry-After` value during graceful shutdown, when the client can retry at another node.
 const RETRY_ELSEWHERE: &str = "1";
-/// The smallest header buffer that hyper accepts.
-const HEADER_BYTES_MIN: usize = 8 * 1024;
 
-/// The static files and TLS configuration of the client port, shared by all shards.
+/// The static files, TLS configuration and upstream of the client port, shared by all shards.
 pub(crate) struct ClientPort {
     /// The client bundle and the demo page.
     pub(crate) assets: assets::Assets,
     /// TLS on the client port, if it is configured.
     pub(crate) tls: Option<tls::Tls>,
-}
-
-/// Serves the requests of one connection. `waited` is the part of the header timeout that has already elapsed.
-async fn serve(
-    shard: Rc<Shard>,
-    port: &ClientPort,
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    remote: RemoteAddr,
-    waited: Duration,
-) {
-    let settings = shard.context().settings().clone();
-    let limits = &settings.config.limits;
-    // hyper's header timeout also covers the idle time between requests. A trusted proxy gets `keep_alive` instead, so
-    // that the proxy, not this node, closes an idle connection.
-    let is_proxy = settings.config.server.trusted_proxies.contains(remote.address);
-    let idle_timeout = if is_proxy { limits.keep_alive } else { limits.header_timeout };
-    let served = std::cell::Cell::new(false);
-    let service = service_fn(|request| {
-        served.set(true);
-        let shard = shard.clone();
-        async move { Ok::<_, Infallible>(handle_request(&shard, port, remote, request).await) }
-    });
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(idle_timeout.saturating_sub(waited))
-        .max_headers(limits.headers)
-        .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
-    if let Err(error) = http.serve_connection(TokioIo::new(stream), service).with_upgrades().await {
-        // Closing an idle keep-alive connection does not count as a rejection.
-        if error.is_parse() || (error.is_timeout() && !served.get()) {
-            shard.context().metrics.rejected.of(RejectReason::Headers).inc();
-        }
-        tracing::debug!(%error, "a client's HTTP connection ended");
-    }
-}
-
-/// Handles one request on the client port.
-async fn handle_request(
-    shard: &Rc<Shard>,
-    port: &ClientPort,
-    remote: RemoteAddr,
-    request: Request<Incoming>,
-) -> Response<Body> {
-    if let Err(message) = http_syntax::check(&request) {
-        return malformed(shard, message);
-    }
-    let context = shard.context();
-    let settings = context.settings().clone();
-    let origin = request.headers().get(header::ORIGIN).cloned();
-    let mut response = if let Some(response) = site::respond(context, &port.assets, &request) {
-        response
-    } else if site::is_same_path(request.uri().path(), &settings.config.socketio.path) {
-        handle_engine_io(shard, remote, request).await
-    } else {
-        plain(StatusCode::NOT_FOUND, "nothing is served at this path\n")
-    };
-    cors::allow(&settings.config.server.allowed_origins, origin.as_ref(), response.headers_mut());
-    // Close the connection during shutdown, so that the client's next request can reach another node.
-    if !context.shutdown.is_accepting() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    }
-    response
+    /// `server.upstream`, if it is configured.
+    pub(crate) upstream: Option<Origin>,
 }
 
 /// Refuses a request whose headers break the protocol. The connection closes, since the rest of it cannot be trusted.

@@ -33,6 +33,7 @@ pub(crate) mod poll_reply;
 pub(crate) mod raw_socket;
 pub(crate) mod recovery;
 pub(crate) mod room;
+pub(crate) mod stored_history;
 pub(crate) mod tcp;
 pub(crate) mod worker_recovery;
 pub(crate) mod ws_writer;

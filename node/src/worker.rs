@@ -9,21 +9,27 @@
 //! | `event` | Encodes the frames that a node sends |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
 //! | `link` | One link's output queue, credit and load |
+//! | `profile` | Which workers may serve clients |
 //! | `registry` | The links of this node |
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `rooms` | The names under which the node knows the workers' rooms |
+//! | `route` | The worker for a key of `workers.route_by` |
 //! | `batch` | What a link passes to a shard |
+//! | `emitted` | The batches of emitters |
 
 pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod decode;
+pub(crate) mod emitted;
 pub(crate) mod event;
 mod fields;
 pub(crate) mod journal;
 pub(crate) mod link;
 pub(crate) mod packet;
+pub(crate) mod profile;
 pub(crate) mod registry;
 pub(crate) mod rooms;
+pub(crate) mod route;
 
 /// The value of the `Upgrade` header.
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
@@ -63,7 +69,7 @@ impl ConnId {
     }
 }
 
-/// The worker broke the protocol, which ends its link.
+/// The worker broke the protocol or is refused, which ends its link.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProtocolError {
     #[error("a frame's length must be between 1 byte and 256 MiB, but is {0}")]
@@ -76,4 +82,8 @@ pub(crate) enum ProtocolError {
     Malformed { kind: u8, problem: String },
     #[error("HELLO must be the first frame, and only the first")]
     Hello,
+    #[error("{0}")]
+    Refused(String),
+    #[error("a batch must consist of at most 4,096 whole frames of the kinds BROADCAST, BULK_* and RELAY")]
+    Batch,
 }

@@ -259,6 +259,15 @@ impl Store {
         self.0.queue.push(vec![Write::Forget(slot, crate::range_key::encode(room, offsets))], None)
     }
 
+    /// Has the next sweep overwrite the bodies of the slot's records that later ones at the same offset have replaced.
+    ///
+    /// # Errors
+    /// [`AppendError::Closed`].
+    pub fn erase_replaced(&self, slot: u16) -> Result<(), AppendError> {
+        // Every forget erases all dead records of its slot. This one names no room, because room keys are text.
+        self.forget_range(slot, b"\xff", &(0..=0))
+    }
+
     /// Like [`Store::forget`], for all rooms of a slot and its marker. A full queue does not refuse it.
     ///
     /// # Errors

@@ -4,12 +4,15 @@ import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { createServer, get } from "node:http";
+import https from "node:https";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { parse } from "yaml";
+import { issue, saved } from "./lib/certificates.mjs";
 import { closeAll, MODES } from "./lib/client.mjs";
 import { freePorts, Node, starling } from "./lib/cluster.mjs";
 import { talk } from "./lib/traffic.mjs";
@@ -30,9 +33,9 @@ function mounted(service, path) {
 }
 
 /** Runs the service `keys` in `folder`, and returns both keys. */
-async function generateKeys(folder) {
+async function generateKeys(folder, environment = {}) {
   const [shell, script] = services.keys.entrypoint;
-  await run(shell, [mounted(services.keys, script)], { cwd: folder });
+  await run(shell, [mounted(services.keys, script)], { cwd: folder, env: { ...process.env, ...environment } });
   return ["cluster.key", "admin.key"].map((name) => readFileSync(join(folder, name), "utf8").trim());
 }
 
@@ -43,8 +46,8 @@ const replaced = (text, pairs) =>
     return result.replaceAll(from, to);
   }, text);
 
-function node(name, folder, ports) {
-  const service = services[name];
+function node(name, folder, ports, override = {}) {
+  const service = { ...services[name], ...override };
   const [, flag, path] = service.command;
   const file = join(folder, `${name}.toml`);
   const config = replaced(readFileSync(mounted(service, path), "utf8"), [
@@ -57,14 +60,14 @@ function node(name, folder, ports) {
     ...names.map((peer) => [`${peer}:3002`, `127.0.0.1:${ports[peer].mesh}`]),
   ]);
   writeFileSync(file, config);
-  return new Node(name, [flag, file, "--node", service.hostname], ports[name], {}, starling());
+  return new Node(name, [flag, file, "--node", service.hostname], ports[name], service.environment ?? {}, starling());
 }
 
-function startProxy(folder, ports) {
+function startProxy(folder, ports, tls = "") {
   const [program, ...flags] = services.proxy.entrypoint;
   const file = join(folder, "haproxy.cfg");
   const config = replaced(readFileSync(mounted(services.proxy, flags.pop()), "utf8"), [
-    ["bind :3000", `bind 127.0.0.1:${ports.proxy.client}`],
+    ["bind :3000", `bind 127.0.0.1:${ports.proxy.client} ${tls}`],
     ["bind :3001", `bind 127.0.0.1:${ports.proxy.admin}`],
     // Independent of this machine's name servers and of its limit of open files.
     ["parse-resolv-conf", `nameserver unused 127.0.0.1:${ports.proxy.mesh}`],
@@ -129,4 +132,35 @@ test("three nodes become healthy and serve clients and the API through the proxy
 
   await nodes[2].stop("SIGKILL");
   await until(async () => (await health(nodes[0], folder)) === EXIT_UNHEALTHY, WAIT_MS, () => "a failed check");
+});
+
+test("with compose.workers.yaml, the worker's key opens a link, and the application gets its pages' requests", async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), "starling-compose-"));
+  const app = createServer(({ headers }, response) => response.end(headers["x-forwarded-proto"])).listen(0, "127.0.0.1").unref();
+  await once(app, "listening");
+  const variables = { WORKER_KEY: "0123456789abcdef".repeat(4), UPSTREAM: `http://127.0.0.1:${app.address().port}` };
+  const added = parse(readFileSync(source("compose.workers.yaml"), "utf8").replace(/\$\{(\w+).*\}/g, (_, name) => variables[name])).services;
+  await generateKeys(folder, added.keys.environment);
+  const free = await freePorts(names.length + 1);
+  const ports = Object.fromEntries([...names, "proxy"].map((name, index) => [name, free[index]]));
+  const nodes = names.map((name) => node(name, folder, ports, added[name]));
+  t.after(async () => {
+    await Promise.all(nodes.map((each) => each.stop("SIGKILL")));
+    rmSync(folder, { recursive: true, force: true });
+  });
+  await Promise.all(nodes.map((each) => each.start()));
+  const { cert, key } = issue("localhost");
+  const proxy = startProxy(folder, ports, `ssl crt ${saved(cert + key)}`);
+  t.after(() => proxy.kill("SIGKILL"));
+
+  const { STARLING_URL, STARLING_KEY } = added.worker.environment;
+  const admin = replaced(STARLING_URL, [["proxy:3001", `127.0.0.1:${ports.proxy.admin}`]]);
+  await until(() => fetch(`${admin}/readyz`).then(({ ok }) => ok, () => false), WAIT_MS, () => "the proxy to listen");
+  const headers = { connection: "Upgrade", upgrade: "starling-worker/1", authorization: `Bearer ${STARLING_KEY}` };
+  const link = get(`${admin}/api/workers/link`, { headers });
+  const [reply] = await Promise.race([once(link, "upgrade"), once(link, "response")]);
+  reply.socket.destroy();
+  assert.equal(reply.statusCode, 101);
+  const [page] = await once(https.get(`https://127.0.0.1:${ports.proxy.client}`, { ca: cert, servername: "localhost" }), "response");
+  assert.equal((await page.toArray()).join(""), "https");
 });

@@ -1,7 +1,7 @@
 // permessage-deflate and gzip with real clients. The bytes that a client's TCP socket has read show what was compressed.
 
 import assert from "node:assert/strict";
-import { createHash } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 import { constants, deflateRawSync, gunzipSync } from "node:zlib";
@@ -208,6 +208,44 @@ describe("compression", () => {
       assert.equal(await closed, 1009);
       assert.equal(await node.metric("starling_rejected_total", { reason }), 1);
       await until(() => node.log.some((line) => line.includes("refused") && line.includes(reason)), WAIT_MS, () => "the log line");
+    }
+  });
+
+  test("the limit applies to the size before compression, also where that makes a message larger", async () => {
+    const join = (size) => '421["room:join",{"room":"limit"}'.padEnd(size - 1) + "]";
+    const stored = { perMessageDeflate: { zlibDeflateOptions: { level: 0 } } };
+    for (const compress of [true, false]) {
+      const { ws, next, closed } = await connected(node.url, stored);
+      ws.send(join(1_000_000), { compress });
+      await next("431");
+      ws.send(join(1_000_001), { compress });
+      assert.equal(await closed, 1009);
+    }
+  });
+
+  test("a message may continue after final blocks, and refer to what they held", async () => {
+    const [room, data] = [freshRoom(), randomBytes(10_000).toString("hex").repeat(5)];
+    const member = await connect(node.url, WEBSOCKET);
+    await join(member, room);
+    const [list, { ws }] = [received(member, "m"), await connected(node.url)];
+    const message = Buffer.from(`42${JSON.stringify(["room:publish", { room, event: "m", args: [data] }])}`);
+    const part = (from, to) => deflateRawSync(message.subarray(from, to), { dictionary: message.subarray(0, from) });
+    const parts = [part(0, 10), part(10, 25_000), part(25_000, 70_000), part(70_000, -5), flushed(message.subarray(-5))];
+    ws._socket.write(frame(0xc1, Buffer.concat(parts)));
+    await gets(list, 1);
+    assert.equal(list[0], data);
+    ws.terminate();
+  });
+
+  test("is declined for Safari and iOS 15.0 to 15.3", async () => {
+    const agent = (system, product) => `Mozilla/5.0 (${system}) AppleWebKit/605.1.15 (KHTML, like Gecko) ${product}`;
+    const mac = (version) => agent("Macintosh; Intel Mac OS X 10_15_3", `Version/${version} Safari/605.1.15`);
+    const webView = (version) => agent(`iPhone; CPU iPhone OS ${version} like Mac OS X`, "Mobile/15E148");
+    const broken = [mac("15.0"), mac("15.3"), webView("15_0"), webView("15_3_1")];
+    for (const name of [...broken, mac("14.1.2"), mac("15.4"), mac("15.10"), webView("15_4"), webView("16_1")]) {
+      const { ws } = await open(node.url, { headers: { "user-agent": name } });
+      assert.equal(ws.extensions, broken.includes(name) ? "" : "permessage-deflate", name);
+      ws.terminate();
     }
   });
 

@@ -99,6 +99,57 @@ test("a deletion holds when an older export is restored beside newer ones", asyn
   await converges(nodes[2], deleted, [3]);
 });
 
+for (const size of [100, 3]) {
+  test(`reads from a moved position report a gap after a restart, with a history of ${size}`, async (t) => {
+    const { nodes } = await start(t, 3, { STARLING_STORE__HISTORY__SIZE: `${size}` });
+    const [[first, ...late], rooms] = [nodes, range(0, 40).map(freshRoom)];
+    await publish(first, rooms, range(0, 4));
+    await replicated(first, rooms);
+    await all(nodes, "stop");
+    await first.start();
+    const positions = await publish(first, rooms, [4]);
+    await all(late, "start");
+    await converges(first, rooms, range(0, 5).slice(-size));
+    await replicated(first, rooms);
+    await all(nodes, "stop");
+    await all(nodes, "start");
+    let moved = 0;
+    for (const [at, { epoch, offset }] of positions.entries()) {
+      const read = (query) => call(first, `rooms/${rooms[at]}/history?${query}`);
+      if ((await read("limit=1")).items[0].offset === offset) continue;
+      moved += 1;
+      // The four merged messages had the offsets that follow.
+      for (const from of range(offset, offset + 5).map((since) => `epoch=${epoch}&since=${since}`)) {
+        assert.deepEqual([(await read(from)).gap, (await read(`${from}&reverse=true`)).gap], [true, true], from);
+      }
+    }
+    assert.ok(moved > 0);
+  });
+}
+
+test("a newer disk is merged after the other data directories were copied back", async (t) => {
+  const { nodes, directory } = await start(t, 3);
+  const [[newer, ...restored], rooms] = [nodes, range(0, 30).map(freshRoom)];
+  await publish(newer, rooms, [1]);
+  await replicated(newer, rooms);
+  await all(nodes, "stop");
+  for (const path of restored.map(directory)) cpSync(path, `${path}-copy`, { recursive: true });
+  await all(nodes, "start");
+  await replicated(newer, rooms);
+  await publish(newer, rooms, [2]);
+  // After this handover, both remaining nodes hold every room.
+  await restored[0].stop();
+  await all([newer, restored[1]], "stop");
+  for (const path of restored.map(directory)) {
+    rmSync(path, { recursive: true });
+    cpSync(`${path}-copy`, path, { recursive: true });
+  }
+  await all(restored, "start");
+  await publish(restored[0], rooms, [3]);
+  await newer.start();
+  await converges(newer, rooms, [1, 2, 3]);
+});
+
 for (const size of [1, 3]) {
   test(`data directories that are copied back repeat no position in a cluster of ${size}`, async (t) => {
     const { nodes, directory } = await start(t, size);

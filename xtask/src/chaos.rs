@@ -89,13 +89,13 @@ pub(crate) fn short() -> Result<Count> {
     Ok(sum)
 }
 
-/// The `--kinds` argument of `chaos operations` that lists every kind of step. The rolling restart comes while there
+/// The `--kinds` argument of `chaos operations` that lists every single operation. The rolling restart comes while there
 /// are three nodes instead of five, which keeps it short.
 const EVERY_OPERATION: &str = "restart,crash,full-stop,new-disk,rolling-restart,full-stop-grow,scale-down,scale-up";
 
 /// The arguments of the short scenarios. The time limits are relaxed for debug builds on a busy machine. The kill
 /// scenario is skipped unless the nodes replicate.
-const SHORT: [&[&str]; 6] = [
+const SHORT: [&[&str]; 7] = [
     &["form", "--three-max", "6000", "--five-max", "10000"],
     &["kill", "--rounds", "3", "--copies", "2", "--pause-max", "6000", "--rate", "150"],
     &["scale", "--pause-max", "6000", "--rate", "100"],
@@ -122,6 +122,7 @@ const SHORT: [&[&str]; 6] = [
     ],
     &["sessions", "--rounds", "1", "--clients", "60", "--rooms", "10", "--official", "0", "--back-max", "6000"],
     &["operations", "--history", "2MB", "--rooms", "20", "--patience", "60", "--kinds", EVERY_OPERATION],
+    &["operations", "--history", "2MB", "--rooms", "20", "--kinds", "double-crash,full-disk,flip-index,delete"],
 ];
 
 fn rounds(chaos: &mut Command, kind: &str) -> Result<Count> {

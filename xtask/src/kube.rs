@@ -8,6 +8,7 @@ mod chart;
 mod compare;
 mod isolation;
 mod lint;
+mod options;
 mod pod;
 mod render;
 
@@ -33,7 +34,8 @@ const TWINS: [(&str, &str); 4] = [
     ),
 ];
 /// The installations that are rendered for one namespace.
-const NEIGHBOURS: [&str; 5] = ["unrenamed", "prefix", "suffix", "release blue", "release with workers"];
+const NEIGHBOURS: [&str; 7] =
+    ["unrenamed", "prefix", "suffix", "c-workers", "d-workers", "release blue", "release with workers"];
 
 /// Rendered objects, by the name of their installation.
 type Installations = BTreeMap<String, Vec<Value>>;
@@ -76,6 +78,7 @@ pub(crate) fn run() -> Result<Count> {
     let neighbours = NEIGHBOURS.map(|name| installations[name].as_slice());
     report.add("one namespace", 1, isolation::crossed_selectors(&neighbours));
     chart::check(&mut report)?;
+    options::check(&renderer, &installations, &mut report)?;
     if !report.findings.is_empty() {
         bail!("{} findings in the chart and the manifests:\n{}", report.findings.len(), report.findings.join("\n"));
     }
@@ -96,6 +99,10 @@ fn render_all(renderer: &Renderer) -> Result<Installations> {
     ];
     for (name, fields) in overlays {
         all.insert(name.to_owned(), renderer.overlay(name, "overlays/complete", fields)?);
+    }
+    for prefix in ["c-", "d-"] {
+        let (name, fields) = (format!("{prefix}workers"), json!({"components": shared, "namePrefix": prefix}));
+        all.insert(name.clone(), renderer.overlay(&name, "overlays/workers", fields)?);
     }
     let [kustomized, chart] = renderer.guide()?;
     let others = [

@@ -110,6 +110,10 @@ enum Command {
     DamageStore(store::Damage),
     /// Write 10 GB into a store in unpaced bursts; checks max_bytes, and reports usable share, open time and memory.
     StoreBurst(store::Burst),
+    /// Back up 2 GB from three nodes and restore it to five, under load; checks every message and the memory.
+    BackupRestore(store::Backup),
+    /// Measure the rate and the latency of publishes with and without a sync before the acknowledgement.
+    SyncCost,
     /// Measure the server's memory per idle client.
     Idle(idle::Options),
     /// The WebSocket cases of the Autobahn suite against the client port; the last line counts them.
@@ -152,7 +156,9 @@ fn main() -> ExitCode {
         Command::Plant(options) => inject::command(&options),
         Command::KillStore(options) => store::kill(&options),
         Command::DamageStore(options) => store::damage(&options),
+        Command::BackupRestore(options) => store::backup(&options),
         Command::StoreBurst(options) => store::burst(&options),
+        Command::SyncCost => install::run_release_script("sync_cost.mjs", &[]),
         Command::Idle(options) => idle::command(&options),
         Command::Autobahn(options) => autobahn::command(&options),
         Command::Joins(options) => trials::joins(&options),

@@ -1,7 +1,7 @@
-//! `cargo xtask kill-store`, `damage-store` and `store-burst`: tests of the store's guarantees on real processes.
+//! `cargo xtask kill-store`, `damage-store`, `store-burst` and `backup-restore`: trials of the store on real processes.
 //!
 //! The scripts in `xtask/e2e` kill a node and damage its files, and the `burst` example of `persistence` drives a store
-//! directly. This file builds and runs them. `cargo xtask test` runs short forms of all three.
+//! directly. This file builds and runs them. `cargo xtask test` runs short forms of all four.
 //!
 //! Invariant: it uses `dist` binaries, because a debug build is too slow to have many messages in flight when it is
 //! killed.
@@ -40,6 +40,27 @@ pub(crate) struct Burst {
     /// Run only this part.
     #[arg(long, value_parser = ["bursts", "share", "restart"])]
     only: Option<String>,
+}
+
+/// Options of `cargo xtask backup-restore`.
+#[derive(Args)]
+pub(crate) struct Backup {
+    /// The size of the history. The trial needs five times as much disk space.
+    #[arg(long, default_value_t = 2_000)]
+    megabytes: u32,
+
+    /// The size of a message.
+    #[arg(long, default_value_t = 20_000)]
+    bytes: u32,
+
+    /// The number of rooms.
+    #[arg(long, default_value_t = 500)]
+    rooms: u32,
+}
+
+/// Moves history from three nodes to five under load. Returns true if every message arrived intact.
+pub(crate) fn backup(&Backup { megabytes, bytes, rooms }: &Backup) -> Result<bool> {
+    install::run_release_script("backup_restore.mjs", &[("megabytes", megabytes), ("bytes", bytes), ("rooms", rooms)])
 }
 
 /// Writes bursts into a store as fast as possible. Returns true if the store never hung and its files stayed within

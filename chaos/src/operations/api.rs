@@ -4,7 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
 use crate::http;
 
@@ -41,6 +43,17 @@ impl Api {
             addresses[turn.checked_rem(addresses.len()).context("no node is ready")?]
         };
         http::request(address, "POST /api/batch", self.key.as_deref(), &format!("[{}]", calls.join(",")), limit).await
+    }
+
+    /// Sends one call, and repeats it while it is refused temporarily; returns its result.
+    pub(super) async fn call(&self, call: &str, limit: Duration) -> Result<Value> {
+        let began = Instant::now();
+        loop {
+            let [reply]: [Value; 1] = serde_json::from_str(&self.batch(&[call.to_owned()], limit).await?)?;
+            let Some(code) = reply["code"].as_str() else { return Ok(reply) };
+            ensure!(is_temporary(code) && began.elapsed() < limit, "{call} was refused: {reply}");
+            sleep(RETRY_PAUSE).await;
+        }
     }
 }
 

@@ -7,14 +7,14 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use bytesize::ByteSize;
-use rustix::process::Signal;
+use anyhow::{Result, bail, ensure};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
 use tokio::time::{Instant, sleep};
 
 use super::api::Api;
+use super::disk::{Disk, SCRUB_TIME};
 use super::throttle::Throttle;
-use super::usage::{self, Usage};
+use super::usage::Usage;
 use crate::cluster::Cluster;
 use crate::http;
 use crate::status::Report;
@@ -66,11 +66,13 @@ impl Nodes {
         self.throttle.limit(share);
     }
 
-    /// Starts nodes without waiting for them. A `binary` also applies to all later starts.
-    pub(super) fn start(&mut self, nodes: &[usize], binary: Option<&Path>) -> Result<()> {
-        if let Some(binary) = binary {
-            self.cluster.set_binary(binary)?;
-        }
+    /// Sets the binary of the nodes that start from now on.
+    pub(super) fn set_binary(&mut self, binary: &Path) -> Result<()> {
+        self.cluster.set_binary(binary)
+    }
+
+    /// Starts nodes without waiting for them.
+    pub(super) fn start(&mut self, nodes: &[usize]) -> Result<()> {
         for &node in nodes {
             self.cluster.start(node)?;
             self.throttle.add(self.cluster.pid(node)?);
@@ -104,13 +106,23 @@ impl Nodes {
         Ok(())
     }
 
-    /// Deletes the data directory of a stopped node, if it has one.
-    pub(super) fn erase(&self, node: usize) -> Result<()> {
-        let dir = self.cluster.data_dir(node);
-        if dir.exists() {
-            std::fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
-        }
+    /// Makes a node's writes fail or succeed again. Unlike a small volume, a file size limit needs no privileges.
+    pub(super) fn set_full(&self, node: usize, is_full: bool) -> Result<()> {
+        let inherited = getrlimit(Resource::Fsize);
+        let limit = if is_full { Rlimit { current: Some(0), ..inherited } } else { inherited };
+        prlimit(Some(self.cluster.pid(node)?), Resource::Fsize, limit)?;
         Ok(())
+    }
+
+    /// Waits for the scrub, and until no node has a damaged message. Returns the number of repairs.
+    pub(super) async fn repaired(&self) -> Result<f64> {
+        sleep(SCRUB_TIME).await;
+        let began = Instant::now();
+        while self.cluster.metric("starling_store_damaged_messages").await? > 0.0 {
+            ensure!(began.elapsed() < self.timeout, "messages were not repaired in {:?}", self.timeout);
+            sleep(REPORT_POLL).await;
+        }
+        self.cluster.metric("starling_store_repaired_messages_total").await
     }
 
     /// Waits until a started node is ready, and sends it requests from then on.
@@ -192,7 +204,7 @@ impl Nodes {
         Usage::of(self.cluster.pid(node)?)
     }
 
-    pub(super) fn disk(&self, node: usize) -> ByteSize {
-        ByteSize(usage::disk_bytes(&self.cluster.data_dir(node)))
+    pub(super) fn disk(&self, node: usize) -> Disk {
+        Disk::new(self.cluster.data_dir(node))
     }
 }

@@ -1,15 +1,15 @@
-//! The steps of a run, as data: which nodes stop, how, which disks are erased, and which nodes start.
+//! The steps of a run, as data: which nodes stop, how, what happens to their disks, and when they start.
 //!
 //! Invariants: a plan depends only on the seed and the requested kinds; between steps the first three or the first five
 //! nodes run, as in a StatefulSet.
 
-use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 
+use super::action::{Action, Change};
 use crate::rng::Rng;
 
 /// The number of nodes at the start and after a scale down.
@@ -17,7 +17,7 @@ pub(super) const SMALL: usize = 3;
 /// The number of nodes after a scale up.
 pub(super) const LARGE: usize = 5;
 
-/// What an operator does in one step.
+/// What happens in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Kind {
     /// SIGTERM to one node, which starts again.
@@ -36,26 +36,42 @@ pub(super) enum Kind {
     FullStop,
     /// SIGTERM to all three nodes at once; five start.
     FullStopGrow,
+    /// SIGKILL to two nodes at once, which return one after the other.
+    DoubleCrash,
+    /// SIGTERM or SIGKILL to all nodes, which return late and in any order.
+    LateDisks,
+    /// One node returns with an old copy of its data directory.
+    OldCopy,
+    /// All nodes return with old copies, which were taken together or one after the other.
+    Restore,
+    /// Bits flip in messages on every disk.
+    FlipBodies,
+    /// Bits flip in one node's catalog or segment logs.
+    FlipIndex,
+    /// The disks of some or all nodes are full for a while.
+    FullDisk,
+    /// History is deleted while one node is down.
+    Delete,
 }
 
 impl Kind {
-    pub(super) const ALL: [Kind; 8] = [
-        Kind::Restart,
-        Kind::Crash,
-        Kind::NewDisk,
-        Kind::ScaleUp,
-        Kind::ScaleDown,
-        Kind::RollingRestart,
-        Kind::FullStop,
-        Kind::FullStopGrow,
-    ];
+    pub(super) fn all() -> &'static [Kind] {
+        Kind::value_variants()
+    }
+
+    /// The kinds from `DoubleCrash` on.
+    pub(super) fn faults() -> &'static [Kind] {
+        &Kind::all()[Kind::DoubleCrash as usize..]
+    }
+
+    /// The number of nodes before and after the step, if it changes that number.
+    fn scales(self) -> Option<(usize, usize)> {
+        let up = matches!(self, Kind::ScaleUp | Kind::FullStopGrow).then_some((SMALL, LARGE));
+        up.or((self == Kind::ScaleDown).then_some((LARGE, SMALL)))
+    }
 
     fn is_possible_with(self, nodes: usize) -> bool {
-        match self {
-            Kind::ScaleUp | Kind::FullStopGrow => nodes == SMALL,
-            Kind::ScaleDown => nodes == LARGE,
-            Kind::Restart | Kind::Crash | Kind::NewDisk | Kind::RollingRestart | Kind::FullStop => true,
-        }
+        self.scales().is_none_or(|(before, _)| before == nodes)
     }
 
     /// The name on the command line.
@@ -71,48 +87,14 @@ pub(super) struct Step {
     pub(super) changes: Vec<Change>,
 }
 
-/// One change, made while the cluster can safely lose a node. The fields are applied in declaration order.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Change {
-    /// The nodes that stop, all at once.
-    pub(super) stop: Vec<usize>,
-    /// Whether the nodes in `stop` get SIGKILL instead of SIGTERM.
-    pub(super) kill: bool,
-    pub(super) pause: Duration,
-    /// The nodes whose data directories are deleted.
-    pub(super) erase: Vec<usize>,
-    /// The binary of the nodes that start from now on.
-    pub(super) binary: Option<PathBuf>,
-    /// The nodes that start, all at once.
-    pub(super) start: Vec<usize>,
-}
-
-impl Change {
-    fn restart(nodes: Vec<usize>) -> Change {
-        Change { stop: nodes.clone(), start: nodes, ..Change::default() }
-    }
-}
-
-impl fmt::Display for Change {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let action = |verb: &str, nodes: &[usize]| {
-            let names: String = nodes.iter().map(|node| format!(" gw-{node}")).collect();
-            (!nodes.is_empty()).then(|| format!("{verb}{names}"))
-        };
-        let actions = [
-            action(if self.kill { "SIGKILL" } else { "SIGTERM" }, &self.stop),
-            (!self.pause.is_zero()).then(|| format!("wait {} ms", self.pause.as_millis())),
-            action("erase", &self.erase),
-            action(if self.binary.is_some() { "start the new binary on" } else { "start" }, &self.start),
-        ];
-        f.write_str(&actions.into_iter().flatten().collect::<Vec<_>>().join(", "))
-    }
-}
-
-/// The steps that restart each of the first three nodes with `binary`.
+/// The steps that restart each of the first three nodes with `binary`. History is deleted before each.
 pub(super) fn upgrade(binary: &Path) -> Vec<Step> {
-    let change = |node| Change { binary: Some(binary.to_owned()), ..Change::restart(vec![node]) };
-    (0..SMALL).map(|node| Step { name: "upgrade".to_owned(), changes: vec![change(node)] }).collect()
+    let step = |node| {
+        let mut change = Change::restart(&[node], [Action::Upgrade(binary.to_owned())]);
+        change.actions.insert(0, Action::Delete(node as u64));
+        Step { name: "upgrade".to_owned(), changes: vec![change] }
+    };
+    (0..SMALL).map(step).collect()
 }
 
 /// Makes the steps for a cluster that starts with three nodes.
@@ -127,9 +109,8 @@ impl Planner {
         Planner { rng: Rng::new(seed), nodes: SMALL }
     }
 
-    /// Random steps. Kinds are drawn without replacement for as long as a remaining one is possible, so the first eight
-    /// steps include every kind.
-    pub(super) fn random(mut self, count: usize) -> Vec<Step> {
+    /// Random steps. Kinds are drawn without replacement for as long as a remaining one is possible.
+    pub(super) fn random(mut self, kinds: &[Kind], count: usize) -> Vec<Step> {
         let (mut steps, mut unused) = (Vec::new(), Vec::new());
         while steps.len() < count {
             let possible: Vec<Kind> =
@@ -139,7 +120,7 @@ impl Planner {
                     unused.retain(|other| *other != kind);
                     steps.push(self.step(kind));
                 }
-                None => unused = Kind::ALL.to_vec(),
+                None => unused = kinds.to_vec(),
             }
         }
         steps
@@ -157,27 +138,100 @@ impl Planner {
     }
 
     fn step(&mut self, kind: Kind) -> Step {
-        let all: Vec<usize> = (0..self.nodes).collect();
-        let extra: Vec<usize> = (SMALL..LARGE).collect();
-        let one = vec![self.rng.pick(&all).copied().unwrap_or(0)];
+        let changes = self.changes(kind);
+        self.nodes = kind.scales().map_or(self.nodes, |(_, after)| after);
+        Step { name: kind.name(), changes }
+    }
+
+    fn changes(&mut self, kind: Kind) -> Vec<Change> {
+        use Action::{AwaitRepairs, Erase, FlipBodies, FlipIndex, Kill, Start, Stop};
+        let mut all: Vec<usize> = (0..self.nodes).collect();
+        all.sort_by_cached_key(|_| self.seed());
+        let (one, extra) = (vec![all[0]], (SMALL..LARGE).collect::<Vec<_>>());
         // Vary the downtime, so that a node restarts sometimes before the others have declared it down, and sometimes
         // after.
-        let pause = Duration::from_millis(self.rng.between(0, 3_000));
-        let coin = self.rng.between(0, 2) == 1;
+        let pause = self.wait(0, 3);
         // A node that was scaled down returns either with its stale disk or with an empty one.
-        let erase = if coin { extra.clone() } else { Vec::new() };
-        let changes = match kind {
-            Kind::Restart => vec![Change { pause, ..Change::restart(one) }],
-            Kind::Crash => vec![Change { kill: true, pause, ..Change::restart(one) }],
-            Kind::NewDisk => vec![Change { kill: coin, pause, erase: one.clone(), ..Change::restart(one) }],
-            Kind::ScaleUp => vec![Change { erase, start: extra, ..Change::default() }],
-            Kind::ScaleDown => vec![Change { stop: extra, ..Change::default() }],
-            Kind::RollingRestart => all.iter().rev().map(|node| Change::restart(vec![*node])).collect(),
-            Kind::FullStop => vec![Change::restart(all)],
-            Kind::FullStopGrow => vec![Change { stop: all, erase, start: (0..LARGE).collect(), ..Change::default() }],
+        let erase = self.coin().then(|| Erase(extra.clone()));
+        let change = match kind {
+            Kind::Restart => Change::restart(&one, [pause]),
+            Kind::Crash => Change::keeping_positions([Kill(one.clone()), pause, Start(one)]),
+            Kind::NewDisk => Change::keeping_positions([self.end(&one), pause, Erase(one.clone()), Start(one)]),
+            Kind::ScaleUp => Change::keeping_positions(erase.into_iter().chain([Start(extra)])),
+            Kind::ScaleDown => Change::keeping_positions([Stop(extra)]),
+            Kind::RollingRestart => return all.chunks(1).map(|node| Change::restart(node, [])).collect(),
+            Kind::FullStop => Change::restart(&all, []),
+            Kind::FullStopGrow => {
+                Change::keeping_positions([Stop(all)].into_iter().chain(erase).chain([Start((0..LARGE).collect())]))
+            }
+            Kind::DoubleCrash => Change::merging([Kill(all[..2].to_vec())].into_iter().chain(self.late(&all[..2]))),
+            Kind::LateDisks => Change::merging([self.end(&all), Start(one)].into_iter().chain(self.late(&all[1..]))),
+            Kind::OldCopy => return self.old_copy(&all),
+            Kind::Restore => return self.restore(&all),
+            Kind::FlipBodies => {
+                let flip = FlipBodies(all.clone(), self.seed());
+                Change::keeping_positions([Stop(all.clone()), flip, Start(all), AwaitRepairs])
+            }
+            Kind::FlipIndex => Change::keeping_positions([self.end(&one), FlipIndex(all[0], self.seed()), Start(one)]),
+            Kind::FullDisk => self.full_disk(&all),
+            Kind::Delete => Change::keeping_positions([self.end(&one), self.delete(), pause, Start(one)]),
         };
-        self.nodes = changes.iter().fold(self.nodes, |nodes, change| nodes - change.stop.len() + change.start.len());
-        Step { name: kind.name(), changes }
+        vec![change]
+    }
+
+    /// Starts the nodes one by one, often after the others have stopped waiting for them and have deleted history.
+    fn late(&mut self, nodes: &[usize]) -> Vec<Action> {
+        let start = |node: &usize| {
+            [Some(self.wait(0, 9)), self.coin().then(|| self.delete()), Some(Action::Start(vec![*node]))]
+        };
+        nodes.iter().flat_map(start).flatten().collect()
+    }
+
+    /// The old copy either joins the running cluster, or is the first to start after a full stop.
+    fn old_copy(&mut self, all: &[usize]) -> Vec<Change> {
+        let (one, others) = all.split_at(1);
+        let mut copy = Change::restart(one, [Action::Copy(one.to_vec())]);
+        copy.actions.push(self.delete());
+        let (back, start) = (Action::CopyBack(one.to_vec()), Action::Start(one.to_vec()));
+        if self.coin() {
+            return vec![copy, Change::keeping_positions([self.end(one), back, start])];
+        }
+        vec![copy, Change::merging([self.end(all), back, start].into_iter().chain(self.late(others)))]
+    }
+
+    fn restore(&mut self, all: &[usize]) -> Vec<Change> {
+        let groups = all.chunks(if self.coin() { all.len() } else { 1 });
+        let copies = groups.map(|nodes| Change::restart(nodes, [Action::Copy(nodes.to_vec())]));
+        let back = Change::merging([self.end(all), Action::CopyBack(all.to_vec()), Action::Start(all.to_vec())]);
+        copies.chain([back]).collect()
+    }
+
+    fn full_disk(&mut self, all: &[usize]) -> Change {
+        let full = &all[..self.rng.pick(&[1, 2, all.len()]).copied().unwrap_or(1)];
+        // With more full disks, the cluster may refuse a deletion.
+        let delete = (full.len() == 1).then(|| self.delete());
+        let free = [self.wait(2, 8), Action::Free(full.to_vec())];
+        Change::keeping_positions([Action::Fill(full.to_vec())].into_iter().chain(delete).chain(free))
+    }
+
+    fn end(&mut self, nodes: &[usize]) -> Action {
+        if self.coin() { Action::Kill(nodes.to_vec()) } else { Action::Stop(nodes.to_vec()) }
+    }
+
+    fn wait(&mut self, from_seconds: u64, to_seconds: u64) -> Action {
+        Action::Wait(Duration::from_millis(self.rng.between(from_seconds * 1_000, to_seconds * 1_000)))
+    }
+
+    fn delete(&mut self) -> Action {
+        Action::Delete(self.seed())
+    }
+
+    fn coin(&mut self) -> bool {
+        self.rng.between(0, 2) == 1
+    }
+
+    fn seed(&mut self) -> u64 {
+        self.rng.between(0, u64::MAX)
     }
 }
 
@@ -187,30 +241,43 @@ mod tests {
 
     use super::*;
 
+    fn random(seed: u64, count: usize) -> Vec<Step> {
+        Planner::new(seed).random(Kind::all(), count)
+    }
+
     #[test]
-    fn the_first_eight_steps_of_every_seed_include_every_kind() {
+    fn the_first_steps_of_every_seed_include_every_kind() {
         for seed in 0..200 {
-            let names: BTreeSet<String> = Planner::new(seed).random(8).into_iter().map(|step| step.name).collect();
-            assert_eq!(names, Kind::ALL.into_iter().map(Kind::name).collect(), "seed {seed}");
+            let names: BTreeSet<String> = random(seed, Kind::all().len()).into_iter().map(|step| step.name).collect();
+            assert_eq!(names, Kind::all().iter().map(|kind| kind.name()).collect(), "seed {seed}");
         }
     }
 
     #[test]
     fn the_seed_determines_the_plan() {
-        assert_eq!(Planner::new(7).random(30), Planner::new(7).random(30));
-        assert_ne!(Planner::new(7).random(30), Planner::new(8).random(30));
+        assert_eq!(random(7, 30), random(7, 30));
+        assert_ne!(random(7, 30), random(8, 30));
     }
 
     #[test]
     fn no_plan_destroys_more_than_the_cluster_is_guaranteed_to_survive() {
         for seed in 0..50 {
             let mut running: BTreeSet<usize> = (0..SMALL).collect();
-            for change in Planner::new(seed).random(40).into_iter().flat_map(|step| step.changes) {
-                let disks_lost = change.erase.iter().filter(|node| running.contains(node)).count();
-                assert!(disks_lost <= 1 && (!change.kill || change.stop.len() == 1), "{change}");
-                assert!(change.stop.iter().all(|node| running.remove(node)), "{change}");
-                assert!(change.erase.iter().all(|node| !running.contains(node)), "{change}");
-                assert!(change.start.iter().all(|node| running.insert(*node)), "{change}");
+            for change in random(seed, 40).into_iter().flat_map(|step| step.changes) {
+                let before = running.clone();
+                for action in &change.actions {
+                    if let Action::Kill(nodes) | Action::Erase(nodes) | Action::CopyBack(nodes) = action {
+                        let lost = nodes.iter().filter(|node| before.contains(node)).count();
+                        assert!(lost <= 1 || !change.keeps_positions, "{change}");
+                    }
+                    if let Action::Stop(nodes) | Action::Kill(nodes) = action {
+                        assert!(nodes.iter().all(|node| running.remove(node)), "{change}");
+                    } else if let Action::Start(nodes) = action {
+                        assert!(nodes.iter().all(|node| running.insert(*node)), "{change}");
+                    } else if let Action::Erase(nodes) | Action::Copy(nodes) | Action::CopyBack(nodes) = action {
+                        assert!(nodes.iter().all(|node| !running.contains(node)), "{change}");
+                    }
+                }
                 assert!([SMALL, LARGE].contains(&running.len()), "{change}");
             }
         }

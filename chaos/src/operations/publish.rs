@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
+use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep};
 
 use super::api::{self, Api, RETRY_PAUSE};
@@ -46,11 +47,13 @@ pub(super) struct Publisher<'a> {
     api: &'a Api,
     workload: &'a Workload,
     ledger: &'a RefCell<Ledger>,
+    /// A deletion excludes publishes, so that the ledger knows which messages it covers.
+    turn: RwLock<()>,
 }
 
 impl<'a> Publisher<'a> {
     pub(super) fn new(api: &'a Api, workload: &'a Workload, ledger: &'a RefCell<Ledger>) -> Publisher<'a> {
-        Publisher { api, workload, ledger }
+        Publisher { api, workload, ledger, turn: RwLock::new(()) }
     }
 
     /// Publishes the initial history as fast as the cluster accepts it.
@@ -84,8 +87,20 @@ impl<'a> Publisher<'a> {
         try_join_all((0..WORKERS).map(worker)).await.map(drop)
     }
 
+    /// Deletes the history of the rooms.
+    pub(super) async fn delete(&self, rooms: impl Iterator<Item = usize>) -> Result<()> {
+        let _turn = self.turn.write().await;
+        let delete = |room| async move {
+            self.api.call(&format!(r#"{{"method":"forget","params":{{"room":"r{room}"}}}}"#), RETRY_LIMIT).await?;
+            self.ledger.borrow_mut().delete(room);
+            Ok(())
+        };
+        try_join_all(rooms.map(delete)).await.map(drop)
+    }
+
     /// Publishes the next message of each room, and returns when all are acknowledged.
     async fn publish(&self, rooms: &[usize]) -> Result<()> {
+        let _turn = self.turn.read().await;
         let began = Instant::now();
         let mut pending = rooms.to_vec();
         loop {

@@ -12,10 +12,12 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::api::{self, Api, RETRY_PAUSE};
-use super::ledger::{Findings, History, Item, Ledger, note_epoch};
+use super::findings::{Fault, Findings};
+use super::ledger::{History, Item, Ledger, note_epoch};
 use super::publish::EVENT;
 use super::workload::Workload;
 
@@ -76,7 +78,7 @@ impl RoomRead {
         note_epoch(&mut self.history.epochs, epoch);
         self.history.gap |= page.gap;
         for ReplyItem { offset, epoch, event, args: Arguments(sequence, body) } in &page.items {
-            note_epoch(&mut self.history.epochs, epoch);
+            note_epoch(&mut self.history.item_epochs, epoch);
             let intact = *event == EVENT && body == workload.body(self.room, *sequence);
             self.history.items.push(Item { sequence: *sequence, offset: *offset, intact });
         }
@@ -94,6 +96,8 @@ pub(super) struct ReadBack {
     pub(super) messages: usize,
     /// Reads of a page that a node refused temporarily.
     pub(super) refusals: usize,
+    /// Reads from positions whose messages have moved.
+    pub(super) outdated: usize,
     pub(super) findings: Findings,
 }
 
@@ -127,7 +131,31 @@ impl<'a> Reader<'a> {
         while self.next_room.get() < rooms {
             let first = self.next_room.replace(self.next_room.get() + batch);
             let begin = |room| RoomRead::new(room, self.ledger.borrow().acknowledged(room));
-            self.read((first..rooms.min(first + batch)).map(begin).collect()).await?;
+            let batch = first..rooms.min(first + batch);
+            self.read(batch.clone().map(begin).collect()).await?;
+            for room in batch {
+                self.read_outdated(room).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that reads in both directions report a gap from a position whose message has moved.
+    async fn read_outdated(&self, room: usize) -> Result<()> {
+        let calls = self.ledger.borrow().outdated_position(room).map(|(epoch, since)| {
+            [false, true].map(|reverse| {
+                let params =
+                    json!({"room": format!("r{room}"), "limit": 1, "epoch": epoch, "since": since, "reverse": reverse});
+                json!({"method": "history", "params": params}).to_string()
+            })
+        });
+        for call in calls.into_iter().flatten() {
+            let page = self.api.call(&call, self.timeout).await?;
+            let mut result = self.result.borrow_mut();
+            result.outdated += 1;
+            if page["gap"] != true {
+                result.findings.add(Fault::Misled, room, format_args!("{call}"));
+            }
         }
         Ok(())
     }
@@ -172,7 +200,7 @@ impl<'a> Reader<'a> {
         for mut read in reads.extract_if(.., |read| read.finished) {
             read.history.items.reverse();
             result.messages += read.history.items.len();
-            self.ledger.borrow().check(read.room, &read.history, &mut result.findings);
+            self.ledger.borrow_mut().check(read.room, &read.history, &mut result.findings);
         }
         let all_refused = replies.iter().all(|reply| reply.epoch.is_none());
         Ok(replies.first().filter(|_| all_refused).map(|reply| format!("{}: {}", reply.code, reply.message)))
@@ -181,7 +209,7 @@ impl<'a> Reader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     use super::*;
 

@@ -11,7 +11,8 @@ use anyhow::Result;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::api::Api;
-use super::ledger::{Fault, Ledger};
+use super::findings::Fault;
+use super::ledger::Ledger;
 use super::publish::Publisher;
 use super::read::{ReadBack, Reader};
 use super::workload::Workload;

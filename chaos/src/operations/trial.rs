@@ -4,7 +4,7 @@
 //! first step until the last read-back, which therefore covers every message of the run.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,16 +13,23 @@ use bytesize::ByteSize;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
+use super::action::{Action, Change};
 use super::api::Api;
-use super::ledger::Ledger;
+use super::ledger::{Ledger, Mark};
 use super::nodes::{Moment, Nodes};
-use super::plan::{Change, LARGE, SMALL, Step};
+use super::plan::{LARGE, SMALL, Step};
 use super::publish::Publisher;
 use super::read::{ReadBack, Reader};
 use super::workload::Workload;
+use crate::rng::Rng;
 
-/// Resident memory by node.
-type Memory = BTreeMap<usize, ByteSize>;
+/// A crash of several nodes may lose what was acknowledged in this time before it: 250 ms, and a margin for busy machines.
+const UNWRITTEN: Duration = Duration::from_millis(500);
+/// A deletion covers one room in this many, and at most this many rooms.
+const DELETED_ROOMS: usize = 30;
+/// How long deleted messages may stay in the files, and how often those are searched.
+const ERASURE_LIMIT: Duration = Duration::from_secs(60);
+const ERASURE_POLL: Duration = Duration::from_secs(10);
 
 /// The state of one run of `chaos operations` or `chaos upgrade`.
 pub(super) struct Trial {
@@ -32,13 +39,15 @@ pub(super) struct Trial {
     timeout: Duration,
     read_at_end: bool,
     completed: Cell<usize>,
+    /// When the existing copies of data directories were taken.
+    copies: RefCell<Vec<Mark>>,
 }
 
 impl Trial {
     /// Creates a trial. With `read_at_end`, the history is read only after the last step.
     pub(super) fn new(workload: Workload, api: Rc<Api>, timeout: Duration, read_at_end: bool) -> Trial {
         let ledger = RefCell::new(Ledger::new(workload.rooms()));
-        Trial { workload, ledger, api, timeout, read_at_end, completed: Cell::new(0) }
+        Trial { workload, ledger, api, timeout, read_at_end, completed: Cell::new(0), copies: RefCell::default() }
     }
 
     /// How many steps have passed. Publishing the initial history counts as one.
@@ -56,14 +65,15 @@ impl Trial {
         }
         let stop = Cell::new(false);
         let operate = async {
-            let outcome = self.steps(&mut nodes, steps).await;
+            let outcome = self.steps(&mut nodes, &publisher, steps).await;
             stop.set(true);
             outcome
         };
         tokio::try_join!(publisher.load(&stop), operate)?;
         self.read_back(&nodes, "at the end").await?;
+        self.check_erasure(&nodes).await?;
         nodes.stop(&nodes.running(), false).await.context("the final stop")?;
-        (0..LARGE).try_for_each(|node| nodes.erase(node))?;
+        (0..LARGE).try_for_each(|node| nodes.disk(node).erase())?;
         self.completed.set(steps.len() + 1);
         Ok(())
     }
@@ -74,7 +84,7 @@ impl Trial {
         let total = ByteSize(workload.fill_bytes()).display().si();
         println!("fill: {messages} messages of {bytes} bytes in {rooms} rooms, {total}");
         let first: Vec<usize> = (0..SMALL).collect();
-        nodes.start(&first, None)?;
+        nodes.start(&first)?;
         try_join_all(first.iter().map(|node| nodes.ready(*node))).await?;
         nodes.safe().await?;
         let began = nodes.now()?;
@@ -82,12 +92,12 @@ impl Trial {
         let published = began.time.elapsed();
         let safe = nodes.safe().await?;
         println!("    published in {:.1} s; {}", published.as_secs_f64(), cost(began, safe));
-        print_nodes(nodes, &Memory::new(), &Memory::new())
+        print_nodes(nodes)
     }
 
     /// Runs the steps, checking the history before each unless `read_at_end` is set. The caller checks it after the
     /// last step.
-    async fn steps(&self, nodes: &mut Nodes, steps: &[Step]) -> Result<()> {
+    async fn steps(&self, nodes: &mut Nodes, publisher: &Publisher<'_>, steps: &[Step]) -> Result<()> {
         for (number, Step { name, changes }) in (1..).zip(steps) {
             if !self.read_at_end {
                 self.read_back(nodes, "when safe").await?;
@@ -95,61 +105,136 @@ impl Trial {
             self.completed.set(number);
             println!("step {number} of {}: {name}", steps.len());
             for change in changes {
-                self.change(nodes, change).await.with_context(|| format!("step {number}, {name}"))?;
+                self.change(nodes, publisher, change).await.with_context(|| format!("step {number}, {name}"))?;
             }
         }
         Ok(())
     }
 
     /// Applies a change and waits until the cluster can safely lose a node again.
-    async fn change(&self, nodes: &mut Nodes, change: &Change) -> Result<()> {
+    async fn change(&self, nodes: &mut Nodes, publisher: &Publisher<'_>, change: &Change) -> Result<()> {
         nodes.still_safe().await?;
         println!("  {change}");
-        let before = change.stop.iter().map(|node| Ok((*node, nodes.usage(*node)?.resident)));
-        let before = before.collect::<Result<Memory>>()?;
         let (began, acknowledged) = (nodes.now()?, self.ledger.borrow().total());
-        nodes.stop(&change.stop, change.kill).await?;
-        let mut times = Vec::new();
-        if !change.stop.is_empty() {
-            times.push(format!("stopped in {:.1} s", began.time.elapsed().as_secs_f64()));
+        for action in &change.actions {
+            self.act(nodes, publisher, action, change.keeps_positions).await.with_context(|| action.to_string())?;
         }
-        let read_at_once = nodes.running().is_empty() && !self.read_at_end;
-        sleep(change.pause).await;
-        change.erase.iter().try_for_each(|node| nodes.erase(*node))?;
-        let started = Instant::now();
-        nodes.start(&change.start, change.binary.as_deref())?;
+        if !change.keeps_positions {
+            self.ledger.borrow_mut().allow_moves();
+        }
+        let cost = cost(began, nodes.safe().await?);
+        println!("    {cost}; {} publishes acknowledged", self.ledger.borrow().total() - acknowledged);
+        print_nodes(nodes)
+    }
 
-        let nodes = &*nodes;
-        let recover = async {
-            let ready = |&node| async move {
-                nodes.ready(node).await?;
-                anyhow::Ok((node, nodes.usage(node)?.resident))
-            };
-            let at_ready: Memory = try_join_all(change.start.iter().map(ready)).await?.into_iter().collect();
-            if !change.start.is_empty() {
-                times.push(format!("ready in {:.1} s", started.elapsed().as_secs_f64()));
+    /// Performs an action, and records in the ledger what it means for the history.
+    async fn act(
+        &self,
+        nodes: &mut Nodes,
+        publisher: &Publisher<'_>,
+        action: &Action,
+        keeps_positions: bool,
+    ) -> Result<()> {
+        match action {
+            Action::Stop(which) => {
+                let began = Instant::now();
+                nodes.stop(which, false).await?;
+                println!("    stopped in {:.1} s", began.elapsed().as_secs_f64());
             }
-            times.push(cost(began, nodes.safe().await?));
-            println!(
-                "    {}; {} publishes acknowledged",
-                times.join("; "),
-                self.ledger.borrow().total() - acknowledged
-            );
-            print_nodes(nodes, &before, &at_ready)
+            Action::Kill(which) if which.len() == 1 => nodes.stop(which, true).await?,
+            Action::Kill(which) => {
+                let written = self.ledger.borrow().mark();
+                sleep(UNWRITTEN).await;
+                nodes.stop(which, true).await?;
+                self.ledger.borrow_mut().allow_loss(&written);
+            }
+            Action::Start(which) => self.start(nodes, which, keeps_positions).await?,
+            Action::Wait(time) => sleep(*time).await,
+            Action::Upgrade(binary) => nodes.set_binary(binary)?,
+            Action::Erase(which) => which.iter().try_for_each(|node| nodes.disk(*node).erase())?,
+            Action::Copy(which) => {
+                self.copies.borrow_mut().push(self.ledger.borrow().mark());
+                for node in which {
+                    nodes.disk(*node).copy().await?;
+                }
+            }
+            Action::CopyBack(which) => {
+                which.iter().try_for_each(|node| nodes.disk(*node).copy_back())?;
+                let copies = self.copies.take();
+                if let Some((first, last)) = copies.first().zip(copies.last()).filter(|_| which.len() > 1) {
+                    self.ledger.borrow_mut().roll_back(first, last);
+                }
+            }
+            Action::FlipBodies(which, seed) => {
+                let mut rng = Rng::new(*seed);
+                let flips = which.iter().map(|node| nodes.disk(*node).flip_bodies(*node, &mut rng));
+                let flips = flips.sum::<Result<usize>>()?;
+                ensure!(flips > 0, "found no message to damage");
+                println!("    flipped {flips} bits");
+            }
+            Action::FlipIndex(node, seed) => nodes.disk(*node).flip_index(&mut Rng::new(*seed))?,
+            Action::AwaitRepairs => println!("    {} messages repaired", nodes.repaired().await?),
+            Action::Fill(which) => which.iter().try_for_each(|node| nodes.set_full(*node, true))?,
+            Action::Free(which) => which.iter().try_for_each(|node| nodes.set_full(*node, false))?,
+            Action::Delete(seed) => {
+                let (mut rng, mut rooms) = (Rng::new(*seed), (0..self.workload.rooms()).collect::<Vec<_>>());
+                rooms.sort_by_cached_key(|_| rng.between(0, u64::MAX));
+                rooms.truncate(rooms.len().div_ceil(DELETED_ROOMS).min(DELETED_ROOMS));
+                publisher.delete(rooms.into_iter()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn start(&self, nodes: &mut Nodes, which: &[usize], keeps_positions: bool) -> Result<()> {
+        let read_at_once = keeps_positions && nodes.running().is_empty() && !self.read_at_end;
+        let began = Instant::now();
+        nodes.start(which)?;
+        let nodes = &*nodes;
+        let ready = |&node| async move {
+            nodes.ready(node).await?;
+            let (seconds, memory) = (began.elapsed().as_secs_f64(), nodes.usage(node)?.resident);
+            println!("    gw-{node} ready in {seconds:.1} s with memory {memory}");
+            anyhow::Ok(())
         };
         // After all nodes were stopped, read as soon as the first is ready. It may refuse reads, but must not return
         // incomplete history.
         let read = async { if read_at_once { self.read_back(nodes, "right after the start").await } else { Ok(()) } };
-        tokio::try_join!(recover, read).map(drop)
+        tokio::try_join!(try_join_all(which.iter().map(ready)), read).map(drop)
+    }
+
+    /// Waits until the first message of each deleted room has left the files of every running node.
+    async fn check_erasure(&self, nodes: &Nodes) -> Result<()> {
+        let texts = |is_deleted: bool| -> BTreeSet<String> {
+            let rooms = (0..self.workload.rooms()).filter(|room| self.ledger.borrow().is_deleted(*room) == is_deleted);
+            rooms.map(|room| format!(r#",0,"{:.40}"#, self.workload.body(room, 0))).collect()
+        };
+        // Two rooms can begin with the same body.
+        let deleted: Vec<String> = texts(true).difference(&texts(false)).cloned().collect();
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        let began = Instant::now();
+        for node in nodes.running() {
+            while let Some(file) = nodes.disk(node).find(&deleted).await? {
+                ensure!(began.elapsed() < ERASURE_LIMIT, "{file} holds a deleted message after {ERASURE_LIMIT:?}");
+                sleep(ERASURE_POLL).await;
+            }
+        }
+        println!("  {} deleted rooms are erased after {:.1} s", deleted.len(), began.elapsed().as_secs_f64());
+        Ok(())
     }
 
     /// Reads and checks all history, and prints the verdict.
     async fn read_back(&self, nodes: &Nodes, when: &str) -> Result<()> {
         let began = Instant::now();
         let reader = Reader::new(&self.api, &self.workload, &self.ledger, self.timeout);
-        let ReadBack { messages, refusals, findings } = nodes.watching(reader.read_all()).await?;
+        let ReadBack { messages, refusals, outdated, findings } = nodes.watching(reader.read_all()).await?;
         let (seconds, verdict) = (began.elapsed().as_secs_f64(), if findings.is_empty() { "intact" } else { "WRONG" });
-        println!("  read back {when}: {verdict}; {messages} messages in {seconds:.1} s, {refusals} reads retried");
+        println!(
+            "  read back {when}: {verdict}; {messages} messages in {seconds:.1} s, {refusals} reads retried, \
+             {outdated} from outdated positions"
+        );
         ensure!(findings.is_empty(), "{findings}");
         Ok(())
     }
@@ -162,14 +247,10 @@ fn cost(began: Moment, safe: Moment) -> String {
     format!("safe after {:.1} s and {:.1} CPU s", time.as_secs_f64(), cpu.as_secs_f64())
 }
 
-/// Prints the memory and disk usage of every running node, with its memory before its stop and when it became ready.
-fn print_nodes(nodes: &Nodes, before: &Memory, at_ready: &Memory) -> Result<()> {
+/// Prints the memory and disk usage of every running node.
+fn print_nodes(nodes: &Nodes) -> Result<()> {
     for node in nodes.running() {
-        let earlier =
-            |memory: &Memory, when| memory.get(&node).map(|size| format!("{size} {when}, ")).unwrap_or_default();
-        let (before, at_ready) = (earlier(before, "before the stop"), earlier(at_ready, "when ready"));
-        let (memory, disk) = (nodes.usage(node)?.resident, nodes.disk(node));
-        println!("    gw-{node}: memory {before}{at_ready}{memory} when safe; disk {disk}");
+        println!("    gw-{node}: memory {}, disk {}", nodes.usage(node)?.resident, nodes.disk(node).size());
     }
     Ok(())
 }

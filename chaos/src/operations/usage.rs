@@ -1,6 +1,5 @@
-//! A node's resource usage: CPU time and memory from Linux's `/proc`, and the size of its files.
+//! A node's resource usage: CPU time and memory from Linux's `/proc`.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -36,16 +35,6 @@ impl Usage {
         let resident = ByteSize::kib(resident.unwrap_or("0").trim().parse().ok()?);
         Some(Usage { exited: *fields.first()? == "Z", cpu: TICK * (ticks(14)? + ticks(15)?), resident })
     }
-}
-
-/// The total length of the files below `path`. Files that a running node deletes meanwhile count as empty.
-pub(super) fn disk_bytes(path: &Path) -> u64 {
-    let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => disk_bytes(&entry.path()),
-        Ok(metadata) => metadata.len(),
-        Err(_) => 0,
-    };
-    std::fs::read_dir(path).into_iter().flatten().flatten().map(size).sum()
 }
 
 #[cfg(test)]

@@ -20,7 +20,8 @@ spec:
     - host: {{ required "ingress.enabled needs ingress.host" .host | quote }}
       http:
         paths:
-          - path: {{ ($.Values.config.socketio).path | default "/socket.io/" | quote }}
+          {{- $path := ($.Values.config.socketio).path | default "/socket.io/" }}
+          - path: {{ empty ($.Values.config.server).upstream | ternary $path "/" | quote }}
             pathType: Prefix
             backend:
               service:

@@ -41,5 +41,13 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
+    {{- if and (.Values.config.server).upstream .Values.workers.port }}
+    - to:
+        - podSelector:
+            matchLabels: {{- include "starling.workerSelector" . | nindent 14 }}
+      ports:
+        - port: {{ .Values.workers.port }}
+          protocol: TCP
+    {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}

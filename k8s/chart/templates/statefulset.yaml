@@ -1,15 +1,16 @@
 {{- /* k8s/base/statefulset.yaml gives the reasons for these settings. */ -}}
 {{- $name := include "starling.name" . -}}
 {{- /*
-Kubernetes resets `replicas` to 1 when a manifest stops setting it. So only a StatefulSet that was created with
-autoscaling omits the field; any other keeps its current count.
+Kubernetes resets `replicas` to 1 when a manifest stops setting it. So only a StatefulSet that was created
+without the field omits it; any other keeps its current count. `helm template` cannot see the StatefulSet, and so needs
+autoscaling.omitReplicas.
 */ -}}
 {{- $replicas := int .Values.replicas -}}
 {{- $omitReplicas := false -}}
 {{- if and .Values.autoscaling.enabled $replicas -}}
   {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-  {{- $omitReplicas = or (not $live) (dig "metadata" "annotations" "starling-replicas-omitted" "" $live) -}}
-  {{- $replicas = max (dig "spec" "replicas" 0 $live) .Values.autoscaling.minReplicas -}}
+  {{- $omitReplicas = or (and (not $live) .Values.autoscaling.omitReplicas) (dig "metadata" "annotations" "starling-replicas-omitted" "" $live) -}}
+  {{- $replicas = max (dig "spec" "replicas" (min $replicas .Values.autoscaling.maxReplicas) $live) .Values.autoscaling.minReplicas -}}
 {{- end -}}
 {{- $affinity := deepCopy .Values.affinity -}}
 {{- if .Values.requireSeparateMachines -}}
@@ -86,6 +87,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- with .Values.zoneLabel }}
+            - name: STARLING_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['{{ . }}']
+            {{- end }}
             - name: POD_IP
               valueFrom:
                 fieldRef:

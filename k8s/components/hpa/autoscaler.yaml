@@ -10,7 +10,7 @@ spec:
     apiVersion: apps/v1
     kind: StatefulSet
     name: starling
-  # Failover needs two of three votes. A new installation starts with one pod, and the autoscaler adds the others.
+  # Failover needs two of three votes.
   minReplicas: 3
   maxReplicas: 10
   metrics:

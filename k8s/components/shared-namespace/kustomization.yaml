@@ -10,7 +10,7 @@ patches:
   - target: {kind: Service, labelSelector: app.kubernetes.io/name=starling}
     patch: |-
       - {op: add, path: /spec/selector/starling-cluster, value: starling}
-  - target: {kind: PodDisruptionBudget|PodMonitor, labelSelector: app.kubernetes.io/name=starling}
+  - target: {kind: PodDisruptionBudget|PodMonitor, name: starling, labelSelector: app.kubernetes.io/name=starling}
     patch: |-
       - {op: add, path: /spec/selector/matchLabels/starling-cluster, value: starling}
   - target: {kind: NetworkPolicy, name: starling}

@@ -4,7 +4,7 @@
 //! - A view is published only if it changed: one settle time after the last change, but at most [`MAX_UNSETTLED`]
 //!   settle times after the first.
 //! - A node leaves the ring when it is down or draining, never when it is only suspected.
-//! - The table is rebuilt only when the set of owners has changed.
+//! - The table is rebuilt only when the set of owners or a zone has changed.
 
 use std::{
     sync::Arc,
@@ -13,7 +13,7 @@ use std::{
 
 use foca::{Member as Record, State};
 
-use super::Identity;
+use super::{Identity, zones::KnownZones};
 use crate::{Member, MemberState, NodeId, Table, View};
 
 /// The most that continuous changes can delay a new view, as a multiple of the debounce time `Timings::settle`.
@@ -24,20 +24,33 @@ const MAX_UNSETTLED: u32 = 5;
 pub(super) struct Roster {
     view: Arc<View>,
     settle: Duration,
+    zones: KnownZones,
     /// The times of the first and the last unpublished change.
     unsettled: Option<(Instant, Instant)>,
 }
 
 impl Roster {
     /// A roster that contains only this node.
-    pub(super) fn new(me: &Identity, settle: Duration) -> Roster {
+    pub(super) fn new(me: &Identity, zone: &str, settle: Duration) -> Roster {
         let (members, outside) = split(me, std::iter::empty());
-        let table = Arc::new(Table::build(&owners(&members)));
-        Roster { view: Arc::new(View { version: 1, members, outside, table }), settle, unsettled: None }
+        let zones = KnownZones::of(me, zone);
+        let table = Arc::new(Table::with_zones(&owners(&members), zones.of_members(members.iter())));
+        Roster { view: Arc::new(View { version: 1, members, outside, table }), settle, zones, unsettled: None }
     }
 
     pub(super) fn view(&self) -> Arc<View> {
         self.view.clone()
+    }
+
+    pub(super) fn zones(&self) -> &KnownZones {
+        &self.zones
+    }
+
+    /// Adds the zones that a peer has sent.
+    pub(super) fn add_zones(&mut self, zones: KnownZones, now: Instant) {
+        if self.zones.merge(zones) {
+            self.touch(now);
+        }
     }
 
     /// Records a membership change at `now`.
@@ -53,7 +66,8 @@ impl Roster {
 
     pub(super) fn differs<'a>(&self, me: &Identity, records: impl Iterator<Item = &'a Record<Identity>>) -> bool {
         let (members, outside) = split(me, records);
-        members != self.view.members || outside != self.view.outside
+        let zones = self.zones.of_members(members.iter().chain(&outside));
+        members != self.view.members || outside != self.view.outside || zones != *self.view.table.zones()
     }
 
     /// Ends the debounce period, and returns a new view if the membership differs from the published one.
@@ -64,12 +78,17 @@ impl Roster {
     ) -> Option<Arc<View>> {
         self.unsettled = None;
         let (members, outside) = split(me, records);
-        if members == self.view.members && outside == self.view.outside {
+        let zones = self.zones.of_members(members.iter().chain(&outside));
+        let has_same_zones = zones == *self.view.table.zones();
+        if members == self.view.members && outside == self.view.outside && has_same_zones {
             return None;
         }
         let nodes = owners(&members);
-        let table =
-            if nodes == owners(&self.view.members) { self.view.table.clone() } else { Arc::new(Table::build(&nodes)) };
+        let table = if nodes == owners(&self.view.members) && has_same_zones {
+            self.view.table.clone()
+        } else {
+            Arc::new(Table::with_zones(&nodes, zones))
+        };
         self.view = Arc::new(View { version: self.view.version + 1, members, outside, table });
         Some(self.view())
     }

@@ -134,10 +134,12 @@ impl ColdStart {
     }
 
     /// Discards the slot's saved state if the term that this node enters supersedes it.
-    pub(super) fn outdate_saved(&mut self, number: u16, entered: TermId) {
+    pub(super) fn outdate_saved(&mut self, number: u16, term: &Term, me: Incarnation) {
+        let entered = term.id;
         let is_later =
             |saved: &Saved| entered.lineage != saved.stopped.term.id.lineage || entered.number > saved.stopped.highest;
-        if self.saved.get(&number).is_some_and(is_later) {
+        // A term that names this process is later even with a lower number, as after other nodes were restored.
+        if term.triple.has(me) || self.saved.get(&number).is_some_and(is_later) {
             self.saved.remove(&number);
         }
     }

@@ -19,6 +19,7 @@ use crate::{
 
 mod disk;
 mod durable_replies;
+mod edits;
 mod liveness;
 mod outputs;
 mod pace;
@@ -30,6 +31,7 @@ mod timers;
 
 pub(crate) use disk::Disk;
 use durable_replies::DurableReplies;
+pub(crate) use durable_replies::HeldReply;
 use liveness::Liveness;
 pub(crate) use liveness::REACHABLE_WITHIN;
 pub(crate) use outputs::{Due, Outputs};
@@ -164,6 +166,12 @@ impl Context {
     /// Whether the store of every linked peer applies [`Frame::removes`].
     pub(super) fn peers_apply_removals(&self) -> bool {
         self.liveness.linked().all(|node| self.stores.applies_removals(node))
+    }
+
+    /// Whether every member, linked or not, is known to apply edits.
+    pub(super) fn members_apply_edits(&self) -> bool {
+        let is_upgraded = |node| node == self.config.node || self.stores.has_applied_removals(node);
+        self.peers_apply_removals() && self.liveness.members().all(is_upgraded)
     }
 
     /// The linked peers whose version understands [`Notice`] messages.

@@ -14,6 +14,7 @@ use super::{
     pubsub::{handle_digest, renew_lease},
     read::DeferredRequest,
     replication::{serve_page, serve_scanned},
+    scanning::{Scan, Scanner},
 };
 use crate::{
     LANES, NodeId, View,
@@ -263,6 +264,11 @@ impl Slots {
         match notice {
             Notice::Store { failed } => self.cx.stores.note_peer(from, failed),
             Notice::AppliesRemovals => self.cx.stores.note_applies_removals(from),
+            Notice::Edited { slot, .. } => {
+                if let Some(subscriber) = self.slots.subscriber_mut(slot) {
+                    subscriber.handle_edited(notice);
+                }
+            }
             Notice::Progress => self.cx.stats.progress.note_peer(),
             Notice::Holding { slot, holding } => {
                 self.cold_start.handle_holding(from, slot, holding, &self.terms, &self.cx);
@@ -293,6 +299,9 @@ impl Slots {
             }
             Ok(Request::Presence { room }) => return self.handle_presence_request(request, room),
             Ok(Request::Copy { slot, after }) => {
+                if let Some(scan) = Scan::from_request(after) {
+                    return self.serve_scan(slot, scan, Scanner::Peer(request));
+                }
                 let Slots { backfill, slots, terms, cx, .. } = self;
                 return serve_page(request, slot, after, backfill, slots, terms, cx);
             }
@@ -319,7 +328,7 @@ impl Slots {
         }
         if self.reads.is_running(read) {
             self.reader().handle_fetched(read, body, now_ms);
-        } else {
+        } else if !self.handle_page_fetched(read, body.as_ref()) {
             self.presence.handle_fetched(read, body, &mut self.cx);
         }
     }
@@ -330,6 +339,8 @@ impl Slots {
             Some(ScanPurpose::Peer(request, slot)) => serve_scanned(request, slot, scanned, &mut self.cx),
             Some(ScanPurpose::Merge(number)) => self.handle_merge_scanned(number, scanned, now, now_ms),
             Some(ScanPurpose::Sort(number)) => self.handle_sort_scanned(number, scan, scanned),
+            Some(ScanPurpose::Page(number)) => self.handle_page_scanned(number, scan, scanned),
+            Some(ScanPurpose::Ids(number)) => self.handle_ids_page(number, scanned.as_ref(), now, now_ms),
             Some(ScanPurpose::Recovery(number)) => self.handle_recovery_page(number, scanned, now, now_ms),
             None => {}
         }
@@ -337,9 +348,7 @@ impl Slots {
 
     /// Handles the store's reply to [`Effect::Confirm`](super::Effect::Confirm).
     pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
-        for ((node, _), reply) in self.cx.durable_replies.confirm(slot, id, durable, &mut self.cx.outputs) {
-            self.cx.send(node, slot, reply);
-        }
+        self.release_replies(id, durable);
         self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);
     }
 

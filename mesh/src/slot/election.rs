@@ -97,7 +97,7 @@ impl Slots {
         let Previous { role, is_parent, ended, keeps_copy } = self.terms.leave(number, &next, me);
         let missed = role.is_some() && !is_parent;
         self.backfill.end_term(number, next.triple.replica == Some(me));
-        self.cold_start.outdate_saved(number, next.id);
+        self.cold_start.outdate_saved(number, &next, me);
 
         let (slot_log, complete, missing) = match role {
             Some(Role::Owner(owner_state)) if next.triple.owner == me => {

@@ -18,13 +18,13 @@ pub(crate) use dedupe::{ID_WINDOW, RECENT_MAX};
 pub use history::{Found, History, Scanned, Want};
 pub(crate) use history::{HistoryReply, Range, RoomState, UNREACHABLE, assemble};
 pub use limits::{Limits, Retention, RetentionLimits};
-pub(crate) use merged::{MERGE_BITS, MERGED, to_merged_frame};
+pub(crate) use merged::{MERGE_BITS, MERGED, mergeable, to_merged_frame};
 pub use resume::Resume;
 pub(crate) use room_log::{RoomLog, from_memory};
 pub(crate) use shards::Shards;
-pub(crate) use slot_log::{Nodes, PublishContext, PublishOutcome, SlotLog, SlotRoom, Waiter};
+pub(crate) use slot_log::{Nodes, PublishContext, PublishOutcome, RETRY_SOON, SlotLog, SlotRoom, Waiter};
 pub(crate) use slot_map::SlotMap;
-pub(crate) use term_starts::TermStarts;
+pub(crate) use term_starts::{Skipped, TermStarts};
 
 /// Identifies a request from a shard of this node, so that the reply can be routed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -21,7 +21,7 @@ use super::{
     Scanned, Slots,
     context::{Due, ScanPurpose},
     election::{OwnerState, Role},
-    log::{MERGED, PublishContext, PublishOutcome, Waiter, to_merged_frame},
+    log::{MERGED, PublishContext, PublishOutcome, Waiter, mergeable, to_merged_frame},
     pubsub::Slot,
 };
 use crate::{NodeId, wire::message::Frame};
@@ -64,6 +64,8 @@ impl Slots {
             Some(Role::Observer(kept)) => (OwnerState::default(), kept),
             None => (OwnerState::default(), None),
         };
+        // A running copy deduplicates as it would after a failover. A scan would block the slot for no gain.
+        let knows_publishes = slot_log.is_some();
         let slot_log = slot_log.or(self.cold_start.claim(number, now, now_ms, &self.cx));
         self.backfill.cancel_request(number);
         let mut reads = owner_state.scanning_disk;
@@ -85,7 +87,7 @@ impl Slots {
                 if slot_log.is_none() {
                     self.salvage_delivered(number);
                 }
-                reads = self.cx.disk.holds(number);
+                reads = !knows_publishes && self.cx.disk.holds(number);
                 let slot_log = slot_log.unwrap_or_else(|| self.cx.disk.empty_log(number, id));
                 self.take_over(number, slot_log, Some(id), now, now_ms);
                 if reads {
@@ -141,7 +143,7 @@ impl Slots {
         let (limits, alone) = (self.cx.config.limits.clone(), self.terms.is_alone(number));
         let rules =
             PublishContext { limits: &limits, storage: Ok(()), alone, remember: true, deleted_ms: None, now, now_ms };
-        for (oseq, frame) in (base + 1..).zip(salvaged) {
+        for (oseq, frame) in (base + 1..).zip(salvaged.into_iter().filter_map(mergeable)) {
             let Some(slot_log) = self.slots.log_mut(number) else { return };
             let outcome = slot_log.publish(to_merged_frame(&frame, me, oseq, true), false, &rules);
             if let PublishOutcome::Refuse(why) = outcome {

@@ -7,6 +7,7 @@
 //! - `publish`: one publish, from the request to the reply.
 //! - `open_slots`: the table of slots, each either owned or subscribed to.
 //! - `subscriber`, `unacked`: a slot that another node owns, with its subscriptions and its forwarded publishes.
+//! - `stored_ids`: deduplication across the restart of a standalone node.
 //! - `volatile`: messages that need no order, and can bypass the owner.
 //! - `digest`: repairs subscriptions on which owner and subscriber disagree.
 //! - `occupancy`: reports rooms that become occupied or empty.
@@ -15,6 +16,7 @@ mod digest;
 mod occupancy;
 mod open_slots;
 mod publish;
+mod stored_ids;
 mod subscriber;
 mod unacked;
 mod volatile;
@@ -24,6 +26,7 @@ pub(crate) use occupancy::Occupancy;
 pub use occupancy::OccupancyChange;
 pub(crate) use open_slots::{OpenSlots, Slot};
 pub(crate) use publish::first_oseq;
+pub(crate) use stored_ids::StoredIds;
 #[cfg(test)]
 pub(crate) use subscriber::Subscription;
 pub(crate) use subscriber::{Leftovers, Stream, Subscribed, Subscriber};

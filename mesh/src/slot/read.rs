@@ -29,11 +29,13 @@ use super::{
 use crate::{
     NodeId,
     room::RoomKey,
-    wire::{message::Frame, request::Request},
+    wire::{message::Frame, notice::Notice, request::Request},
 };
 
 mod deferred;
 mod pending;
+mod position;
+mod top_up;
 
 pub(crate) use deferred::DeferredRequest;
 pub(crate) use pending::{PendingJoin, Reads};
@@ -74,6 +76,10 @@ impl Slots {
             return;
         }
         self.open(number);
+        if self.cx.disk.edits().is_recent(number, self.cx.timers.now_ms()) {
+            // The peer may have missed a notice while its subscription was broken.
+            self.cx.send(from, number, Notice::edited(room).encode());
+        }
         if !self.slots.subscribe(from, room, &mut self.cx) {
             self.terms.send_not_owner(from, number, &mut self.cx);
         }
@@ -189,7 +195,12 @@ impl Reader<'_> {
         if let Some((known, log)) = self.slots.room_view(room) {
             // Read your writes: a publisher that was just acked on another node must find its message, and only the
             // owner is sure to have it.
-            if !needs_owner && let Some(found) = from_memory(log, range.within(known)) {
+            let bounded = range.within(known);
+            let may_have_moved = position::applies(bounded, known) && log.range(0, bounded.upto + 1).len() == 0;
+            if !needs_owner
+                && !may_have_moved
+                && let Some(found) = from_memory(log, bounded)
+            {
                 return self.finish(room, requester, known, found, now_ms);
             }
             room_state = Some(known);
@@ -218,6 +229,7 @@ impl Reader<'_> {
         let Range { after, upto, lineage: of, count, newest, size, oldest_ms } = pending.range;
         let output = match self.slots.get(room.slot()) {
             Some(Slot::Owner(owner)) => {
+                let Range { after, upto, count, .. } = pending.top_up.rest(pending.range);
                 let after = after.max(floor(owner, &room, size));
                 Output::Read { read, room, after, upto, count, newest, size }
             }
@@ -236,7 +248,7 @@ impl Reader<'_> {
     /// Handles the store's reply. Frames beyond the room's retention are left out.
     fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
         let Some(mut pending) = self.reads.finish(read) else { return };
-        let (Some(mut found), Some(room_state)) = (found, pending.room_state) else {
+        let (Some(found), Some(room_state)) = (found, pending.room_state) else {
             return self.handle_read_failure(&pending);
         };
         if !self.cx.disk.is_complete(pending.room.slot())
@@ -245,16 +257,24 @@ impl Reader<'_> {
             // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
             return self.handle_read_failure(&pending);
         }
+        if let Some(page) = pending.unverified.take() {
+            let is_moved = position::has_moved(&pending, &found);
+            return self.handle_found(pending, RoomState { is_moved, ..room_state }, page, now_ms);
+        }
+        let Some(mut found) = pending.top_up.add(found, pending.range) else { return self.dispatch(pending) };
         let last = found.frames.last().map(|frame| frame.n);
         let kept_ms = self.cx.config.limits.retention_of(&pending.room).oldest_ms(now_ms);
         pending.range.oldest_ms = pending.range.oldest_ms.max(kept_ms);
         found.expire(&pending.range);
-        let is_moved = self.cx.disk.removals().contains(&pending.room, pending.range.upto.saturating_add(1));
-        let room_state = RoomState { is_moved, ..room_state };
         if let (true, true, Some(last)) = (found.more, found.frames.is_empty(), last) {
             // All these frames have expired, so read on. Each step reads past `last`, so this terminates.
             pending.range.after = last;
             return self.dispatch(pending);
+        }
+        if position::applies(pending.range, room_state) {
+            let read = self.cx.outputs.next_id();
+            self.cx.outputs.push_back(position::look_up(read, &pending));
+            return self.reads.start(read, PendingRead { unverified: Some(found), ..pending });
         }
         self.handle_found(pending, room_state, found, now_ms);
     }
@@ -313,8 +333,9 @@ impl Reader<'_> {
         let Some((room_state, log)) = self.slots.room_view(&pending.room) else {
             return self.handle_read_failure(&pending);
         };
-        if asked.lineage != room_state.lineage {
-            // The epoch changed during the read, so read again.
+        let is_reached = join.want.position().is_some_and(|(after, _)| asked.head < after && after <= room_state.head);
+        if asked.lineage != room_state.lineage || is_reached {
+            // The epoch changed during the read, or the log reached a position that the read ignored. Read again.
             return self.read_history(&pending.room, pending.requester, join.want, now_ms);
         }
         if room_state.last > pending.range.upto {
@@ -346,10 +367,9 @@ impl Reader<'_> {
         let range = want.range(self.cx.config.limits.readable_by(want, room), now_ms);
         found.expire(&range);
         found.drop_repeats();
-        let excess = found.frames.len().saturating_sub(range.count as usize);
-        if range.newest && excess > 0 {
-            found.frames.drain(..excess);
-            found.more = true;
+        if range.newest {
+            let mut places = 0..range.count;
+            found.keep_while(true, |_| places.next().is_some());
         }
         let mut history = assemble(want, range, room_state, found);
         match requester {

@@ -12,7 +12,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{Found, Scanned, Slots};
+use super::{
+    Found, Scanned, Slots,
+    election::{OwnerState, Role},
+    replication::accept_store_loss,
+};
 
 mod copying;
 mod plan;
@@ -43,6 +47,35 @@ impl Slots {
             self.continue_sort(number);
         }
         self.start_sorts();
+    }
+
+    /// Takes the place of the tick on a standalone node, where only a restore leaves slots unsorted.
+    pub(super) fn sweep_sorting(&mut self) {
+        if self.cx.liveness.table().is_none() {
+            let open = self.slots.logs().map(|(number, _)| number);
+            let unsorted: Vec<u16> = open.filter(|number| !self.cx.disk.is_sorted(*number)).collect();
+            unsorted.iter().for_each(|number| self.assume_sole_term(*number));
+            self.tick_sorting(&unsorted);
+        }
+    }
+
+    /// Sorts an unsorted slot without waiting for further frames.
+    pub(super) fn sort_soon(&mut self, number: u16) {
+        if self.slots.is_owned(number) && self.cx.timers.now().is_some() {
+            self.assume_sole_term(number);
+            self.cx.disk.end_quiet_time(number);
+            self.sorting.waiting.insert(number);
+            self.start_sorts();
+        }
+    }
+
+    /// Gives a slot of a standalone node a term until its sort ends, because the term's state holds the waiting
+    /// requests.
+    fn assume_sole_term(&mut self, number: u16) {
+        if let Some(term) = self.seats(number).term.filter(|_| !self.terms.contains(number)) {
+            self.terms.assume(number, term, Role::Owner(OwnerState::default()));
+            accept_store_loss(number, &self.slots, &mut self.cx);
+        }
     }
 
     /// Takes the next steps of the slot's sort, if one is running.
@@ -85,6 +118,11 @@ impl Slots {
         }
     }
 
+    /// Whether an owned slot may have merged messages that a sort has yet to put in order.
+    pub(super) fn awaits_sort(&self, number: u16) -> bool {
+        !self.cx.disk.is_sorted(number) && self.cx.stores.is_attached() && self.cx.peers_apply_removals()
+    }
+
     fn start_sorts(&mut self) {
         while self.sorting.running.len() < SORTS_MAX
             && let Some(number) = self.sorting.waiting.pop_first()
@@ -111,6 +149,9 @@ impl Slots {
             owner_state.sort = None;
             self.commit_tail(number, self.cx.timers.now_ms());
             self.publish_held(number, now, self.cx.timers.now_ms());
+        }
+        if self.cx.liveness.table().is_none() {
+            self.terms.forget(number);
         }
     }
 

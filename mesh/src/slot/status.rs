@@ -32,7 +32,8 @@ pub struct Census {
     /// Slots that this node owns.
     pub owned: u32,
     /// Slots whose history could be lost if one node fails: owned slots without two durable copies, replicated slots
-    /// whose owner is gone, and slots with frames on this disk that no owner has.
+    /// whose owner is gone, and slots with frames on this disk that no owner has. An owned slot also counts until
+    /// the history that it has merged is sorted.
     pub single_copy: u32,
     /// Slots for which this node is an in-sync replica, ready to take over.
     pub replica_in_sync: u32,
@@ -70,7 +71,7 @@ impl Slots {
         let mut census = Census { single_copy: self.count_unreplicated(), ..Census::default() };
         for (number, _) in self.slots.logs() {
             census.owned += 1;
-            census.single_copy += u32::from(!self.terms.has_two_copies(number, &self.cx));
+            census.single_copy += u32::from(!self.terms.has_two_copies(number, &self.cx) || self.awaits_sort(number));
         }
         for (_, state) in self.terms.iter() {
             match &state.role {
@@ -84,6 +85,23 @@ impl Slots {
             }
         }
         census
+    }
+
+    /// Counts the owned slots that are not in three zones, or have yet to move. It is 0 on a node without a zone. Like
+    /// [`Slots::census`], it visits every slot.
+    pub fn zone_unsafe(&self) -> usize {
+        let Some(table) = self.cx.liveness.table().filter(|table| table.zone(self.cx.config.node).is_some()) else {
+            return 0;
+        };
+        let is_unsafe = |(number, state): &(&u16, &TermState)| {
+            let ReplicaSet { owner, replica, witness } = state.term.triple;
+            let nodes = [Some(owner), replica, witness].map(|member| Some(member?.node));
+            let zones = nodes.map(|node| table.zone(node?));
+            let is_spread = matches!(zones, [Some(a), Some(b), Some(c)] if a != b && b != c && a != c);
+            let has_all_votes = state.term.triple.members().all(|member| self.cx.liveness.is_member(member));
+            !(is_spread && has_all_votes && nodes == table.triple(**number))
+        };
+        self.terms.iter().filter(|(_, state)| state.as_owner().is_some()).filter(is_unsafe).count()
     }
 
     /// Counts the slots for which the cluster still relies on this shard. Like [`Slots::census`], it visits every slot.

@@ -21,6 +21,7 @@ use crate::{
 };
 
 mod census;
+mod editing;
 mod epochs;
 mod minority;
 mod occupancy;
@@ -57,6 +58,7 @@ struct Node {
     joining: BTreeMap<u64, RoomKey>,
     observers: presence::Observers,
     received_frames: usize,
+    scans: usize,
     /// The most frames that the store returns per page, to simulate large frames.
     page_max: usize,
     /// The number of upcoming frames to this node that find the lane full.
@@ -399,6 +401,7 @@ impl Node {
             joining: BTreeMap::new(),
             observers: presence::Observers::default(),
             received_frames: 0,
+            scans: 0,
             page_max: usize::MAX,
             refuses: 0,
             refuses_control: 0,
@@ -457,6 +460,7 @@ impl Node {
             }
             Output::Forget { slot } => self.store.retain(|frame| frame.slot != slot),
             Output::Scan { scan, slot, after } => {
+                self.scans += 1;
                 let rest = self.store.iter().filter(|frame| frame.slot == slot && frame.n > after);
                 let by_n: BTreeMap<u64, &Arc<Frame>> = rest.map(|frame| (frame.n, frame)).collect();
                 let frames = by_n.into_values().cloned().collect();

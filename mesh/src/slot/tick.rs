@@ -38,6 +38,7 @@ impl Slots {
             self.slots.sweep(sweep, now, now_ms, &mut self.cx);
             rest::audit(sweep, &mut self.terms, &mut self.cx);
             self.send_resyncs();
+            self.sweep_sorting();
         }
     }
 

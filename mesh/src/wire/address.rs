@@ -67,7 +67,7 @@ impl Address {
     pub fn peek(bytes: &Bytes) -> Result<Address, DecodeError> {
         if Notice::is(bytes) {
             return Ok(match Notice::decode(bytes)? {
-                Notice::Holding { slot, .. } => Address::Slot(slot),
+                Notice::Holding { slot, .. } | Notice::Edited { slot, .. } => Address::Slot(slot),
                 Notice::Store { .. } | Notice::Progress | Notice::AppliesRemovals => Address::Everybody,
             });
         }

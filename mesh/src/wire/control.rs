@@ -8,7 +8,7 @@
 //! identity  node u16 | generation u64 | edition u16 | flags u8 (1 = draining) | address | name len u8 | name
 //! hello     oldest u16 | newest u16 | slots u16 | lanes u8 | address of the receiver as the sender sees it | identity
 //! member    identity | incarnation u16 | state u8 (0 alive, 1 suspect, 2 down)
-//! roster    count u16 | member*
+//! roster    count u16 | member*, the sender first | zones (see `membership::zones`)
 //! ```
 
 use std::{
@@ -169,7 +169,7 @@ pub(crate) fn encode_roster<'a>(members: impl Iterator<Item = &'a Member<Identit
     buf.freeze()
 }
 
-pub(crate) fn decode_roster(mut body: Bytes) -> Result<Vec<Member<Identity>>, CodecError> {
+pub(crate) fn decode_roster(mut body: impl Buf) -> Result<Vec<Member<Identity>>, CodecError> {
     let count = get_u16(&mut body)?;
     (0..count).map(|_| get_member(&mut body)).collect()
 }

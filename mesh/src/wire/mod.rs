@@ -17,6 +17,7 @@
 pub mod address;
 pub(crate) mod control;
 pub mod direct;
+pub(crate) mod edit;
 mod error;
 pub(crate) mod fields;
 pub mod forward;
@@ -28,4 +29,5 @@ pub mod request;
 pub(crate) mod rewrite;
 pub mod sockets;
 pub mod survey;
+mod tags;
 pub mod triple;

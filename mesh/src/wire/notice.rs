@@ -5,11 +5,13 @@
 
 use bincode::{BorrowDecode, Encode};
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     message::{DecodeError, config, decode_whole},
     triple::Term,
 };
+use crate::room::RoomKey;
 
 /// First byte of a notice.
 pub(super) const KIND_NOTICE: u8 = 0x26;
@@ -26,6 +28,8 @@ pub(crate) enum Notice {
     Holding { slot: u16, holding: Holding },
     /// The sender's store applies `Frame::removes`. Sent with `Store`. Earlier versions skip it.
     AppliesRemovals,
+    /// From the owner to a subscriber: messages of the room with this hash may have been edited since it cached them.
+    Edited { slot: u16, room: u64 },
 }
 
 /// One node's stored data for a slot that has no owner.
@@ -55,6 +59,10 @@ pub(crate) struct Stopped {
 }
 
 impl Notice {
+    pub(crate) fn edited(room: &RoomKey) -> Notice {
+        Notice::Edited { slot: room.slot(), room: xxh3_64(room.as_bytes()) }
+    }
+
     pub(crate) fn is(bytes: &[u8]) -> bool {
         bytes.first() == Some(&KIND_NOTICE)
     }
@@ -87,7 +95,8 @@ mod tests {
     #[test]
     fn notices_have_fixed_bytes_and_reach_the_right_shards() {
         let holding = Holding { last: 9, complete: true, stopped: None };
-        let cases: [(Notice, &[u8], Address); 4] = [
+        let cases: [(Notice, &[u8], Address); 5] = [
+            (Notice::Edited { slot: 7, room: 9 }, &[0x26, 4, 7, 9], Address::Slot(7)),
             (Notice::AppliesRemovals, &[0x26, 3], Address::Everybody),
             (Notice::Store { failed: true }, &[0x26, 0, 1], Address::Everybody),
             (Notice::Progress, &[0x26, 1], Address::Everybody),

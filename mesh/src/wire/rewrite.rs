@@ -57,6 +57,7 @@ impl Frame {
         if self.flags & FLAG_REMOVES != 0 {
             self.except.pop();
         }
+        self.detach_revision();
         self.flags &= !(FLAG_COPY | FLAG_REMOVES | BRANCH_MAX << BRANCH_SHIFT);
         self.flags |= branch << BRANCH_SHIFT;
     }

@@ -22,6 +22,7 @@ pub(super) fn document() -> Value {
         path[call.method.as_str().to_ascii_lowercase()] = operation(call, &mut schemas, &refusal);
     }
     paths.insert(workers::LINK_PATH.to_owned(), json!({"get": workers::link_operation(&refusal)}));
+    paths.insert(workers::emitters::PATH.to_owned(), json!({"post": workers::emitters::operation(&refusal)}));
     json!({
         "openapi": "3.1.0",
         "info": {

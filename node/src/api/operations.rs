@@ -4,8 +4,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterReport, Condition, DrainOrder, DrainReport, RebalanceReport, RebalanceRequest, access::Caller,
+    ClusterReport, Condition, DrainOrder, DrainReport, RebalanceReport, RebalanceRequest,
+    access::Caller,
     refusal::ApiError,
+    zones::{Survey, ZoneReport},
 };
 
 /// No parameters.
@@ -13,9 +15,20 @@ use super::{
 #[serde(deny_unknown_fields)]
 pub(super) struct Nothing {}
 
+/// The cluster as one node sees it.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ClusterReport")]
+pub(crate) struct ClusterStatus {
+    #[serde(flatten)]
+    pub(crate) report: ClusterReport,
+    #[serde(flatten)]
+    pub(crate) zones: ZoneReport,
+}
+
 /// `GET /api/cluster`
-pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterReport, ApiError> {
-    Ok(caller.state.cluster.cluster().await)
+pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterStatus, ApiError> {
+    let (report, survey) = tokio::join!(caller.state.cluster.cluster(), Survey::take(caller.state.node.context()));
+    Ok(ClusterStatus { zones: survey.report(&report), report })
 }
 
 /// The response of `POST /api/cluster/bootstrap`.

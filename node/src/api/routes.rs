@@ -22,8 +22,9 @@ use tokio::time::timeout;
 use super::{
     BoxFuture,
     access::Caller,
+    backup,
     body::BodyReader,
-    operations, publish,
+    edits, operations, publish,
     refusal::ApiError,
     response::{ApiResponse, ResponseBody},
     rights, rooms,
@@ -42,6 +43,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The calls that need no shard, and so work while the node waits for its peers.
 const SERVED_WHILE_WAITING: [&str; 5] = ["cluster", "bootstrap", "workers", "draining", "drain"];
+
+/// The admin calls that a backup or a restore makes thousands of times. Both begin with `slots`, which is logged.
+const UNLOGGED: [&str; 2] = ["scan", "restore"];
 
 /// One endpoint of the HTTP API.
 pub(super) struct Call {
@@ -100,6 +104,11 @@ calls! {
     GET "/api/rooms/{room}" "room" Read rooms::room: "Describes a room: its members, its position and the nodes that store it.";
     GET "/api/rooms/{room}/history" "history" Read rooms::history: "Reads a room's history.";
     DELETE "/api/rooms/{room}/history" "forget" Admin rooms::forget: "Deletes a room's history. The room starts a new epoch.";
+    POST "/api/history/remove" "remove" Admin edits::remove: "Removes one message from a room's history.";
+    POST "/api/history/replace" "replace" Admin edits::replace: "Replaces the event and the arguments of one message in a room's history.";
+    GET "/api/history/slots" "slots" Admin backup::slots: "Lists the slots that may have history, for a backup.";
+    POST "/api/history/scan" "scan" Admin backup::scan: "Reads a page of a slot's stored messages, for a backup.";
+    POST "/api/history/restore" "restore" Admin backup::restore: "Adds messages from a backup to a slot.";
     GET "/api/rooms/{room}/presence" "presence" Read rooms::presence: "Lists a room's presence entries.";
     GET "/api/rooms/{room}/tap" "tap" Read tap::tap: "Streams a room's events live, as one line of JSON per event.";
     GET "/api/cluster" "cluster" Read operations::cluster: "Reports the state of the cluster.";
@@ -175,7 +184,7 @@ impl Call {
     /// Checks the caller's role and runs the call with a timeout.
     pub(super) async fn invoke(&self, caller: Caller, params: RawParams) -> Result<ResponseBody, ApiError> {
         let role = caller.role.require(self.role)?;
-        if self.role == Role::Admin {
+        if self.role == Role::Admin && !UNLOGGED.contains(&self.name) {
             tracing::info!(call = self.name, key = role.as_str(), "the HTTP API was asked");
         }
         if let Some(why) = caller.state.health.waiting().filter(|_| !SERVED_WHILE_WAITING.contains(&self.name)) {

@@ -11,6 +11,7 @@ use http_body_util::BodyExt;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     time::sleep,
 };
@@ -23,7 +24,10 @@ use super::{
     refusal::ApiError,
     router,
 };
-use crate::util::{http_syntax, proxy_protocol};
+use crate::{
+    server::tls::Tls,
+    util::{http_syntax, log_limit::warn_limited, proxy_protocol},
+};
 
 /// The most concurrent connections. A further one evicts the connection that has been idle longest.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -40,6 +44,17 @@ pub type Balancers = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 /// Serves the admin port until the future is dropped. `balancers` may start a connection with a PROXY protocol header,
 /// as they do for readiness checks.
 pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balancers>) {
+    serve_with_tls(listener, state, balancers, None).await;
+}
+
+/// As [`serve`]. With `tls`, each connection may use TLS or plain HTTP, so that probes need no change and workers can
+/// switch one at a time.
+pub(crate) async fn serve_with_tls(
+    listener: TcpListener,
+    state: State,
+    balancers: Option<Balancers>,
+    tls: Option<Tls>,
+) {
     let router = router(state);
     let (table, connections) = (ConnectionTable::new(CONNECTIONS_MAX), TaskTracker::new());
     loop {
@@ -57,7 +72,7 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
                 None => sleep(PAUSE).await,
             }
         };
-        let (router, balancers) = (router.clone(), balancers.clone());
+        let (router, balancers, tls) = (router.clone(), balancers.clone(), tls.clone());
         connections.spawn(async move {
             let served = async {
                 if let Some(balancers) = balancers {
@@ -66,7 +81,7 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
                         return tracing::debug!(%error, "a connection to the admin port was refused");
                     }
                 }
-                serve_connection(stream, router, &permit).await;
+                serve_socket(stream, tls, router, &permit).await;
             };
             tokio::select! {
                 () = served => {}
@@ -77,10 +92,26 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
     }
 }
 
-/// Serves the requests of one connection.
-async fn serve_connection(stream: TcpStream, router: Router, permit: &Arc<ConnectionPermit>) {
+async fn serve_socket(tcp: TcpStream, tls: Option<Tls>, router: Router, permit: &Arc<ConnectionPermit>) {
     // Disable Nagle's algorithm, so that each line of a streamed response is sent immediately.
-    let _ = stream.set_nodelay(true);
+    let _ = tcp.set_nodelay(true);
+    let Some(tls) = tls else { return serve_connection(tcp, router, permit).await };
+    match tls.accept(tcp).await {
+        Ok(Ok(encrypted)) => serve_connection(encrypted, router, permit).await,
+        Ok(Err(plain)) => serve_connection(plain, router, permit).await,
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+            warn_limited!(%error, "a TLS handshake on the admin port failed");
+        }
+        Err(error) => tracing::debug!(%error, "a connection to the admin port ended before its first request"),
+    }
+}
+
+/// Serves the requests of one connection.
+async fn serve_connection(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    router: Router,
+    permit: &Arc<ConnectionPermit>,
+) {
     let service = service_fn(|request: hyper::Request<hyper::body::Incoming>| {
         let (mut router, guard) = (router.clone(), permit.begin_request());
         async move {

@@ -2,28 +2,35 @@
 //!
 //! | Module | Job |
 //! |---|---|
+//! | `socket` | The connection, with or without TLS |
 //! | `session` | One link from `HELLO` to its end |
 //! | `dispatch` | Passes a link's commands to the shards, within the link's budgets |
 //! | `journaling` | Numbers a link's commands, and writes them to the journal |
+//! | `vetting` | Decides which workers serve clients |
 //! | `readiness` | Keeps clients away from a node that some workers have not reached |
 //! | `directory` | The admin addresses and the workers of all nodes |
+//! | `emitters` | `POST /api/workers/emit`, for processes without clients |
+//! | `exporting` | Passes a link's commands to the Redis bridge |
 
 pub(crate) mod directory;
 mod dispatch;
+mod edits;
+pub(crate) mod emitters;
+mod exporting;
 mod journaling;
 pub(crate) mod readiness;
 mod session;
+mod socket;
+pub(crate) mod vetting;
 
 use axum::{
     extract::{Request, State as Extract},
     response::{IntoResponse, Response},
 };
 use http::{StatusCode, header};
-use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 
-use self::directory::WorkersReport;
+use self::{directory::WorkersReport, socket::LinkSocket};
 use super::{
     Shared,
     access::{Caller, CallerRole},
@@ -59,8 +66,8 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
     let (context, upgrade) = (state.node.context().clone(), hyper::upgrade::on(&mut request));
     state.node.context().workers.spawn(async move {
         // An error means that the worker disconnected before the response.
-        if let Ok(Ok(parts)) = upgrade.await.map(|upgraded| upgraded.downcast::<TokioIo<TcpStream>>()) {
-            session::serve(&context, parts.io.into_inner(), &parts.read_buf).await;
+        if let Some(socket) = upgrade.await.ok().and_then(LinkSocket::take) {
+            session::serve(&context, socket).await;
         }
     });
     let identity = [("starling-node", state.node.context().node.0), ("starling-revision", REVISION)];
@@ -69,14 +76,23 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
 }
 
 fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {
-    request.extensions().get().copied().unwrap_or(CallerRole::NONE).require_worker()?;
-    let context = state.node.context();
-    if !context.settings().extra.workers.enabled {
-        return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
-    }
+    check_caller(state, request)?;
     if request.headers().get(header::UPGRADE).is_none_or(|protocol| protocol != PROTOCOL) {
         return Err(ApiError::bad_request(format!("this node supports only the header Upgrade: {PROTOCOL}")));
     }
+    check_running(state)
+}
+
+fn check_caller(state: &Shared, request: &Request) -> Result<(), ApiError> {
+    request.extensions().get().copied().unwrap_or(CallerRole::NONE).require_worker()?;
+    if !state.node.context().settings().extra.workers.enabled {
+        return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
+    }
+    Ok(())
+}
+
+fn check_running(state: &Shared) -> Result<(), ApiError> {
+    let context = state.node.context();
     if !state.health.is(Condition::Listening) {
         return Err(Refused::new(Code::Overloaded, "this node is starting").into());
     }

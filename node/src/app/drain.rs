@@ -4,7 +4,7 @@
 //! 1. Fail readiness and announce the drain to the cluster.
 //! 2. Wait for `drain.delay`, then refuse new sessions.
 //! 3. Close the connections, spread over `drain.window`.
-//! 4. Finish the requests that are being forwarded to other nodes.
+//! 4. Finish the requests that are being forwarded to the upstream or to other nodes.
 //! 5. Wait for the slot handover.
 //!
 //! Invariants:
@@ -33,6 +33,8 @@ const DRAIN_GRACE: Duration = Duration::from_secs(3);
 const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
 /// How long forwarded requests have to finish after all connections have closed.
 const REQUESTS_MAX: Duration = Duration::from_secs(2);
+/// The same for requests to `server.upstream`. An event stream always takes this long.
+const UPSTREAM_REQUESTS_MAX: Duration = Duration::from_secs(5);
 /// How long to wait for the store's queue to empty before closing the store. Closing has a timeout of its own.
 const STORE_MAX: Duration = Duration::from_secs(5);
 /// The polling interval of the drain steps. `LOG_PAUSE` is the interval of the progress log.
@@ -48,7 +50,7 @@ pub(super) async fn leave(context: &Context) -> anyhow::Result<()> {
     with_progress_log(context, &gone, async {
         announce(context).await;
         close_connections(context).await;
-        end_requests(context).await;
+        tokio::join!(end_requests(context), end_upstream_requests(context));
         context.shutdown.update_report(|report| report.state = DrainState::HandingOver);
         if wait.until_handed_over(context).await? {
             record_slots_gone(&gone, Some(0));
@@ -192,6 +194,17 @@ async fn end_requests(context: &Context) {
             requests = context.shutdown.carried().requests(),
             "unfinished requests forwarded to other nodes are cut off"
         );
+    }
+}
+
+/// Waits for the responses of `server.upstream` to end.
+async fn end_upstream_requests(context: &Context) {
+    let (open, deadline) = (&context.metrics.upstream_open_requests, Instant::now() + UPSTREAM_REQUESTS_MAX);
+    while open.get() > 0 {
+        if Instant::now() >= deadline || context.shutdown.urgency() >= Urgency::AtOnce {
+            return tracing::warn!(requests = open.get(), "no longer waiting for requests to server.upstream");
+        }
+        sleep(STEP).await;
     }
 }
 

@@ -26,7 +26,10 @@ use protocol::{sid::Sid, socketio::Args};
 use tokio::sync::Notify;
 
 use crate::{
-    api::workers::directory,
+    api::{
+        workers::{directory, vetting::Vetting},
+        zones,
+    },
     cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
     metrics,
@@ -48,6 +51,7 @@ use crate::{
         tombstones::Tombstones,
     },
     util::{clock, mailbox},
+    worker::emitted,
 };
 
 /// The mesh event handler, which forwards each event to the mailboxes of the shards that it concerns.
@@ -166,9 +170,14 @@ impl Peers {
                 responder.answer(self.rebalancer.handle_peer(balance).encode());
             }
             Ok(Request::Facts { kind: repair::KIND, said }) => repair::serve(&self.context.store, said, responder),
+            Ok(Request::Facts { kind: emitted::KIND, said }) => {
+                self.context.workers.emitted().send(emitted::Input::Peer(body.slice_ref(said), responder));
+            }
             Ok(Request::Facts { kind, said: update }) => {
                 let known = match kind {
                     directory::KIND => directory::reply(&self.context),
+                    Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
+                    zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),

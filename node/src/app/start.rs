@@ -43,7 +43,7 @@ use crate::{
     platform,
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
-        export::Outbound,
+        export::Export,
         handler::Handler,
     },
     state::{memory, settings::Settings},
@@ -70,7 +70,7 @@ pub(super) struct Node {
     pub(super) services: Services,
     opened: Opened,
     inboxes: Inboxes,
-    outward: Option<mailbox::Receiver<Outbound>>,
+    outward: Option<mailbox::Receiver<Export>>,
     pub(super) listeners: Vec<std::net::TcpListener>,
     pub(super) mesh: Option<JoinHandle<anyhow::Result<()>>>,
     pub(super) end: StopTokens,

@@ -34,6 +34,8 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for a call that involves other nodes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
+/// The timeout for a call that can carry a message of the highest `socketio.max_payload`.
+const BULK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Everything but the unreserved characters of a URL (RFC 3986, 2.3).
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -102,6 +104,24 @@ pub(super) fn get<T: DeserializeOwned>(node: &AdminArgs, path: &str) -> Result<T
 pub(super) fn post<T: DeserializeOwned>(node: &AdminArgs, path: &str, body: &impl Serialize) -> Result<T, AdminError> {
     let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
     read(&runtime.block_on(client.post(headers, serde_json::to_vec(body)?.into()))?)
+}
+
+/// A call that is made many times over one connection, with bodies of any size.
+pub(super) struct RepeatedCall {
+    headers: HeaderMap,
+    client: Client,
+    runtime: Runtime,
+}
+
+impl RepeatedCall {
+    pub(super) fn new(node: &AdminArgs, path: &str) -> Result<RepeatedCall, AdminError> {
+        let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, BULK_TIMEOUT)?);
+        Ok(RepeatedCall { headers, client: client.with_response_bytes(mesh::MAX_MESSAGE), runtime })
+    }
+
+    pub(super) fn post<T: DeserializeOwned>(&self, body: &impl Serialize) -> Result<T, AdminError> {
+        read(&self.runtime.block_on(self.client.post(self.headers.clone(), serde_json::to_vec(body)?.into()))?)
+    }
 }
 
 /// Sends `GET path` and streams the lines of a 200 response.

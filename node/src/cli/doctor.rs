@@ -117,7 +117,7 @@ fn check_environment(loaded: &Loaded, findings: &mut Vec<Finding>) {
     let config = &loaded.config;
     let running = network::is_running(config);
     findings.extend(network::ports(config, running));
-    findings.extend(network::certificate(config));
+    findings.extend(network::certificates(config, &loaded.extra()));
     findings.extend(network::seeds(config));
     findings.extend(network::redis(config));
     findings.extend(storage::directory(config));

@@ -1,4 +1,5 @@
-//! `starling history`: exports the store of a stopped node to a file, and imports such a file.
+//! `starling history`: backs up and restores a running cluster, and exports and imports the store of a stopped node.
+//! All four use one file format.
 //!
 //! Invariants:
 //! - A store that is in use is not touched. A store that was closed cleanly is closed cleanly again, with each slot's
@@ -6,17 +7,35 @@
 //! - An export file is complete or absent: it is written under a temporary name and then renamed.
 //! - An import that fails leaves nothing behind.
 
+mod backup;
+mod cluster;
 mod export;
 mod import;
 mod input;
 mod offline;
+mod output;
+mod progress;
+mod restore;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::Args;
 use serde_json::json;
 
-use super::{Exit, HistoryArgs, HistoryCommand, print_error, print_line};
+use super::{
+    Exit, HistoryArgs, HistoryCommand,
+    admin_client::{AdminArgs, AdminError, report_error},
+    print_error, print_line,
+};
 use crate::cli::archive::Totals;
+
+#[derive(Debug, Args)]
+pub(super) struct FileArgs {
+    /// The backup; `-` for standard output or input.
+    file: PathBuf,
+    #[command(flatten)]
+    node: AdminArgs,
+}
 
 /// The summary of an export or import.
 struct Summary {
@@ -30,6 +49,8 @@ struct Summary {
 
 pub(super) fn run(command: &HistoryCommand) -> Exit {
     let (verb, to_stdout, dir, summary) = match command {
+        HistoryCommand::Backup(args) => return backup::run(args).unwrap_or_else(|error| report(args, &error)),
+        HistoryCommand::Restore(args) => return restore::run(args).unwrap_or_else(|error| report(args, &error)),
         HistoryCommand::Export { file, dir } => {
             ("exported", file.is_none(), dir, export::run(&dir.data_dir, file.as_deref()))
         }
@@ -58,6 +79,15 @@ pub(super) fn run(command: &HistoryCommand) -> Exit {
             Exit::Failed
         }
     }
+}
+
+fn report(args: &FileArgs, error: &anyhow::Error) -> Exit {
+    print_error(format_args!("error: {error}"));
+    if let Some(cause) = error.downcast_ref::<AdminError>() {
+        return report_error(&args.node, cause);
+    }
+    error.chain().skip(1).for_each(|cause| print_error(format_args!("error: {cause}")));
+    Exit::Failed
 }
 
 fn format_summary(verb: &str, dir: &HistoryArgs, summary: &Summary) -> String {

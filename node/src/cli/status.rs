@@ -8,16 +8,16 @@ use std::fmt::Write;
 
 use super::admin_client::{self, AdminArgs, AdminError};
 use super::{Exit, StatusArgs, print_line, workers};
-use crate::api::{ClusterReport, LinkState, MemberReport, OpenReport};
+use crate::api::{ClusterReport, ClusterStatus, LinkState, MemberReport, OpenReport, zones::ZoneReport};
 
 pub(super) fn run(arguments: &StatusArgs) -> Exit {
     match fetch(&arguments.ask) {
-        Ok((ready, report)) => {
+        Ok((ready, status)) => {
             let workers = workers::fetch(&arguments.ask);
-            let mut complaints = problems(&ready, &report);
+            let mut complaints = problems(&ready, &status.report);
             complaints.extend(workers.iter().flat_map(workers::Summary::problems));
             if arguments.ask.json {
-                let mut json = json(&report, &complaints);
+                let mut json = json(&status, &complaints);
                 if let Some(workers) = workers {
                     json["workers"] = serde_json::json!(workers);
                 }
@@ -26,7 +26,7 @@ pub(super) fn run(arguments: &StatusArgs) -> Exit {
                 if let Some(workers) = workers {
                     print_line(format_args!("{}\n", workers.lines().join("\n")));
                 }
-                print_line(table(&report, &complaints).trim_end());
+                print_line(table(&status.report, &status.zones, &complaints).trim_end());
             }
             if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy }
         }
@@ -49,7 +49,7 @@ impl Readiness {
 }
 
 /// Fetches the node's readiness and its view of the cluster.
-pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterReport), AdminError> {
+pub(super) fn fetch(node: &AdminArgs) -> Result<(Readiness, ClusterStatus), AdminError> {
     let response = admin_client::get_without_key(&node.admin, "/readyz")?;
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let checks = body["checks"].as_array().into_iter().flatten();
@@ -84,7 +84,7 @@ fn verdict(problems: &[String]) -> String {
     if problems.is_empty() { "HEALTHY".to_owned() } else { format!("DEGRADED: {}", problems.join("; ")) }
 }
 
-fn table(report: &ClusterReport, problems: &[String]) -> String {
+fn table(report: &ClusterReport, zones: &ZoneReport, problems: &[String]) -> String {
     let mut out = String::new();
     let widest = |cell: fn(&MemberReport) -> usize| report.members.iter().map(cell).max().unwrap_or(0);
     let (name, place) = (widest(|m| m.node.len()).max(4), widest(|m| address(m).len()).max(7));
@@ -115,6 +115,13 @@ fn table(report: &ClusterReport, problems: &[String]) -> String {
             open(|open| open.witness),
         );
     }
+    for (zone, nodes) in &zones.zones {
+        let _ = writeln!(out, "zone {zone}: {}", nodes.join(", "));
+    }
+    if !zones.zones.is_empty() {
+        let safe = zones.zone_unsafe_because.as_ref().map_or_else(|| "yes".to_owned(), |why| format!("no: {why}"));
+        let _ = writeln!(out, "safe to lose a zone: {safe}");
+    }
     let safe = match &report.unsafe_because {
         None if report.safe_to_lose_one => "yes".to_owned(),
         None => "no".to_owned(),
@@ -129,8 +136,8 @@ fn address(member: &MemberReport) -> &str {
     member.address.as_deref().unwrap_or("-")
 }
 
-fn json(report: &ClusterReport, problems: &[String]) -> serde_json::Value {
-    serde_json::json!({ "healthy": problems.is_empty(), "complaints": problems, "cluster": report })
+fn json(status: &ClusterStatus, problems: &[String]) -> serde_json::Value {
+    serde_json::json!({ "healthy": problems.is_empty(), "complaints": problems, "cluster": status })
 }
 
 #[cfg(test)]
@@ -166,7 +173,7 @@ mod tests {
     #[test]
     fn a_ready_node_with_healthy_members_and_links_is_healthy() {
         assert_eq!(problems(&Readiness::READY, &two()), Vec::<String>::new());
-        assert!(table(&two(), &[]).ends_with("HEALTHY\n"));
+        assert!(table(&two(), &ZoneReport::default(), &[]).ends_with("HEALTHY\n"));
     }
 
     #[test]
@@ -182,11 +189,14 @@ mod tests {
         report.members.iter_mut().for_each(|member| member.open = Some(OpenReport::default()));
         let safe = report.clone().summarize();
         assert_eq!(problems(&Readiness::READY, &safe), Vec::<String>::new());
-        assert!(table(&safe, &[]).contains("safe to lose a node: yes\n"));
+        assert!(table(&safe, &ZoneReport::default(), &[]).contains("safe to lose a node: yes\n"));
         report.members.truncate(2);
         let two = report.summarize();
         assert_eq!(problems(&Readiness::READY, &two), Vec::<String>::new());
-        assert!(table(&two, &[]).contains("safe to lose a node: no: it takes three nodes, and 2 answer\n"));
+        assert!(
+            table(&two, &ZoneReport::default(), &[])
+                .contains("safe to lose a node: no: it takes three nodes, and 2 answer\n")
+        );
     }
 
     #[test]
@@ -195,7 +205,7 @@ mod tests {
         report.members.push(MemberReport { left: true, ..member("node-2", 2, MemberState::Down) });
         report.members.push(member("node-3", 3, MemberState::Down));
         assert_eq!(problems(&Readiness::READY, &report), ["node-3 is down"]);
-        assert!(table(&report, &[]).contains("node-2  left  "));
+        assert!(table(&report, &ZoneReport::default(), &[]).contains("node-2  left  "));
     }
 
     #[test]
@@ -225,7 +235,7 @@ mod tests {
         let expected =
             ["the asked node is not ready", "node-1 is suspect", "the link to node-1 is down", "node-1 did not answer"];
         assert_eq!(complaints, expected);
-        let table = table(&report, &complaints);
+        let table = table(&report, &ZoneReport::default(), &complaints);
         let row = "node-1  suspect   0.1.0    10.0.0.1:3002              1            ?   1365      ?        ?        ?        ?  down 210 us";
         assert!(table.contains(row), "{table}");
         assert!(table.contains("7   1365      3        2        1        4  -\n"), "{table}");

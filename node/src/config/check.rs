@@ -7,6 +7,8 @@ mod auth;
 mod backend;
 mod bridge;
 mod namespaces;
+mod server;
+mod sync;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -20,7 +22,7 @@ use super::secret::{is_world_readable, read_key_file};
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
 use super::{Code, Config, Drain, Extra, Origin, Problem, Size};
-use crate::{config::ADMIN_UI_NAMESPACE, util::tls_pair::CertificatePair};
+use crate::config::ADMIN_UI_NAMESPACE;
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -30,6 +32,7 @@ const STOP_MARGIN: Duration = Duration::from_secs(30);
 const HISTORY_TTL_MIN: Duration = Duration::from_secs(1);
 const HISTORY_TTL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 const HISTORY_SIZE_MAX: usize = 100_000;
+const ZONE_BYTES_MAX: usize = 63;
 
 /// Appends an error for every rule that `config` breaks, and any warnings.
 pub(super) fn check(config: &Config, extra: &Extra, origins: &BTreeMap<String, Origin>, problems: &mut Vec<Problem>) {
@@ -40,13 +43,14 @@ pub(super) fn check(config: &Config, extra: &Extra, origins: &BTreeMap<String, O
     checker.page();
     auth::check(&mut checker);
     checker.listeners();
-    checker.tls();
+    server::check(&mut checker);
     checker.cluster();
     backend::check(&mut checker);
     bridge::check(&mut checker);
     checker.api_keys();
     checker.admin_ui();
     namespaces::check(&mut checker);
+    sync::check(&mut checker);
     workers::check(&mut checker);
 }
 
@@ -127,7 +131,9 @@ impl Checker<'_> {
         self.within("limits.name_bytes", &limits.name_bytes, &1, &1_024);
         self.within("limits.queue_bytes", &limits.queue_bytes, &Size(16 * KIB), &Size(GIB));
         self.within("limits.attachments", &limits.attachments, &0, &1_000);
-        self.within("limits.json_depth", &limits.json_depth, &1, &128);
+        // serde_json parses the messages for built-in rooms. The search for attachments in any message is recursive.
+        let depth_max = if self.extra.workers.enabled { 1_000 } else { 128 };
+        self.within("limits.json_depth", &limits.json_depth, &1, &depth_max);
         self.within("limits.packets_per_poll", &limits.packets_per_poll, &1, &100_000);
         self.within("limits.fragments", &limits.fragments, &1, &1_000_000);
         self.within("limits.connect_bytes", &limits.connect_bytes, &Size(KIB), &Size(1536 * KIB));
@@ -195,27 +201,6 @@ impl Checker<'_> {
         }
     }
 
-    fn tls(&mut self) {
-        match (&self.config.server.tls.cert, &self.config.server.tls.key) {
-            (None, None) => {}
-            (Some(cert), Some(key)) => {
-                if let Err(reason) = CertificatePair::read(cert, key) {
-                    let hint = "give a PEM chain and the key it was made with";
-                    self.refuse(Code::Tls, "server.tls.cert", format!("\"server.tls\": {reason}"), hint);
-                }
-                self.warn_if_world_readable("server.tls.key", key);
-            }
-            (Some(_), None) => {
-                let message = "\"server.tls.cert\" needs \"server.tls.key\"";
-                self.refuse(Code::Tls, "server.tls.cert", message, "set both, or none to serve without TLS");
-            }
-            (None, Some(_)) => {
-                let message = "\"server.tls.key\" needs \"server.tls.cert\"";
-                self.refuse(Code::Tls, "server.tls.key", message, "set both, or none to serve without TLS");
-            }
-        }
-    }
-
     fn cluster(&mut self) {
         let cluster = &self.config.cluster;
         if let Some(file) = &cluster.key_file {
@@ -232,6 +217,11 @@ impl Checker<'_> {
         if self.extra.cluster.expected_nodes > 1 && cluster.key_file.is_none() {
             let message = "\"cluster.expected_nodes\" needs \"cluster.key_file\": without it the node runs alone";
             self.refuse(Code::Cluster, "cluster.expected_nodes", message, MAKE_A_KEY);
+        }
+        let zone = &self.extra.cluster.zone;
+        if zone.len() > ZONE_BYTES_MAX || !zone.bytes().all(|byte| byte.is_ascii_graphic()) {
+            let message = format!("\"cluster.zone\" needs at most {ZONE_BYTES_MAX} ASCII characters, without spaces");
+            self.refuse(Code::Cluster, "cluster.zone", message, "");
         }
         let numbered = self.origins.contains_key("cluster.ordinal") || ordinal_of(&cluster.node).is_some();
         if !cluster.seeds.is_empty() && !numbered {

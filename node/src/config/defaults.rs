@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{
-    Admin, Auth, Backend, Bridge, Cluster, Config, Drain, History, HostInfo, Limits, Log, LogFormat, Minority,
+    Admin, Auth, Backend, Bridge, Cluster, Config, Drain, Extra, History, HostInfo, Limits, Log, LogFormat, Minority,
     Networks, Origin, Origins, Server, Size, SocketIo, Store, StoreKind, TlsFiles, Transports,
 };
 
@@ -78,13 +78,21 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
 }
 
 /// Sets the defaults that depend on other values.
-pub(super) fn apply_dependent_defaults(config: &mut Config, origins: &BTreeMap<String, Origin>, has_file: bool) {
+pub(super) fn apply_dependent_defaults(
+    config: &mut Config,
+    extra: &Extra,
+    origins: &BTreeMap<String, Origin>,
+    has_file: bool,
+) {
     let unset = |path: &str| !origins.contains_key(path);
+    if extra.workers.enabled {
+        config.limits.suit_workers(config.socketio.max_payload, origins);
+    }
     config.limits.follow_max_payload(config.socketio.max_payload, origins);
     config.development = !has_file && config.server.listen.ip().is_loopback();
     if config.development {
         if unset("server.demo") {
-            config.server.demo = config.socketio.serve_client;
+            config.server.demo = config.socketio.serve_client && extra.server.upstream.is_none();
         }
         // A browser sends cookies with requests from any page, so cookie authentication must not allow every origin.
         if unset("server.allowed_origins") && config.auth.cookie.is_none() {

@@ -7,12 +7,17 @@ use super::key::{self, KEYS, Key};
 use super::{Code, Origin, Problem, Raw};
 
 const PREFIX: &str = "STARLING_";
+/// A second variable for `cluster.zone`. Manifests use it because versions without that key ignore it.
+const ZONE: &str = "STARLING_ZONE";
 
 /// The key that a variable sets; `None` if the variable is not configuration.
 ///
 /// # Errors
 /// An error for an unknown key, or a warning for a variable that is ignored but was probably meant as configuration.
 fn key_of(name: &str) -> Result<Option<&'static Key>, Problem> {
+    if name == ZONE {
+        return Ok(key::find(KEYS, "cluster.zone"));
+    }
     let origin = Origin::Environment(name.to_owned());
     let Some(rest) = name.strip_prefix(PREFIX).filter(|rest| rest.contains("__")) else {
         let warning = |hint| Problem::new(Code::Ignored, format!("the variable {name} is ignored")).hint(hint);

@@ -21,7 +21,7 @@ use super::bridge::Channel;
 use super::namespace::{Namespace, RoomRule};
 use super::value::Setting;
 use super::workers::KeyRow;
-use super::{Config, Extra};
+use super::{Config, Extra, TlsFiles};
 
 /// One key of a table that is read into a `T`.
 pub struct Key<T: 'static = Config> {
@@ -60,6 +60,10 @@ pub(super) trait Row: Default + 'static {
 
 impl Row for KeyRow {
     const KEYS: &'static [Key<KeyRow>] = API_KEY_KEYS;
+}
+
+impl Row for TlsFiles {
+    const KEYS: &'static [Key<TlsFiles>] = CERTIFICATE_KEYS;
 }
 
 impl Row for Namespace {
@@ -151,6 +155,12 @@ keys! {
         server.tls.cert: "PEM file with the certificate chain of the client port, which then accepts only TLS.\nA changed file is \
              reloaded within seconds; open connections are not affected.";
         server.tls.key: "PEM file with the private key of the certificate.";
+        server.admin_tls.cert in extra: "PEM file with the certificate chain of the admin port, which then accepts both TLS and plain HTTP.";
+        server.admin_tls.key in extra: "PEM file with the private key of that certificate.";
+        server.admin_url in extra: "URL at which workers reach this node's admin port, such as that of a TLS proxy for this node alone.\n\
+            Workers whose own URL has another scheme use the address of `admin_listen`.";
+        server.upstream in extra: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
+            that it does not serve itself.";
 
         admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\". Sign in with a key of \
              admin.keys.";
@@ -176,6 +186,8 @@ keys! {
         cluster.seeds: "Nodes to join, as HOST:PORT. Host names are resolved again periodically.";
         cluster.expected_nodes in extra: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\
             until it reaches a majority of the cluster, or a node that already serves. 0: it serves alone after 10 s.";
+        cluster.zone in extra: "Failure zone of this node, such as \"eu-west-1a\". While every node has one, the owner, replica and\n\
+            witness of a room are in different zones, if there are enough.";
         cluster.key_file: "File with the key that all nodes share, at least 32 bytes. Without it the node runs alone.\nA file with \
              the same name plus `.previous` holds a second accepted key, for rotation.";
         cluster.presence_ghost: "How long the room members of an unreachable node stay listed. A shorter partition does not affect \
@@ -187,6 +199,8 @@ keys! {
         store.dir: "Directory of the embedded store.";
         store.max_bytes: "Maximum size of the store's files, most of which is history. The oldest history is evicted first.\nA \
              store in memory is limited to a quarter of `limits.memory_bytes`.";
+        store.sync_namespaces in extra: "Namespaces whose stored messages are acknowledged only after a sync to disk, such as\n\
+            \"/orders\", or \"/*\" for all. A power cut then loses none of them. Use the same value on all nodes.";
         store.history.size: "Maximum number of messages retained per room.";
         store.history.ttl: "Maximum age of retained messages.";
 
@@ -267,6 +281,7 @@ keys! {
         bridge.redis.mode: "\"in\": messages from Redis reach clients here. \"out\": messages from clients are published to \
              Redis.\n\"both\": servers with the Redis adapter and this cluster act as one system.";
         bridge.redis.namespaces: "Namespaces that are bridged. Empty: all that exist.";
+        bridge.redis.python_channels in extra: "Channels of python-socketio's RedisManager that are bridged in worker mode.";
         bridge.redis.commands: "Commands that Redis publishers may run on clients, in addition to emitting: \"join\", \"leave\", \
              \"disconnect\".";
 
@@ -290,6 +305,11 @@ keys! {
         workers.timeout in extra: "How long a worker may send nothing, not even its pings, before the node ends its link.";
         workers.resume_timeout in extra: "How long a node holds the connections of a worker with `resume` while no worker can take them.";
         workers.recovery_window in extra: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
+        workers.route_by in extra: "Connections with the same value share a worker: \"query:NAME\", \"cookie:NAME\", \"header:NAME\" or\n\
+            \"namespace\". Give every node the same setting.";
+        workers.client_buffer in extra: "The most output that may wait for a worker's client that keeps reading.";
+    (server.certificates): "A further certificate of the client port, for clients that request one of its names (SNI).\n\
+         All others get that of server.tls. Repeat the table for more.";
     {admin.keys}: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
          loopback only and needs no key.";
     [[bridge.redis.channels as "bridge.redis.channels"]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \
@@ -297,6 +317,14 @@ keys! {
     [[namespaces as "namespace"]]: "A namespace that clients may use. Repeat the table for more. Except in development mode (no file, loopback \
          address),\nonly the listed namespaces exist, and they allow only what is set here. Access levels: \
          \"nobody\",\n\"anonymous\" (every client), \"authenticated\", \"member\" (of the room).";
+    }
+}
+
+keys! {
+    /// Every key of a `[[server.certificates]]`.
+    CERTIFICATE_KEYS: TlsFiles {
+        cert: "PEM file with the certificate chain.";
+        key: "PEM file with its private key.";
     }
 }
 

@@ -107,6 +107,26 @@ impl Limits {
         }
     }
 
+    /// Raises the defaults above what the clients of a stock Socket.IO server send, which has none of these limits.
+    pub(super) fn suit_workers(&mut self, max_payload: Size, origins: &BTreeMap<String, Origin>) {
+        let unset = |name: &str| !origins.contains_key(&format!("limits.{name}"));
+        let counts = [
+            ("messages_per_second", &mut self.messages_per_second, 20_000),
+            ("namespaces", &mut self.namespaces, 1_000),
+            ("name_bytes", &mut self.name_bytes, 1_024),
+            ("attachments", &mut self.attachments, 1_000),
+            ("json_depth", &mut self.json_depth, 1_000),
+            ("headers", &mut self.headers, 100),
+        ];
+        counts.into_iter().filter(|(name, ..)| unset(name)).for_each(|(_, count, raised)| *count = raised);
+        if unset("bytes_per_second") {
+            self.bytes_per_second = Size(100_000_000);
+        }
+        if unset("connect_bytes") {
+            self.connect_bytes = Size(max_payload.0.clamp(self.connect_bytes.0, 1_000_000));
+        }
+    }
+
     /// Disables the per-client limits that are not set explicitly. Used in development mode, where fast scripts connect
     /// from one address.
     pub(super) fn lift(&mut self, origins: &BTreeMap<String, Origin>) {

@@ -102,7 +102,9 @@ fn flatten(values: &mut BTreeMap<String, Option<String>>, above: &str, line: &Li
         Rendered::Rows(rows) => {
             for row in rows {
                 let name = row.iter().find_map(|line| match &line.shown {
-                    Rendered::Value(literal) if matches!(line.path, "name" | "pattern" | "key_file") => Some(literal),
+                    Rendered::Value(literal) if matches!(line.path, "name" | "pattern" | "key_file" | "cert") => {
+                        Some(literal)
+                    }
                     Rendered::Value(_) | Rendered::Rows(_) => None,
                 });
                 let row_path = format!("{path}[{}]", name.map_or("", String::as_str));

@@ -9,7 +9,9 @@ use serde_json::{Map, Value, json};
 
 use super::defaults::defaults;
 use super::key::{Line, Rendered, lines};
-use super::{Admin, ApiKey, Channel, Config, Extra, HostInfo, KEYS, Loaded, Namespace, Origin, Role, RoomRule};
+use super::{
+    Admin, ApiKey, Channel, Config, Extra, HostInfo, KEYS, Loaded, Namespace, Origin, Role, RoomRule, TlsFiles,
+};
 
 /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
 pub fn show(loaded: &Loaded, origin: bool) -> String {
@@ -44,7 +46,9 @@ pub fn example() -> String {
     let key = ApiKey { role: Role::Publish, key_file: "/run/secrets/starling-backend.key".into() };
     let mut config = Config { namespaces: vec![namespace], admin: Admin { keys: vec![key], ui: false }, ..typical() };
     config.bridge.redis.channels = vec![Channel { name: "news".to_owned(), ..Channel::default() }];
-    let body = layout(&toml_lines(lines(KEYS, &config, &Extra::default())), |piece| {
+    let mut extra = Extra::default();
+    extra.server.certificates = vec![TlsFiles::default()];
+    let body = layout(&toml_lines(lines(KEYS, &config, &extra)), |piece| {
         let doc: String = piece.doc.lines().map(|line| format!("# {line}\n")).collect();
         let is_needed = piece.kind == Kind::Section || ["namespace[0]", "namespace[0].name"].contains(&&*piece.path);
         format!("{doc}{}{}\n", if is_needed { "" } else { "#" }, piece.text)

@@ -5,7 +5,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::{ApiKey, Config, Role, pattern::Pattern, value::choice};
+use super::{ApiKey, Config, Role, Size, pattern::Pattern, route_by::RouteBy, value::choice};
 
 /// `[workers]`
 #[derive(Clone, Debug, PartialEq)]
@@ -20,6 +20,10 @@ pub(crate) struct Workers {
     pub(crate) resume_timeout: Duration,
     /// The longest time for which a worker's disconnected session can be recovered.
     pub(crate) recovery_window: Duration,
+    /// Connections with the same key share a worker.
+    pub(crate) route_by: Option<RouteBy>,
+    /// The most output that may wait for a client that keeps reading.
+    pub(crate) client_buffer: Size,
     /// The files of the `[[admin.keys]]` with the role `worker`, each with the number of its row.
     keys: Vec<(usize, PathBuf)>,
 }
@@ -32,6 +36,8 @@ impl Default for Workers {
             timeout: Duration::from_secs(30),
             resume_timeout: Duration::from_secs(30),
             recovery_window: Duration::from_secs(600),
+            route_by: None,
+            client_buffer: Size(128 << 20),
             keys: Vec::new(),
         }
     }
@@ -54,6 +60,7 @@ impl Workers {
             enabled: self.enabled,
             history: self.history.clone(),
             recovery_window: self.recovery_window,
+            route_by: self.route_by.clone(),
             ..found.clone()
         }
     }
@@ -149,6 +156,8 @@ mod tests {
     #[test]
     fn settings_without_an_effect_are_refused() {
         for (text, problem) in [
+            ("workers.route_by = 'namespace'", "\"workers.route_by\" has no effect"),
+            ("workers = { enabled = true, route_by = 'query:' }", "needs \"query:NAME\""),
             ("workers.history = ['a']", "\"workers.history\" has no effect"),
             ("workers.enabled = true\nauth.anonymous = false", "\"auth.anonymous\" has no effect"),
             ("workers = { enabled = true, timeout = '1s' }", "\"workers.timeout\""),

@@ -2,7 +2,8 @@
 //! this cluster's clients and receive what they publish.
 //!
 //! Each node has two Redis connections (`Link`). The subscribing one receives messages, and the elected leader
-//! publishes them in the cluster (`Inbound`). The publishing one sends what clients publish (`Outbox`).
+//! publishes them in the cluster (`Inbound`). The publishing one sends what clients publish (`Outbox`). In worker
+//! mode a third one finds the other servers (`survey`).
 //!
 //! Guarantees:
 //! - A message that Redis delivers is published once, by one node. From then on it is acknowledged, ordered and
@@ -17,6 +18,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     thread::{self, JoinHandle},
@@ -26,7 +28,7 @@ use std::{
 use mesh::{MemberState, NodeId};
 use protocol::{socket_id, socketio::ROOT_NAMESPACE};
 use tokio::{
-    sync::Notify,
+    sync::{Notify, watch},
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -36,7 +38,7 @@ use crate::{
     metrics::{BridgeDrop, Direction},
     shard::{
         context::Context,
-        export::Outbound,
+        export::Export,
         handler::{self, Code, Refused},
     },
     util::{
@@ -55,12 +57,15 @@ mod outbound;
 mod outbox;
 pub(crate) mod plain;
 mod publisher;
+pub(crate) mod python;
+mod python_handler;
 mod recipients;
 mod request_handler;
 pub(crate) mod requests;
 pub(crate) mod resp;
 mod responses;
 mod subscriber;
+mod survey;
 
 use channels::Channels;
 use connection::{Link, LinkError};
@@ -95,6 +100,13 @@ struct Bridge {
     /// reconnects too.
     failed_over: Notify,
     state: RefCell<State>,
+    /// The channels of python-socketio that are bridged, and those of them on which a server listens.
+    python_channels: Vec<String>,
+    python_servers: RefCell<Vec<String>>,
+    /// The namespaces in which the survey has found a server with the Redis adapter.
+    surveyed: watch::Sender<BTreeSet<String>>,
+    /// The namespaces in which Redis has confirmed this node's subscription to requests.
+    subscribed: RefCell<BTreeSet<String>>,
 }
 
 /// The status of the two connections.
@@ -119,7 +131,7 @@ enum Side {
 /// The system could not provide a thread or random bytes.
 pub(crate) fn start(
     context: &Arc<Context>,
-    outward: Option<mailbox::Receiver<Outbound>>,
+    outward: Option<mailbox::Receiver<Export>>,
     end: CancellationToken,
 ) -> std::io::Result<Option<JoinHandle<()>>> {
     let redis = context.settings().config.bridge.redis.clone();
@@ -138,6 +150,10 @@ pub(crate) fn start(
         let ((responses, to_forward), (listings, to_list)) = (mailbox::mailbox(), mailbox::mailbox());
         let failed_over = Notify::new();
         let bridge = Bridge {
+            python_channels: python_channels(&context, &redis),
+            python_servers: RefCell::default(),
+            surveyed: watch::Sender::default(),
+            subscribed: RefCell::default(),
             context,
             node,
             redis,
@@ -157,6 +173,7 @@ pub(crate) fn start(
                 () = bridge.run(outward, end) => {}
                 () = responses::forward(&bridge, to_forward) => {}
                 () = listings::run(&bridge, to_list) => {}
+                () = survey::run(&bridge) => {}
             }
         });
         std::io::Result::Ok(())
@@ -170,6 +187,13 @@ pub(crate) fn start(
         Err(_) => health.note_ended_thread("bridge"),
     };
     thread::Builder::new().name("bridge".into()).spawn(guarded).map(Some)
+}
+
+/// Only workers use these channels, and a plain channel of the same name takes precedence.
+fn python_channels(context: &Context, redis: &Redis) -> Vec<String> {
+    let extra = &context.settings().extra;
+    let is_used = |name: &&String| extra.workers.enabled && redis.channels.iter().all(|plain| plain.name != **name);
+    extra.bridge.redis.python_channels.iter().filter(is_used).collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
 /// Checks that the bridge could connect to Redis and subscribe with these settings. Blocks for a few seconds at most.
@@ -189,7 +213,11 @@ impl Bridge {
         &self.redis
     }
 
-    async fn run(&self, outward: Option<mailbox::Receiver<Outbound>>, end: CancellationToken) {
+    fn has_workers(&self) -> bool {
+        self.context.settings().extra.workers.enabled
+    }
+
+    async fn run(&self, outward: Option<mailbox::Receiver<Export>>, end: CancellationToken) {
         let mode = self.settings().mode;
         let listens = async {
             if mode.takes() {
@@ -241,7 +269,8 @@ impl Bridge {
 
     /// Whether Socket.IO servers expect this node to respond to their Redis adapter requests in `namespace`.
     fn responds_in(&self, namespace: &str) -> bool {
-        self.settings().mode == BridgeMode::Both && self.namespaces().iter().any(|name| name == namespace)
+        self.settings().mode == BridgeMode::Both
+            && (self.subscribed.borrow().contains(namespace) || self.namespaces().iter().any(|name| name == namespace))
     }
 
     /// Whether a namespace is bridged.

@@ -41,9 +41,11 @@ macro_rules! label {
 }
 
 mod cluster;
+mod upstream;
 mod workers;
 
 pub use cluster::{Direction, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, Purpose, SlotRole};
+pub use upstream::UpstreamResult;
 pub use workers::{WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait};
 
 label! {
@@ -72,10 +74,10 @@ label! {
         ClientClose = "client_close", "The client requested the close.";
         ServerClose = "server_close", "This node closed the connection.";
         ConnectTimeout = "connect_timeout", "No namespace was joined in time.";
-        SlowConsumer = "slow_consumer", "Too much data was queued for the client.";
+        SlowConsumer = "slow_consumer", "The client read too slowly: `limits.queue_bytes`, `limits.lag_timeout`, `workers.client_buffer`.";
         Draining = "draining", "This node is shutting down.";
         Rebalanced = "rebalanced", "Rebalancing moved the client off this node.";
-        RateLimited = "rate_limited", "The client far exceeded a rate limit.";
+        RateLimited = "rate_limited", "The client far exceeded a rate limit such as `limits.messages_per_second`.";
         Unauthorized = "unauthorized", "The client's token expired or was revoked.";
         Overloaded = "overloaded", "The connection was shed under memory pressure.";
     }

@@ -22,13 +22,14 @@ use tokio::{
     net::{TcpListener, TcpStream},
     time::{sleep, timeout},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::server::TlsStream;
 
 use super::{
     ClientPort, RETRY_AFTER,
+    connection::{Site, serve},
     remote_addr::RemoteAddr,
     reserve::{Reserve, Verdict},
-    serve,
+    upstream::Upstream,
 };
 use crate::{
     metrics::RejectReason,
@@ -45,8 +46,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// The most concurrent TLS handshakes per shard. Each one holds about 20 KiB.
 const HANDSHAKES_MAX: usize = 1_024;
-/// The first byte of every TLS handshake (RFC 8446, 5.1).
-const TLS_HANDSHAKE: u8 = 22;
 /// The most concurrent refusal responses per shard. Further refused sockets are closed without a response.
 const REFUSALS_MAX: usize = 128;
 /// How long a refused client has to read the response.
@@ -55,6 +54,7 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The state of one shard's accept loop.
 struct Acceptor {
     port: Arc<ClientPort>,
+    upstream: Option<Upstream>,
     handshakes: Cell<usize>,
     refusals: Cell<usize>,
     reserve: Reserve,
@@ -65,7 +65,19 @@ struct Acceptor {
 impl Acceptor {
     fn new(port: Arc<ClientPort>) -> Acceptor {
         let reserve = Reserve::of(platform::open_file_limit().unwrap_or(u64::MAX));
-        Acceptor { port, handshakes: Cell::new(0), refusals: Cell::new(0), reserve, last_warning: Cell::new(None) }
+        let upstream = port.upstream.as_ref().map(|origin| Upstream::new(origin, reserve));
+        Acceptor {
+            port,
+            upstream,
+            handshakes: Cell::new(0),
+            refusals: Cell::new(0),
+            reserve,
+            last_warning: Cell::new(None),
+        }
+    }
+
+    fn site(&self) -> Site<'_> {
+        Site { assets: &self.port.assets, upstream: self.upstream.as_ref() }
     }
 
     fn warn_exhausted(&self, why: &str, now: Instant) {
@@ -198,14 +210,14 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
     if acceptor.port.tls.is_none() {
         return shard.spawn(async move {
             let waited = wait_for_request(&at, &tcp).await;
-            Box::pin(serve(at, &acceptor.port, tcp, RemoteAddr { address, secure: false }, waited)).await;
+            Box::pin(serve(at, acceptor.site(), tcp, RemoteAddr { address, secure: false }, waited)).await;
             drop(permit);
         });
     }
     shard.spawn(async move {
         let Some(tls) = &acceptor.port.tls else { return };
         if let Some(stream) = tls_handshake(&at, &acceptor, tls, tcp).await {
-            serve(at.clone(), &acceptor.port, stream, RemoteAddr { address, secure: true }, Duration::ZERO).await;
+            serve(at.clone(), acceptor.site(), stream, RemoteAddr { address, secure: true }, Duration::ZERO).await;
         }
         drop(permit);
     });
@@ -241,15 +253,7 @@ async fn tls_handshake(shard: &Shard, acceptor: &Acceptor, tls: &Tls, tcp: TcpSt
         return None;
     };
     let user_timeout = shard.context().settings().config.limits.tls_timeout;
-    let handshake = timeout(user_timeout, async {
-        let mut first = [0];
-        if tcp.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
-            return Ok(Err(tcp));
-        }
-        TlsAcceptor::from(tls.config().clone()).accept(tcp).await.map(Ok)
-    });
-    let handshake: Result<io::Result<_>, _> = handshake.await;
-    match handshake {
+    match timeout(user_timeout, tls.accept(tcp)).await {
         Ok(Ok(Ok(stream))) => return Some(stream),
         Ok(Ok(Err(tcp))) => {
             send_refusal(acceptor, tcp, (400, "this port speaks TLS: use https:// or wss://\n")).await;

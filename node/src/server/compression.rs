@@ -34,6 +34,9 @@ pub(super) struct Offer {
 impl Offer {
     /// The first acceptable offer of a WebSocket handshake.
     pub(super) fn select(headers: &HeaderMap) -> Option<Offer> {
+        if headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).is_some_and(has_broken_deflate) {
+            return None;
+        }
         let lines = headers.get_all(header::SEC_WEBSOCKET_EXTENSIONS).into_iter().filter_map(|line| line.to_str().ok());
         lines.flat_map(|line| split_unquoted(line, ',')).find_map(Offer::parse)
     }
@@ -73,6 +76,16 @@ impl Offer {
         }
         Some(offer)
     }
+}
+
+/// Whether a `User-Agent` is Safari 15.0 to 15.3, or any browser or web view on those versions of iOS. They offer
+/// compression, and their connection fails when it is used.
+fn has_broken_deflate(agent: &str) -> bool {
+    let is_early = |major: &str| {
+        let minor = agent.split_once(major).and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
+        matches!(minor, Some("0" | "1" | "2" | "3"))
+    };
+    agent.contains("AppleWebKit/") && (is_early(" Version/15.") || is_early(" OS 15_"))
 }
 
 /// Parses a number from 8 to 15 without a leading zero, which may be quoted.

@@ -11,9 +11,9 @@ use http::{HeaderMap, HeaderName, header};
 
 use crate::config::Networks;
 
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// The remote end of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +55,11 @@ impl ClientInfo {
     /// Whether the client uses TLS, to this node or to a trusted proxy.
     pub(super) fn is_secure(&self) -> bool {
         self.scheme == Some("https")
+    }
+
+    /// The host and port that the client has requested.
+    pub(super) fn host(&self) -> Option<&str> {
+        self.host.as_deref()
     }
 
     /// Whether `origin` matches the requested scheme, host and port.

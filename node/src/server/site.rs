@@ -4,7 +4,7 @@
 //! Engine.IO, so `socketio.path = "/"` can share its path with the health check or the demo page.
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::Full;
 
 use crate::{
@@ -16,6 +16,12 @@ use crate::{
 /// Whether a request's path is the configured one. Clients and proxies add or remove trailing slashes.
 pub(super) fn is_same_path(requested: &str, configured: &str) -> bool {
     requested.starts_with('/') && requested.trim_end_matches('/') == configured.trim_end_matches('/')
+}
+
+/// Whether a request is for the upstream instead of Engine.IO. The two share the path `/` by the query.
+pub(super) fn is_for_application(uri: &Uri, socketio_path: &str) -> bool {
+    !is_same_path(uri.path(), socketio_path)
+        || (socketio_path == "/" && Query::parse(uri.query().unwrap_or_default()).transport.is_none())
 }
 
 /// The response if the request is for the health check or a file.

@@ -1,91 +1,134 @@
-//! The TLS certificate of the client port, reloaded while the node runs.
+//! The TLS certificates of a port, selected by SNI and reloaded while the node runs.
 //!
 //! `watch` polls the files for changes. Open connections are unaffected by a reload, and the next handshake uses the
-//! new certificate.
+//! new certificate. An unusable pair of files does not delay the reload of another.
 
 use std::{
-    fmt,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use rustls::{
     ServerConfig,
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use crate::{
+    config::TlsFiles,
     metrics::Metrics,
     util::{
-        file_watch,
+        clock, file_watch,
         tls_pair::{CertificatePair, provider},
     },
 };
 
-/// The TLS configuration of the client port.
+/// The first byte of every TLS handshake (RFC 8446, 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+
+/// The TLS configuration of one port.
+#[derive(Clone)]
 pub(crate) struct Tls {
-    config: Arc<ServerConfig>,
-    current: Arc<CertificateResolver>,
-    files: (PathBuf, PathBuf),
-}
-
-/// The certificate and key for the next handshake.
-#[derive(Debug)]
-struct CertificateResolver(ArcSwap<CertificatePair>);
-
-impl ResolvesServerCert for CertificateResolver {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.load().key.clone())
-    }
+    acceptor: TlsAcceptor,
+    certificates: Arc<Certificates>,
 }
 
 impl Tls {
-    /// Reads the two files and configures TLS 1.2 and 1.3 with HTTP/1.1.
+    /// Reads the files and configures TLS 1.2 and 1.3 with HTTP/1.1. Returns `None` if `default` is not set.
     ///
     /// # Errors
     /// A message that explains why the files are unusable.
-    pub(crate) fn new(cert: &Path, key: &Path, metrics: &Metrics) -> Result<Tls, String> {
-        let pair = CertificatePair::read(cert, key)?;
-        metrics.tls_certificate_expiry_seconds.set(pair.expires);
-        let current = Arc::new(CertificateResolver(ArcSwap::from_pointee(pair)));
+    pub(crate) fn new(default: &TlsFiles, further: &[TlsFiles]) -> Result<Option<Tls>, String> {
+        let Some(default) = default.paths() else { return Ok(None) };
+        let files = [default].into_iter().chain(further.iter().filter_map(TlsFiles::paths));
+        let certificates = Arc::new(Certificates(files.map(WatchedPair::read).collect::<Result<_, _>>()?));
         let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
             .with_no_client_auth()
-            .with_cert_resolver(current.clone());
+            .with_cert_resolver(certificates.clone());
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let files = (cert.to_owned(), key.to_owned());
-        Ok(Tls { config: Arc::new(config), current, files })
+        Ok(Some(Tls { acceptor: Arc::new(config).into(), certificates }))
     }
 
-    /// The rustls configuration for handshakes.
-    pub(crate) fn config(&self) -> &Arc<ServerConfig> {
-        &self.config
-    }
-
-    /// Rereads the files and installs the certificate if they changed. Returns whether they changed.
+    /// Performs the handshake, or returns the unread socket if its client sends something other than TLS.
     ///
     /// # Errors
-    /// A message that explains why the files are unusable. The old certificate stays in use.
-    fn reload(&self, metrics: &Metrics) -> Result<bool, String> {
-        let (cert, key) = &self.files;
-        let Some(pair) = self.current.0.load().reread(cert, key)? else { return Ok(false) };
-        metrics.tls_certificate_expiry_seconds.set(pair.expires);
-        self.current.0.store(Arc::new(pair));
+    /// The handshake failed.
+    pub(crate) async fn accept(&self, tcp: TcpStream) -> io::Result<Result<TlsStream<TcpStream>, TcpStream>> {
+        let mut first = [0];
+        if tcp.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
+            return Ok(Err(tcp));
+        }
+        self.acceptor.accept(tcp).await.map(Ok)
+    }
+}
+
+/// The certificates of a port. The first is the default.
+#[derive(Debug)]
+struct Certificates(Vec<WatchedPair>);
+
+impl ResolvesServerCert for Certificates {
+    /// Prefers the exact name to a wildcard, and skips keys of a type that the client does not support.
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let find = |name: &str| {
+            self.0.iter().map(|pair| pair.current.load()).find(|pair| {
+                pair.names.iter().any(|own| own.eq_ignore_ascii_case(name))
+                    && pair.key.key.choose_scheme(hello.signature_schemes()).is_some()
+            })
+        };
+        let named =
+            hello.server_name().and_then(|name| find(name).or_else(|| find(&format!("*.{}", name.split_once('.')?.1))));
+        named.or_else(|| Some(self.0.first()?.current.load())).map(|pair| pair.key.clone())
+    }
+}
+
+/// Two files, and their last usable content.
+#[derive(Debug)]
+struct WatchedPair {
+    cert: PathBuf,
+    key: PathBuf,
+    current: ArcSwap<CertificatePair>,
+}
+
+impl WatchedPair {
+    fn read((cert, key): (&Path, &Path)) -> Result<WatchedPair, String> {
+        let pair = CertificatePair::read(cert, key)?;
+        warn_if_expired(&pair, cert);
+        Ok(WatchedPair { cert: cert.to_owned(), key: key.to_owned(), current: ArcSwap::from_pointee(pair) })
+    }
+
+    /// Rereads the files, and returns whether they changed. After an error the old certificate stays in use.
+    fn reload(&self) -> Result<bool, String> {
+        let Some(pair) = self.current.load().reread(&self.cert, &self.key)? else { return Ok(false) };
+        warn_if_expired(&pair, &self.cert);
+        self.current.store(Arc::new(pair));
         Ok(true)
     }
 }
 
-/// Reloads the certificate whenever its files change. Never returns.
-pub(crate) async fn watch(tls: Option<&Tls>, metrics: &Metrics) {
-    let Some(tls) = tls else { return std::future::pending().await };
-    file_watch::watch("the certificate of the client port", &metrics.tls_reloads, async || tls.reload(metrics)).await;
+fn warn_if_expired(pair: &CertificatePair, file: &Path) {
+    if u64::try_from(pair.expires).unwrap_or(0) < clock::wall_ms() / 1_000 {
+        tracing::warn!(file = %file.display(), "the certificate has expired, so clients refuse it");
+    }
 }
 
-impl fmt::Debug for Tls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tls").field("files", &self.files).finish_non_exhaustive()
-    }
+/// Reloads each certificate of these ports whenever its files change, and reports the earliest expiry. Never returns.
+pub(crate) async fn watch(ports: [Option<&Tls>; 2], metrics: &Metrics) {
+    let pairs = || ports.iter().flatten().flat_map(|tls| &tls.certificates.0);
+    let report_expiry = || {
+        metrics.tls_certificate_expiry_seconds.set(pairs().map(|pair| pair.current.load().expires).min().unwrap_or(0));
+    };
+    report_expiry();
+    join_all(pairs().map(async |pair| {
+        let what = format!("the certificate in {}", pair.cert.display());
+        file_watch::watch(&what, &metrics.tls_reloads, async || pair.reload().inspect(|_| report_expiry())).await;
+    }))
+    .await;
+    std::future::pending::<()>().await;
 }

@@ -28,5 +28,5 @@ fn must_shed_upload(received: usize, context: &Context) -> bool {
     received > LARGE_UPLOAD_BYTES && context.pressure.level() >= Level::Polling
 }
 
-/// The body type of every response on the client port.
+/// The body type of the node's own responses on the client port.
 pub(crate) type Body = Full<Bytes>;

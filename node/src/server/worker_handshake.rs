@@ -16,7 +16,7 @@ use crate::{
     shard::Shard,
     state::admission::NewSession,
     util::log_limit::warn_limited,
-    worker::{ConnId, command::Verdict},
+    worker::{ConnId, command::Verdict, route::RouteKey},
 };
 
 /// How long a handshake waits for the remaining workers to link to a node that has just started.
@@ -66,10 +66,13 @@ pub(super) async fn offer<B>(
         warn_limited!("refusing a client with 503: some running workers have not linked to this node");
         return Err(unavailable("some workers have not linked to this node\n"));
     }
+    let route = settings.extra.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request));
     let description = describe(client, request, new_session.legacy_query.is_some());
-    let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&description)) else {
+    let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&description, route)) else {
         count(WorkerHandshake::NoWorker);
-        warn_limited!("refusing a client with 503: no worker is linked to this node (workers.enabled is on)");
+        warn_limited!(
+            "refusing a client with 503: no worker that takes clients is linked to this node (workers.enabled is on)"
+        );
         return Err(unavailable("no worker is linked to this node\n"));
     };
     drop(description);

@@ -45,7 +45,13 @@ pub(crate) enum DisconnectScope {
     Namespace,
     /// The whole connection is closed.
     Connection,
+    /// Every socket of the connection leaves its namespace before it is closed, so the client does not reconnect.
+    Client,
 }
+
+/// Among the exceptions of a disconnect in the mesh protocol, marks [`DisconnectScope::Client`]. An older node finds no
+/// such room, and only closes the connection.
+const WHOLE_CLIENT: &[u8] = b"\x01client";
 
 /// Marks a flush command in the mesh protocol. A flush is encoded as a leave of this invalid room name and of each
 /// flushed room prefixed with it. An older node finds no such rooms, and changes nothing.
@@ -94,7 +100,7 @@ impl Command {
             CommandAction::Join(rooms) => sockets::Deed::Join { rooms: names(rooms) },
             CommandAction::Leave(rooms) => sockets::Deed::Leave { rooms: names(rooms) },
             CommandAction::Disconnect(scope) => {
-                sockets::Deed::Disconnect { close: *scope == DisconnectScope::Connection }
+                sockets::Deed::Disconnect { close: *scope != DisconnectScope::Namespace }
             }
             CommandAction::Rooms { after, limit } => sockets::Deed::Rooms { after: after.as_bytes(), limit: *limit },
             CommandAction::Flush(rooms) => {
@@ -103,7 +109,11 @@ impl Command {
                 sockets::Deed::Leave { rooms: names(&prefixed) }
             }
         };
-        Request::Sockets { audience: self.audience.to_wire(), deed: action }.encode()
+        let mut audience = self.audience.to_wire();
+        if let CommandAction::Disconnect(DisconnectScope::Client) = self.action {
+            audience.except.push(WHOLE_CLIENT);
+        }
+        Request::Sockets { audience, deed: action }.encode()
     }
 
     /// Converts a peer's command. Returns `None` if a name is not UTF-8.
@@ -123,6 +133,9 @@ impl Command {
                 CommandAction::Flush(rooms.collect::<Option<_>>()?)
             }
             sockets::Deed::Leave { rooms } => CommandAction::Leave(names(rooms)?),
+            sockets::Deed::Disconnect { close: true } if audience.except.contains(&WHOLE_CLIENT) => {
+                CommandAction::Disconnect(DisconnectScope::Client)
+            }
             sockets::Deed::Disconnect { close: true } => CommandAction::Disconnect(DisconnectScope::Connection),
             sockets::Deed::Disconnect { close: false } => CommandAction::Disconnect(DisconnectScope::Namespace),
             sockets::Deed::Rooms { after, limit } => {

@@ -125,9 +125,14 @@ impl Connection {
     /// Whether output is queued and `bytes` more would exceed half of `queue_bytes`. Volatile messages are then
     /// dropped, which reserves the other half for reliable ones.
     pub(crate) fn is_full(&self, bytes: usize, queue_bytes: usize) -> bool {
-        let wire = self.wire.as_ref().filter(|wire| wire.is_transport());
-        let waiting = wire.map_or_else(|| self.session.buffered_bytes(), Wire::backlog_bytes);
+        let waiting = self.backlog_bytes();
         waiting > 0 && waiting + bytes > queue_bytes / 2
+    }
+
+    /// The size of the output that the transport has not accepted.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        let wire = self.wire.as_ref().filter(|wire| wire.is_transport());
+        wire.map_or_else(|| self.session.buffered_bytes(), Wire::backlog_bytes)
     }
 
     /// Whether the output buffered for a polling client exceeds the backlog allowed for a WebSocket client.

@@ -7,7 +7,7 @@ use std::{ops::Deref, sync::Arc};
 use protocol::sid::Sid;
 
 use super::{
-    export::{Outbound, WebhookSink},
+    export::{Export, WebhookSink},
     handler::{Handler, Layer},
     message::Message,
 };
@@ -28,7 +28,7 @@ pub(crate) struct Context {
     /// The webhook sender, if webhooks are configured.
     pub(crate) webhooks: Option<Arc<dyn WebhookSink>>,
     /// The mailbox of the Redis bridge, if it forwards messages.
-    pub(crate) outbound: Option<mailbox::Sender<Outbound>>,
+    pub(crate) outbound: Option<mailbox::Sender<Export>>,
 }
 
 impl Deref for Context {

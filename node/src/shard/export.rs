@@ -1,18 +1,26 @@
 //! What a shard hands to other systems: webhook events, and messages for the Redis bridge.
 //!
-//! The receivers are in `extensions`. A shard knows them only as a [`WebhookSink`] and a mailbox of [`Outbound`]
+//! The receivers are in `extensions`. A shard knows them only as a [`WebhookSink`] and a mailbox of [`Export`]
 //! messages.
 
 mod call;
 
-use std::vec::Drain;
+use std::{time::Duration, vec::Drain};
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::room::RoomKey;
 
 pub(crate) use self::call::Call;
-use crate::{metrics::Webhook, util::mailbox::Weigh};
+use crate::{
+    metrics::{BridgeDrop, Webhook},
+    state::NodeState,
+    util::{
+        log_limit::warn_limited,
+        mailbox::{self, Weigh},
+    },
+    worker::command::{BulkAction, Target},
+};
 
 /// Receives the webhook events of all shards. No method waits.
 pub(crate) trait WebhookSink: Send + Sync {
@@ -66,9 +74,63 @@ pub(crate) struct Outbound {
     pub(crate) payload: Bytes,
 }
 
-impl Weigh for Outbound {
+/// An operation of a worker or an emitter, to be sent to Redis.
+pub(crate) struct Operation {
+    /// The same on every node that sends it, or empty if only this one does.
+    pub(crate) id: String,
+    pub(crate) target: Target,
+    pub(crate) effect: Effect,
+}
+
+pub(crate) enum Effect {
+    Event {
+        payload: Bytes,
+        volatile: bool,
+    },
+    EventWithAck {
+        payload: Bytes,
+        timeout: Duration,
+    },
+    Bulk(BulkAction),
+    /// The arguments of a `serverSideEmit`, as a JSON array.
+    ServerEvent(Bytes),
+}
+
+/// What the bridge sends to Redis.
+pub(crate) enum Export {
+    Message(Outbound),
+    Operation(Operation),
+}
+
+impl Weigh for Export {
     fn weight(&self) -> usize {
-        128 + self.payload.len() + self.all_rooms.iter().map(|room| room.len()).sum::<usize>()
+        let of_names = |names: &[ByteString]| names.iter().map(|name| name.len()).sum::<usize>();
+        128 + match self {
+            Export::Message(message) => message.payload.len() + of_names(&message.all_rooms),
+            Export::Operation(Operation { target, effect, .. }) => {
+                let bytes = match effect {
+                    Effect::Event { payload, .. }
+                    | Effect::EventWithAck { payload, .. }
+                    | Effect::ServerEvent(payload) => payload.len(),
+                    Effect::Bulk(BulkAction::Membership(change)) => of_names(change.rooms()),
+                    Effect::Bulk(BulkAction::Disconnect { .. }) => 0,
+                };
+                bytes + of_names(&target.rooms) + of_names(&target.except)
+            }
+        }
+    }
+}
+
+/// Passes items to the bridge, or drops and counts them if it is too far behind.
+pub(crate) fn send(node: &NodeState, bridge: &mailbox::Sender<Export>, items: impl ExactSizeIterator<Item = Export>) {
+    if bridge.is_full() && bridge.bytes() > queue_bytes_max(node.settings().session.max_payload) {
+        warn_limited!(
+            messages = items.len(),
+            "the Redis bridge cannot keep up; dropping messages (its queue grows with socketio.max_payload)"
+        );
+        node.metrics.bridge_dropped.of(BridgeDrop::Queue).inc_by(items.len() as u64);
+    } else {
+        bridge.send_all(items);
     }
 }
 

@@ -143,7 +143,7 @@ impl Gateway {
     /// Creates a gateway without connections.
     pub(crate) fn new(context: Arc<Context>, shard: u8, slots: Slots) -> Gateway {
         let env = Env::new(context, shard);
-        let rooms = Rooms::new(behind_max(env.queue_bytes()));
+        let rooms = Rooms::new(behind_max(env.burst_bytes()));
         rooms.deflater().set_threshold(env.compression_threshold());
         Gateway {
             clients: Clients::default(),
@@ -175,7 +175,7 @@ impl Gateway {
     /// Runs the timers and flushes all output. Returns the tasks that the caller has to start.
     pub(crate) fn turn(&mut self, now: Instant) -> Vec<Task> {
         if self.env.refresh_settings() {
-            self.rooms.set_log_bytes_max(behind_max(self.env.queue_bytes()));
+            self.rooms.set_log_bytes_max(behind_max(self.env.burst_bytes()));
             self.rooms.deflater().set_threshold(self.env.compression_threshold());
         }
         self.handle_timeouts(now);

@@ -4,14 +4,14 @@
 //! - A message refers to the shard's state by `Sid`, token or room, never by pointer.
 //! - Every `reply` channel is used or dropped. For an HTTP request, a dropped one means that the session is gone.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::{
     NodeId, Responder, View,
     room::RoomKey,
-    slot::{Answer, Change, Found, Handover, Member, Position, Publish, RequestId, Scanned, Want},
+    slot::{Answer, Change, Found, Handover, History, Member, Position, Publish, RequestId, Scan, Scanned, Want},
     wire::{
         direct::Direct,
         message::{Frame, Refusal},
@@ -20,9 +20,10 @@ use mesh::{
     },
 };
 use protocol::{engine::session::CloseReason, sid::Sid, socketio::Args};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::{
+    metrics::RejectReason,
     shard::{
         commands::Command,
         deflate::Window,
@@ -66,7 +67,7 @@ pub(crate) enum HttpMessage {
     /// More of a slow POST body has arrived.
     PostProgress { sid: Sid },
     /// The body of the POST never arrived or was too large.
-    PostAborted { sid: Sid },
+    PostAborted { sid: Sid, why: Option<RejectReason> },
     /// Checks whether the session exists on this shard.
     Find { sid: Sid, reply: oneshot::Sender<bool> },
     /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.
@@ -157,18 +158,36 @@ pub(crate) enum AdminMessage {
     Handover { reply: oneshot::Sender<Handover> },
     /// Requests the replica set of a slot, as this node knows it.
     Seats { slot: u16, reply: oneshot::Sender<Seats> },
-    /// Deletes the history of a room whose slot this shard runs.
-    DeleteHistory { room: RoomKey, reply: oneshot::Sender<Deletion> },
+    /// Reads or changes stored history. The channel has room for all replies.
+    Stored { request: StoredRequest, replies: mpsc::Sender<StoredReply> },
     /// Closes up to `count` connections.
     Shed { count: usize, reason: CloseReason, reply: oneshot::Sender<ShedResult> },
 }
 
-/// The reply to [`AdminMessage::DeleteHistory`].
+/// An operation on the stored history of a shard's slots.
+#[derive(Clone)]
+pub(crate) enum StoredRequest {
+    ListSlots,
+    Scan(u16, Scan),
+    /// Appends frames from a backup. Each gets a reply.
+    Restore(Vec<Frame>),
+    Delete(RoomKey),
+    /// Replaces a message's payload, or without `content` removes the message.
+    Edit {
+        message: Arc<Frame>,
+        read_at: Position,
+        content: Option<Bytes>,
+    },
+}
+
+/// A reply to a [`StoredRequest`].
 #[derive(Debug)]
-pub(crate) enum Deletion {
+pub(crate) enum StoredReply {
+    Slots(BTreeSet<u16>),
+    Page(History),
     Committed,
     Refused(Refusal),
-    /// Nothing was done, because the version of a linked node would not apply the deletion.
+    /// Nothing was done, because the version of another node lacks the operation.
     Unsupported,
 }
 
@@ -183,6 +202,12 @@ impl Weigh for Message {
             Message::SlotRequest(SlotRequest::JoinPresent { member, .. }) => member.body.len(),
             Message::SlotEvent(event) => event.payload_bytes(),
             Message::Worker(WorkerMessage::Batch(batch)) => batch.bytes,
+            Message::Admin(AdminMessage::Stored { request: StoredRequest::Restore(frames), .. }) => {
+                frames.iter().map(|frame| frame.payload.len()).sum()
+            }
+            Message::Admin(AdminMessage::Stored {
+                request: StoredRequest::Edit { content: Some(bytes), .. }, ..
+            }) => bytes.len(),
             Message::Handler(message) => message.payload_bytes(),
             Message::Store(
                 StoreMessage::Read { found: Some(Found { frames, .. }), .. }

@@ -60,8 +60,8 @@ impl Outbox {
     }
 
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
-    pub(crate) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
-        self.lag.as_mut().is_some_and(|lag| lag.stays_behind(queue_bytes))
+    pub(crate) fn stays_behind(&mut self, queue_bytes: usize, reading_suffices: bool) -> bool {
+        self.lag.as_mut().is_some_and(|lag| lag.stays_behind(queue_bytes, reading_suffices))
     }
 
     /// The size of the backlog in bytes.

@@ -37,6 +37,8 @@ pub(crate) const MISSED_BYTES_MAX: usize = 4 << 20;
 
 /// The length in bytes of a session's private id (`pid`), which a client presents to recover the session.
 const PID_BYTES: usize = 16;
+/// The same for a session that began in a worker's memory, whose id is from socket.io.
+const WORKERS_PID_BYTES: usize = 15;
 
 /// The room that holds a session's record.
 pub(crate) fn room_of(namespace: &str, pid: &str) -> RoomKey {
@@ -62,10 +64,34 @@ pub(crate) enum RecoveryIntent {
     },
 }
 
+/// Whether the session with this id began in a worker's memory.
+pub(crate) fn is_workers_pid(pid: &str) -> bool {
+    decodes_to(pid, WORKERS_PID_BYTES)
+}
+
+fn decodes_to(pid: &str, length: usize) -> bool {
+    URL_SAFE_NO_PAD.decode(pid).is_ok_and(|bytes| bytes.len() == length)
+}
+
 impl RecoveryIntent {
     /// Reads the intent from the `auth` of a CONNECT. Returns `None` if recovery is off for the namespace, or is
     /// optional and was not requested.
     pub(crate) fn of(recovery: Recovery, auth: Option<&str>) -> Option<RecoveryIntent> {
+        RecoveryIntent::parse(recovery, auth, |pid| decodes_to(pid, PID_BYTES))
+    }
+
+    /// As [`RecoveryIntent::of`], for a worker's client. The cluster may have adopted its session from the workers, and
+    /// a token of theirs then means that the client has received nothing since.
+    pub(crate) fn of_worker_client(auth: Option<&str>) -> Option<RecoveryIntent> {
+        match RecoveryIntent::parse(Recovery::Always, auth, |pid| decodes_to(pid, PID_BYTES) || is_workers_pid(pid))? {
+            RecoveryIntent::Recover { pid, token } if is_workers_pid(&pid) => {
+                Some(RecoveryIntent::Recover { pid, token: token.filter(|it| Positions::from_token(it).is_some()) })
+            }
+            intent @ (RecoveryIntent::Begin | RecoveryIntent::Recover { .. }) => Some(intent),
+        }
+    }
+
+    fn parse(recovery: Recovery, auth: Option<&str>, is_pid: fn(&str) -> bool) -> Option<RecoveryIntent> {
         #[derive(Default, Deserialize)]
         struct Auth<'a> {
             #[serde(default)]
@@ -86,8 +112,7 @@ impl RecoveryIntent {
             raw.filter(|raw| raw.get() != "null")
                 .map(|raw| serde_json::from_str::<String>(raw.get()).unwrap_or_default())
         };
-        let known =
-            text(auth.pid).filter(|pid| URL_SAFE_NO_PAD.decode(pid).is_ok_and(|bytes| bytes.len() == PID_BYTES));
+        let known = text(auth.pid).filter(|pid| is_pid(pid));
         Some(known.map_or(RecoveryIntent::Begin, |pid| RecoveryIntent::Recover { pid, token: text(auth.offset) }))
     }
 }

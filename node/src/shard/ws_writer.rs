@@ -222,8 +222,8 @@ impl Wire {
     }
 
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
-    pub(crate) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
-        self.outbox.stays_behind(queue_bytes)
+    pub(crate) fn stays_behind(&mut self, queue_bytes: usize, reading_suffices: bool) -> bool {
+        self.outbox.stays_behind(queue_bytes, reading_suffices)
     }
 
     /// Sends a close frame, with the code and reason if there is a code, and ends the wire. The backlog of a client

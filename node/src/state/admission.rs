@@ -13,7 +13,7 @@ use std::{
     time::Instant,
 };
 
-use http::{HeaderName, Request};
+use http::{HeaderMap, HeaderName, Request, header};
 use protocol::engine::Revision;
 
 use crate::{
@@ -49,6 +49,8 @@ pub(crate) struct NewSession {
     pub(crate) legacy_query: Option<Box<str>>,
     /// Whether the client accepts any number of packets in a polling response.
     pub(crate) long_responses: bool,
+    /// Whether the client is python-engineio, which does not reconnect after a close packet.
+    pub(crate) is_python: bool,
     /// In worker mode, the handshake that a worker has accepted.
     pub(crate) worker: Option<ConnId>,
 }
@@ -155,6 +157,7 @@ impl Permits {
         Ok(NewSession {
             worker: None,
             long_responses,
+            is_python: is_python(query, request.headers()),
             permit,
             random,
             address,
@@ -184,6 +187,15 @@ impl Permits {
 /// word.
 fn accepts_long_responses(query: &str) -> bool {
     query.split('&').any(|pair| pair.starts_with("t=") && !pair.contains('.'))
+}
+
+/// Recognizes python-engineio by its parameter `t` or, because that can be turned off, by its HTTP libraries.
+fn is_python(query: &str, headers: &HeaderMap) -> bool {
+    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    let is_fraction = |time: &str| time.contains('.') && time.parse::<f64>().is_ok();
+    query.split('&').filter_map(|pair| pair.strip_prefix("t=")).any(is_fraction)
+        || agent.starts_with("python-requests/")
+        || agent.contains(" aiohttp/")
 }
 
 impl SessionPermit {

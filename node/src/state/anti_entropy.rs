@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use mesh::wire::request::Request;
 use tokio::time::sleep;
 
@@ -59,6 +60,12 @@ pub(crate) async fn run_anti_entropy<T: ReplicatedSet>(context: &NodeState, set:
     }
 }
 
+/// Merges the entries of every peer that replies.
+pub(crate) async fn sync_with_all<T: ReplicatedSet>(context: &NodeState, set: &T) {
+    let peers = context.mesh.as_ref().map_or(0, |mesh| others(&mesh.view(), context.node).count());
+    join_all((0..peers).map(|peer| sync_with_peer(context, set, peer))).await;
+}
+
 /// Sends the local digest to one peer, in round-robin order, and merges its reply.
 async fn sync_with_peer<T: ReplicatedSet>(context: &NodeState, set: &T, round: usize) {
     let Some(mesh) = &context.mesh else { return };
@@ -77,7 +84,7 @@ async fn sync_with_peer<T: ReplicatedSet>(context: &NodeState, set: &T, round: u
 
 /// Writes the set to its file if the store is on disk, and returns `false` if that fails. This blocks, so never call it
 /// on the mesh thread.
-fn persist<T: ReplicatedSet>(context: &NodeState, set: &T) -> bool {
+pub(crate) fn persist<T: ReplicatedSet>(context: &NodeState, set: &T) -> bool {
     if context.settings().config.store.kind == StoreKind::Sled {
         let file = file(&context.settings().config.store.dir, T::KIND);
         if let Err(error) = write(&set.all(), &file) {

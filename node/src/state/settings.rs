@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
 use crate::{
-    config::{Config, Extra, Namespace, Recovery},
+    config::{Config, Extra, Namespace, Recovery, pattern::Pattern},
     policy::{Policy, recovery::RENEW_INTERVAL},
     state::client_limits,
 };
@@ -18,6 +18,10 @@ use crate::{
 /// instead if it is shorter.
 const POLLING_CLOSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// In worker mode, attachments may add this many times `socketio.max_payload` to a message, up to a fixed size.
+const ATTACHED_PAYLOADS: usize = 32;
+const ATTACHED_BYTES_MAX: usize = 32 << 20;
+
 /// An immutable snapshot of the configuration and the values derived from it.
 #[derive(Debug)]
 pub(crate) struct Settings {
@@ -25,12 +29,14 @@ pub(crate) struct Settings {
     pub(crate) extra: Extra,
     /// Parameters of new Engine.IO sessions.
     pub(crate) session: Arc<SessionConfig>,
-    /// Limits for decoding client messages.
+    /// Limits for the messages that the node itself publishes.
     pub(crate) decoder: DecoderLimits,
     /// Per-client rate limits.
     pub(crate) client_limits: client_limits::Limits,
     /// Authorization rules and history retention.
     pub(crate) policy: Policy,
+    /// `store.sync_namespaces`
+    pub(crate) sync_namespaces: Vec<Pattern>,
 }
 
 /// A shared handle to the current settings.
@@ -48,9 +54,19 @@ impl Settings {
             } else {
                 Policy::new(&config)
             },
+            sync_namespaces: extra.store.sync_namespaces.iter().map(|name| Pattern::new(name)).collect(),
             config,
             extra,
         }
+    }
+
+    /// Limits for decoding client messages. A stock server applies its size limit to each attachment separately.
+    pub(crate) fn client_decoder(&self) -> DecoderLimits {
+        if !self.extra.workers.enabled {
+            return self.decoder;
+        }
+        let bytes = self.decoder.bytes + (self.decoder.bytes * ATTACHED_PAYLOADS).min(ATTACHED_BYTES_MAX);
+        DecoderLimits { bytes, json_depth: self.config.limits.json_depth, ..self.decoder }
     }
 
     /// The longest time that a node takes to notice an unreachable client.
@@ -100,6 +116,6 @@ fn decoder(config: &Config) -> DecoderLimits {
         attachments: config.limits.attachments,
         bytes: config.socketio.max_payload.bytes(),
         name_bytes: config.limits.name_bytes,
-        json_depth: config.limits.json_depth,
+        json_depth: config.limits.json_depth.min(DecoderLimits::NONE.json_depth),
     }
 }

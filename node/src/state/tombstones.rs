@@ -125,6 +125,10 @@ impl Retention for RoomRetention {
     fn show(&self, room: &RoomKey) -> RetentionLimits {
         RetentionLimits { since_ms: self.tombstones.deleted_before(room), ..self.live.load().policy.show(room) }
     }
+
+    fn syncs(&self, room: &RoomKey) -> bool {
+        self.live.load().sync_namespaces.iter().any(|pattern| pattern.matches_shape(room.namespace()))
+    }
 }
 
 #[cfg(test)]

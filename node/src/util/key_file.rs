@@ -53,7 +53,30 @@ pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
     let text = String::from_utf8_lossy(&content).replace("\\r", "\r").replace("\\n", "\n");
     // Concatenated files have a byte order mark in the middle.
     let lines = text.split(['\r', '\n']).map(|line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}'));
-    Ok(lines.filter(|line| !line.is_empty()).flat_map(|line| line.bytes().chain(*b"\n")).collect())
+    Ok(lines
+        .flat_map(split_at_markers)
+        .filter(|line| !line.is_empty())
+        .flat_map(|line| line.bytes().chain(*b"\n"))
+        .collect())
+}
+
+/// Gives each `BEGIN` and `END` marker a line of its own. They share one if files without a last line break were joined,
+/// or if a form or a shell has removed the line breaks. A line that starts with other text, such as a comment, is kept.
+fn split_at_markers(line: &str) -> Vec<&str> {
+    const DASHES: &str = "-----";
+    let (mut parts, mut rest) = (Vec::new(), line.trim_matches(['"', '\'']));
+    if !rest.starts_with(DASHES) {
+        return vec![line];
+    }
+    while let Some(start) = rest.find(DASHES)
+        && let Some(label) = rest[start + DASHES.len()..].find(DASHES)
+    {
+        let end = start + label + 2 * DASHES.len();
+        parts.extend([rest[..start].trim(), &rest[start..end]]);
+        rest = &rest[end..];
+    }
+    parts.push(rest.trim());
+    parts
 }
 
 /// Whether the content is one DER sequence, as binary certificates, keys and PKCS #12 files are.
@@ -90,7 +113,7 @@ mod tests {
     fn every_way_to_save_a_pem_file_reads_the_same() {
         let clean = "-----BEGIN X-----\nAAAA\n-----END X-----\n";
         let file = tempfile::NamedTempFile::new().unwrap();
-        let line_ends = ["\r\n", "\r", "\\n", " \n\n\t"].map(|end| clean.replace('\n', end));
+        let line_ends = ["\r\n", "\r", "\\n", " \n\n\t", " ", ""].map(|end| clean.replace('\n', end));
         for text in line_ends.into_iter().chain([format!("\u{feff}{clean}"), clean.trim().to_owned()]) {
             std::fs::write(file.path(), &text).unwrap();
             assert_eq!(read_pem(file.path()).unwrap(), clean.as_bytes(), "{text:?}");

@@ -2,7 +2,11 @@
 //!
 //! Invariant: a URL has a host and no password, because configuration values are printed.
 
-use std::{borrow::Cow, str::FromStr};
+use std::{
+    borrow::Cow,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    str::FromStr,
+};
 
 use http::Uri;
 
@@ -19,6 +23,21 @@ impl Url {
     /// Whether the URL uses HTTPS.
     pub fn is_secure(&self) -> bool {
         self.0.scheme_str() == Some("https")
+    }
+
+    /// Whether the URL has no path and no query.
+    pub(crate) fn is_origin(&self) -> bool {
+        self.0.path() == "/" && self.0.query().is_none()
+    }
+
+    /// Whether the URL names a listener of this machine, as far as that shows without resolving a name.
+    pub(crate) fn leads_to(&self, listener: SocketAddr) -> bool {
+        let host = self.0.host().unwrap_or_default().trim_matches(['[', ']']);
+        let ip = if host.eq_ignore_ascii_case("localhost") { Ok(Ipv4Addr::LOCALHOST.into()) } else { host.parse() };
+        let is_local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
+        let has_wildcard = |ip: IpAddr| ip.is_unspecified() || listener.ip().is_unspecified();
+        self.0.port_u16().unwrap_or(if self.is_secure() { 443 } else { 80 }) == listener.port()
+            && ip.is_ok_and(|ip| ip == listener.ip() || (has_wildcard(ip) && is_local(ip) && is_local(listener.ip())))
     }
 }
 

@@ -30,6 +30,8 @@ pub(crate) enum WorkerMessage {
     Linked(Arc<Link>),
     Batch(Batch),
     Unlinked(LinkId),
+    /// The set of workers that take clients may have changed.
+    Reviewed,
     /// A client has claimed its session, so a connection that has the socket under an earlier claim must close.
     Evict {
         socket: ByteString,

@@ -5,12 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use bytestring::ByteString;
 use http::{HeaderMap, StatusCode};
+use mesh::room::RoomKey;
 use serde::Deserialize;
 
 use super::{
     ConnId,
     journal::{self, Park},
     packet::Packet,
+    profile::Profile,
 };
 
 /// One frame of a worker.
@@ -34,6 +36,7 @@ pub(crate) enum Command {
         room: ByteString,
         range: Range,
     },
+    Edit(Edit),
     Relay {
         receiver: ByteString,
         message: Bytes,
@@ -45,6 +48,7 @@ pub(crate) enum Command {
     Stop(Duration),
     Ping,
     Ready,
+    Profile(Profile),
     /// Numbers the next frame.
     Position(u64),
     Park {
@@ -55,6 +59,17 @@ pub(crate) enum Command {
     Evicted {
         request: u32,
     },
+}
+
+/// A request to remove or replace one stored message.
+#[derive(Debug)]
+pub(crate) struct Edit {
+    pub(crate) request: u32,
+    pub(crate) room: RoomKey,
+    pub(crate) epoch: String,
+    pub(crate) offset: u64,
+    /// The new event; `None` to remove the message.
+    pub(crate) packet: Option<Packet>,
 }
 
 /// What a worker states about itself when it links.
@@ -69,6 +84,8 @@ pub(crate) struct Hello {
     pub(crate) standby: bool,
     /// The worker receives a `PONG` for each pong of a client.
     pub(crate) pongs: bool,
+    /// The worker receives `INTEREST`.
+    pub(crate) interest: bool,
     /// The last recoverable broadcast before this link.
     pub(crate) seq: u64,
     /// The last publish before this link.
@@ -86,6 +103,8 @@ pub(crate) struct Hello {
     pub(crate) peers: Vec<String>,
     /// The worker went on running while it had no link to this node, unlike one that was frozen or cut off from all.
     pub(crate) partial: bool,
+    /// Absent for a worker that does not describe its application.
+    pub(crate) profile: Option<Profile>,
 }
 
 impl Hello {
@@ -121,7 +140,9 @@ pub(crate) enum Action {
     JoinHistory { request: u32, namespace: ByteString, room: ByteString, range: Range },
     Replay { namespace: ByteString, packets: Vec<Packet> },
     Close,
+    Drain,
     Save { namespace: ByteString, state: Bytes },
+    Adopt { namespace: ByteString, pid: ByteString },
     Released { kept: bool },
     Resumed { namespace: ByteString },
     Emit { socket: ByteString, position: u64, previous: u64, packet: Packet },
@@ -140,7 +161,7 @@ pub(crate) struct Admit {
 }
 
 /// Rooms that a socket joins or leaves.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Change {
     Join(Vec<ByteString>),
     Leave(Vec<ByteString>),
@@ -155,7 +176,7 @@ impl Change {
 }
 
 /// The sockets in any of `rooms`, or in the whole namespace if there is none, that are in no room of `except`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) namespace: ByteString,
     pub(crate) rooms: Vec<ByteString>,
@@ -165,7 +186,7 @@ pub(crate) struct Target {
 }
 
 /// A packet for many sockets.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Broadcast {
     pub(crate) target: Target,
     pub(crate) volatile: bool,
@@ -185,7 +206,7 @@ pub(crate) struct Bulk {
     pub(crate) position: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum BulkAction {
     Membership(Change),
     Disconnect { close: bool },

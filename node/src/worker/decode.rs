@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use mesh::room::RoomKey;
 use serde::Deserialize;
 
 use super::{
     ProtocolError,
-    command::{Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Hello, Publish, Target, Verdict},
+    command::{Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Hello, Publish, Target, Verdict},
     fields::{FieldError, Fields},
     journal::Park,
     packet::{Kind, Packet},
@@ -83,7 +84,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
     Ok(Some(match kind {
         65 => Command::Hello(hello(fields)?),
         66 | 67 => Command::Verdict(fields.conn()?, Box::new(verdict(kind == 66, fields.json()?)?)),
-        68..=72 | 83 | 87..=89 | 92 => Command::Connection(fields.conn()?, action(kind, fields)?),
+        68..=72 | 83 | 87..=89 | 92 | 110 | 112 => Command::Connection(fields.conn()?, action(kind, fields)?),
         73 => {
             let (target, flags) = target(fields)?;
             let volatile = flags & VOLATILE != 0;
@@ -128,6 +129,8 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
             Command::Park { namespace, socket, park }
         }
         94 => Command::Evicted { request: fields.u32()? },
+        111 => Command::Profile(fields.json()?),
+        120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
     }))
 }
@@ -148,6 +151,8 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         88 => Action::Released { kept: fields.u8()? == 1 },
         89 => Action::Resumed { namespace: fields.namespace()? },
         92 => Action::Emit { socket: fields.str()?, position: 0, previous: fields.u64()?, packet: event(fields)? },
+        110 => Action::Adopt { namespace: fields.namespace()?, pid: fields.str()? },
+        112 => Action::Drain,
         _ => Action::Close,
     })
 }
@@ -194,6 +199,12 @@ fn target(fields: &mut Fields) -> Result<(Target, u8), FieldError> {
 fn event(fields: &mut Fields) -> Result<Packet, FieldError> {
     let packet = fields.packet()?;
     if packet.kind() == Kind::Event { Ok(packet) } else { Err(FieldError::Invalid("only an event can be broadcast")) }
+}
+
+fn edit(fields: &mut Fields, replaces: bool) -> Result<Edit, FieldError> {
+    let (request, room) = (fields.u32()?, RoomKey::new(&fields.namespace()?, &fields.str()?));
+    let (epoch, offset) = (fields.str()?.to_string(), fields.u64()?);
+    Ok(Edit { request, room, epoch, offset, packet: replaces.then(|| event(fields)).transpose()? })
 }
 
 fn publish(fields: &mut Fields) -> Result<Publish, FieldError> {

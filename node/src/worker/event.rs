@@ -29,6 +29,9 @@ pub(crate) enum Event<'a> {
     History { request: u32, page: &'a Value, items: &'a [Item] },
     Admitted { conn: ConnId, namespace: &'a str, token: &'a str },
     Ping,
+    Drained(ConnId),
+    Interest { added: &'a [u32], removed: &'a [u32] },
+    Cause(ConnId, &'a str),
     Error(&'a str),
     Restore(ConnId, &'a Restore<'a>),
     Release { conn: ConnId, timeout: Duration, optional: bool },
@@ -85,6 +88,9 @@ impl Event<'_> {
             Event::Ack(request, packet) => frame.kind(14).u32(request).packet(packet),
             Event::History { request, page, items } => frame.kind(15).u32(request).json(page).items(items),
             Event::Admitted { conn, namespace, token } => frame.kind(16).u64(conn.0).str(namespace).str(token),
+            Event::Drained(conn) => frame.kind(30).u64(conn.0),
+            Event::Cause(conn, cause) => frame.kind(31).u64(conn.0).str(cause),
+            Event::Interest { added, removed } => frame.kind(32).numbers(added).numbers(removed),
             Event::Ping => frame.kind(17),
             Event::Error(message) => frame.kind(18).str(message),
             Event::Restore(conn, Restore { namespace, socket, claim, rooms, state, connect }) => frame
@@ -147,6 +153,10 @@ impl Writer<'_> {
 
     fn names(&mut self, names: &[ByteString]) -> &mut Self {
         names.iter().fold(self.u32(narrow(names.len())), |frame, name| frame.str(name))
+    }
+
+    fn numbers(&mut self, numbers: &[u32]) -> &mut Self {
+        numbers.iter().fold(self.u32(narrow(numbers.len())), |frame, number| frame.u32(*number))
     }
 
     fn packet(&mut self, Encoded { head, attachments }: &Encoded) -> &mut Self {

@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{command::Hello, event::Event};
+use super::{command::Hello, event::Event, profile::Profile};
 use crate::metrics::WorkerLinkEnd;
 
 /// The most credit that a worker can have, whatever it grants.
@@ -39,6 +39,8 @@ pub(crate) struct Link {
     silent: AtomicBool,
     stopping: AtomicBool,
     ready: AtomicBool,
+    profile: Mutex<Option<Profile>>,
+    serving: AtomicBool,
     /// The client packets that were queued after the worker last sent anything.
     unconfirmed: AtomicU64,
     /// The numbers of the last `EVICT` and of the last `EVICTED`.
@@ -61,6 +63,8 @@ impl Link {
             silent: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             ready: AtomicBool::new(false),
+            profile: Mutex::new(hello.profile.clone()),
+            serving: AtomicBool::new(hello.profile.is_none()),
             unconfirmed: AtomicU64::new(0),
             evict: AtomicU32::new(0),
             evicted: watch::Sender::new(0),
@@ -205,14 +209,36 @@ impl Link {
         self.ready.store(true, Relaxed);
     }
 
-    /// Whether the worker takes new connections.
+    /// Whether the application may still be adding its handlers. Its handshakes wait for that.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.hello.profile.is_some() && !self.ready.load(Relaxed)
+    }
+
+    pub(crate) fn profile(&self) -> Option<Profile> {
+        self.profile.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_profile(&self, profile: Profile) {
+        *self.profile.lock().unwrap_or_else(PoisonError::into_inner) = Some(profile);
+    }
+
+    pub(crate) fn set_serving(&self, serving: bool) {
+        self.serving.store(serving, Relaxed);
+    }
+
+    /// Whether the worker may have clients, unlike a job that only emits.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.serving.load(Relaxed)
+    }
+
+    /// Whether the worker is linked and is not stopping.
     pub(crate) fn is_open(&self) -> bool {
         !self.is_stopping() && !self.has_ended()
     }
 
     /// Whether the worker can take the connections of other workers now.
     pub(crate) fn can_resume(&self) -> bool {
-        self.hello.resume && self.ready.load(Relaxed) && self.is_open() && !self.is_silent()
+        self.hello.resume && self.ready.load(Relaxed) && self.is_open() && self.is_serving() && !self.is_silent()
     }
 
     pub(crate) fn is_responsive(&self) -> bool {
@@ -250,10 +276,12 @@ impl Link {
 /// Equally loaded workers are taken in turn by `rotation`, so that nodes do not all prefer the same one. Standby
 /// workers are ranked by id alone, so that all nodes do choose the same one.
 pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize) -> Option<&'a Link> {
-    let (standby, mut active): (Vec<_>, Vec<_>) =
-        links.filter(|link| link.is_open()).partition(|link| link.hello.standby);
+    let (serving, others): (Vec<_>, Vec<_>) = links.filter(|link| link.is_open()).partition(|link| link.is_serving());
+    let (standby, mut active): (Vec<_>, Vec<_>) = serving.into_iter().partition(|link| link.hello.standby);
     if active.is_empty() {
-        return standby.into_iter().min_by_key(|link| &link.hello.id);
+        // A starting worker may have handlers by the time that it replies.
+        let starting = others.into_iter().find(|link| link.is_starting());
+        return standby.into_iter().min_by_key(|link| &link.hello.id).or(starting);
     }
     active.sort_by_key(|link| &link.hello.id);
     let first = rotation % active.len();

@@ -12,10 +12,16 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     command::Hello,
+    emitted::Inbox,
+    event::Event,
     journal::Journal,
     link::{Link, LinkId},
+    profile::Facts,
 };
-use crate::metrics::WorkerLinkEnd;
+use crate::{
+    metrics::{Metrics, WorkerDrop, WorkerLinkEnd},
+    util::log_limit::warn_limited,
+};
 
 /// The links of this node, and the tasks that serve them.
 #[derive(Debug, Default)]
@@ -26,6 +32,8 @@ pub(crate) struct Registry {
     closing: CancellationToken,
     admitting: CancellationToken,
     journal: Journal,
+    facts: Facts,
+    emitted: Inbox,
 }
 
 impl Registry {
@@ -41,6 +49,32 @@ impl Registry {
         link
     }
 
+    /// Creates a link that only the shards know, and that takes no connections.
+    pub(crate) fn unlisted(&self, hello: Hello) -> Arc<Link> {
+        let link = Link::new(LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)), hello, 0);
+        link.set_stopping();
+        link.set_serving(false);
+        Arc::new(link)
+    }
+
+    /// Sends a message to the worker `receiver` or, if that is empty, to all but the sender.
+    pub(crate) fn relay(&self, sender: &str, receiver: &str, message: &[u8], metrics: &Metrics) {
+        for link in self.links() {
+            if link.hello().id == receiver || (receiver.is_empty() && link.hello().id != sender) {
+                if link.has_room_for(message.len()) {
+                    link.send(Event::Relayed { sender, message });
+                } else {
+                    metrics.worker_dropped.of(WorkerDrop::Relay).inc();
+                    warn_limited!("dropping a message between workers: it does not fit into its receiver's queue");
+                }
+            }
+        }
+    }
+
+    pub(crate) fn emitted(&self) -> &Inbox {
+        &self.emitted
+    }
+
     pub(crate) fn remove(&self, id: LinkId) {
         self.links.send_modify(|links| links.retain(|link| link.id() != id));
     }
@@ -53,6 +87,10 @@ impl Registry {
     /// Returns a receiver that is notified when a link is added or removed.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Vec<Arc<Link>>> {
         self.links.subscribe()
+    }
+
+    pub(crate) fn facts(&self) -> &Facts {
+        &self.facts
     }
 
     pub(crate) fn journal(&self) -> &Journal {

@@ -3,6 +3,7 @@
 import type { Server } from "socket.io";
 import { StarlingError } from "./errors.js";
 import { checkInternals } from "./internals.js";
+import { seedOf } from "./link/address.js";
 import { adoptParser } from "./parser.js";
 import type { StarlingOptions } from "./types.js";
 import { Worker } from "./worker.js";
@@ -12,10 +13,7 @@ const IN_USE = Symbol.for("starling-worker.in-use");
 
 export function createWorker(io: Server, options: StarlingOptions): Worker {
   checkInternals(io);
-  const url = URL.canParse(options?.url) ? new URL(options.url) : undefined;
-  if (url?.protocol !== "http:" && url?.protocol !== "https:") {
-    throw new StarlingError("invalid_argument", "url must be a node's admin address, such as http://127.0.0.1:3001");
-  }
+  const url = seedOf(options);
   if (IN_USE in io) throw new StarlingError("invalid_argument", "useStarling was already called for this server");
   adoptParser(io);
   Object.defineProperty(io, IN_USE, { value: true });

@@ -10,6 +10,7 @@ export type ErrorCode =
   | "settings_differ"
   | "adapter_replaced"
   | "direct_connection"
+  | "no_clients"
   | "overflow"
   | "volatile_dropped"
   | "publish_failed"

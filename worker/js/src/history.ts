@@ -1,7 +1,8 @@
-// Reads the history of a room, and joins a socket to a room with its history.
+// Reads and edits the history of a room, and joins a socket to a room with its history.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Socket } from "socket.io";
+import { PacketType } from "socket.io-parser";
 import { adapterOf } from "./adapter/adapter.js";
 import type { Broadcaster } from "./adapter/broadcaster.js";
 import { admittedConnection, isInMiddleware } from "./engine/connection.js";
@@ -9,16 +10,16 @@ import { type Report, StarlingError } from "./errors.js";
 import type { Cluster } from "./link/cluster.js";
 import { nextRequest } from "./link/link.js";
 import type { Sessions } from "./session/sessions.js";
-import type { HistoryPage, HistoryQuery, HistoryRange, JoinOptions, JoinResult } from "./types.js";
+import type { HistoryPage, HistoryPosition, HistoryQuery, HistoryRange, JoinOptions, JoinResult } from "./types.js";
 import type { ResponseFrame } from "./wire/inbound.js";
 import { frames } from "./wire/outbound.js";
-import { argumentsOf } from "./wire/packet.js";
+import { argumentsOf, copyOf, encodePacket } from "./wire/packet.js";
 
 const NOTHING: JoinResult = Object.freeze({ count: 0, complete: false });
-/** How long a read is repeated while nodes fail over. */
+/** How long a request is repeated while nodes fail over. */
 const FAILOVER_MS = 10_000;
 const RETRY_MS = 200;
-const PERMANENT_CODES = ["bad_request", "too_large"];
+const PERMANENT_CODES = ["bad_request", "too_large", "conflict"];
 
 export class History {
   readonly #cluster: Cluster;
@@ -46,7 +47,7 @@ export class History {
       throw invalid("starling.join needs a connected socket: call it in a connection handler, not in middleware");
     }
     const { link, conn } = connection;
-    if (fields.positions && !link.revised) this.#report(outdated("positions"));
+    if (fields.positions && !link.revised) this.#report(outdated("the history option positions"));
     this.#sessions.held.countChange(socket);
     const request = nextRequest();
     const reply = link.request(frames.joinHistory(request, conn, socket.nsp.name, String(room), fields), request);
@@ -69,7 +70,8 @@ export class History {
     if (query.limit !== undefined && !isU32(query.limit)) throw invalid("limit must be a whole number below 2^32");
     // The page must include this worker's earlier events.
     await this.#broadcaster.confirmed();
-    const response = await this.#request(query.namespace ?? "/", room, fields);
+    const encode = (request: number) => frames.read(request, query.namespace ?? "/", room, fields);
+    const response = await this.#request(encode, before === undefined ? undefined : "the history option before");
     if (response.kind !== "history") throw new StarlingError("protocol_error", "a node replied without history");
     const events = response.events.map(({ offset, time, packet }) => {
       const [event, ...args] = argumentsOf(packet);
@@ -79,15 +81,28 @@ export class History {
     return { epoch, more, gap, events };
   }
 
-  async #request(namespace: string, room: string, fields: { before: number | undefined }): Promise<ResponseFrame> {
+  /** Replaces the event at a position with `data`, its name and arguments, or removes it. */
+  async edit(room: string, position: HistoryPosition, data?: unknown[]): Promise<boolean> {
+    const { epoch, offset, namespace = "/" } = position ?? {};
+    this.#requireHistory(room);
+    if (!isCount(offset) || !isPrintable(epoch) || typeof namespace !== "string" || !/^\/[^,\0]*$/.test(namespace))
+      throw invalid("a position is { epoch, offset }, with an optional namespace");
+    const packet = data && copyOf(encodePacket({ type: PacketType.EVENT, nsp: namespace, data }));
+    const encode = (request: number) => frames.edit(request, namespace, room, epoch, offset, packet);
+    const response = await this.#request(encode, data ? "starling.replace" : "starling.remove");
+    return ((response as { body: unknown }).body as { found: boolean }).found;
+  }
+
+  /** `feature` names what needs revision 2 of the protocol. */
+  async #request(encode: (request: number) => Buffer, feature?: string): Promise<ResponseFrame> {
     const deadline = performance.now() + FAILOVER_MS;
     for (let attempt = 0; ; attempt++) {
       if (this.#cluster.links.length === 0)
-        throw new StarlingError("node_unreachable", "cannot read history: no node is linked");
-      const links = this.#cluster.preferred.filter((link) => link.revised || fields.before === undefined);
+        throw new StarlingError("node_unreachable", "cannot reach the history: no node is linked");
+      const links = this.#cluster.preferred.filter((link) => link.revised || !feature);
       const [link, request] = [links[attempt % links.length], nextRequest()];
-      if (!link) throw outdated("before");
-      const response = await link.request(frames.read(request, namespace, room, fields), request);
+      if (!link) throw outdated(feature ?? "history");
+      const response = await link.request(encode(request), request);
       if (!(response instanceof StarlingError)) return response;
       const { code = "" } = (response.cause ?? {}) as { code?: string };
       if (PERMANENT_CODES.includes(code) || performance.now() > deadline) throw response;
@@ -95,12 +110,16 @@ export class History {
     }
   }
 
-  /** A range often comes from a client, and a value that the node cannot decode would end the link. */
-  #validate(room: string, range: HistoryRange): HistoryRange {
+  #requireHistory(room: string): void {
     if (!this.#broadcaster.hasHistory(room)) {
       const patterns = JSON.stringify(this.#broadcaster.historyRooms);
       throw invalid(`room ${JSON.stringify(room)} has no history: the node's workers.history is ${patterns}`);
     }
+  }
+
+  /** A range often comes from a client, and a value that the node cannot decode would end the link. */
+  #validate(room: string, range: HistoryRange): HistoryRange {
+    this.#requireHistory(room);
     const { last, since, epoch } = (range ?? {}) as { last?: number; since?: number; epoch?: string };
     if (isU32(last) && since === undefined) return { last };
     if (isCount(since) && isPrintable(epoch) && last === undefined) return { since, epoch };
@@ -120,8 +139,8 @@ function isPrintable(value: unknown): value is string {
   return typeof value === "string" && /^[ -~]*$/.test(value);
 }
 
-function outdated(option: string): StarlingError {
-  return new StarlingError("unsupported", `the history option ${option} needs newer nodes: upgrade Starling`);
+function outdated(feature: string): StarlingError {
+  return new StarlingError("unsupported", `${feature} needs newer nodes: upgrade Starling`);
 }
 
 function invalid(message: string): StarlingError {

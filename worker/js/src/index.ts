@@ -8,12 +8,14 @@ export { type ErrorCode, StarlingError } from "./errors.js";
 export type {
   HistoryEvent,
   HistoryPage,
+  HistoryPosition,
   HistoryQuery,
   HistoryRange,
   JoinOptions,
   JoinResult,
   Starling,
   StarlingOptions,
+  TlsOptions,
 } from "./types.js";
 
 /**

@@ -5,12 +5,15 @@ import { StarlingError } from "./errors.js";
 
 interface ServerInternals {
   _nsps: Map<string, Namespace>;
+  parentNsps: Map<unknown, Namespace>;
   _opts: Partial<ServerOptions>;
   _parser: { Encoder: unknown };
   encoder: { encode(packet: object): unknown };
 }
 
 interface NamespaceInternals {
+  /** The middleware of `use`. */
+  _fns: unknown[];
   _createSocket(client: Socket["client"], auth: Record<string, unknown>): Promise<Socket>;
   _onServerSideEmit(args: unknown[]): void;
   run(socket: Socket, done: (error?: Error) => void): void;

@@ -1,13 +1,19 @@
 // The public types of the package.
 
+import type { SecureContextOptions } from "node:tls";
 import type { Socket } from "socket.io";
 import type { StarlingError } from "./errors.js";
+
+/** The authorities to trust, and a client certificate for a proxy that requires one. */
+export type TlsOptions = Pick<SecureContextOptions, "ca" | "cert" | "key" | "passphrase" | "pfx">;
 
 export interface StarlingOptions {
   /** The admin address of any node, such as `http://127.0.0.1:3001`. The worker finds the other nodes. */
   url: string;
   /** An admin key with the role `worker`. None is needed on loopback while the node has no keys. */
   key?: string | undefined;
+  /** For an `https` url. Default: the authorities that Node.js trusts. */
+  tls?: TlsOptions | undefined;
   /**
    * Clients stay connected when this worker stops or crashes. Another worker runs the middleware and `connection` for
    * them, with the same id, handshake, rooms and `data`, and with `socket.recovered` set. Default: false.
@@ -15,6 +21,11 @@ export interface StarlingOptions {
   resume?: boolean;
   /** A standby worker gets connections only while no other worker is linked. Default: false. */
   standby?: boolean;
+  /**
+   * Whether this worker gets clients. By default a server without middleware and handlers gets none, once the cluster
+   * has had a worker with either.
+   */
+  serveClients?: boolean;
   /** The worker's name in the node's status and log. Default: host name and process id. */
   name?: string;
   /** How long `useStarling` retries while the node is unreachable or starting, in ms. Default: no limit. */
@@ -22,8 +33,8 @@ export interface StarlingOptions {
   /** Clients wait in their handshake until this resolves, for an application that adds middleware later. */
   ready?: Promise<unknown>;
   /**
-   * Bytes buffered for one node before its link is ended. Volatile events are dropped from a quarter of it. Default: 64
-   * MiB.
+   * Bytes buffered for one node before its link is ended. Volatile events are dropped from a quarter of it, or 16
+   * MiB. Default: 256 MiB.
    */
   maxBufferSize?: number;
   /** Receives problems that no caller awaits, such as a lost link. Default: `process.emitWarning`. */
@@ -45,6 +56,14 @@ export type HistoryQuery = (HistoryRange | { before: number; epoch: string }) & 
   /** The most events to return after `since`, or before `before`. */
   limit?: number;
 };
+
+/** The position of a stored event. */
+export interface HistoryPosition {
+  epoch: string;
+  offset: number;
+  /** Default: `/`. */
+  namespace?: string;
+}
 
 export interface JoinResult {
   /** The number of old events that were sent to the client. */
@@ -80,6 +99,11 @@ export interface Starling {
   /** The names of the nodes that are linked now. */
   readonly nodes: string[];
   /**
+   * Calls the synchronous function `emit`, and resolves when the cluster has acknowledged the events that it sent to
+   * history rooms. Rejects if one of them may not be stored, or if there was none.
+   */
+  stored(emit: () => void): Promise<void>;
+  /**
    * Joins a room that matches `workers.history`. The client gets the old events and then the live ones, with no gap and
    * no repeat. If the history cannot be read, the socket still joins, and the result has `complete: false`. A resumed
    * or recovered socket that is still in the room gets no old events.
@@ -87,6 +111,13 @@ export interface Starling {
   join(socket: Socket, room: string | number, range: JoinOptions): Promise<JoinResult>;
   /** Reads stored events of a room that matches `workers.history`. */
   history(room: string | number, query: HistoryQuery): Promise<HistoryPage>;
+  /**
+   * Removes one event from a room's history, and erases it. Members are not notified. Resolves to false if the
+   * position is unknown.
+   */
+  remove(room: string | number, position: HistoryPosition): Promise<boolean>;
+  /** Like `remove`, but another event takes the position and the time. A removed event cannot be replaced. */
+  replace(room: string | number, position: HistoryPosition, event: string, ...args: unknown[]): Promise<boolean>;
   /**
    * Stops the worker gracefully: it gets no new clients, and its clients move to other workers over `window` ms
    * (default: 5,000). Resolves when their `disconnect` handlers have been called and the links are closed.

@@ -7,6 +7,7 @@ import type { Server, Socket } from "socket.io";
 import { adapterOf } from "./adapter/adapter.js";
 import { Broadcaster } from "./adapter/broadcaster.js";
 import { installAdapter } from "./adapter/install.js";
+import { Migration } from "./adapter/migration.js";
 import { Peers } from "./adapter/peers.js";
 import { bindEngine } from "./engine/bind.js";
 import type { Connection } from "./engine/connection.js";
@@ -16,18 +17,27 @@ import { History } from "./history.js";
 import { serverInternals, socketInternals } from "./internals.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
+import { Profiler } from "./profile.js";
 import { serveReadiness } from "./readiness.js";
 import { Recovery } from "./recovery/recovery.js";
 import { Releaser } from "./session/release.js";
 import { Sessions } from "./session/sessions.js";
 import { differences } from "./settings.js";
-import type { HistoryPage, HistoryQuery, JoinOptions, JoinResult, Starling, StarlingOptions } from "./types.js";
+import type {
+  HistoryPage,
+  HistoryPosition,
+  HistoryQuery,
+  JoinOptions,
+  JoinResult,
+  Starling,
+  StarlingOptions,
+} from "./types.js";
 import { atMost, until } from "./wait.js";
 import type { ConnectionFrame, NodeSettings } from "./wire/inbound.js";
 import { frames, milliseconds } from "./wire/outbound.js";
 
 const ID_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-const BUFFER_BYTES = 64 * 1024 * 1024;
+const BUFFER_BYTES = 256 * 1024 * 1024;
 const CLOSE_WINDOW_MS = 5000;
 /** How long each step of closing waits for the nodes beyond the window. */
 const CLOSE_GRACE_MS = 5000;
@@ -40,10 +50,12 @@ export class Worker implements Starling {
   readonly #engine: Engine;
   readonly #broadcaster: Broadcaster;
   readonly #peers: Peers;
+  readonly #migration: Migration;
   readonly #recovery: Recovery | undefined;
   readonly #history: History;
   readonly #sessions: Sessions;
   readonly #releaser: Releaser | undefined;
+  readonly #profiler: Profiler;
   readonly #stopProbe: () => void;
   readonly #reportedDifferences = new Set<string>();
   #settings: NodeSettings | undefined;
@@ -56,8 +68,10 @@ export class Worker implements Starling {
     const report = (this.#report = options.onWarning ?? warningPrinter());
     this.#stopProbe = serveReadiness(() => this.#engine.started && this.nodes.length > 0 && !this.#closing, report);
     const bufferMax = options.maxBufferSize ?? BUFFER_BYTES;
-    const cluster = (this.#cluster = new Cluster({ url, key: options.key, bufferMax, report }, this.#handler(options)));
+    const { key, tls } = options;
+    const cluster = (this.#cluster = new Cluster({ url, key, tls, bufferMax, report }, this.#handler(options)));
     const broadcaster = (this.#broadcaster = new Broadcaster(cluster, report));
+    const migration = (this.#migration = new Migration(cluster, report));
     const peers = (this.#peers = new Peers(this.id, cluster, report));
     const duration = serverOptions.connectionStateRecovery?.maxDisconnectionDuration;
     this.#io = io;
@@ -67,8 +81,9 @@ export class Worker implements Starling {
     const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, resume, report }));
     this.#releaser = resume ? new Releaser(engine, sessions.saver, () => this.#flush()) : undefined;
     this.#history = new History(cluster, broadcaster, sessions, report);
+    this.#profiler = new Profiler(io, engine, cluster, options.serveClients, report);
     bindEngine(io, this.#engine, report, () => this.#compareSettings());
-    installAdapter(io, { cluster, broadcaster, peers, recovery, sessions }, report);
+    installAdapter(io, { id: this.id, cluster, broadcaster, peers, migration, recovery, sessions, report });
     if (resume) {
       const close = io.close.bind(io);
       io.close = (done) => this.close().then(() => close(done));
@@ -91,8 +106,13 @@ export class Worker implements Starling {
   }
 
   #open(): void {
+    if (!this.#unlinking) this.#profiler.start();
     this.#engine.start();
     for (const link of this.#cluster.links) if (link.revised) link.send(frames.ready());
+  }
+
+  stored(emit: () => void): Promise<void> {
+    return this.#broadcaster.stored(emit);
   }
 
   join(socket: Socket, room: string | number, range: JoinOptions): Promise<JoinResult> {
@@ -101,6 +121,14 @@ export class Worker implements Starling {
 
   history(room: string | number, query: HistoryQuery): Promise<HistoryPage> {
     return this.#history.read(String(room), query);
+  }
+
+  remove(room: string | number, position: HistoryPosition): Promise<boolean> {
+    return this.#history.edit(String(room), position);
+  }
+
+  replace(room: string | number, position: HistoryPosition, event: string, ...args: unknown[]): Promise<boolean> {
+    return this.#history.edit(String(room), position, [event, ...args]);
   }
 
   close({ window = CLOSE_WINDOW_MS } = {}): Promise<void> {
@@ -140,6 +168,7 @@ export class Worker implements Starling {
       await nextTurn();
       await this.#flush();
       this.#stopProbe();
+      this.#profiler.stop();
       this.#recovery?.close();
       await this.#cluster.close();
     })());
@@ -152,6 +181,8 @@ export class Worker implements Starling {
         const duration = serverInternals(this.#io)._opts.connectionStateRecovery?.maxDisconnectionDuration ?? 0;
         const features = {
           pongs: true,
+          interest: true,
+          profile: this.#profiler.profile,
           resume: Boolean(this.#releaser),
           recovery_ms: this.#recovery ? Math.max(1, milliseconds(duration)) : 0,
         };
@@ -166,12 +197,13 @@ export class Worker implements Starling {
         }
         this.#settings = settings;
         this.#broadcaster.historyRooms = settings.history;
+        this.#migration.active = Boolean(settings.redis);
         this.#compareSettings();
       },
       connectionFrame: (link, frame) => this.#route(link, frame),
-      evict: (link, { number, namespace, id, claim }) => {
-        const socket = serverInternals(this.#io)._nsps.get(namespace)?.sockets.get(id);
-        if (socket && (this.#sessions.held.claimOf(socket) ?? claim) < claim) this.#sessions.evict(socket);
+      evict: (link, { number, id, claim }) => {
+        const socket = this.#sessions.held.outdated(id, claim);
+        if (socket) this.#sessions.evict(socket);
         link.send(frames.evicted(number));
       },
       relayed: (sender, bytes) => this.#peers.receive(sender, bytes),
@@ -220,6 +252,10 @@ export class Worker implements Starling {
       case "pong":
         for (const socket of connection.sockets) this.#sessions.held.confirm(socket);
         return connection.pong();
+      case "drained":
+        return connection.drained();
+      case "cause":
+        return connection.explain(frame.cause);
       case "upgraded":
         return connection.upgrade();
       case "closed":

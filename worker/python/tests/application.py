@@ -72,7 +72,8 @@ def perform(operations):
         if sid := arguments.pop("report_to", None):
             arguments["callback"] = lambda *args, sid=sid: sio.emit("callback", args, to=sid)
         try:
-            result = yield getattr(starling if method in ("join", "history") else sio, method)(**arguments)
+            target = starling if method in ("join", "history", "remove", "replace") else sio
+            result = yield getattr(target, method)(**arguments)
         except StarlingError as error:
             result = error.code
         results.append(plain(result))
@@ -99,6 +100,23 @@ def disconnect(sid, reason):
 @handler
 def do(sid, operations):
     return (yield from perform(operations))
+
+
+@handler
+def store(sid, room, size):
+    def blocking():
+        with starling.stored():
+            sio.emit("text", "x" * size, to=room)
+
+    async def awaiting():
+        async with starling.stored():
+            await sio.emit("text", "x" * size, to=room)
+
+    try:
+        yield awaiting() if KIND == "asyncio" else blocking()
+    except StarlingError as error:
+        return error.code
+    return "stored"
 
 
 @handler

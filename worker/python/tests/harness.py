@@ -13,6 +13,7 @@ import urllib.request
 from pathlib import Path
 
 import socketio
+from aiohttp import web
 from ports import free_ports
 
 TIMEOUT = 30
@@ -86,8 +87,8 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, folder):
-        (folder / "starling.toml").write_text(CONFIG)
+    def __init__(self, folder, settings=""):
+        (folder / "starling.toml").write_text(CONFIG + settings)
         for name, key in {"cluster": secrets.token_hex(32), "worker": WORKER_KEY, "admin": ADMIN_KEY}.items():
             (folder / f"{name}.key").touch(0o600)
             (folder / f"{name}.key").write_text(key)
@@ -130,6 +131,34 @@ def running(*workers):
         for worker in workers:
             worker.wait_until_ready()
         yield workers
+
+
+@contextlib.contextmanager
+def redis_server():
+    """Yields its URL."""
+    (port,) = free_ports(1)
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        try:
+            assert any(b"Ready to accept" in line for line in process.stdout), "Redis did not start"
+            yield f"redis://127.0.0.1:{port}"
+        finally:
+            process.kill()
+
+
+@contextlib.asynccontextmanager
+async def served(sio, clients):
+    """Runs a stock server, and yields its URL."""
+    app, (port,) = web.Application(), free_ports(1)
+    sio.attach(app)
+    runner = web.AppRunner(app, shutdown_timeout=0.1)
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", port).start()
+    try:
+        yield f"http://127.0.0.1:{port}"
+    finally:
+        await clients.close()
+        await runner.cleanup()
 
 
 class Client(socketio.AsyncClient):

@@ -1,15 +1,19 @@
 """The worker's core without I/O, for orders of events that real nodes cannot be made to produce."""
 
+from functools import partial
+
 import socketio
 from starling_worker._application import Application
 from starling_worker._errors import StarlingError
 from starling_worker._incoming import Reply
 from starling_worker._links import Links
 from starling_worker._options import Address, Options
+from starling_worker._outgoing import read
 from starling_worker._wire import Packet, Reader, Splitter, Target, document, frame, u32
 from starling_worker._worker import Worker
 
 OPTIONS = Options(Address("127.0.0.1", 1), None, "test", False, 1 << 20, {})
+READ_CHAT = partial(read, namespace="/", room="chat", query={"last": 1})
 UPGRADED = b"HTTP/1.1 101 Switching Protocols\r\n\r\n"
 PUBLISH, READ, SYNC = 78, 80, 82
 
@@ -62,7 +66,7 @@ def test_history_event_does_not_overtake_those_of_a_failed_link():
 def test_read_waits_for_earlier_events_but_not_for_later_ones():
     links, _, link = two_links()
     publish(links)
-    links.read("/", "chat", {"last": 1})
+    links.call_history(READ_CHAT, None)
     assert sent(link, READ) == []
     publish(links)
     links.requests.on_reply(link, Reply(1, {}))
@@ -72,7 +76,7 @@ def test_read_waits_for_earlier_events_but_not_for_later_ones():
 def test_waiting_read_fails_when_the_last_link_ends():
     links, _, link = two_links()
     publish(links)
-    reply = links.read("/", "chat", {"last": 1})
+    reply = links.call_history(READ_CHAT, None)
     links.remove(link)
     assert reply.exception(0).code == "unreachable"
 

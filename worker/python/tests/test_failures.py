@@ -89,7 +89,7 @@ async def test_output_to_a_stalled_node_is_bounded(cluster, urls, clients, caplo
         return await value if is_async else value
 
     sio, node = server_class(async_mode="aiohttp" if is_async else "threading"), cluster.nodes[2]
-    starling = await result(use_starling(sio, url=node.admin, key=WORKER_KEY, max_buffer=1 << 20))
+    starling = await result(use_starling(sio, url=node.admin, key=WORKER_KEY, serve_clients=True, max_buffer=1 << 20))
     try:
         stalled, healthy = await clients.connect(urls[2], reconnection=True), await clients.connect(urls[0])
         old_sid = stalled.id
@@ -116,7 +116,7 @@ async def test_output_to_a_stalled_node_is_bounded(cluster, urls, clients, caplo
 async def test_frozen_node_fails_no_call(cluster, urls, clients):
     """The node is the one through which the worker submits and reads, and it owns some of the rooms."""
     sio, node, rooms = socketio.AsyncServer(), cluster.nodes[0], [f"chat:frozen-{n}" for n in range(6)]
-    starling = await use_starling(sio, url=node.admin, key=WORKER_KEY)
+    starling = await use_starling(sio, url=node.admin, key=WORKER_KEY, serve_clients=True)
     frozen, healthy = await clients.connect(urls[0]), await clients.connect(urls[1])
     for room in rooms:
         await starling.join(healthy.id, room, last=0)

@@ -210,6 +210,24 @@ async def test_history_positions_and_older_pages(urls, clients, chat):
     ]
 
 
+async def test_history_events_are_removed_and_replaced(urls, clients, chat):
+    client = await clients.connect(urls[0])
+    *_, page = await client.do(
+        *(op("emit", event="n", data=n, to=chat) for n in range(3)), op("history", room=chat, last=3)
+    )
+    first, second, _ = ({"room": chat, "epoch": page["epoch"], "offset": each["offset"]} for each in page["events"])
+    edits = op("replace", event="new", data=b"x", **first), op("remove", **second), op("replace", event="n", **second)
+    assert await client.do(*edits) == [True, True, False]
+    await client.do(op("join", sid=client.id, room=chat, last=2))
+    assert await client.received(2) == [("new", b"x"), ("n", 2)]
+
+
+async def test_stored_reports_whether_the_owner_acknowledged(urls, clients, chat):
+    client = await clients.connect(urls[0])
+    results = [await client.call("store", case, timeout=TIMEOUT) for case in [(chat, 2**21), ("red", 1), (chat, 1)]]
+    assert results == ["publish_failed", "publish_failed", "stored"]
+
+
 async def test_history_errors(urls, clients, chat):
     client = await clients.connect(urls[0])
     results = await client.do(op("join", sid=client.id, room="red", last=1), op("join", sid="gone", room=chat, last=1))

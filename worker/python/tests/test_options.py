@@ -13,7 +13,9 @@ from starling_worker._incoming import Data
 @contextlib.asynccontextmanager
 async def linked(cluster, **options):
     sio = socketio.AsyncServer(async_mode="asgi", **options)
-    starling = await use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY, environ={"extra": 1})
+    starling = await use_starling(
+        sio, url=cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True, environ={"extra": 1}
+    )
     try:
         yield sio
     finally:
@@ -109,7 +111,7 @@ async def test_input_of_a_slow_worker_stays_within_its_credit(cluster, urls, cli
         waiting.append(waiting_bytes())
         handled.append(n)
 
-    starling = await use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY)
+    starling = await use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
     try:
         client = await clients.connect(urls[0])
         (connection,) = (each._connection for each in sio.eio.sockets.values())

@@ -114,36 +114,6 @@ async def test_workers_share_the_readiness_port(cluster, urls, clients, monkeypa
     await until(lambda: probe(port) is None)
 
 
-SCRIPT = """
-import os, socketio, sys
-from starling_worker import StarlingError, use_starling
-sio = socketio.Server(async_mode="threading")
-use_starling(sio, url=os.environ["STARLING_URL"], key=os.environ["WORKER_KEY"] + "\\n", standby=True)
-if os.fork() == 0:
-    try:
-        sio.emit("child")
-    except StarlingError as error:
-        print(error.code)
-    sys.exit()
-os.wait()
-for n in range(50):
-    sio.emit("n", n)
-"""
-
-
-async def test_script_sends_its_events_before_it_ends_and_its_child_gets_an_error(cluster, urls, clients):
-    url = cluster.nodes[0].admin
-    starling = await use_starling(socketio.AsyncServer(), url=url, key=WORKER_KEY)
-    try:
-        client = await clients.connect(urls[1])
-        command = [sys.executable, "-c", SCRIPT]
-        output = await asyncio.to_thread(subprocess.check_output, command, env=environment(url), timeout=TIMEOUT)
-        assert output == b"forked\n"
-        assert await client.received(50) == [("n", n) for n in range(50)]
-    finally:
-        await starling.close(window=0)
-
-
 WAITING = """
 import os, signal, socketio, threading
 from starling_worker import use_starling

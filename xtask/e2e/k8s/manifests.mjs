@@ -113,8 +113,7 @@ export class Chart {
 export class Overlay {
   #installation;
   #name;
-  /** @type {Variant | undefined} */
-  #applied;
+  #applied = false;
 
   /**
    * @param {Installation} installation
@@ -136,15 +135,9 @@ export class Overlay {
     writeFileSync(join(folder, "starling.toml"), this.#configuration(k8s, variant));
     const kustomization = this.#kustomization(relative(folder, k8s), variant);
     writeFileSync(join(folder, "kustomization.yaml"), JSON.stringify(kustomization, null, 2));
-    if (!this.#applied) {
-      await this.#createSecrets();
-    } else if (variant.connectionsPerPod && !this.#applied.connectionsPerPod) {
-      // The step that k8s/components/hpa prescribes for a running installation.
-      const annotation = "kubectl.kubernetes.io/last-applied-configuration";
-      await installation.kubectl("annotate", "statefulset", installation.name, `${annotation}-`);
-    }
+    if (!this.#applied) await this.#createSecrets();
     await installation.kubectl("apply", "--kustomize", folder);
-    this.#applied = variant;
+    this.#applied = true;
   }
 
   async #createSecrets() {

@@ -13,10 +13,10 @@ import { until } from "./wait.mjs";
 const READY_MS = 20_000;
 
 /** Starts that many nodes and waits for the welcome; `stop` interrupts the command and resolves to how it ended. */
-export async function startDev(nodes) {
+export async function startDev(nodes, flags = []) {
   const folder = mkdtempSync(join(tmpdir(), "starling-dev-"));
   const port = await portBase(nodes);
-  const child = spawn(starling(), ["dev", "--nodes", String(nodes), "--port", String(port)], { cwd: folder });
+  const child = spawn(starling(), ["dev", "--nodes", String(nodes), "--port", String(port), ...flags], { cwd: folder });
   const kill = () => child.kill("SIGTERM");
   process.once("exit", kill);
   const exited = once(child, "exit").then(([code, signal]) => ({ code, signal }));

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The options that no kustomization has.
 pub(super) const WORKERS: &str = "--set workers.enabled=true,workers.image=app:1,workers.port=8080 \
-    --set workers.readyPort=3003 \
+    --set workers.readyPort=3003,config.server.upstream=http://green-starling-worker \
     --set ingress.enabled=true,ingress.host=chat.example.com,ingress.tlsSecretName=chat,networkPolicy.enabled=true";
 const KEYS: &str = "k8s/chart/files/config-keys.txt";
 const REFERENCE: &str = "docs/reference/configuration-keys.md";

@@ -43,7 +43,7 @@ fn is_ignored(path: &str, value: &str) -> bool {
         "/labels/app.kubernetes.io/managed-by",
         "/labels/helm.sh/chart",
         "/annotations/checksum/config",
-        "/annotations/starling-replicas-omitted",
+        "/annotations/starling-nodes",
         "/volumes/config/configMap/name",
         // The chart always selects by this label. The `isolation` module checks it.
         "elector/starling-cluster",

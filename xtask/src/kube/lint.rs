@@ -30,7 +30,7 @@ const RULES: [(&str, Rule); 23] = [
     ("no service has session affinity", affinity),
     ("policy fields have valid values", enums),
     ("no secret is in a manifest, and those that the node reads are mounted", secrets),
-    ("only the autoscaler sets the replica count, from a metric that exists", components::autoscaler),
+    ("adding the autoscaler keeps the pods, and its metric exists", components::autoscaler),
     ("a network policy covers every port of the pods", components::network),
     ("every ingress and route points to a port of a service", components::routes),
     ("metrics are read from where pods serve them", components::monitor),

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 /// Builds `worker/js`, which type-checks it, and runs its tests. Two files run at a time, because each mostly waits for
 /// its own nodes.
 pub(super) fn js() -> Result<Count> {
+    install::redis()?;
     let folder = install::worker_js()?;
     let mut files: Vec<PathBuf> = Vec::new();
     for entry in std::fs::read_dir(folder.join("test"))? {
@@ -21,11 +22,15 @@ pub(super) fn js() -> Result<Count> {
     let mut node = run::command("node");
     node.args(["--test", "--test-concurrency=2", "--test-reporter=spec", "--test-timeout=300000"]);
     node.args(&files).current_dir(&folder);
+    install::npm()?;
+    install::balancers()?;
+    node.env("CHROMIUM", install::chromium()?).env("WORKER_PYTHON", install::worker_python()?);
     counted(&run::tee(with_binaries(&mut node)?)?, counts::node)
 }
 
 /// Runs Ruff with the package's own rules, mypy and pytest on `worker/python`.
 pub(super) fn python() -> Result<Count> {
+    install::redis()?;
     let interpreter = install::worker_python()?;
     let module = |arguments: &[&str]| {
         let mut python = run::command(&interpreter);

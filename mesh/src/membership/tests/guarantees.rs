@@ -148,7 +148,7 @@ fn a_draining_node_owns_nothing_and_a_leaving_one_is_gone_at_once() {
 #[test]
 fn the_first_view_has_only_the_local_node_and_versions_rise_by_one() {
     let now = crate::clock::now();
-    let mut membership = Membership::new(identity(7, 1), &Timings::default(), 1, now);
+    let mut membership = Membership::new(identity(7, 1), "", &Timings::default(), 1, now);
     let Some(Output::View(view)) = membership.poll_output() else { panic!("no view") };
     assert_eq!((view.version, view.members.len(), view.table.owner(0)), (1, 1, Some(NodeId(7))));
     membership.handle_link_up(identity(3, 1), now);
@@ -164,7 +164,7 @@ fn the_first_view_has_only_the_local_node_and_versions_rise_by_one() {
 #[test]
 fn a_burst_of_changes_makes_one_view() {
     let start = crate::clock::now();
-    let mut membership = Membership::new(identity(0, 1), &Timings::default(), 1, start);
+    let mut membership = Membership::new(identity(0, 1), "", &Timings::default(), 1, start);
     let mut views = 0;
     for n in 0..100_u16 {
         let now = start + Duration::from_millis(10) * u32::from(n);
@@ -181,7 +181,7 @@ fn a_burst_of_changes_makes_one_view() {
 #[test]
 fn a_process_rejoins_each_time_it_is_declared_down() {
     let now = crate::clock::now();
-    let mut membership = Membership::new(identity(0, 1), &Timings::default(), 1, now);
+    let mut membership = Membership::new(identity(0, 1), "", &Timings::default(), 1, now);
     membership.handle_link_up(identity(1, 1), now);
     for edition in 1..20 {
         let dead = Member::down(membership.identity().clone());
@@ -195,7 +195,7 @@ fn a_process_rejoins_each_time_it_is_declared_down() {
 #[test]
 fn a_process_stops_on_an_unknown_edition_of_itself() {
     let now = crate::clock::now();
-    let mut membership = Membership::new(identity(0, 1), &Timings::default(), 1, now);
+    let mut membership = Membership::new(identity(0, 1), "", &Timings::default(), 1, now);
     let twin = Member::alive(identity(0, 1).next_edition());
     membership.handle_roster(encode_roster([twin].iter()), now).unwrap();
     let mut outputs = std::iter::from_fn(|| membership.poll_output());
@@ -205,7 +205,7 @@ fn a_process_stops_on_an_unknown_edition_of_itself() {
 #[test]
 fn hostile_packets_change_nothing() {
     let now = crate::clock::now();
-    let mut membership = Membership::new(identity(0, 1), &Timings::default(), 1, now);
+    let mut membership = Membership::new(identity(0, 1), "", &Timings::default(), 1, now);
     membership.handle_link_up(identity(1, 1), now);
     let mut rng = SplitMix::new(9);
     for _ in 0..2000 {
@@ -248,5 +248,28 @@ fn every_kind_of_scenario_passes() {
         if let Err(why) = kind.run(nodes, 1) {
             panic!("{} of {nodes} nodes: {why}", kind.name());
         }
+    }
+}
+
+#[test]
+fn zones_reach_nodes_without_a_link_and_apply_only_while_every_member_has_one() {
+    let mut now = crate::clock::now();
+    let start =
+        move |node, generation, zone| Membership::new(identity(node, generation), zone, &Timings::default(), 1, now);
+    let mut nodes = [start(0, 1, "a"), start(1, 1, "a"), start(2, 1, "b"), start(3, 1, "c")];
+    assert!(nodes[2].roster().ends_with(b"\0\x02\0\0\0\0\0\0\0\x01\x01b"));
+    for (generation, zone) in [(1, "c"), (2, ""), (3, "d")] {
+        nodes[3] = start(3, generation, zone);
+        for (from, to) in [(3, 2), (2, 1), (1, 0), (0, 1), (1, 2), (2, 3)] {
+            let roster = nodes[from].roster();
+            assert!(nodes[to].handle_roster(roster.slice(..roster.len() - 1), now).is_err());
+            nodes[to].handle_roster(roster, now).unwrap();
+        }
+        now += Timings::default().settle;
+        nodes.iter_mut().for_each(|node| node.handle_timeout(now));
+        let table = nodes[0].view().table.clone();
+        assert!(nodes.iter().all(|node| node.view().table == table));
+        assert_eq!(table.zone(NodeId(3)).unwrap_or_default(), zone);
+        assert_eq!(table.share_zone(NodeId(0), NodeId(1)), !zone.is_empty());
     }
 }

@@ -47,7 +47,7 @@ impl Node {
             names: seeds.len(),
             peers: Peers::new(me.node, timings, rng.next()),
             seeds: Seeds::new(seeds, timings, [me.addr; 2], rng.next(), now),
-            membership: Membership::new(me, timings, rng.next(), now),
+            membership: Membership::new(me, "", timings, rng.next(), now),
             links: BTreeMap::new(),
             linked_generations: BTreeMap::new(),
             left: false,

@@ -11,12 +11,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::{outputs::Outputs, removals::Removals};
+use super::{edits::Edits, outputs::Outputs, removals::Removals};
 use crate::{
     SLOTS,
     slot::{
         Effect, Output,
-        log::{SlotLog, TermStarts},
+        log::{Skipped, SlotLog, TermStarts},
     },
     wire::{
         message::Frame,
@@ -30,13 +30,15 @@ const MARKER_VERSION: u8 = 1;
 const MARKER_BYTES: usize = 17;
 /// A slot is sorted once it has received no merged frame for this many ticks.
 const QUIET_TICKS: u8 = 5;
+/// The same after a frame from a backup. A restore may pause, and requests the sort when it has finished a slot.
+const RESTORE_QUIET_TICKS: u8 = 30;
 
 /// Whether the stored frames of a slot are known to be in order of publication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Order {
     #[default]
     Sorted,
-    /// A frame that may be misplaced was stored this many ticks ago.
+    /// A frame that may be misplaced was stored. The slot is due to be sorted after this many ticks.
     Unknown(u8),
     /// No such frame was stored since the last sort began.
     Checking,
@@ -62,6 +64,8 @@ struct Entry {
     last: u64,
     /// The highest offset known to have been used in the slot, even if the store no longer holds it.
     head: u64,
+    /// An upper bound of the offset of the last copy that a sort appended.
+    last_copy: u64,
 }
 
 /// The content of the store, by slot.
@@ -69,6 +73,7 @@ struct Entry {
 pub(crate) struct Disk {
     slots: Vec<Entry>,
     removals: Removals,
+    edits: Edits,
 }
 
 impl Disk {
@@ -81,9 +86,10 @@ impl Disk {
                 order: Order::Sorted,
                 last: *last,
                 head: *last,
+                last_copy: 0,
             })
         };
-        Disk { slots: (0..SLOTS).map(entry).collect(), removals: Removals::default() }
+        Disk { slots: (0..SLOTS).map(entry).collect(), removals: Removals::default(), edits: Edits::default() }
     }
 
     /// Replaces the content with what the store listed: its slots, each with its highest offset and its marker.
@@ -91,9 +97,9 @@ impl Disk {
         self.slots.iter_mut().for_each(|entry| *entry = Entry { head: entry.head, ..Entry::default() });
         for (slot, last, marker) in slots {
             let content = marker.and_then(|marker| decode(marker)).unwrap_or_default();
-            self.update(slot, |entry| (entry.content, entry.last) = (content, last));
+            self.update(slot, |entry| (entry.content, entry.last, entry.last_copy) = (content, last, last));
             if marker.is_some_and(|marker| marker.len() > MARKER_BYTES) {
-                self.update(slot, |entry| entry.order = Order::Unknown(0));
+                self.update(slot, |entry| entry.order = Order::Unknown(QUIET_TICKS));
             }
         }
     }
@@ -137,6 +143,17 @@ impl Disk {
         }
     }
 
+    /// Stops trusting the slot's marker if the stored frames end at an offset that the owner's log skipped. Returns
+    /// whether they do.
+    pub(crate) fn unmark_if_diverged(&mut self, slot: u16, skipped: &Skipped) -> bool {
+        let Entry { content: Content::Log { hole, .. }, last, .. } = self.entry(slot) else { return false };
+        let has_diverged = skipped.contains(last) || hole.is_some_and(|hole| skipped.contains(hole));
+        if has_diverged {
+            self.update(slot, |entry| entry.content = Content::Unmarked);
+        }
+        has_diverged
+    }
+
     /// Marks the slot's stored frames as part of the log of the epoch `lineage`, if that log contains them all. `known`
     /// lists how far the log includes each earlier epoch. Returns whether the frames now belong to it.
     pub(crate) fn adopt(&mut self, slot: u16, lineage: u64, known: &Known, outputs: &mut Outputs) -> bool {
@@ -155,6 +172,9 @@ impl Disk {
     /// offset `first_missing`.
     pub(crate) fn mark(&mut self, slot: u16, lineage: u64, first_missing: Option<u64>, outputs: &mut Outputs) {
         let content = Content::Log { lineage, hole: first_missing };
+        if first_missing.is_none() {
+            self.edits.end_backfill(slot);
+        }
         if self.entry(slot).content != content {
             self.update(slot, |entry| entry.content = content);
             self.write_marker(slot, outputs);
@@ -162,11 +182,33 @@ impl Disk {
     }
 
     pub(crate) fn append(&mut self, frame: Arc<Frame>, bytes: Bytes, outputs: &mut Outputs) {
-        if frame.n < self.last(frame.slot) && self.removals.contains(&frame.room, frame.n) {
-            // The source of a backfill read this frame before it was removed.
+        if frame.n < self.last(frame.slot)
+            && (self.removals.contains(&frame.room, frame.n) || self.edits.supersede(&frame))
+        {
+            // The source of a backfill read this frame before it was removed or edited.
             return;
         }
+        if frame.room.holds_edits() {
+            return self.append_edit(&frame, outputs);
+        }
         self.note_frame(&frame, outputs);
+        self.write(frame, bytes, outputs);
+    }
+
+    /// Writes the edited message, and then the record without it. A crash must not keep the record alone.
+    fn append_edit(&mut self, record: &Frame, outputs: &mut Outputs) {
+        let message = record.edited_message();
+        if let Some(message) = message.as_ref().filter(|_| !self.is_complete(record.slot)) {
+            self.edits.note_during_backfill(message);
+        }
+        self.edits.note_record(record);
+        for frame in message.into_iter().chain([Frame { payload: Bytes::new(), ..record.clone() }]) {
+            let bytes = frame.encode();
+            self.write(Arc::new(frame), bytes, outputs);
+        }
+    }
+
+    fn write(&mut self, frame: Arc<Frame>, bytes: Bytes, outputs: &mut Outputs) {
         self.update(frame.slot, |entry| entry.last = entry.last.max(frame.n));
         outputs.push_back(Output::Append { frame, bytes });
     }
@@ -175,7 +217,27 @@ impl Disk {
     pub(crate) fn note_frame(&mut self, frame: &Frame, outputs: &mut Outputs) {
         let may_return = self.removals.note(frame) && !self.is_complete(frame.slot);
         if may_return || frame.may_be_misplaced() {
-            self.set_order(frame.slot, Order::Unknown(0), outputs);
+            let ticks = if frame.is_restored() && !frame.is_copy() { RESTORE_QUIET_TICKS } else { QUIET_TICKS };
+            self.set_order(frame.slot, Order::Unknown(ticks), outputs);
+        }
+        if frame.is_copy() {
+            self.update(frame.slot, |entry| entry.last_copy = entry.last_copy.max(frame.n));
+        }
+    }
+
+    /// Whether a sort may have moved frames of the slot to offsets after `n`.
+    pub(crate) fn has_copy_after(&self, slot: u16, n: u64) -> bool {
+        self.entry(slot).last_copy > n
+    }
+
+    pub(crate) fn edits(&self) -> &Edits {
+        &self.edits
+    }
+
+    /// Makes an unsorted slot due to be sorted.
+    pub(crate) fn end_quiet_time(&mut self, slot: u16) {
+        if let Order::Unknown(_) = self.entry(slot).order {
+            self.update(slot, |entry| entry.order = Order::Unknown(0));
         }
     }
 
@@ -190,8 +252,8 @@ impl Disk {
 
     /// Counts a tick, and returns whether the slot is due to be sorted.
     pub(crate) fn tick_unsorted(&mut self, slot: u16) -> bool {
-        if let Order::Unknown(ticks @ ..QUIET_TICKS) = self.entry(slot).order {
-            self.update(slot, |entry| entry.order = Order::Unknown(ticks + 1));
+        if let Order::Unknown(ticks @ 1..) = self.entry(slot).order {
+            self.update(slot, |entry| entry.order = Order::Unknown(ticks - 1));
             return false;
         }
         !self.is_sorted(slot)
@@ -227,6 +289,7 @@ impl Disk {
     pub(crate) fn forget(&mut self, slot: u16, outputs: &mut Outputs) {
         self.update(slot, |entry| *entry = Entry { head: entry.head.max(entry.last), ..Entry::default() });
         self.removals.forget(slot);
+        self.edits.end_backfill(slot);
         outputs.push_back(Output::Forget { slot });
     }
 

@@ -1,62 +1,61 @@
-//! Holds back the replies to merged frames until this node's store has made the frames durable.
+//! Holds back the acknowledgements of publishes until this node's store has made their frames durable.
 //!
-//! A node deletes its copy of a slot once the owner has accepted all its merged frames. An owner without a replica
-//! then has the only copy, so it must not reply while that copy is only in memory.
-//!
-//! Invariant: a slot holds at most two replies per frame in the sender's merge window. A reply that is dropped because
-//! the store failed is not lost, because the sender resends the frame.
+//! Invariants:
+//! - A shard has one confirmation pending for all its slots. The replies that arrive meanwhile share the next one.
+//! - A confirmation holds one reply per publish, however often that is resent, so the publishers' queues bound it.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use super::outputs::Outputs;
-use crate::{NodeId, slot::Effect};
+use crate::{
+    NodeId,
+    slot::{Effect, Position, log::Waiter},
+};
 
-/// Encoded replies, keyed by the destination node and the publish sequence number (`oseq`) of the frame.
-type Replies = BTreeMap<(NodeId, u64), Bytes>;
-
-/// The waiting replies of one slot.
+/// The acknowledgement of a publish in `slot`.
 #[derive(Debug)]
-struct Waiting {
-    /// The id of the pending [`Effect::Confirm`].
-    id: u64,
-    /// Replies to the frames that this confirmation covers.
-    covered: Replies,
-    /// Replies to later frames, which need the next confirmation.
+pub(crate) struct HeldReply {
+    pub(crate) slot: u16,
+    pub(crate) to: Waiter,
+    pub(crate) position: Position,
+}
+
+/// Replies by slot, and by the node, shard and number of their request.
+type Replies = BTreeMap<(u16, Option<NodeId>, u8, u64), HeldReply>;
+
+/// The waiting replies of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct DurableReplies {
+    /// The id of the pending [`Effect::Confirm`], and the replies that it covers.
+    pending: Option<(u64, Replies)>,
+    /// The replies that need the next confirmation.
     later: Replies,
 }
 
-/// The waiting replies of one shard, by slot.
-#[derive(Debug, Default)]
-pub(crate) struct DurableReplies(BTreeMap<u16, Waiting>);
-
 impl DurableReplies {
     /// Holds a reply until the store confirms all writes that were issued so far.
-    pub(crate) fn hold(&mut self, slot: u16, to: (NodeId, u64), reply: Bytes, outputs: &mut Outputs) {
-        match self.0.get_mut(&slot) {
-            Some(waiting) if waiting.covered.contains_key(&to) => {}
-            Some(waiting) => _ = waiting.later.insert(to, reply),
-            None => self.request(slot, Replies::from([(to, reply)]), outputs),
-        }
-    }
-
-    /// Handles the store's reply to an [`Effect::Confirm`], and returns the replies that can be sent now.
-    pub(crate) fn confirm(&mut self, slot: u16, id: u64, durable: bool, outputs: &mut Outputs) -> Replies {
-        let is_ours = self.0.get(&slot).is_some_and(|waiting| waiting.id == id);
-        let Some(waiting) = is_ours.then(|| self.0.remove(&slot)).flatten().filter(|_| durable) else {
-            return Replies::new();
+    pub(crate) fn hold(&mut self, reply: HeldReply, outputs: &mut Outputs) {
+        let key = match reply.to {
+            Waiter::Local(request, _) => (reply.slot, None, request.shard, request.token),
+            Waiter::Remote { node, shard, oseq } => (reply.slot, Some(node), shard, oseq),
         };
-        if !waiting.later.is_empty() {
-            self.request(slot, waiting.later, outputs);
-        }
-        waiting.covered
+        self.later.insert(key, reply);
+        self.request(outputs);
     }
 
-    fn request(&mut self, slot: u16, covered: Replies, outputs: &mut Outputs) {
-        let id = outputs.next_id();
-        outputs.push(Effect::Confirm { slot, id });
-        self.0.insert(slot, Waiting { id, covered, later: Replies::new() });
+    /// Returns the replies that waited for the [`Effect::Confirm`] with this id.
+    pub(crate) fn take(&mut self, id: u64, outputs: &mut Outputs) -> impl Iterator<Item = HeldReply> + use<> {
+        let (_, covered) = self.pending.take_if(|(pending, _)| *pending == id).unwrap_or_default();
+        self.request(outputs);
+        covered.into_values()
+    }
+
+    fn request(&mut self, outputs: &mut Outputs) {
+        if let (None, Some(first)) = (&self.pending, self.later.values().next()) {
+            let id = outputs.next_id();
+            outputs.push(Effect::Confirm { slot: first.slot, id });
+            self.pending = Some((id, std::mem::take(&mut self.later)));
+        }
     }
 }
 
@@ -64,32 +63,20 @@ impl DurableReplies {
 mod tests {
     use super::*;
 
-    fn hold(replies: &mut DurableReplies, oseq: u64, outputs: &mut Outputs) {
-        replies.hold(7, (NodeId(1), oseq), Bytes::new(), outputs);
-    }
-
-    fn confirm(replies: &mut DurableReplies, durable: bool, outputs: &mut Outputs) -> Vec<u64> {
-        let id = replies.0[&7].id;
-        assert!(replies.confirm(7, id + 100, true, outputs).is_empty(), "another confirmation releases nothing");
-        replies.confirm(7, id, durable, outputs).into_keys().map(|(_, oseq)| oseq).collect()
-    }
-
     #[test]
-    fn a_reply_waits_for_a_confirmation_that_was_requested_after_its_frame() {
+    fn replies_of_all_slots_share_the_confirmation_that_follows_them() {
         let (mut replies, mut outputs) = (DurableReplies::default(), Outputs::default());
-        for oseq in [1, 2, 1, 3, 2] {
-            hold(&mut replies, oseq, &mut outputs);
+        for slot in [1, 2, 3, 3] {
+            let to = Waiter::Remote { node: NodeId(1), shard: 0, oseq: 7 };
+            replies.hold(HeldReply { slot, to, position: Position { lineage: 1, n: 1 } }, &mut outputs);
         }
-        assert_eq!(confirm(&mut replies, true, &mut outputs), [1]);
-        assert_eq!(confirm(&mut replies, true, &mut outputs), [2, 3]);
-        assert!(replies.0.is_empty());
-    }
-
-    #[test]
-    fn a_failed_store_releases_no_reply() {
-        let (mut replies, mut outputs) = (DurableReplies::default(), Outputs::default());
-        hold(&mut replies, 1, &mut outputs);
-        hold(&mut replies, 2, &mut outputs);
-        assert!(confirm(&mut replies, false, &mut outputs).is_empty() && replies.0.is_empty());
+        for expected in [&[1][..], &[2, 3]] {
+            let (Some(Effect::Confirm { id, .. }), None) = (outputs.pop(), outputs.pop()) else {
+                panic!("expected one confirmation")
+            };
+            assert_eq!(replies.take(id + 9, &mut outputs).count(), 0);
+            assert_eq!(replies.take(id, &mut outputs).map(|reply| reply.slot).collect::<Vec<_>>(), expected);
+        }
+        assert!(outputs.is_empty());
     }
 }

@@ -129,6 +129,9 @@ impl Outputs {
             self.gaps.insert(frame.room.clone(), (shards, Position { lineage: frame.lineage, n: frame.n }));
             return;
         }
+        if frame.is_removed() {
+            return;
+        }
         self.flush_gap(&frame.room);
         for shard in shards.iter() {
             self.push_back(Output::Deliver { shard, frame: frame.clone() });

@@ -1,7 +1,7 @@
 //! The recent removals from each slot's stored history, by deletions and by sorting.
 //!
-//! The stored frames are the lasting record. This cache covers the time in which a backfill page, a merged frame or a
-//! reader's position can still refer to removed frames.
+//! The stored frames are the lasting record. This cache covers the time in which a backfill page or a merged frame
+//! can still refer to removed frames.
 
 use std::{
     collections::{BTreeMap, VecDeque},

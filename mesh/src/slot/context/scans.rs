@@ -16,8 +16,12 @@ pub(crate) enum ScanPurpose {
     Merge(u16),
     /// This node starts an epoch and must recognize the publishes that it already has.
     Recovery(u16),
+    /// This standalone node reads the ids of the publishes from before its start.
+    Ids(u16),
     /// This node checks the order of the slot's history.
     Sort(u16),
+    /// A backup, a restore or an edit reads the slot.
+    Page(u16),
 }
 
 /// The running scans of one shard.

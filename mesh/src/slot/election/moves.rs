@@ -163,13 +163,20 @@ fn towards_ring(
     now: Instant,
     cx: &Context,
 ) -> Option<Change> {
-    let ring = cx.liveness.table()?.triple(number);
+    let table = cx.liveness.table()?;
+    let ring = table.triple(number);
+    // A move within a zone goes through the replica, so that the two copies are never in one zone.
+    let goes_through_replica = |next: Incarnation| {
+        table.share_zone(owner.node, next.node)
+            && !table.share_zone(owner.node, replica.node)
+            && others.contains(&replica)
+    };
     let incarnation = |node: NodeId| others.iter().copied().find(|incarnation| incarnation.node == node);
     let holders = || ring.into_iter().flatten().filter(|node| !cx.stores.peer_has_failed(*node));
     let copied_to =
         |next: Incarnation| Change::Planned(ReplicaSet { owner, replica: Some(next), witness: Some(replica) });
     match holders().next().filter(|node| *node != owner.node).and_then(incarnation) {
-        Some(first) if first == replica => {
+        Some(first) if first == replica || goes_through_replica(first) => {
             let stays = owner_state.stays_until.is_some_and(|until| now < until);
             return handed_over(owner_state, ReplicaSet { owner, replica: Some(replica), witness })
                 .filter(|_| !stays)

@@ -126,6 +126,8 @@ pub(crate) struct ReplicaState {
     pub(crate) step: BackfillStep,
     /// The boundary of the backfill: frames up to this offset arrive in pages, and later ones through replication.
     pub(crate) fence: u64,
+    /// The offset after which this backfill has fetched the stored frames; `None` before their first page.
+    pub(crate) fetched_after: Option<u64>,
     /// The copy holds every frame that was committed in this epoch, so it can take over.
     pub(crate) complete: bool,
     /// Whether the store has made the copy durable.
@@ -327,6 +329,7 @@ impl ReplicaState {
             base: 0,
             step,
             fence,
+            fetched_after: None,
             complete,
             durability,
             source,
@@ -346,6 +349,16 @@ impl ReplicaState {
     /// Starts the backfill again from its first page.
     pub(crate) fn restart(&mut self) {
         (self.step, self.merge, self.durability) = (BackfillStep::Rooms(Bytes::new()), None, Durability::Unknown);
+        self.fetched_after = None;
+    }
+
+    /// Checks the page of stored frames after `cursor`. If it records an edit of a message that this disk had before,
+    /// returns the offset to continue from instead. The fetched range at least doubles, which keeps the cost linear.
+    pub(crate) fn rewind_for_edits(&mut self, cursor: u64, frames: &[Arc<Frame>]) -> Option<u64> {
+        let start = *self.fetched_after.get_or_insert(cursor);
+        let missed = frames.iter().filter(|frame| frame.n <= self.fence).filter_map(|frame| frame.edit_target());
+        let before = missed.map(|target| target.n.saturating_sub(1)).min().filter(|before| *before < start)?;
+        Some(*self.fetched_after.insert(before.min(start.saturating_sub(cursor.saturating_sub(start)))))
     }
 
     /// Marks the copy as complete once it has no holes and reaches the owner's base offset.

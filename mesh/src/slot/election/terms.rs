@@ -128,6 +128,11 @@ impl Terms {
         self.note_owners_unsettled();
     }
 
+    /// Drops the term of a standalone node's slot.
+    pub(crate) fn forget(&mut self, number: u16) {
+        self.states.remove(number);
+    }
+
     /// The slots that the next tick checks.
     pub(crate) fn active_mut(&mut self) -> &mut ActiveSlots {
         &mut self.active

@@ -128,7 +128,8 @@ pub struct History {
     pub lineage: u64,
     /// The offset to continue from: at or after every frame in `frames`.
     pub head: u64,
-    /// The frames, oldest first unless the request was in reverse.
+    /// The frames, oldest first unless the request was in reverse. They include those of removed messages
+    /// ([`Frame::is_removed`]), which do not count against the requested number.
     pub frames: Vec<Arc<Frame>>,
     /// For `Want::Since` and `Want::Missed`: whether no frame after the requested position is missing.
     pub recovered: Option<bool>,
@@ -160,6 +161,25 @@ pub struct Scanned {
 }
 
 impl Found {
+    /// The number of frames, without those of removed messages.
+    pub(crate) fn messages(&self) -> usize {
+        self.frames.iter().filter(|frame| !frame.is_removed()).count()
+    }
+
+    /// Keeps the frames up to the first message that `fits` refuses, from the newest or the oldest on.
+    pub(crate) fn keep_while(&mut self, newest: bool, mut fits: impl FnMut(&Frame) -> bool) {
+        let is_excess = |frame: &Arc<Frame>| !frame.is_removed() && !fits(frame);
+        let excess = if newest {
+            self.frames.iter().rposition(is_excess).map(|at| 0..at + 1)
+        } else {
+            self.frames.iter().position(is_excess).map(|at| at..self.frames.len())
+        };
+        if let Some(excess) = excess {
+            self.frames.drain(excess);
+            self.more = true;
+        }
+    }
+
     /// Removes the frames that are past retention, and the records of deletions. When reading backwards, an expired frame also means that no more
     /// pages follow.
     pub(crate) fn expire(&mut self, range: &Range) {
@@ -173,7 +193,7 @@ impl Found {
         if self.frames.iter().any(|frame| frame.may_be_misplaced()) {
             let mut origins = HashSet::new();
             self.frames.reverse();
-            self.frames.retain(|frame| origins.insert(frame.origin));
+            self.frames.retain(|frame| origins.insert(frame.identity()));
             self.frames.reverse();
         }
     }
@@ -201,7 +221,8 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, mut foun
     let contiguous = is_contiguous(range.after, &found.frames, end);
     let past = found.frames.iter().any(|frame| frame.is_history_only());
     // One reply is limited in bytes, so it can hold fewer frames than were requested and retained.
-    let is_truncated = found.more && found.frames.len() < range.count as usize;
+    let is_truncated = found.more && found.messages() < range.count as usize;
+
     let mut history = History {
         lineage: room_state.lineage,
         head: room_state.head,
@@ -234,8 +255,8 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, mut foun
 fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
     let mut cursor = after;
     for frame in frames {
-        // A copy that links to an earlier frame replaces the one at the cursor.
-        if frame.prev > cursor || (frame.is_copy() && frame.prev < cursor) {
+        // A copy or a restored frame that links to an earlier one may replace the frame at the cursor.
+        if frame.prev > cursor || (frame.is_history_only() && frame.prev < cursor) {
             return false;
         }
         cursor = frame.n;

@@ -36,6 +36,11 @@ pub trait Retention: Debug + Send + Sync {
     fn show(&self, room: &RoomKey) -> RetentionLimits {
         self.keep(room)
     }
+
+    /// Whether the owner acknowledges a publish to `room` only once its store has made the frame durable.
+    fn syncs(&self, _room: &RoomKey) -> bool {
+        false
+    }
 }
 
 /// Size limits and timeouts of a shard's slots.
@@ -89,7 +94,16 @@ impl Default for Limits {
 impl Limits {
     /// The history that a room retains.
     pub(crate) fn retention_of(&self, room: &RoomKey) -> RetentionLimits {
+        if room.holds_edits() {
+            // A record must outlast its message, whichever room that is in.
+            return RetentionLimits { size: u32::MAX, ttl: Duration::MAX, since_ms: 0 };
+        }
         self.retention.as_ref().map_or_else(|| self.default_retention(), |retention| retention.keep(room))
+    }
+
+    /// Whether the acknowledgement of a publish to `room` waits for the disk.
+    pub(crate) fn syncs(&self, room: &RoomKey) -> bool {
+        self.retention.as_ref().is_some_and(|retention| retention.syncs(room) && retention.keep(room).size > 0)
     }
 
     /// How long a publish waits for its acknowledgement. A large one gets a second more per MiB, to reach the owner and

@@ -2,7 +2,7 @@
 //!
 //! Such a frame has the merging node as its origin, and carries its first origin along for deduplication.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use crate::{
     NodeId,
@@ -56,8 +56,14 @@ fn pack(origin: Origin) -> (u64, u64) {
 pub(crate) fn to_merged_frame(frame: &Frame, by: Incarnation, oseq: u64, past: bool) -> Frame {
     let origin = Origin { node: by.node, generation: by.generation, shard: MERGED, oseq };
     let (lineage, n) = pack(frame.origin);
-    let past = if past { FLAG_HISTORY_ONLY } else { 0 };
+    let past = if past || frame.revision() > 0 { FLAG_HISTORY_ONLY } else { 0 };
     Frame { origin, lineage, term: 0, n, prev: 0, flags: frame.flags | FLAG_MAYBE_DUPLICATE | past, ..frame.clone() }
+}
+
+/// What another epoch needs of a frame. The record of an edit is valid only in its own log, so its message takes its
+/// place.
+pub(crate) fn mergeable(frame: Arc<Frame>) -> Option<Arc<Frame>> {
+    if frame.room.holds_edits() { frame.edited_message().map(Arc::new) } else { Some(frame) }
 }
 
 /// Reads the origin that `pack` stored in a frame.

@@ -28,12 +28,25 @@ impl RoomLog {
 
     /// Appends `frame`, which must follow the last one, and evicts the oldest frames beyond the limits.
     pub(crate) fn push(&mut self, frame: Arc<Frame>, limits: &Limits) {
-        if frame.is_copy() || frame.is_deletion() {
+        if frame.is_copy() || frame.is_deletion() || frame.is_restored() || frame.room.holds_edits() {
             // Only the owner's store knows which frames remain.
             return self.clear();
         }
         self.bytes += frame.payload.len();
         self.frames.push_back(frame);
+        self.trim(limits);
+    }
+
+    /// Replaces the frame with the same offset, if the log holds it.
+    pub(crate) fn replace(&mut self, frame: Arc<Frame>, limits: &Limits) {
+        if let Some(cached) = self.frames.iter_mut().find(|cached| cached.n == frame.n) {
+            self.bytes = self.bytes - cached.payload.len() + frame.payload.len();
+            *cached = frame;
+            self.trim(limits);
+        }
+    }
+
+    fn trim(&mut self, limits: &Limits) {
         while self.frames.len() > limits.log_items || self.bytes > limits.log_bytes {
             self.drop_oldest();
         }
@@ -94,5 +107,7 @@ pub(crate) fn from_memory(log: &RoomLog, range: Range) -> Option<Found> {
         return None;
     }
     let skip = if range.newest { extra } else { 0 };
-    Some(Found { frames: have.skip(skip).take(count).cloned().collect(), more: extra > 0 || !is_covered })
+    let found = Found { frames: have.skip(skip).take(count).cloned().collect(), more: extra > 0 || !is_covered };
+    // A read of the store continues past removed messages.
+    (!found.more || found.messages() == found.frames.len()).then_some(found)
 }

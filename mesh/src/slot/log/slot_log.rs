@@ -42,12 +42,15 @@ use crate::{
 
 mod leases;
 mod offsets;
+mod rewrites;
 mod room;
 mod subscribers;
 mod successor;
 
 use leases::Granted;
 pub(crate) use leases::Nodes;
+pub(crate) use rewrites::RETRY_SOON;
+use rewrites::Rewrites;
 pub(crate) use room::SlotRoom;
 
 /// The most bytes and frames that may wait for the replica's ack in one slot. Beyond either limit, publishes are
@@ -95,7 +98,7 @@ pub(crate) struct PublishContext<'a> {
     pub(crate) alone: bool,
     /// Whether to record the publish for deduplication, which is needed if the slot can change its owner.
     pub(crate) remember: bool,
-    /// For a merged frame: when its room's history was deleted.
+    /// For a merged or restored frame: when its room's history was deleted.
     pub(crate) deleted_ms: Option<u64>,
     pub(crate) now: Instant,
     pub(crate) now_ms: u64,
@@ -148,6 +151,7 @@ pub(crate) struct SlotLog {
     /// The number of namespace-wide rooms that had members at the last sweep.
     pub(crate) namespaces: usize,
     branches: Branches,
+    rewrites: Rewrites,
     /// The commit offset before a jump, until the next commit or change of owner.
     saved_head: Option<u64>,
 }
@@ -170,6 +174,7 @@ impl SlotLog {
             leases: BTreeMap::new(),
             namespaces: 0,
             branches: Branches::default(),
+            rewrites: Rewrites::default(),
             saved_head: None,
         }
     }
@@ -216,6 +221,7 @@ impl SlotLog {
     pub(crate) fn begin(&mut self, term: TermId) {
         self.term = term;
         self.starts.note(self.last_offset + 1, term);
+        self.rewrites.assume_changes_upto(self.tail.back().map_or(self.head(), |entry| entry.frame.n));
     }
 
     /// Assigns an offset to a publish, unless it is a duplicate, is out of order or cannot be stored.
@@ -243,7 +249,8 @@ impl SlotLog {
             // Restore the merged frame's original origin so that deduplication recognizes it.
             frame.origin = unpack(&frame);
         }
-        let again = frame.is_maybe_duplicate().then_some(frame.origin);
+        // The edited form of a known message is no duplicate. Sorting keeps the higher revision.
+        let again = (frame.is_maybe_duplicate() && !(is_merged && frame.revision() > 0)).then_some(frame.origin);
         if let Some(stamp) = again.and_then(|origin| self.origins.position_of(origin)) {
             self.origins.record(origin, Ok(stamp), context.now);
             return self.duplicate(stamp);
@@ -291,18 +298,23 @@ impl SlotLog {
         let PublishContext { storage, alone, now, now_ms, .. } = *context;
         let term = self.term;
         (frame.lineage, frame.term) = (term.lineage, term.number);
-        if !is_merged {
+        if !is_merged && self.conflicts(&frame) {
+            return PublishOutcome::Refuse(RETRY_SOON);
+        }
+        let is_old = is_merged || frame.is_restored();
+        if !is_old {
             frame.time_ms = now_ms;
         }
         if context.deleted_ms.is_some_and(|deleted_ms| deletion_covers(deleted_ms, frame.time_ms, now_ms)) {
             return PublishOutcome::Duplicate(Position { lineage: 0, n: 0 });
         }
-        if frame.is_deletion() && !is_merged {
+        if frame.is_deletion() && !is_old {
             frame.move_to_branch(0);
             frame.set_removes(&(0..=self.last_offset));
         }
         if !frame.id.is_empty()
             && let Some(stamp) = self.ids.position_of(&frame.room, &frame.id, now)
+            && frame.revision() == 0
         {
             return self.duplicate(stamp);
         }
@@ -322,6 +334,7 @@ impl SlotLog {
         }
         let room = if let Some(room) = self.rooms.get_mut(&frame.room) { room } else { self.room(&frame.room) };
         (frame.n, frame.prev) = (stamp.n, std::mem::replace(&mut room.last_assigned, stamp.n));
+        self.rewrites.note(&frame);
         let frame = Arc::new(frame);
         if alone && self.tail.is_empty() {
             // Cache the frame only if it can be read again: as the room's history, or by a later owner of the slot.
@@ -398,6 +411,9 @@ impl SlotLog {
     /// Commits a frame and adds it to the room's log within `limits`. With `None`, the room's log is cleared instead.
     fn commit(&mut self, frame: &Arc<Frame>, limits: Option<&Limits>, now_ms: u64) {
         (self.committed, self.saved_head) = (frame.n, None);
+        if let Some(limits) = limits.filter(|_| frame.room.holds_edits()) {
+            self.apply_edit(frame, limits);
+        }
         let room = if let Some(room) = self.rooms.get_mut(&frame.room) { room } else { self.room(&frame.room) };
         // A backfill page may already have added this frame to the replica's room.
         if frame.n > room.last {

@@ -6,12 +6,25 @@
 //! Invariant: the first offsets rise. Only the newest [`MAX`] terms are remembered, and the terms of older frames are
 //! unknown.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, ops::Range};
 
 use crate::wire::triple::{Known, TermId};
 
 /// The number of terms remembered. A replica whose log ends before all of them is backfilled from scratch.
 const MAX: usize = 64;
+/// The term number of offsets that were skipped. Earlier versions pass it on like any other.
+const SKIPPED: u32 = u32::MAX;
+
+/// The offsets that a log skipped when it was resumed. A disk that has frames there continued the same saved state
+/// earlier, before other data directories were copied back.
+#[derive(Debug, Default)]
+pub(crate) struct Skipped(Vec<Range<u64>>);
+
+impl Skipped {
+    pub(crate) fn contains(&self, n: u64) -> bool {
+        self.0.iter().any(|range| range.contains(&n))
+    }
+}
 
 /// The first offset of each recent term, oldest first.
 #[derive(Debug)]
@@ -51,6 +64,18 @@ impl TermStarts {
         if self.0.len() > MAX {
             self.0.pop_front();
         }
+    }
+
+    /// Records that the log has no frames at `offsets`, which follow its last one.
+    pub(crate) fn skip(&mut self, offsets: Range<u64>) {
+        let term = self.term_at(offsets.end).unwrap_or_default();
+        self.note(offsets.start, TermId { number: SKIPPED, ..term });
+        self.note(offsets.end, term);
+    }
+
+    pub(crate) fn skipped(&self) -> Skipped {
+        let skips = self.iter().zip(self.iter().skip(1)).filter(|((_, term), _)| term.number == SKIPPED);
+        Skipped(skips.map(|((first, _), (end, _))| first..end).collect())
     }
 
     /// Reassigns all offsets from `n` on to `term`.

@@ -17,7 +17,7 @@ use crate::{
     slot::{
         Scanned,
         context::{Context, ScanPurpose},
-        log::{SlotLog, to_merged_frame},
+        log::{Skipped, SlotLog, mergeable, to_merged_frame},
     },
     wire::{
         message::{FLAG_HISTORY_ONLY, Frame, Origin},
@@ -39,6 +39,8 @@ pub(crate) struct Merge {
     into: Term,
     /// The frames that the target already has, as the last offset of each epoch.
     known: Known,
+    /// The exceptions from `known`.
+    skipped: Skipped,
     /// Further publishes that the target has, found by scanning its disk.
     origins: HashSet<Origin>,
     /// The publish sequence number (`oseq`) that precedes that of the first merged frame.
@@ -62,6 +64,7 @@ impl Merge {
         Merge {
             into,
             known,
+            skipped: Skipped::default(),
             origins,
             base,
             read: 0,
@@ -74,9 +77,16 @@ impl Merge {
         }
     }
 
+    /// Also sends the frames at the offsets that the target's log skipped.
+    pub(crate) fn including(self, skipped: Skipped) -> Merge {
+        Merge { skipped, ..self }
+    }
+
     fn target_has(&self, frame: &Frame) -> bool {
-        let known = self.known.iter().any(|(lineage, last)| frame.lineage == *lineage && frame.n <= *last);
-        known || self.origins.contains(&frame.origin)
+        let (epoch, n) = frame.revised_at();
+        let known = self.known.iter().any(|(lineage, last)| epoch == *lineage && n <= *last);
+        let known = known && !self.skipped.contains(n);
+        known || frame.superseding_keys().iter().any(|key| self.origins.contains(key))
     }
 
     /// Whether `term` is a later term of the target epoch with a different owner.
@@ -172,7 +182,7 @@ impl Merge {
         if let Some(Scanned { frames, next }) = scanned {
             self.after = Some(next).filter(|next| *next != 0);
             let last = if next == 0 { inherited } else { Vec::new() };
-            for frame in frames.into_iter().chain(last) {
+            for frame in frames.into_iter().chain(last).filter_map(mergeable) {
                 // Count skipped frames too, so that a frame gets the same sequence number whichever owner it is sent
                 // to.
                 self.read += 1;

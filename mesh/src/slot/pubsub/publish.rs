@@ -6,7 +6,7 @@
 //! 4. The owner commits the frame: it passes it to the subscribed nodes, the store and its own shards, and then replies
 //!    to the publisher.
 //!
-//! An owner without a replica skips step 3.
+//! An owner without a replica skips step 3. In a room that syncs, the reply also waits for the owner's disk.
 //!
 //! Invariants:
 //! - A publish gets exactly one reply: its position or a refusal.
@@ -21,7 +21,8 @@ use crate::{
     NodeId,
     slot::{
         Answer, Position, Publish, RequestId, Slots,
-        context::{Context, Due},
+        context::{Context, Due, HeldReply},
+        editing::notify_subscribers,
         election::{Role, TermState},
         log::{MERGED, PublishContext, PublishOutcome, SlotLog, Waiter},
         replication::Owner,
@@ -40,13 +41,7 @@ const WINDOW_BYTES: usize = 512 * 1024;
 impl Slots {
     /// Publishes a message from this node. The reply is `Answer::Published`.
     pub fn handle_publish(&mut self, publish: Publish, request_id: RequestId, now: Instant, now_ms: u64) {
-        self.next_oseq += 1;
-        let origin = Origin {
-            node: self.cx.config.node,
-            generation: self.cx.config.generation,
-            shard: self.cx.config.shard,
-            oseq: self.next_oseq,
-        };
+        let origin = self.next_origin();
         let slot = publish.room.slot();
         let frame = Frame {
             slot,
@@ -73,6 +68,13 @@ impl Slots {
         }
     }
 
+    /// The origin of this shard's next publish.
+    pub(crate) fn next_origin(&mut self) -> Origin {
+        self.next_oseq += 1;
+        let config = &self.cx.config;
+        Origin { node: config.node, generation: config.generation, shard: config.shard, oseq: self.next_oseq }
+    }
+
     /// Publishes a local frame, for the first time or again after a change of owner.
     pub(crate) fn publish_frame(
         &mut self,
@@ -97,13 +99,20 @@ impl Slots {
             return subscriber.forward(frame, request_id, deadline, self.terms.lineage_of(number), now, &mut self.cx);
         }
         let waiter = Waiter::Local(request_id, deadline);
+        let syncs = self.cx.config.limits.syncs(&frame.room);
+        if syncs && let Some(queue) = self.stored_ids.queue(number, now_ms, &mut self.cx) {
+            if let Err((request_id, refusal)) = queue.push(frame, request_id, deadline) {
+                self.cx.outputs.send_reply(request_id, refusal);
+            }
+            return;
+        }
         let result = match self.append(frame, is_new, now, now_ms) {
             // The original position is no longer known, so the publish may have taken effect.
             None | Some(PublishOutcome::OutOfOrder | PublishOutcome::Ignore) => Some(Err(Refusal::Timeout)),
             Some(outcome) => self.apply_outcome(number, outcome, waiter, now_ms),
         };
         if let Some(result) = result {
-            reply(number, waiter, result, self.terms.is_alone(number), &mut self.cx);
+            reply(number, waiter, result, syncs, &mut self.cx);
         }
     }
 
@@ -122,6 +131,7 @@ impl Slots {
             // merge. If not, its origin still has it.
             return self.cx.send(from, number, Control::Resend { slot: number }.encode());
         }
+        let syncs = self.cx.config.limits.syncs(&frame.room);
         let is_new_to_members = origin.shard == MERGED && !frame.is_history_only();
         let Some(outcome) = self.append(frame, false, now, now_ms) else {
             return self.terms.send_not_owner(from, number, &mut self.cx);
@@ -142,7 +152,7 @@ impl Slots {
             u64::from(matches!(outcome, PublishOutcome::Committed(..) | PublishOutcome::Appended(_)));
         let waiter = Waiter::Remote { node: from, shard: origin.shard, oseq: origin.oseq };
         if let Some(result) = self.apply_outcome(number, outcome, waiter, now_ms) {
-            reply(number, waiter, result, self.terms.is_alone(number), &mut self.cx);
+            reply(number, waiter, result, syncs, &mut self.cx);
         }
     }
 
@@ -151,8 +161,12 @@ impl Slots {
         let number = frame.slot;
         let (storage, alone, remember) =
             (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
-        let deleted_ms =
-            if frame.origin.shard == MERGED { self.cx.disk.removals().deleted_ms(&frame.room) } else { None };
+        let (storage, remember) = (storage.and(self.admits_rewrite(&frame)), remember || frame.is_restored());
+        let deleted_ms = if frame.origin.shard == MERGED || frame.is_restored() {
+            self.cx.disk.removals().deleted_ms(&frame.room)
+        } else {
+            None
+        };
         let rules =
             PublishContext { limits: &self.cx.config.limits, storage, alone, remember, deleted_ms, now, now_ms };
         Some(self.slots.log_mut(number)?.publish(frame, is_new, &rules))
@@ -238,6 +252,19 @@ impl Slots {
         }
     }
 
+    /// Sends the replies that waited for the store's confirmation `id`.
+    pub(crate) fn release_replies(&mut self, id: u64, durable: bool) {
+        for HeldReply { slot, to, position } in self.cx.durable_replies.take(id, &mut self.cx.outputs) {
+            match to {
+                _ if durable => send_reply(slot, to, Ok(position), &mut self.cx),
+                // The frame is committed, so the refusal must not promise that the publish had no effect.
+                Waiter::Local(..) => send_reply(slot, to, Err(Refusal::Timeout), &mut self.cx),
+                // The other node resends the publish, to this owner or the next, until it times out.
+                Waiter::Remote { .. } => {}
+            }
+        }
+    }
+
     /// Publishes the frames that were held during a handover, a merge or a recovery scan, if the slot accepts publishes
     /// again.
     pub(crate) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
@@ -304,7 +331,7 @@ impl Owner<'_> {
             fan_out(log, &entry.frame, bytes, cx);
             let stamp = Position { lineage: entry.frame.lineage, n: entry.frame.n };
             for waiter in entry.waiting {
-                reply(number, waiter, Ok(stamp), state.is_alone(), cx);
+                reply(number, waiter, Ok(stamp), cx.config.limits.syncs(&entry.frame.room), cx);
             }
         }
         if log.committed != before {
@@ -329,14 +356,27 @@ fn fan_out(slot_log: &SlotLog, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes
     if cx.config.limits.retention_of(&frame.room).size > 0 || frame.is_deletion() {
         cx.disk.append(frame.clone(), bytes.clone(), &mut cx.outputs);
     }
+    if frame.room.holds_edits() {
+        notify_subscribers(slot_log, frame, cx);
+    }
     if frame.n > delivered {
         cx.outputs.deliver(shards, frame);
     }
 }
 
-/// Sends a publisher the result of its publish. `alone` is set if the owner has no replica; the reply to a merged frame
-/// then waits until the frame is durable.
-fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, alone: bool, cx: &mut Context) {
+/// Sends a publisher the result of its publish. An acknowledgement waits until the frame is durable if its room
+/// `syncs`, or if it is a merged frame, whose sender then deletes its own durable copy.
+fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, syncs: bool, cx: &mut Context) {
+    let is_merged = matches!(to, Waiter::Remote { node, shard: MERGED, .. } if node != cx.config.node);
+    match result {
+        Ok(position) if syncs || is_merged => {
+            cx.durable_replies.hold(HeldReply { slot, to, position }, &mut cx.outputs);
+        }
+        Ok(_) | Err(_) => send_reply(slot, to, result, cx),
+    }
+}
+
+fn send_reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, cx: &mut Context) {
     match to {
         Waiter::Local(request_id, _) => cx.outputs.send_reply(request_id, Answer::Published(result)),
         Waiter::Remote { node, shard, oseq } => {
@@ -344,9 +384,6 @@ fn reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, alone: bool, 
                 Ok(Position { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
                 Err(why) => Control::Refused { slot, shard, oseq, why },
             };
-            if alone && shard == MERGED && result.is_ok() && node != cx.config.node {
-                return cx.durable_replies.hold(slot, (node, oseq), reply.encode(), &mut cx.outputs);
-            }
             cx.send(node, slot, reply.encode());
         }
     }

@@ -33,7 +33,7 @@ pub(crate) enum DeferredRequest {
 
 impl Owner<'_> {
     /// Whether this owner has yet to commit frames that an earlier owner may have committed, or is rewriting frames.
-    fn must_defer(&self) -> bool {
+    pub(crate) fn must_defer(&self) -> bool {
         self.state
             .as_owner()
             .is_some_and(|owner_state| self.log.committed < owner_state.base || owner_state.is_sorting())

@@ -6,6 +6,7 @@
 use std::{collections::HashMap, time::Instant};
 
 use super::deferred::DeferredRequest;
+use super::top_up::TopUp;
 use crate::{
     room::RoomKey,
     slot::{
@@ -103,13 +104,25 @@ pub(crate) struct PendingRead {
     /// The room's state when the read started; `None` if the owner's reply provides it.
     pub(super) room_state: Option<RoomState>,
     pub(super) found: Found,
+    pub(super) top_up: TopUp,
     pub(super) attempts: u8,
+    /// The result of a backward read, while the store looks up the position that it started from.
+    pub(super) unverified: Option<Found>,
 }
 
 impl PendingRead {
     pub(crate) fn new(room: RoomKey, requester: Requester, range: Range, room_state: Option<RoomState>) -> PendingRead {
         let range = room_state.map_or(range, |room_state| range.within(room_state));
-        PendingRead { room, requester, range, room_state, found: Found::default(), attempts: 0 }
+        PendingRead {
+            room,
+            requester,
+            range,
+            room_state,
+            found: Found::default(),
+            top_up: TopUp::default(),
+            attempts: 0,
+            unverified: None,
+        }
     }
 }
 

@@ -228,13 +228,24 @@ impl Backfill {
                 let more = page.more.clone();
                 page.merge_into(slot_log, copy.fence, &cx.config.limits, now);
                 copy.step = if more.is_empty() { BackfillStep::Disk(since) } else { BackfillStep::Rooms(more) };
+                if cx.disk.unmark_if_diverged(number, &slot_log.starts.skipped()) {
+                    // The disk is no prefix of the log after all. Its rewrite also removes the frames stored meanwhile.
+                    self.pending_rewrites.insert(number, Vec::new());
+                    copy.fence = slot_log.committed;
+                    copy.restart();
+                }
             }
             (Page::Disk(scanned), BackfillStep::Compare(_)) => {
-                copy.origins.extend(scanned.frames.iter().map(|frame| frame.origin));
+                copy.origins.extend(scanned.frames.iter().flat_map(|frame| frame.held_keys()));
                 copy.step = if scanned.next == 0 { BackfillStep::Merge } else { BackfillStep::Compare(scanned.next) };
             }
-            (Page::Disk(Scanned { frames, next }), BackfillStep::Disk(_)) => {
+            (Page::Disk(Scanned { frames, next }), &BackfillStep::Disk(cursor)) => {
                 let (lineage, fence) = (slot_log.term.lineage, copy.fence);
+                if let Some(from) = copy.rewind_for_edits(cursor, &frames) {
+                    copy.step = BackfillStep::Disk(from);
+                    cx.disk.mark(number, lineage, Some(from), &mut cx.outputs);
+                    return self.continue_backfill(number, terms, cx);
+                }
                 let is_last = next == 0 || (request.by_offset && next >= fence);
                 copy.step = if is_last { BackfillStep::Done } else { BackfillStep::Disk(next) };
                 for frame in frames.into_iter().filter(|frame| frame.n <= fence) {

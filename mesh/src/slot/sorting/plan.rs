@@ -5,10 +5,11 @@
 //! Invariants:
 //! - Each branch keeps its order, whatever its timestamps are. Branches interleave by time.
 //! - A merged frame stays before the frames that were published after it was merged.
+//! - A message has the place of its first frame, and the content of its highest revision.
 //! - The plan depends only on the stored frames, so any later owner can finish an interrupted one.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     ops::RangeInclusive,
     time::Duration,
 };
@@ -37,6 +38,8 @@ pub(super) struct Entry {
     /// The first offset that the frame removes.
     removes_from: Option<u64>,
     is_deletion: bool,
+    is_restored: bool,
+    revision: u64,
 }
 
 impl Entry {
@@ -47,10 +50,12 @@ impl Entry {
             branch: frame.branch(),
             prev: frame.prev,
             time_ms: frame.time_ms,
-            origin: frame.origin,
+            origin: frame.identity(),
             id: (!frame.id.is_empty()).then(|| xxh3_64(frame.id.as_bytes())),
             removes_from: frame.removes().map(|offsets| *offsets.start()),
             is_deletion: frame.is_deletion(),
+            is_restored: frame.is_restored(),
+            revision: frame.revision(),
         }
     }
 
@@ -77,11 +82,13 @@ pub(super) struct Plan {
 impl Plan {
     /// The plan for a room that stores these frames and retains `size` messages; `None` if the room is in order.
     pub(super) fn of(stored: &[Entry], size: usize, now_ms: u64) -> Option<Plan> {
+        let (firsts, revised) = distinct(stored);
         let (deletions, mut messages): (Vec<&Entry>, Vec<&Entry>) =
-            distinct(stored).partition(|entry| entry.is_deletion);
+            firsts.into_iter().partition(|entry| entry.is_deletion);
         messages.retain(|message| !deletions.iter().any(|deletion| message.is_deleted_by(deletion, now_ms)));
         let deletion = deletions.into_iter().max_by_key(|deletion| deletion.time_ms);
-        let mut wanted: Vec<&Entry> = deletion.into_iter().chain(interleave(messages)).collect();
+        let messages = interleave(messages).map(|entry| revised.get(&entry.n).copied().unwrap_or(entry));
+        let mut wanted: Vec<&Entry> = deletion.into_iter().chain(messages).collect();
 
         let in_place = stored.iter().zip(&wanted).take_while(|(stored, wanted)| stored.n == wanted.n).count();
         if in_place == stored.len() {
@@ -96,7 +103,9 @@ impl Plan {
             }
         }
         let (last, mut prev) = (stored.last()?.n, stored.get(kept)?.prev);
-        let beyond_size = wanted.len().saturating_sub(size.max(1));
+        // One more message is copied than clients can read. The first readable one then links to no earlier position, so
+        // a read from any of them reports a gap.
+        let beyond_size = wanted.len().saturating_sub(size + 1);
         if kept < beyond_size {
             wanted.drain(usize::from(deletion.is_some())..beyond_size);
             (kept, prev) = (0, last);
@@ -106,19 +115,24 @@ impl Plan {
     }
 }
 
-/// The first frame of each publish. A publisher that repeated an `id` in another branch has published once.
-fn distinct(stored: &[Entry]) -> impl Iterator<Item = &Entry> {
-    let (mut origins, mut ids) = (HashSet::new(), HashMap::<u64, &Entry>::new());
-    stored.iter().filter(move |entry| origins.insert(entry.origin)).filter(move |entry| {
-        let Some(id) = entry.id else { return true };
-        let is_retry = ids.get(&id).is_some_and(|first| {
+/// The first frame of each publish, and by its offset any later frame with the highest revision. A publisher that
+/// repeated an `id` in another branch has published once.
+fn distinct(stored: &[Entry]) -> (Vec<&Entry>, HashMap<u64, &Entry>) {
+    let (mut origins, mut ids) = (HashMap::<Origin, &Entry>::new(), HashMap::<u64, &Entry>::new());
+    let (mut firsts, mut revised) = (Vec::new(), HashMap::new());
+    for entry in stored {
+        let retried = entry.id.and_then(|id| ids.get(&id).copied()).filter(|first| {
             first.branch != entry.branch && Duration::from_millis(first.time_ms.abs_diff(entry.time_ms)) < ID_WINDOW
         });
-        if !is_retry {
-            ids.insert(id, entry);
+        let first = *origins.entry(entry.origin).or_insert(retried.unwrap_or(entry));
+        if first.n == entry.n {
+            ids.extend(entry.id.map(|id| (id, entry)));
+            firsts.push(entry);
+        } else if entry.revision > revised.get(&first.n).unwrap_or(&first).revision {
+            revised.insert(first.n, entry);
         }
-        !is_retry
-    })
+    }
+    (firsts, revised)
 }
 
 fn interleave(messages: Vec<&Entry>) -> impl Iterator<Item = &Entry> {
@@ -130,8 +144,10 @@ fn interleave(messages: Vec<&Entry>) -> impl Iterator<Item = &Entry> {
         let heads = || branches.values().filter_map(VecDeque::front);
         let lowest = heads().map(|head| head.n).min()?;
         let candidates = heads().filter(|head| head.branch != 0 || head.n == lowest);
-        // Within a millisecond, the origin gives the order of one node's publishes.
-        let branch = candidates.min_by_key(|head| (head.time_ms, head.origin))?.branch;
+        // Within a millisecond, the origin gives the order of one node's publishes, and a restore continues what
+        // the room had before.
+        let branch =
+            candidates.min_by_key(|head| (head.time_ms, head.is_restored.then_some(head.n), head.origin))?.branch;
         branches.get_mut(&branch)?.pop_front()
     })
 }
@@ -146,7 +162,19 @@ mod tests {
         let entry = |(n, &(branch, time_ms)): (u64, &(u16, u64))| {
             let origin = Origin { node: NodeId(0), generation: 1, shard: 0, oseq: time_ms };
             let is_deletion = time_ms % 100 == 0;
-            Entry { n, bytes: 1, branch, prev: n - 1, time_ms, origin, id: None, removes_from: None, is_deletion }
+            Entry {
+                n,
+                bytes: 1,
+                branch,
+                prev: n - 1,
+                time_ms,
+                origin,
+                id: None,
+                removes_from: None,
+                is_deletion,
+                is_restored: false,
+                revision: 0,
+            }
         };
         (1..).zip(frames).map(entry).collect()
     }
@@ -165,7 +193,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_messages_are_copied() {
-        assert_eq!(plan(&log(&[(0, 7), (0, 8), (1, 1), (1, 2)]), 3), Some((vec![2, 7, 8], 0..=4)));
+        assert_eq!(plan(&log(&[(0, 7), (0, 8), (1, 1), (1, 2)]), 2), Some((vec![2, 7, 8], 0..=4)));
     }
 
     #[test]

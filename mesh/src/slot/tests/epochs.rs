@@ -121,3 +121,18 @@ fn a_minority_does_not_win_with_members_that_have_not_confirmed_its_term() {
     assert_eq!(world.nodes[world.owner(&room)].slots.terms.lineage_of(room.slot()), lineage);
     assert_eq!(world.history(1, &room, Want::Last(9)).frames.len(), 3);
 }
+
+#[test]
+fn a_replica_that_is_left_alone_deduplicates_without_a_scan_of_its_disk() {
+    let (mut world, room) = (World::new(3), room_of(0, 3));
+    world.publish_with(0, &room, "once", 0, "id");
+    world.pass(Duration::from_secs(1));
+    let replica = world.nodes[0].slots.terms.term(room.slot()).unwrap().triple.replica.unwrap().node.0;
+    (0..3).filter(|node| *node != replica).for_each(|node| world.cut(node, replica));
+    world.view_of(replica, &[replica]);
+    world.pass(Duration::from_secs(7));
+    let again = world.publish_with(replica, &room, "once", 0, "id");
+    world.pass(Duration::from_secs(1));
+    assert!(matches!(world.published(replica, again), Some(Ok(_))));
+    assert_eq!((world.stored(replica.into()).len(), world.nodes[usize::from(replica)].scans), (1, 0));
+}

@@ -23,7 +23,7 @@ use crate::{
     SLOTS,
     rng::SplitMix,
     room::RoomKey,
-    slot::{History, Limits, Slots, Want},
+    slot::{History, Limits, Retention, RetentionLimits, Slots, Want},
     wire::{
         message::{Control, LaneMessage, Refusal},
         notice::Notice,
@@ -35,6 +35,7 @@ mod checker;
 mod clients;
 mod convergence;
 mod detector;
+mod disasters;
 mod faults;
 mod links;
 mod merges;
@@ -47,6 +48,7 @@ mod runs;
 mod store;
 mod trace;
 mod volatile;
+mod zones;
 
 use checker::{Checker, Guarantees, Key, LogPosition};
 use clients::{ClientRequest, Member, Publisher};
@@ -99,6 +101,8 @@ struct Plan {
     /// The number of nodes that are running at the start, and at the end.
     begins_with: usize,
     ends_with: usize,
+    /// Node `n` is in zone `n % zones`; 0 for no zones.
+    zones: usize,
     rooms: usize,
     slots: usize,
     publishers: usize,
@@ -116,6 +120,8 @@ struct Plan {
     fault_every: Ms,
     faults_until: Ms,
     volumes_lost: bool,
+    /// Acknowledgements wait for the owner's disk.
+    syncs: bool,
     rules: Guarantees,
 }
 
@@ -151,9 +157,24 @@ struct Simulation {
     terms: BTreeMap<(u16, u64, u32), Term>,
 }
 
-/// Limits that retain all history for the whole run, so that a missing message is a lost one.
-fn limits() -> Limits {
-    Limits { history_size: 1_000_000, history_ttl: Duration::from_secs(86_400), ..Limits::default() }
+/// Retains all history for the whole run, so that a missing message is a lost one.
+#[derive(Debug)]
+struct KeepAll {
+    syncs: bool,
+}
+
+impl Retention for KeepAll {
+    fn keep(&self, _: &RoomKey) -> RetentionLimits {
+        RetentionLimits { size: 1_000_000, ttl: Duration::from_secs(86_400), since_ms: 0 }
+    }
+
+    fn syncs(&self, _: &RoomKey) -> bool {
+        self.syncs
+    }
+}
+
+fn limits(plan: &Plan) -> Limits {
+    Limits { retention: Some(Arc::new(KeepAll { syncs: plan.syncs })), ..Limits::default() }
 }
 
 /// Rooms that hash to `slot`. The table is computed once.

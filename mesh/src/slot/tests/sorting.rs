@@ -3,7 +3,7 @@
 use super::*;
 
 /// Three nodes. Those in `current` announce that their stores apply removals.
-fn cluster(current: std::ops::Range<usize>) -> World {
+pub(super) fn cluster(current: std::ops::Range<usize>) -> World {
     let mut world = World::new(3);
     world.nodes[current].iter_mut().for_each(|node| node.slots.restore(Some(&BTreeMap::new())));
     for (a, b) in [(0, 1), (0, 2), (1, 2)] {
@@ -13,7 +13,7 @@ fn cluster(current: std::ops::Range<usize>) -> World {
     world
 }
 
-fn publish(world: &mut World, node: u16, room: &RoomKey, text: &str) -> Position {
+pub(super) fn publish(world: &mut World, node: u16, room: &RoomKey, text: &str) -> Position {
     let token = world.publish(node, room, text);
     world.pass(Duration::from_millis(500));
     world.published(node, token).unwrap().unwrap()
@@ -30,7 +30,13 @@ fn diverge(world: &mut World, room: &RoomKey) -> (Position, Position) {
 }
 
 /// The texts of a page, and whether it reports a gap.
-fn page(world: &mut World, node: u16, room: &RoomKey, since: Option<Position>, reverse: bool) -> (String, bool) {
+pub(super) fn page(
+    world: &mut World,
+    node: u16,
+    room: &RoomKey,
+    since: Option<Position>,
+    reverse: bool,
+) -> (String, bool) {
     let since = since.map(|position| (position.n, Some(position.lineage)));
     let history = world.history(node, room, Want::Page { limit: 10, since, reverse });
     (history.frames.iter().map(|frame| String::from_utf8_lossy(&frame.payload)).collect(), history.gap)
@@ -58,7 +64,9 @@ fn nothing_is_rewritten_while_a_node_of_an_earlier_version_is_linked() {
     let (mut world, room) = (cluster(0..2), room_of(0, 3));
     diverge(&mut world, &room);
     assert_eq!(page(&mut world, 0, &room, None, false).0, "acebd");
-    assert!(!world.nodes[0].slots.can_delete());
+    assert!(!world.nodes[0].slots.can_delete() && !world.nodes[0].slots.can_edit());
+    world.cut(0, 2);
+    assert!(!world.nodes[0].slots.can_edit(), "the node is still a member");
 }
 
 #[test]

@@ -38,6 +38,9 @@ pub(crate) struct NodeWorkers {
     pub(crate) ordinal: u16,
     /// The address of the node's admin port.
     pub(crate) admin: SocketAddr,
+    /// Its `server.admin_url`, if that is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) url: Option<String>,
     /// Its workers, in the order in which they linked.
     pub(crate) workers: Vec<WorkerReport>,
     /// Connections that wait for a worker to resume them.
@@ -58,7 +61,7 @@ pub(crate) struct WorkerReport {
     pub(crate) id: String,
     /// The name that the worker states.
     pub(crate) name: String,
-    /// `active`, `standby`, `stopping`, or `slow` if it has missed its pings or has no credit.
+    /// `active`, `standby`, `stopping`, `job` if it gets no clients, or `slow` if it has missed its pings or has no credit.
     pub(crate) state: String,
     /// Its client connections on this node.
     pub(crate) connections: usize,
@@ -69,7 +72,12 @@ pub(crate) struct WorkerReport {
 impl WorkerReport {
     fn of(link: &Link) -> WorkerReport {
         let hello = link.hello();
-        let states = [(link.is_stopping(), "stopping"), (!link.is_responsive(), "slow"), (hello.standby, "standby")];
+        let states = [
+            (link.is_stopping(), "stopping"),
+            (!link.is_serving(), "job"),
+            (!link.is_responsive(), "slow"),
+            (hello.standby, "standby"),
+        ];
         WorkerReport {
             id: hello.id.clone(),
             name: hello.name.clone(),
@@ -87,6 +95,7 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         node: settings.config.cluster.node.clone(),
         ordinal: node.node.0,
         admin: settings.config.server.admin_listen,
+        url: settings.extra.server.admin_url.as_ref().map(|url| url.uri().to_string()),
         workers: node.workers.links().iter().map(|link| WorkerReport::of(link)).collect(),
         held: node.metrics.worker_connections_held.get().unsigned_abs(),
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
@@ -108,9 +117,10 @@ pub(crate) fn reply(node: &NodeState) -> Option<Vec<u8>> {
 }
 
 /// One process of another node, with the IP address of its mesh port.
-type Peer = (NodeId, u64, IpAddr);
+pub(super) type Peer = (NodeId, u64, IpAddr);
 
-fn peers(node: &NodeState) -> Vec<Peer> {
+/// The other nodes that are not down.
+pub(super) fn peers(node: &NodeState) -> Vec<Peer> {
     let Some(view) = node.mesh.as_ref().map(mesh::Mesh::view) else { return Vec::new() };
     let others = view.members.iter().chain(&view.outside).filter(|member| member.node != node.node);
     let alive = others.filter(|member| member.state != MemberState::Down);
@@ -149,6 +159,14 @@ pub(super) struct Address {
     node: u16,
     name: String,
     admin: SocketAddr,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url: Option<String>,
+}
+
+impl Address {
+    pub(super) fn of(entry: &NodeWorkers) -> Address {
+        Address { node: entry.ordinal, name: entry.node.clone(), admin: entry.admin, url: entry.url.clone() }
+    }
 }
 
 /// The admin addresses for one link. Each process of a peer is requested until it has replied once.
@@ -174,9 +192,7 @@ impl Directory {
         self.known.retain(|peer, _| peers.contains(peer));
         peers.retain(|peer| !self.known.contains_key(peer));
         self.known.extend(request(node, peers.into_iter()).await);
-        let address =
-            |entry: &NodeWorkers| Address { node: entry.ordinal, name: entry.node.clone(), admin: entry.admin };
-        self.nodes = self.known.values().chain([&own(node, Some(self.local))]).map(address).collect();
+        self.nodes = self.known.values().chain([&own(node, Some(self.local))]).map(Address::of).collect();
         self.nodes.sort_by_key(|address| address.node);
     }
 }

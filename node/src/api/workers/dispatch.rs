@@ -3,21 +3,21 @@
 //! Invariant: a command is passed on only with a share of each budget that it needs. Waiting for a share stops the link
 //! from being read. The commands before it are passed on first, because the share may be free only after they have run.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use mesh::room::RoomKey;
-use tokio::sync::Semaphore;
+use tokio::sync::{
+    OwnedSemaphorePermit, Semaphore,
+    mpsc::{UnboundedSender, unbounded_channel},
+};
 
-use super::journaling;
+use super::{exporting, journaling, vetting::Vetting};
 use crate::{
-    metrics::WorkerDrop,
     shard::{context::Context, message::Message},
-    util::log_limit::warn_limited,
     worker::{
         ProtocolError,
         batch::{Batch, Input, JointReply, Share, Shared, WorkerMessage},
-        command::{Action, Command, Publish},
-        event::Event,
+        command::{Action, Command, Edit, Publish},
         link::Link,
     },
 };
@@ -31,6 +31,8 @@ const COMMAND_BYTES: usize = 256;
 /// Bytes of submitted messages without a reply, and the least that one is charged. A slot accepts twice as much.
 const SUBMITTED_BYTES: usize = 2 << 20;
 const SUBMITTED_BYTES_MIN: usize = 4 << 10;
+/// Bytes of edits that have no reply.
+const EDITED_BYTES: usize = 8 << 20;
 /// Joins with history that have no reply.
 const JOINS: usize = 256;
 /// Reads of history that have no reply.
@@ -97,10 +99,11 @@ impl Batches<'_> {
         budget.take(amount).await
     }
 
-    async fn flush(&mut self) {
+    /// Returns the share that the shards hold until they have applied the commands.
+    async fn flush(&mut self) -> Weak<OwnedSemaphorePermit> {
         let bytes = std::mem::take(&mut self.bytes);
         if self.inputs.iter().all(Vec::is_empty) {
-            return;
+            return Weak::new();
         }
         let (memory, turn) = (self.deferred.take(bytes).await, self.turn.take(bytes).await);
         for (shard, inputs) in self.context.shards.iter().zip(&mut self.inputs).filter(|(_, it)| !it.is_empty()) {
@@ -113,6 +116,7 @@ impl Batches<'_> {
                 memory,
             })));
         }
+        Arc::downgrade(&memory)
     }
 }
 
@@ -122,12 +126,14 @@ pub(super) struct Dispatcher<'a> {
     submitted: Budget,
     joins: Budget,
     reads: Budget,
+    edited: Budget,
+    edits: UnboundedSender<(Edit, Share)>,
     /// The position of the next frame, or 0.
     position: u64,
 }
 
 impl<'a> Dispatcher<'a> {
-    pub(super) fn new(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
+    pub(super) fn new(context: &'a Context, link: Arc<Link>, edits: UnboundedSender<(Edit, Share)>) -> Dispatcher<'a> {
         let inputs = context.shards.iter().map(|_| Vec::new()).collect();
         let (turn, deferred) = (Budget::new(TURN_BYTES), Budget::new(DEFERRED_BYTES));
         Dispatcher {
@@ -135,8 +141,15 @@ impl<'a> Dispatcher<'a> {
             submitted: Budget::new(SUBMITTED_BYTES),
             joins: Budget::new(JOINS),
             reads: Budget::new(READS),
+            edited: Budget::new(EDITED_BYTES),
+            edits,
             position: 0,
         }
+    }
+
+    /// For the link of emitters, which send no edits.
+    pub(super) fn for_emitters(context: &'a Context, link: Arc<Link>) -> Dispatcher<'a> {
+        Dispatcher::new(context, link, unbounded_channel().0)
     }
 
     /// Handles a command whose frame has `bytes` bytes, or adds it to the batches of the shards that it concerns.
@@ -144,6 +157,7 @@ impl<'a> Dispatcher<'a> {
         let batches = &mut self.batches;
         let (journal, position) = (batches.context.workers.journal(), std::mem::take(&mut self.position));
         journaling::record(journal, batches.link.hello().source(), position, &mut command);
+        exporting::export(batches.context, &batches.link.hello().id, &command);
         match command {
             Command::Position(next) => {
                 self.position = next;
@@ -151,12 +165,22 @@ impl<'a> Dispatcher<'a> {
             }
             // The shards take the positions of other commands from the commands themselves.
             Command::Park { .. } => batches.inputs.iter_mut().for_each(|inputs| inputs.push(Input::Position(position))),
-            Command::Ready => batches.link.set_ready(),
+            Command::Ready => {
+                batches.link.set_ready();
+                Vetting(batches.context).review();
+            }
+            Command::Profile(profile) => {
+                Vetting(batches.context).accept(&batches.link.hello().id, &profile).map_err(ProtocolError::Refused)?;
+                batches.link.set_profile(profile);
+                Vetting(batches.context).review();
+            }
             Command::Evicted { request } => batches.link.confirm_eviction(request),
             Command::Hello(_) => return Err(ProtocolError::Hello),
             Command::Ping => {}
             Command::Credit(bytes) => batches.link.add_credit(bytes),
-            Command::Relay { receiver, message } => self.relay(&receiver, &message),
+            Command::Relay { receiver, message } => {
+                batches.context.workers.relay(&batches.link.hello().id, &receiver, &message, &batches.context.metrics);
+            }
             Command::Verdict(conn, verdict) => batches.push(conn.shard(), Input::Verdict(conn, verdict)),
             Command::Connection(conn, action) => {
                 let reads_history = matches!(action, Action::JoinHistory { .. });
@@ -174,11 +198,17 @@ impl<'a> Dispatcher<'a> {
                 let (key, share) = (RoomKey::new(&namespace, &room), batches.take_share(&self.reads, 1).await);
                 batches.push_for_room(&key, Input::Read { request, namespace, room, range, share });
             }
+            Command::Edit(edit) => {
+                let share = batches.take_share(&self.edited, COMMAND_BYTES + bytes).await;
+                // The receiver lives as long as the link is read.
+                drop(self.edits.send((edit, share)));
+            }
             Command::Sync { request } => {
                 batches.push_shared(&Shared::Sync(JointReply::empty(batches.link.clone(), request)));
             }
             Command::Stop(window) => {
                 batches.link.set_stopping();
+                Vetting(batches.context).review();
                 batches.push_shared(&Shared::Stop(window));
             }
         }
@@ -191,6 +221,21 @@ impl<'a> Dispatcher<'a> {
         self.batches.flush().await;
     }
 
+    /// Dispatches an emitter's command under a position, which may be 0 for none.
+    pub(super) async fn dispatch_at(&mut self, position: u64, command: Command, bytes: usize) {
+        self.position = position;
+        // Only `HELLO` fails, which an emitter cannot send.
+        let _ = self.dispatch(command, bytes).await;
+    }
+
+    /// Flushes, and records that nothing up to `position` is missing. The result dangles once all is applied.
+    pub(super) async fn flush_at(&mut self, position: u64) -> Weak<OwnedSemaphorePermit> {
+        let batches = &mut self.batches;
+        batches.context.workers.journal().advance(batches.link.hello().source(), position);
+        batches.inputs.iter_mut().for_each(|inputs| inputs.push(Input::Position(position)));
+        batches.flush().await
+    }
+
     async fn publish(&mut self, publish: Arc<Publish>, bytes: usize) {
         if let Some(request) = publish.submit {
             let share = self.batches.take_share(&self.submitted, bytes.max(SUBMITTED_BYTES_MIN)).await;
@@ -199,20 +244,6 @@ impl<'a> Dispatcher<'a> {
         }
         if publish.is_marker {
             self.batches.push_shared(&Shared::Marker(publish));
-        }
-    }
-
-    fn relay(&self, receiver: &str, message: &[u8]) {
-        let Batches { context, link: sender, .. } = &self.batches;
-        for link in context.workers.links() {
-            if link.hello().id == receiver || (receiver.is_empty() && link.id() != sender.id()) {
-                if link.has_room_for(message.len()) {
-                    link.send(Event::Relayed { sender: &sender.hello().id, message });
-                } else {
-                    context.metrics.worker_dropped.of(WorkerDrop::Relay).inc();
-                    warn_limited!("dropping a message between workers: it does not fit into its receiver's queue");
-                }
-            }
         }
     }
 }

@@ -13,10 +13,10 @@ use std::{
 
 use tokio::time::timeout;
 
-use super::directory;
+use super::{directory, vetting::Vetting};
 use crate::{
     shard::{context::Context, journals},
-    state::health::Condition,
+    state::{anti_entropy, health::Condition},
     util::{clock, log_limit::warn_limited},
     worker::link::Link,
 };
@@ -65,6 +65,11 @@ pub(crate) async fn watch(context: &Context) {
             let has_waited = now >= *first_link.get_or_insert(now) + LINK_TIME;
             let has_peers = links.iter().flat_map(|link| &link.hello().peers).all(|id| is_linked(&links, id));
             if names.is_empty() && (has_peers || has_waited) {
+                // A node with an empty disk must not give clients to a job that its peers know to be one.
+                if !context.workers.facts().is_guarded() && links.iter().any(|link| link.profile().is_some()) {
+                    anti_entropy::sync_with_all(context, &Vetting(context)).await;
+                }
+                super::emitters::learn_positions(context).await;
                 context.workers.set_complete();
                 journals::announce_start(context).await;
             }

@@ -8,22 +8,25 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{
-        TcpStream,
-        tcp::{ReadHalf, WriteHalf},
-    },
+    sync::mpsc,
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
-use super::{directory::Directory, dispatch::Dispatcher};
+use super::{
+    directory::Directory,
+    dispatch::Dispatcher,
+    edits,
+    socket::{LinkSocket, ReadHalf, WriteHalf},
+    vetting::Vetting,
+};
 use crate::{
     metrics::{Direction, Metrics, WorkerLinkEnd},
     shard::{context::Context, message::Message},
-    util::{clock, dual_stack::canonical, log_limit::warn_limited},
+    util::{clock, log_limit::warn_limited},
     worker::{
         ProtocolError,
         batch::WorkerMessage,
@@ -49,12 +52,9 @@ const READ_BYTES: usize = 64 * 1024;
 /// Why a link ends, with a message for the log and the worker.
 type End = (WorkerLinkEnd, String);
 
-/// Serves a link until it ends. `rest` was read beyond the upgrade request.
-pub(super) async fn serve(context: &Context, mut stream: TcpStream, rest: &Bytes) {
-    let (Ok(local), Ok(remote)) = (stream.local_addr().map(canonical), stream.peer_addr().map(canonical)) else {
-        return;
-    };
-    let (socket_in, socket_out) = stream.split();
+/// Serves a link until it ends.
+pub(super) async fn serve(context: &Context, socket: LinkSocket) {
+    let LinkSocket { input: socket_in, output: socket_out, rest, local, remote } = socket;
     let mut reader = Reader { socket: socket_in, buffer: BytesMut::from(&rest[..]), context };
     let mut writer = Writer { socket: socket_out, buffer: Vec::new(), written: 0, metrics: &context.metrics };
     let hello = tokio::select! {
@@ -94,20 +94,31 @@ async fn run(
     reader: &mut Reader<'_>,
     writer: &mut Writer<'_>,
 ) -> End {
+    if let Some(Err(why)) = hello.profile.as_ref().map(|profile| Vetting(context).accept(&hello.id, profile)) {
+        return (WorkerLinkEnd::Refused, why);
+    }
     // Written directly, because other tasks can queue frames as soon as the link is registered.
     Event::Welcome(&welcome(context)).encode(&mut writer.buffer);
     begin_journal(context, &hello);
     let link = context.workers.insert(hello, context.settings().session.max_payload);
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
+    Vetting(context).review();
     context.metrics.workers.inc();
+    let (edits, edit_queue) = mpsc::unbounded_channel();
     let (reason, message) = tokio::select! {
         biased;
         (reason, message) = link.ended() => (reason, message.to_owned()),
         () = context.workers.closing().cancelled() => (WorkerLinkEnd::Shutdown, "the node is shutting down".to_owned()),
         end = ping(&link) => end,
         end = announce(context, &link, directory) => end,
-        error = writer.run(&link) => broken(&error),
-        end = reader.run(&link) => end,
+        end = async {
+            let end = broken(&writer.run(&link).await);
+            // The last frames of a worker that has just ended may still be unread.
+            sleep(FAREWELL_TIMEOUT).await;
+            end
+        } => end,
+        end = edits::run(context, &link, edit_queue) => end,
+        end = reader.run(&link, Dispatcher::new(context, link.clone(), edits)) => end,
     };
     link.end(reason, &message);
     context.workers.remove(link.id());
@@ -120,6 +131,7 @@ async fn run(
         );
     }
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Unlinked(link.id()))));
+    Vetting(context).review();
     context.metrics.workers.dec();
     let mut last = Vec::new();
     link.take_output(&mut last);
@@ -157,6 +169,7 @@ fn welcome(context: &Context) -> Value {
             "allow_eio3": socketio.allow_eio3,
             "parser": "default",
             "recovery_window_ms": settings.extra.workers.recovery_window.as_millis(),
+            "redis": context.outbound.is_some(),
             "history": settings.extra.workers.history,
         },
     })
@@ -184,7 +197,12 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) -> E
         let ids = |keep: fn(&Hello) -> bool| -> Vec<&str> {
             linked.iter().map(|link| link.hello()).filter(|hello| keep(hello)).map(|hello| &*hello.id).collect()
         };
-        let cluster = json!({"nodes": directory.nodes(), "workers": ids(|_| true), "revised": ids(Hello::is_revised)});
+        let cluster = json!({
+            "nodes": directory.nodes(),
+            "workers": ids(|_| true),
+            "revised": ids(Hello::is_revised),
+            "guarded": context.workers.facts().is_guarded(),
+        });
         if cluster != sent && !directory.nodes().is_empty() {
             link.send(Event::Cluster(&cluster));
             sent = cluster;
@@ -193,17 +211,20 @@ async fn announce(context: &Context, link: &Link, mut directory: Directory) -> E
 }
 
 fn broken(error: &io::Error) -> End {
-    (WorkerLinkEnd::Closed, error.to_string())
+    // TLS reports the end of a connection without its closing message as an error.
+    let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
+    (WorkerLinkEnd::Closed, if is_end { "the worker closed the link".to_owned() } else { error.to_string() })
 }
 
 impl From<ProtocolError> for End {
     fn from(error: ProtocolError) -> End {
-        (WorkerLinkEnd::Malformed, error.to_string())
+        let is_refused = matches!(error, ProtocolError::Refused(_));
+        (if is_refused { WorkerLinkEnd::Refused } else { WorkerLinkEnd::Malformed }, error.to_string())
     }
 }
 
 struct Reader<'a> {
-    socket: ReadHalf<'a>,
+    socket: ReadHalf,
     buffer: BytesMut,
     context: &'a Context,
 }
@@ -218,8 +239,7 @@ impl Reader<'_> {
         }
     }
 
-    async fn run(&mut self, link: &Arc<Link>) -> End {
-        let mut dispatcher = Dispatcher::new(self.context, link.clone());
+    async fn run(&mut self, link: &Arc<Link>, mut dispatcher: Dispatcher<'_>) -> End {
         loop {
             let decoded = self.dispatch_buffered(&mut dispatcher).await;
             // The commands before a malformed frame still take effect.
@@ -270,7 +290,7 @@ impl Reader<'_> {
 }
 
 struct Writer<'a> {
-    socket: WriteHalf<'a>,
+    socket: WriteHalf,
     buffer: Vec<u8>,
     /// The bytes of `buffer` that have been sent.
     written: usize,
@@ -301,6 +321,6 @@ impl Writer<'_> {
         self.written = 0;
         self.buffer.clear();
         self.buffer.shrink_to(4 * READ_BYTES);
-        Ok(())
+        self.socket.flush().await
     }
 }

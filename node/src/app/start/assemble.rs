@@ -11,7 +11,7 @@ use super::layers::Layers;
 use crate::{
     api::Keys,
     cluster::rebalance::Rebalancer,
-    config::{Config, Extra, Store, StoreKind, TlsFiles},
+    config::{Config, Extra, Store, StoreKind},
     extensions::{
         admin_ui::AdminUiClients,
         backend::{self, BackendParts, Webhooks},
@@ -24,7 +24,7 @@ use crate::{
     },
     shard::{
         context::Context,
-        export::{Outbound, WebhookSink},
+        export::{Export, WebhookSink},
         handler::{Handler, Layer},
         message::Message,
     },
@@ -41,6 +41,7 @@ use crate::{
     },
     util::{
         clock,
+        http_client::streaming::Origin,
         mailbox::{self, mailbox},
         names::Names,
         pressure::Pressure,
@@ -56,6 +57,7 @@ pub(super) type Inboxes = Vec<mailbox::Receiver<Message>>;
 #[derive(Clone)]
 pub(in crate::app) struct Services {
     pub(in crate::app) port: Arc<ClientPort>,
+    pub(in crate::app) admin_tls: Option<Tls>,
     /// The keys that authorize HTTP API calls.
     pub(in crate::app) api_keys: Arc<Keys>,
     /// The connected Admin UI clients.
@@ -70,7 +72,7 @@ pub(super) fn assemble(
     (config, extra): (Config, Extra),
     handler: Arc<dyn Handler>,
     opened: &Opened,
-    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Outbound>>),
+    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Export>>),
     keys: Option<&ClusterKeys>,
 ) -> anyhow::Result<(Arc<Context>, Services, Inboxes)> {
     anyhow::ensure!(
@@ -87,14 +89,10 @@ pub(super) fn assemble(
             SidKeys::alone(&random)
         }
     };
-    let assets = Assets::new(&Options {
-        path: &config.socketio.path,
-        serve_client: config.socketio.serve_client,
-        demo: config.server.demo,
-        builtin_prefix: &config.socketio.builtin_prefix,
-    });
+    let port = Arc::new(client_port(&config, &extra)?);
+    let admin_tls =
+        Tls::new(&extra.server.admin_tls, &[]).map_err(|error| anyhow::anyhow!("server.admin_tls: {error}"))?;
     let metrics = Arc::new(Metrics::new(&threads.names()));
-    let tls = tls(&config, &metrics)?;
     let forgotten = load_tombstones(&config.store);
     let names = Names::new(config.limits.name_bytes, &config.socketio.builtin_prefix);
     let names = if extra.workers.enabled { names.without_builtins() } else { names };
@@ -130,14 +128,24 @@ pub(super) fn assemble(
     let sink = webhooks.clone().map(|webhooks| webhooks as Arc<dyn WebhookSink>);
     let context =
         Arc::new(Context { state, layer: handler.layer(), handler, shards, webhooks: sink, outbound: outward });
-    let (port, rebalancer) = (Arc::new(ClientPort { assets, tls }), Arc::new(Rebalancer::new(context.clone())));
-    Ok((context, Services { port, api_keys, visits, webhooks, rebalancer }, inboxes))
+    let rebalancer = Arc::new(Rebalancer::new(context.clone()));
+    Ok((context, Services { port, admin_tls, api_keys, visits, webhooks, rebalancer }, inboxes))
 }
 
-fn tls(config: &Config, metrics: &Metrics) -> anyhow::Result<Option<Tls>> {
-    let TlsFiles { cert: Some(cert), key: Some(key) } = &config.server.tls else { return Ok(None) };
-    let tls = Tls::new(cert, key, metrics).map_err(|error| anyhow::anyhow!("server.tls: {error}"))?;
-    Ok(Some(tls))
+fn client_port(config: &Config, extra: &Extra) -> anyhow::Result<ClientPort> {
+    let assets = Assets::new(&Options {
+        path: &config.socketio.path,
+        serve_client: config.socketio.serve_client,
+        demo: config.server.demo,
+        builtin_prefix: &config.socketio.builtin_prefix,
+    });
+    let tls = Tls::new(&config.server.tls, &extra.server.certificates);
+    let upstream = extra.server.upstream.as_ref().map(Origin::new).transpose();
+    Ok(ClientPort {
+        assets,
+        tls: tls.map_err(|error| anyhow::anyhow!("server.tls: {error}"))?,
+        upstream: upstream.map_err(|error| anyhow::anyhow!("server.upstream: {error}"))?,
+    })
 }
 
 /// Loads the tombstones, which record the rooms whose history was deleted.

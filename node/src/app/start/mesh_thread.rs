@@ -56,6 +56,7 @@ pub(super) fn bind(
     let mut settings = mesh::Config::new(node, &cluster.node, generation, keys.clone(), listen);
     settings.advertise = advertised(config, extra);
     settings.seeds.clone_from(&cluster.seeds);
+    let zone = extra.cluster.zone.clone();
     let (bound, binding) = mpsc::channel();
     let (context, contexts) = mpsc::channel();
     let end = end.clone();
@@ -64,7 +65,7 @@ pub(super) fn bind(
         let _ended = ended;
         let runtime = runtime::single_threaded()?;
         LocalSet::new().block_on(&runtime, async move {
-            let driver = mesh::bind(settings)?;
+            let driver = mesh::bind_in_zone(settings, &zone)?;
             // The send fails only if the thread that starts the node has aborted startup.
             let _ = bound.send(driver.handle());
             match contexts.recv() {

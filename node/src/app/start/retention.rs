@@ -1,6 +1,6 @@
 //! Describes to the store which messages clients can still read, and which are deleted.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mesh::{room::RoomKey, slot::Retention as _};
@@ -21,6 +21,9 @@ pub(super) enum StoreRetention {
 impl Retention for StoreRetention {
     fn readable(&self, room: &[u8]) -> Vec<Window> {
         let Some(room) = RoomKey::from_bytes(Bytes::copy_from_slice(room)) else { return Vec::new() };
+        if room.holds_edits() {
+            return vec![Window::new(usize::MAX, Duration::MAX)];
+        }
         match self {
             StoreRetention::Starting(policy) => windows(policy, &room),
             StoreRetention::Running(live, _) => windows(&live.load().policy, &room),

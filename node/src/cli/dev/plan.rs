@@ -7,7 +7,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::cli::DevArgs;
+use crate::{cli::DevArgs, config::Url};
 
 /// The number of nodes, their first port and their data directory.
 #[derive(Debug)]
@@ -17,14 +17,22 @@ pub(super) struct Plan {
     pub(super) dir: PathBuf,
     /// The nodes run in worker mode.
     workers: bool,
+    upstream: Option<Url>,
 }
 
 impl Plan {
     pub(super) fn new(arguments: DevArgs) -> anyhow::Result<Plan> {
-        let DevArgs { nodes, port, data_dir: dir, workers } = arguments;
+        let DevArgs { nodes, port, data_dir: dir, workers, upstream } = arguments;
         let last = u32::from(port) + 10 * (u32::from(nodes) - 1) + 3;
         anyhow::ensure!(last <= u32::from(u16::MAX), "the last node would need port {last}");
-        Ok(Plan { nodes, port, dir, workers })
+        if let Some(url) = &upstream {
+            anyhow::ensure!(url.is_origin(), "--upstream cannot have a path or a query");
+            let mut own = (0..nodes).flat_map(|index| [port + 10 * index, port + 10 * index + 1]);
+            if let Some(taken) = own.find(|own| url.leads_to(([127, 0, 0, 1], *own).into())) {
+                anyhow::bail!("the application and a node cannot both use port {taken}: move the nodes with --port");
+            }
+        }
+        Ok(Plan { nodes, port, dir, workers, upstream })
     }
 
     pub(super) fn name(index: u16) -> String {
@@ -54,7 +62,7 @@ impl Plan {
 
     /// The port of the demo page. A single node has no demo, because its clients would have no node to reconnect to.
     pub(super) fn demo_port(&self) -> Option<u16> {
-        (self.nodes > 1 && !self.workers).then_some(self.port + 3)
+        (self.nodes > 1 && !self.workers && self.upstream.is_none()).then_some(self.port + 3)
     }
 
     fn key_file(&self) -> PathBuf {
@@ -88,10 +96,12 @@ impl Plan {
     }
 
     /// The environment variables that a node gets in addition. A value that the user has set stays.
-    pub(super) fn environment(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+    pub(super) fn environment(&self) -> impl Iterator<Item = (&'static str, String)> {
         let defaults = [("STARLING_WORKERS__HISTORY", "chat:*"), ("STARLING_SERVER__DEMO", "false")];
         let unset = defaults.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
-        unset.chain([("STARLING_WORKERS__ENABLED", "true")]).filter(|_| self.workers)
+        let workers = unset.chain([("STARLING_WORKERS__ENABLED", "true")]).filter(|_| self.workers);
+        let upstream = self.upstream.as_ref().map(|url| ("STARLING_SERVER__UPSTREAM", url.uri().to_string()));
+        workers.map(|(name, value)| (name, value.to_owned())).chain(upstream)
     }
 
     /// The URLs to print once all nodes are ready. `demo` is whether the demo page is served.
@@ -101,6 +111,9 @@ impl Plan {
             let (name, url, admin) = (Plan::name(index), self.url(index), self.admin_url(index));
             lines.push(format!("  {name:<8} {url}/   admin {admin}/"));
         }
+        if let Some(url) = &self.upstream {
+            lines.push(format!("  open     {}/   your application, forwarded to {}", self.url(0), url.uri()));
+        }
         if self.workers {
             lines.push(String::new());
             lines.push("  Clients receive 503 until a worker links. Add this line to your application:".to_owned());
@@ -109,7 +122,7 @@ impl Plan {
                 "  Then edit a handler and restart the application: with `resume`, its clients stay connected."
                     .to_owned(),
             );
-        } else if self.nodes > 1 {
+        } else if self.nodes > 1 && self.upstream.is_none() {
             let ports: Vec<String> = (0..self.nodes).map(|index| self.client_port(index).to_string()).collect();
             lines.push(format!("  chat     {}/?nodes={}", self.url(0), ports.join(",")));
         }
@@ -135,7 +148,7 @@ mod tests {
     use super::*;
 
     fn plan(nodes: u16, port: u16) -> anyhow::Result<Plan> {
-        Plan::new(DevArgs { nodes, port, data_dir: PathBuf::from("data"), workers: false })
+        Plan::new(DevArgs { nodes, port, data_dir: PathBuf::from("data"), workers: false, upstream: None })
     }
 
     #[test]
@@ -174,7 +187,7 @@ mod tests {
     fn the_key_is_fresh_each_time_and_readable_by_the_owner_only() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
-        let plan = Plan { nodes: 1, port: 3000, dir: dir.path().join("deep/dev"), workers: false };
+        let plan = Plan { nodes: 1, port: 3000, dir: dir.path().join("deep/dev"), workers: false, upstream: None };
         let key = || {
             plan.prepare().unwrap();
             crate::config::read_key_file(&plan.key_file()).unwrap()

@@ -198,7 +198,7 @@ mod tests {
     use crate::util::clock;
 
     fn plan() -> Plan {
-        Plan::new(DevArgs { nodes: 3, port: 3000, data_dir: "data".into(), workers: false }).unwrap()
+        Plan::new(DevArgs { nodes: 3, port: 3000, data_dir: "data".into(), workers: false, upstream: None }).unwrap()
     }
 
     fn process(state: State) -> Process {

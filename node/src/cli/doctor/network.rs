@@ -11,7 +11,7 @@ use super::super::resolve::resolve;
 use super::Finding;
 use crate::{
     cli::admin_client,
-    config::Config,
+    config::{Config, Extra},
     extensions::redis,
     platform,
     util::{clock, dual_stack::bindable, tls_pair::CertificatePair},
@@ -68,11 +68,15 @@ fn port(about: &'static str, address: SocketAddr, bound: std::io::Result<()>, ru
     }
 }
 
-/// Checks when the client port's certificate expires. Loading the configuration already checked that it is readable.
-pub(super) fn certificate(config: &Config) -> Option<Finding> {
-    let (cert, key) = (config.server.tls.cert.as_ref()?, config.server.tls.key.as_ref()?);
-    let pair = CertificatePair::read(cert, key).ok()?;
-    Some(expiry(&cert.display().to_string(), pair.expires, clock::wall_ms() / 1000))
+/// Checks when each certificate expires. Loading the configuration already checked that they are readable.
+pub(super) fn certificates(config: &Config, extra: &Extra) -> Vec<Finding> {
+    let files = [&config.server.tls, &extra.server.admin_tls].into_iter().chain(&extra.server.certificates);
+    let findings = files.filter_map(|files| {
+        let (cert, key) = files.paths()?;
+        let pair = CertificatePair::read(cert, key).ok()?;
+        Some(expiry(&cert.display().to_string(), pair.expires, clock::wall_ms() / 1000))
+    });
+    findings.collect()
 }
 
 fn expiry(cert: &str, expires: i64, now: u64) -> Finding {

@@ -13,10 +13,7 @@ use persistence::Record;
 use super::input::Input;
 use super::offline::OfflineStore;
 use super::{Summary, refuse_if_in_use};
-use crate::{
-    cli::archive::{FileValidator, Line, Records, Totals},
-    util::terminal::printable,
-};
+use crate::cli::archive::Line;
 
 /// Messages are appended to the store in batches of about this size.
 const GROUP_BYTES: usize = 256 << 10;
@@ -25,7 +22,7 @@ pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Summary> {
     refuse_if_in_use(dir)?;
     let file = &Input::open(file, dir)?;
     let mut slots = BTreeSet::new();
-    let (rooms, totals) = each_line(file, |line| {
+    let (rooms, totals) = file.each_line(|line| {
         match line {
             Line::Message(record) => drop(slots.insert(record.slot)),
             Line::Slot { slot, .. } => drop(slots.insert(slot)),
@@ -63,7 +60,7 @@ fn fill(offline: &mut OfflineStore, file: &Input) -> anyhow::Result<bool> {
     let mut bytes = 0;
     let mut begun: BTreeSet<(u16, Bytes)> = BTreeSet::new();
     let mut states = Vec::new();
-    let done = each_line(file, |line| {
+    let done = file.each_line(|line| {
         match line {
             Line::Header(header) => clean = header.clean,
             Line::Slot { slot, state } => states.push((slot, state)),
@@ -90,16 +87,4 @@ fn fill(offline: &mut OfflineStore, file: &Input) -> anyhow::Result<bool> {
         offline.states.extend(states);
     }
     Ok(clean)
-}
-
-/// Validates the file and visits each line. Returns the number of rooms and the totals.
-fn each_line(file: &Input, mut visit: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<(usize, Totals)> {
-    let in_file = |error| anyhow::anyhow!("{}, {error}", file.name());
-    let mut records = Records::new(file.read()?).map_err(|error| anyhow::anyhow!("{} {error}", file.name()))?;
-    let mut validator = FileValidator::default();
-    while let Some((number, text)) = records.read().map_err(in_file)? {
-        let line = validator.handle_line(&text);
-        visit(line.map_err(|reason| anyhow::anyhow!("{}, line {number} {}", file.name(), printable(reason)))?)?;
-    }
-    validator.finish().map_err(|reason| anyhow::anyhow!("{}: {reason}", file.name()))
 }

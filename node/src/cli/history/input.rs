@@ -1,7 +1,7 @@
-//! The file that `starling history import` reads twice: first to validate it, then to load it.
+//! The file that an import or a restore reads twice: first to validate it, then to load it.
 //!
-//! A pipe can be read only once, so it is copied to a file without a name. The copy is on the data directory's file
-//! system, which in a container is the only writable one.
+//! A pipe can be read only once, so it is copied to a file without a name. An import puts it on the data directory's
+//! file system, which in a container is the only writable one.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek};
@@ -10,6 +10,11 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
+use crate::{
+    cli::archive::{FileValidator, Line, Records, Totals},
+    util::terminal::printable,
+};
+
 /// An export that can be read repeatedly.
 pub(super) struct Input {
     file: File,
@@ -17,7 +22,7 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Opens `path`, or standard input if it is `-`. `dir` is the data directory, which need not exist.
+    /// Opens `path`, or standard input if it is `-`. A pipe is copied to `dir`, which need not exist.
     pub(super) fn open(path: &Path, dir: &Path) -> anyhow::Result<Input> {
         if path == Path::new("-") {
             return Input::copy(io::stdin().lock(), "standard input".to_owned(), dir);
@@ -40,13 +45,23 @@ impl Input {
         Ok(Input { file, name })
     }
 
-    /// The name for error messages.
-    pub(super) fn name(&self) -> &str {
-        &self.name
+    /// Validates the file and visits each line. Returns the number of rooms and the totals.
+    pub(super) fn each_line(
+        &self,
+        mut visit: impl FnMut(Line) -> anyhow::Result<()>,
+    ) -> anyhow::Result<(usize, Totals)> {
+        let in_file = |error| anyhow::anyhow!("{}, {error}", self.name);
+        let mut records = Records::new(self.read()?).map_err(|error| anyhow::anyhow!("{} {error}", self.name))?;
+        let mut validator = FileValidator::default();
+        while let Some((number, text)) = records.read().map_err(in_file)? {
+            let line = validator.handle_line(&text);
+            visit(line.map_err(|reason| anyhow::anyhow!("{}, line {number} {}", self.name, printable(reason)))?)?;
+        }
+        validator.finish().map_err(|reason| anyhow::anyhow!("{}: {reason}", self.name))
     }
 
     /// Returns a reader at the first line.
-    pub(super) fn read(&self) -> anyhow::Result<BufReader<&File>> {
+    fn read(&self) -> anyhow::Result<BufReader<&File>> {
         let mut reader = BufReader::new(&self.file);
         reader.rewind().with_context(|| format!("cannot read {}", self.name))?;
         Ok(reader)

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::{Checker, HOUR};
-use crate::config::Code;
+use crate::config::{Code, Size};
 
 /// A worker pings every two seconds.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
@@ -16,6 +16,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     checker.within("workers.timeout", &workers.timeout, &TIMEOUT_MIN, &HOUR);
     checker.within("workers.resume_timeout", &workers.resume_timeout, &Duration::from_secs(1), &HOUR);
     checker.within("workers.recovery_window", &workers.recovery_window, &Duration::from_secs(1), &(24 * HOUR));
+    checker.within("workers.client_buffer", &workers.client_buffer, &Size(16 << 10), &Size(4 << 30));
     let max = config.limits.name_bytes;
     let is_valid = |pattern: &String| {
         (1..=max).contains(&pattern.len()) && !pattern.contains(char::is_control) && !pattern.contains("{user}")
@@ -25,9 +26,11 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         checker.refuse(Code::Value, "workers.history", message, "for example [\"chat:*\"]");
     }
     if !workers.enabled {
-        if !workers.history.is_empty() {
-            let message = "\"workers.history\" has no effect while \"workers.enabled\" is false";
-            checker.refuse(Code::Conflict, "workers.history", message, "set workers.enabled = true");
+        let needing =
+            [("workers.history", !workers.history.is_empty()), ("workers.route_by", workers.route_by.is_some())];
+        for (path, _) in needing.into_iter().filter(|(_, is_set)| *is_set) {
+            let message = format!("\"{path}\" has no effect while \"workers.enabled\" is false");
+            checker.refuse(Code::Conflict, path, message, "set workers.enabled = true");
         }
         return;
     }

@@ -25,10 +25,12 @@ macro_rules! access {
     (show $($field:ident).+, $via:ident) => { |target, _| Rendered::Value($via::of(target).literal()) };
 }
 
-/// Defines a table of keys. The rows of `{admin.keys}` are divided between `Config` and `Extra`.
+/// Defines a table of keys. The rows of `{admin.keys}` are divided between `Config` and `Extra`, and those of a
+/// table in parentheses are stored in `Extra`.
 macro_rules! keys {
     ($(#[$meta:meta])* $visibility:vis $table:ident: $target:ty {
         $($first:ident $(. $field:ident)* $(via $via:ident)? $(in $place:ident)? : $doc:literal;)*
+        $(($section:ident . $extra_rows:ident): $extra_doc:literal;)*
         $({admin . keys}: $keys_doc:literal;)?
         $([[$rows:ident $(. $rows_field:ident)* as $name:literal]]: $rows_doc:literal;)*
     }) => {
@@ -40,6 +42,17 @@ macro_rules! keys {
                 repeats: false,
                 set: access!(set $first $(.$field)* $(, $via)? $(; $place)?),
                 show: access!(show $first $(.$field)* $(, $via)? $(; $place)?),
+            },)*
+            $(Key {
+                path: concat!(stringify!($section), ".", stringify!($extra_rows)),
+                doc: $extra_doc,
+                repeats: true,
+                set: |_, entry, diagnostics| {
+                    let mut rows = Vec::new();
+                    diagnostics.set_rows(&mut rows, entry);
+                    diagnostics.extra.$section.$extra_rows = rows;
+                },
+                show: |_, extra| show_rows(&extra.$section.$extra_rows, extra),
             },)*
             $(Key {
                 path: "admin.keys",

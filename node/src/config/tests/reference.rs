@@ -34,8 +34,10 @@ fn page() -> String {
     let mut config = Config { namespaces: vec![namespace], ..defaults(&host_info()) };
     config.admin.keys = vec![ApiKey::default()];
     config.bridge.redis.channels = vec![Channel::default()];
+    let mut extra = Extra::default();
+    extra.server.certificates = vec![config.server.tls.clone()];
     let mut page = HEAD.to_owned();
-    write_tables(&mut page, "", &lines(KEYS, &config, &Extra::default()));
+    write_tables(&mut page, "", &lines(KEYS, &config, &extra));
     page
 }
 

@@ -71,7 +71,7 @@ impl Channels {
 }
 
 /// Escapes the characters that are special in a Redis glob pattern (`stringmatchlen`).
-fn escaped(name: &str) -> String {
+pub(super) fn escaped(name: &str) -> String {
     let special = |c: char| "*?[]\\^".contains(c);
     name.chars().flat_map(|c| special(c).then_some('\\').into_iter().chain([c])).collect()
 }

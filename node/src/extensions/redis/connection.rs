@@ -110,12 +110,18 @@ impl Link {
 
     /// Sends one command and waits for its reply, which is discarded unless it is an error.
     pub(crate) async fn request(&mut self, args: &[&[u8]]) -> Result<(), LinkError> {
+        self.query(args).await.map(drop)
+    }
+
+    /// Sends one command and returns its reply.
+    pub(crate) async fn query(&mut self, args: &[&[u8]]) -> Result<Reply, LinkError> {
         let mut command = Vec::new();
         put_command(&mut command, args);
         self.send(&command).await?;
-        match timeout(IDLE_TIMEOUT, self.next()).await.map_err(|_| LinkError::TimedOut)??.first() {
+        let reply = timeout(IDLE_TIMEOUT, self.next()).await.map_err(|_| LinkError::TimedOut)??;
+        match reply.first() {
             Some(Part::Error(why)) => Err(LinkError::Refused(excerpt(&String::from_utf8_lossy(why)))),
-            Some(_) | None => Ok(()),
+            Some(_) | None => Ok(reply),
         }
     }
 
@@ -132,6 +138,11 @@ impl Link {
     /// Changes the size limit for each part of a reply.
     pub(crate) fn set_limit(&mut self, limit: usize) {
         self.replies.set_limit(limit);
+    }
+
+    /// As [`Replies::allow_lists`].
+    pub(crate) fn allow_lists(&mut self, parts: u16) {
+        self.replies.allow_lists(parts);
     }
 
     /// Returns the next reply if it is already buffered.

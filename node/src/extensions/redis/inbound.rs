@@ -79,6 +79,9 @@ impl<'b> Inbound<'b> {
             self.buffered_bytes -= payload.len();
             match self.bridge.channels.request_namespace(&channel) {
                 Some(namespace) => self.request(namespace, &payload, true).await,
+                None if self.bridge.python_channels.iter().any(|name| **name == *channel) => {
+                    self.python_message(&channel, &payload).await;
+                }
                 None => self.process(&channel, &payload).await,
             }
         }
@@ -123,7 +126,7 @@ impl<'b> Inbound<'b> {
         }
     }
 
-    async fn publish(&mut self, broadcast: &Broadcast) {
+    pub(super) async fn publish(&mut self, broadcast: &Broadcast) {
         let Some(name) = event_name(self.bridge, broadcast) else { return };
         let Some(recipients) = Recipients::new(self.bridge, &broadcast.nsp, &broadcast.rooms, &broadcast.except) else {
             return self.bridge.count(Ok(()));

@@ -8,7 +8,7 @@
 use std::{borrow::Cow, time::Duration};
 
 use bytes::Bytes;
-use protocol::socketio::Question;
+use protocol::socketio::{Broadcast, Question};
 
 use super::{
     inbound::{Inbound, admits, decoder_limits, drop_undecodable, event_name},
@@ -53,6 +53,12 @@ impl Inbound<'_> {
         let responder = Responder::new(bridge, namespace);
         let recipients =
             (leads && admits(bridge, namespace)).then(|| Recipients::new(bridge, namespace, &rooms, &except));
+        if recipients.is_some()
+            && bridge.has_workers()
+            && let Some(message) = requests::for_workers(namespace, payload)
+        {
+            self.notify_workers(&message);
+        }
         match (&command, recipients.flatten(), responder) {
             (Command::Join(_) | Command::Leave(_) | Command::Disconnect { .. }, Some(recipients), _) => {
                 self.run_command(&recipients, &command).await;
@@ -68,7 +74,18 @@ impl Inbound<'_> {
         }
     }
 
-    async fn run_command(&mut self, recipients: &Recipients, command: &Command) {
+    /// Passes the event of a `serverSideEmit` to all workers.
+    fn notify_workers(&self, message: &[u8]) {
+        let context = &self.bridge.context;
+        context.workers.relay("redis", "", message, &context.metrics);
+        self.bridge.count(if context.workers.links().is_empty() {
+            Err(Refused::new(Code::Overloaded, "no worker is linked that could handle a serverSideEmit"))
+        } else {
+            Ok(())
+        });
+    }
+
+    pub(super) async fn run_command(&mut self, recipients: &Recipients, command: &Command) {
         let bridge = self.bridge;
         let Commands { join, leave, disconnect } = bridge.settings().commands;
         let (name, allowed, rooms) = match command {
@@ -114,15 +131,27 @@ impl Inbound<'_> {
             (Some(responder), Progress::Reply(args)) => responder.send(Question::answer(&id, &args)),
             (None, _) => {}
         };
-        let is_for_us = leads && broadcast.nsp == namespace && admits(bridge, namespace);
-        let recipients = is_for_us.then(|| Recipients::new(bridge, namespace, &broadcast.rooms, &broadcast.except));
-        let Some(recipients) = recipients.flatten() else { return respond(Progress::Counted(0)) };
-        let Some(name) = event_name(bridge, &broadcast) else { return };
+        if leads && broadcast.nsp == namespace && admits(bridge, namespace) {
+            self.publish_with_ack(&broadcast, Duration::from_millis(timeout_ms).min(ACK_TIMEOUT_MAX), respond).await;
+        } else {
+            respond(Progress::Counted(0));
+        }
+    }
+
+    pub(super) async fn publish_with_ack(
+        &mut self,
+        broadcast: &Broadcast,
+        timeout: Duration,
+        mut respond: impl FnMut(Progress) + Send + 'static,
+    ) {
+        let bridge = self.bridge;
+        let recipients = Recipients::new(bridge, &broadcast.nsp, &broadcast.rooms, &broadcast.except);
+        let Some(recipients) = recipients else { return respond(Progress::Counted(0)) };
+        let Some(name) = event_name(bridge, broadcast) else { return };
         let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
         let clients = recipients.all().numeric_event(event.has_numeric_name());
         self.settle_open().await;
         clients.ready(&bridge.context).await;
-        let timeout = Duration::from_millis(timeout_ms).min(ACK_TIMEOUT_MAX);
         bridge.count(clients.ask_streaming(&name, &event.args(), timeout, respond).await);
     }
 }

@@ -6,9 +6,13 @@
 
 use bytestring::ByteString;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Value, json, value::RawValue};
 
-use crate::{shard::handler::SocketInfo, util::envelope::Name};
+use crate::{
+    shard::handler::SocketInfo,
+    util::envelope::Name,
+    worker::command::{BulkAction, Change, Target},
+};
 
 /// The adapter's numeric request types.
 mod kind {
@@ -118,6 +122,55 @@ pub(crate) fn read(payload: &[u8]) -> Result<Request, serde_json::Error> {
     Ok(Request { uid, rooms: of, except, command })
 }
 
+/// Converts a `serverSideEmit` into the message that the Node.js package relays for one. `None` for other requests.
+pub(super) fn for_workers(namespace: &str, payload: &[u8]) -> Option<Vec<u8>> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct ServerEvent {
+        r#type: u8,
+        request_id: Option<String>,
+        data: Vec<Box<RawValue>>,
+    }
+    let ServerEvent { r#type: kind::SERVER_SIDE_EMIT, request_id, data } = serde_json::from_slice(payload).ok()? else {
+        return None;
+    };
+    // A namespace emits these itself, so an application's listeners would fail on other arguments.
+    let name = String::from(serde_json::from_str::<Name>(data.first()?.get()).ok()?);
+    if ["connect", "connection", "new_namespace", "error"].contains(&name.as_str()) {
+        return None;
+    }
+    // With a request number the handler gets its callback.
+    let request = if request_id.is_some() { r#""request":0,"# } else { "" };
+    let (namespace, args) = (json!(namespace), serde_json::to_string(&data).ok()?);
+    let text = format!(r#"2[{{"type":"serverSideEmit",{request}"body":{{"namespace":{namespace},"args":{args}}}}}]"#);
+    Some([&u32::try_from(text.len()).ok()?.to_be_bytes(), text.as_bytes(), &0_u32.to_be_bytes()].concat())
+}
+
+/// Builds the request for a `serverSideEmit`. `None` unless the arguments are a JSON array.
+pub(super) fn write_server_event(uid: &str, arguments: &[u8]) -> Option<String> {
+    let data = serde_json::from_slice::<&RawValue>(arguments).ok().filter(|data| data.get().starts_with('['))?;
+    Some(format!(r#"{{"uid":{},"type":{},"data":{data}}}"#, json!(uid), kind::SERVER_SIDE_EMIT))
+}
+
+/// Builds the request for a bulk operation.
+pub(super) fn write_command(uid: &str, target: &Target, action: &BulkAction) -> String {
+    let list = |names: &[ByteString]| names.iter().map(|name| &**name).collect::<Value>();
+    let (kind, key, value) = match action {
+        BulkAction::Membership(Change::Join(rooms)) => (kind::JOIN, "rooms", list(rooms)),
+        BulkAction::Membership(Change::Leave(rooms)) => (kind::LEAVE, "rooms", list(rooms)),
+        BulkAction::Disconnect { close } => (kind::DISCONNECT, "close", json!(close)),
+    };
+    let opts = json!({"rooms": spellings(&target.rooms), "except": spellings(&target.except)});
+    json!({"uid": uid, "type": kind, "opts": opts, key: value}).to_string()
+}
+
+/// Lists a numeric room both as text and as a number, because other servers distinguish the two.
+fn spellings(names: &[ByteString]) -> Value {
+    let numbers =
+        names.iter().filter_map(|name| name.parse::<u64>().ok().filter(|number| *number.to_string() == **name));
+    names.iter().map(|name| json!(&**name)).chain(numbers.map(Value::from)).collect()
+}
+
 /// Builds the response to a request from these sockets. `None` if the request has no response.
 pub(crate) fn response(command: &Command, sockets: &[SocketInfo]) -> Option<String> {
     let response = match command {
@@ -134,7 +187,7 @@ pub(crate) fn response(command: &Command, sockets: &[SocketInfo]) -> Option<Stri
             let sockets: Vec<_> = sockets.iter().map(remote).collect();
             json!({"requestId": id, "sockets": sockets})
         }
-        // This cluster does not handle server-side events, but the sender waits for every server's response.
+        // The sender waits for one response per subscriber, and the whole cluster is one.
         Command::Emit(id) => json!({"type": kind::SERVER_SIDE_EMIT, "requestId": id, "data": null}),
         Command::Join(_) | Command::Leave(_) | Command::Disconnect { .. } | Command::Unknown => return None,
     };

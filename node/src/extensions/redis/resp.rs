@@ -8,6 +8,8 @@
 //! - A reply is at most a flat list, because no command used here returns nested lists.
 //! - Any input parses to replies or an error.
 
+use std::ops::RangeInclusive;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The most parts in a list.
@@ -62,17 +64,24 @@ pub(crate) struct Replies {
     skip: usize,
     /// The parts of an incomplete list so far, and its total length.
     list: Option<(Reply, usize)>,
+    /// The lengths that a list may have.
+    lengths: RangeInclusive<i64>,
 }
 
 impl Replies {
     /// Creates a parser for parts of at most `limit` bytes.
     pub(crate) fn new(limit: usize) -> Replies {
-        Replies { buffer: BytesMut::new(), limit, skip: 0, list: None }
+        Replies { buffer: BytesMut::new(), limit, skip: 0, list: None, lengths: 1..=PARTS_MAX }
     }
 
     /// Changes the limit for the parts that follow.
     pub(crate) fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
+    }
+
+    /// Accepts lists of up to `parts` parts. An empty one is returned as [`Part::Null`].
+    pub(crate) fn allow_lists(&mut self, parts: u16) {
+        self.lengths = 0..=parts.into();
     }
 
     /// The buffer to append received bytes to. Afterwards, call [`Replies::poll`] until it returns `None`.
@@ -112,7 +121,10 @@ impl Replies {
             let number = || std::str::from_utf8(rest).ok().and_then(|digits| digits.parse().ok()).ok_or(NotRedis);
             let (kind, number) = (*kind, if b"+-".contains(kind) { 0_i64 } else { number()? });
             match kind {
-                b'*' if self.list.is_none() && (1..=PARTS_MAX).contains(&number) => {
+                b'*' if self.list.is_none() && self.lengths.contains(&number) => {
+                    if number == 0 {
+                        return Ok(Some(self.line(end, |_| Part::Null)));
+                    }
                     self.buffer.advance(end + 2);
                     self.list = Some((Vec::new(), usize::try_from(number).map_err(|_| NotRedis)?));
                 }

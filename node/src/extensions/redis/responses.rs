@@ -38,11 +38,11 @@ pub(super) struct Responder {
 impl Responder {
     /// Creates a responder, or returns `None` if servers expect no response from this node in this namespace.
     pub(super) fn new(bridge: &Bridge, namespace: &str) -> Option<Responder> {
-        bridge.responds_in(namespace).then(|| Responder {
-            channel: bridge.channels.response(namespace).into(),
-            queue: bridge.responses.clone(),
-            metrics: bridge.context.metrics.clone(),
-        })
+        bridge.responds_in(namespace).then(|| Responder::on(bridge, &bridge.channels.response(namespace)))
+    }
+
+    pub(super) fn on(bridge: &Bridge, channel: &str) -> Responder {
+        Responder { channel: channel.into(), queue: bridge.responses.clone(), metrics: bridge.context.metrics.clone() }
     }
 
     pub(super) fn send(&self, body: impl Into<Bytes>) {

@@ -6,7 +6,7 @@
 //! - Reading pauses while the inbound buffer is full, so the backlog stays in Redis.
 //! - A change of leader takes effect at its exact position among the messages.
 
-use std::{convert::Infallible, pin::pin, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, pin::pin, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
@@ -14,6 +14,7 @@ use tokio::time::{Instant as Deadline, MissedTickBehavior, interval, sleep_until
 
 use super::{
     Backoff, Bridge, Side,
+    channels::escaped,
     connection::{Link, LinkError},
     inbound::{Inbound, decoder_limits},
     leader::{Election, ElectionMessage, Output},
@@ -31,6 +32,8 @@ use crate::{
 
 /// The `PING` payload whose echo confirms that all subscriptions are active.
 const LISTENING: &str = "listening";
+/// The `PING` payload that precedes the subscriptions which an ACL may forbid.
+const OPTIONAL: &str = "optional";
 
 /// Runs the subscribing connection and reconnects after errors. Never returns.
 pub(super) async fn run(bridge: &Bridge) {
@@ -41,9 +44,17 @@ pub(super) async fn run(bridge: &Bridge) {
         let name = format!("starling-{}-hears", bridge.context.settings().config.cluster.node);
         let error = match Link::open(bridge.settings(), &bridge.url, &name, decoder_limits(bridge).bytes).await {
             Ok(link) => {
-                let mut subscriber =
-                    Subscriber { bridge, link, election: &mut election, inbound: &mut inbound, owes_rests: false };
+                let mut subscriber = Subscriber {
+                    bridge,
+                    link,
+                    election: &mut election,
+                    inbound: &mut inbound,
+                    owes_rests: false,
+                    surveyed: BTreeSet::new(),
+                    in_optional: false,
+                };
                 let Err(error) = subscriber.run(led).await;
+                bridge.subscribed.take();
                 led = election.handle_disconnected();
                 bridge.context.metrics.bridge_leads.set(0);
                 error
@@ -63,6 +74,10 @@ struct Subscriber<'a, 'b> {
     /// Whether this node has stepped down and must still send `ElectionMessage::Rests`, which is due once all its
     /// messages are acknowledged.
     owes_rests: bool,
+    /// The namespaces to whose requests this node has subscribed because the survey found servers in them.
+    surveyed: BTreeSet<String>,
+    /// The next replies are those to optional subscriptions.
+    in_optional: bool,
 }
 
 impl Subscriber<'_, '_> {
@@ -72,6 +87,7 @@ impl Subscriber<'_, '_> {
         self.election.handle_connected(led, clock::now());
         let mut second = interval(Duration::from_secs(1));
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut surveys = self.bridge.surveyed.subscribe();
         let mut leaving = pin!(self.bridge.context.shutdown.reaches(Urgency::Paced));
         loop {
             self.election.handle_timeout(clock::now());
@@ -97,6 +113,10 @@ impl Subscriber<'_, '_> {
                     // Update the size limit, because a configuration reload may change `socketio.max_payload`.
                     self.link.set_limit(decoder_limits(self.bridge).bytes);
                     self.link.ping().await?;
+                }
+                _ = surveys.changed(), if self.election.leads() => {
+                    let found = surveys.borrow().clone();
+                    self.follow_survey(found).await?;
                 }
                 () = self.bridge.failed_over.notified() => return Err(LinkError::Replica),
                 () = &mut leaving, if !self.election.is_leaving() => self.election.leave(clock::now()),
@@ -128,14 +148,31 @@ impl Subscriber<'_, '_> {
         let (patterns, channels) = self.subscriptions();
         self.change(b"PSUBSCRIBE", &patterns).await?;
         self.change(b"SUBSCRIBE", &channels).await?;
+        for channel in &self.bridge.python_channels {
+            self.say(&[&[b"PING", OPTIONAL.as_bytes()], &[b"PSUBSCRIBE", escaped(channel).as_bytes()]]).await?;
+        }
         // Redis replies in order, so the reply to this ping confirms all subscriptions.
         self.say(&[&[b"PING", LISTENING.as_bytes()]]).await
     }
 
     async fn unsubscribe(&mut self) -> Result<(), LinkError> {
-        let (patterns, channels) = self.subscriptions();
+        let (mut patterns, channels) = self.subscriptions();
+        patterns.extend(self.bridge.python_channels.iter().map(|channel| escaped(channel)));
+        self.follow_survey(BTreeSet::new()).await?;
         self.change(b"PUNSUBSCRIBE", &patterns).await?;
         self.change(b"UNSUBSCRIBE", &channels).await
+    }
+
+    /// Subscribes to the requests of exactly these namespaces, besides the configured ones.
+    async fn follow_survey(&mut self, mut found: BTreeSet<String>) -> Result<(), LinkError> {
+        let configured = self.bridge.namespaces();
+        found.retain(|namespace| !configured.contains(namespace));
+        let channel = |namespace: &String| self.bridge.channels.request(namespace);
+        let added: Vec<String> = found.difference(&self.surveyed).map(channel).collect();
+        let removed: Vec<String> = self.surveyed.difference(&found).map(channel).collect();
+        self.surveyed = found;
+        self.change(b"SUBSCRIBE", &added).await?;
+        self.change(b"UNSUBSCRIBE", &removed).await
     }
 
     /// The patterns and channels that the leader subscribes to.
@@ -149,9 +186,11 @@ impl Subscriber<'_, '_> {
         if settings.mode == BridgeMode::Both {
             channels.extend(self.bridge.namespaces().iter().map(|namespace| names.request(namespace)));
         }
-        // Commands must also arrive for namespaces that match a `*` pattern, and so have no subscription of their own.
-        let has_patterns = self.bridge.context.settings().config.namespaces.iter().any(|one| one.name.contains('*'));
-        if settings.mode != BridgeMode::Both || has_patterns {
+        // Commands must also arrive for the namespaces that have no subscription of their own: those that match a `*`
+        // pattern, and those of workers.
+        let node = self.bridge.context.settings();
+        let has_patterns = node.config.namespaces.iter().any(|one| one.name.contains('*'));
+        if settings.mode != BridgeMode::Both || has_patterns || node.extra.workers.enabled {
             patterns.push(names.requests());
         }
         (patterns, channels)
@@ -175,7 +214,22 @@ impl Subscriber<'_, '_> {
     async fn handle(&mut self, reply: Reply) -> Result<(), LinkError> {
         match reply.as_slice() {
             [Part::Bytes(kind), Part::Bytes(text)] if kind == "pong" && text == LISTENING => {
+                self.in_optional = false;
                 self.election.handle_listening(clock::now());
+            }
+            [Part::Bytes(kind), Part::Bytes(text)] if kind == "pong" && text == OPTIONAL => self.in_optional = true,
+            [Part::Bytes(kind), Part::Bytes(channel), _] if kind == "subscribe" || kind == "unsubscribe" => {
+                let mut subscribed = self.bridge.subscribed.borrow_mut();
+                match str::from_utf8(channel).ok().and_then(|name| self.bridge.channels.request_namespace(name)) {
+                    Some(namespace) if kind == "subscribe" => _ = subscribed.insert(namespace.to_owned()),
+                    Some(namespace) => _ = subscribed.remove(namespace),
+                    None => {}
+                }
+            }
+            [Part::Error(_)] if self.in_optional => {
+                warn_limited!(
+                    "Redis refuses a channel of bridge.redis.python_channels; allow it in the ACL, or remove it"
+                );
             }
             [Part::Bytes(kind), Part::Bytes(channel), payload] if kind == "message" => {
                 self.message(channel, payload).await;

@@ -10,6 +10,7 @@ label! {
         Malformed = "malformed", "The worker sent a frame that breaks the protocol.";
         Overflow = "overflow", "The worker read too slowly, and the link's queue overflowed.";
         Replaced = "replaced", "The same worker opened another link.";
+        Refused = "refused", "The worker serves another Socket.IO path than the cluster's application.";
         Shutdown = "shutdown", "The node shut down.";
     }
 }

@@ -133,7 +133,9 @@ pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl BodySource) -> 
         let context = shard.context();
         let (max, time_limit) = {
             let settings = context.settings();
-            (settings.session.max_payload, settings.config.limits.body_timeout)
+            // The session's node applies the limit too, and only it can report the cause to a worker.
+            let max = if settings.extra.workers.enabled { usize::MAX } else { settings.session.max_payload };
+            (max, settings.config.limits.body_timeout)
         };
         let mut body = LimitedBody::new(body, max, time_limit).map_err(body_error(context))?;
         let pipe = open(context, What::Post, sid).await?;

@@ -7,7 +7,7 @@
 //! - A message can refer to nothing from an earlier one, so the decompressor can serve any client next.
 
 use bytes::Bytes;
-use flate2::{Decompress, FlushDecompress, Status};
+use flate2::{Decompress, DecompressError, FlushDecompress, Status};
 
 /// Follows every message: the flush marker that the sender removed, and an empty final block. A message that ends
 /// inside a block therefore does not reach the end of the stream.
@@ -17,6 +17,16 @@ const INPUT_BYTES: usize = 2 * 1024;
 const OUTPUT_BYTES: usize = 32 * 1024;
 /// In the worst case, a byte of input costs at least as much time as this many bytes of output.
 const INPUT_COST: usize = 128;
+/// How far back a block can refer.
+const WINDOW_BYTES: u16 = 32 * 1024;
+/// Continuing after a final block copies a window. A message may cause that this often, and once more per KiB of output.
+const RESTARTS_MAX: usize = 64;
+
+/// The most bytes that a message of `size` bytes takes when it is compressed: a fixed Huffman code has up to nine bits
+/// for a byte, and each block has a header.
+pub(super) fn compressed_size_max(size: usize) -> usize {
+    size.saturating_add(size / 8 + size / 64 + 64)
+}
 
 /// The work that a reader may do before it yields to other clients, in bytes of output.
 #[derive(Debug)]
@@ -48,7 +58,10 @@ pub(super) enum InflateError {
 pub(super) struct Inflation {
     decompressor: Decompress,
     input: Bytes,
+    /// The bytes consumed of the input and the trailer.
+    read: usize,
     output: Vec<u8>,
+    restarts: usize,
 }
 
 impl Inflation {
@@ -56,7 +69,7 @@ impl Inflation {
     pub(super) fn new(input: Bytes, spare: Option<Decompress>) -> Inflation {
         let mut decompressor = spare.unwrap_or_else(|| Decompress::new(false));
         decompressor.reset(false);
-        Inflation { decompressor, input, output: Vec::new() }
+        Inflation { decompressor, input, read: 0, output: Vec::new(), restarts: 0 }
     }
 
     /// The size of the compressed message, and of the output so far.
@@ -74,19 +87,21 @@ impl Inflation {
             return Ok(true);
         }
         while !budget.is_spent() {
-            let (read, start) = (self.read(), self.output.len());
+            let (read, start) = (self.read, self.output.len());
             let rest = self.input.get(read..).filter(|rest| !rest.is_empty());
             let rest = rest.unwrap_or_else(|| &TRAILER[read - self.input.len()..]);
             let space = (8 * self.input.len()).max(start).min(OUTPUT_BYTES).min(max.saturating_sub(start)) + 1;
             self.output.resize(start + space, 0);
             let input = &rest[..rest.len().min(INPUT_BYTES)];
-            let status = self.decompressor.decompress(input, &mut self.output[start..], FlushDecompress::None);
-            self.output.truncate(usize::try_from(self.decompressor.total_out()).unwrap_or(usize::MAX));
-            let work = (self.read() - read) * INPUT_COST + (self.output.len() - start);
+            let (status, consumed, written) = decompress(&mut self.decompressor, input, &mut self.output[start..]);
+            self.read += consumed;
+            self.output.truncate(start + written);
+            let work = consumed * INPUT_COST + written;
             budget.0 = budget.0.saturating_sub(work);
             match status {
                 _ if self.output.len() > max => return Err(InflateError::TooLarge),
                 Ok(Status::StreamEnd) if self.is_at_end() => return Ok(true),
+                Ok(Status::StreamEnd) if self.read < self.input.len() => self.restart(budget)?,
                 Ok(Status::Ok | Status::BufError) if work > 0 => {}
                 Ok(_) | Err(_) => return Err(InflateError::Corrupt),
             }
@@ -101,17 +116,40 @@ impl Inflation {
         (self.output.into(), self.decompressor)
     }
 
-    /// The bytes consumed of the input and the trailer.
-    fn read(&self) -> usize {
-        usize::try_from(self.decompressor.total_in()).unwrap_or(usize::MAX)
+    /// Prepares for the blocks after a final one (RFC 7692, 7.2.1). They may refer to earlier output, which a reset
+    /// discards, so the decompressor reads that output again as a stored block.
+    fn restart(&mut self, budget: &mut Budget) -> Result<(), InflateError> {
+        self.restarts += 1;
+        if self.restarts > RESTARTS_MAX + self.output.len() / 1024 {
+            return Err(InflateError::Corrupt);
+        }
+        budget.0 = budget.0.saturating_sub(WINDOW_BYTES.into());
+        let length = u16::try_from(self.output.len()).unwrap_or(u16::MAX).min(WINDOW_BYTES);
+        let window = &self.output[self.output.len() - usize::from(length)..];
+        let block = [&[0][..], &length.to_le_bytes(), &(!length).to_le_bytes(), window].concat();
+        self.decompressor.reset(false);
+        let (_, read, written) = decompress(&mut self.decompressor, &block, &mut vec![0; block.len()]);
+        if (read, written) == (block.len(), window.len()) { Ok(()) } else { Err(InflateError::Corrupt) }
     }
 
     /// Whether the stream may end here. A sender that ends it with a final block of its own adds one byte of padding
     /// (RFC 7692, 7.2.3.4), or none. That block may also be the empty one that the flush marker completes.
     fn is_at_end(&self) -> bool {
         let length = self.input.len();
-        [length - 1, length, length + 4, length + TRAILER.len()].contains(&self.read())
+        [length - 1, length, length + 4, length + TRAILER.len()].contains(&self.read)
     }
+}
+
+/// Returns the decompressor's status, and the numbers of bytes that it has read and written.
+fn decompress(
+    decompressor: &mut Decompress,
+    input: &[u8],
+    output: &mut [u8],
+) -> (Result<Status, DecompressError>, usize, usize) {
+    let (read, written) = (decompressor.total_in(), decompressor.total_out());
+    let status = decompressor.decompress(input, output, FlushDecompress::None);
+    let size = |bytes| usize::try_from(bytes).unwrap_or_default();
+    (status, size(decompressor.total_in() - read), size(decompressor.total_out() - written))
 }
 
 #[cfg(test)]
@@ -152,6 +190,21 @@ mod tests {
             assert_eq!(inflate(input, 4), Err(InflateError::TooLarge), "{input:?}");
         }
         assert_eq!([inflate(b"\x00", 0), inflate(b"", 0)], [Ok((Bytes::new(), 1)), Ok((Bytes::new(), 1))]);
+    }
+
+    #[test]
+    fn blocks_after_a_final_one_can_refer_to_its_output() {
+        // The RFC's "Hello" in a final block, and its "Hello" that refers to the five bytes before it.
+        let input = b"\xf3\x48\xcd\xc9\xc9\x07\x00\xf2\x00\x11\x00\x00";
+        assert_eq!(inflate(input, 10), Ok(("HelloHello".into(), 1)));
+        assert_eq!(inflate(input, 9), Err(InflateError::TooLarge));
+    }
+
+    #[test]
+    fn empty_final_blocks_are_limited() {
+        let input = |count| [&b"\x03\x00".repeat(count)[..], &deflate(b"a")].concat();
+        assert!(inflate(&input(RESTARTS_MAX), 1).is_ok_and(|(message, steps)| message == "a" && steps > 1));
+        assert_eq!(inflate(&input(RESTARTS_MAX + 1), 1), Err(InflateError::Corrupt));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! messages are then inflated (RFC 7692).
 //!
 //! Invariants:
-//! - The size limit applies to a message both as it arrives and after decompression.
+//! - The size limit applies to a message after decompression. Before it, only DEFLATE's overhead may be added.
 //! - Messages are returned in order: no frame is parsed while an earlier message is being inflated.
 
 use std::{
@@ -23,7 +23,7 @@ use tokio_tungstenite::tungstenite::{
 use super::{
     RATE_MIN,
     frames::{Content, FrameTracker},
-    inflate::{Budget, InflateError, Inflation},
+    inflate::{Budget, InflateError, Inflation, compressed_size_max},
 };
 use crate::util::{clock, log_limit::warn_limited};
 
@@ -112,6 +112,7 @@ impl Parser {
         let mut config = WebSocketConfig::default();
         config.read_buffer_size = bytes.max(PARSE_BYTES);
         config.write_buffer_size = 0;
+        config.max_frame_size = None;
         // Only pongs and the echo of a close are written, each at once.
         config.max_write_buffer_size = 4 * 1024;
         Parser {
@@ -170,7 +171,14 @@ impl Parser {
 
     /// Sets the maximum message size in bytes.
     pub(super) fn set_max_size(&mut self, max: usize) {
-        if std::mem::replace(&mut self.max, max) != max {
+        self.max = max;
+    }
+
+    /// Limits the size in which the next message may arrive.
+    fn limit_frames(&mut self) {
+        let is_compressed = self.contents.front().is_some_and(|content| *content != Content::Uncompressed);
+        let max = if is_compressed { compressed_size_max(self.max) } else { self.max };
+        if self.context.get_config().max_frame_size != Some(max) {
             self.context.set_config(|config| {
                 config.max_message_size = Some(max);
                 config.max_frame_size = Some(max);
@@ -233,6 +241,7 @@ impl Parser {
 
     /// Returns the next message as it arrived or control frame, or `None` when the available bytes are used up.
     fn next_raw(&mut self, stream: &mut (impl Read + Write)) -> Result<Option<tungstenite::Message>, ParseError> {
+        self.limit_frames();
         match self.context.read(stream) {
             Ok(message) => Ok(Some(message)),
             Err(tungstenite::Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),

@@ -40,7 +40,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl BodySou
     let (reply, started) = oneshot::channel();
     shard.send_to_shard(at, Message::Http(HttpMessage::PostStarted { sid, reply }));
     // Create the guard before awaiting the reply, because the session may already count this POST as open.
-    let mut open = OpenPost { shard, at, sid, finished: false };
+    let mut open = OpenPost { shard, at, sid, finished: false, why: None };
     let max = match started.await {
         Ok(Ok(max)) => max,
         Ok(Err(refusal)) => {
@@ -56,7 +56,10 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl BodySou
     .await
     {
         Ok(body) => body,
-        Err(why) => return why.into_reply(context),
+        Err(error) => {
+            open.why = error.reason(context);
+            return error.into_reply(context);
+        }
     };
     open.finished = true;
     let (reply, answer) = oneshot::channel();
@@ -110,12 +113,13 @@ struct OpenPost<'a> {
     at: u8,
     sid: Sid,
     finished: bool,
+    why: Option<RejectReason>,
 }
 
 impl Drop for OpenPost<'_> {
     fn drop(&mut self) {
         if !self.finished {
-            self.shard.send_to_shard(self.at, Message::Http(HttpMessage::PostAborted { sid: self.sid }));
+            self.shard.send_to_shard(self.at, Message::Http(HttpMessage::PostAborted { sid: self.sid, why: self.why }));
         }
     }
 }
@@ -158,22 +162,25 @@ pub(crate) enum BodyError {
 }
 
 impl BodyError {
+    fn reason(&self, context: &Context) -> Option<RejectReason> {
+        match self {
+            BodyError::Broken => None,
+            BodyError::TooLarge(max) => Some(size_limit_reason(*max, context)),
+            BodyError::TimedOut => Some(RejectReason::Body),
+            BodyError::Memory => Some(RejectReason::Memory),
+        }
+    }
+
     /// Counts the rejection and builds the reply for the client.
     pub(crate) fn into_reply(self, context: &Context) -> PollReply {
+        if let Some(why) = self.reason(context) {
+            context.metrics.rejected.of(why).inc();
+        }
         match self {
             BodyError::Broken => Refusal::EMPTY.into(),
-            BodyError::TooLarge(max) => {
-                context.metrics.rejected.of(size_limit_reason(max, context)).inc();
-                Refusal::TOO_LARGE.into()
-            }
-            BodyError::TimedOut => {
-                context.metrics.rejected.of(RejectReason::Body).inc();
-                PollReply::timed_out()
-            }
-            BodyError::Memory => {
-                context.metrics.rejected.of(RejectReason::Memory).inc();
-                PollReply::busy("this node is short of memory\n")
-            }
+            BodyError::TooLarge(_) => Refusal::TOO_LARGE.into(),
+            BodyError::TimedOut => PollReply::timed_out(),
+            BodyError::Memory => PollReply::busy("this node is short of memory\n"),
         }
     }
 }

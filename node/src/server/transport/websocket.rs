@@ -132,7 +132,7 @@ impl Reader {
             return ControlFlow::Continue(Step::Again);
         }
         if self.deadline().is_some_and(|deadline| deadline <= clock::now()) {
-            reject(shard, RejectReason::Assembly)?;
+            reject(shard, self.key, RejectReason::Assembly, 1008)?;
         }
         ControlFlow::Continue(Step::Wait)
     }
@@ -201,7 +201,7 @@ impl Reader {
         parser.note_input(bytes, line.window().is_some());
         let fragments = parser.counted_fragments();
         if fragments > 1 && fragments > shard.context().settings().config.limits.fragments {
-            return reject(shard, RejectReason::Fragments);
+            return reject(shard, *key, RejectReason::Fragments, 1008);
         }
         self.deliver(shard, parser, bytes, late)
     }
@@ -210,8 +210,7 @@ impl Reader {
     fn deliver(&mut self, shard: &Shard, mut parser: Box<Parser>, bytes: &[u8], late: bool) -> ReadFlow {
         let Reader { key, line, incomplete, .. } = self;
         if must_shed_upload(parser.pending_bytes(), shard.context()) {
-            shard.context().metrics.rejected.of(RejectReason::Memory).inc();
-            return ControlFlow::Break(Some((false, Some(1013))));
+            return reject(shard, *key, RejectReason::Memory, 1013);
         }
         let (mut stream, mut budget) = (Stream { bytes, shard, key: *key, line }, Budget::default());
         while !line.has_ended() {
@@ -235,8 +234,7 @@ impl Reader {
                 Err(ParseError::Closed { clean }) => return ControlFlow::Break(Some((clean, None))),
                 Err(ParseError::Violation(code)) => return ControlFlow::Break(Some((false, Some(code)))),
                 Err(ParseError::TooLarge) => {
-                    shard.context().metrics.rejected.of(size_limit_reason(max, shard.context())).inc();
-                    return ControlFlow::Break(Some((false, Some(1009))));
+                    return reject(shard, *key, size_limit_reason(max, shard.context()), 1009);
                 }
             }
         }
@@ -252,10 +250,11 @@ fn contain_panic<T>(read: impl FnOnce() -> ReadFlow<T>) -> ReadFlow<T> {
     })
 }
 
-/// Counts the rejection and closes the connection with code 1008 (policy violation).
-fn reject(shard: &Shard, why: RejectReason) -> ReadFlow {
+/// Counts the rejection and closes the connection with `code`.
+fn reject(shard: &Shard, key: ConnKey, why: RejectReason, code: u16) -> ReadFlow {
     shard.context().metrics.rejected.of(why).inc();
-    ControlFlow::Break(Some((false, Some(1008))))
+    shard.with(|gateway| gateway.explain_close(key, why));
+    ControlFlow::Break(Some((false, Some(code))))
 }
 
 impl Inflater for Shard {

@@ -295,7 +295,7 @@ impl Clients {
     /// Writes a WebSocket's queued output now, as far as the kernel accepts it.
     pub(super) fn flush(&mut self, env: &Env, key: ConnKey, tally: &mut Tally) {
         if let Some(wire) = self.get_mut(key).and_then(|connection| connection.wire.as_mut()) {
-            let next = wire.flush(env.queue_bytes(), tally);
+            let next = wire.flush(env.burst_bytes(), tally);
             self.after_write(key, next);
         }
     }
@@ -328,7 +328,7 @@ impl Clients {
         for (index, (serial, connection)) in &mut self.connections {
             let Some(wire) = connection.wire.as_mut().filter(|wire| wire.lags()) else { continue };
             metrics.send_queue_bytes.observe(wire.backlog_bytes());
-            if wire.stays_behind(env.queue_bytes()) {
+            if wire.stays_behind(env.queue_bytes(), env.settings.extra.workers.enabled) {
                 self.broken.push((key(index, *serial), CloseReason::SlowConsumer));
             }
         }

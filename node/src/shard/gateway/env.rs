@@ -44,6 +44,12 @@ impl Env {
         self.settings.config.limits.queue_bytes.bytes()
     }
 
+    /// The backlog beyond which, with some allowance, even a client that keeps reading is closed.
+    pub(super) fn burst_bytes(&self) -> usize {
+        let workers = &self.settings.extra.workers;
+        self.queue_bytes().max(if workers.enabled { workers.client_buffer.bytes() } else { 0 })
+    }
+
     /// The size below which messages are not compressed.
     pub(super) fn compression_threshold(&self) -> usize {
         self.settings.extra.compression.threshold.bytes()

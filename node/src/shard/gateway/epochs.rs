@@ -32,7 +32,9 @@ pub(super) fn internal_range(env: &Env, room: &RoomKey, want: Want) -> Want {
     }
 }
 
-pub(super) fn public_history(env: &Env, room: &RoomKey, history: History) -> History {
+/// Also drops the frames of removed messages, which only a recovery needs.
+pub(super) fn public_history(env: &Env, room: &RoomKey, mut history: History) -> History {
+    history.frames.retain(|frame| !frame.is_removed());
     let mark = env.context.tombstones.epoch_mask(room);
     if mark == 0 {
         return history;

@@ -247,7 +247,7 @@ impl Fanout<'_> {
     /// Resumes writing to a lagging WebSocket that has become writable.
     pub(crate) fn handle_writable(&mut self, key: ConnKey, handle: &Rc<WireHandle>) {
         if let Some(wire) = self.clients.get_by_websocket(key, handle).and_then(|connection| connection.wire.as_mut()) {
-            let next = wire.catch_up(self.rooms, self.env.queue_bytes(), self.tally);
+            let next = wire.catch_up(self.rooms, self.env.burst_bytes(), self.tally);
             self.clients.after_write(key, next);
         }
     }
@@ -305,8 +305,8 @@ impl Fanout<'_> {
             && !(*has_volatile && wire.lags())
             && let Some(bytes) = log.get(given..log.end())
         {
-            let queue_bytes = self.env.queue_bytes();
-            let (next, cursor) = wire.write_turn((*id, given, bytes), queue_bytes, self.tally);
+            let burst_bytes = self.env.burst_bytes();
+            let (next, cursor) = wire.write_turn((*id, given, bytes), burst_bytes, self.tally);
             *new_cursors += usize::from(cursor);
             return self.clients.after_write(member, next);
         }
@@ -319,12 +319,12 @@ impl Fanout<'_> {
         let Serving { id, log, polled, new_cursors, .. } = serving;
         let Some(connection) = self.clients.get_mut(member) else { return };
         let Some(bytes) = log.get(given..log.end()) else { return };
-        let queue_bytes = self.env.queue_bytes();
+        let burst_bytes = self.env.burst_bytes();
         self.tally.skipped += skipped.len() as u64;
         match connection.websocket() {
             Some(wire) if wire.lags() => {
                 for (from, piece) in pieces(log, given, &skipped) {
-                    let (next, cursor) = wire.write_turn((*id, from, piece), queue_bytes, self.tally);
+                    let (next, cursor) = wire.write_turn((*id, from, piece), burst_bytes, self.tally);
                     *new_cursors += usize::from(cursor);
                     if !matches!(next, Next::Nothing) {
                         return self.clients.after_write(member, next);
@@ -341,7 +341,7 @@ impl Fanout<'_> {
                 for (_, message) in messages.filter(|(at, _)| !is_skipped(&skipped, *at)) {
                     connection.session.send(message.clone());
                 }
-                if connection.polls_too_slowly(queue_bytes) {
+                if connection.polls_too_slowly(burst_bytes) {
                     self.clients.mark_broken(member, CloseReason::SlowConsumer);
                 }
             }

@@ -71,7 +71,10 @@ impl Gateway {
                     input_limits::extend_deadlines(connection, &self.env, now);
                 }
             }
-            HttpMessage::PostAborted { sid } => {
+            HttpMessage::PostAborted { sid, why } => {
+                if let Some((key, why)) = self.clients.find_session(&sid).zip(why) {
+                    self.explain_close(key, why);
+                }
                 self.with_session(&sid, now, |session| session.handle_post_aborted(now));
             }
             HttpMessage::Find { sid, reply: to } => reply(to, self.clients.find_session(&sid).is_some()),
@@ -146,7 +149,7 @@ impl Gateway {
             }
             AdminMessage::Handover { reply: to } => self.slots.request_handover(to),
             AdminMessage::Seats { slot, reply: to } => reply(to, self.slots.replica_set(slot)),
-            AdminMessage::DeleteHistory { room, reply: to } => self.slots.delete_history(room, to, now),
+            AdminMessage::Stored { request, replies } => self.slots.handle_stored(request, &replies, now),
             AdminMessage::Shed { count, reason, reply: to } => {
                 let mut round = self.overload.begin_shedding(count, &self.clients);
                 while let Some(key) = self.overload.next_to_shed(&mut round, &mut self.clients, &self.pending) {

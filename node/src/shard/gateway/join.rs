@@ -168,7 +168,8 @@ impl Gateway {
     /// Replies to the requester, then sends the history as events if the join requested a replay.
     fn reply_joined(&mut self, socket_ref: &SocketRef, then: Then, join: JoinRequest, mut history: History) {
         let Some(room) = self.rooms.get(join.room).map(|room| room.key.clone()) else { return };
-        let frames = if join.replay && !join.cancelled { history.frames.clone() } else { Vec::new() };
+        let mut frames = if join.replay && !join.cancelled { history.frames.clone() } else { Vec::new() };
+        frames.retain(|frame| !frame.is_removed());
         let shows = match join {
             JoinRequest { replay: true, .. } => HistoryMode::Replay(frames.len()),
             JoinRequest { history: true, .. } => HistoryMode::History,

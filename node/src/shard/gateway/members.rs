@@ -56,7 +56,7 @@ impl<'a> Members<'a> {
     /// `DisconnectScope::Connection` those of all sockets of its connection.
     pub(super) fn rooms_left_by(self, socket_ref: &SocketRef, leaving: DisconnectScope) -> Vec<RoomId> {
         let sockets = self.clients.get(socket_ref.key).map_or(&[][..], |connection| &connection.sockets);
-        let leaves = |socket: &&Socket| leaving == DisconnectScope::Connection || socket.id == socket_ref.socket;
+        let leaves = |socket: &&Socket| leaving != DisconnectScope::Namespace || socket.id == socket_ref.socket;
         sockets.iter().filter(leaves).flat_map(|socket| &socket.rooms).copied().collect()
     }
 

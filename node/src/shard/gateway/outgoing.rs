@@ -10,16 +10,16 @@ use protocol::sid::Sid;
 
 use super::{calls::Awaited, commands::CommandTask, env::Env, workers::Claimant};
 use crate::{
-    metrics::{BridgeDrop, DropReason},
+    metrics::DropReason,
     shard::{
         commands::Command,
         counters::Tally,
-        export::{Outbound, queue_bytes_max},
+        export::{self, Export, Outbound},
         forwarded::Forwarded,
         message::Message,
         ws_writer::WireHandle,
     },
-    util::{conn_key::ConnKey, log_limit::warn_limited},
+    util::conn_key::ConnKey,
 };
 
 /// Asynchronous work that the gateway cannot do itself. The shard's event loop starts it after each turn.
@@ -118,14 +118,6 @@ impl Outgoing {
 
     fn flush_bridge(&mut self, env: &Env) {
         let (Some(bridge), false) = (&env.context.outbound, self.bridge.is_empty()) else { return };
-        if bridge.is_full() && bridge.bytes() > queue_bytes_max(env.settings.session.max_payload) {
-            warn_limited!(
-                messages = self.bridge.len(),
-                "the Redis bridge cannot keep up; dropping messages (its queue grows with socketio.max_payload)"
-            );
-            env.context.metrics.bridge_dropped.of(BridgeDrop::Queue).inc_by(self.bridge.len() as u64);
-            self.bridge.clear();
-        }
-        bridge.send_all(self.bridge.drain(..));
+        export::send(&env.context, bridge, self.bridge.drain(..).map(Export::Message));
     }
 }

@@ -167,7 +167,7 @@ impl Requester {
     }
 
     /// Whether `socket_ref` is this sender's placeholder.
-    pub(super) fn is(self, socket_ref: &SocketRef) -> bool {
+    pub(crate) fn is(self, socket_ref: &SocketRef) -> bool {
         socket_ref.key == self.socket_ref().key
     }
 

@@ -243,10 +243,14 @@ impl Gateway {
     /// Decodes an Engine.IO message. Processes it now if the connection's limits allow, and queues it otherwise.
     fn handle_message(&mut self, key: ConnKey, message: Message, now: Instant) {
         let Some(connection) = self.clients.get_mut(key) else { return };
+        let rejected = self.tally.rejected.len();
         let input = match input_limits::decode(connection, message, &self.env, &mut self.tally, now) {
             Ok(Some(input)) => input,
             Ok(None) => return,
-            Err(reason) => return self.close(key, reason, now),
+            Err(reason) => {
+                self.tally.rejected[rejected..].iter().for_each(|why| self.explain_close(key, *why));
+                return self.close(key, reason, now);
+            }
         };
         let (connections, many_reads) = (self.workers.connections(), self.pending.has_many_reads(key));
         if connections.is_moving(key) {
@@ -330,6 +334,7 @@ impl Gateway {
         let Some(connection) = self.clients.get_mut(key) else { return };
         if connection.limiter.assemble_by().is_some_and(|by| by <= now) {
             self.tally.rejected.push(RejectReason::Assembly);
+            self.explain_close(key, RejectReason::Assembly);
             return self.close(key, CloseReason::ParseError, now);
         }
         connection.session.handle_timeout(now);
@@ -354,6 +359,11 @@ impl Gateway {
                 self.drive(key, now);
             }
         }
+    }
+
+    /// Reports to the connection's worker, if it has one, the limit for which the connection is about to be closed.
+    pub(crate) fn explain_close(&self, key: ConnKey, why: RejectReason) {
+        self.workers.connections().notify_cause(key, why.description());
     }
 
     /// Ends a session from the server's side.

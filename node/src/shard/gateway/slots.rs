@@ -10,14 +10,14 @@ use bytestring::ByteString;
 use mesh::{
     LANES, NodeId, Responder, View,
     room::RoomKey,
-    slot::{Answer, Effect, Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
+    slot::{Effect, Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
     wire::request::Seats,
 };
 use persistence::Query;
 use slab::Slab;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
-use self::{gauges::Gauges, store::StoreClient};
+use self::{gauges::Gauges, store::StoreClient, stored::StoredRequests};
 use super::{
     env::Env,
     outgoing::{Outgoing, Task},
@@ -28,7 +28,7 @@ use crate::{
     shard::{
         context::Context,
         counters::{Tally, note_dropped},
-        message::{Deletion, Message, SlotEvent, SlotRequest, StoreMessage},
+        message::{Message, SlotEvent, SlotRequest, StoreMessage, StoredReply, StoredRequest},
         room::Rooms,
     },
     util::clock,
@@ -36,11 +36,10 @@ use crate::{
 
 mod gauges;
 mod store;
+mod stored;
 
 /// Maximum bytes of history in one reply. As JSON this stays below the 4 MiB that may be queued for a polling session.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The shard number in the request id of a deletion, whose reply goes to no socket. No shard has this number.
-const DELETION: u8 = u8::MAX;
 
 /// The slots of a shard, with their connections to the store and the mesh.
 pub(super) struct SlotDriver {
@@ -52,8 +51,7 @@ pub(super) struct SlotDriver {
     peer_requests: Slab<Responder>,
     /// The reply channels of requests for the progress of the slot handover during a drain.
     handover_replies: Vec<oneshot::Sender<Handover>>,
-    /// The reply channels of pending deletions, indexed by the token given to `Slots`.
-    deletions: Slab<oneshot::Sender<Deletion>>,
+    stored: StoredRequests,
     gauges: Gauges,
 }
 
@@ -192,12 +190,8 @@ impl SlotDriver {
         self.slots.handle_fetched(read, body, clock::wall_ms());
     }
 
-    pub(super) fn delete_history(&mut self, room: RoomKey, to: oneshot::Sender<Deletion>, now: Instant) {
-        if !self.slots.can_delete() {
-            return reply(to, Deletion::Unsupported);
-        }
-        let ask = RequestId { shard: DELETION, token: self.deletions.insert(to) as u64 };
-        self.slots.handle_delete(room, ask, now, clock::wall_ms());
+    pub(super) fn handle_stored(&mut self, request: StoredRequest, replies: &mpsc::Sender<StoredReply>, now: Instant) {
+        self.stored.start(&mut self.slots, request, replies, now);
     }
 
     pub(super) fn replica_set(&self, slot: u16) -> Seats {
@@ -223,7 +217,7 @@ impl SlotDriver {
             store: StoreClient::new(env),
             peer_requests: Slab::new(),
             handover_replies: Vec::new(),
-            deletions: Slab::new(),
+            stored: StoredRequests::default(),
             gauges: Gauges::default(),
         }
     }
@@ -279,10 +273,8 @@ impl SlotDriver {
             Output::Presence { shard, room, change } => {
                 return Some((shard, SlotEvent::PresenceChange { room, change }));
             }
-            Output::Answer { ask: RequestId { shard: DELETION, token }, answer: Answer::Published(result) } => {
-                if let Some(to) = usize::try_from(token).ok().and_then(|id| self.deletions.try_remove(id)) {
-                    reply(to, result.map_or_else(Deletion::Refused, |_| Deletion::Committed));
-                }
+            Output::Answer { ask: RequestId { shard: stored::SHARD, token }, answer } => {
+                self.stored.finish(token, answer);
             }
             Output::Answer { ask, answer } => return Some((ask.shard, SlotEvent::Answer { token: ask.token, answer })),
             Output::Send { to, lane, frame } => outgoing.send_to_peer(to, lane, frame),

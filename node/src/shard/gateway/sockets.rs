@@ -23,7 +23,7 @@ use super::{
     expiry,
     members::EVERYONE,
     pending::JoinParams,
-    workers::{Tracker, Uplink},
+    workers::{Tracker, Uplink, sockets_of},
 };
 use crate::{
     config::Recovery,
@@ -246,6 +246,12 @@ impl Gateway {
     pub(super) fn disconnect(&mut self, socket_ref: &SocketRef, leaving: DisconnectScope, now: Instant) {
         self.fanout().deliver_socket(socket_ref, leaving);
         match leaving {
+            DisconnectScope::Client => {
+                for socket in sockets_of(self, socket_ref.key) {
+                    self.disconnect(&socket, DisconnectScope::Namespace, now);
+                }
+                self.close(socket_ref.key, CloseReason::ServerClose, now);
+            }
             DisconnectScope::Connection => {
                 self.close(socket_ref.key, CloseReason::ServerClose, now);
                 // A polling client would otherwise keep its rooms and its id until it has fetched the close packet.

@@ -15,7 +15,9 @@
 //! | `executor` | Applies one operation |
 //! | `selection` | The sockets that a target selects |
 //! | `delivery` | Writes to clients, keeping unicasts and room broadcasts in order |
+//! | `backlogs` | Watches the clients that are far behind, or whose worker waits for them |
 //! | `membership` | Joins and leaves, with and without history |
+//! | `interest` | Reports to the workers which rooms may have members here |
 //! | `storage` | Submits messages to their rooms' owners, and reads history |
 //! | `acks` | The acks for a worker's broadcasts |
 //! | `admission` | Creates the sockets that a worker admits |
@@ -26,10 +28,12 @@
 
 mod acks;
 mod admission;
+mod backlogs;
 mod connections;
 mod delivery;
 mod driver;
 mod executor;
+mod interest;
 mod membership;
 mod operation;
 mod order;
@@ -51,12 +55,12 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use self::{
-    acks::GroupAcks, connections::Connections, delivery::Output, membership::HistoryJoin, operation::Operation,
-    order::Scheduler, recovery::Sessions, sequencer::Sequencer,
+    acks::GroupAcks, connections::Connections, delivery::Output, interest::Interest, membership::HistoryJoin,
+    operation::Operation, order::Scheduler, recovery::Sessions, sequencer::Sequencer,
 };
 pub(super) use self::{
     driver::Driver,
-    executor::{attach, detach},
+    executor::{attach, detach, sockets_of},
     membership::Membership,
     recovery::Tracker,
     uplink::Uplink,
@@ -67,6 +71,7 @@ pub(crate) use self::{
 };
 use super::env::Env;
 use crate::{
+    config::route_by::RouteBy,
     shard::room::Rooms,
     util::{clock, conn_key::ConnKey, pace::Pace},
     worker::{
@@ -74,6 +79,8 @@ use crate::{
         batch::Share,
         command::Verdict,
         link::{self, Link, LinkId},
+        rooms,
+        route::RouteKey,
     },
 };
 
@@ -88,6 +95,8 @@ struct Peer {
     seq: u64,
     /// The connections that remain to be moved or closed because the worker stops or is gone.
     closing: Option<(Vec<ConnKey>, Pace)>,
+    /// How many more ticks may be skipped because the next workers are still busy with earlier moves.
+    slack: u8,
     /// When the closing window ends.
     stop_by: Option<Instant>,
     unlinked_at: Option<Instant>,
@@ -104,11 +113,13 @@ pub(crate) struct Workers {
     enabled: bool,
     /// Makes nodes prefer different workers among equally loaded ones.
     rotation: usize,
+    routes_by_namespace: bool,
     peers: BTreeMap<LinkId, Peer>,
     connections: Connections,
     sequencer: Sequencer,
     output: Output,
     acks: GroupAcks,
+    interest: Interest,
     sessions: Sessions,
     /// When the workers' loads are compared next.
     rebalance_at: Option<Instant>,
@@ -132,11 +143,13 @@ impl Workers {
         Workers {
             enabled: env.settings.extra.workers.enabled,
             rotation: usize::from(env.context.node.0),
+            routes_by_namespace: env.settings.extra.workers.route_by == Some(RouteBy::Namespace),
             peers: BTreeMap::new(),
             connections: Connections::new(env.shard),
             sequencer: Sequencer::default(),
             output: Output::default(),
             acks: GroupAcks::default(),
+            interest: Interest::default(),
             sessions: Sessions::default(),
             rebalance_at: None,
             reported_held: 0,
@@ -163,10 +176,28 @@ impl Workers {
 
     /// Offers a client's handshake to a worker. Returns `None` if there is none. The caller must end every offer with
     /// [`Workers::end_handshake`].
-    pub(crate) fn begin_handshake(&mut self, request: &Value) -> Option<(ConnId, oneshot::Receiver<Verdict>)> {
-        let links = self.peers.values().map(|peer| &*peer.link).filter(|link| !link.is_congested());
-        let peer = self.peers.get(&link::choose(links, self.rotation)?.id())?;
-        Some(self.connections.offer(&peer.link, request))
+    pub(crate) fn begin_handshake(
+        &mut self,
+        request: &Value,
+        route: Option<RouteKey>,
+    ) -> Option<(ConnId, oneshot::Receiver<Verdict>)> {
+        let link = route.and_then(|route| self.worker_for(route)).or_else(|| {
+            let links = self.peers.values().map(|peer| &*peer.link).filter(|link| !link.is_congested());
+            Some(&self.peers.get(&link::choose(links, self.rotation)?.id())?.link)
+        });
+        let link = link.filter(|link| !link.is_congested())?.clone();
+        // The connection may have to move once its first namespace is known.
+        let may_move = link.hello().resume || self.routes_by_namespace;
+        Some(self.connections.offer(&link, request, route, may_move))
+    }
+
+    fn worker_for(&self, route: RouteKey) -> Option<&Arc<Link>> {
+        route.worker(self.peers.values().map(|peer| &peer.link))
+    }
+
+    /// Whether a key belongs to another worker than `link`.
+    fn is_elsewhere(&self, route: RouteKey, link: &Link) -> bool {
+        self.worker_for(route).is_some_and(|worker| worker.id() != link.id())
     }
 
     /// Ends a handshake. If no session has been opened for it, the worker is notified that the client is gone.
@@ -193,6 +224,9 @@ impl Workers {
     /// Registers a room's new member with the order of every worker.
     pub(super) fn note_member(&mut self, room: &RoomKey, member: ConnKey) {
         self.peers.values_mut().for_each(|peer| peer.scheduler.note_member(room, member));
+        if self.enabled {
+            self.interest.add(rooms::unescape(room.room()));
+        }
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
@@ -204,6 +238,7 @@ impl Workers {
         if !self.enabled {
             return;
         }
+        self.interest.report(self.peers.values().map(|peer| &*peer.link), now);
         self.peers.values().for_each(|peer| peer.link.flush());
         self.turn_shares.clear();
         let held = i64::try_from(self.connections.moves().len()).unwrap_or(i64::MAX);
@@ -214,6 +249,8 @@ impl Workers {
             && self.output.is_idle()
             && self.acks.is_empty()
             && held == 0
+            && !self.interest.has_changes()
+            && !self.interest.needs_sweep()
             && self.rebalance_at.is_none()
             && !self.sessions.has_unwritten();
         if !is_idle || !self.unsubscribed.is_empty() || self.peers.values().any(Peer::needs_ticks) {

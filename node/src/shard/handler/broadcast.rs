@@ -26,7 +26,7 @@ use crate::{
     config::Class,
     shard::{
         commands::{CommandAction, DisconnectScope, PAGE_MAX},
-        gateway::{AckSink, EVERYONE, Progress},
+        gateway::{AckSink, EVERYONE, Progress, Requester},
         listeners::listener_channel,
         overlap::Overlap,
     },
@@ -289,10 +289,11 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     /// # Errors
     /// See [`EmitError`]. Nothing was changed.
     pub fn disconnect_sockets(self, close: bool, timeout: Duration) -> Result<Pending<'s, BulkResult>, EmitError> {
-        self.command(
-            CommandAction::Disconnect(if close { DisconnectScope::Connection } else { DisconnectScope::Namespace }),
-            timeout,
-        )
+        // The clients of workers expect what a stock server does for this command from Redis.
+        let is_stock =
+            Requester::Bridge.is(&self.socket.socket_ref) && self.socket.gateway.env().settings.extra.workers.enabled;
+        let closing = if is_stock { DisconnectScope::Client } else { DisconnectScope::Connection };
+        self.command(CommandAction::Disconnect(if close { closing } else { DisconnectScope::Namespace }), timeout)
     }
 
     /// Completes when these sockets have received what was acknowledged so far in `rooms`, or was sent to them by id.

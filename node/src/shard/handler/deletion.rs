@@ -2,15 +2,10 @@
 //!
 //! Invariant: while a node of an earlier version is linked, the deletion is a tombstone, which that version applies.
 
-use mesh::{room::RoomKey, wire::message::Refusal};
-use tokio::sync::oneshot;
+use mesh::room::RoomKey;
 
 use super::{Code, Node, Page, Refused};
-use crate::{
-    shard::message::{AdminMessage, Deletion, Message},
-    state::anti_entropy,
-    util::clock,
-};
+use crate::{shard::stored_history::StoredHistory, state::anti_entropy, util::clock};
 
 impl Node {
     /// Deletes a room's history. Returns the names of the nodes that have not confirmed the room's new epoch.
@@ -18,19 +13,12 @@ impl Node {
     /// # Errors
     /// As for a publish.
     pub(crate) async fn delete_history(&self, room: &RoomKey) -> Result<Vec<String>, Refused> {
-        let (context, (reply, replied)) = (self.context(), oneshot::channel());
-        let shard = &context.shards[usize::from(context.shard_of_slot(room.slot()))];
-        shard.send(Message::Admin(AdminMessage::DeleteHistory { room: room.clone(), reply }));
-        match replied.await.unwrap_or(Deletion::Refused(Refusal::Timeout)) {
-            Deletion::Committed => {
-                let marks = context.tombstones.marks();
-                Ok(anti_entropy::broadcast(context, marks, marks.next(room, clock::wall_ms()))
-                    .await
-                    .unwrap_or_default())
-            }
-            Deletion::Refused(why) => Err(why.into()),
-            Deletion::Unsupported => self.add_tombstone(room).await,
+        let context = self.context();
+        if !StoredHistory::of(context).try_delete(room).await? {
+            return self.add_tombstone(room).await;
         }
+        let marks = context.tombstones.marks();
+        Ok(anti_entropy::broadcast(context, marks, marks.next(room, clock::wall_ms())).await.unwrap_or_default())
     }
 
     async fn add_tombstone(&self, room: &RoomKey) -> Result<Vec<String>, Refused> {

@@ -6,7 +6,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::{Ack, Args, Emitter, Socket};
+use super::{Ack, Args, EmitError, Emitter, Socket, socket};
 use crate::shard::{
     context::Context,
     gateway::Requester,
@@ -61,6 +61,16 @@ impl Node {
     /// The current value of `socketio.max_payload`.
     pub(crate) fn max_payload(&self) -> usize {
         self.context.settings().config.socketio.max_payload.bytes()
+    }
+
+    /// Checks an event as a publish does.
+    pub(crate) fn check_event(&self, event: &str, args: &Args) -> Result<(), EmitError> {
+        socket::check_event(event, &self.context.names)?;
+        socket::check(args)?;
+        if args.weight() > self.max_payload() {
+            return Err(EmitError::TooLarge);
+        }
+        args.check_depth(self.context.settings().decoder.json_depth).map_err(|_| EmitError::TooDeep)
     }
 
     /// Whether a namespace is the Admin UI's.

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - Segments hold whole frames, except at the start of the first one: `open` is where its next frame begins.
 //! - Bytes shared with other connections are not copied: a segment is a cursor into a room's log, or shared `Bytes`.
-//! - Consecutive own bytes are merged into one segment, so a small reply costs only its bytes.
+//! - Consecutive own bytes are merged into few segments, so a small reply costs only its bytes.
 //! - Room messages and own replies have separate limits, so a large reply over a slow link does not disconnect a
 //!   client.
 //! - A burst does not either: a connection beyond `limits.queue_bytes` stays open while it catches up, up to
@@ -23,6 +23,8 @@ use crate::shard::room::{Rooms, StreamId};
 const OWN_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// This many frames of the size of the largest one may be queued on top of `OWN_BYTES_MAX`.
 const OWN_LARGE_FRAMES: usize = 4;
+/// A longer backlog of such bytes is divided, so that its memory is freed as the client reads.
+const OWN_SEGMENT_BYTES: usize = 1024 * 1024;
 /// How far a burst of small messages may push a backlog beyond `limits.queue_bytes`.
 const BURST_BYTES: usize = 4 * 1024 * 1024;
 /// The number of consecutive checks, one per second, at which a backlog may exceed `limits.queue_bytes` without
@@ -63,6 +65,8 @@ pub(super) struct Lag {
     /// The size of the backlog at the last check.
     last_size: usize,
     strikes: u8,
+    /// The client has read something since the last check.
+    has_read: bool,
 }
 
 impl Lag {
@@ -91,10 +95,11 @@ impl Lag {
     }
 
     /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
-    pub(super) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
-        let shrank = self.bytes() < self.last_size;
+    /// With `reading_suffices`, the backlog may grow for as long as the client reads.
+    pub(super) fn stays_behind(&mut self, queue_bytes: usize, reading_suffices: bool) -> bool {
+        let keeps_up = (std::mem::take(&mut self.has_read) && reading_suffices) || self.bytes() < self.last_size;
         self.last_size = self.bytes();
-        self.strikes = if shrank || self.room_bytes <= queue_bytes { 0 } else { self.strikes.saturating_add(1) };
+        self.strikes = if keeps_up || self.room_bytes <= queue_bytes { 0 } else { self.strikes.saturating_add(1) };
         self.strikes > STRIKES_MAX
     }
 
@@ -103,7 +108,9 @@ impl Lag {
         self.largest_own = self.largest_own.max(largest_frame(frames));
         let bytes = &frames[written..];
         self.own_bytes += bytes.len();
-        if let Some(Segment::Own(last)) = self.segments.back_mut() {
+        if let Some(Segment::Own(last)) = self.segments.back_mut()
+            && last.len() < OWN_SEGMENT_BYTES
+        {
             return last.extend_from_slice(bytes);
         }
         self.segments.push_back(Segment::Own(bytes.into()));
@@ -154,6 +161,7 @@ impl Lag {
 
     /// Removes `written` bytes from the front.
     pub(super) fn advance(&mut self, written: usize, rooms: &mut Rooms) {
+        self.has_read |= written > 0;
         self.open = self.front_frames(rooms, written).map_or(0, |frames| frames.len() - written);
         let (waiting, finished) = match self.segments.front_mut() {
             None => return,
@@ -231,16 +239,16 @@ mod tests {
         let (mut lag, mut rooms) = (behind(10 * QUEUE), Rooms::default());
         for _ in 0..20 {
             lag.advance(1, &mut rooms);
-            assert!(!lag.stays_behind(QUEUE));
+            assert!(!lag.stays_behind(QUEUE, false));
         }
-        assert_eq!((1..20).find(|_| lag.stays_behind(QUEUE)), Some(6));
+        assert_eq!((1..20).find(|_| lag.stays_behind(QUEUE, false)), Some(6));
     }
 
     #[test]
     fn a_backlog_within_the_limit_need_not_shrink_and_replies_do_not_count() {
         let mut lag = behind(QUEUE);
         lag.push_own(&[0; 10 * QUEUE], 0);
-        assert!((0..20).all(|_| !lag.stays_behind(QUEUE)));
+        assert!((0..20).all(|_| !lag.stays_behind(QUEUE, false)));
     }
 
     #[test]

@@ -21,6 +21,9 @@ const ROOM_MARKS_MAX: usize = 3;
 /// Joins that follow each other within this time, with no operation in between, share a checkpoint.
 const SHARE_US: u64 = 10_000;
 
+/// The key that shows that a token was issued after the cluster had adopted its session.
+const ADOPTED: u64 = 1;
+
 /// The key in a token for a worker's messages to a history room that reached the client outside the worker's order.
 pub(crate) fn unordered_key(room: &RoomKey, source: u64) -> u64 {
     room_hash(room, source)
@@ -97,12 +100,26 @@ pub(crate) struct Trail {
     /// Oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     room_marks: Vec<RoomMark>,
+    /// When the cluster took the session over from the workers, while its client may lack events from before that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    adopted_us: Option<u64>,
     /// When the session was last recovered. Its client may not have received the replay yet.
     #[serde(skip)]
     recovered_us: u64,
 }
 
 impl Trail {
+    /// The trail of a session that the workers have held until now. Marks the session's token.
+    pub(crate) fn adopted(now_us: u64, token: &mut Positions) -> Trail {
+        token.advance(ADOPTED, 1);
+        Trail { adopted_us: Some(now_us), ..Trail::default() }
+    }
+
+    /// Whether a client with this token may lack events from before the session was adopted.
+    pub(super) fn precedes_adoption(&self, token: &Positions) -> bool {
+        self.adopted_us.is_some() && token.at(ADOPTED).is_none()
+    }
+
     pub(crate) fn owner(&self) -> u64 {
         self.owner.0
     }
@@ -192,6 +209,7 @@ impl Trail {
         next.sent = next.applied.iter().filter_map(|(source, _)| Some((source, positions.at(source)?))).collect();
         self.linked = linked;
         let received_us = if received_us < self.recovered_us { 0 } else { received_us };
+        self.adopted_us.take_if(|at| *at < received_us);
         let continues = |last: &mut Checkpoint| {
             (last.owner, &last.applied, &last.sent) == (next.owner, &next.applied, &next.sent)
                 && last.left.is_empty()
@@ -222,9 +240,10 @@ impl Trail {
 
     /// Whether a checkpoint names this worker, or requires a position under this key.
     pub(crate) fn names(&self, key: u64) -> bool {
-        self.checkpoints.iter().any(|Checkpoint { required, applied, departures, .. }| {
-            required.at(key).or(applied.at(key)).is_some() || departures.iter().any(|it| it.key == key)
-        })
+        (key == ADOPTED && self.adopted_us.is_some())
+            || self.checkpoints.iter().any(|Checkpoint { required, applied, departures, .. }| {
+                required.at(key).or(applied.at(key)).is_some() || departures.iter().any(|it| it.key == key)
+            })
     }
 
     /// Forgets the workers that have been gone for long.

@@ -24,6 +24,12 @@ impl Session {
         self.polling.long_responses = true;
     }
 
+    /// Ends polling with a noop instead of a close packet, so that the client's next poll fails. This is for clients
+    /// that never reconnect after a close packet, which a WebSocket does not receive either.
+    pub fn omit_close_packet(&mut self) {
+        self.polling.omits_close = true;
+    }
+
     /// Whether more than `limit` bytes, plus the allowance for a burst of large messages, wait for a poll.
     pub fn is_buffered_beyond(&self, limit: usize) -> bool {
         let largest = self.polling.buffer.as_ref().map_or(0, |buffer| buffer.largest);
@@ -48,9 +54,14 @@ impl Session {
     /// Completes the pending poll, if any, with `packet` instead of the buffered packets.
     pub(super) fn release_poll(&mut self, packet: &Packet) {
         if std::mem::take(&mut self.polling.get_open) {
+            let packet = as_sent(packet, self.polling.omits_close);
             self.outputs.push_back(Output::PollAnswer(self.revision.encode_body([packet])));
         }
     }
+}
+
+fn as_sent(packet: &Packet, omits_close: bool) -> &Packet {
+    if omits_close && matches!(packet, Packet::Close) { &Packet::Noop } else { packet }
 }
 
 #[derive(Default)]
@@ -58,6 +69,7 @@ pub(super) struct Polling {
     /// Boxed and allocated on first use, because a WebSocket session has none.
     buffer: Option<Box<Buffer>>,
     long_responses: bool,
+    omits_close: bool,
     pub(super) get_open: bool,
     pub(super) post_open: bool,
 }
@@ -105,7 +117,8 @@ impl Polling {
             *index < PACKETS_PER_RESPONSE || (self.long_responses && bytes <= max_bytes)
         });
         let count = fitting.count().max(1);
-        let body = revision.encode_body(buffer.packets.iter().take(count));
+        let body =
+            revision.encode_body(buffer.packets.iter().take(count).map(|packet| as_sent(packet, self.omits_close)));
         buffer.bytes -= buffer.packets.drain(..count).map(|packet| packet.encoded_len()).sum::<usize>();
         Some(body)
     }

@@ -56,23 +56,47 @@ impl Broadcast {
 
     /// Encodes the broadcast for other servers.
     pub fn encode(&self) -> Bytes {
+        self.encode_as(false)
+    }
+
+    /// As [`Broadcast::encode`], but lists a room such as `"7"` also as the number 7, which is another room to a server.
+    pub fn encode_with_numeric_rooms(&self) -> Bytes {
+        self.encode_as(true)
+    }
+
+    fn encode_as(&self, numeric_rooms: bool) -> Bytes {
         let mut out = Vec::new();
         write::array(&mut out, 3);
         write::text(&mut out, &self.uid);
-        out.extend_from_slice(&encode(&Packet::Event { nsp: self.nsp.clone(), id: None, args: self.args.clone() }));
-        write::map(&mut out, 3);
-        for (key, names) in [("rooms", &self.rooms), ("except", &self.except)] {
-            write::text(&mut out, key);
-            write::array(&mut out, u32::try_from(names.len()).unwrap_or(0));
-            names.iter().for_each(|name| write::text(&mut out, name));
-        }
-        write::text(&mut out, "flags");
-        write::map(&mut out, u32::from(self.volatile));
-        if self.volatile {
-            write::text(&mut out, "volatile");
-            write::bool(&mut out, true);
-        }
+        self.put_event(&mut out);
+        self.put_options(&mut out, numeric_rooms, None);
         Bytes::from(out)
+    }
+
+    fn put_event(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&encode(&Packet::Event { nsp: self.nsp.clone(), id: None, args: self.args.clone() }));
+    }
+
+    fn put_options(&self, out: &mut Vec<u8>, numeric_rooms: bool, timeout_ms: Option<u64>) {
+        write::map(out, 3);
+        for (key, names) in [("rooms", &self.rooms), ("except", &self.except)] {
+            let number_of = |name: &ByteString| name.parse::<u64>().ok().filter(|number| *number.to_string() == **name);
+            let numbers: Vec<u64> = names.iter().filter(|_| numeric_rooms).filter_map(number_of).collect();
+            write::text(out, key);
+            write::array(out, u32::try_from(names.len() + numbers.len()).unwrap_or(0));
+            names.iter().for_each(|name| write::text(out, name));
+            numbers.into_iter().for_each(|number| write::unsigned(out, number));
+        }
+        write::text(out, "flags");
+        write::map(out, u32::from(self.volatile) + u32::from(timeout_ms.is_some()));
+        if self.volatile {
+            write::text(out, "volatile");
+            write::bool(out, true);
+        }
+        if let Some(timeout_ms) = timeout_ms {
+            write::text(out, "timeout");
+            write::unsigned(out, timeout_ms);
+        }
     }
 }
 
@@ -118,6 +142,21 @@ impl Question {
             return Err(MsgPackError::NotABroadcast.into());
         }
         if reader.is_empty() { Ok(request) } else { Err(MsgPackError::TrailingBytes.into()) }
+    }
+
+    /// Encodes the request for other servers, with rooms as in [`Broadcast::encode_with_numeric_rooms`].
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        write::map(&mut out, 5);
+        for text in ["uid", &self.broadcast.uid, "requestId", &self.id, "type"] {
+            write::text(&mut out, text);
+        }
+        write::unsigned(&mut out, Question::REQUEST_TYPE);
+        write::text(&mut out, "packet");
+        self.broadcast.put_event(&mut out);
+        write::text(&mut out, "opts");
+        self.broadcast.put_options(&mut out, true, Some(self.timeout_ms));
+        Bytes::from(out)
     }
 
     /// Encodes one client's ack as a response to request `id`. As in the Redis adapter, only the first argument is

@@ -7,6 +7,7 @@ import type { Namespace, Socket } from "socket.io";
 import { Adapter, type BroadcastOptions, type Room, type Session } from "socket.io-adapter";
 import type { Packet as SocketPacket } from "socket.io-parser";
 import { admittedConnection, connectionOf } from "../engine/connection.js";
+import { type Report, StarlingError } from "../errors.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, rethrow } from "../link/link.js";
@@ -15,13 +16,17 @@ import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
 import { encodePacket } from "../wire/packet.js";
 import type { Broadcaster } from "./broadcaster.js";
+import type { Migration } from "./migration.js";
 import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
 import type { Peers } from "./peers.js";
 import { flagsOf, namesOf, spellingsOf, targetOf } from "./rooms.js";
 
-const REQUEST_TIMEOUT_MS = 5000;
+type Query = Target & { roomsOnly?: boolean };
 
 export interface Services {
+  id: string;
+  report: Report;
+  migration: Migration;
   cluster: Cluster;
   broadcaster: Broadcaster;
   peers: Peers;
@@ -31,12 +36,27 @@ export interface Services {
 
 export class StarlingAdapter extends Adapter {
   declare readonly nsp: Namespace;
+  /** How long a call waits for other workers, in ms. */
+  requestsTimeout = 5000;
   readonly #services: Services;
 
   constructor(namespace: Namespace, services: Services) {
     super(namespace);
     this.#services = services;
-    services.sessions.adopt(namespace, trackOutgoingListeners);
+    services.sessions.install(namespace, trackOutgoingListeners);
+  }
+
+  get uid(): string {
+    return this.#services.id;
+  }
+
+  get pubClient(): undefined {
+    const message = "Starling's adapter has no pubClient or subClient: create a Redis client of your own";
+    return void this.#services.report(new StarlingError("unsupported", message));
+  }
+
+  get subClient(): undefined {
+    return this.pubClient;
   }
 
   override serverCount(): Promise<number> {
@@ -62,6 +82,8 @@ export class StarlingAdapter extends Adapter {
 
   /** Records a join that the node already has. */
   joined(id: string, rooms: Set<Room>): void {
+    const socket = this.nsp.sockets.get(id);
+    if (socket) this.#services.sessions.saver.touch(socket);
     void super.addAll(id, rooms);
   }
 
@@ -98,6 +120,7 @@ export class StarlingAdapter extends Adapter {
     const { broadcaster, peers } = this.#services;
     const [target, encoded] = [targetOf(packet.nsp, options), encodePacket(packet)];
     this.#notifyOutgoing(packet, options);
+    if (!options.flags?.local) this.#services.migration.noteRequest("a broadcast with acks");
     // socket.io waits for one count per worker, but the nodes count the clients of all workers together.
     for (let peer = 0; peer < peers.count; peer++) countClients(0);
     const recipientsAt = (link: Link) =>
@@ -124,14 +147,18 @@ export class StarlingAdapter extends Adapter {
   override async fetchSockets(options: BroadcastOptions): Promise<unknown[]> {
     const local: unknown[] = this.select(options);
     if (options.flags?.local) return local;
-    const timeout = options.flags?.timeout ?? REQUEST_TIMEOUT_MS;
-    const { results, error } = await this.#services.peers.request(
-      "fetchSockets",
-      targetOf(this.nsp.name, options),
-      timeout,
-    );
-    if (error) throw error;
-    return local.concat(results);
+    return local.concat(await this.#request("fetchSockets", targetOf(this.nsp.name, options), options.flags?.timeout));
+  }
+
+  /** The rooms of all workers' sockets, as with the Redis adapter. */
+  async allRooms(): Promise<Set<Room>> {
+    const [local, query] = [
+      [...this.rooms.keys()],
+      { namespace: this.nsp.name, rooms: [], except: [], roomsOnly: true },
+    ];
+    // A worker of an earlier release ignores `roomsOnly`, and lists each socket with its rooms.
+    const remote = (await this.#request("allRooms", query)) as { rooms: Room[] }[];
+    return new Set(local.concat(remote.flatMap(({ rooms }) => rooms)));
   }
 
   override async sockets(rooms: Set<Room>): Promise<Set<string>> {
@@ -140,12 +167,16 @@ export class StarlingAdapter extends Adapter {
   }
 
   override serverSideEmit(args: unknown[]): void {
-    const { peers } = this.#services;
+    const { peers, migration } = this.#services;
     const namespace = this.nsp.name;
     const ack = args.at(-1);
-    if (typeof ack !== "function") return peers.send("serverSideEmit", { namespace, args });
+    if (typeof ack !== "function") {
+      migration.serverSideEmit(namespace, args);
+      return peers.send("serverSideEmit", { namespace, args });
+    }
+    migration.noteRequest("serverSideEmit with an ack");
     peers
-      .request("serverSideEmit", { namespace, args: args.slice(0, -1) }, REQUEST_TIMEOUT_MS)
+      .request("serverSideEmit", { namespace, args: args.slice(0, -1) }, this.requestsTimeout)
       .then(({ results, error }) => void ack(error ?? null, results))
       .catch(rethrow);
   }
@@ -198,6 +229,13 @@ export class StarlingAdapter extends Adapter {
     }
   }
 
+  async #request(call: string, query: Query, timeout = this.requestsTimeout): Promise<unknown[]> {
+    this.#services.migration.noteRequest(call);
+    const { results, error } = await this.#services.peers.request("fetchSockets", query, timeout);
+    if (error) throw error;
+    return results;
+  }
+
   #sendBulk(frame: Buffer): void {
     this.#services.cluster.sendNumbered(frame);
     this.#services.peers.requireBarrier();
@@ -210,16 +248,20 @@ export function adapterOf(namespace: Namespace): StarlingAdapter {
 
 /** Responds to other workers, also for namespaces that this worker never created. */
 export function servePeers(peers: Peers, namespaces: Map<string, Namespace>): void {
-  peers.on<Target>("fetchSockets", (target, respond) => {
+  peers.on<Query>("fetchSockets", (target, respond) => {
     const namespace = namespaces.get(target.namespace);
-    const sockets = namespace ? adapterOf(namespace).select(target) : [];
-    respond?.(
-      sockets.map(({ id, handshake, rooms, data }) => ({ id, handshake, rooms: [...rooms], data: data as unknown })),
-    );
+    if (!namespace) return respond?.([]);
+    const adapter = adapterOf(namespace);
+    respond?.(target.roomsOnly ? [{ rooms: [...adapter.rooms.keys()] }] : adapter.select(target).map(detailsOf));
   });
   peers.on<{ namespace: string; args: unknown[] }>("serverSideEmit", ({ namespace: name, args }, respond) => {
     const namespace = namespaces.get(name);
     if (!namespace) return respond?.([]);
     namespaceInternals(namespace)._onServerSideEmit(respond ? [...args, (result: unknown) => respond([result])] : args);
   });
+}
+
+/** As the Redis adapter does, omits the store of express-session, whose database client refers to itself. */
+function detailsOf({ id, handshake, rooms, data }: Socket): object {
+  return { id, handshake: { ...handshake, sessionStore: undefined }, rooms: [...rooms], data: data as unknown };
 }

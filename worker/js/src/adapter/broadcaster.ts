@@ -24,10 +24,13 @@ export class Broadcaster {
   readonly #cluster: Cluster;
   readonly #report: Report;
   #number = 0;
+  #wasUnlinked = false;
   #submitter: Link | undefined;
   /** The messages without a reply by number, in rising order, each with its request on the submitting link. */
   readonly #unconfirmed = new Map<number, { publication: Publication; request: number }>();
   readonly #waiters: { upTo: number; resolve: () => void }[] = [];
+  /** The running calls of `stored`, each for the messages with numbers in `after + 1` to `upTo`. */
+  readonly #receipts = new Set<Receipt>();
 
   constructor(cluster: Cluster, report: Report) {
     this.#cluster = cluster;
@@ -45,12 +48,13 @@ export class Broadcaster {
 
   broadcast(target: Target, flags: number, seq: number, packet: Packet): void {
     const { namespace, rooms, except } = target;
+    this.#checkLinked();
     if (flags === 0 && rooms.length === 1 && this.hasHistory(rooms[0]!)) {
       this.#publish({ number: this.#cluster.positions.nextShared(), namespace, room: rooms[0]!, except, seq, packet });
     } else if (flags & VOLATILE) {
-      this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), true);
+      this.#cluster.sendToAll(frames.broadcast(target, flags, seq, packet), true, rooms);
     } else {
-      this.#cluster.sendNumbered(frames.broadcast(target, flags, seq, packet));
+      this.#cluster.sendNumbered(frames.broadcast(target, flags, seq, packet), rooms);
     }
   }
 
@@ -106,6 +110,21 @@ export class Broadcaster {
     await new Promise<void>((resolve) => this.#waiters.push({ upTo: this.#number, resolve }));
   }
 
+  /** Calls `emit`, and waits until the owners have acknowledged its messages for history rooms. */
+  async stored(emit: () => void): Promise<void> {
+    const receipt: Receipt = { after: this.#number, upTo: Infinity };
+    this.#receipts.add(receipt);
+    try {
+      emit();
+      receipt.upTo = this.#number;
+      if (receipt.upTo === receipt.after) throw new StarlingError("publish_failed", "no stored event was emitted");
+      await this.confirmed();
+      if (receipt.failure) throw receipt.failure;
+    } finally {
+      this.#receipts.delete(receipt);
+    }
+  }
+
   /** Submits the messages that have no reply through another link, if that is needed and possible. */
   linksChanged(): void {
     const previous = this.#submitter;
@@ -115,6 +134,15 @@ export class Broadcaster {
       previous.forget(request);
       this.#submit(publication, SUBMIT | RESUBMIT);
     }
+  }
+
+  /** Warns about the first of the broadcasts that reach no node. */
+  #checkLinked(): void {
+    const [wasUnlinked, isUnlinked] = [this.#wasUnlinked, this.#cluster.links.length === 0];
+    this.#wasUnlinked = isUnlinked;
+    if (!isUnlinked || wasUnlinked) return;
+    const message = "broadcasts are lost while no node is linked: await useStarling first, or use an Emitter";
+    this.#report(new StarlingError("node_unreachable", message));
   }
 
   #ackArguments(packet: Packet): unknown[] | undefined {
@@ -158,8 +186,16 @@ export class Broadcaster {
     }
     if (failure === undefined) return;
     const message = `the history of room ${JSON.stringify(room)} of ${namespace} may lack an event: ${failure}`;
-    this.#report(new StarlingError("publish_failed", message));
+    const error = new StarlingError("publish_failed", message);
+    for (const receipt of this.#receipts) if (receipt.after < number && number <= receipt.upTo) receipt.failure = error;
+    this.#report(error);
   }
+}
+
+interface Receipt {
+  after: number;
+  upTo: number;
+  failure?: StarlingError;
 }
 
 function randomOf<T>(items: T[]): T | undefined {

@@ -1,18 +1,18 @@
 // Makes the worker's adapter that of every present and future namespace.
 
 import type { Namespace, Server } from "socket.io";
-import { type Report, StarlingError } from "../errors.js";
+import { StarlingError } from "../errors.js";
 import { serverInternals } from "../internals.js";
 import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
 
 const BUILT_IN = ["Adapter", "SessionAwareAdapter"];
 
-export function installAdapter(io: Server, services: Services, report: Report): void {
+export function installAdapter(io: Server, services: Services): void {
   const namespaces = serverInternals(io)._nsps;
   const previous = [...namespaces.values()].map((namespace) => ({ namespace, adapter: namespace.adapter }));
   const name = io.sockets.adapter.constructor.name;
   if (!BUILT_IN.includes(name)) {
-    report(
+    services.report(
       new StarlingError("adapter_replaced", `Starling replaces the adapter ${name}: remove it from the application`),
     );
   }

@@ -1,6 +1,8 @@
 // Binds the worker's engine to a server, and retires the stock engine, whether it is attached earlier or later.
 
 import type { EventEmitter } from "node:events";
+import type { ServerResponse } from "node:http";
+import type { Duplex } from "node:stream";
 import type { Server, ServerOptions } from "socket.io";
 import { type Report, StarlingError } from "../errors.js";
 import type { Engine } from "./engine.js";
@@ -24,6 +26,29 @@ export function bindEngine(io: Server, engine: Engine, report: Report, reconfigu
     reconfigured();
     return io;
   };
+  const unsupported = (call: string) => () => {
+    throw new StarlingError("unsupported", `remove ${call}. ${DIRECT}`);
+  };
+  io.attachApp = unsupported("io.attachApp");
+  // An application that routes requests itself calls these for a client, so they must not throw.
+  const refusing =
+    <Args extends unknown[]>(end: (...args: Args) => unknown) =>
+    (...args: Args) => {
+      reportDirect(report);
+      end(...args);
+    };
+  Object.assign(engine, {
+    attach: unsupported("io.engine.attach"),
+    handleRequest: refusing((_request: unknown, response: ServerResponse) => response.writeHead(403).end(DIRECT)),
+    handleUpgrade: refusing((_request: unknown, socket: Duplex) => socket.destroy()),
+    onWebTransportSession: refusing((session: { close(): void }) => session.close()),
+  });
+}
+
+function reportDirect(report: Report): void {
+  report(
+    new StarlingError("direct_connection", `a client connected to the worker's own port and was refused. ${DIRECT}`),
+  );
 }
 
 /**
@@ -41,9 +66,7 @@ function retire(stock: StockEngine, engine: Engine, report: Report): void {
   }
   stock.removeAllListeners();
   stock.opts.allowRequest = (_request, callback) => {
-    report(
-      new StarlingError("direct_connection", `a client connected to the worker's own port and was refused. ${DIRECT}`),
-    );
+    reportDirect(report);
     callback(DIRECT, false);
   };
   for (const client of Object.values(stock.clients)) client.close(true);

@@ -39,6 +39,10 @@ export class Connection extends EventEmitter {
   #entries: readonly Entry[] = [];
   /** A binary packet whose attachments socket.io is still writing. */
   #partial: { text: string; attachments: Buffer[]; count: number } | undefined;
+  /** Whether there is output that no DRAIN has followed, and whether a DRAIN awaits its reply. */
+  #written = false;
+  #draining = false;
+  #cause: Error | undefined;
   #lastTurn = -1;
   #lastType: PacketType | undefined;
 
@@ -89,6 +93,7 @@ export class Connection extends EventEmitter {
   /** Called by socket.io with a packet's text, and then with each of its attachments. */
   write(data: string | packets.Binary, options?: { volatile?: boolean }): this {
     if (this.readyState !== "open") return this;
+    this.noteOutput();
     const flags = options?.volatile ? VOLATILE : 0;
     if (typeof data !== "string") {
       const partial = this.#partial;
@@ -102,6 +107,34 @@ export class Connection extends EventEmitter {
       this.#send({ text: data, attachments: packets.NO_ATTACHMENTS }, flags);
     }
     return this;
+  }
+
+  /** Not empty until the node has confirmed that the client keeps up. The packets themselves are at the node. */
+  get writeBuffer(): object[] {
+    if (this.#written) this.#requestDrain();
+    return this.#draining ? [{ type: "message" }] : [];
+  }
+
+  override on(event: string | symbol, listener: Parameters<EventEmitter["on"]>[1]): this {
+    // The output may have been a broadcast, which this connection does not see.
+    if (event === "drain") this.#requestDrain();
+    return super.on(event, listener);
+  }
+
+  noteOutput(): void {
+    this.#written = true;
+    if (this.listenerCount("drain") > 0) this.#requestDrain();
+  }
+
+  drained(): void {
+    this.#draining = false;
+    if (this.#written && this.listenerCount("drain") > 0) this.#requestDrain();
+    this.emit("drain");
+  }
+
+  /** Records why the node closes the connection. `disconnect` handlers get that as their second argument. */
+  explain(cause: string): void {
+    this.#cause ??= new Error(cause);
   }
 
   close(): void {
@@ -151,7 +184,17 @@ export class Connection extends EventEmitter {
   closed(reason: string): void {
     if (this.readyState === "closed") return;
     this.readyState = "closed";
-    this.emit("close", reason);
+    this.emit("close", reason, this.#cause);
+  }
+
+  #requestDrain(): void {
+    if (this.#draining || this.readyState !== "open") return;
+    this.#draining = true;
+    process.nextTick(() => {
+      this.#written = false;
+      if (this.link.revised) this.link.send(frames.drain(this.conn));
+      else void this.link.sync().then(() => setImmediate(() => this.drained()));
+    });
   }
 
   #deliver(data: string | Buffer): void {

@@ -39,6 +39,10 @@ export class Engine extends EventEmitter {
   /** The id of `socket.conn`. The client's Engine.IO session id is a different one, which never leaves the node. */
   generateId: (request: IncomingMessage) => string | Promise<string> = randomId;
 
+  upgrades(transport: string): string[] {
+    return transport === "polling" ? ["websocket"] : [];
+  }
+
   get started(): boolean {
     return !this.#held;
   }

@@ -73,7 +73,8 @@ export class RequestHead {
     const request = new IncomingMessage(new RemoteEnd(this.remoteAddress, this.encrypted) as unknown as Socket);
     request.push(null);
     const version = { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1 };
-    return Object.assign(request, { method, url, headers, _query, complete: true }, version);
+    const rawHeaders = Object.entries(headers).flat();
+    return Object.assign(request, { method, url, headers, rawHeaders, _query, complete: true }, version);
   }
 }
 

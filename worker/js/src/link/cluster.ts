@@ -6,11 +6,15 @@
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { messageOf, type Report, StarlingError } from "../errors.js";
+import type { TlsOptions } from "../types.js";
 import type { ConnectionFrame, Eviction, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
+import { originOf } from "./address.js";
 import { dial } from "./dial.js";
+import { bucketOf } from "./interest.js";
 import { Link, TICK_MS } from "./link.js";
 import { Positions } from "./positions.js";
+import { tlsFor } from "./tls.js";
 
 const BACKOFF_MS = { first: 50, max: 1000 };
 /** How long the start waits for the nodes after the first one. */
@@ -21,6 +25,7 @@ const REPORT_ATTEMPTS = 30;
 export interface ClusterOptions {
   url: URL;
   key: string | undefined;
+  tls?: TlsOptions | undefined;
   bufferMax: number;
   report: Report;
 }
@@ -60,6 +65,7 @@ export class Cluster {
   readonly #stopped = new AbortController();
   #lastMembers: Member[] = [];
   #lastWorkers: string[] = [];
+  #guarded = false;
   #started = false;
   #bootstrapping = false;
   #onEmpty: (() => void)[] = [];
@@ -86,6 +92,11 @@ export class Cluster {
     return [...this.#views].every(([link, view]) => link.revised && view.revised.length === view.workers.length);
   }
 
+  /** Whether the cluster has ever had a worker with middleware or handlers. */
+  get guarded(): boolean {
+    return this.#guarded;
+  }
+
   isRevised(worker: string): boolean {
     return [...this.#views.values()].some((view) => view.revised.includes(worker));
   }
@@ -104,14 +115,20 @@ export class Cluster {
     return this.#views.get(link)?.workers.includes(worker) ?? false;
   }
 
-  sendToAll(frame: Buffer, volatile = false): void {
-    for (const link of this.#views.keys()) link.send(frame, volatile);
+  /** With `rooms`, a node that has no members in them gets the frame a little later. */
+  sendToAll(frame: Buffer, volatile = false, rooms: readonly string[] = []): void {
+    const buckets = rooms.map(bucketOf);
+    for (const link of this.#views.keys()) link.send(frame, volatile, !link.interest.mayHave(buckets));
   }
 
-  /** Sends an operation that a client must not miss to all nodes. */
-  sendNumbered(frame: Buffer): void {
-    const position = this.positions.nextShared();
-    for (const link of this.#views.keys()) link.sendAt(position, frame);
+  /** As `sendToAll`, for an operation that a client must not miss. */
+  sendNumbered(frame: Buffer, rooms: readonly string[] = []): void {
+    const [position, buckets] = [frames.position(this.positions.nextShared()), rooms.map(bucketOf)];
+    for (const link of this.#views.keys()) {
+      const lazy = !link.interest.mayHave(buckets);
+      if (link.revised) link.send(position, false, lazy);
+      link.send(frame, false, lazy);
+    }
   }
 
   async sync(): Promise<void> {
@@ -174,7 +191,7 @@ export class Cluster {
       try {
         await this.#link(this.#originOf(member), node);
       } catch (error) {
-        if (attempt === 0) this.#warn(unreachable(`${member.name} at ${member.admin}`, error));
+        if (attempt === 0) this.#warn(unreachable(`${member.name} at ${this.#originOf(member)}`, error));
         tried();
         await this.#backoff(attempt);
       }
@@ -197,13 +214,14 @@ export class Cluster {
   /** Resolves when the node has listed the cluster and is ready to assign clients. */
   async #link(origin: string, node: Member["node"] | undefined): Promise<void> {
     const { key, bufferMax, report } = this.#options;
+    const tls = tlsFor(origin, this.#options.url, this.#options.tls);
     // If all links have ended at once, that must show before HELLO describes the others.
     if (this.#started) await this.sync();
-    const { socket, node: reached, revised = false } = await dial(origin, key, this.#stopped.signal);
+    const { socket, node: reached, revised = false } = await dial(origin, key, this.#stopped.signal, tls);
     if (this.#stopped.signal.aborted || (node !== undefined && !this.#missing(node))) return void socket.destroy();
     if (node !== undefined && (revised ? reached !== node : this.#isShared(origin, node))) {
       socket.destroy();
-      throw new Error("the address leads to another node; give each node a server.admin_listen that workers can reach");
+      throw new Error("the address leads to another node; give each its own server.admin_listen or server.admin_url");
     }
     const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
     const link = Object.assign(new Link(socket, origin, handler, bufferMax, report), { revised });
@@ -258,6 +276,7 @@ export class Cluster {
       this.#lastMembers = view.members = frame.body.nodes;
       view.workers = frame.body.workers;
       view.revised = frame.body.revised ?? [];
+      this.#guarded ||= frame.body.guarded ?? false;
       this.#lastWorkers = [...this.workers];
       view.settle?.();
       view.settle = undefined;
@@ -281,7 +300,7 @@ export class Cluster {
   };
 
   #originOf(member: Member): string {
-    return `${this.#options.url.protocol}//${member.admin}`;
+    return originOf(member, this.#options.url);
   }
 
   #warn(warning: StarlingError): void {

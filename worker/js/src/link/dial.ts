@@ -3,8 +3,10 @@
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
 import type { Socket } from "node:net";
+import type { ConnectionOptions } from "node:tls";
 import { StarlingError } from "../errors.js";
 import { REVISION } from "../wire/outbound.js";
+import { explainTls } from "./tls.js";
 
 const TIMEOUT_MS = 5000;
 const BODY_CHARS_MAX = 2000;
@@ -18,12 +20,17 @@ export interface Dialled {
 }
 
 /** Rejects with the code `link_refused` if a retry cannot succeed, as with a wrong key. */
-export function dial(origin: string, key: string | undefined, signal: AbortSignal): Promise<Dialled> {
+export function dial(
+  origin: string,
+  key: string | undefined,
+  signal: AbortSignal,
+  tls: ConnectionOptions = {},
+): Promise<Dialled> {
   return new Promise((resolve, reject) => {
     const url = new URL("/api/workers/link", origin);
     const authorization = key ? { authorization: `Bearer ${key.trim()}` } : {};
     const headers = { connection: "Upgrade", upgrade: "starling-worker/1", ...authorization };
-    const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { headers, agent: false });
+    const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { ...tls, headers, agent: false });
     const abort = () => request.destroy(new Error("the worker is closing"));
     const timer = setTimeout(() => request.destroy(new Error(`no response in ${TIMEOUT_MS} ms`)), TIMEOUT_MS);
     signal.addEventListener("abort", abort);
@@ -31,7 +38,7 @@ export function dial(origin: string, key: string | undefined, signal: AbortSigna
       clearTimeout(timer);
       signal.removeEventListener("abort", abort);
     });
-    request.on("error", reject);
+    request.on("error", (error) => reject(explainTls(error, request.socket)));
     request.on("response", (response) => refusal(origin, response).then(reject, reject));
     request.on("upgrade", (response, socket, head) => {
       if (head.length > 0) socket.unshift(head);

@@ -8,10 +8,14 @@ import { messageOf, type Report, StarlingError } from "../errors.js";
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
+import { Interest } from "./interest.js";
 
 /** The credit that a node gets for client packets, in bytes. */
 export const WINDOW = 1024 * 1024;
 const BATCH_BYTES = 256 * 1024;
+const VOLATILE_BYTES_MAX = 16 * 1024 * 1024;
+/** The longest wait of a frame that probably has no recipient on its node. Each write wakes the node. */
+const LAZY_MS = 20;
 /** Silence is counted in timer ticks, so a blocked event loop does not look like a dead node. */
 export const TICK_MS = 250;
 const PING_TICKS = 8;
@@ -37,10 +41,22 @@ export function nextRequest(): number {
 }
 
 export class Link {
+  /** The links that are flushed when the process exits, so that `process.exit()` can directly follow an emit. */
+  static readonly #open = new Set<Link>();
+
+  static #flushAll(this: void): void {
+    for (const link of Link.#open) {
+      link.#flush();
+      if (link.#socket.writableLength === 0) continue;
+      console.error(`StarlingWarning: events for ${link.name} may be lost: await starling.close() before the exit`);
+    }
+  }
+
   /** The node's name, or its address until it has sent WELCOME. */
   name: string;
   /** Whether the node has revision 2 of the protocol. */
   revised = false;
+  readonly interest = new Interest();
   readonly #socket: Socket;
   readonly #handler: LinkHandler;
   readonly #bufferMax: number;
@@ -51,7 +67,9 @@ export class Link {
   readonly #heartbeat = setInterval(() => this.#tick(), TICK_MS);
   #batch: Buffer[] = [];
   #batchBytes = 0;
+  #lazyTimer: NodeJS.Timeout | undefined;
   #turn = 0;
+  #welcomed = false;
   #scheduled = false;
   #deferred: NodeFrame | undefined;
   #consumed = 0;
@@ -68,6 +86,7 @@ export class Link {
     this.#handler = handler;
     this.#bufferMax = bufferMax;
     this.#report = report;
+    if (Link.#open.add(this).size === 1) process.on("exit", Link.#flushAll);
     socket.on("data", (chunk: Buffer) => {
       this.#silentTicks = 0;
       this.#setResponsive(true);
@@ -79,6 +98,7 @@ export class Link {
     socket.on("end", () => socket.destroy());
     socket.on("close", () => {
       clearInterval(this.#heartbeat);
+      if (Link.#open.delete(this) && Link.#open.size === 0) process.off("exit", Link.#flushAll);
       this.#state = "ended";
       this.#schedule();
     });
@@ -107,10 +127,11 @@ export class Link {
     this.send(frame);
   }
 
-  send(frame: Buffer, volatile = false): void {
+  /** A `lazy` frame waits a little for others to share its write. */
+  send(frame: Buffer, volatile = false, lazy = false): void {
     if (!this.#socket.writable) return;
     const buffered = this.#batchBytes + this.#socket.writableLength;
-    if (volatile && buffered > this.#bufferMax / 4) {
+    if (volatile && buffered > Math.min(this.#bufferMax / 4, VOLATILE_BYTES_MAX)) {
       this.#dropped++;
     } else if (buffered > this.#bufferMax) {
       this.fail(
@@ -121,7 +142,8 @@ export class Link {
       this.#batch.push(frame);
       this.#batchBytes += frame.length;
       if (this.#batchBytes >= BATCH_BYTES) this.#flush();
-      else this.#schedule();
+      else if (!lazy) this.#schedule();
+      else if (this.#batch.length === 1) (this.#lazyTimer ??= setTimeout(() => this.#flush(), LAZY_MS)).refresh();
     }
   }
 
@@ -230,9 +252,11 @@ export class Link {
   }
 
   #handle(frame: NodeFrame): boolean {
+    this.#welcomed ||= frame.kind === "welcome";
     try {
       if ("request" in frame) this.#requests.get(frame.request)?.(frame);
-      else if (frame.kind === "error") this.fail("link_lost", frame.message);
+      else if (frame.kind === "error") this.fail(this.#welcomed ? "link_lost" : "link_refused", frame.message);
+      else if (frame.kind === "interest") this.interest.update(frame.added, frame.removed);
       else if (frame.kind !== "ping") return this.#handler.frame(this, frame);
     } catch (error) {
       rethrow(error);

@@ -1,5 +1,5 @@
-// Connection state recovery while any node or worker has revision 1 of the protocol, and for the sessions from that
-// time. Every worker then holds all saved sessions and recent broadcasts. Otherwise the cluster holds them.
+// Connection state recovery while any node or worker has revision 1 of the protocol. Every worker then holds all
+// saved sessions and recent broadcasts, until the cluster has adopted the last of those sessions.
 //
 // Invariants: a broadcast is relayed on each link before it is sent there, so a worker has every entry that a node's
 // token names; a session is restored only if no missed event is unknown.
@@ -75,6 +75,15 @@ export class Recovery {
     if (conn.readyState === "closed" || this.#connections.has(conn)) return;
     this.#connections.add(conn.once("close", () => this.#connections.delete(conn)));
     this.#prolong();
+  }
+
+  /** Notes that the cluster now holds all sessions of the socket's connection. */
+  untrack({ conn }: Socket): void {
+    this.#connections.delete(conn);
+  }
+
+  awaitsReplay(connection: Connection): boolean {
+    return Boolean(this.#resuming.get(connection)?.size);
   }
 
   workersChanged(): void {

@@ -15,6 +15,8 @@ const KEPT_BYTES = 16 * 1024 * 1024;
 const SESSION_BYTES_MAX = 4 * 1024 * 1024;
 
 interface Held extends SessionReport {
+  /** The id under which the nodes know the socket. It differs if the workers have once recovered the session. */
+  id: string;
   emits: { position: number; previous: number; packet: Packet }[];
   bytes: number;
   /** `last` at the client's previous pong. */
@@ -24,6 +26,7 @@ interface Held extends SessionReport {
 export class HeldSessions {
   readonly #cluster: Cluster;
   readonly #sessions = new Map<Socket, Held>();
+  readonly #byId = new Map<string, Socket>();
   #bytes = 0;
 
   constructor(cluster: Cluster) {
@@ -31,7 +34,15 @@ export class HeldSessions {
   }
 
   open(socket: Socket, claim: number): void {
-    this.#sessions.set(socket, { claim, last: 0, changes: 0, emits: [], bytes: 0, lastAtPong: 0 });
+    const id = connectionOf(socket).entry(socket.nsp.name)?.id ?? socket.id;
+    this.#sessions.set(socket, { id, claim, last: 0, changes: 0, emits: [], bytes: 0, lastAtPong: 0 });
+    this.#byId.set(id, socket);
+  }
+
+  /** The socket that the nodes know under `id`, if it has its session under a claim before `claim`. */
+  outdated(id: string, claim: number): Socket | undefined {
+    const socket = this.#byId.get(id);
+    return (this.claimOf(socket) ?? claim) < claim ? socket : undefined;
   }
 
   /** Undefined if the cluster does not hold the socket's session. */
@@ -49,9 +60,10 @@ export class HeldSessions {
     const [held, { link, conn }] = [this.#sessions.get(socket), connectionOf(socket)];
     if (!held) return;
     const position = this.#cluster.positions.next();
-    link.sendAt(position, frames.emit(conn, socket.id, held.last, packet));
+    link.sendAt(position, frames.emit(conn, held.id, held.last, packet));
     held.emits.push({ position, previous: held.last, packet: copyOf(packet) });
     held.last = position;
+    connectionOf(socket).noteOutput();
     this.#count(held, sizeOf(packet));
     const most = Math.min(SESSION_BYTES_MAX, this.#bytes > KEPT_BYTES ? KEPT_BYTES / this.#sessions.size : Infinity);
     if (held.bytes > most) this.#dropWhile(held, () => held.bytes > 0.75 * most);
@@ -72,8 +84,8 @@ export class HeldSessions {
     const others = this.#cluster.preferred.filter((link) => link.revised && link !== connectionOf(socket).link);
     const backup = state ? others[Math.floor(Math.random() * others.length)] : undefined;
     for (const { position, previous, packet } of held.emits)
-      backup?.sendAt(position, frames.emit(0, socket.id, previous, packet));
-    this.#sendPark(frames.park(socket.nsp.name, socket.id, held, Buffer.from(state)));
+      backup?.sendAt(position, frames.emit(0, held.id, previous, packet));
+    this.#sendPark(frames.park(socket.nsp.name, held.id, held, Buffer.from(state)));
   }
 
   /** Ends a session that this worker cannot restore. */
@@ -82,7 +94,10 @@ export class HeldSessions {
   }
 
   forget(socket: Socket): void {
-    this.#bytes -= this.#sessions.get(socket)?.bytes ?? 0;
+    const held = this.#sessions.get(socket);
+    if (!held) return;
+    this.#bytes -= held.bytes;
+    if (this.#byId.get(held.id) === socket) this.#byId.delete(held.id);
     this.#sessions.delete(socket);
   }
 

@@ -2,7 +2,7 @@
 
 import type { Socket } from "socket.io";
 import type { SocketInternals } from "../internals.js";
-import { ACK_MS, Work } from "./work.js";
+import { ACK_MS, type Group, Work } from "./work.js";
 
 export interface SocketHooks {
   /** Runs `socket.emit`, which `proceed` calls. */
@@ -50,22 +50,28 @@ function tracking(base: Hooked): Partial<Hooked> & ThisType<Hooked> {
   return {
     ack(id) {
       const send = base.ack.call(this, id);
-      this[WORK].begin(id, ACK_MS);
+      let group: Group | undefined = this[WORK].begin(ACK_MS);
       return (...args) => {
-        this[WORK].end(id);
+        this[WORK].end(group);
+        group = undefined;
         send(...args);
       };
     },
     dispatch(event) {
-      const hasMiddleware = this.fns.length > 0;
-      if (hasMiddleware) this[WORK].begin(event);
+      if (this.fns.length === 0) return process.nextTick(runHandlers, this, event);
+      let group: Group | undefined = this[WORK].begin();
       this.run(event, (error) =>
         process.nextTick(() => {
-          if (hasMiddleware) this[WORK].end(event);
+          this[WORK].end(group);
+          group = undefined;
           if (error) this._onerror(error);
-          else if (this.connected) this[WORK].emit(outer(this), event[0] as string, event.slice(1));
+          else runHandlers(this, event);
         }),
       );
     },
   };
+}
+
+function runHandlers(socket: Hooked, event: unknown[]): void {
+  if (socket.connected) socket[WORK].emit(outer(socket), event[0] as string, event.slice(1));
 }

@@ -1,5 +1,6 @@
 // Gives up a connection, so that its node can move it to another worker.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Socket } from "socket.io";
 import type { Connection } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
@@ -17,6 +18,8 @@ export class Releaser {
   readonly #engine: Engine;
   readonly #saver: Saver;
   readonly #flush: () => Promise<void>;
+  /** One flush serves all connections that are released in the same turn. */
+  #sharedFlush: Promise<void> | undefined;
 
   /** `flush` resolves when this worker's operations have taken effect on all nodes. */
   constructor(engine: Engine, saver: Saver, flush: () => Promise<void>) {
@@ -39,7 +42,10 @@ export class Releaser {
     if (optional && !canMove()) return link.send(frames.released(conn, true));
     this.abandon(connection);
     // Otherwise the next worker's broadcasts for this client could overtake this one's.
-    await this.#flush();
+    await (this.#sharedFlush ??= nextTurn().then(() => {
+      this.#sharedFlush = undefined;
+      return this.#flush();
+    }));
     link.send(frames.released(conn, false));
   }
 
@@ -53,17 +59,20 @@ export class Releaser {
     } catch (error) {
       rethrow(error);
     }
-    connected.forEach(forwardCalls);
+    for (const socket of connected) Object.assign(socket, FORWARDED);
   }
 }
 
 /** Code that still refers to a released socket, such as a result of `fetchSockets`, then acts on its successor. */
-function forwardCalls(socket: Socket): void {
-  const successor = socket.nsp.in(socket.id);
-  socket.join = (rooms) => successor.socketsJoin(rooms);
-  socket.leave = (room) => successor.socketsLeave(room);
-  socket.disconnect = (close) => {
-    successor.disconnectSockets(close);
-    return socket;
-  };
-}
+const FORWARDED: Pick<Socket, "join" | "leave" | "disconnect"> & ThisType<Socket> = {
+  join(rooms) {
+    this.nsp.in(this.id).socketsJoin(rooms);
+  },
+  leave(room) {
+    this.nsp.in(this.id).socketsLeave(room);
+  },
+  disconnect(close) {
+    this.nsp.in(this.id).disconnectSockets(close);
+    return this;
+  },
+};

@@ -7,19 +7,26 @@ import { messageOf, type Report, StarlingError } from "../errors.js";
 import { socketInternals } from "../internals.js";
 import { frames } from "../wire/outbound.js";
 import type { HeldSessions } from "./held.js";
-import { encodeState } from "./state.js";
+import { decodeState, encodeState, isSameData } from "./state.js";
 
 /** A round over all sockets takes this many steps, so that none blocks the event loop for long. */
 const STEPS = 9;
 const STEP_MS = 100;
 
+interface Saved {
+  readonly socket: Socket;
+  readonly state: string;
+  /** The `data` in that state, or `STALE` if the socket has to be encoded again. */
+  data: unknown;
+}
+const STALE = Symbol("stale");
+
 export class Saver {
   readonly #held: HeldSessions;
   readonly #report: Report;
-  /** Each socket with its last state. */
-  readonly #saved = new Map<Socket, string>();
+  readonly #saved = new Map<Socket, Saved>();
   readonly #reported = new Set<string>();
-  #round = this.#saved.keys();
+  #round = this.#saved.values();
   #timer: NodeJS.Timeout | undefined;
 
   constructor(held: HeldSessions, report: Report) {
@@ -32,10 +39,17 @@ export class Saver {
     const connection = admittedConnection(socket);
     if (!connection) return;
     const state = this.encode(socket);
-    if (state === this.#saved.get(socket)) return;
-    this.#saved.set(socket, state);
+    const last = this.#saved.get(socket);
+    this.#saved.set(socket, { socket, state, data: state.startsWith("J") ? decodeState(state).data : STALE });
+    if (state === last?.state) return;
     this.#timer ??= setInterval(() => this.#step(), STEP_MS).unref();
     connection.link.send(frames.save(connection.conn, socket.nsp.name, Buffer.from(state)));
+  }
+
+  /** Notes a change of the state outside `socket.data`. */
+  touch(socket: Socket): void {
+    const saved = this.#saved.get(socket);
+    if (saved) saved.data = STALE;
   }
 
   forget(socket: Socket): void {
@@ -78,8 +92,8 @@ export class Saver {
 
   #step(): void {
     for (let left = Math.ceil(this.#saved.size / STEPS); left > 0; left--) {
-      const socket = this.#round.next().value ?? (this.#round = this.#saved.keys()).next().value;
-      if (socket) this.save(socket);
+      const saved = this.#round.next().value ?? (this.#round = this.#saved.values()).next().value;
+      if (saved && !isSameData(saved.socket.data, saved.data)) this.save(saved.socket);
     }
   }
 }

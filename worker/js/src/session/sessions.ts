@@ -14,6 +14,7 @@ import type { Recovery } from "../recovery/recovery.js";
 import { until } from "../wait.js";
 import type { Restoration } from "../wire/inbound.js";
 import { frames, REPLAY, SESSION } from "../wire/outbound.js";
+import { Adoption } from "./adoption.js";
 import { HeldSessions } from "./held.js";
 import { hookSockets, workOf } from "./hooks.js";
 import { Saver } from "./saver.js";
@@ -41,6 +42,7 @@ export class Sessions {
   readonly held: HeldSessions;
   readonly saver: Saver;
   readonly #options: SessionOptions;
+  readonly #adoption: Adoption | undefined;
   readonly #hook: (socket: Socket) => void;
   /** The sockets that are in middleware, with the claim of their session. */
   readonly #entering = new WeakMap<Socket, { claim: number | undefined; resumed: boolean }>();
@@ -51,11 +53,17 @@ export class Sessions {
     this.#options = options;
     this.held = new HeldSessions(options.cluster);
     this.saver = new Saver(this.held, options.report);
+    this.#adoption =
+      options.recovery &&
+      new Adoption(options.cluster, options.recovery, (socket) => {
+        this.held.open(socket, 0);
+        this.saver.save(socket);
+      });
     this.#hook = hookSockets({ emit: this.#emit, close: this.#close }, options.resume);
   }
 
   /** `created` receives each socket before any middleware runs. */
-  adopt(namespace: Namespace, created: (socket: Socket) => void): void {
+  install(namespace: Namespace, created: (socket: Socket) => void): void {
     const internals = namespaceInternals(namespace);
     const { _createSocket: createSocket, run, emitReserved } = internals;
     internals._createSocket = async (client, auth) => {
@@ -122,7 +130,7 @@ export class Sessions {
     if (from || socket.recovered) this.#restoredRooms.set(socket, new Set(Array.from(socket.rooms, String)));
     if (claim !== undefined) entry.flags = SESSION;
     else recovery?.track(socket);
-    if (claim === undefined && !(resume && connection.link.revised)) return;
+    if (claim === undefined && !((resume || recovery) && connection.link.revised)) return;
     this.#hook(socket);
     this.#entering.set(socket, { claim, resumed: from?.claim === 0 });
   }
@@ -132,7 +140,7 @@ export class Sessions {
     const [connection, internals] = [connectionOf(socket), socketInternals(socket)];
     if (connection.readyState !== "open") return undefined;
     try {
-      const { data, issued, pid, claim, id = nodeId, numbers = [] } = decodeState(from.state);
+      const { data, issued, pid, claim, id = nodeId, numbers = [] } = decodeState(from.state.toString());
       // Its events would be missing from the session.
       if (pid !== undefined && !this.#options.recovery) throw new Error("this worker has no connectionStateRecovery");
       const previous = socket.nsp.sockets.get(id);
@@ -157,6 +165,7 @@ export class Sessions {
     const [{ claim, resumed }, work] = [this.#entering.get(socket)!, workOf(socket)!];
     if (event === "connect") {
       if (claim !== undefined) this.held.open(socket, claim);
+      else if (socketInternals(socket).pid) this.#adoption?.add(socket);
       return work.emit(socket.nsp, event, [socket]);
     }
     this.#entering.delete(socket);
@@ -196,6 +205,7 @@ export class Sessions {
         this.held.park(socket, FINAL_REASONS.includes(reason) ? "" : this.saver.encode(socket, rooms));
       }
       this.held.forget(socket);
+      this.#adoption?.remove(socket);
       this.saver.forget(socket);
     }
   };

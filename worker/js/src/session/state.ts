@@ -52,6 +52,23 @@ export function encodeState(state: State, flattened: (name: string) => void): st
   return encoded;
 }
 
+/** Whether `value` is plain JSON data that equals `decoded`. Much cheaper than encoding it. */
+export function isSameData(value: unknown, decoded: unknown): boolean {
+  if (typeof value !== "object" || typeof decoded !== "object" || !value || !decoded) return value === decoded;
+  if (Array.isArray(decoded))
+    return (
+      Array.isArray(value) &&
+      value.length === decoded.length &&
+      decoded.every((item, at) => isSameData(value[at], item))
+    );
+  if (Object.getPrototypeOf(value) !== Object.prototype || Object.getPrototypeOf(decoded) !== Object.prototype)
+    return false;
+  const [ours, theirs] = [value, decoded] as [Record<string, unknown>, Record<string, unknown>];
+  for (const key in ours) if (!isSameData(ours[key], theirs[key])) return false;
+  for (const key in theirs) if (!Object.hasOwn(ours, key)) return false;
+  return true;
+}
+
 function copyBuiltIn(value: object, inner: (item: unknown) => unknown): object | undefined {
   if (isMap(value)) return new Map(Array.from(value, ([key, item]) => [inner(key), inner(item)]));
   if (isSet(value)) return new Set(Array.from(value, inner));
@@ -61,8 +78,8 @@ function copyBuiltIn(value: object, inner: (item: unknown) => unknown): object |
 }
 
 /** Throws if another package, or a newer Node.js, has written the state. */
-export function decodeState(state: Buffer): State {
-  const [format, body] = [state.toString("latin1", 0, 1), state.toString("utf8", 1)];
+export function decodeState(state: string): State {
+  const [format, body] = [state[0], state.slice(1)];
   if (format === "J") return JSON.parse(body) as State;
   if (format === "V") return deserialize(Buffer.from(body, "base64")) as State;
   throw new TypeError("its format is unknown");

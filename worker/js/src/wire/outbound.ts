@@ -24,10 +24,20 @@ export interface Hello {
   window: number;
   standby: boolean;
   pongs: boolean;
+  interest: boolean;
   seq: number;
   number: number;
   resume: boolean;
   recovery_ms: number;
+  profile: Profile;
+}
+
+/** What a worker states about its application. */
+export interface Profile {
+  handlers: boolean;
+  path: string | undefined;
+  clients: boolean | undefined;
+  guarded: boolean;
 }
 
 /** The part of HELLO that describes the worker's other links. */
@@ -98,7 +108,14 @@ export const frames = {
     w.begin(79).u32(request).u64(conn).str(namespace).str(room).json(range).finish(),
   read: (request: number, namespace: string, room: string, range: object) =>
     w.begin(80).u32(request).str(namespace).str(room).json(range).finish(),
+  /** `REPLACE`, or without a packet `REMOVE`. */
+  edit(request: number, namespace: string, room: string, epoch: string, offset: number, packet?: Packet) {
+    w.begin(packet ? 121 : 120);
+    w.u32(request).str(namespace).str(room).str(epoch).u64(offset);
+    return (packet ? w.packet(packet) : w).finish();
+  },
   relay: (receiver: string, message: Packet) => w.begin(81).str(receiver).nestedPacket(message).finish(),
+  relayToRedis: (namespace: string, args: unknown[]) => w.begin(81).str(`redis:${namespace}`).json(args).finish(),
   sync: (request: number) => w.begin(82).u32(request).finish(),
   replay(conn: number, namespace: string, packets: readonly Packet[]) {
     w.begin(83).u64(conn).str(namespace).u32(packets.length);
@@ -125,6 +142,9 @@ export const frames = {
       .u32(changes >>> 0)
       .bytes(state)
       .finish(),
+  adopt: (conn: number, namespace: string, pid: string) => w.begin(110).u64(conn).str(namespace).str(pid).finish(),
+  profile: (profile: Profile) => w.begin(111).json(profile).finish(),
+  drain: (conn: number) => w.begin(112).u64(conn).finish(),
   evicted: (number: number) => w.begin(94).u32(number).finish(),
 };
 

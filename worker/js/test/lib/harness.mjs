@@ -78,6 +78,8 @@ export async function startWorker(nodes, setUp = () => {}, { server = {}, io = n
   setUp(io);
   const starling = await useStarling(io, {
     url: nodes[0].admin,
+    // Tests share their nodes, and many need no handlers.
+    serveClients: true,
     onWarning: (error) => warnings.push(error),
     ...options,
   });

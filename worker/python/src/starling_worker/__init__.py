@@ -3,18 +3,20 @@
 import os
 import socket
 from collections.abc import Coroutine, Mapping
+from ssl import SSLContext
 from typing import Any, Protocol, overload
 
-from . import _asyncio, _readiness, _threaded
+from . import _asyncio, _readiness, _threaded, _tls
 from ._application import Application
 from ._asyncio import AsyncStarling
 from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
+from ._jobs import Emitter
 from ._options import Address, Options
 from ._threaded import Starling
 from ._worker import Worker
 
-__all__ = ["AsyncStarling", "History", "Joined", "Starling", "StarlingError", "StoredEvent", "use_starling"]
+__all__ = ["AsyncStarling", "Emitter", "History", "Joined", "Starling", "StarlingError", "StoredEvent", "use_starling"]
 
 
 class _AsyncServer(Protocol):
@@ -31,9 +33,11 @@ def use_starling(
     url: str,
     *,
     key: str | None = ...,
+    tls: SSLContext | None = ...,
     name: str | None = ...,
     standby: bool = ...,
     resume: bool = ...,
+    serve_clients: bool | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -46,9 +50,11 @@ def use_starling(
     url: str,
     *,
     key: str | None = ...,
+    tls: SSLContext | None = ...,
     name: str | None = ...,
     standby: bool = ...,
     resume: bool = ...,
+    serve_clients: bool | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -60,11 +66,13 @@ def use_starling(
     url: str,
     *,
     key: str | None = None,
+    tls: SSLContext | None = None,
     name: str | None = None,
     standby: bool = False,
     resume: bool = False,
+    serve_clients: bool | None = None,
     timeout: float | None = None,
-    max_buffer: int = 64 << 20,
+    max_buffer: int = 256 << 20,
     environ: Mapping[str, object] | None = None,
 ) -> Coroutine[Any, Any, AsyncStarling] | Starling:
     """Links a server to every node of a cluster. Clients arrive at once, so register the handlers first.
@@ -75,9 +83,12 @@ def use_starling(
         sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).
         url: The admin address of any node, such as `http://127.0.0.1:3001`.
         key: An admin key with the role `worker`.
+        tls: The context for an `https` url. The default trusts the system's authorities.
         name: The worker's name in the cluster's status. The default is the host name and the process id.
         standby: Receive connections only while no other worker is available.
         resume: Connections outlive this worker: another one continues them with the same id, rooms and session.
+        serve_clients: Whether this worker gets clients. By default a server without handlers gets none, once the
+            cluster has had a worker with handlers.
         timeout: How many seconds to wait for the first link. By default there is no limit.
         max_buffer: How many bytes of output may wait for one node before the worker ends that link.
         environ: Further entries for the environ of every connection.
@@ -87,7 +98,18 @@ def use_starling(
     """
     name = name or f"{socket.gethostname()}-{os.getpid()}"
     key = key.strip() if key else None
-    options = Options(Address.from_url(url), key, name, standby, max_buffer, environ or {}, bool(resume))
+    seed = Address.from_url(url)
+    options = Options(
+        seed,
+        key,
+        name,
+        standby,
+        max_buffer,
+        environ or {},
+        bool(resume),
+        serve_clients,
+        tls=_tls.context_for(seed, tls),
+    )
     ready_port = _readiness.configured_port()
     application = Application.inspect(sio)
     worker = Worker(application, options, timeout)

@@ -67,6 +67,7 @@ class Application:
             ("ping_interval", eio.ping_interval, node["ping_interval_ms"] / 1000),
             ("ping_timeout", eio.ping_timeout, node["ping_timeout_ms"] / 1000),
             ("max_http_buffer_size", eio.max_http_buffer_size, node["max_payload"]),
+            ("allow_upgrades", eio.allow_upgrades and "websocket" in eio.transports, True),
             ("cookie", eio.cookie, None),
         ]
         if self.path is not None:

@@ -4,17 +4,19 @@ import asyncio
 import contextlib
 import inspect
 import logging
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Coroutine
 
-from . import _signals
+from . import _forks, _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
+from ._receipts import collect_receipts
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
 
 _CONNECT_SECONDS = 5
+_EXIT_SECONDS = 5
 
 # The event loop holds only weak references to its tasks.
 _tasks: set[asyncio.Task[None]] = set()
@@ -25,6 +27,17 @@ class AsyncStarling:
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
+
+    @contextlib.asynccontextmanager
+    async def stored(self) -> AsyncIterator[None]:
+        """Waits at the end of the block until the cluster has acknowledged the block's events for history rooms.
+
+        Raises `StarlingError` if one of them may not be stored, or if there was none.
+        """
+        with collect_receipts() as receipts:
+            yield
+        for receipt in receipts:
+            await asyncio.wrap_future(receipt)
 
     async def join(
         self,
@@ -61,10 +74,23 @@ class AsyncStarling:
         reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit, before))
         return parse_history(await asyncio.wrap_future(reply), self._worker.application.server.packet_class)
 
+    async def remove(self, room: str, *, epoch: str, offset: int, namespace: str = "/") -> bool:
+        """Erases one stored event, without notifying members. Returns false if the position is unknown."""
+        reply = self._worker.edit_history(namespace, room, epoch, offset)
+        return bool((await asyncio.wrap_future(reply)).result["found"])
+
+    async def replace(
+        self, room: str, event: str, data: object = None, *, epoch: str, offset: int, namespace: str = "/"
+    ) -> bool:
+        """Like `remove`, but another event takes the position and the time. `data` is as for `emit`."""
+        reply = self._worker.edit_history(namespace, room, epoch, offset, (event, data))
+        return bool((await asyncio.wrap_future(reply)).result["found"])
+
     async def close(self, window: float = 5) -> None:
         """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
-        self._worker.stop(window)
-        await self.wait()
+        if not self._worker.lock.inherited:
+            self._worker.stop(window)
+            await self.wait()
 
     async def wait(self) -> None:
         """Waits until the worker has closed. This keeps a process without a web server running."""
@@ -106,8 +132,8 @@ async def _tick(worker: Worker) -> None:
         try:
             await asyncio.sleep(TICK_SECONDS)
         except asyncio.CancelledError:
-            if worker.is_ready():
-                log.warning("The event loop ended without `await starling.close()`: the last events may not be sent")
+            if worker.is_ready() and worker.sockets.connections:
+                log.warning("The event loop ended without `await starling.close()`: client events may be lost")
             raise
         worker.tick()
 
@@ -132,10 +158,14 @@ async def _run_job(worker: Worker, job: Job) -> None:
 async def _run_link(worker: Worker, link: Link) -> None:
     reason = "the node closed the connection"
     try:
-        reader, writer = await asyncio.wait_for(asyncio.open_connection(*link.address), _CONNECT_SECONDS)
-        await _exchange(worker, link, reader, writer)
+        name = link.server_name if link.tls else None
+        opening = asyncio.open_connection(link.address.host, link.address.port, ssl=link.tls, server_hostname=name)
+        reader, writer = await asyncio.wait_for(opening, _CONNECT_SECONDS)
+        with _forks.private(writer.get_extra_info("socket")):
+            await _exchange(worker, link, reader, writer)
     except OSError as error:
         reason = str(error) or "the connection timed out"
+        link.connection_failed(error)
     except Exception as error:
         log.exception("The link to %s failed unexpectedly", link.address)
         reason = repr(error)
@@ -160,7 +190,26 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
     try:
         while link.failure is None and (data := await reader.read(1 << 16)):
             _advance(worker, worker.receive(link, data))
+    except asyncio.CancelledError:
+        await _flush_at_exit(worker, link, reader, writer)
+        raise
     finally:
         link.on_failure = lambda: None
         writing.cancel()
         writer.transport.abort()
+
+
+async def _flush_at_exit(
+    worker: Worker, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
+    """Sends a link's last output. `asyncio.run` cancels all tasks when its coroutine has returned, and awaits them."""
+    if not link.ready:
+        return
+    sync = worker.flush_link(link)
+    writer.write(link.take_output())
+    with contextlib.suppress(OSError):
+        async with asyncio.timeout(_EXIT_SECONDS):
+            while not sync.done() and (data := await reader.read(1 << 16)):
+                worker.receive(link, data)
+    if not sync.done():
+        log.warning("The event loop ends before %s has confirmed the output: events may not be sent", link.address)

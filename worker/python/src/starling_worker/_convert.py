@@ -1,6 +1,7 @@
 """Converts python-socketio's room names and packets to and from those of the worker protocol."""
 
 import ast
+import re
 from collections.abc import Hashable
 from typing import Any
 
@@ -8,6 +9,20 @@ from ._wire import Packet
 
 # Any hashable value can name a room in Python, and the rooms 5 and "5" differ. A node only has strings.
 _PREFIX = "python:"
+_SOCKET_ID = re.compile(r"[A-Za-z0-9_-]{20}")
+
+
+def is_socket_id(sid: object) -> bool:
+    return isinstance(sid, str) and _SOCKET_ID.fullmatch(sid) is not None
+
+
+def as_list(rooms: Any) -> list[Any]:
+    """Reads one room or a collection of rooms, as python-socketio does."""
+    return list(rooms) if hasattr(rooms, "__len__") and not isinstance(rooms, str) else [rooms]
+
+
+def payload_of(event: str, data: object) -> list[object]:
+    return [event, *(data if isinstance(data, tuple) else () if data is None else (data,))]
 
 
 def room_name(room: object) -> str:

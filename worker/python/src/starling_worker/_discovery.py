@@ -15,7 +15,7 @@ _FIRST_DELAY = 0.2
 _MAX_DELAY = 2.0
 
 WRONG_NODE = "wrong_node"
-_REMEDY = "Set server.admin_listen on each node to an address of its own that workers can reach"
+_REMEDY = "Set server.admin_listen or server.admin_url on each node to an address of its own that workers can reach"
 
 
 class Discovery:
@@ -34,6 +34,9 @@ class Discovery:
     def peers(self) -> list[str]:
         """The ids of the workers that the nodes reported last."""
         return sorted(self._peers)
+
+    def addresses(self) -> list[Address]:
+        return list(self._nodes)
 
     def unlinked(self) -> set[object]:
         return set(self._nodes.values()) - set(self._reached.values())
@@ -56,7 +59,7 @@ class Discovery:
     def update(self, link: Link, cluster: Json) -> None:
         """Records the nodes that one node reports. The worker links to every node that any node reports."""
         nodes = (node for node in cluster["nodes"] if node["admin"])
-        listed = {(Address.from_url(f"http://{node['admin']}"), node["node"]) for node in nodes}
+        listed = {(self._seed.of_peer(node), node["node"]) for node in nodes}
         self._views[link] = listed, cluster.get("workers", [])
         self._delays.pop(link.address, None)
         self._merge()

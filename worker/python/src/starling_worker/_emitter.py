@@ -7,7 +7,7 @@ from socketio.packet import EVENT
 
 from . import _outgoing
 from ._connection import Socket
-from ._convert import arguments, encode, room_name
+from ._convert import arguments, as_list, encode, payload_of, room_name
 from ._links import Links
 from ._sockets import Sockets
 from ._wire import Packet, Target
@@ -55,9 +55,7 @@ class Emitter:
         namespace, room = namespace or "/", to or room
         if callback and room is None and not ignore_queue:
             raise ValueError("Cannot use callback without a room set.")
-        args = data if isinstance(data, tuple) else () if data is None else (data,)
-        payload: list[object] = [event, *args]
-        rooms = list(room) if hasattr(room, "__len__") and not isinstance(room, str) else [room]
+        payload, rooms = payload_of(event, data), as_list(room)
         if not rooms:
             return
         skipped = [sid for sid in (skip_sid if isinstance(skip_sid, list) else [skip_sid]) if isinstance(sid, str)]

@@ -4,6 +4,7 @@ from typing import Any
 
 from . import _outgoing
 from ._connection import Connection
+from ._errors import StarlingError
 from ._sockets import Sockets
 
 
@@ -32,6 +33,9 @@ class _EngineSocket:
     @property
     def upgraded(self) -> bool:
         return self._connection.upgraded
+
+    def send(self, _packet: object) -> None:
+        raise StarlingError("unsupported", "a node carries only Socket.IO packets: use emit instead of eio.send")
 
     def _begin_close(self) -> bool:
         with self._lock:

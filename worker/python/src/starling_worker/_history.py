@@ -1,12 +1,14 @@
-"""The results of `join` and `history`."""
+"""The arguments and results of `join`, `history`, `remove` and `replace`."""
 
 from dataclasses import dataclass
 from typing import Any
 
-from ._convert import arguments
+from socketio.packet import EVENT
+
+from ._convert import arguments, encode
 from ._errors import StarlingError
 from ._incoming import Reply
-from ._wire import Json
+from ._wire import Json, Packet
 
 
 @dataclass(frozen=True)
@@ -70,6 +72,18 @@ def query(
         if last is None and isinstance(epoch, str) and epoch.isascii():
             return {**starts, "epoch": epoch} | ({} if limit is None else {"limit": limit})
     raise ValueError("pass either last, or since and epoch, or (to history) before and epoch")
+
+
+def check_position(namespace: str, epoch: str, offset: int) -> None:
+    if type(offset) is not int or not 0 <= offset < 2**53 or not isinstance(epoch, str) or not epoch.isascii():
+        raise ValueError("pass the epoch and the offset of a stored event")
+    if not namespace.startswith("/") or "," in namespace or "\0" in namespace:
+        raise ValueError(f"{namespace!r} is not a namespace")
+
+
+def replacement(packet_class: Any, namespace: str, event: str, data: object) -> Packet:
+    args = data if isinstance(data, tuple) else () if data is None else (data,)
+    return encode(packet_class(EVENT, namespace=namespace, data=[event, *args]))
 
 
 def parse_joined(reply: Reply) -> Joined:

@@ -54,6 +54,13 @@ class Closed(NamedTuple):
     reason: str
 
 
+class Cause(NamedTuple):
+    """Why the node is about to close a connection."""
+
+    conn: int
+    cause: str
+
+
 class Membership(NamedTuple):
     """`JOINED` or `LEFT`."""
 
@@ -86,7 +93,7 @@ class Error(NamedTuple):
 
 
 ConnectionFrame = Open | Data | Restore | Release | Upgraded | Closed | Membership | Disconnected
-Frame = Welcome | Cluster | Reply | Ack | Error | ConnectionFrame
+Frame = Welcome | Cluster | Reply | Ack | Error | Cause | ConnectionFrame
 
 
 def _enter(fields: Reader, length: int) -> Data:
@@ -111,6 +118,7 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     18: lambda r, _: Error(r.text()),
     19: lambda r, _: Restore(r.u64(), r.text(), r.text(), r.u64(), r.items(r.text), r.blob(), r.packet()),
     20: lambda r, _: Release(r.u64(), r.u32(), bool(r.u8())),
+    31: lambda r, _: Cause(r.u64(), r.text()),
 }
 
 # PONG, RELAYED and ADMITTED serve features that python-socketio does not have. PING only keeps the link alive.

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from . import _incoming, _outgoing, _upgrade
+from . import _incoming, _outgoing, _tls, _upgrade
 from ._errors import StarlingError
 from ._options import Address, Options
 from ._wire import Json, Splitter, blob
@@ -27,6 +27,8 @@ class Link:
 
     def __init__(self, address: Address, options: Options, hello: Json) -> None:
         self.address = address
+        self.tls = options.tls
+        self.server_name = _tls.server_name(address, options.seed)
         self.node: object = None
         self.revision: int | None = None
         self.resumes = False
@@ -111,6 +113,11 @@ class Link:
             self.failure = failure
             self._output = bytearray()
             self.on_failure()
+
+    def connection_failed(self, error: OSError) -> None:
+        """Records the remedy if the TLS handshake has failed."""
+        if self.revision is None and (failure := _tls.explain(error)):
+            self.fail(failure)
 
     def _accept(self, accepted: _upgrade.Accepted) -> None:
         if accepted.node is not None:

@@ -20,6 +20,7 @@ from ._history import unsupported
 from ._incoming import Reply
 from ._link import Link
 from ._options import Address, Options
+from ._receipts import issue_receipt
 from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_future
 from ._wire import Json, Packet, Target
 
@@ -29,6 +30,7 @@ log = logging.getLogger("starling_worker")
 class Links:
     def __init__(self, options: Options) -> None:
         self.requests = Requests()
+        self.on_ack_request: Callable[[], None] = lambda: None
         self._options = options
         self._id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
         self._links: list[Link] = []
@@ -37,13 +39,15 @@ class Links:
         self._published = 0
         self._submitter: Link | None = None
         # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
-        self._unconfirmed: OrderedDict[int, None] = OrderedDict()
+        self._unconfirmed: OrderedDict[int, Future[None] | None] = OrderedDict()
         self._deferred: deque[tuple[int, Callable[[], None]]] = deque()
 
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links)
 
-    def add(self, address: Address, peers: Iterable[str] = (), partial: bool = False) -> Link:
+    def add(
+        self, address: Address, peers: Iterable[str] = (), partial: bool = False, profile: Json | None = None
+    ) -> Link:
         hello = {
             "id": self._id,
             "name": self._options.name,
@@ -56,6 +60,7 @@ class Links:
             "position": self._position,
             "peers": [peer for peer in peers if peer != self._id],
             "partial": partial,
+            "profile": profile,
         }
         link = Link(address, self._options, hello)
         self._links.append(link)
@@ -123,6 +128,7 @@ class Links:
 
     def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck) -> None:
         """Calls `on_ack` for the first client that acknowledges the event."""
+        self.on_ack_request()
         request = self.requests.next_id()
         frame = _outgoing.broadcast_ack(request, ACK_SECONDS * 1000, to, packet)
         candidates = len(self._links)
@@ -138,8 +144,8 @@ class Links:
         for link in self._links:
             self.requests.send(link, request, frame, on_reply, Until.LINK_END)
 
-    def read(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
-        """Reads a room's history after this worker's earlier events have been stored, so that it includes them."""
+    def call_history(self, encode: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
+        """Sends a request once this worker's earlier events are stored. `feature` names what needs revision 2."""
         reply: Future[Reply] = new_future()
 
         def on_reply(outcome: Reply | StarlingError) -> None:
@@ -151,13 +157,11 @@ class Links:
                 reply.set_exception(outcome)
 
         def send() -> None:
-            if link := self.preferred(revised="before" in query):
+            if link := self.preferred(revised=feature is not None):
                 request = self.requests.next_id()
-                self.requests.send(
-                    link, request, _outgoing.read(request, namespace, room, query), on_reply, Until.FAILOVER
-                )
-            elif self.preferred():
-                reply.set_exception(unsupported("before"))
+                self.requests.send(link, request, encode(request), on_reply, Until.FAILOVER)
+            elif feature and self.preferred():
+                reply.set_exception(unsupported(feature))
             else:
                 reply.set_exception(StarlingError("unreachable", "no node is linked"))
 
@@ -181,8 +185,12 @@ class Links:
         while self._deferred and self._deferred[0][0] < next(iter(self._unconfirmed), math.inf):
             self._deferred.popleft()[1]()
 
-    def _settle(self, number: int) -> None:
-        del self._unconfirmed[number]
+    def _settle(self, number: int, failure: str | None) -> None:
+        receipt = self._unconfirmed.pop(number)
+        if receipt and failure is None:
+            receipt.set_result(None)
+        elif receipt:
+            receipt.set_exception(StarlingError("publish_failed", f"the history may lack an event: {failure}"))
         self._send_due_requests()
 
     def _publish(self, to: Target, packet: Packet) -> None:
@@ -191,7 +199,7 @@ class Links:
         marker = _outgoing.publish(0, number, to, 0, packet)
         self._advance_position()
         self._published = number
-        self._unconfirmed[number] = None
+        self._unconfirmed[number] = issue_receipt()
         submitter = self._submit(number, to, _outgoing.SUBMIT, packet)
         for link in self._links:
             if link is not submitter:
@@ -204,12 +212,12 @@ class Links:
                     self._submit(number, to, _outgoing.SUBMIT | _outgoing.RESUBMIT, packet)
                     return
                 log.warning("An event for room %r was not stored: %s", *to.rooms, outcome)
-            self._settle(number)
+            self._settle(number, outcome.message if isinstance(outcome, StarlingError) else None)
 
         link = self._submitter = self._submitter or self.preferred()
         if link is None:
             log.warning("An event for room %r may not have been stored: no node is linked", *to.rooms)
-            self._settle(number)
+            self._settle(number, "no node is linked")
         else:
             request = self.requests.next_id()
             self.requests.send(

@@ -19,7 +19,7 @@ class Lock:
 
     def __enter__(self) -> None:
         if self.inherited:
-            raise StarlingError("forked", "links do not survive fork: call use_starling in each child, not before it")
+            raise StarlingError("forked", "a forked child has no clients or history: call use_starling after fork")
         self._lock.acquire()
 
     def __exit__(self, *_: object) -> None:

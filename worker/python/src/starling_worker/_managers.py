@@ -1,23 +1,31 @@
 """The client managers that replace the server's own. They keep its room tables and route through the nodes."""
 
 import asyncio
-from collections.abc import Hashable
-from typing import Any
+import uuid
+from collections.abc import Callable, Hashable
+from typing import Any, TypeVar
 
 import socketio
 
-from ._convert import room_name
+from ._convert import is_socket_id, room_name
 from ._emitter import Emitter
+from ._jobs import Operations
 from ._sockets import Sockets
+
+T = TypeVar("T")
 
 
 class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
-    """Reports each socket that python-socketio creates or deletes."""
+    """Reports each socket that python-socketio creates or deletes. In a forked child it acts as an emitter."""
 
-    def __init__(self, sockets: Sockets, emitter: Emitter) -> None:
+    name = "starling"
+
+    def __init__(self, sockets: Sockets, emitter: Emitter, in_child: Callable[[], Operations]) -> None:
         super().__init__()
         self._sockets = sockets
         self._emitter = emitter
+        self._in_child = in_child
+        self.host_id = uuid.uuid4().hex
 
     def basic_enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
         with self._sockets.lock:
@@ -44,38 +52,86 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
         with self._sockets.lock:
             return list(super().get_rooms(sid, namespace))
 
+    def _emit(
+        self, event: str, data: object, namespace: str | None = None, room: Any = None, *more: Any, **options: Any
+    ) -> None:
+        if not self._sockets.lock.inherited:
+            self._emitter.emit(event, data, namespace, room, *more, **options)
+            return
+        options.pop("ignore_queue", None)
+        options.update(zip(("skip_sid", "callback", "to"), more, strict=False))
+        self._in_child().emit(event, data, namespace=namespace, room=room, **options)
+
+    def _enter_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        if not self._sockets.lock.inherited:
+            self._sockets.enter_room(sid, namespace, room)
+        elif is_socket_id(sid):
+            self._in_child().enter_room(sid, room, namespace)
+
+    def _leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
+        if not self._sockets.lock.inherited:
+            self._sockets.leave_room(sid, namespace, room)
+        elif is_socket_id(sid):
+            self._in_child().leave_room(sid, room, namespace)
+
+    def _close_room(self, room: Hashable, namespace: str | None) -> None:
+        (self._in_child() if self._sockets.lock.inherited else self._sockets).close_room(room, namespace or "/")
+
+    def _can_disconnect(self, sid: str, namespace: str) -> bool:
+        if not self._sockets.lock.inherited:
+            return self._sockets.can_disconnect(sid, namespace)
+        if is_socket_id(sid):
+            self._in_child().disconnect(sid, namespace)
+        return False
+
 
 class Manager(_Manager, socketio.Manager):  # type: ignore[misc]
     def emit(self, *args: Any, **kwargs: Any) -> None:
-        self._emitter.emit(*args, **kwargs)
+        self._emit(*args, **kwargs)
 
     def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
-        self._sockets.enter_room(sid, namespace, room)
+        self._enter_room(sid, namespace, room)
 
     def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
-        self._sockets.leave_room(sid, namespace, room)
+        self._leave_room(sid, namespace, room)
 
     def close_room(self, room: Hashable, namespace: str | None = None) -> None:
-        self._sockets.close_room(room, namespace or "/")
+        self._close_room(room, namespace)
 
     def can_disconnect(self, sid: str, namespace: str) -> bool:
-        return self._sockets.can_disconnect(sid, namespace)
+        return self._can_disconnect(sid, namespace)
+
+    def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
+        """As with a message queue, disconnects the client. The server passes `ignore_queue` to only forget it."""
+        if ignore_queue:
+            super().disconnect(sid, namespace)
+        else:
+            self.server.disconnect(sid, namespace)
 
 
 class AsyncManager(_Manager, socketio.AsyncManager):  # type: ignore[misc]
     async def emit(self, *args: Any, **kwargs: Any) -> None:
-        self._emitter.emit(*args, **kwargs)
+        await self._call(self._emit, *args, **kwargs)
         # The stock manager yields too. Otherwise a loop of emits would keep the links from writing.
         await asyncio.sleep(0)
 
     async def enter_room(self, sid: str, namespace: str, room: Hashable, eio_sid: str | None = None) -> None:
-        self._sockets.enter_room(sid, namespace, room)
+        await self._call(self._enter_room, sid, namespace, room)
 
     async def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
-        self._sockets.leave_room(sid, namespace, room)
+        await self._call(self._leave_room, sid, namespace, room)
 
     async def close_room(self, room: Hashable, namespace: str | None = None) -> None:
-        self._sockets.close_room(room, namespace or "/")
+        await self._call(self._close_room, room, namespace)
 
     async def can_disconnect(self, sid: str, namespace: str) -> bool:
-        return self._sockets.can_disconnect(sid, namespace)
+        return await self._call(self._can_disconnect, sid, namespace)
+
+    async def disconnect(self, sid: str, namespace: str | None = None, ignore_queue: bool = False) -> None:
+        await (super().disconnect if ignore_queue else self.server.disconnect)(sid, namespace)
+
+    async def _call(self, method: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+        """In a forked child the method blocks until a node has replied."""
+        if self._sockets.lock.inherited:
+            return await asyncio.to_thread(method, *args, **kwargs)
+        return method(*args, **kwargs)

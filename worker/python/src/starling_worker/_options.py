@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from ssl import SSLContext
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -11,13 +12,20 @@ class Address(NamedTuple):
 
     host: str
     port: int
+    secure: bool = False
 
     @classmethod
     def from_url(cls, url: str) -> "Address":
         parts = urlsplit(url)
-        if parts.scheme != "http" or not parts.hostname or parts.path not in ("", "/"):
+        if parts.scheme not in ("http", "https") or not parts.hostname or parts.path not in ("", "/"):
             raise ValueError("url must be the admin address of a node, such as http://127.0.0.1:3001")
-        return cls(parts.hostname, parts.port or 80)
+        secure = parts.scheme == "https"
+        return cls(parts.hostname, parts.port or (443 if secure else 80), secure)
+
+    def of_peer(self, node: Mapping[str, str]) -> "Address":
+        """The address of a node that another has listed, with the scheme of this one."""
+        scheme, url = "https://" if self.secure else "http://", node.get("url", "")
+        return Address.from_url(url if url.startswith(scheme) else scheme + node["admin"])
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -32,9 +40,13 @@ class Options:
     max_buffer: int
     environ: Mapping[str, object]
     resume: bool = False
+    serve_clients: bool | None = None
+    tls: SSLContext | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.key is not None and not (self.key.isascii() and self.key.isprintable()):
             raise ValueError("key must consist of printable ASCII characters")
+        if self.seed.secure and self.tls is None:
+            raise ValueError("an https url needs a TLS context")
         if self.max_buffer <= 0:
             raise ValueError("max_buffer must be positive")

@@ -35,6 +35,10 @@ def hello(details: Json) -> bytes:
     return frame(65, document(details))
 
 
+def profile(details: Json) -> bytes:
+    return frame(111, document(details))
+
+
 def accept(conn: int) -> bytes:
     return frame(66, u64(conn), document({"headers": []}))
 
@@ -95,6 +99,12 @@ def join_history(request: int, conn: int, namespace: str, room: str, query: Json
 
 def read(request: int, namespace: str, room: str, query: Json) -> bytes:
     return frame(80, u32(request), text(namespace), text(room), document(query))
+
+
+def edit(request: int, namespace: str, room: str, epoch: str, offset: int, message: Packet | None) -> bytes:
+    """`REPLACE`, or without a message `REMOVE`."""
+    fields = u32(request), text(namespace), text(room), text(epoch), u64(offset)
+    return frame(120, *fields) if message is None else frame(121, *fields, packet(message))
 
 
 def sync(request: int) -> bytes:

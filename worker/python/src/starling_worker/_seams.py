@@ -1,5 +1,6 @@
 """Connects a python-socketio server to the worker. This is the only module that modifies the server object."""
 
+import logging
 from collections.abc import Callable
 from typing import Any
 
@@ -10,17 +11,35 @@ from ._dispatch import Dispatcher
 from ._emitter import Emitter
 from ._errors import StarlingError
 from ._handlers import Handlers
+from ._jobs import Operations
 from ._managers import AsyncManager, Manager
 from ._sockets import Sockets
 
+log = logging.getLogger("starling_worker")
+
+_NO_INSTRUMENT = "instrument() does not work behind Starling: remove it, and use the nodes' Admin UI"
+
 
 def install(
-    application: Application, sockets: Sockets, emitter: Emitter, dispatcher: Dispatcher, resume: bool
+    application: Application,
+    sockets: Sockets,
+    emitter: Emitter,
+    in_child: Callable[[], Operations],
+    dispatcher: Dispatcher,
+    resume: bool,
 ) -> Callable[[], None]:
     """Returns a function that restores the server."""
     server = application.server
     if isinstance(server.manager, (Manager, AsyncManager)):
         raise StarlingError("unsupported", "use_starling has already been called for this server")
+    if hasattr(server.manager, "_timestamps"):
+        # Its wrappers depend on the manager that is replaced here, and would fail for every client.
+        raise StarlingError("unsupported", _NO_INSTRUMENT)
+    if type(server.manager) not in (socketio.Manager, socketio.AsyncManager):
+        log.warning(
+            "Starling replaces the client manager %s. Jobs need starling_worker.Emitter, or the nodes' [bridge.redis]",
+            type(server.manager).__name__,
+        )
 
     async def send_packet(eio_sid: str, packet: Any) -> None:
         sockets.send_packet(eio_sid, packet)
@@ -29,7 +48,8 @@ def install(
     # A link carries the default encoding. The node converts it for MessagePack clients.
     packet_class = socketio.packet.Packet if application.parser == "msgpack" else server.packet_class
     changes = [
-        (server, "manager", (AsyncManager if is_async else Manager)(sockets, emitter)),
+        (server, "manager", (AsyncManager if is_async else Manager)(sockets, emitter, in_child)),
+        (server, "instrument", lambda *_, **__: log.warning(_NO_INSTRUMENT)),
         (server, "packet_class", packet_class),
         (server, "_send_packet", send_packet if is_async else sockets.send_packet),
         (server.eio, "generate_id", dispatcher.generate_id),

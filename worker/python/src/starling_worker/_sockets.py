@@ -5,7 +5,6 @@ one lock, so that the nodes see changes in the same order as the worker.
 """
 
 import contextlib
-import re
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable
 from concurrent.futures import Future
@@ -15,7 +14,7 @@ from socketio.packet import CONNECT, CONNECT_ERROR, DISCONNECT
 
 from . import _outgoing
 from ._connection import Admission, Connection, Socket, released_sids
-from ._convert import encode, room_from_name, room_name
+from ._convert import encode, is_socket_id, room_from_name, room_name
 from ._errors import StarlingError
 from ._history import UNCONFIRMED_JOIN, Joined, parse_joined, unsupported
 from ._incoming import Membership, Reply
@@ -25,7 +24,6 @@ from ._requests import LINK_LOST, Until, new_future
 from ._sessions import Sessions
 from ._wire import Json, Target
 
-_SOCKET_ID = re.compile(r"[A-Za-z0-9_-]{20}")
 _MAX_RELEASED = 100_000
 
 
@@ -207,9 +205,9 @@ class Sockets:
             self._links.requests.send(link, request, frame, on_reply, Until.SILENCE)
             return joined
 
-    def _send_for_remote(self, sid: object, namespace: str, frame: Callable[[Target], bytes]) -> None:
+    def _send_for_remote(self, sid: str, namespace: str, frame: Callable[[Target], bytes]) -> None:
         """A frame addresses another worker's socket by its room, so any other name would select a whole room."""
-        if isinstance(sid, str) and _SOCKET_ID.fullmatch(sid):
+        if is_socket_id(sid):
             self._links.send_all(frame(Target(namespace, [sid])))
 
     def _admit(self, socket: Socket, admission: Admission) -> None:

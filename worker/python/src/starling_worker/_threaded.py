@@ -3,17 +3,21 @@
 import atexit
 import contextlib
 import logging
+import multiprocessing.util
+import os
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent import futures
 from functools import partial
 
-from . import _signals
+from . import _forks, _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._link import TICK_SECONDS, Link
+from ._receipts import collect_receipts
+from ._tls import TlsStream
 from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
@@ -27,6 +31,17 @@ class Starling:
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
+
+    @contextlib.contextmanager
+    def stored(self) -> Iterator[None]:
+        """Waits at the end of the block until the cluster has acknowledged the block's events for history rooms.
+
+        Raises `StarlingError` if one of them may not be stored, or if there was none.
+        """
+        with collect_receipts() as receipts:
+            yield
+        for receipt in receipts:
+            receipt.result()
 
     def join(
         self,
@@ -63,10 +78,23 @@ class Starling:
         reply = self._worker.read_history(namespace, room, query(last, since, epoch, limit, before))
         return parse_history(reply.result(), self._worker.application.server.packet_class)
 
+    def remove(self, room: str, *, epoch: str, offset: int, namespace: str = "/") -> bool:
+        """Erases one stored event, without notifying members. Returns false if the position is unknown."""
+        reply = self._worker.edit_history(namespace, room, epoch, offset)
+        return bool(reply.result().result["found"])
+
+    def replace(
+        self, room: str, event: str, data: object = None, *, epoch: str, offset: int, namespace: str = "/"
+    ) -> bool:
+        """Like `remove`, but another event takes the position and the time. `data` is as for `emit`."""
+        reply = self._worker.edit_history(namespace, room, epoch, offset, (event, data))
+        return bool(reply.result().result["found"])
+
     def close(self, window: float = 5) -> None:
         """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
-        self._worker.stop(window)
-        self.wait()
+        if not self._worker.lock.inherited:
+            self._worker.stop(window)
+            self.wait()
 
     def wait(self) -> None:
         """Blocks until the worker has closed. This keeps a process without a web server running."""
@@ -84,6 +112,9 @@ def start(worker: Worker) -> Starling:
         raise
     flush = atexit.register(partial(_flush_at_exit, worker))
     worker.stopped.add_done_callback(lambda _: atexit.unregister(flush))
+    if multiprocessing.parent_process():
+        # Such a child ends without running the handlers of `atexit`.
+        multiprocessing.util.Finalize(None, flush, exitpriority=0)
     worker.serve()
     return Starling(worker)
 
@@ -101,7 +132,7 @@ def _wait(future: "futures.Future[None]") -> None:
 
 def _flush_at_exit(worker: Worker) -> None:
     """Sends the last output of a process that did not call `close`. Python 3.12 can start no handler thread by now."""
-    if worker.lock.inherited:
+    if worker.lock.inherited or worker.stopped.done():
         return
     done, pending = futures.wait(worker.flush(), _EXIT_SECONDS)
     if pending or not done or any(sync.exception() for sync in done):
@@ -110,8 +141,20 @@ def _flush_at_exit(worker: Worker) -> None:
         log.warning("The process ends without `starling.close()`: its clients' last events may not be handled")
 
 
-def _spawn(target: Callable[..., None], *args: object) -> None:
-    threading.Thread(target=target, args=args, name="starling-worker", daemon=True).start()
+def _spawn(target: Callable[..., None], *args: object) -> threading.Thread:
+    pid = os.getpid()
+
+    def run() -> None:
+        try:
+            target(*args)
+        finally:
+            # A greenlet survives `fork`, and then fails at the worker's lock. Ending it would fail in `threading`.
+            if os.getpid() != pid:
+                threading.Event().wait()
+
+    thread = threading.Thread(target=run, name="starling-worker", daemon=True)
+    thread.start()
+    return thread
 
 
 def _advance(worker: Worker, jobs: list[Job]) -> None:
@@ -143,13 +186,17 @@ def _run_job(worker: Worker, job: Job) -> None:
 def _run_link(worker: Worker, link: Link) -> None:
     reason = "the node closed the connection"
     try:
-        with socket.create_connection(link.address, _CONNECT_SECONDS) as stream:
-            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with socket.create_connection((link.address.host, link.address.port), _CONNECT_SECONDS) as tcp:
+            tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            stream = TlsStream(tcp, link.tls, link.server_name) if link.tls else tcp
             stream.sendall(link.upgrade_request)
-            stream.settimeout(None)
-            _exchange(worker, link, stream)
+            tcp.settimeout(None)
+            with _forks.private(tcp):
+                _exchange(worker, link, stream)
     except OSError as error:
         reason = str(error)
+        with worker.lock:
+            link.connection_failed(error)
     except Exception as error:
         log.exception("The link to %s failed unexpectedly", link.address)
         reason = repr(error)
@@ -157,7 +204,7 @@ def _run_link(worker: Worker, link: Link) -> None:
         _advance(worker, worker.link_ended(link, reason))
 
 
-def _exchange(worker: Worker, link: Link, stream: socket.socket) -> None:
+def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> None:
     """Reads on this thread and writes on another, until the link fails or the node closes it."""
     wake, ended = threading.Event(), threading.Event()
 
@@ -182,8 +229,7 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket) -> None:
 
     with worker.lock:
         link.on_output, link.on_failure = wake.set, interrupt
-    writer = threading.Thread(target=write, name="starling-worker", daemon=True)
-    writer.start()
+    writer = _spawn(write)
     try:
         while link.failure is None and (data := stream.recv(1 << 16)):
             _advance(worker, worker.receive(link, data))

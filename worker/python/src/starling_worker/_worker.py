@@ -6,8 +6,9 @@ One lock guards all state, including that of the links and sockets.
 import logging
 import math
 import time
+from collections.abc import Callable
 from concurrent.futures import Future
-from functools import partial
+from functools import cache, partial
 
 from . import _outgoing, _seams
 from ._application import Application
@@ -15,14 +16,18 @@ from ._discovery import WRONG_NODE, Discovery
 from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
-from ._incoming import Ack, Cluster, Error, Frame, Reply, Welcome
+from ._history import check_position, replacement
+from ._incoming import Ack, Cause, Cluster, Error, Frame, Reply, Welcome
+from ._jobs import Operations
 from ._link import Link
 from ._links import Links
 from ._lock import Lock
 from ._notices import Notices
 from ._options import Address, Options
 from ._outages import Outages
+from ._profile import Profiler
 from ._requests import new_future
+from ._sender import TIMEOUT_SECONDS, Sender
 from ._sockets import Sockets
 from ._upgrade import Refused
 from ._wire import Json
@@ -32,6 +37,10 @@ log = logging.getLogger("starling_worker")
 _STOP_GRACE_SECONDS = 5
 _FIRST_REMINDER_SECONDS = 1
 _REMINDER_SECONDS = 30
+_NO_ACKS_FROM_REDIS = (
+    "A callback does not run for a client of a server on Redis: emit it there, "
+    'or set bridge.redis.mode to "in" if no such server is left'
+)
 
 
 class Worker:
@@ -61,10 +70,19 @@ class Worker:
         self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
         self._resume = options.resume
+        self._profiler = Profiler(application, options.serve_clients)
         self._outages = Outages()
         self._notices = Notices()
         emitter = Emitter(application.server, self._links, self.sockets)
-        self._restore_server = _seams.install(application, self.sockets, emitter, self._dispatcher, options.resume)
+
+        @cache
+        def in_child() -> Operations:
+            sender = Sender(options.seed, options.key, options.tls, TIMEOUT_SECONDS, self._discovery.addresses())
+            return Operations(sender, application.server.packet_class)
+
+        self._restore_server = _seams.install(
+            application, self.sockets, emitter, in_child, self._dispatcher, options.resume
+        )
 
     def new_links(self) -> list[Link]:
         """The links that the driver must open now. It calls this after each other event, before it starts jobs."""
@@ -83,6 +101,7 @@ class Worker:
         """Lets the jobs run. The driver calls this once, after `started`."""
         with self.lock:
             _seams.forbid_late_connect_handlers(self.application.server)
+            self._profiler.send_changes(self._links)
             self._release_jobs()
             for link in self._links:
                 link.send_revised(_outgoing.READY)
@@ -130,6 +149,8 @@ class Worker:
                 self._continue_stop(overdue=now >= self._stop_by)
             elif not self.started.done():
                 self._continue_start(now)
+            elif self.serving.done():
+                self._profiler.send_changes(self._links)
 
     def flush(self) -> "list[Future[Reply]]":
         """Saves the sessions. The results complete when the nodes have applied all output."""
@@ -138,13 +159,34 @@ class Worker:
                 self.sockets.sessions.save(connection)
             return self._links.sync()
 
+    def flush_link(self, link: Link) -> "Future[Reply]":
+        """As `flush`, for one link."""
+        with self.lock:
+            for connection in self.sockets.connections.values():
+                if connection.link is link:
+                    self.sockets.sessions.save(connection)
+            return self._links.requests.call(link, _outgoing.sync)
+
     def read_history(self, namespace: str, room: str, query: Json) -> "Future[Reply]":
+        frame = partial(_outgoing.read, namespace=namespace, room=room, query=query)
+        return self._call_history(room, frame, "before" if "before" in query else None)
+
+    def edit_history(
+        self, namespace: str, room: str, epoch: str, offset: int, event: tuple[str, object] | None = None
+    ) -> "Future[Reply]":
+        """Replaces a stored event with this name and data, or removes it."""
+        check_position(namespace, epoch, offset)
+        message = replacement(self.application.server.packet_class, namespace, *event) if event else None
+        frame = partial(_outgoing.edit, namespace=namespace, room=room, epoch=epoch, offset=offset, message=message)
+        return self._call_history(room, frame, "replace" if event else "remove")
+
+    def _call_history(self, room: str, frame: Callable[[int], bytes], feature: str | None) -> "Future[Reply]":
         with self.lock:
             if self._links.preferred() is None:
                 raise StarlingError("unreachable", "no node is linked")
             if not self._links.has_history(room):
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
-            return self._links.read(namespace, room, query)
+            return self._links.call_history(frame, feature)
 
     def stop(self, window: float) -> None:
         """Makes the nodes move this worker's clients within `window` seconds. Later ticks complete the stop."""
@@ -165,7 +207,9 @@ class Worker:
     def _dial(self, address: Address) -> Link:
         linked = self.started.done() and self._links.preferred() is not None
         is_partial = linked and self._outages.is_partial(self._discovery.node_at(address))
-        link = self._links.add(address, self._discovery.peers(), is_partial)
+        profile = self._profiler.profile()
+        link = self._links.add(address, self._discovery.peers(), is_partial, profile)
+        self._profiler.note_hello(link, profile)
         self._discovery.dialing(link)
         if self.serving.done():
             link.send_revised(_outgoing.READY)
@@ -214,7 +258,7 @@ class Worker:
     def _report(self, link: Link, failure: StarlingError) -> None:
         if not self._discovered and not self.started.done():
             self._start_failure = StarlingError(failure.code, f"cannot link to {link.address}: {failure}")
-            if isinstance(failure, Refused) and failure.permanent:
+            if failure.code == "link_refused" or (isinstance(failure, Refused) and failure.permanent):
                 self._fail_start()
         elif link.node is not None:
             log.warning("The link to %s ended, and this worker lost its clients there: %s", link.address, failure)
@@ -228,13 +272,16 @@ class Worker:
             case Cluster():
                 self._discovery.update(link, frame.details)
                 self._discovered = True
+                self._profiler.note_cluster(frame.details)
             case Reply():
                 self._links.requests.on_reply(link, frame)
             case Ack():
                 if on_ack := self._links.requests.take_ack(frame):
                     return [iter([partial(on_ack, frame.packet)])]
+            case Cause():
+                self._notices.count(f"A node is closing a client's connection: {frame.cause}")
             case Error():
-                raise StarlingError("node_error", frame.message)
+                raise StarlingError("link_refused" if link.node is None else "node_error", frame.message)
             case _:
                 return self._dispatcher.receive(link, frame)
         return []
@@ -249,6 +296,8 @@ class Worker:
             # A node assigns connections to the worker only after all its shards have processed the link.
             self._start_syncs.append(self._links.requests.call(link, _outgoing.sync))
         self._links.set_history(details["settings"]["history"])
+        if details["settings"].get("redis"):
+            self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
         log.info("Linked to node %s at %s", details["name"], link.address)
         for difference in self.application.differences(details["settings"]):
             self._notices.once(f"A setting differs from that of a node: {difference}")

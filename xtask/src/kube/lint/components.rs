@@ -14,11 +14,11 @@ pub(super) fn autoscaler(set: &Set<'_>) -> Vec<String> {
         let (of, spec) = (name(scaler), &scaler["spec"]);
         match set.workloads().find(|workload| spec["scaleTargetRef"]["name"] == name(workload)) {
             None => findings.push(format!("the target of `{of}` does not exist")),
-            Some(target) if !target["spec"]["replicas"].is_null() => {
-                findings.push(format!(
-                    "`{}` also sets replicas: every apply would reset the autoscaler's count",
-                    name(target)
-                ));
+            // Kubernetes resets a count that is no longer set to 1.
+            Some(target)
+                if target["spec"]["replicas"].as_u64().unwrap_or(1) < spec["minReplicas"].as_u64().unwrap_or(1) =>
+            {
+                findings.push(format!("adding `{of}` would scale `{}` below its minimum", name(target)));
             }
             Some(_) => {}
         }

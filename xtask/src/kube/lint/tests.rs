@@ -54,6 +54,7 @@ fn unlabelled() -> Vec<Value> {
         "containers": [container], "volumes": [{"name": "config", "configMap": {"name": "settings"}}, {"name": "keys", "secret": {}}]
     });
     let workload = json!({
+        "replicas": 3,
         "serviceName": "mesh", "podManagementPolicy": "Parallel", "updateStrategy": {"type": "RollingUpdate"},
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
         "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}
@@ -162,9 +163,7 @@ fn an_autoscaler_that_would_not_scale_is_found() {
     assert!(one(&after(4, "/spec/metrics/0/pods/metric/name", json!("connections")), components::autoscaler));
     let window = "/spec/behavior/scaleDown/stabilizationWindowSeconds";
     assert!(one(&after(4, window, json!(3601)), components::autoscaler));
-    let mut objects = good();
-    objects[0]["spec"]["replicas"] = json!(3);
-    assert!(one(&check(&objects, "1.2.3", METRICS, &paths()), components::autoscaler));
+    assert!(one(&after(0, "/spec/replicas", Value::Null), components::autoscaler));
 }
 
 #[test]

@@ -20,6 +20,7 @@ impl SlotLog {
     /// Appends a copy that has the next offset to the tail.
     pub(crate) fn append_copy(&mut self, copy: Frame) {
         self.last_offset = copy.n;
+        self.rewrites.note(&copy);
         self.room(&copy.room).last_assigned = copy.n;
         let copy = Frame { lineage: self.term.lineage, term: self.term.number, ..copy };
         self.push(Arc::new(copy), Bytes::new(), TermId::default());
@@ -30,6 +31,7 @@ impl SlotLog {
     pub(crate) fn skip_to_clock(&mut self, now_ms: u64) {
         let to = now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(OFFSETS_PER_MS).min(CLOCK_OFFSET_MAX);
         if self.tail.is_empty() && to > self.last_offset {
+            self.starts.skip(self.last_offset + 1..to);
             self.saved_head = Some(self.committed);
             (self.last_offset, self.committed) = (to, to);
         }
@@ -41,7 +43,7 @@ impl SlotLog {
     }
 
     /// The offset from which readers continue. A jump is not visible before the next commit.
-    pub(super) fn head(&self) -> u64 {
+    pub(crate) fn head(&self) -> u64 {
         self.saved_head.unwrap_or(self.committed)
     }
 }

@@ -76,6 +76,8 @@ pub(crate) struct Subscription {
     pub(crate) head: u64,
     pub(crate) last: u64,
     pub(crate) log: RoomLog,
+    /// A message was edited while missing frames were being fetched, so those must not be cached.
+    pub(super) is_fetch_outdated: bool,
     pub(crate) joins: Vec<PendingJoin>,
     /// When the subscription expires. It outlives the last local member briefly, so that a reconnect needs no new
     /// subscription.
@@ -91,6 +93,7 @@ impl Subscription {
             head: 0,
             last: 0,
             log: RoomLog::default(),
+            is_fetch_outdated: false,
             joins: Vec::new(),
             linger_until: None,
         }

@@ -22,7 +22,10 @@ use crate::{
         log::{Range, RoomState},
         read::PendingJoin,
     },
-    wire::message::{Control, Frame},
+    wire::{
+        message::{Control, Frame},
+        notice::Notice,
+    },
 };
 
 /// The next step after the owner has acknowledged a subscription.
@@ -158,6 +161,15 @@ impl Subscriber {
         self.schedule_retry(now, cx);
     }
 
+    /// Handles [`Notice::Edited`]: drops the room's cached frames.
+    pub(crate) fn handle_edited(&mut self, notice: Notice) {
+        let Some((_, subscription)) = self.rooms.iter_mut().find(|(room, _)| Notice::edited(room) == notice) else {
+            return;
+        };
+        subscription.log.clear();
+        subscription.is_fetch_outdated = matches!(subscription.stream, Stream::CatchingUp { .. });
+    }
+
     /// Marks the stream of `room` as broken. The next retry subscribes again.
     pub(crate) fn mark_for_resubscribe(&mut self, room: &RoomKey) {
         if let Some(subscription) = self.rooms.get_mut(room) {
@@ -203,6 +215,9 @@ impl Subscriber {
                 subscription.advance(&frame, &cx.config.limits);
                 news.push(Ok(frame));
             }
+        }
+        if std::mem::take(&mut subscription.is_fetch_outdated) {
+            subscription.log.clear();
         }
         for new in news {
             match new {

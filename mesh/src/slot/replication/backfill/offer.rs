@@ -18,6 +18,7 @@ use crate::{
     slot::{
         context::{Context, REACHABLE_WITHIN},
         election::{BackfillStep, Terms},
+        log::Skipped,
         partition::Merge,
     },
     wire::{
@@ -37,6 +38,7 @@ pub(crate) struct Offer {
     /// The current step; `BackfillStep::Done` before the offer has started.
     pub(super) step: BackfillStep,
     known: Known,
+    skipped: Skipped,
     origins: HashSet<Origin>,
     pub(crate) merge: Option<Merge>,
 }
@@ -81,11 +83,12 @@ impl Backfill {
             begins_at: now + DELAY,
             step: BackfillStep::Done,
             known: Known::default(),
+            skipped: Skipped::default(),
             origins: HashSet::new(),
             merge: None,
         });
         if offer.step == BackfillStep::Done && offer.begins_at <= now {
-            offer.step = if is_prefix { BackfillStep::CheckReplica } else { BackfillStep::Starts };
+            offer.step = BackfillStep::Starts;
         }
         if offer.step.sends_request() {
             self.requests.enqueue(number);
@@ -120,18 +123,19 @@ impl Backfill {
         match page {
             Some(Page::Rooms(page)) => {
                 let starts = page.into_starts();
-                offer.known = starts.known(u64::MAX);
+                (offer.known, offer.skipped) = (starts.known(u64::MAX), starts.skipped());
+                cx.disk.unmark_if_diverged(number, &offer.skipped);
                 if let Some(lineage) =
                     lineage.filter(|lineage| starts.term_at(u64::MAX).is_some_and(|term| term.lineage == *lineage))
                     && cx.disk.adopt(number, lineage, &offer.known, &mut cx.outputs)
                 {
-                    self.offers.remove(&number);
-                    return;
+                    offer.step = BackfillStep::CheckReplica;
+                } else {
+                    offer.step = BackfillStep::Compare(0);
                 }
-                offer.step = BackfillStep::Compare(0);
             }
             Some(Page::Disk(scanned)) => {
-                offer.origins.extend(scanned.frames.iter().map(|frame| frame.origin));
+                offer.origins.extend(scanned.frames.iter().flat_map(|frame| frame.held_keys()));
                 offer.step = if scanned.next == 0 { BackfillStep::Merge } else { BackfillStep::Compare(scanned.next) };
             }
             // The request is repeated at the next tick.
@@ -144,7 +148,7 @@ impl Backfill {
         let base = cx.scans.merge_base(number);
         let Some(into) = terms.term(number) else { return };
         if let Some(offer) = self.offers.get_mut(&number) {
-            offer.merge = Some(Merge::new(into, known, origins, base));
+            offer.merge = Some(Merge::new(into, known, origins, base).including(std::mem::take(&mut offer.skipped)));
         }
         self.continue_merge(number, terms, cx);
     }

@@ -251,7 +251,8 @@ impl RoomsPage {
             slot_log.ids.record(&room, &id, stamp, now);
         }
         for part in self.rooms {
-            slot_log.room(&part.key).refill(part.last, part.newest_ms, part.frames, limits);
+            let frames = if slot_log.has_committed_edit() { Vec::new() } else { part.frames };
+            slot_log.room(&part.key).refill(part.last, part.newest_ms, frames, limits);
         }
         if is_last {
             slot_log.watermark = self.watermark;

@@ -7,8 +7,7 @@
 //!
 //! Invariants:
 //! - Frames committed meanwhile are buffered and written afterwards.
-//! - If the owner is silent and this copy is needed for a failover, the old frames are discarded so that they do not
-//!   delay it.
+//! - Only the owner can receive the old frames. If it stays silent, the replica keeps them and starts a new epoch.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -54,24 +53,25 @@ impl Backfill {
         let copy = terms.as_replica_mut(number).filter(is_due);
         let (Some(copy), true) = (copy, self.pending_rewrites.contains_key(&number)) else { return };
         let Some(slot_log) = &copy.slot_log else { return };
-        if copy.source != Source::Owner {
-            return self.rewrite_disk(number, terms, cx);
-        }
         let known = slot_log.starts.known(slot_log.last_offset);
         if cx.disk.adopt(number, slot_log.term.lineage, &known, &mut cx.outputs) {
             return self.finish_reconcile(number, terms, cx);
+        }
+        if copy.source != Source::Owner {
+            copy.source = Source::Unavailable;
+            return;
         }
         if copy.step == BackfillStep::Disk(0) {
             (copy.step, copy.origins) = (BackfillStep::Compare(0), HashSet::new());
             return;
         }
-        let origins = std::mem::take(&mut copy.origins);
+        let (origins, skipped) = (std::mem::take(&mut copy.origins), slot_log.starts.skipped());
         copy.step = BackfillStep::Merge;
         let base = cx.scans.merge_base(number);
         let Some(state) = terms.get_mut(number) else { return };
         let term = state.term;
         if let Some(copy) = state.as_replica_mut() {
-            copy.merge = Some(Box::new(Merge::new(term, known, origins, base)));
+            copy.merge = Some(Box::new(Merge::new(term, known, origins, base).including(skipped)));
         }
         self.continue_merge(number, terms, cx);
     }

@@ -60,6 +60,12 @@ pub(super) struct MessageRecord {
     pub(super) attempts: u32,
     /// A sort gave the message a new position.
     pub(super) sorted: bool,
+    /// An injected fault has destroyed the last durable copy.
+    pub(super) destroyed: bool,
+    /// The publisher repeated the message after all its holders had died, so members may receive it again.
+    pub(super) orphaned: bool,
+    /// A newer disk brought the message back after a restore, at a new position and with a gap notice.
+    pub(super) merged_back: bool,
     /// The incarnations that stored the message, at any position, and have not deleted it.
     pub(super) holders: BTreeSet<(usize, u64)>,
     /// The incarnations that ever held the message.
@@ -71,6 +77,8 @@ pub(super) struct Deletion {
     pub(super) room: usize,
     pub(super) sent: Ms,
     pub(super) acked: Option<Ms>,
+    /// An injected fault has destroyed the last durable copy of its record.
+    pub(super) destroyed: bool,
 }
 
 /// The guarantees that a run must meet.
@@ -78,7 +86,8 @@ pub(super) struct Deletion {
 pub(super) struct Guarantees {
     /// No epoch may change and no message may be lost, whatever happens to a single node.
     pub(super) strict: bool,
-    /// Messages acked within this time before a crash may be lost, as when no other node survives.
+    /// Messages acked within this time before a crash may be lost, as when no other node survives. No others
+    /// may be lost, and with 0 none at all.
     pub(super) loss_window: Option<Ms>,
     /// The longest that a publisher on a healthy node may wait for its ack.
     pub(super) max_wait: Option<Ms>,
@@ -171,8 +180,19 @@ impl Checker {
                     .get(key)
                     .is_some_and(|record| record.sorted && segment.seen.iter().any(|(_, seen)| seen == key))
             };
+            // A cluster that starts from old copies cannot know what followed them.
+            let is_destroyed =
+                |key: &Key| self.messages.get(key).is_some_and(|record| record.destroyed || record.merged_back);
+            let is_deleted = |(n, key): &(u64, Key)| {
+                segment.seen.first().is_none_or(|(first, _)| n < first)
+                    && self.messages.get(key).is_some_and(|record| self.may_be_deleted(record))
+            };
             if let Some(missed) = was.iter().find(|frame| {
-                !segment.seen.contains(frame) && !segment.known.contains(&frame.1) && !has_moved(&frame.1)
+                !segment.seen.contains(frame)
+                    && !segment.known.contains(&frame.1)
+                    && !has_moved(&frame.1)
+                    && !is_destroyed(&frame.1)
+                    && !is_deleted(frame)
             }) {
                 let (after, last) = (segment.after, segment.last());
                 self.report(format!(
@@ -215,20 +235,22 @@ impl Checker {
             let Some((stamp, acked)) = record.ack else { continue };
             // The ack may still have been on its way to the publisher at the crash.
             let late = |crash: &Ms| {
-                self.rules
-                    .loss_window
-                    .is_some_and(|loss_window| *crash >= record.first_sent && *crash <= acked + loss_window)
+                self.rules.loss_window.is_some_and(|loss_window| {
+                    loss_window > 0 && *crash >= record.first_sent && *crash <= acked + loss_window
+                })
             };
             match at.get(key).map(Vec::as_slice) {
                 Some(_) if self.must_be_deleted(record, acked) => {
                     found.push(format!("undeleted: {key:?} in room {room}"));
                 }
                 None if self.may_be_deleted(record) => {}
-                Some([place]) if place.0 == stamp.lineage && place.1 != stamp.n && !record.sorted => {
+                Some([place])
+                    if place.0 == stamp.lineage && place.1 != stamp.n && !record.sorted && !record.merged_back =>
+                {
                     found.push(format!("moved: {key:?} was acked as {stamp:?} and is at {place:?} of room {room}"));
                 }
                 Some(_) => {}
-                None if self.crashes.iter().any(late) => self.lost += 1,
+                None if record.destroyed || self.crashes.iter().any(late) => self.lost += 1,
                 None if stamp.lineage == lineage => {
                     found.push(format!(
                         "lost: {key:?} was acked as {stamp:x?} and is missing from room {room}, in the same epoch"
@@ -254,6 +276,10 @@ impl Checker {
         }
     }
 
+    pub(super) fn may_repeat(&self, key: Key) -> bool {
+        !self.rules.strict && self.messages.get(&key).is_some_and(|record| record.orphaned)
+    }
+
     pub(super) fn may_be_deleted(&self, record: &MessageRecord) -> bool {
         let mut deletions = self.deletions.iter().filter(|deletion| deletion.room == record.room);
         deletions.any(|deletion| deletion.acked.is_none_or(|acked| record.first_sent <= acked))
@@ -261,7 +287,7 @@ impl Checker {
 
     fn must_be_deleted(&self, record: &MessageRecord, acked: Ms) -> bool {
         let mut deletions = self.deletions.iter().filter(|deletion| deletion.room == record.room);
-        deletions.any(|deletion| deletion.acked.is_some() && acked < deletion.sent)
+        deletions.any(|deletion| deletion.acked.is_some() && !deletion.destroyed && acked < deletion.sent)
     }
 
     /// Checks that no message follows one that was sent after its ack, across all publishers and epochs.

@@ -115,7 +115,9 @@ impl Simulation {
         let request_id = self.new_request(ClientRequest::Publish(client, seq), 0);
         self.publishers[client].open.insert(seq, Attempt::Sent { token: request_id.token, at: self.now });
         let key = self.key(client, seq);
+        let alive = self.alive();
         if let Some(record) = self.checker.messages.get_mut(&key) {
+            record.orphaned |= !record.held.is_empty() && record.held.is_disjoint(&alive);
             record.attempts += 1;
         }
         let (room, ids) = (self.publishers[client].room, self.publishers[client].ids);
@@ -353,7 +355,8 @@ impl Simulation {
         if !recovered {
             self.members[client].known.clear();
         }
-        let twice = frames.iter().find(|(_, key)| !self.members[client].known.insert(*key));
+        let twice =
+            frames.iter().find(|(_, key)| !self.members[client].known.insert(*key) && !self.checker.may_repeat(*key));
         if let Some((place, key)) = twice {
             self.checker.report(format!(
                 "duplicate: {key:?} at {place:x?} again for member {client} of room {room}, in its join"
@@ -395,7 +398,7 @@ impl Simulation {
             }
             segment.seen.push((frame.n, key));
             member.cursor = Some(Position { lineage: frame.lineage, n: frame.n });
-            if !member.known.insert(key) {
+            if !member.known.insert(key) && !self.checker.may_repeat(key) {
                 return self
                     .checker
                     .report(format!("duplicate: {key:?} again for member {client} of room {room}, live"));

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{Event, Input, Ms, Simulation};
-use crate::{Member, MemberState, NodeId, Table, View};
+use crate::{Member, MemberState, NodeId, Table, View, ring::Zones};
 
 /// The interval between runs of the failure detectors.
 const DETECT_INTERVAL: Ms = 100;
@@ -48,10 +48,11 @@ pub(super) struct Detector {
 }
 
 /// The slot table for these nodes. Tables are cached, because they are slow to build and few.
-pub(super) fn table(nodes: &[NodeId]) -> Arc<Table> {
-    static TABLES: Mutex<BTreeMap<Vec<u16>, Arc<Table>>> = Mutex::new(BTreeMap::new());
-    let key: Vec<u16> = nodes.iter().map(|node| node.0).collect();
-    TABLES.lock().unwrap().entry(key).or_insert_with(|| Arc::new(Table::build(nodes))).clone()
+pub(super) fn table(nodes: &[NodeId], zones: Zones) -> Arc<Table> {
+    type Tables = BTreeMap<(Vec<NodeId>, Zones), Arc<Table>>;
+    static TABLES: Mutex<Tables> = Mutex::new(BTreeMap::new());
+    let key = (nodes.to_vec(), zones.clone());
+    TABLES.lock().unwrap().entry(key).or_insert_with(|| Arc::new(Table::with_zones(nodes, zones))).clone()
 }
 
 impl Simulation {
@@ -184,7 +185,7 @@ impl Simulation {
         let known: BTreeSet<u64> = numbers.iter().copied().collect();
         let node = &mut self.nodes[at];
         node.ready |= all.is_subset(&known) || self.now + 1_000 > node.exempt_until;
-        let view = View { version, table: table(&ids), members, outside };
+        let view = View { version, table: table(&ids, self.zones()), members, outside };
         self.input(at, Input::View(Arc::new(view)));
     }
 

@@ -154,7 +154,8 @@ impl Simulation {
 
     /// Sets whether the node's disk accepts writes.
     pub(super) fn set_storage(&mut self, at: usize, ok: bool) {
-        self.nodes[at].store_failed = !ok;
+        self.nodes[at].store.commit(self.now);
+        self.nodes[at].store.is_full = !ok;
         if !ok {
             self.count("full disks");
             self.trace.note(self.now, at, "disk is full", &[], String::new);

@@ -1,7 +1,10 @@
 //! Scenarios that end in a merge: disks that return late, deletions on either side, and a stall while a partition heals.
 
 use super::{ClientRequest, Input, Ms, Simulation, checker::Deletion, probe};
-use crate::slot::RequestId;
+use crate::{
+    slot::{RequestId, log::MERGED},
+    wire::message::{Control, LaneMessage},
+};
 
 impl Simulation {
     /// Kills two nodes at once. The third serves alone, and the two return with their disks in any order.
@@ -40,12 +43,22 @@ impl Simulation {
         }
     }
 
+    /// Checks that a node accepts a merged frame only once that is durable.
+    pub(super) fn check_merge_reply(&mut self, at: usize, sent: &bytes::Bytes) {
+        if let Ok(LaneMessage::Control(Control::Published { slot, shard: MERGED, lineage, n, .. })) =
+            LaneMessage::decode(sent)
+            && self.nodes[at].store.is_queued(slot, (lineage, n))
+        {
+            self.checker.report(format!("node {at} accepts the merged frame {n} before it is durable"));
+        }
+    }
+
     fn owned_epochs(&self) -> std::collections::BTreeSet<(u16, u64)> {
         let owned = self.nodes.iter().filter_map(|node| node.slots.as_ref()).flat_map(probe::owned_terms);
         owned.map(|(slot, term)| (slot, term.id.lineage)).collect()
     }
 
-    fn any_node(&mut self) -> usize {
+    pub(super) fn any_node(&mut self) -> usize {
         usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap()
     }
 
@@ -55,10 +68,10 @@ impl Simulation {
         at
     }
 
-    fn delete(&mut self, at: usize, room: usize) {
+    pub(super) fn delete(&mut self, at: usize, room: usize) {
         self.tokens += 1;
         self.client_requests.insert(self.tokens, ClientRequest::Delete(self.checker.deletions.len()));
-        self.checker.deletions.push(Deletion { room, sent: self.now, acked: None });
+        self.checker.deletions.push(Deletion { room, sent: self.now, acked: None, destroyed: false });
         self.input(at, Input::Delete { room, ask: RequestId { shard: 0, token: self.tokens } });
     }
 }

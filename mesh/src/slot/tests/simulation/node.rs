@@ -38,7 +38,7 @@ pub(super) enum Input {
     Fetched { read: u64, body: Option<Bytes> },
     Read { read: u64, found: Option<Found> },
     Scanned { scan: u64, scanned: Option<Scanned> },
-    Confirmed { slot: u16, id: u64 },
+    Confirmed { slot: u16, id: u64, durable: bool },
     Publish { room: usize, key: Key, ids: bool, ask: RequestId },
     PublishVolatile { room: usize, number: u64 },
     Join { room: usize, want: Want, ask: RequestId },
@@ -63,8 +63,6 @@ pub(super) struct Node {
     pub(super) ready: bool,
     pub(super) draining: Option<Ms>,
     pub(super) handover: Option<HandoverWatch>,
-    /// The node's store reports that it does not work.
-    pub(super) store_failed: bool,
     /// The positions of the frames that this incarnation stored and has not deleted, by slot.
     pub(super) holds: BTreeMap<u16, BTreeSet<(u64, u64)>>,
     /// By peer and lane: the number of upcoming frames that find the lane full.
@@ -101,7 +99,7 @@ impl Simulation {
             generation: node.generation,
             shard: 0,
             shards: 1,
-            limits: super::limits(),
+            limits: super::limits(&self.plan),
             seed,
             resume: std::mem::take(&mut node.resume),
             started_ms,
@@ -110,7 +108,7 @@ impl Simulation {
         let mut slots = Slots::new(config);
         slots.restore(Some(&node.store.open()));
         slots.set_expected_peers(peers);
-        (node.slots, node.handover, node.store_failed) = (Some(slots), None, false);
+        (node.slots, node.handover, node.store.is_full) = (Some(slots), None, false);
         (node.ready, node.draining, node.paused, node.alarm) = (false, None, None, None);
         node.holds.clear();
         node.full.clear();
@@ -136,7 +134,7 @@ impl Simulation {
         let Some(slots) = node.slots.take() else { return };
         self.note_tails(at, &slots);
         let node = &mut self.nodes[at];
-        if clean {
+        if clean && !node.store.is_full {
             node.store.close();
             if alone {
                 node.resume = slots.to_resume();
@@ -204,11 +202,11 @@ impl Simulation {
 
     /// Reports the state of the store to the slots, as the driver does before every input.
     fn report_store_state(&mut self, at: usize) {
-        let Node { slots: Some(slots), store, store_failed, .. } = &mut self.nodes[at] else { return };
+        let Node { slots: Some(slots), store, .. } = &mut self.nodes[at] else { return };
         store.commit(self.now);
         let queued = store.queued();
         slots.set_store_queue(queued, QUEUE_LIMIT);
-        slots.set_storage(match (*store_failed, queued > QUEUE_LIMIT / 2) {
+        slots.set_storage(match (store.is_full, queued > QUEUE_LIMIT / 2) {
             (true, _) => Err(Refusal::StorageFull),
             (false, true) => Err(Refusal::BUSY),
             (false, false) => Ok(()),
@@ -218,15 +216,17 @@ impl Simulation {
         }
     }
 
-    /// Replies to `Effect::Confirm` if the store's first `writes` writes are durable, and otherwise checks again later.
+    /// Replies to `Effect::Confirm` if the store's first `writes` writes are durable or its disk is full, and
+    /// otherwise checks again later.
     pub(super) fn confirm(&mut self, at: usize, incarnation: u64, (slot, id): (u16, u64), writes: u64) {
         let node = &mut self.nodes[at];
         if node.generation != incarnation || !node.is_up() {
             return;
         }
         node.store.commit(self.now);
-        if node.store.has_confirmed(writes) {
-            self.input(at, Input::Confirmed { slot, id });
+        let durable = !node.store.is_full;
+        if !durable || node.store.has_confirmed(writes) {
+            self.input(at, Input::Confirmed { slot, id, durable });
         } else {
             self.schedule(50, Event::Confirm { at, life: incarnation, slot, id, writes });
         }
@@ -280,7 +280,7 @@ impl Simulation {
             Input::Fetched { read, body } => slots.handle_fetched(read, body, now_ms),
             Input::Read { read, found } => slots.handle_read(read, found, now_ms),
             Input::Scanned { scan, scanned } => slots.handle_scanned(scan, scanned, now, now_ms),
-            Input::Confirmed { slot, id } => slots.handle_confirmed(slot, id, true),
+            Input::Confirmed { slot, id, durable } => slots.handle_confirmed(slot, id, durable),
             Input::Publish { room, key, ids, ask: request_id } => {
                 let publish = Publish {
                     room: rooms[room].clone(),
@@ -360,6 +360,7 @@ impl Simulation {
                 self.handle_reply(at, request_id, answer);
             }
             Output::Send { to, lane, frame } => {
+                self.check_merge_reply(at, &frame);
                 if !self.send(at, usize::from(to.0), lane, frame) {
                     refused.push((to, lane));
                 }
@@ -374,6 +375,7 @@ impl Simulation {
                 if let Some(record) = Key::decode(&frame.payload).and_then(|key| self.checker.messages.get_mut(&key)) {
                     record.holders.insert((at, generation));
                     record.sorted |= frame.is_copy();
+                    record.merged_back |= frame.branch() != 0 && self.counts.contains_key("restored disks");
                     record.held.insert((at, generation));
                 }
                 self.trace.note(now, at, "keeps", &[frame.lineage, frame.n], || {

@@ -21,7 +21,7 @@ pub(super) struct Archive {
 
 impl Simulation {
     /// Whether the nodes report that any one of them may be lost, as `starling status` does.
-    fn is_safe(&self) -> bool {
+    pub(super) fn is_safe(&self) -> bool {
         let census = self.census();
         let serving = self.nodes.iter().filter(|node| node.takes_clients()).count();
         serving >= 3 && census.single_copy + census.replica_syncing == 0 && self.is_agreed()
@@ -62,7 +62,7 @@ impl Simulation {
         Some(())
     }
 
-    fn wait_until(&mut self, what: &str, holds: impl Fn(&Simulation) -> bool) -> Option<()> {
+    pub(super) fn wait_until(&mut self, what: &str, holds: impl Fn(&Simulation) -> bool) -> Option<()> {
         let since = self.now;
         while !holds(self) {
             self.pass(100).then_some(())?;

@@ -4,6 +4,7 @@
 //! Each scenario runs with several seeds. A failing seed prints the end of its trace and the command that replays it.
 
 use super::*;
+use disasters::Disaster;
 use faults::Fault;
 
 /// The guarantees for one fault on one of three nodes: no loss and no change of epoch.
@@ -11,12 +12,15 @@ const STRICT: Guarantees = Guarantees { strict: true, loss_window: None, max_wai
 /// The guarantees for multiple faults: an epoch may end, and an acked message may be lost only with all nodes that held
 /// it.
 const LENIENT: Guarantees = Guarantees { strict: false, loss_window: None, max_wait: None };
+/// An epoch may end, but an acked message may be lost only if a fault destroyed its last durable copy.
+const EXACT: Guarantees = Guarantees { loss_window: Some(0), ..LENIENT };
 
 /// The base plan: three nodes with publishers and members, and no faults.
 const QUIET: Plan = Plan {
     nodes: 3,
     begins_with: 3,
     ends_with: 3,
+    zones: 0,
     rooms: 2,
     slots: 1,
     publishers: 4,
@@ -29,6 +33,7 @@ const QUIET: Plan = Plan {
     fault_every: 1_000,
     faults_until: 0,
     volumes_lost: false,
+    syncs: false,
     rules: STRICT,
 };
 
@@ -146,6 +151,24 @@ const RUNS: &[Run] = &[
         },
         script: |sim| _ = sim.full_stop_after_restart(),
     },
+    Run { name: "lose-zone", plan: |_| zoned(), script: |sim| _ = sim.lose_zones() },
+    Run { name: "restart-in-zone", plan: |_| zoned(), script: |sim| _ = sim.restart_in_zone() },
+    Run {
+        name: "lose-one-of-two-zones",
+        plan: |_| Plan { zones: 2, rules: EXACT, ..zoned() },
+        script: |sim| _ = sim.lose_one_of_two_zones(),
+    },
+    Run { name: "power-cuts", plan: synced, script: |sim| _ = sim.cut_power() },
+    Run {
+        name: "power-cuts-alone",
+        plan: |_| Plan { syncs: true, rules: EXACT, ..one() },
+        script: |sim| _ = sim.cut_power(),
+    },
+    Run { name: "double-crashes", plan: synced, script: |sim| _ = sim.suffer(&[Disaster::TwoCrashes]) },
+    Run { name: "old-copies", plan: synced, script: |sim| _ = sim.suffer(&[Disaster::OldCopies]) },
+    Run { name: "damaged-records", plan: synced, script: |sim| _ = sim.suffer(&[Disaster::Damage]) },
+    Run { name: "full-disks", plan: synced, script: |sim| _ = sim.suffer(&[Disaster::FullDisks]) },
+    Run { name: "disasters", plan: synced, script: |sim| _ = sim.suffer(disasters::ALL) },
     Run { name: "two-nodes", plan: |_| two(), script: Simulation::fault_one_of_two },
     Run { name: "one-node", plan: |_| one(), script: Simulation::restart_one },
     Run { name: "jumpy", plan: jumpy, script: Simulation::inject_random_faults },
@@ -187,6 +210,18 @@ fn blocked_lane() -> Plan {
 /// Three nodes on each side of a partition, so that both sides can form a full replica set.
 fn halves() -> Plan {
     Plan { nodes: 6, begins_with: 6, ends_with: 6, members: 12, rules: LENIENT, ..QUIET }
+}
+
+/// Three to five nodes that sync, so that the checker knows exactly what each room must hold.
+fn synced(rng: &mut SplitMix) -> Plan {
+    let nodes = 3 + usize::try_from(rng.below(4).saturating_sub(1)).unwrap();
+    let plan = Plan { rooms: 4, slots: 2, every: 500, syncs: true, rules: EXACT, ..QUIET };
+    Plan { nodes, begins_with: nodes, ends_with: nodes, ..plan }
+}
+
+/// Six nodes in three zones.
+fn zoned() -> Plan {
+    Plan { nodes: 6, begins_with: 6, ends_with: 6, zones: 3, rooms: 8, slots: 8, publishers: 8, ..several() }
 }
 
 fn several() -> Plan {
@@ -273,7 +308,7 @@ impl Simulation {
             .filter(|at| self.nodes[*at].is_up())
             .map(|at| crate::NodeId(u16::try_from(at).unwrap()))
             .collect();
-        usize::from(detector::table(&up).triple(self.rooms[0].slot())[role].unwrap().0)
+        usize::from(detector::table(&up, self.zones()).triple(self.rooms[0].slot())[role].unwrap().0)
     }
 
     /// Runs the workload for a random time of up to two seconds.
@@ -690,10 +725,16 @@ fn a_full_stop_keeps_every_epoch_when_a_restarted_node_misses_the_last_terms() {
     assert_eq!(check("full-stop-after-restart", 1..9)["clean stops"], 48);
 }
 
-/// In this seed an owner without a replica crashes right after it has accepted the last frames of a merge.
+/// In this seed a node has saved a higher term than the one in which restored nodes resume.
 #[test]
-fn a_node_keeps_its_copy_until_a_lone_owner_has_stored_the_merged_frames() {
-    assert!(check("storm", 26..27)["crashes"] > 0);
+fn state_from_before_a_restore_is_not_saved_again() {
+    assert!(check("old-copies", 45..46)["restored disks"] > 0);
+}
+
+/// In this seed a restored log jumps past a member's position while its join reads the store.
+#[test]
+fn a_join_from_beyond_a_restored_log_repeats_no_message() {
+    assert!(check("old-copies", 15..16)["restored disks"] > 0);
 }
 
 #[test]
@@ -739,6 +780,37 @@ fn the_majority_keeps_its_epoch_when_one_of_its_nodes_stalls_during_a_merge() {
 #[test]
 fn a_publish_that_reached_two_epochs_is_neither_misplaced_nor_refused() {
     assert!(check("jumpy", 88..89)["pauses"] > 0 && check("storm", 373..374)["full disks"] > 0);
+}
+
+#[test]
+fn a_zone_may_be_lost_at_any_moment_but_only_if_the_nodes_know_their_zones() {
+    assert_eq!(check("lose-zone", 1..5)["crashes"], 16);
+    assert_eq!(check("lose-one-of-two-zones", 1..5)["crashes"], 12);
+    let unaware = Run { name: "", plan: |_| Plan { zones: 0, ..zoned() }, script: |sim| _ = sim.lose_zones() };
+    assert!((1..5).any(|seed| !play(&unaware, seed, false).broken.is_empty()));
+}
+
+#[test]
+fn a_planned_move_never_puts_both_copies_in_one_zone() {
+    assert!(check("restart-in-zone", 1..7)["handovers"] > 6);
+}
+
+#[test]
+fn power_cuts_lose_no_acknowledged_message_but_only_with_a_sync() {
+    for name in ["power-cuts", "power-cuts-alone"] {
+        let sums = check(name, SEEDS);
+        assert!(sums["crashes"] >= 20 && sums["lost with all holders"] == 0, "{name}: {sums:?}");
+    }
+    let unsynced = Run { name: "", plan: |_| Plan { rules: EXACT, ..one() }, script: |sim| _ = sim.cut_power() };
+    assert!(SEEDS.flat_map(|seed| play(&unsynced, seed, false).broken).any(|what| what.starts_with("lost")));
+}
+
+#[test]
+fn history_is_exact_after_double_crashes_restores_damage_and_full_disks() {
+    let sums = check("disasters", 1..21);
+    for what in ["crashes", "restored disks", "damaged disks", "full disks", "deletions"] {
+        assert!(sums[what] >= 10, "{sums:?}");
+    }
 }
 
 /// The entry point of `cargo xtask sim slot`.

@@ -72,6 +72,8 @@ pub(super) struct Store {
     accepted: u64,
     /// Until this time no write becomes durable, and reads are slow.
     slow_until: Ms,
+    /// No write becomes durable, and every confirmation fails.
+    pub(super) is_full: bool,
     /// The time that writing one frame takes.
     pub(super) frame_cost: Ms,
     /// What the last graceful shutdown saved, until the next start.
@@ -100,6 +102,12 @@ impl Store {
         self.waiting.len()
     }
 
+    /// Whether the frame at this position waits to become durable.
+    pub(super) fn is_queued(&self, slot: u16, place: (u64, u64)) -> bool {
+        let is_it = |write: &Write| matches!(write, Write::Frame(it) if it.slot == slot && (it.lineage, it.n) == place);
+        self.waiting.iter().any(|(_, write)| is_it(write))
+    }
+
     pub(super) fn slow_down(&mut self, until: Ms) {
         self.slow_until = until;
     }
@@ -110,7 +118,7 @@ impl Store {
 
     /// Makes the writes durable whose time has come.
     pub(super) fn commit(&mut self, now: Ms) {
-        while !self.is_slow(now) && self.waiting.front().is_some_and(|(due, _)| *due <= now) {
+        while !self.is_full && !self.is_slow(now) && self.waiting.front().is_some_and(|(due, _)| *due <= now) {
             if let Some((_, write)) = self.waiting.pop_front() {
                 self.durable.apply(write);
             }
@@ -124,6 +132,19 @@ impl Store {
             (self.durable, self.saved) = Default::default();
         }
         self.waiting.clear();
+        self.now = self.durable.clone();
+    }
+
+    /// A copy of the data directory.
+    pub(super) fn copy(&self) -> Store {
+        let (durable, saved) = (self.durable.clone(), self.saved.clone());
+        Store { now: durable.clone(), durable, saved, ..Store::default() }
+    }
+
+    /// Damages records of a closed store. The rebuild keeps the other frames, but no marker and no saved state.
+    pub(super) fn damage(&mut self, mut is_hit: impl FnMut() -> bool) {
+        self.durable.frames.values_mut().for_each(|frames| frames.retain(|_, _| !is_hit()));
+        (self.durable.markers, self.saved) = Default::default();
         self.now = self.durable.clone();
     }
 

@@ -12,7 +12,8 @@ const HOST: &str = "127.0.0.1:3003";
 
 /// A demo router with three nodes marked as serving, without real processes.
 fn demo() -> (Router, Arc<Nodes>) {
-    let plan = Plan::new(DevArgs { nodes: 3, port: 3000, data_dir: "data".into(), workers: false }).unwrap();
+    let plan =
+        Plan::new(DevArgs { nodes: 3, port: 3000, data_dir: "data".into(), workers: false, upstream: None }).unwrap();
     let nodes = Arc::new(Nodes::new(3));
     (0..3).for_each(|index| nodes.set_state(index, State::Serving, Some(7)));
     let demo = Demo {

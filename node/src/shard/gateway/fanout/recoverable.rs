@@ -100,14 +100,14 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId, Batch { messages: tur
         }
         tally.deliveries += count;
         if let Some(wire) = connection.websocket() {
-            let next = wire.write_shared(&frames, queue_bytes, tally);
+            let next = wire.write_shared(&frames, env.burst_bytes(), tally);
             clients.after_write(key, next);
             continue;
         }
         if let Err(error) = connection.send_frames(&frames) {
             tracing::warn!(%error, "skipped messages that cannot be encoded for the client's parser");
         }
-        if connection.polls_too_slowly(queue_bytes) {
+        if connection.polls_too_slowly(env.burst_bytes()) {
             clients.mark_broken(key, CloseReason::SlowConsumer);
         }
         clients.mark_dirty(key);

@@ -65,7 +65,7 @@ fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, QueuedMessage)
         let heads = rooms.iter_mut().enumerate().filter_map(|(at, (_, frames))| Some((frames.peek()?.time_ms, at)));
         let Some((_, at)) = heads.min() else { return all };
         let (id, frames) = &mut rooms[at];
-        if let Some(frame) = frames.next() {
+        if let Some(frame) = frames.next().filter(|frame| !frame.is_removed()) {
             let stamp = Position { lineage: frame.lineage, n: frame.n };
             let message = QueuedMessage {
                 at: Some(stamp),

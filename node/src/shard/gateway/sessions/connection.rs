@@ -37,12 +37,15 @@ pub(super) fn open(
         Sid::mint(context.node.0, generation, env.shard, revision, new_session.random, &context.sid_keys.signing());
     let (decoder, implied) = match (context.layer, new_session.legacy_query) {
         (Layer::SocketIo, Some(query)) => {
-            let (decoder, connect) = Decoder::for_old(&query, settings.decoder);
+            let (decoder, connect) = Decoder::for_old(&query, settings.client_decoder());
             (decoder, Some(connect))
         }
-        (Layer::SocketIo | Layer::EngineIo, _) => (Decoder::new(settings.decoder), None),
+        (Layer::SocketIo | Layer::EngineIo, _) => (Decoder::new(settings.client_decoder()), None),
     };
     let mut session = Session::new(settings.session.clone(), transport, &sid, now);
+    if new_session.is_python {
+        session.omit_close_packet();
+    }
     if new_session.long_responses {
         session.allow_long_responses();
     }

@@ -27,6 +27,7 @@ pub(super) struct Gauges {
     namespaces: i64,
     held_bytes: i64,
     paced_slots: i64,
+    zone_unsafe: i64,
     roles: Census,
     /// When the membership last changed. Cleared when every slot of this node has its replica again.
     converging_since: Option<Instant>,
@@ -79,6 +80,7 @@ impl Gauges {
         adjust(metrics.slots_open.of(SlotRole::Syncing), roles.replica_syncing, before.replica_syncing);
         adjust(metrics.slots_open.of(SlotRole::Witness), roles.witness, before.witness);
         adjust(&metrics.slots_single_copy, roles.single_copy, before.single_copy);
+        metrics.slots_zone_unsafe.inc_by(change(&mut self.zone_unsafe, slots.zone_unsafe()));
         slots.take_freezes().into_iter().for_each(|took| metrics.handover_freeze_seconds.observe(took));
         let lag_ms = slots.waits_since().map_or(0, |since_ms| clock::wall_ms().saturating_sub(since_ms));
         if let Some(lag) = metrics.history_replication_lag_seconds.of(usize::from(shard)) {

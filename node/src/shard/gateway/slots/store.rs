@@ -48,6 +48,13 @@ impl StoreClient {
 
     /// Queues a frame for the store, and removes the frames that it replaces or deletes.
     pub(super) fn apply(&mut self, frame: &Frame, body: Bytes, tally: &mut Tally) {
+        if frame.room.holds_edits() {
+            // The record of an edit follows the revision that has replaced its message.
+            self.flush(tally);
+            if let Err(error) = self.context.store.erase_replaced(frame.slot) {
+                tracing::error!(%error, slot = frame.slot, "failed to erase an edited message");
+            }
+        }
         let Some(offsets) = frame.removes() else { return self.append(frame, body) };
         // A crash can separate the two writes. It must neither lose a message nor keep deleted ones behind their
         // deletion.

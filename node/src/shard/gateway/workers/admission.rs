@@ -19,9 +19,9 @@ use crate::{
     shard::{
         gateway::{EVERYONE, Gateway, SocketRef},
         handler::DisconnectReason,
-        recovery::{Phase, RecoveryIntent, Session},
+        recovery::{Phase, RecoveryIntent, Session, Trail, is_workers_pid},
     },
-    util::{conn_key::ConnKey, log_limit::warn_limited},
+    util::{clock, conn_key::ConnKey, log_limit::warn_limited},
     worker::{
         command::{Admit, Change},
         event::Event,
@@ -76,6 +76,7 @@ impl<'a> Admission<'a> {
         }
         gateway.clients.insert_socket(socket);
         gateway.tally.sockets += 1;
+        gateway.workers.interest.add(&socket.socket);
         if let Some(since) = gateway.clients.get_mut(key).and_then(|connection| connection.mark_connected()) {
             gateway.env.context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
         }
@@ -103,6 +104,19 @@ impl<'a> Admission<'a> {
             let (namespace, token) = (&socket.namespace, &workers.token(link.id()));
             workers.connections.notify(socket.key, |conn| Event::Admitted { conn, namespace, token });
         }
+    }
+
+    /// Takes over the session of a connected socket, which the workers have held since before an upgrade.
+    pub(super) fn adopt(&mut self, socket: &SocketRef, link: &Link, pid: &str) {
+        if !is_workers_pid(pid) || self.gateway.clients.socket(socket).is_none_or(|it| it.recovery.is_some()) {
+            return;
+        }
+        Delivery::of(self.gateway).take_from_rooms(socket.key);
+        let (mut session, mut tracker) = (Session::new(pid.into(), Phase::Live), Tracker::new(self.gateway, self.now));
+        session.trail = Some(Box::new(Trail::adopted(clock::wall_us(), &mut session.positions)));
+        tracker.open(socket, session);
+        tracker.note_owner(socket, link.hello().source());
+        Membership::new(self.gateway, self.now).make_recoverable(socket);
     }
 
     /// Merges two sets of changes to the rooms that a worker was `offered`: its middleware's, which gave `listed`, and

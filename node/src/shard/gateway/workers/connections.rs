@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use super::resume::{Moves, Phase, Saved};
 use crate::{
+    metrics,
     shard::gateway::{SocketRef, input_limits},
     util::conn_key::{ConnKey, OwnMap},
     worker::{
@@ -23,6 +24,7 @@ use crate::{
         command::Verdict,
         event::Event,
         link::{Link, LinkId},
+        route::RouteKey,
     },
 };
 
@@ -37,6 +39,7 @@ struct Handshake {
     /// The worker has already closed the connection.
     closed: bool,
     saved: Option<Box<Saved>>,
+    route: Option<RouteKey>,
 }
 
 /// A connection that belongs to a worker.
@@ -50,11 +53,17 @@ pub(super) struct Owned {
     pub(super) outside_own_room: Vec<ByteString>,
     /// The client has a session that its worker holds, and takes the last argument of every event as its token.
     pub(super) recoverable: bool,
-    /// Present if the connection outlives its worker.
+    /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
     pub(super) saved: Option<Box<Saved>>,
+    pub(super) route: Option<RouteKey>,
 }
 
 impl Owned {
+    /// Drops what was saved only to route the connection, once it has reached its worker.
+    pub(super) fn settle(&mut self) {
+        self.saved.take_if(|_| self.route.is_some() && !self.link.hello().resume);
+    }
+
     pub(super) fn has_reserved(&self, namespace: &str) -> bool {
         self.reserved.iter().any(|socket| socket.namespace == namespace)
     }
@@ -87,10 +96,17 @@ impl Connections {
         Connections { shard, next_serial: 0, handshakes, keys, owned, moves }
     }
 
-    pub(super) fn offer(&mut self, link: &Arc<Link>, request: &Value) -> (ConnId, oneshot::Receiver<Verdict>) {
+    pub(super) fn offer(
+        &mut self,
+        link: &Arc<Link>,
+        request: &Value,
+        route: Option<RouteKey>,
+        may_move: bool,
+    ) -> (ConnId, oneshot::Receiver<Verdict>) {
         let (id, (verdict, decided)) = (self.open(link, request), oneshot::channel());
-        let saved = link.hello().resume.then(|| Box::new(Saved::new(request)));
-        self.handshakes.insert(id, Handshake { link: link.clone(), verdict: Some(verdict), closed: false, saved });
+        let saved = may_move.then(|| Box::new(Saved::new(request)));
+        self.handshakes
+            .insert(id, Handshake { link: link.clone(), verdict: Some(verdict), closed: false, saved, route });
         (id, decided)
     }
 
@@ -109,6 +125,9 @@ impl Connections {
         if matches!(verdict, Verdict::Refuse { .. }) {
             handshake.link.remove_connection();
             self.handshakes.remove(&id);
+        } else if !handshake.link.is_serving() {
+            // The worker has turned out to be a job. Without a decision the client gets 503.
+            return;
         }
         // If the client has left, its task has withdrawn the handshake or is about to.
         let _ = to.send(verdict);
@@ -135,11 +154,11 @@ impl Connections {
 
     /// Assigns a new session to the worker that accepted its handshake. Returns false if it has to be closed at once.
     pub(super) fn attach(&mut self, id: ConnId, key: ConnKey) -> bool {
-        let Some(Handshake { link, closed, saved, .. }) = self.handshakes.remove(&id) else { return false };
+        let Some(Handshake { link, closed, saved, route, .. }) = self.handshakes.remove(&id) else { return false };
         let stays = !closed && (link.is_open() || saved.is_some());
         self.keys.insert(id, key);
         let (reserved, outside_own_room) = Default::default();
-        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, recoverable: false, saved });
+        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, recoverable: false, saved, route });
         stays
     }
 }
@@ -248,12 +267,22 @@ impl Connections {
 
     /// Ends the worker's ownership of a connection.
     pub(super) fn detach(&mut self, key: ConnKey, reason: CloseReason) {
+        if is_caused_by_node(reason) {
+            self.notify_cause(key, metrics::CloseReason::from(reason).description());
+        }
         self.moves.end(key);
         if let Some(Owned { id, link, .. }) = self.owned.remove(&key)
             && self.keys.remove(&id).is_some()
         {
             link.remove_connection();
             link.queue(Event::Closed(id, reason_text(reason)));
+        }
+    }
+
+    /// Reports why the node is about to close a connection. The worker keeps the first cause.
+    pub(crate) fn notify_cause(&self, key: ConnKey, cause: &str) {
+        if self.get(key).is_some_and(|owned| owned.link.hello().is_revised()) {
+            self.notify(key, |conn| Event::Cause(conn, cause));
         }
     }
 
@@ -294,6 +323,12 @@ impl Connections {
             owned.link.queue(event(owned.id));
         }
     }
+}
+
+/// Whether [`reason_text`] alone would hide the cause from the application.
+fn is_caused_by_node(reason: CloseReason) -> bool {
+    use CloseReason::{Draining, Overloaded, RateLimited, Rebalanced, SlowConsumer};
+    matches!(reason, Draining | Overloaded | RateLimited | Rebalanced | SlowConsumer)
 }
 
 /// The reason that Socket.IO passes to `disconnect` handlers.

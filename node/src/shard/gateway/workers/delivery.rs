@@ -19,6 +19,7 @@ use protocol::{
 };
 
 use super::{
+    backlogs::Backlogs,
     connections::Connections,
     selection::{self, Keys, Selector},
 };
@@ -90,11 +91,16 @@ pub(super) struct Output {
     last_room: Option<RoomId>,
     /// By socket id.
     holds: OwnMap<ByteString, Hold>,
+    backlogs: Backlogs,
 }
 
 impl Output {
     pub(super) fn is_idle(&self) -> bool {
-        self.holds.is_empty()
+        self.holds.is_empty() && self.backlogs.is_empty()
+    }
+
+    pub(super) fn backlogs(&mut self) -> &mut Backlogs {
+        &mut self.backlogs
     }
 
     /// Holds a socket's further output until [`Delivery::release`].
@@ -293,7 +299,7 @@ impl<'a> Delivery<'a> {
         match clients.get_mut(key).filter(|it| is_shared(it.parser())).and_then(|connection| connection.websocket()) {
             Some(wire) => {
                 let compressed = wire.handle().compress(frames).map(Bytes::from);
-                let next = wire.write_shared(compressed.as_ref().unwrap_or(frames), env.queue_bytes(), tally);
+                let next = wire.write_shared(compressed.as_ref().unwrap_or(frames), env.burst_bytes(), tally);
                 clients.after_write(key, next);
             }
             None => self.write(key, frames),
@@ -307,6 +313,10 @@ impl<'a> Delivery<'a> {
         if let Err(error) = connection.send_payload(frames) {
             env.context.metrics.worker_dropped.of(WorkerDrop::Encoding).inc();
             warn_limited!(%error, "dropping a worker's packet that cannot be converted for its client's parser");
+        }
+        self.output.backlogs.note_write(key, connection);
+        if connection.polls_too_slowly(env.burst_bytes()) {
+            clients.mark_broken(key, CloseReason::SlowConsumer);
         }
         clients.mark_dirty(key);
         self.fanout.flush_if_large(key);

@@ -13,6 +13,7 @@ use protocol::engine::session::CloseReason;
 
 use super::{
     Peer, Workers,
+    admission::rooms_of,
     executor::{self, Executor, release_frames},
     membership::Membership,
     operation::{Operation, Snapshot, Step},
@@ -40,6 +41,10 @@ const CLOSE_INTERVAL: Duration = Duration::from_micros(500);
 /// Closing them takes no longer than this, however many they are.
 const CLOSE_WINDOW_MAX: Duration = Duration::from_secs(10);
 
+/// A stopping worker keeps its connections for up to this many more ticks while their next workers are busy. A worker
+/// that has just started is slow, and a connection's input would wait for it.
+const SLACK_TICKS: u8 = 20;
+
 /// A view for running the workers' commands.
 pub(in crate::shard::gateway) struct Driver<'a> {
     gateway: &'a mut Gateway,
@@ -56,6 +61,7 @@ impl<'a> Driver<'a> {
         match message {
             WorkerMessage::Linked(link) => self.link(link),
             WorkerMessage::Evict { socket, claim } => Restorer::new(self.gateway, self.now).evict(&socket, claim),
+            WorkerMessage::Reviewed => Mover::new(self.gateway, self.now).reroute(),
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::Batch(Batch { link, inputs, turn, memory, .. }) => {
                 workers.turn_shares.push(turn);
@@ -91,8 +97,12 @@ impl<'a> Driver<'a> {
             workers.sessions.received.advance(hello.source(), hello.position);
         }
         workers.sequencer.link(id, hello.id.clone(), hello.number);
+        workers.interest.greet(&link);
         let (seq, scheduler) = (hello.seq, Scheduler::default());
-        workers.peers.insert(id, Peer { link, scheduler, seq, closing: None, stop_by: None, unlinked_at: None });
+        workers.peers.insert(
+            id,
+            Peer { link, scheduler, seq, closing: None, slack: SLACK_TICKS, stop_by: None, unlinked_at: None },
+        );
         Mover::new(self.gateway, self.now).note_workers_changed();
     }
 
@@ -214,6 +224,8 @@ impl<'a> Driver<'a> {
         }
         Mover::new(self.gateway, self.now).place_held();
         Tracker::new(self.gateway, self.now).write_records();
+        let Gateway { workers, clients, env, .. } = &mut *self.gateway;
+        workers.output.backlogs().check(clients, &workers.connections, env);
     }
 
     fn break_cycle(&mut self) {
@@ -240,7 +252,9 @@ impl<'a> Driver<'a> {
         workers.acks.expire(now);
         let mut due = Vec::new();
         for peer in workers.peers.values_mut() {
-            if let Some((keys, pace)) = &mut peer.closing {
+            if peer.closing.is_some() && peer.slack > 0 && workers.connections.moves().arriving() > 0 {
+                peer.slack -= 1;
+            } else if let Some((keys, pace)) = &mut peer.closing {
                 due.extend(keys.drain(keys.len().saturating_sub(pace.due(now))..));
             }
             peer.closing.take_if(|(keys, _)| keys.is_empty());
@@ -262,5 +276,11 @@ impl<'a> Driver<'a> {
         due.into_iter().for_each(|key| mover.evacuate(key));
         mover.handle_timeout();
         Membership::new(self.gateway, now).retry();
+        if self.gateway.workers.interest.needs_sweep() {
+            let gateway = &*self.gateway;
+            let sockets = gateway.workers.connections.keys().flat_map(|key| executor::sockets_of(gateway, key));
+            let rooms: Vec<_> = sockets.flat_map(|it| rooms_of(gateway, &it).into_iter().chain([it.socket])).collect();
+            self.gateway.workers.interest.sweep(&rooms);
+        }
     }
 }

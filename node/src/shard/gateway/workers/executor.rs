@@ -89,6 +89,15 @@ impl Executor<'_> {
                 }
                 Tracker::new(self.gateway, self.now).note_state(&socket, state);
             }
+            Action::Adopt { namespace, pid } => {
+                if let Some(socket) = socket_in(&namespace) {
+                    Admission::new(self.gateway, self.now).adopt(&socket, self.link, &pid);
+                }
+            }
+            Action::Drain => {
+                Delivery::of(self.gateway).take_from_rooms(key);
+                self.gateway.workers.output.backlogs().await_drain(key);
+            }
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
             Action::Membership { namespace, change } => {
@@ -247,15 +256,18 @@ impl Executor<'_> {
     /// Schedules all connections of the link to be moved or closed, evenly over `window`.
     fn begin_closing(&mut self, window: Duration) {
         let workers = &mut self.gateway.workers;
-        let keys: Vec<ConnKey> = workers.connections.of_link(self.link.id()).collect();
         let Some(peer) = workers.peers.get_mut(&self.link.id()) else { return };
         peer.stop_by = Some(self.now + window);
-        if self.link.hello().resume && peer.unlinked_at.is_some() {
-            return keys.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
-        }
+        // The connections of one routing key must not be divided between two workers.
+        let is_urgent = |key: &ConnKey| {
+            (self.link.hello().resume && peer.unlinked_at.is_some())
+                || workers.connections.get(*key).is_some_and(|owned| owned.route.is_some())
+        };
+        let (urgent, keys): (Vec<_>, Vec<_>) = workers.connections.of_link(self.link.id()).partition(is_urgent);
         let needed = MOVE_INTERVAL.saturating_mul(u32::try_from(self.link.connections()).unwrap_or(u32::MAX));
         let pace = Pace::new(keys.len(), if self.link.hello().resume { window.min(needed) } else { window }, self.now);
         peer.closing = Some((keys, pace));
+        urgent.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
     }
 }
 
@@ -309,7 +321,7 @@ pub(super) fn close(gateway: &mut Gateway, key: ConnKey, reason: CloseReason, no
     detach(gateway, key, reason, now);
 }
 
-pub(super) fn sockets_of(gateway: &Gateway, key: ConnKey) -> Vec<SocketRef> {
+pub(crate) fn sockets_of(gateway: &Gateway, key: ConnKey) -> Vec<SocketRef> {
     let sockets = gateway.clients.get(key).into_iter().flat_map(|connection| &connection.sockets);
     sockets.map(|socket| SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() }).collect()
 }

@@ -113,6 +113,23 @@ impl<'a> Membership<'a> {
         }
     }
 
+    /// Records a socket's present rooms in the session that it has just got.
+    pub(super) fn make_recoverable(&mut self, socket: &SocketRef) {
+        for id in self.gateway.clients.socket(socket).map(|it| it.rooms.to_vec()).unwrap_or_default() {
+            let Some(room) = self.gateway.rooms.get_mut(id) else { continue };
+            let Some(encoding) = room.encoding_of(&socket.key) else { continue };
+            room.remove(&socket.key);
+            room.insert_recoverable(socket.key, encoding);
+            let mut tracker = Tracker::new(self.gateway, self.now);
+            tracker.note_join(socket, id);
+            tracker.note_history(socket, id, 0, encoding.positions);
+        }
+        let owned = self.gateway.workers.connections.get(socket.key);
+        if owned.is_some_and(|owned| !owned.outside_own_room.contains(&socket.namespace)) {
+            self.join(socket, &RoomKey::new(&socket.namespace, &socket.socket));
+        }
+    }
+
     /// Requests the current position of a room that has members.
     pub(super) fn refresh(&mut self, room: RoomKey) {
         self.subscribe(room, Want::Settled, Purpose::Members);
@@ -263,8 +280,11 @@ impl<'a> Membership<'a> {
             Purpose::Members => {}
             Purpose::OwnRoom(socket) if self.gateway.members().is_in(&socket, room.room()) => {
                 let members = self.gateway.members();
-                let frames: Vec<_> =
-                    history.frames.into_iter().filter(|it| !members.is_excluded(&socket, &it.except)).collect();
+                let frames: Vec<_> = history
+                    .frames
+                    .into_iter()
+                    .filter(|it| !it.is_removed() && !members.is_excluded(&socket, &it.except))
+                    .collect();
                 self.send_history(&socket, &room, &frames, false);
             }
             Purpose::OwnRoom(_) => {}
@@ -320,7 +340,8 @@ impl<'a> Membership<'a> {
             return link.send_error(*request, "not_found", "the socket has disconnected");
         }
         let wanted = if range.since.is_some() { usize::MAX } else { range.last.unwrap_or(0) as usize };
-        let frames = &history.frames[past.saturating_sub(wanted)..past];
+        let messages: Vec<_> = history.frames[..past].iter().filter(|frame| !frame.is_removed()).cloned().collect();
+        let frames = &messages[messages.len().saturating_sub(wanted)..];
         // A member that requests no history already receives every message.
         if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
             let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);

@@ -133,7 +133,9 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         Action::Write { .. }
         | Action::Replay { .. }
         | Action::Close
+        | Action::Drain
         | Action::Save { .. }
+        | Action::Adopt { .. }
         | Action::Released { .. }
         | Action::Resumed { .. }
         | Action::Emit { .. } => Vec::new(),

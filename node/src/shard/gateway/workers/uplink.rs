@@ -11,9 +11,9 @@ use protocol::{engine::session::CloseReason, socketio::Packet};
 use super::{
     executor,
     recovery::{Claimant, Restorer},
+    resume::Mover,
 };
 use crate::{
-    config::Recovery,
     metrics::{PacketType, RejectReason, WorkerDrop},
     shard::{
         gateway::{Gateway, SocketRef, sockets},
@@ -21,8 +21,11 @@ use crate::{
         recovery::RecoveryIntent,
     },
     util::{conn_key::ConnKey, log_limit::warn_limited},
-    worker::event::Event,
+    worker::{event::Event, route::RouteKey},
 };
+
+const OTHER_WORKER: &str =
+    "this namespace belongs to another worker (workers.route_by): connect to it with the option forceNew";
 
 /// A view for handling one packet of a client in worker mode.
 pub(in crate::shard::gateway) struct Uplink<'a> {
@@ -134,7 +137,17 @@ impl<'a> Uplink<'a> {
             return executor::close(gateway, key, CloseReason::ParseError, self.now);
         }
         let Some(connection) = gateway.clients.get(key) else { return };
+        let workers = &gateway.workers;
+        let route = workers.routes_by_namespace.then(|| RouteKey::of(namespace.as_bytes()));
+        let is_elsewhere =
+            route.zip(workers.connections.get(key)).is_some_and(|(route, it)| workers.is_elsewhere(route, &it.link));
         let Some(owned) = gateway.workers.connections.get_mut(key) else { return };
+        // The connection follows its own key if that has just moved.
+        if is_elsewhere && owned.route.is_some() && owned.route != route {
+            gateway.tally.rejected.push(RejectReason::BadRequest);
+            warn_limited!("refusing a CONNECT: {OTHER_WORKER}");
+            return gateway.unicast().refuse_connect(key, namespace, &Refused::bad_request(OTHER_WORKER));
+        }
         if connection.sockets.len() + owned.reserved.len() >= gateway.env.settings.config.limits.namespaces {
             gateway.tally.rejected.push(RejectReason::Namespaces);
             let why = Refused::new(Code::LimitReached, "too many namespaces on one connection");
@@ -150,8 +163,14 @@ impl<'a> Uplink<'a> {
         if let Some(saved) = &mut owned.saved {
             saved.insert(socket.socket.clone(), auth);
         }
-        if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of(Recovery::Always, auth)
-        {
+        if route.is_some() && owned.route.is_none() {
+            owned.route = route;
+            if is_elsewhere {
+                return Mover::new(gateway, self.now).redirect(key);
+            }
+            owned.settle();
+        }
+        if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth) {
             let window = gateway.env.settings.extra.workers.recovery_window_for(recovery_ms);
             return Restorer::new(gateway, self.now).begin(Claimant { socket, pid, token, window }, packet.encode());
         }

@@ -43,7 +43,10 @@ impl Absence {
         if trail.is_void() {
             return Err(RecoveryResult::Ended);
         }
-        if !token.covers(&first.sent) || !checkpoints.iter().all(|checkpoint| token.covers(&checkpoint.required)) {
+        if trail.precedes_adoption(&token)
+            || !token.covers(&first.sent)
+            || !checkpoints.iter().all(|checkpoint| token.covers(&checkpoint.required))
+        {
             return Err(RecoveryResult::NotRetained);
         }
         let mut departures = BTreeMap::new();

@@ -64,8 +64,10 @@ impl Replay {
             trail: absence.trail.clone(),
             token: absence.token.clone(),
         };
+        let edited = rooms.iter().flatten().filter(|frame| frame.revision() > 0);
+        let edited = edited.filter_map(|frame| Some((publisher_of(frame)?, &frame.payload))).collect();
         let mut run =
-            Run { absence, limit, replay, applied: absence.last.applied.clone(), sent: absence.token.clone() };
+            Run { absence, limit, edited, replay, applied: absence.last.applied.clone(), sent: absence.token.clone() };
         // The journal may already have an `EMIT` of the session's new worker.
         let is_past = |entry: &&Entry| {
             if matches!(entry.effect, Effect::Emit { .. }) {
@@ -92,6 +94,8 @@ impl Replay {
 struct Run<'a> {
     absence: &'a Absence,
     limit: &'a Positions,
+    /// The payloads that replace those in the journal, by worker and position. That of a removed message is empty.
+    edited: BTreeMap<(u64, u64), &'a Bytes>,
     replay: Replay,
     applied: Positions,
     /// The client's positions after the events so far.
@@ -111,7 +115,10 @@ impl Run<'_> {
             // Nothing shows whether the client has it.
             Effect::Broadcast(_) if entry.source == UNNUMBERED => return Err(RecoveryResult::NotRetained),
             Effect::Broadcast(_) if frame.is_none() && self.came_unordered(entry) => {}
-            Effect::Broadcast(frames) => self.send(frames, frame, source),
+            Effect::Broadcast(frames) => {
+                let edited = self.edited.get(&(entry.source, entry.position)).copied();
+                self.send(edited.unwrap_or(frames), frame, source);
+            }
             Effect::Disconnect => return Err(RecoveryResult::Ended),
             Effect::Join(rooms) => return self.change(entry, rooms, &[]),
             Effect::Leave(rooms) => return self.change(entry, &[], rooms),
@@ -162,7 +169,9 @@ impl Run<'_> {
         }
         source.into_iter().for_each(|(key, position)| self.sent.advance(key, position));
         let stored = frame.map(|frame| (frame.room.clone(), Position { lineage: frame.lineage, n: frame.n }));
-        self.replay.events.push(MissedEvent { frames: frames.clone(), stored, source });
+        if !frames.is_empty() {
+            self.replay.events.push(MissedEvent { frames: frames.clone(), stored, source });
+        }
     }
 
     fn change(&mut self, entry: &Entry, join: &[String], leave: &[String]) -> Result<(), RecoveryResult> {

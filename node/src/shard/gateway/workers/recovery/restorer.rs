@@ -31,7 +31,7 @@ use crate::{
             },
         },
         recovery::{
-            JoinedRoom, Kind, Phase, Positions, Record, Session,
+            JoinedRoom, Kind, Phase, Positions, Record, Session, is_workers_pid,
             missed::{Absence, Entries, Replay},
         },
     },
@@ -251,6 +251,10 @@ impl Restorer<'_> {
     }
 
     fn fail(&mut self, socket: &SocketRef, why: RecoveryResult) {
+        // The workers may still hold this session.
+        if why == RecoveryResult::Unknown && self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
+            return self.cancel(socket);
+        }
         self.gateway.env.context.metrics.recoveries.of(why).inc();
         warn_limited!(why = why.as_str(), "a worker's session could not be recovered; its client gets a new one");
         self.cancel(socket);

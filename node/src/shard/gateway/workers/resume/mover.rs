@@ -16,7 +16,9 @@ use crate::{
     shard::gateway::{
         Gateway,
         workers::{
+            Workers,
             admission::rooms_of,
+            connections::Owned,
             executor::{close, sockets_of},
             recovery::{Restorer, Tracker},
         },
@@ -26,6 +28,7 @@ use crate::{
         command::Verdict,
         event::{Event, Restore},
         link::Link,
+        route::RouteKey,
     },
 };
 
@@ -57,12 +60,46 @@ impl<'a> Mover<'a> {
         Mover { gateway, now }
     }
 
-    /// Moves or closes a connection if its worker stops or is gone.
+    /// Moves or closes the connections whose worker goes on running but must not have them.
+    pub(crate) fn reroute(&mut self) {
+        let Workers { connections, peers, .. } = &self.gateway.workers;
+        if self.gateway.env.settings.extra.workers.route_by.is_none()
+            && peers.values().all(|peer| peer.link.is_serving() || peer.link.connections() == 0)
+        {
+            return;
+        }
+        let is_running = |key: &ConnKey| connections.get(*key).is_some_and(|owned| owned.link.is_open());
+        let keys: Vec<ConnKey> = connections.keys().filter(is_running).collect();
+        keys.into_iter().for_each(|key| self.evacuate(key));
+    }
+
+    /// Moves a connection that has no socket yet to the worker of its key.
+    pub(crate) fn redirect(&mut self, key: ConnKey) {
+        self.gateway.workers.connections.notify(key, |conn| Event::Closed(conn, "transport close"));
+        self.hold(key);
+    }
+
+    /// Whether a connection has namespaces that belong to different workers.
+    fn is_split(&self, key: ConnKey, route: RouteKey) -> bool {
+        let workers = &self.gateway.workers;
+        workers.routes_by_namespace
+            && workers.worker_for(route).is_some_and(|link| {
+                sockets_of(self.gateway, key)
+                    .iter()
+                    .any(|it| workers.is_elsewhere(RouteKey::of(it.namespace.as_bytes()), link))
+            })
+    }
+
+    /// Moves or closes a connection if its worker stops, is gone, or is not the right one for it.
     pub(crate) fn evacuate(&mut self, key: ConnKey) {
         let workers = &self.gateway.workers;
-        let Some(owned) = workers.connections.get(key).filter(|owned| !owned.link.is_open()) else { return };
-        let peer = workers.peers.get(&owned.link.id());
-        if owned.saved.is_none() {
+        let Some(Owned { link, route, saved, .. }) = workers.connections.get(key) else { return };
+        let must_close = !link.is_serving() || route.is_some_and(|route| self.is_split(key, route));
+        if !must_close && link.is_open() && !route.is_some_and(|route| workers.is_elsewhere(route, link)) {
+            return;
+        }
+        let peer = workers.peers.get(&link.id());
+        if must_close || saved.is_none() || !(link.hello().resume || workers.connections.is_moving(key)) {
             close(self.gateway, key, CloseReason::Rebalanced, self.now);
         } else if peer.is_none_or(|peer| peer.unlinked_at.is_some() && peer.scheduler.is_empty()) {
             self.hold(key);
@@ -117,18 +154,34 @@ impl Mover<'_> {
             return;
         }
         let links = self.links();
-        let Gateway { workers, clients, .. } = &mut *self.gateway;
-        let connections = &mut workers.connections;
-        while connections.moves().count(Phase::Offered) + connections.moves().count(Phase::Restoring) < RESTORING_MAX
-            && let Some(any) = placement::successor(&links, None)
-            && let Some(key) = connections.moves_mut().next_held()
-            && let Some(owned) = connections.get(key)
-            && let Some(saved) = &owned.saved
+        let (can_resume, mut waiting) = (placement::successor(&links, None).is_some(), Vec::new());
+        let routes = self.gateway.env.settings.extra.workers.route_by.is_some()
+            && links.iter().any(|link| link.is_open() && link.is_serving());
+        while (can_resume || routes)
+            && self.gateway.workers.connections.moves().arriving() < RESTORING_MAX
+            && let Some(key) = self.gateway.workers.connections.moves_mut().next_held()
         {
-            let request = saved.handshake(clients.get(key).is_some_and(|connection| connection.polls()));
-            let link = placement::successor(&links, Some(&owned.link)).unwrap_or(any);
-            connections.assign(key, link, &request, self.now);
+            waiting.extend(self.place(key, &links).is_none().then_some(key));
         }
+        self.gateway.workers.connections.moves_mut().requeue(waiting);
+    }
+
+    /// Returns `None` if the connection has to stay held.
+    fn place(&mut self, key: ConnKey, links: &[Arc<Link>]) -> Option<()> {
+        let (Owned { link: from, route, saved, .. }, client) =
+            self.gateway.workers.connections.get(key).zip(self.gateway.clients.get(key))?;
+        let link = route.and_then(|it| it.worker(links.iter())).or_else(|| placement::successor(links, Some(from)))?;
+        if link.is_silent() || link.is_congested() {
+            return None;
+        }
+        let has_sockets = !client.sockets.is_empty();
+        if has_sockets && !link.hello().resume {
+            self.fail(key, WorkerMove::Timeout);
+        } else {
+            let request = saved.as_ref()?.handshake(client.polls(), has_sockets);
+            self.gateway.workers.connections.assign(key, link, &request, self.now);
+        }
+        Some(())
     }
 
     /// Handles the new worker's decision about the handshake.
@@ -182,6 +235,9 @@ impl Mover<'_> {
                 self.gateway.handle_packet(key, connect, self.now);
             }
         }
+        if let Some(owned) = self.gateway.workers.connections.get_mut(key) {
+            owned.settle();
+        }
         self.release_input(key);
     }
 
@@ -204,7 +260,7 @@ impl Mover<'_> {
     pub(crate) fn handle_timeout(&mut self) {
         let (links, timeout) = (self.links(), self.gateway.env.settings.extra.workers.resume_timeout);
         let has_successor = placement::successor(&links, None).is_some();
-        let mut open = links.iter().filter(|link| link.is_open()).peekable();
+        let mut open = links.iter().filter(|link| link.is_open() && link.is_serving()).peekable();
         let hold = if open.peek().is_some() && open.all(|link| !link.hello().resume) {
             timeout.min(HOLD_BESIDE_OTHERS)
         } else {
@@ -215,10 +271,7 @@ impl Mover<'_> {
             let is_silent = || connections.get(key).is_some_and(|owned| owned.link.is_silent());
             match phase {
                 Phase::Held if !has_successor && since + hold <= self.now => self.fail(key, WorkerMove::Timeout),
-                Phase::Offered if has_successor && is_silent() => {
-                    connections.notify(key, |conn| Event::Closed(conn, "transport close"));
-                    self.hold(key);
-                }
+                Phase::Offered if has_successor && is_silent() => self.redirect(key),
                 Phase::Offered | Phase::Restoring if since + timeout <= self.now && !is_silent() => {
                     self.fail(key, WorkerMove::Timeout);
                 }
@@ -236,10 +289,18 @@ impl Mover<'_> {
         }
         let Some((link, surplus)) = placement::surplus(links) else {
             // A worker that is not ready yet, or is silent, may need its share later.
-            workers.rebalance_at.take_if(|_| links.iter().all(|link| link.can_resume() || !link.hello().resume));
+            workers.rebalance_at.take_if(|_| {
+                links
+                    .iter()
+                    .all(|link| link.can_resume() || !link.hello().resume || !(link.is_serving() || link.is_starting()))
+            });
             return;
         };
         let mut keys: Vec<ConnKey> = workers.connections.of_link(link.id()).collect();
+        keys.retain(|key| workers.connections.get(*key).is_some_and(|owned| owned.route.is_none()));
+        if keys.is_empty() {
+            workers.rebalance_at = None;
+        }
         // A worker keeps a busy connection, so each round starts elsewhere.
         let first = getrandom::u32().unwrap_or(0) as usize % keys.len().max(1);
         keys.rotate_left(first);

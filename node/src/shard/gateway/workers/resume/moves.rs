@@ -47,6 +47,11 @@ impl Moves {
         self.counts[phase as usize]
     }
 
+    /// The number of connections that their new workers are busy with.
+    pub(crate) fn arriving(&self) -> usize {
+        self.count(Phase::Offered) + self.count(Phase::Restoring)
+    }
+
     pub(crate) fn phase(&self, key: ConnKey) -> Option<Phase> {
         Some(self.moves.get(&key)?.phase)
     }
@@ -77,10 +82,14 @@ impl Moves {
         }
     }
 
-    /// Takes the connection that has been held longest. The caller must change its phase or end its move.
+    /// Takes the connection that has been held longest. The caller must change its phase, end its move or requeue it.
     pub(super) fn next_held(&mut self) -> Option<ConnKey> {
         std::iter::from_fn(|| self.held.pop_front())
             .find(|key| self.moves.get(key).is_some_and(|it| it.phase == Phase::Held))
+    }
+
+    pub(super) fn requeue(&mut self, keys: Vec<ConnKey>) {
+        self.held.extend(keys);
     }
 
     /// Records that a socket was sent to the new worker with these rooms.

@@ -31,10 +31,10 @@ impl Saved {
     }
 
     /// The JSON of the `OPEN` for the next worker.
-    pub(super) fn handshake(&self, polls: bool) -> Value {
+    pub(super) fn handshake(&self, polls: bool, resumed: bool) -> Value {
         let mut handshake: Value = serde_json::from_str(&self.handshake).unwrap_or_default();
         handshake["transport"] = if polls { "polling" } else { "websocket" }.into();
-        handshake["resumed"] = true.into();
+        handshake["resumed"] = resumed.into();
         handshake
     }
 

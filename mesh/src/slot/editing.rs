@@ -1,0 +1,58 @@
+//! Removes or replaces one message, with a record in its slot's log (see `wire::edit`).
+//!
+//! The caller reads the message with [`Scan::message`](super::Scan::message) and passes the result here. The record is
+//! ordered, replicated and acknowledged like a publish. A node that was absent fetches the message again when its
+//! backfill meets the record. After a merge, `sorting` keeps the highest revision of each message.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::{
+    Position, RequestId, Slots,
+    context::Context,
+    log::{MERGED, RETRY_SOON, SlotLog},
+};
+use crate::wire::{
+    message::{Frame, Refusal},
+    notice::Notice,
+};
+
+impl Slots {
+    /// Whether the version of every member applies [`Slots::handle_edit`] and [`Slots::handle_restore`].
+    pub fn can_edit(&self) -> bool {
+        self.cx.members_apply_edits()
+    }
+
+    /// Gives `message` the payload `content`, or removes it. `read_at` has the epoch and the head of the scan that
+    /// returned it. The reply is `Answer::Published`. After `Refusal::Overloaded`, the message must be read again.
+    pub fn handle_edit(
+        &mut self,
+        message: &Frame,
+        read_at: Position,
+        content: Option<Bytes>,
+        request_id: RequestId,
+        now: Instant,
+        now_ms: u64,
+    ) {
+        let record =
+            Frame { origin: self.next_origin(), ..message.to_edit(content, (read_at.lineage, read_at.n), now_ms) };
+        self.publish_frame(record, request_id, true, now, now_ms);
+    }
+
+    /// On the owner: refuses an edit that a peer would not apply, and a restore that would crowd out new messages.
+    pub(super) fn admits_rewrite(&self, frame: &Frame) -> Result<(), Refusal> {
+        let begins_batch = frame.is_restored() && frame.n == 0 && frame.origin.shard != MERGED;
+        let must_wait =
+            (begins_batch && self.cx.stores.backfill_window() == 0) || (frame.room.holds_edits() && !self.can_edit());
+        if must_wait { Err(RETRY_SOON) } else { Ok(()) }
+    }
+}
+
+/// Notifies the nodes that may have cached the message of a committed record.
+pub(super) fn notify_subscribers(slot_log: &SlotLog, record: &Frame, cx: &mut Context) {
+    let Some(Frame { room, .. }) = record.edited_message() else { return };
+    for node in slot_log.rooms.get(&room).into_iter().flat_map(|room| &room.nodes) {
+        cx.send(*node, record.slot, Notice::edited(&room).encode());
+    }
+}

@@ -1,0 +1,151 @@
+//! The calls behind `starling history backup` and `restore`. Each handles one page, and the node keeps no state between
+//! them.
+//!
+//! Invariant: only room history passes. What a cluster stores for connection state recovery is valid only for its own
+//! running sessions.
+
+use bytes::Bytes;
+use mesh::{
+    SLOTS,
+    slot::{Position, Retention as _, Scan},
+    wire::message::Frame,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{access::Caller, operations::Nothing, refusal::ApiError};
+use crate::{
+    policy::recovery,
+    shard::{handler::Node, stored_history::StoredHistory},
+    state::peers::Census,
+    util::{base64_bytes, clock, envelope},
+};
+
+/// The most frames in one restore request. It leaves most of a slot's queue to new messages.
+pub(crate) const RESTORE_FRAMES_MAX: usize = 256;
+
+/// A stored message, in base64 without padding.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct EncodedFrame(
+    #[serde(with = "base64_bytes")]
+    #[schemars(with = "String")]
+    pub(crate) Bytes,
+);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct SlotsAnswer {
+    pub(crate) slots: Vec<u16>,
+    /// The number of nodes that are present.
+    pub(crate) nodes: usize,
+    /// The number of nodes according to the configuration and the seeds.
+    pub(crate) expected_nodes: usize,
+}
+
+/// `GET /api/history/slots`
+pub(super) async fn slots(caller: Caller, _: Nothing) -> Result<SlotsAnswer, ApiError> {
+    let context = caller.state.node.context();
+    let (slots, census) = (StoredHistory::of(context).slots().await?, Census::of(context));
+    Ok(SlotsAnswer {
+        slots: slots.into_iter().collect(),
+        nodes: census.present.len(),
+        expected_nodes: census.expected(),
+    })
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ScanRequest {
+    pub(crate) slot: u16,
+    /// The offset after which the page begins.
+    #[serde(default)]
+    pub(crate) after: u64,
+    /// The slot's epoch and last offset when the scan began.
+    pub(crate) upto: Option<(String, u64)>,
+    /// Leave out the events and their arguments.
+    #[serde(default)]
+    pub(crate) headers_only: bool,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ScanAnswer {
+    /// The messages, each with the number of messages that its room retains.
+    pub(crate) frames: Vec<(EncodedFrame, u32)>,
+    /// The request for the next page; `null` on the last one.
+    pub(crate) next: Option<ScanRequest>,
+    /// The slot's messages have moved, so the scan must begin again.
+    pub(crate) moved: bool,
+}
+
+/// `POST /api/history/scan`
+pub(super) async fn scan(caller: Caller, request: ScanRequest) -> Result<ScanAnswer, ApiError> {
+    if request.slot >= SLOTS {
+        return Err(ApiError::bad_request(format!("slot: must be below {SLOTS}")));
+    }
+    let node = &caller.state.node;
+    let first =
+        request.upto.as_ref().map(|(epoch, n)| Position { lineage: envelope::lineage(epoch).unwrap_or(0), n: *n });
+    let page = StoredHistory::of(node.context())
+        .scan(request.slot, Scan::page(request.after, first, !request.headers_only))
+        .await?;
+    let upto = Some((envelope::epoch(page.lineage), page.head));
+    let next = page.frames.last().filter(|_| !page.complete).map(|last| ScanRequest { after: last.n, upto, ..request });
+    let frames = page
+        .frames
+        .iter()
+        .filter_map(|frame| retained_size(node, frame).map(|size| (EncodedFrame(frame.encode()), size)));
+    Ok(ScanAnswer { frames: frames.collect(), next, moved: page.gap })
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RestoreRequest {
+    /// Up to 256 messages of one slot that the cluster lacks, in order.
+    pub(crate) frames: Vec<EncodedFrame>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct RestoreAnswer {
+    /// How many of the first messages were handled. The others must be sent again.
+    pub(crate) handled: usize,
+    /// How many of those were added. The others have expired, or their room keeps no history.
+    pub(crate) added: usize,
+}
+
+/// `POST /api/history/restore`
+pub(super) async fn restore(caller: Caller, request: RestoreRequest) -> Result<RestoreAnswer, ApiError> {
+    let (node, count) = (&caller.state.node, request.frames.len());
+    if count > RESTORE_FRAMES_MAX {
+        return Err(ApiError::bad_request(format!("frames: at most {RESTORE_FRAMES_MAX}")));
+    }
+    let (mut indexes, mut frames, mut slot) = (Vec::new(), Vec::new(), None);
+    for (index, EncodedFrame(bytes)) in request.frames.into_iter().enumerate() {
+        let frame =
+            Frame::decode(bytes).ok().filter(|frame| is_valid(frame) && *slot.get_or_insert(frame.slot) == frame.slot);
+        let frame = frame.ok_or_else(|| {
+            ApiError::bad_request(format!("frames: number {index} is no stored message of this slot"))
+        })?;
+        if retained_size(node, &frame).is_some() {
+            indexes.push(index);
+            frames.push(frame);
+        }
+    }
+    let added = match frames.first() {
+        Some(first) => StoredHistory::of(node.context()).restore(first.slot, frames).await?,
+        None => 0,
+    };
+    Ok(RestoreAnswer { handled: indexes.get(added).copied().unwrap_or(count), added })
+}
+
+fn is_valid(frame: &Frame) -> bool {
+    frame.slot == frame.room.slot() && !frame.is_volatile()
+}
+
+/// How many messages the frame's room retains; `None` if the frame is not part of that history.
+fn retained_size(node: &Node, frame: &Frame) -> Option<u32> {
+    let (room, name, settings) = (&frame.room, frame.room.room(), node.context().settings());
+    let is_internal = room.holds_edits() || name.is_empty() || recovery::is_record(name) || node.is_socket_id(name);
+    let shown = settings.policy.show(room);
+    let is_expired = u128::from(clock::wall_ms().saturating_sub(frame.time_ms)) > shown.ttl.as_millis();
+    let is_deleted = frame.time_ms < node.context().tombstones.deleted_before(room);
+    (shown.size > 0 && !is_internal && !is_expired && !is_deleted).then(|| settings.policy.keep(room).size)
+}

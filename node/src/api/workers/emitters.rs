@@ -1,0 +1,135 @@
+//! `POST /api/workers/emit`, by which a process without clients broadcasts through one node.
+//!
+//! The node acts as a worker on behalf of its emitters: it numbers their operations in its *feed*, and sends that to all
+//! nodes, which apply it like a worker's link. Order, history rooms, resume and recovery therefore work as for workers,
+//! and a recovery token grows with the number of nodes instead of the number of emitters.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `hub` | Numbers and routes the batches |
+//! | `recent` | Recognizes a batch that an emitter sends again |
+//! | `wire` | The requests between nodes |
+//! | `outbox` | Sends batches to one other node |
+//! | `feed` | Applies one feed on this node |
+//! | `storing` | Submits a feed's messages to their history rooms |
+
+mod feed;
+pub(crate) mod hub;
+mod outbox;
+mod recent;
+mod storing;
+mod wire;
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::Request,
+    response::{IntoResponse, Response},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::{sync::oneshot, time::timeout};
+
+use super::directory;
+use crate::{
+    api::{Shared, body::BodyReader, refusal::ApiError},
+    metrics::ApiResult,
+    state::{
+        NodeState,
+        refusal::{Code, Refused},
+    },
+    util::log_limit::warn_limited,
+    worker::{
+        command::Command,
+        emitted::{self, BatchId, Input, Place, Submission},
+    },
+};
+
+pub(in crate::api) const PATH: &str = "/api/workers/emit";
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Deserialize)]
+struct Parameters {
+    emitter: u64,
+    batch: u64,
+    /// The batch may have reached a node before.
+    #[serde(default)]
+    retry: bool,
+}
+
+#[derive(Serialize)]
+struct Receipt {
+    problems: Vec<String>,
+    /// The admin addresses of the other nodes, for an emitter that is new or has had a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodes: Option<Vec<directory::Address>>,
+}
+
+/// `POST /api/workers/emit`
+pub(in crate::api) async fn emit(state: Shared, bodies: BodyReader, request: Request) -> Response {
+    let result = accept(&state, &bodies, request).await;
+    if let Err(refusal) = &result {
+        warn_limited!(reason = ?refusal, "refused an emitter's batch");
+    }
+    state.metrics.api_requests.of(if result.is_ok() { ApiResult::Answered } else { ApiResult::Refused }).inc();
+    result.map(Json).into_response()
+}
+
+async fn accept(state: &Shared, bodies: &BodyReader, request: Request) -> Result<Receipt, ApiError> {
+    super::check_caller(state, &request)?;
+    super::check_running(state)?;
+    let context = state.node.context();
+    let Parameters { emitter, batch, retry } = serde_urlencoded::from_str(request.uri().query().unwrap_or_default())
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let (frames, _permit) = bodies.read(request.into_body(), state.node.max_payload()).await?;
+    let operations = emitted::operations(&frames).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let is_for_workers = operations.iter().any(|(command, _)| matches!(command, Command::Relay { .. }));
+    if let Some(why) = state.health.waiting().or_else(|| state.health.missing_workers().filter(|_| is_for_workers)) {
+        return Err(Refused::new(Code::Overloaded, why).into());
+    }
+    let id = BatchId { emitter, number: batch };
+    let place = if retry { wire::query(context, wire::Request::Find(id)).await.pop() } else { None };
+    let (done, outcome) = oneshot::channel();
+    context.workers.emitted().send(Input::Emitter(Submission { id, place, frames, operations, done }));
+    let problems =
+        timeout(TIMEOUT, outcome)
+            .await
+            .map_err(|_| ApiError::timeout("timed out; send the batch again"))?
+            .map_err(|_| Refused::new(Code::Overloaded, "this node is busy or shutting down; send the batch again"))?;
+    let mut nodes = None;
+    if retry || batch == 1 {
+        nodes = Some(directory::of_peers(context).await.map(|node| directory::Address::of(&node)).collect());
+    }
+    Ok(Receipt { problems, nodes })
+}
+
+/// Takes the feeds' positions from the other nodes. A session that began here without them would, on another node,
+/// recover events from before its start.
+pub(super) async fn learn_positions(node: &NodeState) {
+    let heads = wire::query::<Vec<Place>>(node, wire::Request::Heads).await.concat();
+    if !heads.is_empty() {
+        let (done, applied) = oneshot::channel();
+        node.workers.emitted().send(Input::Heads(heads, done));
+        let _ = applied.await;
+    }
+}
+
+/// The OpenAPI operation. `refusal` is the schema of an error.
+pub(in crate::api) fn operation(refusal: &impl Serialize) -> Value {
+    let query =
+        |name, kind, required| json!({"name": name, "in": "query", "required": required, "schema": {"type": kind}});
+    let strings = json!({"type": "array", "items": {"type": "string"}});
+    let receipt = json!({"type": "object", "required": ["problems"], "properties": {"problems": strings, "nodes": {"type": "array"}}});
+    json!({
+        "operationId": "emitter",
+        "summary": "Applies an emitter's batch of frames, as docs/reference/worker-protocol.md specifies.",
+        "security": [{"key": ["worker"]}],
+        "parameters": [query("emitter", "integer", true), query("batch", "integer", true), query("retry", "boolean", false)],
+        "requestBody": {"content": {"application/octet-stream": {}}},
+        "responses": {
+            "200": {"description": "The batch has taken effect.", "content": {"application/json": {"schema": receipt}}},
+            "default": {"description": "The batch is refused.", "content": {"application/json": {"schema": refusal}}},
+        },
+    })
+}

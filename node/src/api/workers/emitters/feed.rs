@@ -1,0 +1,169 @@
+//! Applies one feed on this node, through a link that the shards treat as that of a worker without connections.
+//!
+//! Invariants:
+//! - A link covers positions without a gap. After a gap the feed links again, as a worker does whose link broke.
+//! - The queue is bounded by its senders, which wait for their batches.
+
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use tokio::{
+    sync::{OwnedSemaphorePermit, mpsc, oneshot},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use super::{
+    storing::{self, Job},
+    wire::Header,
+};
+use crate::{
+    api::workers::dispatch::Dispatcher,
+    metrics::WorkerLinkEnd,
+    shard::{context::Context, message::Message},
+    util::clock,
+    worker::{
+        REVISION,
+        batch::WorkerMessage,
+        command::{Command, Hello},
+        emitted::Operations,
+        link::Link,
+    },
+};
+
+/// A running node sends a heartbeat every second.
+pub(super) const UNLINK_AFTER: Duration = Duration::from_secs(10);
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// Longer than an operation can wait for a history room.
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(4);
+const PREDECESSOR_POLL: Duration = Duration::from_millis(1);
+
+/// Shows whether the shards have applied a batch. They hold a share of its link's budget until then.
+#[derive(Clone, Default)]
+pub(super) struct Progress(Arc<OnceLock<Weak<OwnedSemaphorePermit>>>);
+
+impl Progress {
+    async fn applied(&self) {
+        while self.0.get().is_none_or(|share| share.strong_count() > 0) {
+            sleep(PREDECESSOR_POLL).await;
+        }
+    }
+}
+
+pub(super) struct Batch {
+    pub(super) header: Header,
+    pub(super) operations: Operations,
+    /// `None` if this node already has the operations, so that they only advance the position.
+    pub(super) progress: Option<Progress>,
+    pub(super) predecessor: Option<Progress>,
+    /// This node passes on the messages for workers. They are linked to all nodes, so only one may.
+    pub(super) relays: bool,
+    /// This node had clients when the operation before the batch was accepted.
+    pub(super) had_clients: bool,
+    pub(super) dispatched: oneshot::Sender<()>,
+}
+
+/// The handle of a feed's task.
+pub(super) struct Feed {
+    batches: mpsc::UnboundedSender<Batch>,
+    jobs: mpsc::UnboundedSender<Job>,
+}
+
+impl Feed {
+    pub(super) fn start(context: Arc<Context>, tasks: &mut JoinSet<()>) -> Feed {
+        let ((batches, queue), (jobs, to_store)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        tasks.spawn(async move { Applier { context: &context, queue, position: 0 }.run(to_store).await });
+        Feed { batches, jobs }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.batches.is_closed()
+    }
+
+    pub(super) fn apply(&self, batch: Batch) {
+        let _ = self.batches.send(batch);
+    }
+
+    pub(super) fn store(&self, job: Job) {
+        let _ = self.jobs.send(job);
+    }
+}
+
+struct Applier<'a> {
+    context: &'a Context,
+    queue: mpsc::UnboundedReceiver<Batch>,
+    position: u64,
+}
+
+impl Applier<'_> {
+    async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
+        let (context, mut next) = (self.context, self.queue.recv().await);
+        while let Some(first) = next {
+            let link = self.link(&first);
+            next = tokio::select! {
+                after_gap = self.apply_from(first, &link) => after_gap,
+                () = storing::run(context, &link, &mut jobs) => None,
+            };
+            link.end(WorkerLinkEnd::Closed, "");
+            context.workers.journal().unlink(link.hello().source(), clock::wall_us());
+            context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Unlinked(link.id()))));
+            if next.is_none() {
+                next = timeout(FORGET_AFTER, self.queue.recv()).await.ok().flatten();
+            }
+        }
+    }
+
+    fn link(&mut self, first: &Batch) -> Arc<Link> {
+        let (context, place) = (self.context, first.header.place);
+        let partial = place.after > self.position && first.had_clients;
+        self.position = self.position.max(place.after);
+        let link = context.workers.unlisted(Hello {
+            id: String::from_utf8_lossy(&place.feed.to_be_bytes()).into_owned(),
+            name: "emitters".to_owned(),
+            revision: REVISION,
+            number: self.position,
+            position: self.position,
+            partial,
+            ..Hello::default()
+        });
+        context.workers.journal().link(link.hello().source(), self.position);
+        context.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Linked(link.clone()))));
+        link
+    }
+
+    /// Applies batches until the feed is silent, or until one follows a gap. Returns that one.
+    async fn apply_from(&mut self, mut batch: Batch, link: &Arc<Link>) -> Option<Batch> {
+        let mut dispatcher = Dispatcher::for_emitters(self.context, link.clone());
+        while batch.header.place.after <= self.position {
+            self.apply(batch, &mut dispatcher).await;
+            batch = timeout(UNLINK_AFTER, self.queue.recv()).await.ok()??;
+        }
+        Some(batch)
+    }
+
+    async fn apply(&mut self, batch: Batch, dispatcher: &mut Dispatcher<'_>) {
+        let Batch { header, operations, progress, predecessor, relays, dispatched, .. } = batch;
+        let mut share = Weak::new();
+        if header.place.after == self.position && !operations.is_empty() {
+            if let Some(predecessor) = predecessor {
+                let _ = timeout(PREDECESSOR_TIMEOUT, predecessor.applied()).await;
+            }
+            for (index, (command, bytes)) in operations.into_iter().enumerate() {
+                self.position += 1;
+                if progress.is_some() && (relays || !matches!(command, Command::Relay { .. })) {
+                    let is_stored = header.stored.binary_search(&index).is_ok();
+                    let command = if is_stored { storing::marker(command, self.position) } else { command };
+                    let is_volatile = matches!(&command, Command::Broadcast(broadcast) if broadcast.volatile);
+                    dispatcher.dispatch_at(if is_volatile { 0 } else { self.position }, command, bytes).await;
+                }
+            }
+            share = dispatcher.flush_at(self.position).await;
+        }
+        if let Some(progress) = progress {
+            let _ = progress.0.set(share);
+        }
+        let _ = dispatched.send(());
+    }
+}

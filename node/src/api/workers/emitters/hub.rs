@@ -1,0 +1,257 @@
+//! Numbers the batches of this node's emitters, and routes all batches to their feeds and to the other nodes.
+//!
+//! Invariants:
+//! - The hub never waits, so a feed and an outbox receive batches in the order of their positions.
+//! - A batch that is sent again keeps its place, also through another node.
+//! - A node that has had no emitter sends nothing.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    hash::{BuildHasher, RandomState},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::join_all;
+use mesh::Responder;
+use tokio::{
+    sync::{Semaphore, mpsc, oneshot, watch},
+    task::JoinSet,
+    time::{MissedTickBehavior, interval},
+};
+
+use super::{
+    feed::{Batch, Feed, UNLINK_AFTER},
+    outbox::{Outbox, Outcome},
+    recent::Recent,
+    storing::{self, Job},
+    wire::{self, ChunkReply, Header, Request},
+};
+use crate::{
+    api::workers::directory::{self, Peer},
+    shard::context::Context,
+    util::{clock, log_limit::warn_limited},
+    worker::emitted::{self, Input, Operations, Place, Submission},
+};
+
+const HEARTBEAT: Duration = Duration::from_secs(1);
+const STREAM_IDLE: Duration = Duration::from_secs(600);
+/// Bytes of this node's emitters that have not taken effect. Further batches are refused, and sent again.
+const OPEN_BYTES: u32 = 32 << 20;
+/// What a batch, and each of its operations, is charged in addition to the frames.
+const OVERHEAD_BYTES: usize = 512;
+
+/// Serves emitters. Never returns.
+pub(crate) async fn run(context: &Arc<Context>) {
+    let Some(mut inputs) = context.workers.emitted().take_receiver() else { return std::future::pending().await };
+    let (mut hub, mut ticks) = (Hub::new(context.clone()), interval(HEARTBEAT));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = context.workers.completed(), if hub.admitting_us.is_none() => hub.admitting_us = Some(clock::wall_us()),
+            Some(input) = inputs.recv() => match input {
+                Input::Emitter(submission) => hub.accept(submission),
+                Input::Peer(request, responder) => hub.serve(&request, responder),
+                Input::Heads(heads, done) => hub.skip_to(heads, done),
+            },
+            Some(_) = hub.tasks.join_next() => {}
+            _ = ticks.tick() => hub.tick(),
+        }
+    }
+}
+
+/// The batches that another node is sending.
+struct Stream {
+    /// The number of the last chunk.
+    number: u64,
+    /// The reply to that chunk, once its batches are dispatched.
+    reply: watch::Receiver<ChunkReply>,
+    incomplete: BytesMut,
+    used_at: Instant,
+}
+
+struct Hub {
+    context: Arc<Context>,
+    /// The place of the next batch in this node's feed.
+    next: Place,
+    /// When this node began to admit clients.
+    admitting_us: Option<u64>,
+    open: Arc<Semaphore>,
+    recent: Recent,
+    feeds: HashMap<u64, Feed>,
+    /// The place after each feed's last batch, and when the feed was last active.
+    heads: HashMap<u64, (Place, Instant)>,
+    outboxes: HashMap<Peer, Outbox>,
+    streams: HashMap<u64, Stream>,
+    tasks: JoinSet<()>,
+}
+
+impl Hub {
+    fn new(context: Arc<Context>) -> Hub {
+        // The key of a feed is the text of a worker's id.
+        let letters = random().to_be_bytes().map(|byte| (if byte < 128 { b'a' } else { b'A' }) + byte % 26);
+        let next = Place { feed: u64::from_be_bytes(letters), after: 0, after_us: 0 };
+        let (admitting_us, recent, feeds, heads, outboxes, streams, tasks) = Default::default();
+        let open = Arc::new(Semaphore::new(OPEN_BYTES as usize));
+        Hub { context, next, admitting_us, open, recent, feeds, heads, outboxes, streams, tasks }
+    }
+
+    fn accept(&mut self, Submission { id, place, frames, operations, done }: Submission) {
+        let weight = u32::try_from(frames.len() + OVERHEAD_BYTES * (1 + operations.len())).unwrap_or(u32::MAX);
+        let Ok(share) = self.open.clone().try_acquire_many_owned(weight.min(OPEN_BYTES)) else { return };
+        let earlier = self.recent.place_of(id).or(place);
+        let place = earlier.unwrap_or(self.next);
+        if earlier.is_none() && !operations.is_empty() {
+            self.next = Place { after: place.after + operations.len() as u64, after_us: clock::wall_us(), ..place };
+        }
+        let to_store = operations.iter().enumerate().filter_map(|(index, (command, bytes))| {
+            Some((index, (place.after + 1 + index as u64, storing::stored(&self.context, command)?.clone(), *bytes)))
+        });
+        let (stored, messages): (Vec<_>, Vec<_>) = to_store.unzip();
+        let (count, header) = (stored.len(), Header { id: Some(id), place, stored });
+        let at_peers = self.forward(&header, &frames);
+        let here = self.apply(header, operations, earlier.is_none());
+        let ((submit, start), (outcomes, mut replies)) = (oneshot::channel(), mpsc::unbounded_channel());
+        if count > 0 {
+            self.feed(place.feed).store(Job { messages, start, outcomes });
+        }
+        // Returning early drops `done`, and the emitter sends the batch again.
+        self.tasks.spawn(async move {
+            let (Ok(()), at_peers) = tokio::join!(here, join_all(at_peers)) else { return };
+            let mut problems: BTreeSet<String> = at_peers.iter().filter_map(problem_of).collect();
+            if earlier.is_some() || !at_peers.contains(&Outcome::Duplicate) {
+                let _ = submit.send(());
+                for _ in 0..count {
+                    let Some(failure) = replies.recv().await else { return };
+                    problems.extend(failure.map(|why| format!("a history room may not have stored an event: {why}")));
+                }
+            }
+            let _ = done.send(problems.into_iter().collect());
+            drop(share);
+        });
+    }
+
+    /// Handles a peer's request. Dropping the responder refuses it.
+    fn serve(&mut self, request: &[u8], responder: Responder) {
+        let Some((Ok(request), bytes)) = wire::decode(&mut request.into()) else { return };
+        match request {
+            Request::Find(id) => responder.answer(wire::json(&self.recent.place_of(id))),
+            Request::Heads => {
+                responder.answer(wire::json(&self.heads.values().map(|(place, _)| place).collect::<Vec<_>>()));
+            }
+            Request::Chunk { stream, number } => {
+                let Some(mut reply) = self.receive(stream, number, &bytes) else {
+                    return responder.answer(wire::json(&ChunkReply::None));
+                };
+                self.tasks.spawn(async move {
+                    let body = reply.wait_for(Option::is_some).await.map(|reply| wire::json(&*reply));
+                    if let Ok(body) = body {
+                        responder.answer(body);
+                    }
+                });
+            }
+        }
+    }
+
+    /// Applies the batches that a chunk completes. Returns `None` if the chunk does not continue a stream.
+    fn receive(&mut self, stream: u64, number: u64, chunk: &Bytes) -> Option<watch::Receiver<ChunkReply>> {
+        let mut buffer = match self.streams.get_mut(&stream) {
+            Some(known) if number <= known.number => return Some(known.reply.clone()),
+            Some(known) if number == known.number + 1 => std::mem::take(&mut known.incomplete),
+            None if number == 0 => BytesMut::new(),
+            Some(_) | None => return None,
+        };
+        buffer.extend_from_slice(chunk);
+        let (mut dispatched, mut duplicates) = (Vec::new(), Vec::new());
+        while let Some((header, frames)) = wire::decode::<Header>(&mut buffer) {
+            let (Ok(header), Ok(operations)) = (header, emitted::operations(&frames)) else {
+                warn_limited!("dropping an undecodable batch of an emitter from another node");
+                continue;
+            };
+            if self.context.settings().extra.workers.enabled {
+                duplicates
+                    .extend(header.id.filter(|id| self.recent.place_of(*id).is_some_and(|it| it != header.place)));
+                dispatched.push(self.apply(header, operations, false));
+            }
+        }
+        let (set_reply, reply) = watch::channel(None);
+        self.tasks.spawn(async move {
+            join_all(dispatched).await;
+            set_reply.send_replace(Some(duplicates));
+        });
+        let incomplete = if buffer.is_empty() { BytesMut::new() } else { buffer };
+        self.streams.insert(stream, Stream { number, reply: reply.clone(), incomplete, used_at: clock::now() });
+        Some(reply)
+    }
+
+    /// Expires old state, and sends the heartbeat by which a node finds out that it has missed the last batches.
+    fn tick(&mut self) {
+        let now = clock::now();
+        self.recent.expire(now);
+        self.streams.retain(|_, stream| now < stream.used_at + STREAM_IDLE);
+        self.heads.retain(|_, (_, at)| now < *at + 2 * UNLINK_AFTER);
+        self.feeds.retain(|_, feed| !feed.has_ended());
+        if self.next.after > 0 || !self.outboxes.is_empty() {
+            let heartbeat = Header { id: None, place: self.next, stored: Vec::new() };
+            drop(self.forward(&heartbeat, &[]));
+            drop(self.apply(heartbeat, Vec::new(), false));
+        }
+    }
+
+    fn skip_to(&mut self, heads: Vec<Place>, done: oneshot::Sender<()>) {
+        let apply = |place| self.apply(Header { id: None, place, stored: Vec::new() }, Vec::new(), false);
+        let dispatched = join_all(heads.into_iter().map(apply));
+        self.tasks.spawn(async move {
+            dispatched.await;
+            drop(done);
+        });
+    }
+
+    fn forward(&mut self, header: &Header, frames: &[u8]) -> Vec<impl Future<Output = Outcome> + use<>> {
+        let peers = directory::peers(&self.context);
+        self.outboxes.retain(|peer, outbox| peers.contains(peer) && !outbox.has_ended());
+        for peer in peers {
+            let open = || Outbox::open(self.context.clone(), peer.0, random(), &mut self.tasks);
+            self.outboxes.entry(peer).or_insert_with(open);
+        }
+        let bytes = wire::encode(header, frames);
+        self.outboxes.values().map(|outbox| outbox.send(header.id, bytes.clone())).collect()
+    }
+
+    fn apply(&mut self, header: Header, operations: Operations, relays: bool) -> oneshot::Receiver<()> {
+        let ((dispatched, done), place) = (oneshot::channel(), header.place);
+        let (head, active_at) = self.heads.entry(place.feed).or_insert((place, clock::now()));
+        (head.after, *active_at) = (head.after.max(place.after + operations.len() as u64), clock::now());
+        let predecessor = header.id.and_then(|id| self.recent.predecessor(id, place.feed));
+        let progress = header.id.and_then(|id| self.recent.insert(id, place, clock::now()));
+        let had_clients = self.admitting_us.is_some_and(|since| since < place.after_us);
+        self.feed(place.feed).apply(Batch {
+            header,
+            operations,
+            progress,
+            predecessor,
+            relays,
+            had_clients,
+            dispatched,
+        });
+        done
+    }
+
+    fn feed(&mut self, key: u64) -> &Feed {
+        if self.feeds.get(&key).is_some_and(Feed::has_ended) {
+            self.feeds.remove(&key);
+        }
+        self.feeds.entry(key).or_insert_with(|| Feed::start(self.context.clone(), &mut self.tasks))
+    }
+}
+
+fn problem_of(outcome: &Outcome) -> Option<String> {
+    let Outcome::Unsupported(node) = outcome else { return None };
+    Some(format!("the clients of node {} did not receive the events: upgrade all nodes before using emitters", node.0))
+}
+
+/// A number that is unique, but need not be secret.
+fn random() -> u64 {
+    RandomState::new().hash_one(clock::wall_us())
+}

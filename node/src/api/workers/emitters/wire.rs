@@ -1,0 +1,83 @@
+//! The requests between nodes about emitters. A node of an earlier release refuses them.
+//!
+//! A node sends each peer one stream of batches, cut into chunks that fit into a request. Both a request and a batch
+//! are `length u32 | length u32 | JSON | bytes`.
+
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::future::join_all;
+use mesh::wire::request;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    api::workers::directory,
+    state::NodeState,
+    worker::emitted::{BatchId, KIND, Place},
+};
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+const LENGTHS_BYTES: usize = 8;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Precedes the next bytes of a stream. The reply is a [`ChunkReply`].
+    Chunk { stream: u64, number: u64 },
+    /// The reply is the batch's [`Place`], or null.
+    Find(BatchId),
+    /// The reply lists the [`Place`] after the last batch of each feed that may still have a link.
+    Heads,
+}
+
+/// The batches that the receiver already had from another feed, or `None` if it does not know the stream.
+pub(super) type ChunkReply = Option<Vec<BatchId>>;
+
+/// Precedes the frames of a batch.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Header {
+    /// `None` for a heartbeat, which has no frames.
+    pub(super) id: Option<BatchId>,
+    pub(super) place: Place,
+    /// The indexes of the broadcasts to history rooms, in rising order.
+    pub(super) stored: Vec<usize>,
+}
+
+impl Request {
+    pub(super) fn encode(&self, bytes: &[u8]) -> Bytes {
+        request::Request::Facts { kind: KIND, said: &encode(self, bytes) }.encode()
+    }
+}
+
+pub(super) fn json(value: &impl Serialize) -> Bytes {
+    // Serializing numbers cannot fail.
+    serde_json::to_vec(value).unwrap_or_default().into()
+}
+
+pub(super) fn encode(head: &impl Serialize, bytes: &[u8]) -> Bytes {
+    let head = json(head);
+    let mut out = Vec::with_capacity(LENGTHS_BYTES + head.len() + bytes.len());
+    for part in [&head, bytes] {
+        out.put_u32(u32::try_from(part.len()).unwrap_or(u32::MAX));
+    }
+    out.put_slice(&head);
+    out.put_slice(bytes);
+    out.into()
+}
+
+/// Removes the first item from `buffer`. Returns `None` while it is incomplete.
+pub(super) fn decode<T: DeserializeOwned>(buffer: &mut BytesMut) -> Option<(serde_json::Result<T>, Bytes)> {
+    let mut rest = &buffer[..];
+    let (head, bytes) = (rest.try_get_u32().ok()? as usize, rest.try_get_u32().ok()? as usize);
+    if rest.len() < head.saturating_add(bytes) {
+        return None;
+    }
+    buffer.advance(LENGTHS_BYTES);
+    Some((serde_json::from_slice(&buffer.split_to(head)), buffer.split_to(bytes).freeze()))
+}
+
+/// Sends a request to all other nodes, and returns the replies that are a `T`.
+pub(super) async fn query<T: DeserializeOwned>(node: &NodeState, request: Request) -> Vec<T> {
+    let (Some(mesh), body) = (&node.mesh, request.encode(&[])) else { return Vec::new() };
+    let requests = directory::peers(node).into_iter().map(|peer| mesh.request(peer.0, body.clone(), QUERY_TIMEOUT));
+    join_all(requests).await.into_iter().filter_map(|reply| serde_json::from_slice(&reply.ok()?).ok()).collect()
+}

@@ -1,0 +1,94 @@
+//! Applies the rules of [`Facts`](crate::worker::profile::Facts) to a node's links, and shares the facts with its peers.
+//!
+//! Invariant: a worker's profile takes effect before its next frame is handled.
+
+use std::sync::{Mutex, PoisonError};
+
+use crate::{
+    config::StoreKind,
+    metrics::WorkerLinkEnd,
+    shard::{context::Context, message::Message},
+    state::{
+        anti_entropy,
+        replicated_set::{self, ReplicatedSet},
+    },
+    worker::{
+        batch::WorkerMessage,
+        link::Link,
+        profile::{Fact, Profile},
+    },
+};
+
+/// A view for deciding which workers serve clients.
+pub(crate) struct Vetting<'a>(pub(crate) &'a Context);
+
+impl Vetting<'_> {
+    /// Reads the facts from the data directory.
+    pub(crate) fn load(&self) {
+        let store = &self.0.settings().config.store;
+        if store.kind == StoreKind::Sled {
+            self.merge(replicated_set::read(&store.dir, Self::KIND));
+        }
+    }
+
+    /// Accepts the profile of the worker `id`, or fails with a message for it. [`Vetting::review`] must follow.
+    pub(super) fn accept(&self, id: &str, profile: &Profile) -> Result<(), String> {
+        let (facts, path) = (self.0.workers.facts(), &self.0.settings().config.socketio.path.clone());
+        facts.check_path(profile, &self.profiles(|link| link.hello().id != id), path)?;
+        if facts.learn(profile, path) {
+            anti_entropy::persist(self.0, self);
+        }
+        Ok(())
+    }
+
+    /// Decides about every link again, and makes the shards move the connections that are at the wrong worker.
+    pub(super) fn review(&self) {
+        // The mesh thread reviews too, and an older decision must not overwrite a newer one.
+        static REVIEWING: Mutex<()> = Mutex::new(());
+        let _reviewing = REVIEWING.lock().unwrap_or_else(PoisonError::into_inner);
+        let (facts, path) = (self.0.workers.facts(), &self.0.settings().config.socketio.path.clone());
+        let (links, mut leading) = (self.0.workers.links(), self.profiles(|_| true));
+        leading.retain(|profile| facts.has_path(profile, path));
+        let beside_unknown = links.iter().any(|link| link.is_open() && link.profile().is_none());
+        for link in &links {
+            let Some(profile) = link.profile() else { continue };
+            let checked = facts.check_path(&profile, &leading, path);
+            link.set_serving(checked.is_ok() && facts.serves(&profile, beside_unknown));
+            if let Err(why) = checked {
+                link.end(WorkerLinkEnd::Refused, why);
+            }
+        }
+        self.0.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Reviewed)));
+    }
+
+    fn profiles(&self, keep: impl Fn(&Link) -> bool) -> Vec<Profile> {
+        self.0
+            .workers
+            .links()
+            .iter()
+            .filter(|link| link.is_open() && keep(link))
+            .filter_map(|it| it.profile())
+            .collect()
+    }
+}
+
+impl ReplicatedSet for Vetting<'_> {
+    type Entry = Fact;
+
+    const KIND: &'static str = "application";
+
+    fn merge(&self, facts: Vec<Fact>) -> bool {
+        if self.0.workers.facts().extend(facts) {
+            self.review();
+        }
+        true
+    }
+
+    fn all(&self) -> Vec<Fact> {
+        self.0.workers.facts().all()
+    }
+
+    fn is_enabled(&self) -> bool {
+        self.0.settings().extra.workers.enabled
+    }
+}

@@ -1,0 +1,103 @@
+//! The requests that a backup and a restore send to a running cluster. They are repeated while it fails over, sorts or
+//! applies backpressure.
+
+use std::{thread, time::Duration};
+
+use mesh::wire::message::Frame;
+
+use super::progress::Progress;
+use crate::{
+    api::backup::{EncodedFrame, RestoreAnswer, RestoreRequest, ScanAnswer, ScanRequest, SlotsAnswer},
+    cli::admin_client::{self, AdminArgs, AdminError, RepeatedCall},
+    util::clock,
+};
+
+/// How long one request is repeated.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// A cluster, reached through the admin port of one node.
+pub(super) struct Cluster<'a> {
+    node: &'a AdminArgs,
+    scan: RepeatedCall,
+    restore: RepeatedCall,
+}
+
+impl<'a> Cluster<'a> {
+    /// Fails at once if the node cannot be reached or does not support backups.
+    pub(super) fn connect(node: &'a AdminArgs) -> anyhow::Result<Cluster<'a>> {
+        match admin_client::get::<SlotsAnswer>(node, "/api/history/slots") {
+            Ok(_) | Err(AdminError::Refused { status: 503, .. }) => {}
+            Err(AdminError::Refused { status: 404, .. }) => {
+                anyhow::bail!("{} is no admin port, or runs an earlier version: upgrade all nodes first", node.admin)
+            }
+            Err(error) => return Err(error.into()),
+        }
+        let call = |path| RepeatedCall::new(node, path);
+        Ok(Cluster { node, scan: call("/api/history/scan")?, restore: call("/api/history/restore")? })
+    }
+
+    pub(super) fn slots(&self) -> Result<SlotsAnswer, AdminError> {
+        retry(|| admin_client::get(self.node, "/api/history/slots"))
+    }
+
+    /// Visits the messages of a slot, each with the size of its room. Returns `false` if they moved meanwhile, so that
+    /// the caller must begin again.
+    pub(super) fn scan(
+        &self,
+        slot: u16,
+        headers_only: bool,
+        mut visit: impl FnMut(Frame, u32) -> anyhow::Result<()>,
+    ) -> anyhow::Result<bool> {
+        let mut next = Some(ScanRequest { slot, headers_only, ..ScanRequest::default() });
+        while let Some(request) = next {
+            let page: ScanAnswer = retry(|| self.scan.post(&request))?;
+            if page.moved {
+                return Ok(false);
+            }
+            for (EncodedFrame(bytes), size) in page.frames {
+                visit(Frame::decode(bytes)?, size)?;
+            }
+            next = page.next;
+        }
+        Ok(true)
+    }
+
+    /// Sends messages of one slot until all are handled, and returns how many were added.
+    pub(super) fn restore(&self, frames: Vec<EncodedFrame>) -> Result<usize, AdminError> {
+        let (mut request, mut added) = (RestoreRequest { frames }, 0);
+        while !request.frames.is_empty() {
+            let answer: RestoreAnswer = retry(|| self.restore.post(&request))?;
+            request.frames.drain(..answer.handled.min(request.frames.len()));
+            added += answer.added;
+        }
+        Ok(added)
+    }
+
+    /// Starts the slot's sort, and fails until that has ended.
+    pub(super) fn sort(&self, slot: u16) -> Result<(), AdminError> {
+        self.scan.post::<ScanAnswer>(&ScanRequest { slot, after: u64::MAX, ..ScanRequest::default() }).map(drop)
+    }
+
+    pub(super) fn wait_until_sorted(&self, slot: u16) -> Result<(), AdminError> {
+        retry(|| self.sort(slot))
+    }
+}
+
+fn retry<T>(request: impl Fn() -> Result<T, AdminError>) -> Result<T, AdminError> {
+    let (deadline, mut pause, mut progress) = (clock::now() + RETRY_TIMEOUT, PAUSE_MIN, Progress::new());
+    loop {
+        match request() {
+            // 409 also results from a node that is starting, and has not reported its version.
+            Err(
+                error @ (AdminError::Refused { status: 409 | 503 | 504, .. }
+                | AdminError::Unreachable(_)
+                | AdminError::Malformed),
+            ) if clock::now() < deadline => progress.report(format_args!("waiting for the cluster: {error}")),
+            result => return result,
+        }
+        thread::sleep(pause);
+        pause = PAUSE_MAX.min(pause * 2);
+    }
+}

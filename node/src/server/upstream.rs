@@ -1,0 +1,143 @@
+//! `server.upstream`: forwards the requests that the node does not serve to the application.
+//!
+//! `headers` rewrites both heads, `upload` streams the request's body, and `tunnel` relays a WebSocket.
+//!
+//! Invariants:
+//! - Bodies are streamed with backpressure. One that breaks off never looks complete to its receiver.
+//! - A connection becomes a tunnel only if the client has requested a WebSocket and the application has accepted it.
+//! - A response has no time limit, because it may be a long poll or an event stream. It ends when its client leaves.
+
+mod headers;
+mod tunnel;
+mod upload;
+
+use std::{
+    io,
+    os::fd::{AsFd, AsRawFd},
+};
+
+use http::{Method, Request, Response, StatusCode, Version};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use prometheus_client::metrics::gauge::Gauge;
+
+pub(super) use self::tunnel::Tunnel;
+use self::upload::Upload;
+use super::{
+    remote_addr::RemoteAddr,
+    reserve::{Reserve, Verdict},
+    websocket::is_upgrade,
+};
+use crate::{
+    metrics::UpstreamResult,
+    state::{NodeState, admission::AdmissionError},
+    util::{
+        http_client::streaming::{Origin, Stream, StreamingClient},
+        log_limit::warn_limited,
+        pressure::Level,
+    },
+};
+
+/// The status and the text for a client that gets no response from the application.
+type Failure = (StatusCode, &'static str);
+
+/// One shard's connections to the application.
+pub(super) struct Upstream {
+    client: StreamingClient,
+    reserve: Reserve,
+}
+
+impl Upstream {
+    pub(super) fn new(origin: &Origin, reserve: Reserve) -> Upstream {
+        Upstream { client: StreamingClient::new(origin), reserve }
+    }
+
+    /// Returns the application's response. After a 101, the caller must run the tunnel.
+    pub(super) async fn forward(
+        &self,
+        node: &NodeState,
+        remote: RemoteAddr,
+        mut request: Request<Incoming>,
+    ) -> Result<(Response<Stream>, Option<Tunnel>), Failure> {
+        let (settings, metrics) = (node.settings().clone(), &node.metrics);
+        let refused = |failure: Failure| {
+            metrics.upstream_requests.of(UpstreamResult::Refused).inc();
+            warn_limited!(reason = failure.1.trim_end(), "refused a request for server.upstream");
+            failure
+        };
+        let failed = |error: &dyn std::fmt::Display| {
+            metrics.upstream_requests.of(UpstreamResult::Failed).inc();
+            warn_limited!(%error, "a request to server.upstream failed; is the application running?");
+            (StatusCode::BAD_GATEWAY, "the application (server.upstream) did not respond\n")
+        };
+        self.admit(node, &request).map_err(refused)?;
+        let open = Open::count(&metrics.upstream_open_requests);
+        let is_websocket =
+            request.method() == Method::GET && request.version() == Version::HTTP_11 && is_upgrade(request.headers());
+        let upgrade = is_websocket.then(|| hyper::upgrade::on(&mut request));
+        let (mut head, body) = request.into_parts();
+        headers::rewrite_request(&mut head.headers, remote, &settings.config.server.trusted_proxies, is_websocket);
+        head.version = Version::HTTP_11;
+        let (upload, mut upload_failure) = Upload::new(body, settings.config.limits.body_timeout);
+        let sent = self.client.send(Request::from_parts(head, upload.boxed_unsync())).await;
+        let mut response = sent.map_err(|error| upload_failure.try_recv().map_or_else(|_| failed(&error), refused))?;
+        let tunnel = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let client = upgrade.ok_or_else(|| failed(&"it replied 101 to a request for no upgrade"))?;
+            Some(Tunnel::new(client, hyper::upgrade::on(&mut response), Open::count(&metrics.upstream_websockets)))
+        } else {
+            None
+        };
+        metrics.upstream_requests.of(UpstreamResult::Answered).inc();
+        headers::replace_hop_by_hop(response.headers_mut(), tunnel.is_some());
+        *response.version_mut() = Version::HTTP_11;
+        let broken = move |error| {
+            // The body owns the guard, so the request counts as open until its end.
+            let _ = &open;
+            warn_limited!(%error, "a response of server.upstream broke off");
+            io::Error::other(error)
+        };
+        Ok((response.map(|body| body.map_err(broken).boxed_unsync()), tunnel))
+    }
+
+    fn admit(&self, node: &NodeState, request: &Request<Incoming>) -> Result<(), Failure> {
+        if request.method() == Method::CONNECT || !request.uri().path().starts_with('/') {
+            return Err((StatusCode::BAD_REQUEST, "only requests for a path are forwarded\n"));
+        }
+        if headers::is_looping(request.headers()) {
+            return Err((StatusCode::LOOP_DETECTED, "server.upstream leads back to a node\n"));
+        }
+        let open = node.metrics.upstream_open_requests.get() + node.metrics.upstream_websockets.get();
+        let shortage = if open.unsigned_abs() >= node.settings().config.limits.connections as u64 {
+            AdmissionError::Full
+        } else if node.pressure.level() >= Level::Newcomers {
+            AdmissionError::Memory
+        } else if !self.has_free_descriptor() {
+            AdmissionError::Descriptors
+        } else {
+            return Ok(());
+        };
+        Err((StatusCode::SERVICE_UNAVAILABLE, shortage.response().1))
+    }
+
+    /// Whether a new connection would leave the node's reserve alone. A duplicate shows the lowest free descriptor.
+    fn has_free_descriptor(&self) -> bool {
+        let lowest = io::stderr().as_fd().try_clone_to_owned();
+        lowest.is_ok_and(|lowest| self.reserve.verdict(lowest.as_raw_fd().unsigned_abs().into()) == Verdict::Serve)
+    }
+}
+
+/// Holds one unit of a gauge until it is dropped.
+struct Open(Gauge);
+
+impl Open {
+    fn count(gauge: &Gauge) -> Open {
+        gauge.inc();
+        Open(gauge.clone())
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}

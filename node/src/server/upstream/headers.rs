@@ -1,0 +1,78 @@
+//! The headers that change between a client and the upstream (RFC 9110, 7.6).
+//!
+//! Invariant: `X-Forwarded-For`, `-Proto` and `-Host` each have one value, which the node has determined. The
+//! application therefore trusts exactly one proxy, however many there are.
+
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+
+use crate::{
+    config::Networks,
+    server::{
+        remote_addr::{ClientInfo, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, RemoteAddr},
+        websocket::items,
+    },
+};
+
+/// The headers that apply to one connection only.
+const HOP_BY_HOP: [&str; 7] =
+    ["connection", "keep-alive", "proxy-connection", "proxy-authorization", "te", "transfer-encoding", "upgrade"];
+/// Lists the nodes that a request has passed (RFC 8586). `Via` would make some servers turn compression off.
+const LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+const OWN_NAME: &str = "starling";
+/// An application may itself pass a request on to another cluster, so one earlier node does not prove a loop.
+const HOPS_MAX: usize = 4;
+
+/// Whether the request has passed so many nodes that it must be circling.
+pub(super) fn is_looping(headers: &HeaderMap) -> bool {
+    items(headers, LOOP).filter(|name| *name == OWN_NAME).count() >= HOPS_MAX
+}
+
+/// Turns a client's headers into those for the application. `Host` stays.
+pub(super) fn rewrite_request(headers: &mut HeaderMap, remote: RemoteAddr, trusted: &Networks, is_websocket: bool) {
+    let (client, is_chunked) =
+        (ClientInfo::of(remote, headers, trusted), headers.contains_key(header::TRANSFER_ENCODING));
+    replace_hop_by_hop(headers, is_websocket);
+    if is_chunked {
+        // Without the header, hyper would omit the body of a GET.
+        headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    // The node sends 100 Continue itself.
+    headers.remove(header::EXPECT);
+    let is_proxy = trusted.contains(remote.address);
+    let forged: Vec<_> = headers.keys().filter(|name| is_forged(name.as_str(), is_proxy)).cloned().collect();
+    for name in forged {
+        headers.remove(name);
+    }
+    let (address, scheme) = (client.address.to_string(), if client.is_secure() { "https" } else { "http" });
+    for (name, value) in
+        [(FORWARDED_FOR, Some(&*address)), (FORWARDED_PROTO, Some(scheme)), (FORWARDED_HOST, client.host())]
+    {
+        match value.and_then(|value| HeaderValue::from_str(value).ok()) {
+            Some(value) => headers.insert(name, value),
+            None => headers.remove(name),
+        };
+    }
+    headers.append(LOOP, HeaderValue::from_static(OWN_NAME));
+}
+
+/// Whether a client has sent a header that only a proxy may set. WSGI does not distinguish `_` from `-`.
+fn is_forged(name: &str, is_from_proxy: bool) -> bool {
+    let is_reserved = |name: &str| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip");
+    if name.contains('_') { is_reserved(&name.replace('_', "-")) } else { !is_from_proxy && is_reserved(name) }
+}
+
+/// Removes the headers of the previous connection, and adds those that a WebSocket handshake needs on the next.
+pub(super) fn replace_hop_by_hop(headers: &mut HeaderMap, is_websocket: bool) {
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    let listed = items(headers, header::CONNECTION).filter(|name| !name.eq_ignore_ascii_case("host"));
+    let listed: Vec<String> = listed.map(str::to_owned).collect();
+    for name in listed.iter().map(String::as_str).chain(HOP_BY_HOP) {
+        headers.remove(name);
+    }
+    if is_websocket {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    }
+}

@@ -1,0 +1,142 @@
+//! Operations on the cluster's stored history, for tasks on any thread: scans, restores, deletions and edits.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use mesh::{
+    room::RoomKey,
+    slot::{History, Position, Scan},
+    wire::message::{Frame, Refusal},
+};
+use tokio::{sync::mpsc, time::sleep};
+
+use super::{
+    context::Context,
+    message::{AdminMessage, Message, StoredReply, StoredRequest},
+};
+use crate::{
+    state::refusal::{Code, Refused},
+    util::{clock, envelope, pressure::Level},
+};
+
+/// How long a node that has just linked gets to report what its version supports.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an edit waits for a failover, a sort or other edits of its message.
+const EDIT_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(20);
+
+/// A view of a node for these operations.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredHistory<'a>(&'a Context);
+
+impl<'a> StoredHistory<'a> {
+    pub(crate) fn of(context: &'a Context) -> StoredHistory<'a> {
+        StoredHistory(context)
+    }
+
+    /// The slots that may have history.
+    pub(crate) async fn slots(self) -> Result<BTreeSet<u16>, Refused> {
+        let mut all = BTreeSet::new();
+        // The first slots belong to one shard each.
+        for slot in (0..mesh::SLOTS).take(self.0.shards.len()) {
+            if let (StoredReply::Slots(slots), _) = self.call(slot, StoredRequest::ListSlots).await? {
+                all.extend(slots);
+            }
+        }
+        Ok(all)
+    }
+
+    pub(crate) async fn scan(self, slot: u16, scan: Scan) -> Result<History, Refused> {
+        let (reply, _) = self.call(slot, StoredRequest::Scan(slot, scan)).await?;
+        if let StoredReply::Page(page) = reply { Ok(page) } else { Err(Refusal::Internal.into()) }
+    }
+
+    /// Appends frames from a backup to their slot. Returns how many of the first ones are committed: at least one.
+    pub(crate) async fn restore(self, slot: u16, frames: Vec<Frame>) -> Result<usize, Refused> {
+        Ok(self.call(slot, StoredRequest::Restore(frames)).await?.1)
+    }
+
+    /// Appends the record of a deletion. Returns `false` if the version of a linked node would not apply it.
+    pub(crate) async fn try_delete(self, room: &RoomKey) -> Result<bool, Refused> {
+        Ok(self.send(room.slot(), StoredRequest::Delete(room.clone())).await?.is_some())
+    }
+
+    /// Gives the message at a position the payload `content`, or removes it. Returns `false` if there is no such
+    /// message. Removing it again succeeds, so that a caller can repeat a request that timed out.
+    pub(crate) async fn edit(self, room: &RoomKey, at: (&str, u64), content: Option<Bytes>) -> Result<bool, Refused> {
+        self.0.names.room(room.room()).map_err(Refused::bad_request)?;
+        let deadline = clock::now() + EDIT_TIMEOUT;
+        loop {
+            match self.try_edit(room, at, content.clone()).await {
+                Err(why) if why.code == Code::Overloaded && clock::now() < deadline => sleep(RETRY).await,
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_edit(
+        self,
+        room: &RoomKey,
+        (epoch, offset): (&str, u64),
+        content: Option<Bytes>,
+    ) -> Result<bool, Refused> {
+        let History { lineage, head, mut frames, gap, .. } = self.scan(room.slot(), Scan::message(offset)).await?;
+        if gap {
+            return Err(Refusal::BUSY.into());
+        }
+        let epoch = envelope::lineage(epoch).map(|epoch| epoch ^ self.0.tombstones.epoch_mask(room));
+        // A message from an earlier epoch also has its offset in the present one.
+        frames.retain(|frame| {
+            frame.room == *room && frame.n == offset && [Some(lineage), Some(frame.lineage)].contains(&epoch)
+        });
+        let Some(message) = frames.pop().filter(|frame| !frame.is_deletion()) else { return Ok(false) };
+        if message.is_removed() {
+            return Ok(content.is_none());
+        }
+        self.call(room.slot(), StoredRequest::Edit { message, read_at: Position { lineage, n: head }, content })
+            .await?;
+        Ok(true)
+    }
+
+    /// Like [`StoredHistory::send`], for an operation that has no substitute in earlier versions.
+    async fn call(self, slot: u16, request: StoredRequest) -> Result<(StoredReply, usize), Refused> {
+        if self.0.shards[usize::from(self.0.shard_of_slot(slot))].is_full()
+            || self.0.pressure.level() >= Level::Publishes
+        {
+            return Err(Refusal::BUSY.into());
+        }
+        let deadline = clock::now() + VERSION_TIMEOUT;
+        loop {
+            match self.send(slot, request.clone()).await? {
+                Some(replies) => return Ok(replies),
+                None if clock::now() < deadline => sleep(RETRY).await,
+                None => {
+                    return Err(Refused::own(
+                        "conflict",
+                        "a member of the cluster runs an earlier version, or has not reported its version: upgrade all nodes first",
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Sends a request to the shard of a slot. Returns its last successful reply and the number of those, or `None` if
+    /// the request is not supported.
+    async fn send(self, slot: u16, request: StoredRequest) -> Result<Option<(StoredReply, usize)>, Refusal> {
+        let expected = if let StoredRequest::Restore(frames) = &request { frames.len().max(1) } else { 1 };
+        let (replies, mut receiver) = mpsc::channel(expected);
+        self.0.shards[usize::from(self.0.shard_of_slot(slot))]
+            .send(Message::Admin(AdminMessage::Stored { request, replies }));
+        let (mut last, mut count, mut refusal) = (None, 0, None);
+        while let Some(reply) = receiver.recv().await {
+            match reply {
+                StoredReply::Unsupported => return Ok(None),
+                StoredReply::Refused(why) => refusal = refusal.or(Some(why)),
+                StoredReply::Slots(_) | StoredReply::Page(_) | StoredReply::Committed => {
+                    (last, count) = (Some(reply), count + 1);
+                }
+            }
+        }
+        last.map(|last| Some((last, count))).ok_or(refusal.unwrap_or(Refusal::Timeout))
+    }
+}

@@ -1,0 +1,48 @@
+//! The worker for a routing key, by rendezvous hashing.
+//!
+//! Invariant: the result depends only on the key and on the workers' ids. So all nodes agree, and a worker that comes or
+//! goes moves only its own keys.
+
+use std::{num::NonZeroU64, sync::Arc};
+
+use http::{Request, header};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::link::Link;
+use crate::config::route_by::RouteBy;
+
+/// The hash of the value that `workers.route_by` names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RouteKey(NonZeroU64);
+
+impl RouteKey {
+    pub(crate) fn of(value: &[u8]) -> RouteKey {
+        RouteKey(NonZeroU64::new(xxh3_64(value)).unwrap_or(NonZeroU64::MIN))
+    }
+
+    /// Returns `None` if the handshake has no such value.
+    pub(crate) fn of_request<B>(by: &RouteBy, request: &Request<B>) -> Option<RouteKey> {
+        match by {
+            RouteBy::Query(name) => {
+                let pairs: Vec<(String, String)> = serde_urlencoded::from_str(request.uri().query()?).ok()?;
+                pairs.iter().find(|(key, _)| key == name).map(|(_, value)| RouteKey::of(value.as_bytes()))
+            }
+            RouteBy::Cookie(name) => {
+                let lines = request.headers().get_all(header::COOKIE).iter();
+                let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+                pairs
+                    .find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+                    .map(RouteKey::of)
+            }
+            RouteBy::Header(name) => request.headers().get(name).map(|value| RouteKey::of(value.as_bytes())),
+            RouteBy::Namespace => None,
+        }
+    }
+
+    /// The key's worker, or `None` if at most standbys are left. A silent worker keeps its keys, because it has their
+    /// state, and the nodes may not agree that it is silent.
+    pub(crate) fn worker<'a>(self, links: impl Iterator<Item = &'a Arc<Link>>) -> Option<&'a Arc<Link>> {
+        let eligible = links.filter(|it| it.is_open() && it.is_serving() && !it.is_starting() && !it.hello().standby);
+        eligible.max_by_key(|link| xxh3_64_with_seed(link.hello().id.as_bytes(), self.0.get()))
+    }
+}

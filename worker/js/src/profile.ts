@@ -1,0 +1,87 @@
+// Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path.
+
+import type { Namespace, Server } from "socket.io";
+import type { Engine } from "./engine/engine.js";
+import { type Report, StarlingError } from "./errors.js";
+import { namespaceInternals, serverInternals } from "./internals.js";
+import type { Cluster } from "./link/cluster.js";
+import type { Link } from "./link/link.js";
+import { frames, type Profile } from "./wire/outbound.js";
+
+const DEFAULT_PATH = "/socket.io";
+/** Not every way to add middleware can be observed, so the server is inspected this often. */
+const INSPECT_MS = 250;
+/** An application may add its handlers a little after it has linked. */
+const WARN_INSPECTIONS = 4;
+const NO_CLIENTS =
+  "this server gets no clients, because it has no middleware or handlers, unlike the cluster's application. " +
+  "Use the Emitter of starling-worker/emitter for a job, or set serveClients";
+
+export class Profiler {
+  readonly #io: Server;
+  readonly #engine: Engine;
+  readonly #cluster: Cluster;
+  readonly #clients: boolean | undefined;
+  readonly #report: Report;
+  readonly #sent = new WeakMap<Link, string>();
+  #handlers = false;
+  #inspectionsAsJob = 0;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(io: Server, engine: Engine, cluster: Cluster, clients: boolean | undefined, report: Report) {
+    this.#io = io;
+    this.#engine = engine;
+    this.#cluster = cluster;
+    this.#clients = clients;
+    this.#report = report;
+  }
+
+  get profile(): Profile {
+    const path = this.#engine.opts.path ?? this.#io.path();
+    return {
+      handlers: (this.#handlers ||= hasHandlers(this.#io, this.#engine)),
+      // Until the start, `io.attach` may still replace the default.
+      path: path !== DEFAULT_PATH || this.#timer || this.#io.httpServer ? path : undefined,
+      clients: this.#clients,
+      guarded: this.#cluster.guarded,
+    };
+  }
+
+  /** Sends the profile now, and whenever it changes. */
+  start(): void {
+    this.#timer = setInterval(() => this.#inspect(), INSPECT_MS).unref();
+    this.send();
+  }
+
+  stop(): void {
+    clearInterval(this.#timer);
+  }
+
+  send(): void {
+    const { profile } = this;
+    const text = JSON.stringify(profile);
+    for (const link of this.#cluster.links) {
+      if (link.revised && this.#sent.get(link) !== text) link.send(frames.profile(profile));
+      this.#sent.set(link, text);
+    }
+  }
+
+  #inspect(): void {
+    this.send();
+    const isJob = !this.#handlers && this.#clients === undefined && this.#cluster.guarded;
+    if (isJob && ++this.#inspectionsAsJob === WARN_INSPECTIONS)
+      this.#report(new StarlingError("no_clients", NO_CLIENTS));
+  }
+}
+
+function hasHandlers(io: Server, engine: Engine): boolean {
+  const { _nsps, parentNsps } = serverInternals(io);
+  const isServed = (namespace: Namespace) =>
+    namespaceInternals(namespace)._fns.length > 0 ||
+    ["connect", "connection", "new_namespace"].some((event) => namespace.listenerCount(event) > 0);
+  return (
+    engine.middlewares.length > 0 ||
+    Boolean(engine.opts.allowRequest) ||
+    [..._nsps.values(), ...parentNsps.values()].some(isServed)
+  );
+}

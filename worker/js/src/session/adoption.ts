@@ -1,0 +1,52 @@
+// Hands the sessions that the workers hold over to the cluster, once every node and worker has been upgraded.
+
+import type { Socket } from "socket.io";
+import { admittedConnection } from "../engine/connection.js";
+import { socketInternals } from "../internals.js";
+import type { Cluster } from "../link/cluster.js";
+import type { Recovery } from "../recovery/recovery.js";
+import { frames } from "../wire/outbound.js";
+
+/** Each adoption makes a node write a record, so they are paced. */
+const STEP_MS = 50;
+const STEP_SOCKETS = 100;
+
+export class Adoption {
+  readonly #cluster: Cluster;
+  readonly #recovery: Recovery;
+  readonly #adopted: (socket: Socket) => void;
+  readonly #waiting = new Set<Socket>();
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(cluster: Cluster, recovery: Recovery, adopted: (socket: Socket) => void) {
+    this.#cluster = cluster;
+    this.#recovery = recovery;
+    this.#adopted = adopted;
+  }
+
+  add(socket: Socket): void {
+    this.#waiting.add(socket);
+    this.#timer ??= setInterval(() => this.#step(), STEP_MS).unref();
+  }
+
+  remove(socket: Socket): void {
+    if (!this.#waiting.delete(socket) || this.#waiting.size > 0) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
+  }
+
+  #step(): void {
+    let left = this.#cluster.revised ? STEP_SOCKETS : 0;
+    for (const socket of this.#waiting) {
+      if (left === 0) return;
+      const [connection, { pid }] = [admittedConnection(socket), socketInternals(socket)];
+      if (!connection || !pid || this.#recovery.awaitsReplay(connection)) continue;
+      connection.link.send(frames.adopt(connection.conn, socket.nsp.name, pid));
+      this.remove(socket);
+      this.#adopted(socket);
+      if (connection.sockets.every((other) => other.connected && !this.#waiting.has(other)))
+        this.#recovery.untrack(socket);
+      left--;
+    }
+  }
+}

@@ -1,0 +1,60 @@
+// Whole applications behind `starling dev --workers --upstream`, in Chromium. Needs CHROMIUM and WORKER_PYTHON.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { createRequire } from "node:module";
+import { after, before, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { startDev } from "../../../xtask/e2e/lib/dev.mjs";
+import { freePort } from "../../../xtask/e2e/lib/ports.mjs";
+import { fetchRaw } from "../../../xtask/e2e/lib/raw.mjs";
+import { until } from "../../../xtask/e2e/lib/wait.mjs";
+
+const path = (relative) => fileURLToPath(new URL(relative, import.meta.url));
+const { chromium } = createRequire(path("../../../xtask/e2e/"))("playwright-core");
+const SITES = {
+  Express: [process.execPath, path("sites/express_site.mjs")],
+  Flask: [process.env.WORKER_PYTHON, "-B", path("sites/flask_site.py")],
+};
+
+let browser;
+before(async () => {
+  browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--no-sandbox"] });
+});
+after(() => browser?.close());
+
+const shows = (page, text) => page.waitForSelector(`output:text-is("${text}")`);
+
+async function signIn(url, user) {
+  const page = await browser.newPage();
+  await page.goto(url);
+  await shows(page, "sign in first");
+  await page.fill("input", user);
+  await page.click("button");
+  await shows(page, `Hello, ${user}`);
+  return page;
+}
+
+for (const [name, [program, ...script]] of Object.entries(SITES)) {
+  test(`${name}: a page signs in, and its socket has the session`, async (t) => {
+    const port = await freePort();
+    const dev = await startDev(1, ["--workers", "--upstream", `http://localhost:${port}`]);
+    t.after(() => dev.stop());
+    const env = { ...process.env, PYTHONPATH: path("../../python/src") };
+    const site = spawn(program, [...script, port, `http://127.0.0.1:${dev.port + 1}`], { env });
+    t.after(() => site.kill("SIGKILL"));
+    let errors = "";
+    site.stderr.on("data", (text) => (errors += text));
+    const [, url] = dev.output.match(/open +(\S+)/);
+    await until(async () => (await fetchRaw(url)).status === 200, 60_000, () => `the page\n${errors}`);
+
+    const ann = await signIn(url, "Ann");
+    const bob = await signIn(url, "Bob");
+    await shows(ann, "Bob has signed in");
+    await ann.waitForFunction('socket.io.engine.transport.name === "websocket"');
+    assert.equal(await ann.evaluate('socket.emitWithAck("whoami")'), "Ann");
+    assert.equal(bob.url(), url);
+    assert.doesNotMatch(errors, /starling/i);
+    await Promise.all([ann.close(), bob.close()]);
+  });
+}

@@ -1,0 +1,40 @@
+"""Keeps a forked child away from its parent's links.
+
+A child's copy of a socket would keep the link open after the parent has crashed. Greenlets also survive `fork`, and
+would read the parent's input.
+"""
+
+import contextlib
+import os
+import socket
+from collections.abc import Iterator
+from typing import Protocol
+
+
+class _Socket(Protocol):
+    def fileno(self) -> int: ...
+
+
+_sockets: set[_Socket] = set()
+
+
+@contextlib.contextmanager
+def private(stream: _Socket) -> Iterator[None]:
+    """In a child, replaces the socket with one that never has input."""
+    _sockets.add(stream)
+    try:
+        yield
+    finally:
+        _sockets.discard(stream)
+
+
+def _detach() -> None:
+    while _sockets:
+        stream = _sockets.pop()
+        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as idle:
+            idle.setblocking(False)
+            os.dup2(idle.fileno(), stream.fileno(), inheritable=False)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_detach)

@@ -1,0 +1,67 @@
+"""Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path."""
+
+import gc
+import time
+from collections.abc import Iterable
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import socketio
+
+from . import _outgoing
+from ._application import Application
+from ._link import Link
+from ._notices import Notices
+from ._wire import Json
+
+# An application may add handlers, and mount the server on a path, a little after it has linked.
+_SETUP_SECONDS = 1
+_NO_CLIENTS = (
+    "This server gets no clients, because it has no handlers, unlike the cluster's application. "
+    "Use starling_worker.Emitter for a job, or set serve_clients"
+)
+
+
+class Profiler:
+    def __init__(self, application: Application, clients: bool | None) -> None:
+        self._server = application.server
+        self._clients = clients
+        self._path = application.path or _mounted_path(self._server)
+        self._guarded = False
+        self._serving_since: float | None = None
+        self._is_set_up = False
+        self._sent: WeakKeyDictionary[Link, Json] = WeakKeyDictionary()
+        self._notices = Notices()
+
+    def profile(self) -> Json:
+        handlers = bool(self._server.handlers or self._server.namespace_handlers)
+        return {"handlers": handlers, "path": self._path, "clients": self._clients, "guarded": self._guarded}
+
+    def note_hello(self, link: Link, profile: Json) -> None:
+        self._sent[link] = profile
+
+    def note_cluster(self, cluster: Json) -> None:
+        self._guarded |= bool(cluster.get("guarded"))
+
+    def send_changes(self, links: Iterable[Link]) -> None:
+        """Called when the worker begins to serve, and at every later tick."""
+        self._serving_since = self._serving_since or time.monotonic()
+        if not self._is_set_up and time.monotonic() > self._serving_since + _SETUP_SECONDS:
+            self._is_set_up = True
+            self._path = self._path or _mounted_path(self._server)
+        profile = self.profile()
+        for link in links:
+            if self._sent.get(link) != profile:
+                self._sent[link] = profile
+                link.send_revised(_outgoing.profile(profile))
+        if self._is_set_up and self._guarded and self._clients is None and not profile["handlers"]:
+            self._notices.once(_NO_CLIENTS)
+
+
+def _mounted_path(server: Any) -> str | None:
+    """The path of the `ASGIApp` or `WSGIApp` that wraps the server. The server itself has no reference to that."""
+    kinds = (socketio.ASGIApp, socketio.WSGIApp)
+    # `isinstance` would make lazy proxies load their targets.
+    mounts = [vars(item) for item in gc.get_objects() if issubclass(type(item), kinds)]
+    paths = [mount.get("engineio_path") for mount in mounts if any(value is server for value in mount.values())]
+    return min(filter(None, paths), default=None)

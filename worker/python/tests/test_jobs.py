@@ -1,0 +1,120 @@
+"""The emitter, and workers that fork, or emit and end."""
+
+import asyncio
+import os
+import subprocess
+import sys
+
+import pytest
+from harness import PACKAGE, TIMEOUT, WORKER_KEY, Worker, free_ports, op, running, until
+from starling_worker import Emitter, StarlingError
+
+
+@pytest.fixture(scope="module", autouse=True)
+def application(cluster):
+    with running(Worker("asyncio", "application", cluster.nodes[0].admin)):
+        yield
+
+
+async def test_emitter_has_the_methods_of_a_server_and_keeps_their_order(cluster, urls, clients):
+    ann, bob = await clients.connect(urls[1], namespaces=["/", "/other"]), await clients.connect(urls[2])
+    with Emitter(url=cluster.nodes[0].admin, key=WORKER_KEY + "\n") as emitter:
+        for room in (5, "chat:jobs"):
+            emitter.enter_room(ann.id, room)
+        emitter.emit("stored", (1, b"x"), to="chat:jobs")
+        emitter.emit("list", [1], room=[5, bob.id])
+        emitter.emit("other", namespace="/other")
+        emitter.leave_room(ann.id, 5)
+        emitter.close_room("chat:jobs")
+        for nobody in ([5, "chat:jobs"], [], "", 0):
+            emitter.emit("missed", to=nobody)
+        emitter.send("hello", skip_sid=ann.id)
+        emitter.emit("end")
+        assert await ann.received(3) == [("stored", 1, b"x"), ("list", [1]), ("end",)]
+        assert await bob.received(3) == [("list", [1]), ("message", "hello"), ("end",)]
+        assert ann.other_events == [("other",)]
+        (page,) = await ann.do(op("history", room="chat:jobs", last=5))
+        assert [stored["event"] for stored in page["events"]] == ["stored"]
+        emitter.disconnect(bob.id)
+        assert await until(lambda: bob.disconnects) == ["server disconnect"]
+
+
+def test_emitter_raises_the_cause_of_a_failure(cluster):
+    url = cluster.nodes[0].admin
+    with pytest.raises(StarlingError, match="HTTP 401: .*key"):
+        Emitter(url).emit("n")
+    with pytest.raises(StarlingError, match="refused"):
+        Emitter(f"http://127.0.0.1:{free_ports(1)[0]}", timeout=0.1).emit("n")
+    with Emitter(url, key=WORKER_KEY) as emitter:
+        with pytest.raises(StarlingError, match="max_payload"):
+            emitter.emit("n", bytes(9 << 20))
+        with pytest.raises(StarlingError, match="emit from a worker"):
+            emitter.emit("n", callback=print)
+        with pytest.raises(ValueError, match="not a socket id"):
+            emitter.disconnect("lobby")
+
+
+PRELUDE = """
+import asyncio, multiprocessing, os, socketio, sys, time
+from starling_worker import Emitter, use_starling
+node = {"url": sys.argv[1], "key": os.environ["WORKER_KEY"] + "\\n"}
+def send(sio, start, end):
+    for n in range(start, end):
+        sio.emit("n", n)
+def linked(mode):
+    sio = socketio.Server(async_mode=mode)
+    use_starling(sio, **node)
+    return sio
+def fork(work):
+    if (pid := os.fork()) == 0:
+        work()
+        os._exit(0)
+    os.waitpid(pid, 0)
+"""
+# The child lives for longer than a node takes to send its next ping to the parent.
+FORK = "fork(lambda: (send(sio, 0, 25), time.sleep(0.6))); send(sio, 25, 50)"
+SCRIPTS = {
+    "emitter": PRELUDE + "sio = Emitter(**node); sio.emit('n', to='nobody');" + FORK + "; os._exit(0)",
+    "threading": PRELUDE + "sio = linked('threading');" + FORK,
+    "gevent": "import gevent.monkey; gevent.monkey.patch_all()" + PRELUDE + "sio = linked('gevent');" + FORK,
+    "multiprocessing": PRELUDE
+    + "multiprocessing.get_context('fork').Process(target=lambda: send(linked('threading'), 0, 50)).start()",
+    "asyncio": PRELUDE
+    + """
+sio = socketio.AsyncServer()
+async def send(start, end):
+    for n in range(start, end):
+        await sio.emit("padding", "x" * 500_000, to="nobody")
+        await sio.emit("n", n)
+async def main():
+    await use_starling(sio, **node)
+    fork(lambda: asyncio.run(send(0, 2)))
+    await send(2, 50)
+asyncio.run(main())
+""",
+}
+
+
+@pytest.mark.parametrize("kind", SCRIPTS)
+async def test_a_script_that_forks_and_ends_loses_nothing(cluster, urls, clients, kind):
+    client = await clients.connect(urls[1])
+    command = [sys.executable, "-B", "-Wignore", "-c", SCRIPTS[kind], cluster.nodes[0].admin]
+    environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src"), "WORKER_KEY": WORKER_KEY}
+    ended = await asyncio.to_thread(
+        subprocess.run, command, env=environment, timeout=TIMEOUT, capture_output=True, text=True
+    )
+    assert ended.returncode == 0 and "Traceback" not in ended.stderr and "not be sent" not in ended.stderr, ended.stderr
+    assert await client.received(50) == [("n", n) for n in range(50)]
+
+
+async def test_emitter_goes_on_when_its_node_is_killed(cluster, urls, clients):
+    client, node = await clients.connect(urls[1]), cluster.nodes[2]
+    with Emitter(node.admin, key=WORKER_KEY) as emitter:
+        emitter.emit("n", 0)
+        node.kill()
+        try:
+            emitter.emit("n", 1)
+        finally:
+            node.start()
+            await cluster.ready()
+    assert await client.received(2) == [("n", 0), ("n", 1)]

@@ -1,0 +1,132 @@
+"""The public API of python-socketio's servers and managers, member by member.
+
+The calls must give the same results and events on a stock server with the Redis manager and on both kinds of worker.
+Every other member warns or raises with the remedy, or is listed with the reason.
+"""
+
+import asyncio
+import inspect
+from functools import partial
+
+import engineio
+import pytest
+import socketio
+from harness import TIMEOUT, WORKER_KEY, redis_server, served, until
+from starling_worker import StarlingError, use_starling
+
+
+def calls(sid, eio_sid):
+    """Each is the name of a member of the server, or of its manager, and the arguments."""
+    return [
+        ("enter_room", sid, "a"),
+        ("manager.enter_room", sid, "/", 5),
+        ("rooms", sid),
+        ("emit", "n", (1, b"x"), "a"),
+        ("manager.emit", "n", [2], "/", 5),
+        ("send", 3),
+        ("manager.get_participants", "/", ["a", 5]),
+        ("leave_room", sid, "a"),
+        ("manager.leave_room", sid, "/", 5),
+        ("emit", "left", None, ["a", 5]),
+        ("enter_room", sid, "b"),
+        ("enter_room", sid, "c"),
+        ("close_room", "b"),
+        ("manager.close_room", "c", "/"),
+        ("emit", "closed", None, ["b", "c"]),
+        ("save_session", sid, {"user": 1}),
+        ("get_session", sid),
+        ("transport", sid),
+        ("manager.get_namespaces",),
+        ("manager.get_rooms", sid, "/"),
+        ("manager.is_connected", sid, "/"),
+        ("manager.is_pre_connected", sid, "/"),
+        ("manager.is_pre_disconnected", sid, "/"),
+        ("manager.is_sid_room", "/", sid),
+        ("manager.can_disconnect", sid, "/"),
+        ("manager.eio_sid_from_sid", sid, "/"),
+        ("manager.sid_from_eio_sid", eio_sid, "/"),
+        ("call", "question", (1, 2), sid),
+        ("disconnect", "unknown"),
+        ("manager.disconnect", sid, "/"),
+        ("sleep", 0),
+        ("shutdown",),
+    ]
+
+
+WARNED_OPTIONS = {
+    "ping_interval": 1,
+    "ping_timeout": 1,
+    "max_http_buffer_size": 1,
+    "cookie": "io",
+    "allow_upgrades": False,
+}
+WITHOUT_CALL = {
+    "warns or raises": "instrument client_manager",
+    "refuses direct clients, as test_options shows": "attach handle_request",
+    "tested in other files": "on event register_namespace get_environ start_background_task serializer always_connect "
+    "async_handlers async_mode namespaces cors_allowed_origins",
+    "implemented by python-socketio above the parts that a worker replaces": "session reason reserved_events logger "
+    "json is_asyncio_based allow_binary_packets max_binary_attachment_count kwargs manager.name",
+    "applied to the handshake": "transports cors_trust_forwarded_headers",
+    "tunes the replaced transport": "http_compression compression_threshold cors_credentials monitor_clients",
+    "called by the server in the calls above": "manager.connect manager.pre_connect manager.pre_disconnect "
+    "manager.initialize manager.set_server manager.trigger_callback manager.basic_enter_room manager.basic_leave_room "
+    "manager.basic_close_room manager.basic_disconnect",
+}
+
+
+def test_every_public_member_is_accounted_for():
+    members = {*dir(socketio.Server), *dir(socketio.AsyncServer)}
+    members |= {f"manager.{name}" for kind in (socketio.RedisManager, socketio.AsyncRedisManager) for name in dir(kind)}
+    members |= {name for kind in (socketio.Server, engineio.Server) for name in inspect.signature(kind).parameters}
+    known = {*(name for name, *_ in calls("", "")), *WARNED_OPTIONS, *" ".join(WITHOUT_CALL.values()).split()}
+    assert {name for name in members if not name.rpartition(".")[2].startswith("_")} == known
+
+
+async def run(function, *args, **options):
+    """Calls a blocking function or a coroutine function."""
+    result = await asyncio.to_thread(function, *args, **options)
+    return await asyncio.wait_for(result, TIMEOUT) if inspect.iscoroutine(result) else result
+
+
+async def observe(sio, client):
+    sid, results = client.id, []
+    await until(lambda: sio.manager.is_connected(sid, "/"))
+    eio_sid = sio.manager.eio_sid_from_sid(sid, "/")
+    for name, *args in calls(sid, eio_sid):
+        owner, _, member = name.rpartition(".")
+        result = await run(getattr(sio.manager if owner else sio, member), *args)
+        results.append(repr((name, list(result) if inspect.isgenerator(result) else result)))
+    await until(lambda: client.disconnects)
+    return [each.replace(sid, "SID").replace(eio_sid, "EIO") for each in results], client.events, client.disconnects
+
+
+@pytest.mark.parametrize("server", [socketio.AsyncServer, partial(socketio.Server, async_mode="threading")])
+async def test_the_members_work_as_with_the_redis_manager(cluster, urls, clients, server):
+    with redis_server() as queue:
+        stock = socketio.AsyncServer(async_mode="aiohttp", client_manager=socketio.AsyncRedisManager(queue))
+        async with served(stock, clients) as url:
+            expected = await observe(stock, await clients.connect(url))
+    sio = server()
+    starling = await run(use_starling, sio, cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
+    try:
+        assert await observe(sio, await clients.connect(urls[1])) == expected
+    finally:
+        await run(starling.close, 0)
+
+
+async def test_what_cannot_work_names_the_remedy(cluster, urls, clients, caplog):
+    class Custom(socketio.AsyncManager):
+        pass
+
+    sio = socketio.AsyncServer(client_manager=Custom(), **WARNED_OPTIONS)
+    starling = await use_starling(sio, cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
+    try:
+        sio.instrument(auth=False)
+        client = await clients.connect(urls[0])
+        with pytest.raises(StarlingError, match="use emit"):
+            await sio.eio.send(sio.manager.eio_sid_from_sid(client.id, "/"), "text")
+    finally:
+        await starling.close(0)
+    for text in [*WARNED_OPTIONS, "Admin UI", "starling_worker.Emitter"]:
+        assert text in caplog.text

@@ -1,0 +1,35 @@
+"""Servers that must not get the application's clients."""
+
+import pytest
+import socketio
+from harness import WORKER_KEY, until
+from starling_worker import StarlingError, use_starling
+
+
+def application():
+    sio = socketio.AsyncServer(async_mode="asgi")
+    sio.on("who", lambda _sid: "application")
+    return sio
+
+
+async def test_job_gets_no_clients_and_a_closed_client_is_explained(cluster, clients, caplog):
+    node, job = cluster.nodes[0], socketio.AsyncServer()
+    workers = [await use_starling(sio, url=node.admin, key=WORKER_KEY) for sio in (job, application())]
+    try:
+        members = [await clients.connect(node.url) for _ in range(4)]
+        assert [await member.call("who") for member in members] == ["application"] * 4
+        await job.emit("invoice")
+        assert await members[0].received(1) == [("invoice",)]
+        await members[0].emit("upload", "x" * 2_000_000)
+        await until(lambda: "Emitter" in caplog.text and "socketio.max_payload" in caplog.text)
+    finally:
+        for worker in workers:
+            await worker.close(window=0)
+
+
+async def test_server_on_another_path_is_refused(cluster):
+    customers, staff = socketio.ASGIApp(application()), socketio.ASGIApp(application(), socketio_path="staff")
+    options = {"url": cluster.nodes[0].admin, "key": WORKER_KEY}
+    await (await use_starling(customers.engineio_server, **options)).close(window=0)
+    with pytest.raises(StarlingError, match='the path "/staff"'):
+        await use_starling(staff.engineio_server, **options)
