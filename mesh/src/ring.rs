@@ -86,9 +86,11 @@ impl Table {
         let domain = |node: NodeId| zones.get(&node).filter(|_| uses_zones).ok_or(node);
         let domains = nodes.iter().copied().map(domain).collect::<BTreeSet<_>>().len();
         let place = |start: usize| {
-            let around = || order[start..].iter().chain(&order[..start]).map(|point| point.node);
+            let around = || order[start..].iter().chain(&order[..start]);
             let mut three = [None; 3];
-            fill_distinct(&mut three[..domains.min(3)], around(), domain);
+            if uses_zones {
+                fill_distinct(&mut three[..domains.min(3)], around(), domain);
+            }
             fill_distinct(&mut three[..nodes.len().min(3)], around(), |node| node);
             three
         };
@@ -144,15 +146,22 @@ fn ring_order(nodes: &[NodeId]) -> Vec<Point> {
     ring.into_iter().enumerate().map(|(position, point)| Point { position, ..point }).collect()
 }
 
-/// Fills the empty `roles` with the first `nodes` whose key differs from those of all earlier roles.
-fn fill_distinct<K: Eq>(
+/// Fills the empty `roles` with the first nodes at `points` whose key differs from those of all earlier roles.
+fn fill_distinct<'a, K: Eq>(
     roles: &mut [Option<NodeId>],
-    mut nodes: impl Iterator<Item = NodeId>,
+    points: impl Iterator<Item = &'a Point>,
     key: impl Fn(NodeId) -> K,
 ) {
-    for at in 0..roles.len() {
-        let is_new = |node: &NodeId| roles[..at].iter().flatten().all(|earlier| key(*earlier) != key(*node));
-        roles[at] = roles[at].or_else(|| nodes.find(is_new));
+    let Some(mut filled) = roles.iter().position(Option::is_none) else { return };
+    for point in points {
+        let new = Some(key(point.node));
+        if roles[..filled].iter().all(|earlier| earlier.map(&key) != new) {
+            roles[filled] = Some(point.node);
+            filled += 1;
+            if filled == roles.len() {
+                return;
+            }
+        }
     }
 }
 
