@@ -194,7 +194,10 @@ for (const shards of [1, 2]) {
 
     test("a program takes sockets into rooms and out of them", async () => {
       const [socket, other] = await audience(node(), ["red"], []);
-      assert.deepEqual(await ask(socket, "rooms"), ["announcements", "red"]);
+      // The program joins "announcements" at the connect. That join reads history, so it can complete after the other.
+      const rooms = () => ask(socket, "rooms");
+      await until(async () => (await rooms()).length >= 2, WAIT_MS, () => "both joins");
+      assert.deepEqual((await rooms()).sort(), ["announcements", "red"]);
       other.emit("to red", 1);
       await heard([socket, other], [1], []);
       socket.emit("leave", "red");
