@@ -8,6 +8,7 @@
 //! the page is generated from the measurements and states the method.
 
 mod background;
+mod chart;
 mod cluster;
 pub(crate) mod crowd;
 mod mesh;
@@ -99,12 +100,13 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
             }
         }
     }
-    let tables = report::tables(suite, &measurements)?;
-    tables.iter().for_each(|(_, table)| println!("\n{table}"));
+    let file = run::root().join(suite.file);
+    let old = std::fs::read_to_string(&file).unwrap_or_default();
+    let results = report::results(suite, &measurements, &old)?;
+    println!("\n{}", results.setup);
+    results.tables.iter().for_each(|(_, table)| println!("\n{table}"));
     if !options.dry_run && !options.smoke && options.peer.is_empty() {
-        let file = run::root().join(suite.file);
-        let old = std::fs::read_to_string(&file).unwrap_or_default();
-        std::fs::write(file, report::page(suite, &tables, &old))?;
+        std::fs::write(file, report::page(suite, &results, &old))?;
         println!("written to {}", suite.file);
     }
     let broken: Vec<&Measurement> = measurements.iter().filter(|measurement| measurement.violates_guarantee).collect();

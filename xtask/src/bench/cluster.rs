@@ -21,7 +21,12 @@ const STEADY: &[Metric] = &[P50, P99, LOCAL, REMOTE, CPU, LOST, ORDERS, MESH, ID
 
 pub(super) static SUITE: Suite = Suite {
     title: "Cluster benchmarks",
-    about: "Three servers, their Redis if they need one, and the load generator share one machine. The members of \
+    summary: "Three nodes with built-in rooms, against three servers with Redis or NATS. In a large room Starling \
+            delivers the most, and is the only one whose members all see one order under load. In small rooms it \
+            needs more CPU time than socketioxide and NATS, because it replicates each message before delivering \
+            it.",
+    charts: &["Saturated", "Small rooms"],
+    method: "Three servers, their Redis if they need one, and the load generator share one machine. The members of \
             each room and the publishers are spread over the servers. `starling` stores and replicates every message. \
             `orders` is the number of different message orders that members observed. CPU time includes Redis. The \
             two `µs` columns are the CPU time of Starling's mesh threads per message, and of one idle node's mesh \
@@ -62,7 +67,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: STEADY,
     },
     Scenario {
-        name: "saturated",
+        name: "Saturated",
         shows: "the same room, each publisher with sixteen messages in flight",
         peers: &[],
         sharing: Sharing::Alone,
@@ -82,7 +87,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
     },
     Scenario {
-        name: "four outstanding",
+        name: "Four in flight",
         shows: "the same room, each publisher with four messages in flight",
         peers: &[],
         sharing: Sharing::Alone,
@@ -91,7 +96,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
     },
     Scenario {
-        name: "small rooms",
+        name: "Small rooms",
         shows: "1,000 rooms of 10 members; 30 publishers, each to its own room, send 1,000 messages a second of \
                 128 B in total",
         peers: &[],
@@ -101,7 +106,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[CPU, P50, P99, LOCAL, REMOTE, LOST, ORDERS],
     },
     Scenario {
-        name: "small rooms, saturated",
+        name: "Small rooms, saturated",
         shows: "the same rooms, 64 of them with a message in flight",
         peers: &[],
         sharing: Sharing::Alone,

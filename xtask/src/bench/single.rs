@@ -30,12 +30,16 @@ const FOUND: &[Metric] = &[
 
 pub(super) static SUITE: Suite = Suite {
     title: "Benchmarks",
-    about: "The server runs on core 0 and the load generator on core 1, over loopback. `floor-write` is a baseline \
+    summary: "One node with built-in rooms, against other servers. A *delivery* is one message to one client. \
+            Starling leads when several messages are in flight to a large room, because it writes them to each \
+            client in one system call. With one message in flight, or in small rooms, it is about as fast as \
+            uWebSockets, which needs less memory.",
+    charts: &["Sixteen in flight, sliced", "Small rooms"],
+    method: "The server runs on core 0 and the load generator on core 1, over loopback. `floor-write` is a baseline \
             that only writes prepared bytes, with one system call per delivery. Only `starling` stores history and \
             acknowledges each publish; its variants turn `history` or `acks` off, or connection state `recovery` on. \
             `nats` uses its own protocol over TCP. In a *time-sliced* run all servers are under load together and \
-            alternate on the core within each second, which cancels changes in the machine's speed. See also the \
-            benchmarks of [a cluster](benchmarks-cluster.md) and of [the store](benchmarks-store.md).",
+            alternate on the core within each second, which cancels changes in the machine's speed.",
     file: "docs/benchmarks.md",
     options: "",
     scenarios: SCENARIOS,
@@ -90,7 +94,7 @@ const fn one_room(outstanding: &'static str, payload: &'static str) -> [&'static
 
 const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "S2",
+        name: "Steady rate",
         shows: "one room of 3,000 members, 10 messages a second of 128 B",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, RECOVERY],
         sharing: Sharing::Alone,
@@ -99,7 +103,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[P50, P99, LAST, CPU, LOST],
     },
     Scenario {
-        name: "Limit",
+        name: "Highest rate",
         shows: "one room of 3,000 members: the highest rate with a p99 below 50 ms and nothing lost",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
@@ -110,7 +114,7 @@ const SCENARIOS: &[Scenario] = &[
     // On a slow machine, some servers need more than 50 ms to deliver one message to 3,000 members, so no rate meets
     // that limit.
     Scenario {
-        name: "Limit, 100 ms",
+        name: "Highest rate, 100 ms",
         shows: "the same with a p99 below 100 ms",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
@@ -132,7 +136,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: FOUND,
     },
     Scenario {
-        name: "S3 one outstanding",
+        name: "One in flight",
         shows: "one room of 1,000 members, one message in flight",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
@@ -141,7 +145,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SATURATED,
     },
     Scenario {
-        name: "S3 in slices",
+        name: "One in flight, sliced",
         shows: "the same, time-sliced; the second baseline shows the measurement error",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, CONTROL, STARLING],
         sharing: Sharing::Sliced,
@@ -150,7 +154,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SLICED,
     },
     Scenario {
-        name: "S3 sixteen outstanding",
+        name: "Sixteen in flight",
         shows: "one room of 1,000 members, sixteen messages in flight",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING, NO_HISTORY, RECOVERY],
         sharing: Sharing::Alone,
@@ -159,7 +163,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SATURATED,
     },
     Scenario {
-        name: "S3 sixteen in slices",
+        name: "Sixteen in flight, sliced",
         shows: "the same, time-sliced",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Sliced,
@@ -168,7 +172,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SLICED,
     },
     Scenario {
-        name: "S3 sixteen publishers",
+        name: "Sixteen publishers",
         shows: "the same, time-sliced, with one publisher per message in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Sliced,
@@ -188,7 +192,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SLICED,
     },
     Scenario {
-        name: "burst of 100",
+        name: "Burst of 100",
         shows: "one room of 1,000 members, a hundred messages in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
@@ -197,7 +201,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SATURATED,
     },
     Scenario {
-        name: "burst of 400",
+        name: "Burst of 400",
         shows: "one room of 1,000 members, four hundred messages in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
@@ -206,7 +210,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SATURATED,
     },
     Scenario {
-        name: "S4",
+        name: "Small rooms",
         shows: "1,000 rooms of 10 members, 64 of them with a message in flight",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Alone,
@@ -215,7 +219,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SATURATED,
     },
     Scenario {
-        name: "S4 in slices",
+        name: "Small rooms, sliced",
         shows: "the same, time-sliced",
         peers: &[FLOOR, UWEBSOCKETS, STARLING, NO_HISTORY, UNACKED, BARE],
         sharing: Sharing::Sliced,
@@ -224,7 +228,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: SLICED,
     },
     Scenario {
-        name: "S4 at 1,000 a second",
+        name: "Small rooms, steady",
         shows: "the same rooms; 30 publishers, each to its own room, send 1,000 messages a second in total",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
@@ -233,7 +237,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[P50, P99, CPU, LOST],
     },
     Scenario {
-        name: "S5",
+        name: "Large room",
         shows: "one room of 19,000 members, one message a second",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
@@ -276,7 +280,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[RATE, CPU, TRAFFIC, MEMORY, CORES, LOST],
     },
     Scenario {
-        name: "TLS one outstanding",
+        name: "TLS, one in flight",
         shows: "one room of 1,000 members with TLS, one message of 128 B in flight",
         peers: TLS_PEERS,
         sharing: Sharing::Alone,
@@ -285,7 +289,7 @@ const SCENARIOS: &[Scenario] = &[
         metrics: &[RATE, CPU, CORES, GENERATOR, LOST],
     },
     Scenario {
-        name: "TLS sixteen outstanding",
+        name: "TLS, sixteen in flight",
         shows: "the same with sixteen messages in flight",
         peers: TLS_PEERS,
         sharing: Sharing::Alone,

@@ -28,15 +28,19 @@ pub(super) const SMOKE_DIVISOR: u32 = 50;
 pub(super) struct Suite {
     /// The heading of the results page.
     pub(super) title: &'static str,
-    /// The introduction of the results page.
-    pub(super) about: &'static str,
+    /// What the results mean. It opens the page.
+    pub(super) summary: &'static str,
+    /// The scenarios whose first metric is drawn below the summary.
+    pub(super) charts: &'static [&'static str],
+    /// How the suite measures.
+    pub(super) method: &'static str,
     /// The path of the results page, relative to the repository root.
     pub(super) file: &'static str,
     /// The options of `cargo xtask bench` that select this suite.
     pub(super) options: &'static str,
     pub(super) scenarios: &'static [Scenario],
     pub(super) peers: &'static [Peer],
-    /// The pairs of peers whose results are also shown as a ratio.
+    /// The pairs of peers whose first metric is also shown as a ratio.
     pub(super) ratios: &'static [(&'static str, &'static str)],
     /// The core to which the generator is pinned; `None` leaves it unpinned.
     pub(super) generator_core: Option<&'static str>,

@@ -20,7 +20,13 @@ const ACK_P99: Metric = Metric { heading: "p99 ms", pointer: "/step/latency/publ
 
 pub(super) static SUITE: Suite = Suite {
     title: "Worker benchmarks",
-    about: "[One Socket.IO application](../worker/js/bench/server.mjs) runs as a stock server and as a \
+    summary: "What a Socket.IO application gains and loses behind a node. Broadcasts are much cheaper, because the \
+            node does the fan-out. A single request is slower, because it takes an extra hop; under load the \
+            link batches requests and acks. Memory falls only a little, because the worker still holds \
+            socket.io's objects for each client. Resume costs CPU time. With it a deploy disconnects no client, \
+            but can pause clients for seconds on a busy core.",
+    charts: &["Broadcast", "Ack latency"],
+    method: "[One Socket.IO application](../worker/js/bench/server.mjs) runs as a stock server and as a \
             [worker](how-to/workers.md) behind one node. The stock server gets core 0, node and worker share that \
             core, and the load generator runs on core 1, with WebSocket clients over loopback. CPU time and resident \
             memory are the sum of node and worker. Payloads have 128 B, and no room has history. `link B per \
