@@ -364,6 +364,91 @@ tests:
         eval_time: 10m
         exp_samples: []
 
+  - name: "StarlingNoWorker fires: the workers have not reached one node"
+    interval: 1m
+    input_series:
+      - {series: 'starling_workers{namespace="chat",instance="a"}', values: '2x20'}
+      - {series: 'starling_workers{namespace="chat",instance="b"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StarlingNoWorker"}', value: 1}]
+
+  - name: "StarlingNoWorker fires: clients arrive, and no worker has ever linked"
+    interval: 1m
+    input_series:
+      - {series: 'starling_workers{namespace="chat",instance="a"}', values: '0x20'}
+      - {series: 'starling_worker_handshakes_total{namespace="chat",instance="a",result="no_worker"}', values: '0+9x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StarlingNoWorker"}', value: 1}]
+
+  - name: "StarlingNoWorker is quiet: a worker restarts, and another cluster uses no workers"
+    interval: 1m
+    input_series:
+      - {series: 'starling_workers{namespace="chat",instance="a"}', values: '1x8 0 1x10'}
+      - {series: 'starling_workers{namespace="rooms",instance="b"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+
+  - name: "StarlingWorkerSlow fires: handshakes keep timing out"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_handshakes_total{namespace="chat",instance="a",result="unanswered"}', values: '0+3x30'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="StarlingWorkerSlow"}', value: 1}]
+
+  - name: "StarlingWorkerSlow is quiet: a worker stalled once"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_handshakes_total{namespace="chat",instance="a",result="unanswered"}', values: '0x16 30x14'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: "StarlingWorkerLinksFail fires: a worker froze"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_links_ended_total{namespace="chat",instance="a",reason="timeout"}', values: '0x5 1x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StarlingWorkerLinksFail"}', value: 1}]
+
+  - name: "StarlingWorkerLinksFail is quiet: workers were deployed"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_links_ended_total{namespace="chat",instance="a",reason="closed"}', values: '0x5 3x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+
+  - name: "StarlingResumeFails fires: no worker came in time"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_moves_total{namespace="chat",instance="a",result="timeout"}', values: '0x5 400x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StarlingResumeFails"}', value: 1}]
+
+  - name: "StarlingResumeFails is quiet: connections moved, and some had expired credentials"
+    interval: 1m
+    input_series:
+      - {series: 'starling_worker_moves_total{namespace="chat",instance="a",result="resumed"}', values: '0x5 400x20'}
+      - {series: 'starling_worker_moves_total{namespace="chat",instance="a",result="refused"}', values: '0x5 7x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+
   - name: "StarlingBackendAway fires: the application is not asked any more, and tried now and then"
     interval: 1m
     input_series:

@@ -246,6 +246,43 @@ spec:
             summary: "{{ $labels.instance }} refused a changed configuration and still uses the old one"
             runbook: docs/how-to/runbook.md#starlingconfigurationrefused
 
+        - alert: StarlingNoWorker
+          # The metric is also 0 outside worker mode, so require that the cluster has had a worker or has needed one.
+          expr: |
+            starling_workers == 0 and on (namespace, starling_cluster) (
+              max_over_time(starling_workers[1d]) > 0
+              or increase(starling_worker_handshakes_total{result="no_worker"}[5m]) > 0
+            )
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: "{{ $labels.instance }} has no worker, so it refuses clients"
+            runbook: docs/how-to/runbook.md#starlingnoworker
+
+        - alert: StarlingWorkerSlow
+          expr: increase(starling_worker_handshakes_total{result="unanswered"}[5m]) > 0
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: "workers of {{ $labels.instance }} do not reply to handshakes"
+            runbook: docs/how-to/runbook.md#starlingworkerslow
+
+        - alert: StarlingWorkerLinksFail
+          # The other reasons occur in every deploy or restart.
+          expr: increase(starling_worker_links_ended_total{reason=~"timeout|overflow|malformed|refused"}[15m]) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.instance }} ended a worker link: {{ $labels.reason }}"
+            runbook: docs/how-to/runbook.md#starlingworkerlinksfail
+
+        - alert: StarlingResumeFails
+          # Middleware that refuses expired credentials is no fault.
+          expr: increase(starling_worker_moves_total{result=~"timeout|unsaved"}[15m]) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.instance }} closed connections that could not move to another worker: {{ $labels.result }}"
+            runbook: docs/how-to/runbook.md#starlingresumefails
+
         - alert: StarlingBackendAway
           expr: starling_backend_breaker > 0
           for: 1m
