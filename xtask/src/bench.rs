@@ -1,6 +1,6 @@
 //! `cargo xtask bench`: measures Starling and other servers alternately, in one run on this machine.
 //!
-//! Absolute results vary with the machine, so only ratios within a run are compared and the peers alternate in every
+//! Absolute results vary with the machine, so only results of one run are compared and the peers alternate in every
 //! round. `suite` defines and runs a comparison. `single`, `cluster` and `workers` hold the scenarios for one
 //! server, three servers and a worker; `peers` and `three_servers` start the servers.
 //!

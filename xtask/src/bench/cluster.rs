@@ -30,12 +30,13 @@ pub(super) static SUITE: Suite = Suite {
             each room and the publishers are spread over the servers. `starling` stores and replicates every message. \
             `orders` is the number of different message orders that members observed. CPU time includes Redis. The \
             two `µs` columns are the CPU time of Starling's mesh threads per message, and of one idle node's mesh \
-            thread.",
+            thread.\n\n\
+            [The notation](benchmarks.md#method) is that of the other benchmarks.",
     file: "docs/benchmarks-cluster.md",
     options: " --cluster",
     scenarios: SCENARIOS,
     peers: PEERS,
-    ratios: &[(STARLING, SOCKET_IO), (STARLING, SOCKETIOXIDE), (STARLING, NATS)],
+    ratios: &[],
     generator_core: None,
     start: three_servers::start,
 };

@@ -39,7 +39,12 @@ pub(super) static SUITE: Suite = Suite {
             that only writes prepared bytes, with one system call per delivery. Only `starling` stores history and \
             acknowledges each publish; its variants turn `history` or `acks` off, or connection state `recovery` on. \
             `nats` uses its own protocol over TCP. In a *time-sliced* run all servers are under load together and \
-            alternate on the core within each second, which cancels changes in the machine's speed.",
+            alternate on the core within each second, which cancels changes in the machine's speed.\n\n\
+            Each round runs every peer on fresh servers. Values are medians, with the range in brackets. \
+            Time-sliced runs also have the median of their per-round ratios. **Compare within a table only:** \
+            absolute values vary with the machine, even between rounds. † marks a run in which the load \
+            generator fell behind, so the server may be faster. Background load is the peak CPU use of other \
+            programs.",
     file: "docs/benchmarks.md",
     options: "",
     scenarios: SCENARIOS,
@@ -49,12 +54,10 @@ pub(super) static SUITE: Suite = Suite {
         (STARLING, SOCKET_IO),
         (STARLING, SOCKETIOXIDE),
         (STARLING, UWEBSOCKETS),
-        (STARLING, NATS),
         (NO_HISTORY, FLOOR),
         (NO_HISTORY, UWEBSOCKETS),
         (UNACKED, FLOOR),
         (BARE, FLOOR),
-        (RECOVERY, STARLING),
         (CONTROL, FLOOR),
     ],
     generator_core: Some("1"),

@@ -40,7 +40,7 @@ pub(super) struct Suite {
     pub(super) options: &'static str,
     pub(super) scenarios: &'static [Scenario],
     pub(super) peers: &'static [Peer],
-    /// The pairs of peers whose first metric is also shown as a ratio.
+    /// The pairs of peers whose first metric is also shown as a ratio in sliced scenarios.
     pub(super) ratios: &'static [(&'static str, &'static str)],
     /// The core to which the generator is pinned; `None` leaves it unpinned.
     pub(super) generator_core: Option<&'static str>,

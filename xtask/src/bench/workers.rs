@@ -39,7 +39,8 @@ pub(super) static SUITE: Suite = Suite {
             broadcasts five times a second to a hundredth of the clients. `lost` counts the requests and deliveries \
             that never arrived. `pause` is a client's longest time between two acks; it is sampled on a hundredth of \
             the clients, which send a request 50 ms after each ack, and includes those 50 ms. `handover` covers all \
-            clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.",
+            clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.\n\n\
+            [The notation](benchmarks.md#method) is that of the other benchmarks.",
     file: "docs/benchmarks-workers.md",
     options: " --workers",
     scenarios: SCENARIOS,
@@ -49,7 +50,7 @@ pub(super) static SUITE: Suite = Suite {
         Peer { name: REDIS, program: Program::Application, generator_options: &[], options: &[] },
         Peer { name: RESUME, program: Program::Worker { resume: true }, generator_options: &[], options: &[] },
     ],
-    ratios: &[(WORKER, STOCK), (RESUME, WORKER)],
+    ratios: &[],
     generator_core: Some("1"),
     start: peers::start,
 };
