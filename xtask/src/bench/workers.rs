@@ -20,7 +20,13 @@ const ACK_P99: Metric = Metric { heading: "p99 ms", pointer: "/step/latency/publ
 
 pub(super) static SUITE: Suite = Suite {
     title: "Worker benchmarks",
-    about: "[One Socket.IO application](../worker/js/bench/server.mjs) runs as a stock server and as a \
+    summary: "What a Socket.IO application gains and loses behind a node. Broadcasts are much cheaper, because the \
+            node does the fan-out. A single request is slower, because it takes an extra hop; under load the \
+            link batches requests and acks. Memory falls only a little, because the worker still holds \
+            socket.io's objects for each client. Resume costs CPU time. With it a deploy disconnects no client, \
+            but can pause clients for seconds on a busy core.",
+    charts: &["Broadcast", "Ack latency"],
+    method: "[One Socket.IO application](../worker/js/bench/server.mjs) runs as a stock server and as a \
             [worker](how-to/workers.md) behind one node. The stock server gets core 0, node and worker share that \
             core, and the load generator runs on core 1, with WebSocket clients over loopback. CPU time and resident \
             memory are the sum of node and worker. Payloads have 128 B, and no room has history. `link B per \
@@ -33,7 +39,8 @@ pub(super) static SUITE: Suite = Suite {
             broadcasts five times a second to a hundredth of the clients. `lost` counts the requests and deliveries \
             that never arrived. `pause` is a client's longest time between two acks; it is sampled on a hundredth of \
             the clients, which send a request 50 ms after each ack, and includes those 50 ms. `handover` covers all \
-            clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.",
+            clients: it is a client's longest time from `disconnect` in one process to `connection` in the next.\n\n\
+            [The notation](benchmarks.md#method) is that of the other benchmarks.",
     file: "docs/benchmarks-workers.md",
     options: " --workers",
     scenarios: SCENARIOS,
@@ -43,7 +50,7 @@ pub(super) static SUITE: Suite = Suite {
         Peer { name: REDIS, program: Program::Application, generator_options: &[], options: &[] },
         Peer { name: RESUME, program: Program::Worker { resume: true }, generator_options: &[], options: &[] },
     ],
-    ratios: &[(WORKER, STOCK), (RESUME, WORKER)],
+    ratios: &[],
     generator_core: Some("1"),
     start: peers::start,
 };
