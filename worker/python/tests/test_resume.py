@@ -15,7 +15,7 @@ from starling_worker import use_starling
 
 @contextlib.asynccontextmanager
 async def linked(cluster, sio):
-    options = {"url": cluster.nodes[0].admin, "key": WORKER_KEY, "resume": True}
+    options = {"url": cluster.nodes[0].admin, "key": WORKER_KEY, "resume": True, "serve_clients": True}
     is_async = isinstance(sio, socketio.AsyncServer)
     starling = await use_starling(sio, **options) if is_async else use_starling(sio, **options)
     try:
