@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import inspect
 import json
 import os
 import secrets
@@ -51,6 +52,12 @@ async def until(condition):
             return result
         assert time.monotonic() < deadline, "the condition did not become true"
         await asyncio.sleep(0.01)
+
+
+async def run(function, *args, **options):
+    """Calls a blocking function or a coroutine function."""
+    result = await asyncio.to_thread(function, *args, **options)
+    return await asyncio.wait_for(result, TIMEOUT) if inspect.iscoroutine(result) else result
 
 
 class Node:

@@ -4,14 +4,13 @@ The calls must give the same results and events on a stock server with the Redis
 Every other member warns or raises with the remedy, or is listed with the reason.
 """
 
-import asyncio
 import inspect
 from functools import partial
 
 import engineio
 import pytest
 import socketio
-from harness import TIMEOUT, WORKER_KEY, redis_server, served, until
+from harness import WORKER_KEY, redis_server, run, served, until
 from starling_worker import StarlingError, use_starling
 
 
@@ -81,12 +80,6 @@ def test_every_public_member_is_accounted_for():
     members |= {name for kind in (socketio.Server, engineio.Server) for name in inspect.signature(kind).parameters}
     known = {*(name for name, *_ in calls("", "")), *WARNED_OPTIONS, *" ".join(WITHOUT_CALL.values()).split()}
     assert {name for name in members if not name.rpartition(".")[2].startswith("_")} == known
-
-
-async def run(function, *args, **options):
-    """Calls a blocking function or a coroutine function."""
-    result = await asyncio.to_thread(function, *args, **options)
-    return await asyncio.wait_for(result, TIMEOUT) if inspect.iscoroutine(result) else result
 
 
 async def observe(sio, client):

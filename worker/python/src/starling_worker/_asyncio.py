@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Coroutine
 from . import _forks, _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
-from ._link import TICK_SECONDS, Link
+from ._link import LAZY_SECONDS, TICK_SECONDS, Link
 from ._receipts import collect_receipts
 from ._worker import Worker
 
@@ -174,13 +174,18 @@ async def _run_link(worker: Worker, link: Link) -> None:
 
 async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Reads in this task and writes in another, until the link fails or the node closes it."""
-    wake = asyncio.Event()
+    wake, loop = asyncio.Event(), asyncio.get_running_loop()
 
     async def write() -> None:
         # After a write error the reader reports the end of the link.
         with contextlib.suppress(OSError):
             while await wake.wait():
                 wake.clear()
+                if not link.urgent:
+                    timer = loop.call_later(LAZY_SECONDS, wake.set)
+                    await wake.wait()
+                    timer.cancel()
+                    wake.clear()
                 writer.write(link.take_output())
                 await writer.drain()
 

@@ -79,7 +79,7 @@ class Emitter:
             if callback:
                 self._broadcast_with_ack(target, packet, callback)
             elif ignore_queue:
-                self._links.send_all(_outgoing.broadcast(target, _outgoing.OWN_SOCKETS, packet))
+                self._links.send_all(_outgoing.broadcast(target, _outgoing.OWN_SOCKETS, packet), target.rooms)
             else:
                 self._links.broadcast(target, packet)
 

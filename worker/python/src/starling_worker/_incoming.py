@@ -61,6 +61,11 @@ class Cause(NamedTuple):
     cause: str
 
 
+class InterestChange(NamedTuple):
+    added: tuple[int, ...]
+    removed: tuple[int, ...]
+
+
 class Membership(NamedTuple):
     """`JOINED` or `LEFT`."""
 
@@ -93,7 +98,7 @@ class Error(NamedTuple):
 
 
 ConnectionFrame = Open | Data | Restore | Release | Upgraded | Closed | Membership | Disconnected
-Frame = Welcome | Cluster | Reply | Ack | Error | Cause | ConnectionFrame
+Frame = Welcome | Cluster | Reply | Ack | Error | Cause | InterestChange | ConnectionFrame
 
 
 def _enter(fields: Reader, length: int) -> Data:
@@ -119,6 +124,7 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     19: lambda r, _: Restore(r.u64(), r.text(), r.text(), r.u64(), r.items(r.text), r.blob(), r.packet()),
     20: lambda r, _: Release(r.u64(), r.u32(), bool(r.u8())),
     31: lambda r, _: Cause(r.u64(), r.text()),
+    32: lambda r, _: InterestChange(r.items(r.u32), r.items(r.u32)),
 }
 
 # PONG, RELAYED and ADMITTED serve features that python-socketio does not have. PING only keeps the link alive.

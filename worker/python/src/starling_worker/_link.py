@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 
 from . import _incoming, _outgoing, _tls, _upgrade
 from ._errors import StarlingError
+from ._interest import Interest
 from ._options import Address, Options
 from ._wire import Json, Splitter, blob
 
@@ -17,11 +18,16 @@ _AVOID_TICKS_OF_REVISION_1 = 12
 
 _WINDOW = 4 << 20
 
+# The longest wait of a frame that probably has no recipient on its node. Each write wakes the node.
+LAZY_SECONDS = 0.02
+_LAZY_BYTES = 256 << 10
+
 
 class Link:
     """Frames can be sent from the start: they are buffered until the upgrade is complete.
 
     The driver sets `on_output` and `on_failure`, and reports the end of the link to the worker exactly once.
+    After `on_output` it writes at once if the output is `urgent`, and otherwise after `LAZY_SECONDS` or the next call.
     `on_upgrade` receives the number of a node of revision 2, and can raise an error to end the link before `HELLO`.
     """
 
@@ -32,6 +38,8 @@ class Link:
         self.node: object = None
         self.revision: int | None = None
         self.resumes = False
+        self.interest = Interest()
+        self.urgent = True
         self.failure: StarlingError | None = None
         self.on_output: Callable[[], object] = lambda: None
         self.on_failure: Callable[[], object] = lambda: None
@@ -55,12 +63,13 @@ class Link:
         """Whether requests must avoid the node. It still gets every broadcast, because it may only be paused."""
         return self._ticks - self._last_input > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else _AVOID_TICKS)
 
-    def send_revised(self, frame: bytes) -> None:
+    def send_revised(self, frame: bytes, lazy: bool = False) -> None:
         """Sends a frame of revision 2, unless the node has revision 1."""
         if self.revision != 1:
-            self.send(frame)
+            self.send(frame, lazy)
 
-    def send(self, frame: bytes) -> None:
+    def send(self, frame: bytes, lazy: bool = False) -> None:
+        """A `lazy` frame waits a little for others to share its write."""
         if self.failure:
             return
         if len(self._output) > self._limit:
@@ -68,14 +77,17 @@ class Link:
             return
         was_empty = not self._output
         self._output += frame
-        if was_empty:
+        if self.urgent:
+            return
+        self.urgent = not lazy or len(self._output) >= _LAZY_BYTES
+        if self.urgent or was_empty:
             self.on_output()
 
     def take_output(self) -> bytearray:
         """Removes and returns all frames that are ready to be written."""
         if self._response is not None:
             return bytearray()
-        output, self._output = self._output, bytearray()
+        output, self._output, self.urgent = self._output, bytearray(), False
         return output
 
     def receive(self, data: bytes) -> Iterator[_incoming.Frame]:

@@ -18,6 +18,7 @@ from . import _outgoing
 from ._errors import StarlingError
 from ._history import unsupported
 from ._incoming import Reply
+from ._interest import bucket_of
 from ._link import Link
 from ._options import Address, Options
 from ._receipts import issue_receipt
@@ -53,6 +54,7 @@ class Links:
             "name": self._options.name,
             "standby": self._options.standby,
             "pongs": False,
+            "interest": True,
             "seq": 0,
             "number": self._published,
             "revision": 2,
@@ -114,17 +116,19 @@ class Links:
     def has_history(self, room: str) -> bool:
         return any(pattern.fullmatch(room) for pattern in self._history)
 
-    def send_all(self, frame: bytes) -> None:
-        """Sends a broadcast or a bulk operation."""
-        self._advance_position()
+    def send_all(self, frame: bytes, rooms: Iterable[str] = ()) -> None:
+        """Sends a broadcast or a bulk operation. A node without members in any of `rooms` gets it a little later."""
+        position, buckets = self._next_position(), [bucket_of(room) for room in rooms]
         for link in self._links:
-            link.send(frame)
+            lazy = not link.interest.may_have(buckets)
+            link.send_revised(position, lazy)
+            link.send(frame, lazy)
 
     def broadcast(self, to: Target, packet: Packet) -> None:
         if len(to.rooms) == 1 and self.has_history(*to.rooms):
             self._publish(to, packet)
         else:
-            self.send_all(_outgoing.broadcast(to, 0, packet))
+            self.send_all(_outgoing.broadcast(to, 0, packet), to.rooms)
 
     def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck) -> None:
         """Calls `on_ack` for the first client that acknowledges the event."""
@@ -174,12 +178,10 @@ class Links:
             self._submitter = None
         self.requests.abandon(link, reached)
 
-    def _advance_position(self) -> None:
-        """Numbers the next frame of every link."""
+    def _next_position(self) -> bytes:
+        """The frame that numbers the next operation. Every link must get it."""
         self._position += 1
-        frame = _outgoing.position(self._position)
-        for link in self._links:
-            link.send_revised(frame)
+        return _outgoing.position(self._position)
 
     def _send_due_requests(self) -> None:
         while self._deferred and self._deferred[0][0] < next(iter(self._unconfirmed), math.inf):
@@ -197,7 +199,9 @@ class Links:
         """One node submits the event to the room's owner. The others get a marker for its place in the order."""
         number = self._position + 1
         marker = _outgoing.publish(0, number, to, 0, packet)
-        self._advance_position()
+        position = self._next_position()
+        for link in self._links:
+            link.send_revised(position)
         self._published = number
         self._unconfirmed[number] = issue_receipt()
         submitter = self._submit(number, to, _outgoing.SUBMIT, packet)

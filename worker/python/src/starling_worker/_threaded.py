@@ -15,7 +15,7 @@ from functools import partial
 from . import _forks, _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
-from ._link import TICK_SECONDS, Link
+from ._link import LAZY_SECONDS, TICK_SECONDS, Link
 from ._receipts import collect_receipts
 from ._tls import TlsStream
 from ._worker import Worker
@@ -217,6 +217,9 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
     def write() -> None:
         try:
             while wake.wait() and not ended.is_set():
+                wake.clear()
+                if not link.urgent:
+                    wake.wait(LAZY_SECONDS)
                 with worker.lock:
                     wake.clear()
                     output = link.take_output()

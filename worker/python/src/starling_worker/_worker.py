@@ -17,7 +17,7 @@ from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
 from ._history import check_position, replacement
-from ._incoming import Ack, Cause, Cluster, Error, Frame, Reply, Welcome
+from ._incoming import Ack, Cause, Cluster, Error, Frame, InterestChange, Reply, Welcome
 from ._jobs import Operations
 from ._link import Link
 from ._links import Links
@@ -280,6 +280,8 @@ class Worker:
                     return [iter([partial(on_ack, frame.packet)])]
             case Cause():
                 self._notices.count(f"A node is closing a client's connection: {frame.cause}")
+            case InterestChange():
+                link.interest.update(frame.added, frame.removed)
             case Error():
                 raise StarlingError("link_refused" if link.node is None else "node_error", frame.message)
             case _:
