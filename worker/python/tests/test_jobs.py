@@ -6,8 +6,9 @@ import subprocess
 import sys
 
 import pytest
+import socketio
 from harness import PACKAGE, TIMEOUT, WORKER_KEY, Worker, free_ports, op, running, until
-from starling_worker import Emitter, StarlingError
+from starling_worker import Emitter, StarlingError, use_starling
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -118,3 +119,24 @@ async def test_emitter_goes_on_when_its_node_is_killed(cluster, urls, clients):
             node.start()
             await cluster.ready()
     assert await client.received(2) == [("n", 0), ("n", 1)]
+
+
+async def test_an_async_server_emits_from_another_thread(cluster, urls, clients):
+    client, sio = await clients.connect(urls[1]), socketio.AsyncServer()
+    starling = await use_starling(sio, cluster.nodes[0].admin, key=WORKER_KEY)
+    # In debug mode the loop raises an error if another thread schedules a callback without waking it.
+    asyncio.get_running_loop().set_debug(True)
+    try:
+        for n in range(20):
+            await asyncio.to_thread(asyncio.run, sio.emit("n", n))
+        assert await client.received(20) == [("n", n) for n in range(20)]
+    finally:
+        await starling.close(0)
+
+
+def test_an_emit_after_the_end_of_the_event_loop_is_reported_once(cluster, caplog):
+    sio = socketio.AsyncServer()
+    asyncio.run(use_starling(sio, cluster.nodes[0].admin, key=WORKER_KEY))
+    for _ in range(2):
+        asyncio.run(sio.emit("n"))
+    assert caplog.text.count("the event loop that keeps running") == 1

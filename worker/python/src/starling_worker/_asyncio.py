@@ -4,10 +4,12 @@ import asyncio
 import contextlib
 import inspect
 import logging
-from collections.abc import AsyncIterator, Coroutine
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine
 
 from . import _forks, _signals
 from ._dispatch import Job
+from ._errors import StarlingError
 from ._history import History, Joined, parse_history, query
 from ._link import LAZY_SECONDS, TICK_SECONDS, Link
 from ._receipts import collect_receipts
@@ -186,10 +188,12 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
                     await wake.wait()
                     timer.cancel()
                     wake.clear()
-                writer.write(link.take_output())
+                with worker.lock:
+                    output = link.take_output()
+                writer.write(output)
                 await writer.drain()
 
-    link.on_output, link.on_failure = wake.set, writer.transport.abort
+    link.on_output, link.on_failure = _on_loop(wake.set), _on_loop(writer.transport.abort)
     writer.write(link.upgrade_request)
     writing = asyncio.create_task(write())
     try:
@@ -197,11 +201,19 @@ async def _exchange(worker: Worker, link: Link, reader: asyncio.StreamReader, wr
             _advance(worker, worker.receive(link, data))
     except asyncio.CancelledError:
         await _flush_at_exit(worker, link, reader, writer)
+        with worker.lock:
+            link.fail(StarlingError("closed", "the event loop has ended"))
         raise
     finally:
-        link.on_failure = lambda: None
+        link.on_output = link.on_failure = lambda: None
         writing.cancel()
         writer.transport.abort()
+
+
+def _on_loop(callback: Callable[[], object]) -> Callable[[], object]:
+    """Lets any thread run the callback on this event loop. Synchronous code often emits through a loop of its own."""
+    loop, thread = asyncio.get_running_loop(), threading.get_ident()
+    return lambda: callback() if threading.get_ident() == thread else loop.call_soon_threadsafe(callback)
 
 
 async def _flush_at_exit(

@@ -27,6 +27,11 @@ from ._wire import Json, Packet, Target
 
 log = logging.getLogger("starling_worker")
 
+_UNLINKED = (
+    "Broadcasts and room changes can be lost while no node is linked. Use a starling_worker.Emitter, which retries, "
+    "and with an AsyncServer await use_starling on the event loop that keeps running"
+)
+
 
 class Links:
     def __init__(self, options: Options) -> None:
@@ -38,6 +43,7 @@ class Links:
         self._history: list[re.Pattern[str]] = []
         self._position = 0
         self._published = 0
+        self._was_unlinked = False
         self._submitter: Link | None = None
         # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
         self._unconfirmed: OrderedDict[int, Future[None] | None] = OrderedDict()
@@ -180,6 +186,9 @@ class Links:
 
     def _next_position(self) -> bytes:
         """The frame that numbers the next operation. Every link must get it."""
+        was_unlinked, self._was_unlinked = self._was_unlinked, not any(link.ready for link in self._links)
+        if self._was_unlinked and not was_unlinked:
+            log.warning(_UNLINKED)
         self._position += 1
         return _outgoing.position(self._position)
 
