@@ -46,7 +46,9 @@ def test_emitter_raises_the_cause_of_a_failure(cluster):
         Emitter(url).emit("n")
     with pytest.raises(StarlingError, match="refused"):
         Emitter(f"http://127.0.0.1:{free_ports(1)[0]}", timeout=0.1).emit("n")
-    with Emitter(url, key=WORKER_KEY) as emitter:
+    with pytest.raises(ValueError, match="^key must be one line of printable ASCII characters$"):
+        Emitter(url, key=f"{WORKER_KEY}\n# a comment")
+    with Emitter(url, key=WORKER_KEY.encode()) as emitter:
         with pytest.raises(StarlingError, match="max_payload"):
             emitter.emit("n", bytes(9 << 20))
         with pytest.raises(StarlingError, match="emit from a worker"):

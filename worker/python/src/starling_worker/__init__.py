@@ -12,7 +12,7 @@ from ._asyncio import AsyncStarling
 from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
 from ._jobs import Emitter
-from ._options import Address, Options
+from ._options import Address, Options, clean_key
 from ._threaded import Starling
 from ._worker import Worker
 
@@ -32,7 +32,7 @@ def use_starling(
     sio: _AsyncServer,
     url: str,
     *,
-    key: str | None = ...,
+    key: str | bytes | None = ...,
     tls: SSLContext | None = ...,
     name: str | None = ...,
     standby: bool = ...,
@@ -49,7 +49,7 @@ def use_starling(
     sio: _Server,
     url: str,
     *,
-    key: str | None = ...,
+    key: str | bytes | None = ...,
     tls: SSLContext | None = ...,
     name: str | None = ...,
     standby: bool = ...,
@@ -65,7 +65,7 @@ def use_starling(
     sio: _AsyncServer | _Server,
     url: str,
     *,
-    key: str | None = None,
+    key: str | bytes | None = None,
     tls: SSLContext | None = None,
     name: str | None = None,
     standby: bool = False,
@@ -97,11 +97,10 @@ def use_starling(
         StarlingError: The node refused the link or was unreachable, or the server is not supported.
     """
     name = name or f"{socket.gethostname()}-{os.getpid()}"
-    key = key.strip() if key else None
     seed = Address.from_url(url)
     options = Options(
         seed,
-        key,
+        clean_key(key),
         name,
         standby,
         max_buffer,

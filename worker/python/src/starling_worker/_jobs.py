@@ -9,7 +9,7 @@ from socketio.packet import EVENT, Packet
 from . import _outgoing, _tls
 from ._convert import as_list, encode, is_socket_id, payload_of, room_name
 from ._errors import StarlingError
-from ._options import Address
+from ._options import Address, clean_key
 from ._sender import TIMEOUT_SECONDS, Sender
 from ._wire import Target
 
@@ -77,10 +77,15 @@ class Emitter(Operations):
     """
 
     def __init__(
-        self, url: str, *, key: str | None = None, tls: SSLContext | None = None, timeout: float = TIMEOUT_SECONDS
+        self,
+        url: str,
+        *,
+        key: str | bytes | None = None,
+        tls: SSLContext | None = None,
+        timeout: float = TIMEOUT_SECONDS,
     ) -> None:
         seed = Address.from_url(url)
-        super().__init__(Sender(seed, key.strip() if key else None, _tls.context_for(seed, tls), timeout), Packet)
+        super().__init__(Sender(seed, clean_key(key), _tls.context_for(seed, tls), timeout), Packet)
 
     def close(self) -> None:
         """Closes the connection. A later call opens a new one."""

@@ -31,6 +31,14 @@ class Address(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
+def clean_key(key: str | bytes | None) -> str | None:
+    """Accepts the content of a key file. The error must not show the key, as that of an HTTP library would."""
+    text = (key.decode("latin-1") if isinstance(key, bytes) else key or "").strip()
+    if not (text.isascii() and text.isprintable()):
+        raise ValueError("key must be one line of printable ASCII characters")
+    return text or None
+
+
 @dataclass(frozen=True)
 class Options:
     seed: Address
@@ -44,8 +52,6 @@ class Options:
     tls: SSLContext | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
-        if self.key is not None and not (self.key.isascii() and self.key.isprintable()):
-            raise ValueError("key must consist of printable ASCII characters")
         if self.seed.secure and self.tls is None:
             raise ValueError("an https url needs a TLS context")
         if self.max_buffer <= 0:
