@@ -2,19 +2,14 @@ import asyncio
 import inspect
 
 import pytest
-from harness import Clients, Cluster
+from harness import Clients, running_cluster
 
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
     """Three nodes that all tests share."""
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
-    try:
-        asyncio.run(cluster.ready())
+    with running_cluster(tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
-    finally:
-        for node in cluster.nodes:
-            node.kill()
 
 
 @pytest.fixture

@@ -106,6 +106,17 @@ class Cluster:
         await until(lambda: all(node.sees(len(self.nodes)) for node in self.nodes))
 
 
+@contextlib.contextmanager
+def running_cluster(folder, settings=""):
+    cluster = Cluster(folder, settings)
+    try:
+        asyncio.run(cluster.ready())
+        yield cluster
+    finally:
+        for node in cluster.nodes:
+            node.kill()
+
+
 class Worker:
     """A process of `application.py`. With `python`, it uses the package that is installed for that interpreter."""
 

@@ -2,12 +2,13 @@
 
 import pytest
 import socketio
-from harness import WORKER_KEY, until
+from aiohttp import web
+from harness import WORKER_KEY, running_cluster, until
 from starling_worker import StarlingError, use_starling
 
 
-def application():
-    sio = socketio.AsyncServer(async_mode="asgi")
+def application(async_mode="asgi"):
+    sio = socketio.AsyncServer(async_mode=async_mode)
     sio.on("who", lambda _sid: "application")
     return sio
 
@@ -33,3 +34,26 @@ async def test_server_on_another_path_is_refused(cluster):
     await (await use_starling(customers.engineio_server, **options)).close(window=0)
     with pytest.raises(StarlingError, match='the path "/staff"'):
         await use_starling(staff.engineio_server, **options)
+    site, attached = web.Application(), application("aiohttp")
+    attached.attach(site, socketio_path="staff")
+    with pytest.raises(StarlingError, match='the path "/staff"'):
+        await use_starling(attached, **options)
+    # As in FastAPI's `app.mount("/socket.io", prefixed)`.
+    prefixed = socketio.ASGIApp(application(), socketio_path="")
+    await (await use_starling(prefixed.engineio_server, **options)).close(window=0)
+
+
+@pytest.fixture
+def new_cluster(tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        yield cluster
+
+
+async def test_a_path_that_the_nodes_do_not_serve_is_reported(new_cluster, caplog):
+    sio = application()
+    starling = await use_starling(sio, url=new_cluster.nodes[0].admin, key=WORKER_KEY)
+    mounted = socketio.ASGIApp(sio, socketio_path="ws")
+    try:
+        await until(lambda: f"path is {mounted.engineio_path.strip('/')!r} here and 'socket.io'" in caplog.text)
+    finally:
+        await starling.close(window=0)

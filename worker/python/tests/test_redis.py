@@ -13,7 +13,7 @@ import flask_socketio
 import pytest
 import redis
 import socketio
-from harness import PACKAGE, TIMEOUT, WORKER_KEY, Cluster, redis_server, served, until
+from harness import PACKAGE, TIMEOUT, WORKER_KEY, redis_server, running_cluster, served, until
 from starling_worker import use_starling
 
 
@@ -26,13 +26,8 @@ def queue():
 @pytest.fixture(scope="module")
 def cluster(queue, tmp_path_factory):
     bridge = f'[bridge.redis]\nurl = "{queue}"\nmode = "both"\ncommands = ["join", "leave", "disconnect"]\n'
-    cluster = Cluster(tmp_path_factory.mktemp("bridged"), bridge)
-    try:
-        asyncio.run(cluster.ready())
+    with running_cluster(tmp_path_factory.mktemp("bridged"), bridge) as cluster:
         yield cluster
-    finally:
-        for node in cluster.nodes:
-            node.kill()
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 import socketio
-from harness import TIMEOUT, WORKER_KEY, Cluster, Worker, running, until
+from harness import TIMEOUT, WORKER_KEY, Worker, running, running_cluster, until
 from starling_worker import Emitter, StarlingError, use_starling
 
 
@@ -25,13 +25,8 @@ def pem(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def secure(pem):
-    cluster = Cluster(pem.parent, f'[server.admin_tls]\ncert = "{pem}"\nkey = "{pem}"\n')
-    try:
-        asyncio.run(cluster.ready())
+    with running_cluster(pem.parent, f'[server.admin_tls]\ncert = "{pem}"\nkey = "{pem}"\n') as cluster:
         yield cluster
-    finally:
-        for node in cluster.nodes:
-            node.kill()
 
 
 def https(node, host="localhost"):

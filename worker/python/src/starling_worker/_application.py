@@ -70,8 +70,6 @@ class Application:
             ("allow_upgrades", eio.allow_upgrades and "websocket" in eio.transports, True),
             ("cookie", eio.cookie, None),
         ]
-        if self.path is not None:
-            pairs.append(("path", self.path.strip("/"), node["path"].strip("/")))
         origins = eio.cors_allowed_origins
         if origins and not callable(origins):
             origins = [origins] if isinstance(origins, str) else origins

@@ -1,4 +1,4 @@
-"""The rooms that may have members on one node, as hash buckets. A wrong entry costs a delay or a write, and no event."""
+"""The rooms that may have members on one node, as hash buckets. A wrong entry costs only a delay or a write."""
 
 from collections.abc import Collection, Iterable
 

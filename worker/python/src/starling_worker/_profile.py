@@ -1,16 +1,13 @@
 """Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path."""
 
-import gc
 import time
 from collections.abc import Iterable
-from typing import Any
 from weakref import WeakKeyDictionary
-
-import socketio
 
 from . import _outgoing
 from ._application import Application
 from ._link import Link
+from ._mounts import mounted_path
 from ._notices import Notices
 from ._wire import Json
 
@@ -26,7 +23,8 @@ class Profiler:
     def __init__(self, application: Application, clients: bool | None) -> None:
         self._server = application.server
         self._clients = clients
-        self._path = application.path or _mounted_path(self._server)
+        self._path = application.path or mounted_path(self._server)
+        self._node_path: str | None = None
         self._guarded = False
         self._serving_since: float | None = None
         self._is_set_up = False
@@ -40,6 +38,10 @@ class Profiler:
     def note_hello(self, link: Link, profile: Json) -> None:
         self._sent[link] = profile
 
+    def note_settings(self, node: Json) -> None:
+        self._node_path = node.get("path")
+        self._compare_paths()
+
     def note_cluster(self, cluster: Json) -> None:
         self._guarded |= bool(cluster.get("guarded"))
 
@@ -48,7 +50,8 @@ class Profiler:
         self._serving_since = self._serving_since or time.monotonic()
         if not self._is_set_up and time.monotonic() > self._serving_since + _SETUP_SECONDS:
             self._is_set_up = True
-            self._path = self._path or _mounted_path(self._server)
+            self._path = self._path or mounted_path(self._server)
+            self._compare_paths()
         profile = self.profile()
         for link in links:
             if self._sent.get(link) != profile:
@@ -57,11 +60,12 @@ class Profiler:
         if self._is_set_up and self._guarded and self._clients is None and not profile["handlers"]:
             self._notices.once(_NO_CLIENTS)
 
-
-def _mounted_path(server: Any) -> str | None:
-    """The path of the `ASGIApp` or `WSGIApp` that wraps the server. The server itself has no reference to that."""
-    kinds = (socketio.ASGIApp, socketio.WSGIApp)
-    # `isinstance` would make lazy proxies load their targets.
-    mounts = [vars(item) for item in gc.get_objects() if issubclass(type(item), kinds)]
-    paths = [mount.get("engineio_path") for mount in mounts if any(value is server for value in mount.values())]
-    return min(filter(None, paths), default=None)
+    def _compare_paths(self) -> None:
+        if self._path is None or self._node_path is None:
+            return
+        ours, theirs = self._path.strip("/"), self._node_path.strip("/")
+        if ours != theirs:
+            self._notices.once(
+                f"A setting differs from that of a node: path is {ours!r} here and {theirs!r} on the node. "
+                "Clients must use the node's socketio.path"
+            )

@@ -301,5 +301,6 @@ class Worker:
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
         log.info("Linked to node %s at %s", details["name"], link.address)
+        self._profiler.note_settings(details["settings"])
         for difference in self.application.differences(details["settings"]):
             self._notices.once(f"A setting differs from that of a node: {difference}")
