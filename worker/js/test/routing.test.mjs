@@ -78,15 +78,22 @@ describe("route_by namespace, in applications", () => {
       );
       // y-socket.io never clears the timers of its documents.
       t.mock.method(globalThis, "setInterval", (...args) => every(...args).unref());
-      const setUp = (io) => new YSocketIO(io).initialize();
+      const servers = [];
+      const setUp = (io) => {
+        servers.push(new YSocketIO(io));
+        servers.at(-1).initialize();
+      };
+      const holders = () => servers.filter(({ nsp }) => [...nsp.children].some(({ sockets }) => sockets.size > 0));
       const serve = () => harness.startWorker(nodes, setUp, { resume });
       const workers = await Promise.all(range(3).map(serve));
-      const texts = nodes.map(({ url }) => {
+      const open = ({ url }) => {
         const document = new Doc();
         const provider = new SocketIOProvider(url, `notes-${resume}`, document, { disableBc: true });
-        harness.defer(() => [provider, document].forEach((each) => each.destroy()));
+        // `destroy` does not stop a provider that is reconnecting.
+        harness.defer(() => provider.socket.disconnect() && [provider, document].forEach((each) => each.destroy()));
         return document.getText();
-      });
+      };
+      const texts = nodes.map(open);
       let typed = 0;
       const timer = setInterval(() => texts[typed++ % 3].insert(0, String(typed % 10)), 20);
       harness.defer(() => clearInterval(timer));
@@ -98,6 +105,10 @@ describe("route_by namespace, in applications", () => {
       }
       clearInterval(timer);
       await eventually(() => texts.every((text) => text.length === typed && String(text) === String(texts[0])));
+      // Broadcasts alone could explain that. A late client gets the text from its worker's memory.
+      const late = nodes.map(open);
+      await eventually(() => late.every((text) => String(text) === String(texts[0])));
+      assert.equal(holders().length, 1);
     });
   }
 });
