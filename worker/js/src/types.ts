@@ -11,7 +11,7 @@ export interface StarlingOptions {
   /** The admin address of any node, such as `http://127.0.0.1:3001`. The worker finds the other nodes. */
   url: string;
   /** An admin key with the role `worker`. None is needed on loopback while the node has no keys. */
-  key?: string | undefined;
+  key?: string | Buffer | undefined;
   /** For an `https` url. Default: the authorities that Node.js trusts. */
   tls?: TlsOptions | undefined;
   /**

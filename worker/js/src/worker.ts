@@ -15,6 +15,7 @@ import { Engine } from "./engine/engine.js";
 import { type Report, StarlingError, warningPrinter } from "./errors.js";
 import { History } from "./history.js";
 import { serverInternals, socketInternals } from "./internals.js";
+import { credentialsOf } from "./link/address.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
 import { Profiler } from "./profile.js";
@@ -68,8 +69,8 @@ export class Worker implements Starling {
     const report = (this.#report = options.onWarning ?? warningPrinter());
     this.#stopProbe = serveReadiness(() => this.#engine.started && this.nodes.length > 0 && !this.#closing, report);
     const bufferMax = options.maxBufferSize ?? BUFFER_BYTES;
-    const { key, tls } = options;
-    const cluster = (this.#cluster = new Cluster({ url, key, tls, bufferMax, report }, this.#handler(options)));
+    const access = { url, credentials: credentialsOf(options.key), tls: options.tls };
+    const cluster = (this.#cluster = new Cluster({ ...access, bufferMax, report }, this.#handler(options)));
     const broadcaster = (this.#broadcaster = new Broadcaster(cluster, report));
     const migration = (this.#migration = new Migration(cluster, report));
     const peers = (this.#peers = new Peers(this.id, cluster, report));

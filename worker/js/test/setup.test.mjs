@@ -16,6 +16,7 @@ import { Server } from "socket.io";
 import { Adapter } from "socket.io-adapter";
 import msgpack from "socket.io-msgpack-parser";
 import { Decoder, Encoder } from "socket.io-parser";
+import { Emitter } from "../dist/emitter.js";
 import { useStarling } from "../dist/index.js";
 import { StarlingIoAdapter } from "../dist/nest.js";
 import { client, connect, defer, eventually, next, sharedNodes, startWorker, temporaryFolder } from "./lib/harness.mjs";
@@ -154,8 +155,19 @@ describe("a node with keys", () => {
     await assert.rejects(useStarling(new Server(), { url, key: readKey }), { code: "link_refused", message: /403/ });
   });
 
-  test("a worker links with its key, as read from a file", async () => {
-    await startWorker(nodes, echo, { key: `${key}\n` });
-    assert.equal(await (await connect(nodes[0])).emitWithAck("echo", 1), 1);
+  for (const content of [`${key}\n`, Buffer.from(key)]) {
+    test(`a worker and an emitter accept the ${content.constructor.name} of a key file`, async () => {
+      await startWorker(nodes, echo, { key: content });
+      const [ann, emitter] = [await connect(nodes[0]), new Emitter({ url: nodes[0].admin, key: content })];
+      emitter.emit("news");
+      await Promise.all([next(ann, "news"), emitter.close()]);
+    });
+  }
+
+  test("a key of two lines is refused at once", async () => {
+    const options = { url: nodes[0].admin, key: `${key}\n# a comment` };
+    const refusal = { message: "key must be one line of printable ASCII" };
+    await assert.rejects(useStarling(new Server(), options), refusal);
+    assert.throws(() => new Emitter(options), refusal);
   });
 });

@@ -6,7 +6,7 @@ import * as https from "node:https";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { messageOf, StarlingError } from "../errors.js";
-import { originOf, seedOf } from "../link/address.js";
+import { credentialsOf, originOf, seedOf } from "../link/address.js";
 import { explainTls, tlsFor } from "../link/tls.js";
 import type { StarlingOptions } from "../types.js";
 import type { Member } from "../wire/inbound.js";
@@ -46,7 +46,7 @@ export class Sender {
     const url = (this.#url = seedOf(options));
     this.#tls = options.tls;
     this.#origins = [url.origin];
-    this.#headers = options.key ? { authorization: `Bearer ${options.key.trim()}` } : {};
+    this.#headers = credentialsOf(options.key);
     this.#timeout = options.timeout ?? TIMEOUT_MS;
     this.#agent = new (url.protocol === "https:" ? https : http).Agent({ keepAlive: true });
   }

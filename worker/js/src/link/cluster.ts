@@ -24,7 +24,7 @@ const REPORT_ATTEMPTS = 30;
 
 export interface ClusterOptions {
   url: URL;
-  key: string | undefined;
+  credentials: Record<string, string>;
   tls?: TlsOptions | undefined;
   bufferMax: number;
   report: Report;
@@ -213,11 +213,11 @@ export class Cluster {
 
   /** Resolves when the node has listed the cluster and is ready to assign clients. */
   async #link(origin: string, node: Member["node"] | undefined): Promise<void> {
-    const { key, bufferMax, report } = this.#options;
+    const { credentials, bufferMax, report } = this.#options;
     const tls = tlsFor(origin, this.#options.url, this.#options.tls);
     // If all links have ended at once, that must show before HELLO describes the others.
     if (this.#started) await this.sync();
-    const { socket, node: reached, revised = false } = await dial(origin, key, this.#stopped.signal, tls);
+    const { socket, node: reached, revised = false } = await dial(origin, credentials, this.#stopped.signal, tls);
     if (this.#stopped.signal.aborted || (node !== undefined && !this.#missing(node))) return void socket.destroy();
     if (node !== undefined && (revised ? reached !== node : this.#isShared(origin, node))) {
       socket.destroy();

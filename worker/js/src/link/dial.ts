@@ -22,14 +22,13 @@ export interface Dialled {
 /** Rejects with the code `link_refused` if a retry cannot succeed, as with a wrong key. */
 export function dial(
   origin: string,
-  key: string | undefined,
+  credentials: Record<string, string>,
   signal: AbortSignal,
   tls: ConnectionOptions = {},
 ): Promise<Dialled> {
   return new Promise((resolve, reject) => {
     const url = new URL("/api/workers/link", origin);
-    const authorization = key ? { authorization: `Bearer ${key.trim()}` } : {};
-    const headers = { connection: "Upgrade", upgrade: "starling-worker/1", ...authorization };
+    const headers = { connection: "Upgrade", upgrade: "starling-worker/1", ...credentials };
     const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { ...tls, headers, agent: false });
     const abort = () => request.destroy(new Error("the worker is closing"));
     const timer = setTimeout(() => request.destroy(new Error(`no response in ${TIMEOUT_MS} ms`)), TIMEOUT_MS);
