@@ -196,7 +196,7 @@ const PROBES = {
     it.upgraded,
     it.readyState,
   ],
-  "Connection: write": (it) => void it.write('2["n",1]'),
+  "Connection: write send": (it) => new Promise((sent) => it.write('2["n",1]').send('2["n",2]', null, () => sent())),
 };
 
 const WARNED_OPTIONS = {
@@ -225,7 +225,6 @@ const WITHOUT_PROBE = {
     "Adapter: persistSession restoreSession",
     "Options: path adapter parser connectionStateRecovery allowRequest transports",
   ],
-  "missing, as the guide states": ["Connection: send"],
   "implemented by socket.io above the engine": ["Options: serveClient connectTimeout cleanupEmptyChildNamespaces"],
   "tune a transport that the nodes replace, as the guide states": [
     "Adapter: parser publishOnSpecificResponseChannel",
@@ -309,17 +308,33 @@ describe("members", () => {
     }
   }
 
-  test("each option that the node replaces, and a broadcast before the first link, gets a warning", async () => {
+  test("each option that the node replaces gets a warning", async () => {
     const [io, warnings] = [new Server({ ...WARNED_OPTIONS, transports: ["websocket", "webtransport"] }), []];
-    const linking = useStarling(io, { url: nodes[0].admin, onWarning: ({ message }) => warnings.push(message) });
-    io.emit("early");
-    await (await linking).close();
-    for (const start of [...Object.keys(WARNED_OPTIONS), "webtransport", "broadcasts are lost"]) {
+    await (await useStarling(io, { url: nodes[0].admin, onWarning: ({ message }) => warnings.push(message) })).close();
+    for (const start of [...Object.keys(WARNED_OPTIONS), "webtransport"]) {
       assert.ok(
         warnings.some((message) => message.startsWith(start)),
         start,
       );
     }
+  });
+
+  test("each kind of operation before the first link gets a warning", async () => {
+    for (const call of [(io) => io.emit("n"), (io) => io.timeout(1).emit("n", () => {}), (io) => io.socketsLeave("a")]) {
+      const [io, warnings] = [new Server(), []];
+      const linking = useStarling(io, { url: nodes[0].admin, onWarning: ({ message }) => warnings.push(message) });
+      call(io);
+      await (await linking).close();
+      assert.match(warnings[0], /are lost while no node is linked/);
+    }
+  });
+
+  test("a raw Engine.IO message is refused with the remedy, and the link stays open", async () => {
+    const [ann, socket] = await connectTo(await harness.startWorker(nodes, application), nodes[0]);
+    for (const raw of ["hello", "", "3 apples", "5", '{"a":1}', Buffer.from([1])])
+      assert.throws(() => socket.conn.send(raw), /use socket.emit/);
+    socket.emit("n");
+    await next(ann, "n");
   });
 
   test("the members that cannot work name the remedy", async () => {

@@ -62,12 +62,17 @@ describe("traffic with the default limits", () => {
 describe("traffic beyond workers.client_buffer", () => {
   const nodes = harness.sharedNodes(1, `workers.client_buffer = "1MiB"`);
 
-  for (const server of [{}, { connectionStateRecovery: {} }]) {
-    test(`drain paces a download with ${JSON.stringify(server)}`, async () => {
+  for (const [to, server] of [
+    ["socket", {}],
+    ["socket", { connectionStateRecovery: {} }],
+    ["room", {}],
+  ]) {
+    test(`drain paces a download to a ${to} with ${JSON.stringify(server)}`, async () => {
       const [client, socket] = await connectTo(await harness.startWorker(nodes, undefined, { server }), nodes[0]);
       client.io.engine.transport.ws.pause();
       let sent = 0;
-      const send = () => sent < 300 && socket.emit("chunk", sent++, CHUNK);
+      const target = to === "room" ? socket.nsp.to(socket.id) : socket;
+      const send = () => sent < 300 && target.emit("chunk", sent++, CHUNK);
       socket.conn.on("drain", send);
       send();
       await sleep(1000);

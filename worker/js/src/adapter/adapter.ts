@@ -6,7 +6,7 @@
 import type { Namespace, Socket } from "socket.io";
 import { Adapter, type BroadcastOptions, type Room, type Session } from "socket.io-adapter";
 import type { Packet as SocketPacket } from "socket.io-parser";
-import { admittedConnection, connectionOf } from "../engine/connection.js";
+import { admittedConnection, Connection, connectionOf } from "../engine/connection.js";
 import { type Report, StarlingError } from "../errors.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
@@ -211,8 +211,11 @@ export class StarlingAdapter extends Adapter {
   }
 
   #notifyOutgoing(packet: SocketPacket, options: BroadcastOptions): void {
-    if (!hasOutgoingListeners(this.nsp)) return;
-    for (const socket of this.select(options)) socketInternals(socket).notifyOutgoingListeners(packet);
+    if (!hasOutgoingListeners(this.nsp) && !Connection.awaitsOutput) return;
+    for (const socket of this.select(options)) {
+      connectionOf(socket).noteOutput();
+      socketInternals(socket).notifyOutgoingListeners(packet);
+    }
   }
 
   #sendChange(id: string, change: "join" | "leave", rooms: Iterable<Room>): void {
@@ -237,6 +240,7 @@ export class StarlingAdapter extends Adapter {
   }
 
   #sendBulk(frame: Buffer): void {
+    this.#services.broadcaster.checkLinked();
     this.#services.cluster.sendNumbered(frame);
     this.#services.peers.requireBarrier();
   }

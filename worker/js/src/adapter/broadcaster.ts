@@ -48,7 +48,7 @@ export class Broadcaster {
 
   broadcast(target: Target, flags: number, seq: number, packet: Packet): void {
     const { namespace, rooms, except } = target;
-    this.#checkLinked();
+    this.checkLinked();
     if (flags === 0 && rooms.length === 1 && this.hasHistory(rooms[0]!)) {
       this.#publish({ number: this.#cluster.positions.nextShared(), namespace, room: rooms[0]!, except, seq, packet });
     } else if (flags & VOLATILE) {
@@ -60,6 +60,7 @@ export class Broadcaster {
 
   /** The acks of this worker's clients on a node that is silent or gone time out. Other workers' there are left out. */
   broadcastWithAck(target: Target, flags: number, packet: Packet, timeout: number, listener: AckListener): void {
+    this.checkLinked();
     const links = this.#cluster.links;
     if (links.length === 0) return;
     const request = nextRequest();
@@ -136,12 +137,13 @@ export class Broadcaster {
     }
   }
 
-  /** Warns about the first of the broadcasts that reach no node. */
-  #checkLinked(): void {
+  /** Warns about the first of the broadcasts and bulk operations that reach no node. */
+  checkLinked(): void {
     const [wasUnlinked, isUnlinked] = [this.#wasUnlinked, this.#cluster.links.length === 0];
     this.#wasUnlinked = isUnlinked;
     if (!isUnlinked || wasUnlinked) return;
-    const message = "broadcasts are lost while no node is linked: await useStarling first, or use an Emitter";
+    const message =
+      "broadcasts and bulk operations are lost while no node is linked: await useStarling first, or use an Emitter";
     this.#report(new StarlingError("node_unreachable", message));
   }
 

@@ -3,6 +3,7 @@
 import { EventEmitter } from "node:events";
 import type { Socket } from "socket.io";
 import { PacketType } from "socket.io-parser";
+import { StarlingError } from "../errors.js";
 import type { Link } from "../link/link.js";
 import type { Restoration } from "../wire/inbound.js";
 import { frames, VOLATILE } from "../wire/outbound.js";
@@ -27,7 +28,17 @@ export interface Entry {
 const POLLING = Object.freeze({ name: "polling", writable: true });
 const WEBSOCKET = Object.freeze({ name: "websocket", writable: true });
 
+const NOT_A_PACKET = "a node carries only Socket.IO packets: use socket.emit instead of socket.conn.send or write";
+
 export class Connection extends EventEmitter {
+  /** The connections whose `drain` listener waits for their next output. */
+  static readonly #idleListeners = new Set<Connection>();
+
+  /** Whether a broadcast must call `noteOutput` on its recipients. */
+  static get awaitsOutput(): boolean {
+    return Connection.#idleListeners.size > 0;
+  }
+
   id = "";
   readyState: "opening" | "open" | "closing" | "closed" = "opening";
   transport: typeof POLLING | typeof WEBSOCKET;
@@ -91,13 +102,18 @@ export class Connection extends EventEmitter {
   }
 
   /** Called by socket.io with a packet's text, and then with each of its attachments. */
-  write(data: string | packets.Binary, options?: { volatile?: boolean }): this {
+  write(data: string | packets.Binary, options?: { volatile?: boolean } | null, sent?: () => void): this {
     if (this.readyState !== "open") return this;
+    // A node would end the link, with all its clients.
+    if (typeof data === "string" ? !packets.hasHeader(data) : !this.#partial) {
+      throw new StarlingError("unsupported", NOT_A_PACKET);
+    }
+    if (sent) this.once("drain", sent);
     this.noteOutput();
     const flags = options?.volatile ? VOLATILE : 0;
     if (typeof data !== "string") {
-      const partial = this.#partial;
-      if (partial && partial.attachments.push(packets.toBuffer(data)) === partial.count) {
+      const partial = this.#partial!;
+      if (partial.attachments.push(packets.toBuffer(data)) === partial.count) {
         this.#partial = undefined;
         this.#send(partial, flags);
       }
@@ -107,6 +123,10 @@ export class Connection extends EventEmitter {
       this.#send({ text: data, attachments: packets.NO_ATTACHMENTS }, flags);
     }
     return this;
+  }
+
+  send(...args: Parameters<Connection["write"]>): this {
+    return this.write(...args);
   }
 
   /** Not empty until the node has confirmed that the client keeps up. The packets themselves are at the node. */
@@ -129,7 +149,13 @@ export class Connection extends EventEmitter {
   drained(): void {
     this.#draining = false;
     if (this.#written && this.listenerCount("drain") > 0) this.#requestDrain();
-    this.emit("drain");
+    // A listener may broadcast.
+    if (!this.#draining) Connection.#idleListeners.add(this);
+    try {
+      this.emit("drain");
+    } finally {
+      if (this.listenerCount("drain") === 0 || this.readyState === "closed") Connection.#idleListeners.delete(this);
+    }
   }
 
   /** Records why the node closes the connection. `disconnect` handlers get that as their second argument. */
@@ -184,12 +210,14 @@ export class Connection extends EventEmitter {
   closed(reason: string): void {
     if (this.readyState === "closed") return;
     this.readyState = "closed";
+    Connection.#idleListeners.delete(this);
     this.emit("close", reason, this.#cause);
   }
 
   #requestDrain(): void {
     if (this.#draining || this.readyState !== "open") return;
     this.#draining = true;
+    Connection.#idleListeners.delete(this);
     process.nextTick(() => {
       this.#written = false;
       if (this.link.revised) this.link.send(frames.drain(this.conn));

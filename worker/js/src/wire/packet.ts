@@ -62,6 +62,10 @@ export function idOf(text: string): number | undefined {
   return digits ? Number(digits) : undefined;
 }
 
+export function hasHeader(text: string): boolean {
+  return /^(?:[0-4](?:$|[/\d[{"])|[56]\d+-)/.test(text);
+}
+
 export function typeOf(text: string): PacketType {
   return text.charCodeAt(0) - 48;
 }
