@@ -6,6 +6,7 @@ import { StarlingError } from "./errors.js";
 interface ServerInternals {
   _nsps: Map<string, Namespace>;
   parentNsps: Map<unknown, Namespace>;
+  parentNamespacesFromRegExp?: Map<RegExp, Namespace>;
   _opts: Partial<ServerOptions>;
   _parser: { Encoder: unknown };
   encoder: { encode(packet: object): unknown };

@@ -75,11 +75,14 @@ export class Profiler {
 }
 
 function hasHandlers(io: Server, engine: Engine): boolean {
-  const { _nsps, parentNsps } = serverInternals(io);
+  const { _nsps, parentNsps, parentNamespacesFromRegExp } = serverInternals(io);
+  // The function in `io.of((name, auth, next) => ...)` can authenticate.
+  const hasMatcher = parentNsps.size > (parentNamespacesFromRegExp?.size ?? 0);
   const isServed = (namespace: Namespace) =>
     namespaceInternals(namespace)._fns.length > 0 ||
     ["connect", "connection", "new_namespace"].some((event) => namespace.listenerCount(event) > 0);
   return (
+    hasMatcher ||
     engine.middlewares.length > 0 ||
     Boolean(engine.opts.allowRequest) ||
     [..._nsps.values(), ...parentNsps.values()].some(isServed)

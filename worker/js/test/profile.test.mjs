@@ -43,6 +43,7 @@ describe("a server without handlers", () => {
       (io) => io.use((_socket, proceed) => proceed()),
       (io) => io.engine.use((_request, _response, proceed) => proceed()),
       (io) => io.of(/^\/team-/).on("connection", () => {}),
+      (io) => io.of((_name, auth, decide) => decide(null, auth.token === "secret")),
     ]) {
       const { io, starling } = await start(nodes);
       await assert.rejects(connect(nodes[0]), /503/);
