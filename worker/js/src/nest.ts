@@ -6,7 +6,9 @@ import type { Server, ServerOptions, Socket } from "socket.io";
 import { createWorker } from "./create.js";
 import { StarlingError } from "./errors.js";
 import { workOf } from "./session/hooks.js";
+import { Work } from "./session/work.js";
 import type { Starling, StarlingOptions } from "./types.js";
+import { until } from "./wait.js";
 
 export interface StarlingIoAdapterOptions extends StarlingOptions {
   /** The time over which clients move to other workers when the application closes, in ms. Default: 5,000. */
@@ -14,6 +16,8 @@ export interface StarlingIoAdapterOptions extends StarlingOptions {
 }
 
 const INIT_POLL_MS = 10;
+/** How long the shutdown hooks wait for handlers whose clients have left. */
+const HANDLERS_MS = 5000;
 
 /** Resolves when NestJS has run its startup hooks, which may add middleware. NestJS has no event for that. */
 async function initialized(app: { isInitialized?: boolean }): Promise<void> {
@@ -26,9 +30,12 @@ export class StarlingIoAdapter extends IoAdapter {
   readonly starling: Promise<Starling>;
   readonly #app: object;
   readonly #options: StarlingIoAdapterOptions;
+  /** The running handlers of all sockets, including their guards and pipes. */
+  readonly #work = new Work();
   #resolve!: (starling: Promise<Starling>) => void;
   #server: Server | undefined;
   #worker: Starling | undefined;
+  #stopping: Promise<void> | undefined;
 
   constructor(app: object, options: StarlingIoAdapterOptions) {
     super(app);
@@ -66,9 +73,12 @@ export class StarlingIoAdapter extends IoAdapter {
     const work = workOf(socket as unknown as Socket);
     const track = (handler: (typeof handlers)[number]) => ({
       ...handler,
-      callback: (...args: unknown[]) => work?.track(handler.callback(...args)) as Promise<unknown>,
+      callback: (...args: unknown[]) => {
+        const result = this.#work.track(handler.callback(...args));
+        return (work ? work.track(result) : result) as Promise<unknown>;
+      },
     });
-    super.bindMessageHandlers(socket, work ? handlers.map(track) : handlers, transform);
+    super.bindMessageHandlers(socket, handlers.map(track), transform);
   }
 
   override async close(server: Server): Promise<void> {
@@ -76,8 +86,11 @@ export class StarlingIoAdapter extends IoAdapter {
     await super.close(server);
   }
 
-  /** Moves the clients to other workers. */
-  async #stop(): Promise<void> {
-    await this.#worker?.close({ window: this.#options.closeWindow });
+  /** Moves the clients to other workers, and waits for the handlers that are still running. */
+  #stop(): Promise<void> {
+    return (this.#stopping ??= (async () => {
+      await this.#worker?.close({ window: this.#options.closeWindow });
+      await until(() => !this.#work.busy, HANDLERS_MS);
+    })());
   }
 }

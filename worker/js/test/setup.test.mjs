@@ -9,7 +9,7 @@ import { createServer } from "node:http";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Module } from "@nestjs/common";
+import { Module, UseGuards } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { SubscribeMessage, WebSocketGateway } from "@nestjs/websockets";
 import { Server } from "socket.io";
@@ -138,6 +138,40 @@ describe("setting up a server", () => {
     assert.deepEqual(seen, ["middleware", "destroyed with 0 sockets"]);
     await eventually(() => starling.nodes.length === 0);
   });
+
+  for (const resume of [false, true]) {
+    test(`NestJS runs no handler after onModuleDestroy, ${resume ? "with" : "without"} resume`, async () => {
+      const counts = { guarded: 0, handled: 0 };
+      let atDestroy;
+      class Gateway {
+        onModuleDestroy() {
+          atDestroy = { ...counts };
+        }
+        write() {
+          counts.handled++;
+        }
+      }
+      class Application {}
+      const write = [Gateway.prototype, "write", Object.getOwnPropertyDescriptor(Gateway.prototype, "write")];
+      SubscribeMessage("write")(...write);
+      // The guard delays each handler beyond the closing window.
+      UseGuards({ canActivate: () => sleep(400, ++counts.guarded) })(...write);
+      WebSocketGateway()(Gateway);
+      Module({ providers: [Gateway] })(Application);
+      const app = await NestFactory.create(Application, { logger: false });
+      const adapter = new StarlingIoAdapter(app, { url: nodes[0].admin, closeWindow: 100, resume });
+      await app.useWebSocketAdapter(adapter).init();
+      defer(() => app.close());
+      await adapter.starling;
+      const ann = await connect(nodes[0], { reconnection: true });
+      const timer = setInterval(() => ann.emit("write"), 5);
+      defer(() => clearInterval(timer));
+      await eventually(() => counts.handled > 0);
+      await app.close();
+      await eventually(() => counts.handled === counts.guarded);
+      assert.deepEqual(atDestroy, counts);
+    });
+  }
 });
 
 describe("a node with keys", () => {
