@@ -1,7 +1,8 @@
-// Whole applications behind `starling dev --workers --upstream`, in Chromium. Needs CHROMIUM and WORKER_PYTHON.
+// Whole applications behind `starling dev --workers`, in Chromium. Needs CHROMIUM and WORKER_PYTHON.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { createRequire } from "node:module";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -58,3 +59,42 @@ for (const [name, [program, ...script]] of Object.entries(SITES)) {
     await Promise.all([ann.close(), bob.close()]);
   });
 }
+
+test("the example chat keeps its tabs connected through a restart", async (t) => {
+  const [port, dev] = [await freePort(), await startDev(3, ["--workers"])];
+  t.after(() => dev.stop());
+  const urls = { STARLING_URL: `http://127.0.0.1:${dev.port + 1}`, STARLING_CLIENT_URL: dev.urls[0] };
+  async function startExample() {
+    const env = { ...process.env, ...urls, PORT: port };
+    const example = spawn(process.execPath, [path("../example/server.mjs")], { env });
+    t.after(() => example.kill("SIGKILL"));
+    await once(example.stdout, "data");
+    return example;
+  }
+  const send = (tab, text) => tab.fill("input", text).then(() => tab.click("button"));
+  const allShow = (selector) => Promise.all(tabs.map((tab) => tab.waitForSelector(selector)));
+
+  const [example, tabs] = [await startExample(), [await browser.newPage(), await browser.newPage()]];
+  let transports = 0;
+  for (const tab of tabs) await tab.on("websocket", () => transports++).goto(`http://127.0.0.1:${port}`);
+  await allShow('#status:has-text(", guest-")');
+  await send(tabs[0], "before");
+  await allShow('li:has-text("before")');
+  example.kill("SIGINT");
+  assert.deepEqual(await once(example, "exit"), [0, null]);
+  await send(tabs[1], "between");
+  await startExample();
+  await allShow('li:has-text("between")');
+  await send(tabs[0], "after");
+  await allShow('li:has-text("after")');
+  await allShow('#status:has-text(", guest-")');
+  for (const tab of tabs) {
+    const texts = await tab.locator("li").allTextContents();
+    assert.deepEqual(
+      texts.map((text) => text.split(" ")[1]),
+      ["before", "between", "after"],
+    );
+  }
+  assert.equal(transports, 2);
+  await Promise.all(tabs.map((tab) => tab.close()));
+});
