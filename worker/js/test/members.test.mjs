@@ -196,7 +196,7 @@ const PROBES = {
     it.upgraded,
     it.readyState,
   ],
-  "Connection: write send": (it) => new Promise((sent) => it.write('2["n",1]').send('2["n",2]', null, () => sent())),
+  "Connection: write send": (it) => new Promise((sent) => it.write('2["n",1]').send('2["n",2]', {}, () => sent())),
 };
 
 const WARNED_OPTIONS = {

@@ -9,6 +9,8 @@ import * as harness from "./lib/harness.mjs";
 
 const { connect, eventually, next, range } = harness;
 const require = createRequire(import.meta.url);
+// Each provider of y-socket.io listens for `exit`.
+process.setMaxListeners(20);
 const KEYS = range(20);
 const CLIENT_OPTIONS = {
   "query:doc": (key, n) => ({ query: { other: n, doc: `é ${key}` } }),

@@ -102,7 +102,7 @@ export class Connection extends EventEmitter {
   }
 
   /** Called by socket.io with a packet's text, and then with each of its attachments. */
-  write(data: string | packets.Binary, options?: { volatile?: boolean } | null, sent?: () => void): this {
+  write(data: string | packets.Binary, options?: { volatile?: boolean }, sent?: () => void): this {
     if (this.readyState !== "open") return this;
     // A node would end the link, with all its clients.
     if (typeof data === "string" ? !packets.hasHeader(data) : !this.#partial) {
