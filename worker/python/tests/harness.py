@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 import urllib.request
+from functools import partial
 from pathlib import Path
 
 import socketio
@@ -21,6 +22,7 @@ TIMEOUT = 30
 PACKAGE = Path(__file__).parent.parent
 WORKER_KEY = secrets.token_hex(32)
 ADMIN_KEY = secrets.token_hex(32)
+SERVERS = [socketio.AsyncServer, partial(socketio.Server, async_mode="threading")]
 
 CONFIG = """
 [server]

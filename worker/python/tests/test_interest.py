@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 import socketio
-from harness import WORKER_KEY, run, until
+from harness import SERVERS, WORKER_KEY, run, until
 from starling_worker import use_starling
 from starling_worker._interest import Interest
 
@@ -33,7 +33,7 @@ async def test_a_broadcast_is_urgent_only_for_the_node_of_its_members(cluster, u
         await starling.close(0)
 
 
-@pytest.mark.parametrize("server", [socketio.AsyncServer, partial(socketio.Server, async_mode="threading")])
+@pytest.mark.parametrize("server", SERVERS)
 async def test_a_wrong_hint_loses_and_reorders_nothing(cluster, urls, clients, server, monkeypatch):
     monkeypatch.setattr(Interest, "may_have", lambda *_: False)
     # A ping would flush the link.

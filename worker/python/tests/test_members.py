@@ -9,8 +9,9 @@ from functools import partial
 
 import engineio
 import pytest
+import redis
 import socketio
-from harness import WORKER_KEY, redis_server, run, served, until
+from harness import SERVERS, WORKER_KEY, redis_server, run, served, until
 from starling_worker import StarlingError, use_starling
 
 
@@ -94,7 +95,7 @@ async def observe(sio, client):
     return [each.replace(sid, "SID").replace(eio_sid, "EIO") for each in results], client.events, client.disconnects
 
 
-@pytest.mark.parametrize("server", [socketio.AsyncServer, partial(socketio.Server, async_mode="threading")])
+@pytest.mark.parametrize("server", SERVERS)
 async def test_the_members_work_as_with_the_redis_manager(cluster, urls, clients, server):
     with redis_server() as queue:
         stock = socketio.AsyncServer(async_mode="aiohttp", client_manager=socketio.AsyncRedisManager(queue))
@@ -106,6 +107,78 @@ async def test_the_members_work_as_with_the_redis_manager(cluster, urls, clients
         assert await observe(sio, await clients.connect(urls[1])) == expected
     finally:
         await run(starling.close, 0)
+
+
+# The first calls reach the client through the other server. The later ones know only a server's own clients.
+REMOTE_CALLS = [
+    ("enter_room", "SID", "a"),
+    ("manager.enter_room", "SID", "/", 5),
+    ("emit", "n", (1, b"x"), "a"),
+    ("manager.emit", "n", [2], "/", 5),
+    ("emit", "skipped", None, "a", None, "SID"),
+    ("send", 3, "SID"),
+    ("leave_room", "SID", "a"),
+    ("manager.close_room", 5, "/"),
+    ("emit", "left", None, ["a", 5]),
+    ("call", "question", (1, 2), "SID"),
+    ("rooms", "SID"),
+    ("get_environ", "SID"),
+    ("get_session", "SID"),
+    ("save_session", "SID", {}),
+    ("transport", "SID"),
+    ("manager.is_connected", "SID", "/"),
+    ("manager.get_participants", "/", "SID"),
+    ("disconnect", "SID"),
+]
+
+
+async def observe_remotely(sio, client):
+    results, arrived = [], []
+    client.on("probe", lambda: arrived.append(True))
+
+    async def probe():
+        """A Redis manager subscribes in the background."""
+        await run(sio.emit, "probe")
+        return arrived
+
+    await until(probe)
+    for name, *args in REMOTE_CALLS:
+        owner, _, member = name.rpartition(".")
+        args = [client.id if each == "SID" else each for each in args]
+        try:
+            result = await run(getattr(sio.manager if owner else sio, member), *args)
+        except KeyError as error:
+            result = repr(error)
+        results.append((name, list(result) if inspect.isgenerator(result) else result))
+    await until(lambda: client.disconnects)
+    return results, client.events, client.disconnects
+
+
+@pytest.mark.parametrize("server", SERVERS)
+async def test_the_members_reach_a_client_of_another_server_as_with_the_redis_manager(cluster, urls, clients, server):
+    with redis_server() as queue:
+        holder, caller = (
+            socketio.AsyncServer(async_mode="aiohttp", client_manager=socketio.AsyncRedisManager(queue))
+            for _ in range(2)
+        )
+        async with served(holder, clients) as holder_url, served(caller, clients) as caller_url:
+            # A server listens for acks only after its first client.
+            await clients.connect(caller_url)
+            await until(lambda: subscribers(queue) == 1)
+            expected = await observe_remotely(caller, await clients.connect(holder_url))
+    assert expected[1] == [("n", 1, b"x"), ("n", [2]), ("message", 3), ("question", 1, 2)]
+    link, sio = partial(run, use_starling, url=cluster.nodes[0].admin, key=WORKER_KEY), server()
+    workers = [await link(socketio.AsyncServer(), serve_clients=True), await link(sio, serve_clients=False)]
+    try:
+        assert await observe_remotely(sio, await clients.connect(urls[1])) == expected
+    finally:
+        for worker in workers:
+            await run(worker.close, 0)
+
+
+def subscribers(queue):
+    with redis.Redis.from_url(queue) as connection:
+        return connection.pubsub_numsub("socketio")[0][1]
 
 
 async def test_what_cannot_work_names_the_remedy(cluster, urls, clients, caplog):
