@@ -38,7 +38,7 @@ async def test_unreachable_node():
 async def test_unexpected_exception_ends_only_one_attempt_to_link(cluster, monkeypatch, caplog):
     open_connection = asyncio.open_connection
 
-    def fail_once(*_):
+    def fail_once(*_, **__):
         monkeypatch.setattr(asyncio, "open_connection", open_connection)
         raise RuntimeError("a deliberate failure")
 
