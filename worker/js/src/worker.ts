@@ -85,10 +85,8 @@ export class Worker implements Starling {
     this.#profiler = new Profiler(io, engine, cluster, options.serveClients, report);
     bindEngine(io, this.#engine, report, () => this.#compareSettings());
     installAdapter(io, { id: this.id, cluster, broadcaster, peers, migration, recovery, sessions, report });
-    if (resume) {
-      const close = io.close.bind(io);
-      io.close = (done) => this.close().then(() => close(done));
-    }
+    const close = io.close.bind(io);
+    io.close = (done) => this.#closeServer(close).then((error) => done?.(error));
   }
 
   get nodes(): string[] {
@@ -134,6 +132,17 @@ export class Worker implements Starling {
 
   close({ window = CLOSE_WINDOW_MS } = {}): Promise<void> {
     return (this.#closing ??= this.#drain(milliseconds(window)));
+  }
+
+  /** Resolves when the nodes have all output, so that the process can exit, to the HTTP server's error, if any. */
+  async #closeServer(close: Server["close"]): Promise<Error | undefined> {
+    if (this.#releaser) await this.close();
+    // Before socket.io 4.8, `close` returns no promise.
+    const error = await new Promise<Error | undefined>((resolve, reject) => {
+      Promise.resolve(close(resolve)).catch(reject);
+    });
+    await this.#unlink();
+    return error;
   }
 
   async #drain(window: number): Promise<void> {

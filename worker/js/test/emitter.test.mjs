@@ -136,6 +136,22 @@ describe("emitter", () => {
     assert.match((await script(`${create} io.emit("n"); process.exit();`)).stderr, /await emitter.close/);
   });
 
+  for (const end of ["await io.close(); process.exit();", "io.close(() => process.exit());"]) {
+    test(`a worker loses nothing of a large output at: ${end}`, async () => {
+      await startWorker(nodes, application);
+      const ann = await member(nodes[0]);
+      const { stderr } = await script(`const io = new (require("socket.io").Server)();
+        require("starling-worker").useStarling(io, { url: "${nodes[0].admin}" }).then(async () => {
+          const padding = Buffer.alloc(500_000);
+          for (let n = 0; n < 60; n++) io.to("nobody").emit("padding", padding);
+          io.emit("last");
+          ${end}
+        });`);
+      assert.doesNotMatch(stderr, /may be lost/);
+      await eventually(() => ann.events.length === 1);
+    });
+  }
+
   test("a failure is reported with its cause, and later events are sent", async () => {
     const warnings = [];
     const options = { timeout: 50, maxBufferSize: 10, onWarning: ({ code }) => warnings.push(code) };
