@@ -80,7 +80,7 @@ def test_late_connect_handler_is_an_error(cluster):
 
 async def test_async_server_accepts_a_connect_handler_until_the_next_await(cluster, urls, clients):
     sio = socketio.AsyncServer()
-    starling = await use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY)
+    starling = await use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
     try:
         sio.on("connect", lambda *_: False)
         for url in urls:
