@@ -320,7 +320,8 @@ describe("members", () => {
   });
 
   test("each kind of operation before the first link gets a warning", async () => {
-    for (const call of [(io) => io.emit("n"), (io) => io.timeout(1).emit("n", () => {}), (io) => io.socketsLeave("a")]) {
+    const calls = [(io) => io.emit("n"), (io) => io.timeout(1).emit("n", () => {}), (io) => io.socketsLeave("a")];
+    for (const call of calls) {
       const [io, warnings] = [new Server(), []];
       const linking = useStarling(io, { url: nodes[0].admin, onWarning: ({ message }) => warnings.push(message) });
       call(io);
