@@ -15,6 +15,7 @@ import { Engine } from "./engine/engine.js";
 import { type Report, StarlingError, warningPrinter } from "./errors.js";
 import { History } from "./history.js";
 import { serverInternals, socketInternals } from "./internals.js";
+import { credentialsOf } from "./link/address.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
 import { Profiler } from "./profile.js";
@@ -68,8 +69,8 @@ export class Worker implements Starling {
     const report = (this.#report = options.onWarning ?? warningPrinter());
     this.#stopProbe = serveReadiness(() => this.#engine.started && this.nodes.length > 0 && !this.#closing, report);
     const bufferMax = options.maxBufferSize ?? BUFFER_BYTES;
-    const { key, tls } = options;
-    const cluster = (this.#cluster = new Cluster({ url, key, tls, bufferMax, report }, this.#handler(options)));
+    const access = { url, credentials: credentialsOf(options.key), tls: options.tls };
+    const cluster = (this.#cluster = new Cluster({ ...access, bufferMax, report }, this.#handler(options)));
     const broadcaster = (this.#broadcaster = new Broadcaster(cluster, report));
     const migration = (this.#migration = new Migration(cluster, report));
     const peers = (this.#peers = new Peers(this.id, cluster, report));
@@ -84,10 +85,8 @@ export class Worker implements Starling {
     this.#profiler = new Profiler(io, engine, cluster, options.serveClients, report);
     bindEngine(io, this.#engine, report, () => this.#compareSettings());
     installAdapter(io, { id: this.id, cluster, broadcaster, peers, migration, recovery, sessions, report });
-    if (resume) {
-      const close = io.close.bind(io);
-      io.close = (done) => this.close().then(() => close(done));
-    }
+    const close = io.close.bind(io);
+    io.close = (done) => this.#closeServer(close).then((error) => done?.(error));
   }
 
   get nodes(): string[] {
@@ -133,6 +132,17 @@ export class Worker implements Starling {
 
   close({ window = CLOSE_WINDOW_MS } = {}): Promise<void> {
     return (this.#closing ??= this.#drain(milliseconds(window)));
+  }
+
+  /** Resolves when the nodes have all output, so that the process can exit, to the HTTP server's error, if any. */
+  async #closeServer(close: Server["close"]): Promise<Error | undefined> {
+    if (this.#releaser) await this.close();
+    // Before socket.io 4.8, `close` returns no promise.
+    const error = await new Promise<Error | undefined>((resolve, reject) => {
+      Promise.resolve(close(resolve)).catch(reject);
+    });
+    await this.#unlink();
+    return error;
   }
 
   async #drain(window: number): Promise<void> {

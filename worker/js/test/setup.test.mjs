@@ -9,13 +9,14 @@ import { createServer } from "node:http";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Module } from "@nestjs/common";
+import { Module, UseGuards } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { SubscribeMessage, WebSocketGateway } from "@nestjs/websockets";
 import { Server } from "socket.io";
 import { Adapter } from "socket.io-adapter";
 import msgpack from "socket.io-msgpack-parser";
 import { Decoder, Encoder } from "socket.io-parser";
+import { Emitter } from "../dist/emitter.js";
 import { useStarling } from "../dist/index.js";
 import { StarlingIoAdapter } from "../dist/nest.js";
 import { client, connect, defer, eventually, next, sharedNodes, startWorker, temporaryFolder } from "./lib/harness.mjs";
@@ -137,6 +138,40 @@ describe("setting up a server", () => {
     assert.deepEqual(seen, ["middleware", "destroyed with 0 sockets"]);
     await eventually(() => starling.nodes.length === 0);
   });
+
+  for (const resume of [false, true]) {
+    test(`NestJS runs no handler after onModuleDestroy, ${resume ? "with" : "without"} resume`, async () => {
+      const counts = { guarded: 0, handled: 0 };
+      let atDestroy;
+      class Gateway {
+        onModuleDestroy() {
+          atDestroy = { ...counts };
+        }
+        write() {
+          counts.handled++;
+        }
+      }
+      class Application {}
+      const write = [Gateway.prototype, "write", Object.getOwnPropertyDescriptor(Gateway.prototype, "write")];
+      SubscribeMessage("write")(...write);
+      // The guard delays each handler beyond the closing window.
+      UseGuards({ canActivate: () => sleep(400, ++counts.guarded) })(...write);
+      WebSocketGateway()(Gateway);
+      Module({ providers: [Gateway] })(Application);
+      const app = await NestFactory.create(Application, { logger: false });
+      const adapter = new StarlingIoAdapter(app, { url: nodes[0].admin, closeWindow: 100, resume });
+      await app.useWebSocketAdapter(adapter).init();
+      defer(() => app.close());
+      await adapter.starling;
+      const ann = await connect(nodes[0], { reconnection: true });
+      const timer = setInterval(() => ann.emit("write"), 5);
+      defer(() => clearInterval(timer));
+      await eventually(() => counts.handled > 0);
+      await app.close();
+      await eventually(() => counts.handled === counts.guarded);
+      assert.deepEqual(atDestroy, counts);
+    });
+  }
 });
 
 describe("a node with keys", () => {
@@ -154,8 +189,19 @@ describe("a node with keys", () => {
     await assert.rejects(useStarling(new Server(), { url, key: readKey }), { code: "link_refused", message: /403/ });
   });
 
-  test("a worker links with its key, as read from a file", async () => {
-    await startWorker(nodes, echo, { key: `${key}\n` });
-    assert.equal(await (await connect(nodes[0])).emitWithAck("echo", 1), 1);
+  for (const content of [`${key}\n`, Buffer.from(key)]) {
+    test(`a worker and an emitter accept the ${content.constructor.name} of a key file`, async () => {
+      await startWorker(nodes, echo, { key: content });
+      const [ann, emitter] = [await connect(nodes[0]), new Emitter({ url: nodes[0].admin, key: content })];
+      emitter.emit("news");
+      await Promise.all([next(ann, "news"), emitter.close()]);
+    });
+  }
+
+  test("a key of two lines is refused at once", async () => {
+    const options = { url: nodes[0].admin, key: `${key}\n# a comment` };
+    const refusal = { message: "key must be one line of printable ASCII" };
+    await assert.rejects(useStarling(new Server(), options), refusal);
+    assert.throws(() => new Emitter(options), refusal);
   });
 });

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import inspect
 import json
 import os
 import secrets
@@ -10,6 +11,7 @@ import subprocess
 import sys
 import time
 import urllib.request
+from functools import partial
 from pathlib import Path
 
 import socketio
@@ -20,6 +22,7 @@ TIMEOUT = 30
 PACKAGE = Path(__file__).parent.parent
 WORKER_KEY = secrets.token_hex(32)
 ADMIN_KEY = secrets.token_hex(32)
+SERVERS = [socketio.AsyncServer, partial(socketio.Server, async_mode="threading")]
 
 CONFIG = """
 [server]
@@ -51,6 +54,12 @@ async def until(condition):
             return result
         assert time.monotonic() < deadline, "the condition did not become true"
         await asyncio.sleep(0.01)
+
+
+async def run(function, *args, **options):
+    """Calls a blocking function or a coroutine function."""
+    result = await asyncio.to_thread(function, *args, **options)
+    return await asyncio.wait_for(result, TIMEOUT) if inspect.iscoroutine(result) else result
 
 
 class Node:
@@ -97,6 +106,17 @@ class Cluster:
 
     async def ready(self):
         await until(lambda: all(node.sees(len(self.nodes)) for node in self.nodes))
+
+
+@contextlib.contextmanager
+def running_cluster(folder, settings=""):
+    cluster = Cluster(folder, settings)
+    try:
+        asyncio.run(cluster.ready())
+        yield cluster
+    finally:
+        for node in cluster.nodes:
+            node.kill()
 
 
 class Worker:

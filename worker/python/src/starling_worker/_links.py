@@ -18,6 +18,7 @@ from . import _outgoing
 from ._errors import StarlingError
 from ._history import unsupported
 from ._incoming import Reply
+from ._interest import bucket_of
 from ._link import Link
 from ._options import Address, Options
 from ._receipts import issue_receipt
@@ -25,6 +26,11 @@ from ._requests import ACK_SECONDS, LINK_LOST, OnAck, Requests, Until, new_futur
 from ._wire import Json, Packet, Target
 
 log = logging.getLogger("starling_worker")
+
+_UNLINKED = (
+    "Broadcasts and room changes can be lost while no node is linked. Use a starling_worker.Emitter, which retries, "
+    "and with an AsyncServer await use_starling on the event loop that keeps running"
+)
 
 
 class Links:
@@ -37,6 +43,7 @@ class Links:
         self._history: list[re.Pattern[str]] = []
         self._position = 0
         self._published = 0
+        self._was_unlinked = False
         self._submitter: Link | None = None
         # The numbers of the events that await the owner's reply, and the requests that wait for events up to a number.
         self._unconfirmed: OrderedDict[int, Future[None] | None] = OrderedDict()
@@ -53,6 +60,7 @@ class Links:
             "name": self._options.name,
             "standby": self._options.standby,
             "pongs": False,
+            "interest": True,
             "seq": 0,
             "number": self._published,
             "revision": 2,
@@ -114,17 +122,19 @@ class Links:
     def has_history(self, room: str) -> bool:
         return any(pattern.fullmatch(room) for pattern in self._history)
 
-    def send_all(self, frame: bytes) -> None:
-        """Sends a broadcast or a bulk operation."""
-        self._advance_position()
+    def send_all(self, frame: bytes, rooms: Iterable[str] = ()) -> None:
+        """Sends a broadcast or a bulk operation. A node without members in any of `rooms` gets it a little later."""
+        position, buckets = self._next_position(), [bucket_of(room) for room in rooms]
         for link in self._links:
-            link.send(frame)
+            lazy = not link.interest.may_have(buckets)
+            link.send_revised(position, lazy)
+            link.send(frame, lazy)
 
     def broadcast(self, to: Target, packet: Packet) -> None:
         if len(to.rooms) == 1 and self.has_history(*to.rooms):
             self._publish(to, packet)
         else:
-            self.send_all(_outgoing.broadcast(to, 0, packet))
+            self.send_all(_outgoing.broadcast(to, 0, packet), to.rooms)
 
     def broadcast_with_ack(self, to: Target, packet: Packet, on_ack: OnAck) -> None:
         """Calls `on_ack` for the first client that acknowledges the event."""
@@ -174,12 +184,13 @@ class Links:
             self._submitter = None
         self.requests.abandon(link, reached)
 
-    def _advance_position(self) -> None:
-        """Numbers the next frame of every link."""
+    def _next_position(self) -> bytes:
+        """The frame that numbers the next operation. Every link must get it."""
+        was_unlinked, self._was_unlinked = self._was_unlinked, not any(link.ready for link in self._links)
+        if self._was_unlinked and not was_unlinked:
+            log.warning(_UNLINKED)
         self._position += 1
-        frame = _outgoing.position(self._position)
-        for link in self._links:
-            link.send_revised(frame)
+        return _outgoing.position(self._position)
 
     def _send_due_requests(self) -> None:
         while self._deferred and self._deferred[0][0] < next(iter(self._unconfirmed), math.inf):
@@ -197,7 +208,9 @@ class Links:
         """One node submits the event to the room's owner. The others get a marker for its place in the order."""
         number = self._position + 1
         marker = _outgoing.publish(0, number, to, 0, packet)
-        self._advance_position()
+        position = self._next_position()
+        for link in self._links:
+            link.send_revised(position)
         self._published = number
         self._unconfirmed[number] = issue_receipt()
         submitter = self._submit(number, to, _outgoing.SUBMIT, packet)

@@ -17,7 +17,7 @@ from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
 from ._history import check_position, replacement
-from ._incoming import Ack, Cause, Cluster, Error, Frame, Reply, Welcome
+from ._incoming import Ack, Cause, Cluster, Error, Frame, InterestChange, Reply, Welcome
 from ._jobs import Operations
 from ._link import Link
 from ._links import Links
@@ -280,6 +280,8 @@ class Worker:
                     return [iter([partial(on_ack, frame.packet)])]
             case Cause():
                 self._notices.count(f"A node is closing a client's connection: {frame.cause}")
+            case InterestChange():
+                link.interest.update(frame.added, frame.removed)
             case Error():
                 raise StarlingError("link_refused" if link.node is None else "node_error", frame.message)
             case _:
@@ -299,5 +301,6 @@ class Worker:
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
         log.info("Linked to node %s at %s", details["name"], link.address)
+        self._profiler.note_settings(details["settings"])
         for difference in self.application.differences(details["settings"]):
             self._notices.once(f"A setting differs from that of a node: {difference}")
