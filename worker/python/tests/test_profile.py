@@ -38,6 +38,8 @@ async def test_server_on_another_path_is_refused(cluster):
     attached.attach(site, socketio_path="staff")
     with pytest.raises(StarlingError, match='the path "/staff"'):
         await use_starling(attached, **options)
+    with pytest.raises(StarlingError, match='the path "/admin/socket.io"'):
+        await use_starling(application(), path="/admin/socket.io", **options)
     # As in FastAPI's `app.mount("/socket.io", prefixed)`.
     prefixed = socketio.ASGIApp(application(), socketio_path="")
     await (await use_starling(prefixed.engineio_server, **options)).close(window=0)
@@ -55,5 +57,15 @@ async def test_a_path_that_the_nodes_do_not_serve_is_reported(new_cluster, caplo
     mounted = socketio.ASGIApp(sio, socketio_path="ws")
     try:
         await until(lambda: f"path is {mounted.engineio_path.strip('/')!r} here and 'socket.io'" in caplog.text)
+    finally:
+        await starling.close(window=0)
+
+
+async def test_a_path_that_cannot_be_detected_is_reported(new_cluster, caplog):
+    sio = application()
+    starling = await use_starling(sio, url=new_cluster.nodes[0].admin, key=WORKER_KEY)
+    sio.async_mode = "tornado"
+    try:
+        await until(lambda: "Pass path to use_starling" in caplog.text)
     finally:
         await starling.close(window=0)

@@ -38,6 +38,7 @@ def use_starling(
     standby: bool = ...,
     resume: bool = ...,
     serve_clients: bool | None = ...,
+    path: str | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -55,6 +56,7 @@ def use_starling(
     standby: bool = ...,
     resume: bool = ...,
     serve_clients: bool | None = ...,
+    path: str | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -71,6 +73,7 @@ def use_starling(
     standby: bool = False,
     resume: bool = False,
     serve_clients: bool | None = None,
+    path: str | None = None,
     timeout: float | None = None,
     max_buffer: int = 256 << 20,
     environ: Mapping[str, object] | None = None,
@@ -89,6 +92,8 @@ def use_starling(
         resume: Connections outlive this worker: another one continues them with the same id, rooms and session.
         serve_clients: Whether this worker gets clients. By default a server without handlers gets none, once the
             cluster has had a worker with handlers.
+        path: The path at which clients reach this server. The nodes refuse a worker whose path differs from the
+            others'. Set it with Sanic, Tornado or a framework's mount prefix, where it cannot be detected.
         timeout: How many seconds to wait for the first link. By default there is no limit.
         max_buffer: How many bytes of output may wait for one node before the worker ends that link.
         environ: Further entries for the environ of every connection.
@@ -110,7 +115,7 @@ def use_starling(
         tls=_tls.context_for(seed, tls),
     )
     ready_port = _readiness.configured_port()
-    application = Application.inspect(sio)
+    application = Application.inspect(sio, path)
     worker = Worker(application, options, timeout)
     if ready_port:
         _readiness.Probe(ready_port, worker.is_ready, worker.stopped.done).start()

@@ -43,14 +43,15 @@ class Application:
     environ: dict[str, object]
 
     @classmethod
-    def inspect(cls, sio: Any) -> "Application":
+    def inspect(cls, sio: Any, path: str | None = None) -> "Application":
         """Accepts a `Server`, an `AsyncServer` or Flask-SocketIO's `SocketIO`."""
-        server, path, environ = sio, None, {}
+        server, environ = sio, {}
         if hasattr(sio, "init_app"):
             middleware = getattr(sio, "sockio_mw", None)
             if middleware is None:
                 raise StarlingError("unsupported", "call init_app(app) before use_starling")
-            server, path, environ = sio.server, middleware.engineio_path, {"flask.app": middleware.flask_app}
+            server, environ = sio.server, {"flask.app": middleware.flask_app}
+            path = path or middleware.engineio_path
         if not isinstance(server, (socketio.Server, socketio.AsyncServer)):
             raise TypeError("use_starling needs a socketio.Server, a socketio.AsyncServer or a flask_socketio.SocketIO")
         if missing := [seam for seam in _SEAMS if not _has(server, seam)]:

@@ -17,6 +17,10 @@ _NO_CLIENTS = (
     "This server gets no clients, because it has no handlers, unlike the cluster's application. "
     "Use starling_worker.Emitter for a job, or set serve_clients"
 )
+_UNKNOWN_PATH = (
+    "The path of a server on Sanic or Tornado cannot be detected, so the nodes cannot refuse another application. "
+    "Pass path to use_starling"
+)
 
 
 class Profiler:
@@ -52,6 +56,8 @@ class Profiler:
             self._is_set_up = True
             self._path = self._path or mounted_path(self._server)
             self._compare_paths()
+            if self._path is None and self._server.async_mode in ("sanic", "tornado"):
+                self._notices.once(_UNKNOWN_PATH)
         profile = self.profile()
         for link in links:
             if self._sent.get(link) != profile:
