@@ -33,7 +33,7 @@ export const roll = {
 export const upgrade = {
   name: "upgrade",
   summary: "a rolling update from the image and the manifests of 0.1.0",
-  // 0.1.0 drops messages when it copies more history between two old nodes: see CHANGELOG.md.
+  // 0.1.0 drops messages when it copies more history between two old nodes: see docs/how-to/upgrade.md.
   install: { released: true, historyMax: 20 },
   run: (installation) => rollOut(installation, { released: false }),
 };
@@ -41,7 +41,7 @@ export const upgrade = {
 /** @type {Trial} */
 export const upgradeStopped = {
   name: "upgrade-stopped",
-  summary: "all pods of 0.1.0 stop and start upgraded, as CHANGELOG.md prescribes for a large history",
+  summary: "all pods of 0.1.0 stop and start upgraded, as docs/how-to/upgrade.md prescribes for a large history",
   install: { released: true },
   async run(installation) {
     await installation.scale(0);
