@@ -16,10 +16,9 @@ use crate::{
         direct::Direct,
         forward::{Errand, Word},
         header::{self, FrameError, Kind},
-        message::{Control, Frame, LaneMessage},
-        presence::Said,
-        request::{Figures, Load, Request, Seats},
-        triple,
+        message::{Control, Frame, LaneMessage, encode_replicate},
+        presence::PresenceMessage,
+        request::{Load, NodeMetrics, Request, TermReport},
     },
 };
 
@@ -114,13 +113,16 @@ pub fn messages(data: &[u8]) {
         }
         Ok(LaneMessage::Keep(term, frame)) => {
             assert_eq!(address, Ok(Address::Slot(frame.slot)));
-            assert_eq!(triple::encode_replicate(term, &frame), bytes, "a replicated frame has exactly one encoding");
+            assert_eq!(encode_replicate(term, &frame), bytes, "a replicated frame has exactly one encoding");
         }
         Ok(LaneMessage::Control(control)) => {
             let written = control.encode();
             assert_eq!(LaneMessage::decode(&written), Ok(LaneMessage::Control(control)));
             assert_eq!(Address::peek(&written), address);
-            if let Control::Presence { said: Said::Mine { part } | Said::List { part, .. }, .. } = control {
+            if let Control::Presence {
+                said: PresenceMessage::Mine { part } | PresenceMessage::List { part, .. }, ..
+            } = control
+            {
                 slot::assert_one_form(part.members);
             }
         }
@@ -140,13 +142,13 @@ pub fn messages(data: &[u8]) {
     if let Ok(request) = Request::decode(data) {
         assert_eq!(Request::decode(&request.encode()), Ok(request));
     }
-    if let Ok(seats) = Seats::decode(data) {
-        assert_eq!(Seats::decode(&seats.encode()), Ok(seats));
+    if let Ok(report) = TermReport::decode(data) {
+        assert_eq!(TermReport::decode(&report.encode()), Ok(report));
     }
     if let Ok(load) = Load::decode(data) {
         assert_eq!(Load::decode(&load.encode()), Ok(load));
     }
-    if let Ok(figures) = Figures::decode(data) {
-        assert_eq!(Figures::decode(&figures.encode()), Ok(figures));
+    if let Ok(metrics) = NodeMetrics::decode(data) {
+        assert_eq!(NodeMetrics::decode(&metrics.encode()), Ok(metrics));
     }
 }

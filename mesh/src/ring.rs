@@ -119,19 +119,25 @@ impl Table {
 
     /// The slot's owner; `None` if there are no nodes or `slot` is not below [`SLOTS`].
     pub fn owner(&self, slot: u16) -> Option<NodeId> {
-        self.triple(slot)[0]
+        self.replica_set(slot)[0]
     }
 
     /// The slot's owner, replica and witness: the next distinct nodes on the ring, in distinct zones if possible. An
     /// entry is `None` if the cluster has too few nodes.
-    pub fn triple(&self, slot: u16) -> [Option<NodeId>; 3] {
+    pub fn replica_set(&self, slot: u16) -> [Option<NodeId>; 3] {
         self.slots.get(usize::from(slot)).copied().unwrap_or_default()
+    }
+
+    /// The old name of [`Self::replica_set`].
+    #[deprecated(note = "renamed to `replica_set`")]
+    pub fn triple(&self, slot: u16) -> [Option<NodeId>; 3] {
+        self.replica_set(slot)
     }
 }
 
 impl std::fmt::Debug for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut owners: Vec<NodeId> = self.slots.iter().filter_map(|triple| triple[0]).collect();
+        let mut owners: Vec<NodeId> = self.slots.iter().filter_map(|set| set[0]).collect();
         owners.sort_unstable();
         owners.dedup();
         write!(f, "Table({owners:?})")
@@ -178,7 +184,7 @@ mod tests {
     /// A hash of all replica sets, which changes when any slot of the table does.
     fn fingerprint(table: &Table) -> u64 {
         let bytes: Vec<u8> = (0..SLOTS)
-            .flat_map(|slot| table.triple(slot))
+            .flat_map(|slot| table.replica_set(slot))
             .flat_map(|node| node.map_or([0xff; 2], |node| node.0.to_be_bytes()))
             .collect();
         xxhash_rust::xxh3::xxh3_64(&bytes)
@@ -187,7 +193,7 @@ mod tests {
     #[test]
     fn tables_of_known_views_never_change() {
         let three = Table::build(&nodes(0..3));
-        let first: Vec<_> = (0..8).map(|slot| three.triple(slot).map(|node| node.unwrap().0)).collect();
+        let first: Vec<_> = (0..8).map(|slot| three.replica_set(slot).map(|node| node.unwrap().0)).collect();
         assert_eq!(first, [[0, 1, 2], [0, 1, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0], [1, 2, 0], [1, 0, 2], [0, 1, 2]]);
         assert_eq!(
             [fingerprint(&three), fingerprint(&Table::build(&nodes(0..100)))],
@@ -206,7 +212,7 @@ mod tests {
             let all = nodes(0..size);
             let (plain, table) = (Table::build(&all), Table::with_zones(&all, zones(&all, count)));
             for slot in 0..SLOTS {
-                let three = table.triple(slot).map(Option::unwrap);
+                let three = table.replica_set(slot).map(Option::unwrap);
                 let spread = usize::from(count.min(3));
                 assert_eq!(three[..spread].iter().map(|node| node.0 % count).collect::<BTreeSet<_>>().len(), spread);
                 assert_eq!((BTreeSet::from(three).len(), table.owner(slot)), (3, plain.owner(slot)));
@@ -227,9 +233,9 @@ mod tests {
 
     #[test]
     fn small_clusters_leave_roles_unassigned() {
-        assert_eq!(Table::build(&[]).triple(7), [None; 3]);
-        assert_eq!(Table::build(&nodes([5])).triple(7), [Some(NodeId(5)), None, None]);
-        let two = Table::build(&nodes([5, 9])).triple(7);
+        assert_eq!(Table::build(&[]).replica_set(7), [None; 3]);
+        assert_eq!(Table::build(&nodes([5])).replica_set(7), [Some(NodeId(5)), None, None]);
+        let two = Table::build(&nodes([5, 9])).replica_set(7);
         assert!(two[0].is_some() && two[1].is_some() && two[0] != two[1] && two[2].is_none());
         assert_eq!(Table::build(&nodes([5])).owner(SLOTS), None);
     }
@@ -304,7 +310,7 @@ mod tests {
             let before = Table::build(&all);
             let after = Table::build(&all.iter().copied().filter(|node| *node != lost).collect::<Vec<_>>());
             for slot in 0..SLOTS {
-                let [owner, replica, _] = before.triple(slot);
+                let [owner, replica, _] = before.replica_set(slot);
                 let successor = if owner == Some(lost) { replica } else { owner };
                 prop_assert_eq!(after.owner(slot), successor);
             }
@@ -314,7 +320,7 @@ mod tests {
         fn the_nodes_of_a_replica_set_are_distinct(set in prop::collection::btree_set(0_u16..200, 3..20)) {
             let table = Table::build(&nodes(set));
             for slot in 0..SLOTS {
-                let [owner, replica, witness] = table.triple(slot);
+                let [owner, replica, witness] = table.replica_set(slot);
                 prop_assert!(owner.is_some() && replica.is_some() && witness.is_some());
                 prop_assert!(owner != replica && owner != witness && replica != witness);
             }

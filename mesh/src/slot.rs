@@ -7,26 +7,33 @@
 //! room at the owner. [`Slots`] plays all these roles for the slots with `slot % shards == shard`. The shard's driver
 //! feeds it inputs and performs its outputs in order.
 //!
-//! An epoch (`lineage` in the code) is an unbroken chain of terms. Offsets are comparable only within one epoch.
+//! An epoch is an unbroken chain of terms. Offsets are comparable only within one epoch. Released
+//! public fields keep their names: `lineage` is the epoch, `n` the offset and `triple` the replica set.
 //!
-//! [`Slots`] coordinates components that own their state and never call back into it. The modules, by job:
+//! [`Slots`] coordinates components that own their state and never call back into it. A module imports only from
+//! the rows below its own, and only entry points and operations add methods to [`Slots`]:
 //!
-//! | Module | Job |
-//! |---|---|
-//! | `dispatch`, `tick` | Entry points: views, links, peer messages, store replies and timers |
-//! | `pubsub` | Publishing (start at `pubsub::publish`), and subscriptions at other nodes |
-//! | `read` | Joins and history |
-//! | `replication` | Owner to replica: new frames, and the backfill of old ones |
-//! | `election` | Terms, votes, failover and planned moves |
-//! | `partition` | Starting an epoch without a quorum, and merging two epochs |
-//! | `sorting`, `deletion` | Putting merged history in order, and deleting a room's history |
-//! | `editing` | Removing or replacing one message |
-//! | `scanning`, `restoring` | Reading a slot for a backup, and adding a backup to it |
-//! | `cold_start` | Saving slots at shutdown, and reopening them after the whole cluster has stopped |
-//! | `presence` | Member lists |
-//! | `status` | Counts for operators and for a drain |
-//! | `context` | Shared services: time, failure detection, the output queue, backpressure and the store |
-//! | `log` | The data of one slot |
+//! | Layer | Module | Job |
+//! |---|---|---|
+//! | Entry points | `dispatch`, `tick` | Views, links, peer messages, store replies and timers |
+//! | | `status` | Counts for operators and for a drain |
+//! | Operations | `election` | Failover, planned moves and changes of role |
+//! | | `partition`, `sorting` | Starting an epoch without a quorum, merging two, and ordering the result |
+//! | | `pubsub` | Publishing (start at `pubsub::publish`) |
+//! | | `read` | Joins and history |
+//! | | `presence` | Member lists |
+//! | | `editing`, `deletion` | Removing or replacing one message, and deleting a room's history |
+//! | | `scanning`, `restoring` | Reading a slot for a backup, and adding a backup to it |
+//! | Copies | `cold_start` | Saving slots at shutdown, and reopening them after the whole cluster has stopped |
+//! | | `replication` | Owner to replica: new frames, and the backfill of old ones |
+//! | State | `terms` | This node's term, vote and role in each slot |
+//! | | `open_slots` | The table of slots, each either owned or subscribed to |
+//! | | `subscriber` | A slot that another node owns |
+//! | | `merge`, `sort` | The progress of one merge, and of one sort |
+//! | | `pending` | Requests that have no reply yet |
+//! | Base | `context` | Time, failure detection, the output queue, backpressure and the store |
+//! | | `api` | The values that the driver passes and receives |
+//! | | `log` | The data of one slot |
 //!
 //! Invariants:
 //! - Outputs are performed in the order in which they are polled. A shard that receives `Answer::Joined` is a member
@@ -50,32 +57,38 @@ mod dispatch;
 mod editing;
 mod election;
 mod log;
+mod merge;
+mod open_slots;
 mod partition;
+mod pending;
 mod presence;
 mod pubsub;
 mod read;
 mod replication;
 mod restoring;
 mod scanning;
+mod sort;
 mod sorting;
 mod status;
+mod subscriber;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod tick;
 
-pub use api::{Answer, Config, Effect, Output, Publish};
+pub use api::{Answer, Change, Config, Effect, Member, Output, Publish, Roster};
 use cold_start::ColdStart;
 pub use cold_start::StoredSlot;
 use context::{Context, Due};
 pub use deprecated::*;
-use election::{Moves, Terms};
+use election::Moves;
 pub use log::{Found, History, Limits, Position, RequestId, Resume, Retention, RetentionLimits, Scanned, Want};
+use open_slots::{OpenSlots, Slot};
 use presence::Presence;
 #[cfg(fuzzing)]
 pub(crate) use presence::assert_one_form;
-pub use presence::{Change, Member, Roster};
 pub use pubsub::OccupancyChange;
-use pubsub::{Occupancy, OpenSlots, Slot, StoredIds, Subscriber, first_oseq, send_lease_updates};
+use pubsub::{Occupancy, StoredIds, first_oseq, send_lease_updates};
 use read::Reads;
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
@@ -85,6 +98,8 @@ pub use scanning::Scan;
 use scanning::Scanning;
 use sorting::Sorting;
 pub use status::{COPIES, Census, Handover, HandoverWatch};
+use subscriber::Subscriber;
+use terms::Terms;
 
 /// The state of all slots on one shard of one node, in every role: owner, replica, witness and subscriber.
 #[derive(Debug)]
@@ -152,8 +167,8 @@ impl Slots {
         self.cold_start.set_expected_peers(peers);
     }
 
-    /// Starts recording which rooms become occupied or empty, for `take_news`.
-    pub fn keep_news(&mut self) {
+    /// Starts recording which rooms become occupied or empty, for `take_occupancy_changes`.
+    pub fn track_occupancy(&mut self) {
         self.occupancy = Occupancy::enabled();
     }
 
@@ -259,8 +274,9 @@ impl Slots {
         let has_failed = |node: NodeId| {
             if node == self.cx.config.node { self.cx.stores.has_failed() } else { self.cx.stores.peer_has_failed(node) }
         };
-        let by_ring =
-            || table.triple(slot).into_iter().flatten().find(|node| !has_failed(*node)).or_else(|| table.owner(slot));
+        let by_ring = || {
+            table.replica_set(slot).into_iter().flatten().find(|node| !has_failed(*node)).or_else(|| table.owner(slot))
+        };
         holder.map(|incarnation| incarnation.node).or_else(|| self.cold_start.dormant().opener(slot)).or_else(by_ring)
     }
 

@@ -145,7 +145,7 @@ impl World {
         }
         // The simulated lanes are never full.
         let (now, now_ms) = (self.now, self.now_ms);
-        self.at(node).look_at_lanes(|_, _| 0, now, now_ms);
+        self.at(node).update_lanes(|_, _| 0, now, now_ms);
         if self.at(node).has_output() {
             self.settle(node);
         }
@@ -404,7 +404,7 @@ fn measure() {
     // A replica takes over after a second, and slots then move to their ring owners a few at a time. The current owner
     // must know the subscribers throughout.
     for (room, _, wants) in known.iter().step_by(97) {
-        let leads = |node: &u16| world.nodes[usize::from(*node)].seats(room.slot()).leads();
+        let leads = |node: &u16| world.nodes[usize::from(*node)].term_report(room.slot()).leads();
         let owner = left.iter().copied().find(leads).unwrap_or_else(|| panic!("no node owns {room:?}"));
         let expected: BTreeSet<u16> = wants.iter().copied().filter(|node| ![0, owner].contains(node)).collect();
         assert_eq!(world.subscribers(owner, room), expected, "{room:?} at {owner}");

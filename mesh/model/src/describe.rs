@@ -15,7 +15,7 @@ pub(crate) fn title(bounds: &Bounds) -> String {
         Changes::Failover => "failover only",
         Changes::All => "failover and handover",
     };
-    format!("{nodes} nodes, {messages} messages, {terms} terms, {crashes} crash, {forks} new lineage, {changes}")
+    format!("{nodes} nodes, {messages} messages, {terms} terms, {crashes} crash, {forks} new epoch, {changes}")
 }
 
 /// The letter that stands for a node.
@@ -67,6 +67,6 @@ pub(crate) fn step(action: Action, state: &State) -> String {
         }
         Action::Backfill { node, from } => format!("{} backfills its missing range from {}", name(node), name(from)),
         Action::Crash { node } => format!("{} crashes and restarts empty as {}'", name(node), name(node)),
-        Action::Fork { node } => format!("{} starts a new lineage alone in term {}", name(node), at(node)),
+        Action::Fork { node } => format!("{} starts a new epoch alone in term {}", name(node), at(node)),
     }
 }

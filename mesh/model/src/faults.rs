@@ -1,7 +1,7 @@
 //! Failure steps of the term model: a node crashes, or starts a new epoch without a quorum.
 //!
 //! A crash erases the node's memory but not the messages that it already sent. A node that continues without a quorum
-//! always starts a new epoch (`lineage` in the code).
+//! always starts a new epoch.
 
 use crate::{
     ring,
@@ -21,9 +21,8 @@ impl Rules {
         }
         if state.forks < self.bounds.forks && state.count() < self.bounds.terms {
             let at = state.node(node).at;
-            let (number, lineage) =
-                if at == NONE { (0, NONE) } else { (state.term(at).number, state.term(at).lineage) };
-            for number in ring::numbers(state, number, lineage) {
+            let (number, epoch) = if at == NONE { (0, NONE) } else { (state.term(at).number, state.term(at).epoch) };
+            for number in ring::numbers(state, number, epoch) {
                 self.fork(state, node, number, steps);
             }
         }

@@ -43,8 +43,8 @@ impl Model for Rules {
 
     fn describe_violation(violation: Violation) -> &'static str {
         match violation {
-            Violation::TwoFrames => "two frames were committed at the same lineage and offset",
-            Violation::NotInherited => "a later owner in the lineage lacks a committed frame",
+            Violation::TwoFrames => "two frames were committed at the same epoch and offset",
+            Violation::NotInherited => "a later owner in the epoch lacks a committed frame",
             Violation::TwoBranches => "two terms were elected as successors of the same term",
             Violation::Unreplicated => "a frame was first committed while the replica lacked it",
             Violation::Lost => "a frame that two nodes held is lost",
@@ -80,7 +80,7 @@ fn violation(state: &State) -> Option<Violation> {
             if first.parent != NONE && first.parent == second.parent && state.decided(one) && state.decided(two) {
                 return Some(Violation::TwoBranches);
             }
-            if first.lineage != second.lineage || !first.active || !second.active {
+            if first.epoch != second.epoch || !first.active || !second.active {
                 continue;
             }
             let common = first.log.common(&second.log);
@@ -104,7 +104,7 @@ fn is_unreplicated(state: &State, index: u8) -> bool {
     let replica =
         (0..NODES).find(|node| state.node(*node).held.of == index && state.role(index, *node) == Some(REPLICA));
     let before = (0..state.count()).filter(|other| *other != index).map(|other| state.term(other));
-    let before = before.filter(|other| other.lineage == term.lineage).map(|other| other.committed).max().unwrap_or(0);
+    let before = before.filter(|other| other.epoch == term.epoch).map(|other| other.committed).max().unwrap_or(0);
     replica.is_some_and(|node| {
         let held: Vec<Frame> = state.held(node).collect();
         let committed = term.log.frames().iter().take(usize::from(term.committed)).skip(usize::from(before));
@@ -141,7 +141,7 @@ pub(crate) enum Goal {
     /// A restarted node is the replica again and is in sync.
     Rejoin,
     /// A new epoch committed a frame.
-    NewLineage,
+    NewEpoch,
     /// A node that holds frames of one epoch joined another epoch, which contains all of their messages.
     Merge,
 }
@@ -157,7 +157,7 @@ impl Goal {
         Goal::ReplicaChange,
         Goal::WitnessChange,
         Goal::Rejoin,
-        Goal::NewLineage,
+        Goal::NewEpoch,
         Goal::Merge,
     ];
 
@@ -196,10 +196,10 @@ impl Goal {
                 term.replica_set[REPLICA]
                     .is_some_and(|replica| replica.generation > 0 && is_in_sync(state, replica.node))
             }),
-            Goal::NewLineage => any(&|term, _| term.lineage > 0 && commits(term)),
+            Goal::NewEpoch => any(&|term, _| term.epoch > 0 && commits(term)),
             Goal::Merge => match action {
                 Action::Enter { node, term } => {
-                    let foreign = |frame: Frame| state.term(frame.term).lineage != state.term(term).lineage;
+                    let foreign = |frame: Frame| state.term(frame.term).epoch != state.term(term).epoch;
                     state.held(node).any(foreign)
                 }
                 Action::Append { .. }

@@ -1,4 +1,4 @@
-//! Model of the merge after a partition: the epochs of one slot (`lineage` in the code), written on both sides, become
+//! Model of the merge after a partition: the epochs of one slot, written on both sides, become
 //! one again.
 //!
 //! This search is separate from the term model because it checks a different property: which messages clients receive.
@@ -25,13 +25,13 @@ pub(crate) use rules::{Bounds, MergeRules};
 
 /// The bounds of each search. A search is exhaustive if the budget allows.
 pub(crate) const SEARCHES: [Bounds; 6] = [
-    Bounds { nodes: 3, messages: 1, lineages: 3, crashes: 1 },
-    Bounds { nodes: 3, messages: 2, lineages: 2, crashes: 1 },
-    Bounds { nodes: 4, messages: 1, lineages: 2, crashes: 1 },
-    Bounds { nodes: 4, messages: 1, lineages: 3, crashes: 1 },
-    Bounds { nodes: 3, messages: 3, lineages: 2, crashes: 0 },
-    Bounds { nodes: 4, messages: 2, lineages: 2, crashes: 1 },
+    Bounds { nodes: 3, messages: 1, epochs: 3, crashes: 1 },
+    Bounds { nodes: 3, messages: 2, epochs: 2, crashes: 1 },
+    Bounds { nodes: 4, messages: 1, epochs: 2, crashes: 1 },
+    Bounds { nodes: 4, messages: 1, epochs: 3, crashes: 1 },
+    Bounds { nodes: 3, messages: 3, epochs: 2, crashes: 0 },
+    Bounds { nodes: 4, messages: 2, epochs: 2, crashes: 1 },
 ];
 
 /// The bounds within which the injected bugs are searched for.
-pub(crate) const BUG_BOUNDS: Bounds = Bounds { nodes: 4, messages: 1, lineages: 3, crashes: 1 };
+pub(crate) const BUG_BOUNDS: Bounds = Bounds { nodes: 4, messages: 1, epochs: 3, crashes: 1 };

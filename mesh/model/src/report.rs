@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn every_merge_invariant_holds_within_small_bounds() {
-        let bounds = merge::Bounds { nodes: 3, messages: 1, lineages: 3, crashes: 1 };
+        let bounds = merge::Bounds { nodes: 3, messages: 1, epochs: 3, crashes: 1 };
         assert_invariants_hold(&MergeRules { bounds, bug: None });
         let found = search(&MergeRules { bounds, bug: Some(merge::Bug::HistoryDeliveredAsNew) }, budget(1, 60));
         assert!(found.violation.is_some_and(|(_, trace)| steps::<MergeRules>(&trace).lines().count() < 12));
@@ -190,7 +190,7 @@ mod tests {
         let found = search(&Rules { bounds: small(3, 2, 0), bug: None }, budget(2, 60));
         for (goal, reached) in Goal::ALL.iter().zip(found.goals) {
             let expected =
-                !matches!(goal, Goal::WitnessTakeover | Goal::HandoffSurvived | Goal::NewLineage | Goal::Merge);
+                !matches!(goal, Goal::WitnessTakeover | Goal::HandoffSurvived | Goal::NewEpoch | Goal::Merge);
             assert_eq!(reached.is_some(), expected, "{goal:?}");
         }
     }

@@ -45,8 +45,8 @@ pub(crate) fn proposals(state: &State, term: u8, node: u8, yields: bool, bounds:
 }
 
 /// The possible numbers of a new term: the next number, or one above the highest term of all other epochs.
-pub(crate) fn numbers(state: &State, number: u8, lineage: u8) -> impl Iterator<Item = u8> {
+pub(crate) fn numbers(state: &State, number: u8, epoch: u8) -> impl Iterator<Item = u8> {
     let next = number + 1;
-    let foreign = state.terms().iter().filter(move |term| term.lineage != lineage).map(|term| term.number + 1).max();
+    let foreign = state.terms().iter().filter(move |term| term.epoch != epoch).map(|term| term.number + 1).max();
     std::iter::once(next).chain(foreign.filter(|number| *number > next))
 }

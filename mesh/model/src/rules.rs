@@ -233,9 +233,9 @@ impl Rules {
         let yields = role == REPLICA && no_contact && !self.has(Bug::SyncingTakesOver);
         let (old, wanted) = (*state.term(at), ring::proposals(state, at, node, yields, &self.bounds));
         for replica_set in wanted {
-            for number in ring::numbers(state, old.number, old.lineage) {
+            for number in ring::numbers(state, old.number, old.epoch) {
                 let mut next = *state;
-                let mut term = Term { votes: 1 << role, ..Term::proposed(number, old.lineage, at, replica_set) };
+                let mut term = Term { votes: 1 << role, ..Term::proposed(number, old.epoch, at, replica_set) };
                 if role == OWNER && replica_set[OWNER] != old.replica_set[OWNER] {
                     // Handover: the owner stops permanently, and the proposal carries its log.
                     (term.sealed, term.log, term.base) = (true, old.log, old.maybe_committed());
@@ -284,7 +284,7 @@ impl Rules {
         for index in (0..state.count()).filter(|index| *index != at && state.decided(*index)) {
             let term = state.term(index);
             let newer = at == NONE || term.number > state.term(at).number;
-            let same = at != NONE && term.lineage == state.term(at).lineage;
+            let same = at != NONE && term.epoch == state.term(at).epoch;
             let committed = term.log.truncated(term.committed);
             let nothing_lost = term.active
                 && (self.has(Bug::MergeDropsFrames) || state.held(node).all(|frame| committed.has(frame.message)));

@@ -89,7 +89,7 @@ impl Log {
 pub(crate) struct Term {
     /// The term number. It increases within an epoch, and a node never returns to a lower number.
     pub(crate) number: u8,
-    pub(crate) lineage: u8,
+    pub(crate) epoch: u8,
     /// The term whose members vote for this one; [`NONE`] if this term starts an epoch.
     pub(crate) parent: u8,
     pub(crate) replica_set: ReplicaSet,
@@ -114,10 +114,10 @@ pub(crate) struct Term {
 
 impl Term {
     /// A proposal without any votes.
-    pub(crate) fn proposed(number: u8, lineage: u8, parent: u8, replica_set: ReplicaSet) -> Term {
+    pub(crate) fn proposed(number: u8, epoch: u8, parent: u8, replica_set: ReplicaSet) -> Term {
         Term {
             number,
-            lineage,
+            epoch,
             parent,
             replica_set,
             votes: 0,
@@ -286,14 +286,14 @@ impl State {
                 self.term_mut(index).acked = 0;
                 if !has_replica {
                     let held = self.nodes.iter().filter(|node| node.held.of == index).map(|node| node.held.len).max();
-                    let lineage = self.terms().iter().filter(|other| other.lineage == term.lineage);
-                    let committed = lineage.map(Term::maybe_committed).max();
+                    let epoch = self.terms().iter().filter(|other| other.epoch == term.epoch);
+                    let committed = epoch.map(Term::maybe_committed).max();
                     let len = held.max(committed).unwrap_or(0);
                     self.term_mut(index).log = term.log.truncated(len);
                 }
             }
             if term.parent != NONE && !self.decided(index) && !self.electable(index) {
-                let forgotten = Term::proposed(term.number, term.lineage, term.parent, [None; 3]);
+                let forgotten = Term::proposed(term.number, term.epoch, term.parent, [None; 3]);
                 *self.term_mut(index) = Term { sealed: term.sealed, ..forgotten };
             }
         }
@@ -326,7 +326,7 @@ impl State {
         }
         for term in self.terms() {
             let flags = u8::from(term.active) | u8::from(term.sealed) << 1;
-            bytes.extend([term.number, term.lineage, term.parent, term.votes, flags]);
+            bytes.extend([term.number, term.epoch, term.parent, term.votes, flags]);
             bytes.extend([term.base, term.from, term.acked, term.committed, term.log.len]);
             bytes.extend(term.replica_set.map(|role| role.map_or(NONE, |member| member.node << 4 | member.generation)));
             bytes.extend(term.log.frames().iter().map(|frame| frame.message << 4 | frame.term));

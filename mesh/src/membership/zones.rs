@@ -65,9 +65,9 @@ impl KnownZones {
     /// Adds the newer entries of `other`, and returns whether that can affect a view.
     pub(super) fn merge(&mut self, mut other: KnownZones) -> bool {
         other.0.retain(|node, (generation, _)| self.0.get(node).is_none_or(|(known, _)| known < generation));
-        let has_news = !other.0.is_empty();
+        let has_zones = !other.0.is_empty();
         self.0.extend(other.0);
-        has_news && self.has_any()
+        has_zones && self.has_any()
     }
 
     /// The zones of these members. A restarted node counts as being in its last zone until its new one is known.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::{Change, History, Limits, Position, RequestId, Resume, Roster};
+use super::log::{History, Limits, Position, RequestId, Resume};
 use crate::{
     NodeId,
     room::RoomKey,
@@ -51,6 +51,33 @@ pub struct Publish {
     pub except: Vec<ByteString>,
     /// The bytes members receive.
     pub payload: Bytes,
+}
+
+/// A member of a room's presence list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// The socket id, which is unique in the cluster.
+    pub id: ByteString,
+    /// The data that other members see. Opaque to this crate.
+    pub body: ByteString,
+}
+
+/// A member joined or left a room's presence list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The member that joined or left.
+    pub member: Member,
+    /// `true` for a join, `false` for a leave.
+    pub joined: bool,
+}
+
+/// The members present in a room.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roster {
+    /// The public data of each member, ordered by member id.
+    pub members: Vec<ByteString>,
+    /// A node was unreachable, so members may be missing and some listed ones may have left.
+    pub partial: bool,
 }
 
 /// The reply to a shard's request.
@@ -101,7 +128,7 @@ pub enum Output {
         /// The reply.
         answer: Answer,
     },
-    /// Queue the bytes on a lane to the peer. Call `handle_send_failed` if the lane is full, and `look_at_lanes` after
+    /// Queue the bytes on a lane to the peer. Call `handle_send_failed` if the lane is full, and `update_lanes` after
     /// the last send of each event loop iteration.
     Send {
         /// The peer to send to.

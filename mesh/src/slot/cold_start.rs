@@ -10,17 +10,16 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Instant};
 use bytes::Bytes;
 
 use super::{
-    Resume,
     context::Context,
-    election::Terms,
-    log::SlotLog,
-    pubsub::{OpenSlots, Slot},
+    log::{Resume, SlotLog},
+    open_slots::{OpenSlots, Slot},
+    terms::Terms,
 };
 use crate::{
     NodeId,
     wire::{
         notice::{Holding, Notice},
-        triple::{Incarnation, ReplicaSet, Term, TermId},
+        term::{Incarnation, ReplicaSet, Term, TermId},
     },
 };
 
@@ -69,7 +68,7 @@ pub(crate) enum Opening {
     /// This node continues the saved epoch in the given term, with the saved log.
     Resume(Term, Box<SlotLog>),
     /// This node starts a new epoch.
-    NewLineage,
+    NewEpoch,
 }
 
 impl ColdStart {
@@ -125,7 +124,7 @@ impl ColdStart {
                 slot_log
             }
             None => {
-                let id = TermId { number: 1, lineage: terms.new_lineage_id() };
+                let id = TermId { number: 1, lineage: terms.new_epoch_id() };
                 cx.disk.empty_log(number, id)
             }
         };
@@ -285,7 +284,7 @@ impl ColdStart {
         let is_cold = cx.liveness.is_starting() && (misses_peers || !self.dormant.is_empty());
         let may_start =
             !is_cold || (self.dormant.contains(number) && self.holders_are_present(number, terms, cx) == Some(true));
-        may_start.then_some(Opening::NewLineage)
+        may_start.then_some(Opening::NewEpoch)
     }
 
     /// Removes the slot from the dormant ones, because this node starts a new epoch in it. Returns the saved log, if it

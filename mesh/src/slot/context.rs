@@ -7,13 +7,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::{Config, Output};
+use super::api::{Config, Output};
 use crate::{
     NodeId,
     wire::{
         message::{Control, Frame},
         notice::Notice,
-        triple::{Incarnation, TermMessage},
+        term::{Incarnation, TermMessage},
     },
 };
 
@@ -92,15 +92,15 @@ impl Context {
     }
 
     /// Sends a message about the slot's term, if the link leads to exactly that incarnation.
-    pub(super) fn send_term_message(&mut self, number: u16, to: Incarnation, say: TermMessage) {
+    pub(super) fn send_term_message(&mut self, number: u16, to: Incarnation, message: TermMessage) {
         if self.liveness.reaches(to) {
-            self.send_term_message_to_node(number, to.node, say);
+            self.send_term_message_to_node(number, to.node, message);
         }
     }
 
     /// Sends a message about the slot's term to any incarnation of a node.
-    pub(super) fn send_term_message_to_node(&mut self, number: u16, to: NodeId, say: TermMessage) {
-        self.send(to, number, Control::Slot { slot: number, say }.encode());
+    pub(super) fn send_term_message_to_node(&mut self, number: u16, to: NodeId, message: TermMessage) {
+        self.send(to, number, Control::Slot { slot: number, say: message }.encode());
     }
 
     /// Sends a volatile frame, which a full lane may drop. Without a link it is counted as undeliverable.

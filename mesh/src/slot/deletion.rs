@@ -9,7 +9,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::{Publish, RequestId, Slots};
+use super::{Slots, api::Publish, log::RequestId};
 use crate::{
     room::RoomKey,
     wire::{message::FLAG_HISTORY_ONLY, rewrite::FLAG_DELETION},

@@ -8,11 +8,11 @@ use std::{sync::Arc, time::Instant};
 use bytes::Bytes;
 
 use super::{
-    Position, Scanned, Slots,
+    Slots,
     context::{ScanPurpose, lane_of},
-    log::{HistoryReply, MERGED, Range, RoomState},
+    log::{HistoryReply, MERGED, Position, Range, RoomState, Scanned},
+    pending::DeferredRequest,
     pubsub::{handle_digest, renew_lease},
-    read::DeferredRequest,
     replication::{serve_page, serve_scanned},
     scanning::{Scan, Scanner},
 };
@@ -23,7 +23,7 @@ use crate::{
         message::{Control, DecodeError, LaneMessage},
         notice::Notice,
         request::Request,
-        triple::{Incarnation, TermId, TermMessage},
+        term::{Incarnation, TermId, TermMessage},
     },
 };
 
@@ -53,7 +53,7 @@ impl Slots {
             }
         }
         self.cx.pace.forget_overflows(node);
-        self.slots.resubscribe(node, |_| true, &self.terms, now, &mut self.cx);
+        self.slots.resubscribe(node, |_| true, |number| self.terms.epoch_of(number), now, &mut self.cx);
         self.presence.handle_link_up(node, now);
         self.perform_presence(now, now_ms);
     }
@@ -84,7 +84,7 @@ impl Slots {
     }
 
     /// Handles a frame that was dropped because the lane to `node` is full. In the lane's slots that `node` owns,
-    /// pending publishes are resent in order at the next retry. For the slots that this node owns, `node` is asked to
+    /// pending publishes are resent in order at the next retry. For the slots that this node owns, `node` must
     /// resubscribe.
     pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
         self.slots.handle_overflow(node, lane, now, &mut self.cx);
@@ -96,7 +96,7 @@ impl Slots {
 
     /// Counts any bytes from a peer as a heartbeat, because its real heartbeats may be queued behind a large frame.
     /// `received` returns the peer's total so far. Call this before [`Slots::handle_timeout`].
-    pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
+    pub fn update_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
         self.cx.liveness.note_traffic(received, now);
     }
 
@@ -154,8 +154,8 @@ impl Slots {
         match control {
             Control::InterestAdd { room } => self.handle_subscribe(from, &key(room)?),
             Control::InterestDrop { room } => self.slots.unsubscribe(from, &key(room)?, &mut self.cx),
-            Control::InterestAck { room, lineage, head, last } => {
-                let room_state = RoomState { lineage, head, last, is_moved: false };
+            Control::InterestAck { room, lineage: epoch, head, last } => {
+                let room_state = RoomState { epoch, head, last, is_moved: false };
                 self.handle_subscribe_ack(from, &key(room)?, room_state, now, now_ms);
             }
             Control::Published { slot, shard: MERGED, oseq, .. } => {
@@ -163,8 +163,8 @@ impl Slots {
             }
             // A refused frame of an epoch merge needs no handling: the merge resends it.
             Control::Refused { shard: MERGED, .. } => {}
-            Control::Published { slot, oseq, lineage, n, shard: _ } => {
-                self.slots.handle_published(from, slot, oseq, Ok(Position { lineage, n }), &mut self.cx);
+            Control::Published { slot, oseq, lineage: epoch, n, shard: _ } => {
+                self.slots.handle_published(from, slot, oseq, Ok(Position { lineage: epoch, n }), &mut self.cx);
             }
             Control::Refused { slot, oseq, why, shard: _ } => {
                 self.slots.handle_published(from, slot, oseq, Err(why), &mut self.cx);
@@ -179,10 +179,18 @@ impl Slots {
                 handle_digest(from, slot, (rooms, sum), &mut self.slots, &self.terms, &mut self.cx);
             }
             Control::InterestLost(slot) => {
-                self.slots.resubscribe(from, |number| number == slot, &self.terms, now, &mut self.cx);
+                self.slots.resubscribe(
+                    from,
+                    |number| number == slot,
+                    |number| self.terms.epoch_of(number),
+                    now,
+                    &mut self.cx,
+                );
             }
-            Control::Presence { room, said } => self.handle_presence_message(from, &key(room)?, said, now, now_ms)?,
-            Control::Slot { slot, say } => self.handle_term_message(from, slot, say, now, now_ms),
+            Control::Presence { room, said: message } => {
+                self.handle_presence_message(from, &key(room)?, message, now, now_ms)?;
+            }
+            Control::Slot { slot, say: message } => self.handle_term_message(from, slot, message, now, now_ms),
             Control::Told { shard, of, lane } => self.cx.liveness.handle_terms_sent(from, (shard, of), lane, now),
             Control::LeaseAsk { room } => {
                 let room = key(room)?;
@@ -281,7 +289,7 @@ impl Slots {
     fn handle_resync(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant, now_ms: u64) {
         let of = u16::from(of.max(1));
         let selects = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
-        self.slots.resubscribe(from, selects, &self.terms, now, &mut self.cx);
+        self.slots.resubscribe(from, selects, |number| self.terms.epoch_of(number), now, &mut self.cx);
         self.presence.resync(from, selects, now);
         self.perform_presence(now, now_ms);
     }
@@ -294,7 +302,7 @@ impl Slots {
                 RoomKey::from_bytes(Bytes::copy_from_slice(room)).map(|room| {
                     let size = size.min(self.cx.config.limits.retention_of(&room).size);
                     let count = count.min(size);
-                    (room, Range { after, upto, lineage: of, count, newest, size, oldest_ms })
+                    (room, Range { after, upto, epoch: of, count, newest, size, oldest_ms })
                 })
             }
             Ok(Request::Presence { room }) => return self.handle_presence_request(request, room),
@@ -306,7 +314,7 @@ impl Slots {
                 return serve_page(request, slot, after, backfill, slots, terms, cx);
             }
             Ok(Request::Seats { slot }) => {
-                return self.cx.outputs.respond(request, self.seats(slot).encode());
+                return self.cx.outputs.respond(request, self.term_report(slot).encode());
             }
             Ok(Request::Figures | Request::Load | Request::Balance(_) | Request::Sockets { .. }) => None,
             Ok(Request::Facts { .. }) | Err(_) => None,

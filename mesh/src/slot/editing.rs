@@ -9,9 +9,9 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::{
-    Position, RequestId, Slots,
+    Slots,
     context::Context,
-    log::{MERGED, RETRY_SOON, SlotLog},
+    log::{MERGED, Position, RETRY_SOON, RequestId, SlotLog},
 };
 use crate::wire::{
     message::{Frame, Refusal},

@@ -9,7 +9,7 @@
 //!    down when it learns of the term.
 //!
 //! The owner replaces a failed replica or witness, or hands the slot over, with the same kind of vote (`moves`). If two
-//! votes cannot be obtained, `partition` takes over. The submodules make the decisions, and this file carries them out.
+//! votes cannot be obtained, `partition` takes over. The submodules and `terms` decide, and this file carries them out.
 //!
 //! Invariant: no pending request is lost when a slot changes its owner. Publishes and joins are retried in order under
 //! the new role.
@@ -17,30 +17,26 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    RequestId, Slots,
+    Slots,
     cold_start::Opening,
     context::Context,
-    log::{SlotLog, Waiter},
-    pubsub::{Leftovers, Slot, Subscriber},
-    read::DeferredRequest,
+    log::{RequestId, SlotLog, Waiter},
+    open_slots::Slot,
+    pending::DeferredRequest,
+    subscriber::{Leftovers, Subscriber},
+    terms::{BackfillStep, OwnerState, Previous, ReplicaState, Role, TermState, Transition},
 };
 use crate::wire::{
     message::{FLAG_MAYBE_DUPLICATE, Frame},
-    triple::{Incarnation, Term, TermId, TermMessage},
+    term::{Incarnation, Term, TermId, TermMessage},
 };
 
-mod active;
 mod failover;
 mod moves;
 pub(crate) mod rest;
-mod term_state;
-mod terms;
 
 pub(crate) use failover::{check_owner, check_replica};
 pub(crate) use moves::Moves;
-pub(crate) use term_state::{BackfillStep, Durability, OwnerState, ReplicaState, Role, Source, TermState};
-use terms::Previous;
-pub(crate) use terms::{Terms, Transition};
 
 /// The `step` and `fence` of a [`ReplicaState`] whose log has no missing frames.
 const NO_HOLES: (BackfillStep, u64) = (BackfillStep::Done, u64::MAX);
@@ -53,7 +49,7 @@ impl Slots {
         match transition {
             Transition::Stay => {}
             Transition::Enter(term) => self.enter_term(number, term, now, now_ms),
-            Transition::NewLineage => self.begin_lineage(number, now, now_ms),
+            Transition::NewEpoch => self.begin_epoch(number, now, now_ms),
             Transition::Reconfigure => self.change_replica_set(number, now, now_ms),
             Transition::ContinueMerge => self.merge(number, now, now_ms),
             Transition::AbortMerge => self.stop_merging(number, now, now_ms),
@@ -107,7 +103,7 @@ impl Slots {
             }
             Some(Role::Owner(owner_state)) => {
                 self.terms.assume(number, next, Role::Observer(None));
-                let merged = owner_state.merge.is_some();
+                let merged = owner_state.is_merging();
                 let slot_log = self.step_down(number, owner_state, now, now_ms);
                 self.cx.disk.note_head(number, slot_log.as_ref().map_or(0, |slot_log| slot_log.last_offset));
                 // Discard the log if it has uncommitted frames, whose offsets the new owner may have reassigned, or if
@@ -137,7 +133,7 @@ impl Slots {
                     // An incomplete copy is never proposed as owner. If it happens anyway, continuity is unproven, so
                     // start a new epoch.
                     self.terms.assume(number, next, Role::Replica(ReplicaState::new(slot_log, complete, missing)));
-                    self.begin_lineage(number, now, now_ms);
+                    self.begin_epoch(number, now, now_ms);
                 }
             };
         }
@@ -170,11 +166,7 @@ impl Slots {
     ) {
         // Publishes that are retried during the takeover get their offsets in this term.
         slot_log.begin(term.id);
-        self.terms.assume(
-            number,
-            term,
-            Role::Owner(OwnerState { base: slot_log.last_offset, stays_until, ..OwnerState::default() }),
-        );
+        self.terms.assume(number, term, Role::Owner(OwnerState::successor(slot_log.last_offset, stays_until)));
         self.take_over(number, slot_log, None, now, now_ms);
         self.begin_term(number, now_ms);
     }
@@ -246,11 +238,11 @@ impl Slots {
         let uncommitted = slot_log.tail.iter().flat_map(|entry| {
             entry.waiting.iter().filter_map(here).map(|request_id| (without_position(&entry.frame), request_id))
         });
-        let OwnerState { held, deferred, .. } = owner_state;
-        let held = held.into_publishes();
+        let mut backlog = owner_state.into_backlog();
+        let held = backlog.take_held();
         let again: Vec<(Frame, RequestId)> = uncommitted.chain(held).collect();
         self.reassign(number, now);
-        for request in deferred {
+        for request in backlog.take_deferred() {
             match request {
                 DeferredRequest::Local(room, requester) => self.read_again(&room, requester, now, now_ms),
                 DeferredRequest::Subscribe(..) | DeferredRequest::Read(..) => request.refuse(&mut self.cx.outputs),
@@ -272,7 +264,7 @@ impl Slots {
 
         if let Some(owner) = owner {
             self.terms.check_owner_term(number, owner, &mut self.cx);
-            subscriber.resync_with_owner(owner, self.terms.lineage_of(number), now, &mut self.cx);
+            subscriber.resync_with_owner(owner, self.terms.epoch_of(number), now, &mut self.cx);
         }
         let readings = self.reads.take_slot(number);
         let now_ms = self.cx.timers.now_ms();
@@ -298,7 +290,7 @@ impl Slots {
                 self.backfill.cancel_offer(number);
                 self.become_owner(number, term, *slot_log, None, now, now_ms);
             }
-            Some(Opening::NewLineage) => self.begin_lineage(number, now, now_ms),
+            Some(Opening::NewEpoch) => self.begin_epoch(number, now, now_ms),
             None => {}
         }
     }
@@ -313,11 +305,10 @@ impl Slots {
         if hands_over && owner_state.is_sorting() {
             return;
         }
-        if hands_over && !(slot_log.tail.is_empty() && owner_state.acked == Some(slot_log.last_offset)) {
-            owner_state.busy_ticks = owner_state.busy_ticks.saturating_add(1);
-            return;
+        if hands_over && !(slot_log.tail.is_empty() && owner_state.progress().acked() == Some(slot_log.last_offset)) {
+            return owner_state.delay_handover();
         }
-        let was_busy = std::mem::take(&mut owner_state.busy_ticks) > 0;
+        let was_busy = owner_state.end_handover_delay();
         if let Some(replica_set) = wanted {
             let transition = self.terms.propose(number, replica_set, now, &mut self.cx);
             self.apply(number, transition, now, now_ms);
@@ -333,10 +324,7 @@ impl Slots {
         self.moves.finish(number);
         let mut next = Some(number);
         while let Some(number) = next.filter(|_| !self.cx.liveness.is_stopping(now)) {
-            let is_free = |state: &TermState| {
-                state.voted.is_none() && state.as_owner().is_some_and(|owner_state| owner_state.merge.is_none())
-            };
-            if self.terms.get(number).is_some_and(is_free) {
+            if self.terms.get(number).is_some_and(TermState::may_propose) {
                 self.change_replica_set(number, now, now_ms);
             }
             next = self.moves.next_waiting();
@@ -358,7 +346,7 @@ fn announce_epoch_change(number: u16, ended: &Term, next: Term, cx: &mut Context
     }
     tracing::info!(
         slot = number,
-        lineage = next.id.lineage,
+        epoch = next.id.lineage,
         "the slot's epoch was merged into another; its members move to that epoch"
     );
     for node in cx.liveness.linked().collect::<Vec<_>>() {

@@ -1,5 +1,5 @@
 //! Partitions: starts a new epoch when two votes cannot be obtained, and merges two epochs when their owners meet again
-//! (`merge`).
+//! (`slot::merge`).
 //!
 //! The owner of a new epoch continues from the data that it holds, without proof
 //! of continuity. This corresponds to an unclean leader election in Kafka.
@@ -18,58 +18,39 @@
 use std::{sync::Arc, time::Instant};
 
 use super::{
-    Scanned, Slots,
+    Slots,
     context::{Due, ScanPurpose},
-    election::{OwnerState, Role},
-    log::{MERGED, PublishContext, PublishOutcome, Waiter, mergeable, to_merged_frame},
-    pubsub::Slot,
+    log::{MERGED, PublishContext, PublishOutcome, Scanned, Waiter, mergeable, to_merged_frame},
+    open_slots::Slot,
+    terms::{OwnerState, Role},
 };
 use crate::{NodeId, wire::message::Frame};
 
-mod merge;
-
-pub(crate) use merge::Merge;
-
 impl Slots {
     /// Starts a new epoch with this node as the owner, without a vote.
-    pub(super) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
+    pub(super) fn begin_epoch(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.backfill.cancel_offer(number);
         let saved = self.cold_start.dormant().last_term(number).map(|term| term.id.number);
         let wanted = self.cold_start.initial_replica_set(number, now, &self.cx);
-        let (term, missing_quorum, role) = self.terms.leave_for_new_lineage(number, saved, wanted, &self.cx);
+        let (term, missing_quorum, role) = self.terms.leave_for_new_epoch(number, saved, wanted, &self.cx);
         let id = term.id;
-        let (owner_state, slot_log) = match role {
-            Some(Role::Owner(OwnerState {
-                held,
-                deferred: early,
-                salvaged,
-                scanning_disk: recalls,
-                in_other_epoch: apart,
-                ..
-            })) => (
-                OwnerState {
-                    held,
-                    deferred: early,
-                    salvaged,
-                    scanning_disk: recalls,
-                    in_other_epoch: apart,
-                    ..OwnerState::default()
-                },
-                None,
-            ),
+        let (owner_state, slot_log, salvaged) = match role {
+            Some(Role::Owner(owner_state)) => (owner_state, None, Vec::new()),
             Some(Role::Replica(copy)) => {
                 let (complete, salvaged) = self.backfill.salvage_replica(number, copy, &mut self.cx);
-                (OwnerState { salvaged, ..OwnerState::default() }, complete)
+                (OwnerState::default(), complete, salvaged)
             }
-            Some(Role::Observer(kept)) => (OwnerState::default(), kept),
-            None => (OwnerState::default(), None),
+            Some(Role::Observer(kept)) => (OwnerState::default(), kept, Vec::new()),
+            None => (OwnerState::default(), None, Vec::new()),
         };
         // A running copy deduplicates as it would after a failover. A scan would block the slot for no gain.
         let knows_publishes = slot_log.is_some();
         let slot_log = slot_log.or(self.cold_start.claim(number, now, now_ms, &self.cx));
         self.backfill.cancel_request(number);
-        let mut reads = owner_state.scanning_disk;
-        self.terms.assume(number, term, Role::Owner(OwnerState { scanning_disk: true, missing_quorum, ..owner_state }));
+        let mut reads = owner_state.is_recovering();
+        let mut owner_state = owner_state.into_new_epoch(missing_quorum);
+        owner_state.salvage(salvaged);
+        self.terms.assume(number, term, Role::Owner(owner_state));
 
         match self.slots.get_mut(number) {
             Some(Slot::Owner(owned)) => {
@@ -108,10 +89,8 @@ impl Slots {
         let rooms = subscriber.rooms().values();
         let mut delivered: Vec<Arc<Frame>> = rooms.flat_map(|room| room.log.range(0, u64::MAX).cloned()).collect();
         delivered.sort_unstable_by_key(|frame| frame.n);
-        if let Some(owner_state) = self.terms.as_owner_mut(number)
-            && owner_state.salvaged.is_empty()
-        {
-            owner_state.salvaged = delivered;
+        if let Some(owner_state) = self.terms.as_owner_mut(number) {
+            owner_state.salvage(delivered);
         }
     }
 
@@ -138,8 +117,7 @@ impl Slots {
     fn finish_recovery_scan(&mut self, number: u16, now: Instant, now_ms: u64) {
         let (me, base) = (self.cx.me(), self.cx.scans.merge_base(number));
         let Some(owner_state) = self.terms.as_owner_mut(number) else { return };
-        owner_state.scanning_disk = false;
-        let salvaged = std::mem::take(&mut owner_state.salvaged);
+        let salvaged = owner_state.end_recovery();
         let (limits, alone) = (self.cx.config.limits.clone(), self.terms.is_alone(number));
         let rules =
             PublishContext { limits: &limits, storage: Ok(()), alone, remember: true, deleted_ms: None, now, now_ms };
@@ -166,7 +144,7 @@ impl Slots {
         let Some(owner_state) = self.terms.as_owner_mut(number) else {
             return self.backfill.continue_merge(number, &mut self.terms, &mut self.cx);
         };
-        if let Some(merge) = &mut owner_state.merge
+        if let Some(merge) = owner_state.merge_mut()
             && merge.advance(number, &mut self.cx)
         {
             let into = merge.target();
@@ -179,7 +157,7 @@ impl Slots {
     /// Abandons the owner's merge, and opens the slot for publishes again.
     pub(super) fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
         if let Some(owner_state) = self.terms.as_owner_mut(number) {
-            owner_state.merge = None;
+            owner_state.abort_merge();
         }
         self.publish_held(number, now, now_ms);
         self.commit_tail(number, now_ms);

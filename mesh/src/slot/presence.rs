@@ -8,8 +8,8 @@
 //! Invariants:
 //! - A list changes together with the notification of local members (`Effect::Notify`), so a snapshot and the later
 //!   events are always consistent.
-//! - After any loss between two nodes, the subscriber resends all its members (`Said::Mine`), and the differences are
-//!   reported as changes.
+//! - After any loss between two nodes, the subscriber resends all its members (`PresenceMessage::Mine`), and the
+//!   differences are reported as changes.
 //! - After a view change or a possible loss, owners withhold their lists for `SETTLE` while the nodes resend their
 //!   members. Members that no node has confirmed by then enter their grace period.
 
@@ -22,16 +22,16 @@ use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::{
-    RequestId,
-    log::{Shards, UNREACHABLE},
-    read::PendingJoin,
+    api::{Change, Member},
+    log::{RequestId, Shards, UNREACHABLE},
+    pending::PendingJoin,
 };
 use crate::{
     NodeId,
     room::RoomKey,
     wire::{
         message::{DecodeError, Refusal},
-        presence::Said,
+        presence::PresenceMessage,
     },
 };
 
@@ -46,7 +46,6 @@ use member_list::{ListFull, MemberList, Stream};
 use parts::DecodedPart;
 #[cfg(fuzzing)]
 pub(crate) use parts::assert_one_form;
-pub use requests::Roster;
 
 /// How long owners wait after a view change for the other nodes to resend their members.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -54,24 +53,6 @@ const SETTLE: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(250);
 /// How long a node waits for the owner's reply before it resends its members, even if no loss is known.
 const RESEND_AFTER: Duration = Duration::from_secs(1);
-
-/// A member of a room's presence list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    /// The socket id, which is unique in the cluster.
-    pub id: ByteString,
-    /// The data that other members see. Opaque to this crate.
-    pub body: ByteString,
-}
-
-/// A member joined or left a room's presence list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// The member that joined or left.
-    pub member: Member,
-    /// `true` for a join, `false` for a leave.
-    pub joined: bool,
-}
 
 /// An action that results from a presence input. Actions are performed in order.
 #[derive(Debug)]
@@ -83,7 +64,7 @@ enum Effect {
     /// Continue a join whose member is now listed.
     Proceed { room: RoomKey, join: PendingJoin },
     /// Refuse a join.
-    Refuse { ask: RequestId, why: Refusal },
+    Refuse { request_id: RequestId, why: Refusal },
 }
 
 /// The presence lists of all rooms in one shard's slots.
@@ -150,10 +131,10 @@ impl Presence {
     fn enter(&mut self, room: &RoomKey, owner: Option<NodeId>, member: Member, join: PendingJoin, now: Instant) {
         let me = self.me;
         let list = self.list_mut(room, owner, now);
-        let is_new = list.add_own(member.clone(), join.ask.shard);
+        let is_new = list.add_own(member.clone(), join.request_id.shard);
         if list.owner == Some(me) {
             if self.add_member(room, me, member.clone()) == Err(ListFull) {
-                self.effects.push_back(Effect::Refuse { ask: join.ask, why: Refusal::LimitReached });
+                self.effects.push_back(Effect::Refuse { request_id: join.request_id, why: Refusal::LimitReached });
                 return;
             }
         } else if is_new {
@@ -161,7 +142,7 @@ impl Presence {
                 // The members already sent to the owner do not include this one, so send it separately.
                 (Some(owner), Stream::Live | Stream::Subscribing { requested_at: Some(_) }) => {
                     let (id, body) = (member.id.as_bytes(), member.body.as_bytes());
-                    let bytes = Said::Enter { id, body }.encode(room);
+                    let bytes = PresenceMessage::Enter { id, body }.encode(room);
                     self.effects.push_back(Effect::Send { to: owner, room: room.clone(), bytes });
                 }
                 (Some(_), Stream::Subscribing { requested_at: None }) => self.send_members(room, now),
@@ -189,7 +170,7 @@ impl Presence {
             Some(owner) if owner == me && list.is_listed_by(me, id) => self.remove_member(room, id),
             Some(owner) if owner == me => {}
             Some(owner) => {
-                let bytes = Said::Depart { id: id.as_bytes() }.encode(room);
+                let bytes = PresenceMessage::Depart { id: id.as_bytes() }.encode(room);
                 self.effects.push_back(Effect::Send { to: owner, room: room.clone(), bytes });
             }
             None => {}
@@ -204,32 +185,32 @@ impl Presence {
         from: NodeId,
         room: &RoomKey,
         owner: Option<NodeId>,
-        message: Said<'_>,
+        message: PresenceMessage<'_>,
         now: Instant,
     ) -> Result<bool, DecodeError> {
         match message {
-            Said::Enter { id, body } => Ok(self.handle_enter(from, room, member(id, body)?)),
-            Said::Depart { id } => Ok(self.handle_depart(from, room, &name(id)?)),
-            Said::Change { seq, node, id, body } => {
+            PresenceMessage::Enter { id, body } => Ok(self.handle_enter(from, room, member(id, body)?)),
+            PresenceMessage::Depart { id } => Ok(self.handle_depart(from, room, &name(id)?)),
+            PresenceMessage::Change { seq, node, id, body } => {
                 let body = body.map(name).transpose()?;
                 self.handle_change(from, room, seq, (NodeId(node), name(id)?, body), now);
                 Ok(true)
             }
-            Said::Crowded { id } => {
+            PresenceMessage::Crowded { id } => {
                 self.handle_list_full(from, room, &name(id)?);
                 Ok(true)
             }
-            Said::Mine { part } => {
+            PresenceMessage::Mine { part } => {
                 if owner == Some(self.me) {
                     self.list_mut(room, owner, now);
                 }
                 Ok(self.handle_node_members(from, room, DecodedPart::decode(part)?, now))
             }
-            Said::Elsewhere => {
+            PresenceMessage::Elsewhere => {
                 self.handle_elsewhere(from, room, now);
                 Ok(true)
             }
-            Said::List { seq, part } => {
+            PresenceMessage::List { seq, part } => {
                 self.handle_list(from, room, seq, DecodedPart::decode(part)?, now);
                 Ok(true)
             }
@@ -247,7 +228,7 @@ impl Presence {
             list.reset_replication();
             if let Some(to) = before.filter(|before| *before != self.me) {
                 // The previous owner may not know yet that it lost the slot, or may soon own it again.
-                let bytes = Said::Elsewhere.encode(&room);
+                let bytes = PresenceMessage::Elsewhere.encode(&room);
                 self.effects.push_back(Effect::Send { to, room: room.clone(), bytes });
             }
             if owner == Some(self.me) {
@@ -299,8 +280,10 @@ impl Presence {
         self.wake_at = None;
         for room in std::mem::take(&mut self.waiting) {
             let Some(list) = self.lists.get_mut(&room) else { continue };
-            let overdue =
-                list.take_overdue(now).into_iter().map(|join| Effect::Refuse { ask: join.ask, why: UNREACHABLE });
+            let overdue = list
+                .take_overdue(now)
+                .into_iter()
+                .map(|join| Effect::Refuse { request_id: join.request_id, why: UNREACHABLE });
             self.effects.extend(overdue);
             if list.is_due(now, RESEND_AFTER) {
                 self.send_members(&room, now);

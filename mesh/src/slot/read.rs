@@ -19,12 +19,15 @@ use std::{sync::Arc, time::Instant};
 use bytes::Bytes;
 
 use super::{
-    Answer, Found, Output, RequestId, Slots, Want,
+    Slots,
+    api::{Answer, Output},
     context::Context,
-    election::Terms,
-    log::{HistoryReply, Range, RoomState, SlotLog, assemble, from_memory},
+    log::{Found, HistoryReply, Range, RequestId, RoomState, SlotLog, Want, assemble, from_memory},
+    open_slots::{OpenSlots, Slot},
+    pending::{DeferredRequest, PendingJoin, PendingPage, Requester},
     presence::Presence,
-    pubsub::{OpenSlots, Slot, Stream, Subscribed},
+    subscriber::{Stream, Subscribed},
+    terms::Terms,
 };
 use crate::{
     NodeId,
@@ -32,14 +35,12 @@ use crate::{
     wire::{message::Frame, notice::Notice, request::Request},
 };
 
-mod deferred;
-mod pending;
 mod position;
+mod running;
 mod top_up;
 
-pub(crate) use deferred::DeferredRequest;
-pub(crate) use pending::{PendingJoin, Reads};
-use pending::{PendingPage, PendingRead, Requester};
+use running::PendingRead;
+pub(crate) use running::Reads;
 
 /// How often a join may read again because newer frames were committed and evicted from memory during its last read.
 /// After that, the join fails.
@@ -106,7 +107,7 @@ impl Slots {
     /// Reads the history of `room` for a client on `request_id.shard`. The reply is `Answer::History`.
     pub fn handle_history(&mut self, room: &RoomKey, want: Want, request_id: RequestId, now_ms: u64) {
         let deadline = self.cx.timers.now().map(|now| now + self.cx.config.limits.patience);
-        self.read_page(room, PendingPage { ask: request_id, want, deadline }, now_ms);
+        self.read_page(room, PendingPage { request_id, want, deadline }, now_ms);
     }
 
     fn read_page(&mut self, room: &RoomKey, page: PendingPage, now_ms: u64) {
@@ -226,7 +227,7 @@ impl Reader<'_> {
     /// Sends a read to the store if this node owns the slot, and otherwise to the owner.
     fn dispatch_as(&mut self, read: u64, pending: PendingRead) {
         let room = pending.room.clone();
-        let Range { after, upto, lineage: of, count, newest, size, oldest_ms } = pending.range;
+        let Range { after, upto, epoch: of, count, newest, size, oldest_ms } = pending.range;
         let output = match self.slots.get(room.slot()) {
             Some(Slot::Owner(owner)) => {
                 let Range { after, upto, count, .. } = pending.top_up.rest(pending.range);
@@ -318,7 +319,7 @@ impl Reader<'_> {
         found: Found,
         now_ms: u64,
     ) {
-        let Some(asked) = pending.room_state.filter(|asked| asked.lineage == read.lineage) else {
+        let Some(at_start) = pending.room_state.filter(|at_start| at_start.epoch == read.epoch) else {
             // The owner started a new epoch that this node's subscription has not seen yet.
             return self.handle_read_failure(&pending);
         };
@@ -333,8 +334,9 @@ impl Reader<'_> {
         let Some((room_state, log)) = self.slots.room_view(&pending.room) else {
             return self.handle_read_failure(&pending);
         };
-        let is_reached = join.want.position().is_some_and(|(after, _)| asked.head < after && after <= room_state.head);
-        if asked.lineage != room_state.lineage || is_reached {
+        let is_reached =
+            join.want.position().is_some_and(|(after, _)| at_start.head < after && after <= room_state.head);
+        if at_start.epoch != room_state.epoch || is_reached {
             // The epoch changed during the read, or the log reached a position that the read ignored. Read again.
             return self.read_history(&pending.room, pending.requester, join.want, now_ms);
         }
@@ -356,7 +358,7 @@ impl Reader<'_> {
         }
         let (after, count) = (pending.range.upto, pending.range.size);
         pending.range =
-            Range { after, upto: room_state.last, lineage: room_state.lineage, count, newest: true, ..pending.range };
+            Range { after, upto: room_state.last, epoch: room_state.epoch, count, newest: true, ..pending.range };
         self.dispatch(pending);
     }
 
@@ -373,13 +375,13 @@ impl Reader<'_> {
         }
         let mut history = assemble(want, range, room_state, found);
         match requester {
-            Requester::Join(PendingJoin { ask: request_id, present, .. }) => {
+            Requester::Join(PendingJoin { request_id, present, .. }) => {
                 self.cx.outputs.flush_gap(room);
                 history.members = present.then(|| self.presence.roster(room).members);
                 self.slots.add_member_shard(room, request_id.shard, self.cx);
                 self.cx.outputs.send_reply(request_id, Answer::Joined(Ok(history)));
             }
-            Requester::Page(page) => self.cx.outputs.send_reply(page.ask, Answer::History(Ok(history))),
+            Requester::Page(page) => self.cx.outputs.send_reply(page.request_id, Answer::History(Ok(history))),
             Requester::Peer(_) | Requester::Stream => {}
         }
     }

@@ -10,7 +10,7 @@ use std::{
 
 use bytestring::ByteString;
 
-use super::{RequestId, Slots};
+use super::{Slots, log::RequestId};
 use crate::{
     room::RoomKey,
     wire::{
@@ -68,8 +68,8 @@ impl Inventory {
         }
     }
 
-    /// Prepares the backup's next frame for [`Slots::handle_restore`]. Returns `None` if the slot has it, has deleted or
-    /// edited it since, or has enough newer messages.
+    /// Prepares the backup's next frame for [`Slots::handle_restore`]. Returns `None` if the slot has it, has deleted
+    /// or edited it since, or has enough newer messages.
     pub fn select(&mut self, mut frame: Frame, now_ms: u64) -> Option<Frame> {
         let (identity, mut unused) = (frame.identity(), Room::default());
         let room = self.rooms.get_mut(&frame.room).unwrap_or(&mut unused);

@@ -12,9 +12,10 @@ use std::{
 use bytes::{Buf, BufMut, Bytes};
 
 use super::{
-    Answer, Found, History, Position, RequestId, Scanned, Slots,
+    Slots,
+    api::Answer,
     context::ScanPurpose,
-    log::{HistoryReply, RETRY_SOON, RoomState},
+    log::{Found, History, HistoryReply, Position, RETRY_SOON, RequestId, RoomState, Scanned},
 };
 use crate::{
     SLOTS,
@@ -60,7 +61,7 @@ impl Scan {
         Some(Scan { after: word()?, first: word().zip(word()), content })
     }
 
-    /// Layout: `PREFIX | content u8 | after u64`, and for a later page `lineage u64 | head u64`.
+    /// Layout: `PREFIX | content u8 | after u64`, and for a later page `epoch u64 | head u64`.
     fn to_request(self, slot: u16) -> Bytes {
         let mut out = PREFIX.to_vec();
         out.put_u8(self.content as u8);
@@ -126,15 +127,17 @@ impl Slots {
             return self.send_page(scanner, HistoryReply::Unavailable);
         };
         let id = self.cx.scans.start(slot, scan.after, ScanPurpose::Page(slot), &mut self.cx.outputs);
-        let first = scan.first.map_or(head, |(lineage, n)| Position { lineage, n });
+        let first = scan.first.map_or(head, |(epoch, n)| Position { lineage: epoch, n });
         self.scanning.from_store.insert(id, (scanner, scan, first));
     }
 
     pub(super) fn handle_page_scanned(&mut self, slot: u16, id: u64, scanned: Option<Scanned>) {
-        let Some((scanner, scan, Position { lineage, n })) = self.scanning.from_store.remove(&id) else { return };
+        let Some((scanner, scan, Position { lineage: epoch, n })) = self.scanning.from_store.remove(&id) else {
+            return;
+        };
         let reply = scanned.zip(self.readable_head(slot)).map_or(HistoryReply::Unavailable, |(scanned, head)| {
-            let is_moved = head.lineage != lineage || self.cx.disk.has_copy_after(slot, n);
-            HistoryReply::Found(RoomState { lineage, head: n, last: n, is_moved }, scan.select(scanned, n))
+            let is_moved = head.lineage != epoch || self.cx.disk.has_copy_after(slot, n);
+            HistoryReply::Found(RoomState { epoch, head: n, last: n, is_moved }, scan.select(scanned, n))
         });
         self.send_page(scanner, reply);
     }
@@ -161,9 +164,15 @@ impl Slots {
             Scanner::Local(request_id) => request_id,
         };
         let page = match reply {
-            HistoryReply::Found(RoomState { lineage, head, is_moved, .. }, Found { frames, more }) => {
-                Ok(History { lineage, head, frames, recovered: None, complete: !more, gap: is_moved, members: None })
-            }
+            HistoryReply::Found(RoomState { epoch, head, is_moved, .. }, Found { frames, more }) => Ok(History {
+                lineage: epoch,
+                head,
+                frames,
+                recovered: None,
+                complete: !more,
+                gap: is_moved,
+                members: None,
+            }),
             HistoryReply::Unavailable => Err(RETRY_SOON),
         };
         self.cx.outputs.send_reply(request_id, Answer::History(page));

@@ -4,7 +4,7 @@
 //! The last of these copies removes the old frames. Copies are replicated like any other frame, and no position is
 //! used twice, so the epoch continues. Members get a gap notice.
 //!
-//! This file schedules the work. `sort` has the steps for a slot, and `plan` and `copying` those for a room.
+//! This file schedules the work. `sort` has the steps for a slot, and its submodules those for a room.
 //!
 //! Invariants:
 //! - Every disk records that it holds unchecked frames, so the work survives a restart or a change of owner.
@@ -13,17 +13,12 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Found, Scanned, Slots,
-    election::{OwnerState, Role},
+    Slots,
+    log::{Found, Scanned},
     replication::accept_store_loss,
+    sort::{Sort, Step},
+    terms::{OwnerState, Role},
 };
-
-mod copying;
-mod plan;
-mod sort;
-
-pub(crate) use sort::Sort;
-use sort::Step;
 
 /// The most slots that a shard sorts at a time.
 const SORTS_MAX: usize = 8;
@@ -72,7 +67,7 @@ impl Slots {
     /// Gives a slot of a standalone node a term until its sort ends, because the term's state holds the waiting
     /// requests.
     fn assume_sole_term(&mut self, number: u16) {
-        if let Some(term) = self.seats(number).term.filter(|_| !self.terms.contains(number)) {
+        if let Some(term) = self.term_report(number).term.filter(|_| !self.terms.contains(number)) {
             self.terms.assume(number, term, Role::Owner(OwnerState::default()));
             accept_store_loss(number, &self.slots, &mut self.cx);
         }
@@ -82,7 +77,7 @@ impl Slots {
     pub(super) fn continue_sort(&mut self, number: u16) {
         while self.sorting.running.contains(&number) {
             let may_sort = self.may_sort(number);
-            let sort = self.terms.as_owner_mut(number).and_then(|owner_state| owner_state.sort.as_mut());
+            let sort = self.terms.as_owner_mut(number).and_then(OwnerState::sort_mut);
             let running = sort.zip(self.slots.log_mut(number)).filter(|_| may_sort);
             match running.map_or(Step::Ended, |(sort, log)| sort.advance(number, log, &mut self.cx)) {
                 Step::Wait => return,
@@ -134,7 +129,7 @@ impl Slots {
                 && let Some(owner_state) = self.terms.as_owner_mut(number)
                 && self.sorting.running.insert(number)
             {
-                owner_state.sort = Some(Box::default());
+                owner_state.begin_sort();
                 self.cx.disk.begin_sort(number);
                 self.continue_sort(number);
             }
@@ -146,7 +141,7 @@ impl Slots {
         self.sorting.running.remove(&number);
         self.sorting.waiting.remove(&number);
         if let Some((owner_state, now)) = self.terms.as_owner_mut(number).zip(self.cx.timers.now()) {
-            owner_state.sort = None;
+            owner_state.end_sort();
             self.commit_tail(number, self.cx.timers.now_ms());
             self.publish_held(number, now, self.cx.timers.now_ms());
         }
@@ -162,6 +157,6 @@ impl Slots {
     }
 
     fn sort_mut(&mut self, number: u16) -> Option<&mut Sort> {
-        self.terms.as_owner_mut(number)?.sort.as_deref_mut()
+        self.terms.as_owner_mut(number)?.sort_mut()
     }
 }

@@ -9,19 +9,18 @@ use std::time::Duration;
 
 use super::{
     OccupancyChange, Slots,
-    election::{Role, TermState},
     log::SlotLog,
+    terms::{Role, TermState},
 };
 use crate::wire::{
-    request::{Part, Seats},
-    triple::{Incarnation, ReplicaSet},
+    request::{Part, TermReport},
+    term::{Incarnation, ReplicaSet, Term},
 };
 
 mod drain;
 mod replica_set;
 
 pub use drain::HandoverWatch;
-use replica_set::sole_term;
 
 /// The number of nodes that hold each frame before it is delivered, if the cluster has that many.
 pub const COPIES: u8 = 2;
@@ -99,7 +98,7 @@ impl Slots {
             let zones = nodes.map(|node| table.zone(node?));
             let is_spread = matches!(zones, [Some(a), Some(b), Some(c)] if a != b && b != c && a != c);
             let has_all_votes = state.term.triple.members().all(|member| self.cx.liveness.is_member(member));
-            !(is_spread && has_all_votes && nodes == table.triple(**number))
+            !(is_spread && has_all_votes && nodes == table.replica_set(**number))
         };
         self.terms.iter().filter(|(_, state)| state.as_owner().is_some()).filter(is_unsafe).count()
     }
@@ -144,12 +143,12 @@ impl Slots {
     }
 
     /// The slot's term as this node knows it, and this node's role in it.
-    pub fn seats(&self, number: u16) -> Seats {
+    pub fn term_report(&self, number: u16) -> TermReport {
         let led = self.slots.log(number).map(|slot_log| slot_log.term);
         let Some(state) = self.terms.get(number) else {
             // A standalone node has no term state, because it needs no votes.
-            let term = led.map(|id| sole_term(id, self.cx.me()));
-            return Seats { term, part: term.map_or(Part::None, |_| Part::Owner { copied: false }) };
+            let term = led.map(|id| Term::first(id, ReplicaSet::alone(self.cx.me())));
+            return TermReport { term, part: term.map_or(Part::None, |_| Part::Owner { copied: false }) };
         };
         let me = self.cx.me();
         let part = match &state.role {
@@ -158,7 +157,7 @@ impl Slots {
             Role::Observer(_) if state.term.triple.witness == Some(me) => Part::Witness,
             Role::Observer(_) => Part::None,
         };
-        Seats { term: Some(state.term), part }
+        TermReport { term: Some(state.term), part }
     }
 
     /// The number of namespaces that have a socket on any node and whose slot this node owns. The count lags by up to
@@ -181,7 +180,7 @@ impl Slots {
     /// every owned slot.
     pub fn waits_since(&self) -> Option<u64> {
         let oldest = |(number, slot_log): (u16, &SlotLog)| {
-            let acked = self.terms.as_owner(number).and_then(|owner_state| owner_state.acked).unwrap_or(0);
+            let acked = self.terms.as_owner(number).and_then(|owner_state| owner_state.progress().acked()).unwrap_or(0);
             // Skip resent and merged frames, which may carry their original publish time.
             let mut frames = slot_log.tail.iter().map(|entry| &entry.frame);
             frames.find(|frame| frame.n > acked && !frame.is_maybe_duplicate()).map(|frame| frame.time_ms)
@@ -207,7 +206,7 @@ impl Slots {
     }
 
     /// Returns the occupancy changes since the last call.
-    pub fn take_news(&mut self) -> Vec<OccupancyChange> {
-        self.occupancy.take_news()
+    pub fn take_occupancy_changes(&mut self) -> Vec<OccupancyChange> {
+        self.occupancy.take_occupancy_changes()
     }
 }

@@ -214,6 +214,16 @@ impl World {
         token
     }
 
+    /// Joins, and returns the history in the reply.
+    fn joined(&mut self, node: u16, room: &RoomKey, want: Want) -> History {
+        let token = self.join(node, room, want);
+        self.settle();
+        match self.nodes[usize::from(node)].answers.remove(&token) {
+            Some(Answer::Joined(Ok(history))) => history,
+            other => panic!("not joined: {other:?}"),
+        }
+    }
+
     fn publish(&mut self, node: u16, room: &RoomKey, text: &str) -> u64 {
         self.publish_with(node, room, text, 0, "")
     }
@@ -343,7 +353,7 @@ impl World {
         // All lanes of a link share one queue in these tests.
         let queued = |to: NodeId, _| self.wires.get(&(node, to.0)).into_iter().flatten().map(Bytes::len).sum();
         let slots = &mut self.nodes[usize::from(node)].slots;
-        slots.look_at_lanes(queued, self.now, self.now_ms);
+        slots.update_lanes(queued, self.now, self.now_ms);
         moved || slots.has_output()
     }
 
@@ -419,18 +429,20 @@ impl Node {
         match output {
             Output::Deliver { shard: _, frame } => {
                 if let Some(member) = self.members.get_mut(&frame.room) {
-                    let stamp = Position { lineage: frame.lineage, n: frame.n };
-                    member.seen.push(Seen::Live(stamp, frame.payload.clone()));
+                    let position = Position { lineage: frame.lineage, n: frame.n };
+                    member.seen.push(Seen::Live(position, frame.payload.clone()));
                 }
             }
-            Output::Gap { shard: _, room, stamp } => self.members.entry(room).or_default().seen.push(Seen::Gap(stamp)),
+            Output::Gap { shard: _, room, stamp: position } => {
+                self.members.entry(room).or_default().seen.push(Seen::Gap(position));
+            }
             Output::Presence { shard: _, room, change } => self.observers.see(&room, &change),
             Output::Answer { ask: request_id, answer } => {
                 self.observers.answer(request_id.token, &answer);
                 if let (Answer::Joined(Ok(history)), Some(room)) = (&answer, self.joining.remove(&request_id.token)) {
                     let payloads = history.frames.iter().map(|frame| frame.payload.clone()).collect();
-                    let stamp = Position { lineage: history.lineage, n: history.head };
-                    self.members.insert(room, Member { joined_at: Some((stamp, payloads)), seen: Vec::new() });
+                    let position = Position { lineage: history.lineage, n: history.head };
+                    self.members.insert(room, Member { joined_at: Some((position, payloads)), seen: Vec::new() });
                 }
                 self.answers.insert(request_id.token, answer);
             }
@@ -450,9 +462,9 @@ impl Node {
                 let of_room = self.store.iter().filter(|frame| frame.room == room);
                 let by_n: BTreeMap<u64, &Arc<Frame>> = of_room.map(|frame| (frame.n, frame)).collect();
                 let older = by_n.len().saturating_sub(size as usize);
-                let shown = by_n.into_values().skip(older);
+                let retained = by_n.into_values().skip(older);
                 let frames: Vec<Arc<Frame>> =
-                    shown.filter(|frame| frame.n > after && frame.n <= upto).cloned().collect();
+                    retained.filter(|frame| frame.n > after && frame.n <= upto).cloned().collect();
                 let take = frames.len().min(count as usize).min(self.page_max);
                 let part = if newest { &frames[frames.len() - take..] } else { &frames[..take] };
                 let found = Found { frames: part.to_vec(), more: take < frames.len() };
@@ -478,15 +490,15 @@ impl Member {
         let Some((mut last, _)) = self.joined_at else { return };
         for seen in &self.seen {
             match seen {
-                Seen::Gap(stamp) => last = *stamp,
-                Seen::Live(stamp, _) if stamp.n == 0 => {}
-                Seen::Live(stamp, payload) => {
+                Seen::Gap(position) => last = *position,
+                Seen::Live(position, _) if position.n == 0 => {}
+                Seen::Live(position, payload) => {
                     assert_eq!(
-                        stamp.lineage, last.lineage,
+                        position.lineage, last.lineage,
                         "{room:?}: the epoch changed without a gap notice at {payload:?}"
                     );
-                    assert!(stamp.n > last.n, "{room:?}: {stamp:?} after {last:?} at {payload:?}");
-                    last = *stamp;
+                    assert!(position.n > last.n, "{room:?}: {position:?} after {last:?} at {payload:?}");
+                    last = *position;
                 }
             }
         }

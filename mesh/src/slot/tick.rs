@@ -10,8 +10,10 @@ use std::time::Instant;
 use super::{
     Slots,
     context::lane_of,
-    election::{Role, Transition, check_owner, check_replica, rest},
-    pubsub::Slot,
+    election::{check_owner, check_replica, rest},
+    open_slots::Slot,
+    pubsub::send_digests,
+    terms::{Role, Transition},
 };
 use crate::{NodeId, wire::message::Control};
 
@@ -35,7 +37,8 @@ impl Slots {
         self.presence.handle_timeout(now);
         self.perform_presence(now, now_ms);
         if let Some(sweep) = self.cx.timers.begin_sweep(self.cx.config.shards, now) {
-            self.slots.sweep(sweep, now, now_ms, &mut self.cx);
+            self.slots.sweep(sweep, now, now_ms, &self.cx);
+            send_digests(sweep, &self.slots, &mut self.cx);
             rest::audit(sweep, &mut self.terms, &mut self.cx);
             self.send_resyncs();
             self.sweep_sorting();
@@ -67,7 +70,12 @@ impl Slots {
             }
         }
         self.backfill.request_backfill_pages(&self.terms, &mut self.cx);
-        self.reads.expire(&numbers, &mut self.terms, now, &mut self.cx.outputs);
+        self.reads.expire(now, &mut self.cx.outputs);
+        for number in &numbers {
+            if let Some(owner_state) = self.terms.as_owner_mut(*number) {
+                owner_state.backlog_mut().expire_deferred(now, &mut self.cx.outputs);
+            }
+        }
         for (room, requester) in self.reads.take_retries() {
             self.read_again(&room, requester, now, now_ms);
         }
@@ -94,7 +102,7 @@ impl Slots {
             Role::Replica(_) => check_replica(number, terms, backfill, now, cx),
             // The owner and the replica are gone, so the copy that this witness kept is the last one. Continue from it
             // in a new epoch.
-            Role::Observer(Some(_)) if terms.is_ownerless(number, cx) => Transition::NewLineage,
+            Role::Observer(Some(_)) if terms.is_ownerless(number, cx) => Transition::NewEpoch,
             Role::Observer(Some(_)) => Transition::Stay,
             Role::Observer(None) => {
                 let owner = state.term.triple.owner;
@@ -127,9 +135,9 @@ impl Slots {
     /// Retries the requests that are waiting for the slot's owner, and serves the joins whose subscription is live
     /// again.
     fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let lineage = self.terms.lineage_of(number);
+        let epoch = self.terms.epoch_of(number);
         if let Some(subscriber) = self.slots.subscriber_mut(number) {
-            let Some(joins) = subscriber.retry(lineage, now, &mut self.cx) else { return };
+            let Some(joins) = subscriber.retry(epoch, now, &mut self.cx) else { return };
             for (room, join) in joins {
                 self.join(&room, join, now, now_ms);
             }
@@ -156,13 +164,13 @@ impl Slots {
     /// Updates the lane backlogs. Call this at the end of each event loop iteration, after its frames were queued.
     /// `queued` returns the bytes waiting in a lane, or 0 if there is no link. Slots that were waiting for capacity
     /// continue, so there may be new outputs.
-    pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
+    pub fn update_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
         for (number, served) in self.cx.pace.begin_round(queued, now) {
             let outputs = self.cx.outputs.len();
             match self.slots.get_mut(number) {
                 Some(Slot::Owner(_)) => self.flush(number, now_ms),
                 Some(Slot::Subscriber(subscriber)) => {
-                    subscriber.resume(self.terms.lineage_of(number), now, &mut self.cx);
+                    subscriber.resume(self.terms.epoch_of(number), now, &mut self.cx);
                 }
                 None => {}
             }

@@ -5,30 +5,10 @@
 use bytes::Bytes;
 
 use super::{
-    message::{Control, DecodeError, KIND_CONTROL, KIND_FRAME, KIND_REPLICATE, decode_whole},
+    message::{Control, DecodeError, LaneKind, REPLICATE_HEADER, decode_whole},
     notice::Notice,
-    triple,
 };
 use crate::room::RoomKey;
-
-/// The kind of a lane message, given by its first byte.
-pub(super) enum LaneKind {
-    Frame,
-    Control,
-    Replicate,
-}
-
-impl LaneKind {
-    pub(super) fn of(bytes: &[u8]) -> Result<LaneKind, DecodeError> {
-        match bytes.first() {
-            Some(&KIND_FRAME) => Ok(LaneKind::Frame),
-            Some(&KIND_CONTROL) => Ok(LaneKind::Control),
-            Some(&KIND_REPLICATE) => Ok(LaneKind::Replicate),
-            Some(&kind) => Err(DecodeError::UnknownKind(kind)),
-            None => Err(DecodeError::Truncated),
-        }
-    }
-}
 
 /// The reason why a peer sent a room frame to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +53,7 @@ impl Address {
         }
         let frame = match LaneKind::of(bytes)? {
             LaneKind::Frame => 0,
-            LaneKind::Replicate => triple::REPLICATE_HEADER,
+            LaneKind::Replicate => REPLICATE_HEADER,
             LaneKind::Control => return Address::of_control(decode_whole(&bytes[1..])?),
         };
         match bytes.get(frame + 4..frame + 6) {

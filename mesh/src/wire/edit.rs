@@ -47,7 +47,7 @@ impl RoomKey {
 pub(crate) struct Target {
     pub(crate) n: u64,
     /// The slot's epoch and commit offset when the message was read.
-    pub(crate) lineage: u64,
+    pub(crate) epoch: u64,
     pub(crate) read_at: u64,
 }
 
@@ -64,7 +64,7 @@ impl Frame {
 
     /// The epoch and offset from which on a log has this revision.
     pub(crate) fn revised_at(&self) -> (u64, u64) {
-        self.tag(EDITED).filter(|[_, _, n]| *n > 0).map_or((self.lineage, self.n), |[_, lineage, n]| (lineage, n))
+        self.tag(EDITED).filter(|[_, _, n]| *n > 0).map_or((self.lineage, self.n), |[_, epoch, n]| (epoch, n))
     }
 
     /// Drops the position of the edit's record, because the frame gets a new offset.
@@ -90,7 +90,7 @@ impl Frame {
     }
 
     /// The record that gives this message the payload `content`, or removes it. It still needs an origin.
-    pub(crate) fn to_edit(&self, content: Option<Bytes>, (lineage, read_at): (u64, u64), now_ms: u64) -> Frame {
+    pub(crate) fn to_edit(&self, content: Option<Bytes>, (epoch, read_at): (u64, u64), now_ms: u64) -> Frame {
         let (mut next, revision) = match content.filter(|_| !self.is_removed()) {
             Some(payload) => (Frame { payload, ..self.clone() }, now_ms.max(self.revision().saturating_add(1))),
             None => (Frame { payload: Bytes::new(), from: ByteString::new(), ..self.clone() }, REMOVED),
@@ -100,14 +100,14 @@ impl Frame {
         let (id, from, except, payload) = (ByteString::new(), ByteString::new(), Vec::new(), next.encode());
         let mut record =
             Frame { room, lineage: 0, term: 0, n: 0, prev: 0, flags: 0, id, from, except, payload, ..next };
-        record.set_tag(TARGET, &[self.n, lineage, read_at]);
+        record.set_tag(TARGET, &[self.n, epoch, read_at]);
         record
     }
 
     /// The message that this frame changes, if it is the record of an edit.
     pub(crate) fn edit_target(&self) -> Option<Target> {
-        let [n, lineage, read_at] = self.room.holds_edits().then(|| self.tag(TARGET))??;
-        Some(Target { n, lineage, read_at })
+        let [n, epoch, read_at] = self.room.holds_edits().then(|| self.tag(TARGET))??;
+        Some(Target { n, epoch, read_at })
     }
 
     /// The revision that this frame carries, if it is a record that has not been through a store.

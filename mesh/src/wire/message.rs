@@ -10,8 +10,14 @@
 //!
 //! ```text
 //! kind u8 | version u8 | flags u16 | slot u16 | origin node u16 | origin shard u8 | except count u8
-//! id len u8 | from len u8 | term u32 | lineage u64 | n u64 | prev u64 | origin generation u64 | oseq u64
+//! id len u8 | from len u8 | term u32 | epoch u64 | n u64 | prev u64 | origin generation u64 | oseq u64
 //! time_ms u64 | room len u16 | room | id | from | (except len u16, except)* | payload …to the end
+//! ```
+//!
+//! A frame for the replica is the same room frame behind a short header, so the owner encodes each frame only once:
+//!
+//! ```text
+//! kind u8 (0x25) | version u8 | number of the term u32 | its epoch u64 | frame …to the end
 //! ```
 
 use bincode::{BorrowDecode, Encode};
@@ -20,19 +26,21 @@ use bytestring::ByteString;
 
 pub use super::error::DecodeError;
 use super::{
-    address::LaneKind,
     fields::{put_name, take, take_name, take_text},
-    presence::Said,
-    triple::{self, TermId, TermMessage},
+    presence::PresenceMessage,
+    term::{TermId, TermMessage},
 };
 use crate::{NodeId, room::RoomKey};
 
 /// First byte of a room frame.
-pub(super) const KIND_FRAME: u8 = 0x20;
+const KIND_FRAME: u8 = 0x20;
 /// First byte of a control message.
-pub(super) const KIND_CONTROL: u8 = 0x21;
+const KIND_CONTROL: u8 = 0x21;
 /// First byte of a frame that the owner sends to its replica.
-pub(super) const KIND_REPLICATE: u8 = 0x25;
+const KIND_REPLICATE: u8 = 0x25;
+const REPLICATE_VERSION: u8 = 1;
+/// The size of the header in front of a replicated frame.
+pub(super) const REPLICATE_HEADER: usize = 2 + 4 + 8;
 /// Version of the room frame's layout.
 const FRAME_VERSION: u8 = 1;
 /// Bytes of a room frame before its variable parts.
@@ -167,7 +175,7 @@ impl Frame {
         let shard = bytes.get_u8();
         let (excepts, id_len, from_len) = (bytes.get_u8(), bytes.get_u8(), bytes.get_u8());
         let term = bytes.get_u32();
-        let (lineage, n, prev) = (bytes.get_u64(), bytes.get_u64(), bytes.get_u64());
+        let (epoch, n, prev) = (bytes.get_u64(), bytes.get_u64(), bytes.get_u64());
         let (generation, oseq, time_ms) = (bytes.get_u64(), bytes.get_u64(), bytes.get_u64());
         let room_len = usize::from(bytes.get_u16());
         let room = RoomKey::from_bytes(take(&mut bytes, room_len)?).ok_or(DecodeError::MalformedName)?;
@@ -178,7 +186,21 @@ impl Frame {
             except.push(take_name(&mut bytes)?);
         }
         let origin = Origin { node, generation, shard, oseq };
-        Ok(Frame { room, slot, lineage, term, n, prev, origin, time_ms, flags, id, from, except, payload: bytes })
+        Ok(Frame {
+            room,
+            slot,
+            lineage: epoch,
+            term,
+            n,
+            prev,
+            origin,
+            time_ms,
+            flags,
+            id,
+            from,
+            except,
+            payload: bytes,
+        })
     }
 }
 
@@ -293,7 +315,7 @@ pub enum Control<'a> {
         /// `RoomKey` bytes.
         room: &'a [u8],
         /// The presence message.
-        said: Said<'a>,
+        said: PresenceMessage<'a>,
     },
     /// Subscriber → owner, in the slot's lane: the slot, the number of subscribed rooms in it, and the XOR of the
     /// xxh3-64 hashes of their `RoomKey` bytes.
@@ -349,6 +371,62 @@ impl Control<'_> {
     }
 }
 
+impl PresenceMessage<'_> {
+    /// Encodes this message about `room` for a lane.
+    pub fn encode(self, room: &RoomKey) -> Bytes {
+        Control::Presence { room: room.as_bytes(), said: self }.encode()
+    }
+}
+
+/// Encodes a frame for the replica. [`plain`] extracts the ordinary frame without copying.
+pub(crate) fn encode_replicate(term: TermId, frame: &Frame) -> Bytes {
+    let mut out = BytesMut::with_capacity(REPLICATE_HEADER + frame.size());
+    out.put_slice(&[KIND_REPLICATE, REPLICATE_VERSION]);
+    out.put_u32(term.number);
+    out.put_u64(term.lineage);
+    frame.encode_into(&mut out);
+    out.freeze()
+}
+
+/// The ordinary room frame inside an encoded frame for the replica.
+pub(crate) fn plain(encoded: &Bytes) -> Bytes {
+    encoded.slice(REPLICATE_HEADER.min(encoded.len())..)
+}
+
+/// Decodes a frame for the replica, with the term that it was sent in.
+pub(crate) fn decode_replicate(mut bytes: Bytes) -> Result<(TermId, Frame), DecodeError> {
+    if bytes.len() < REPLICATE_HEADER {
+        return Err(DecodeError::Truncated);
+    }
+    match (bytes.get_u8(), bytes.get_u8()) {
+        (KIND_REPLICATE, REPLICATE_VERSION) => {}
+        (KIND_REPLICATE, version) => return Err(DecodeError::UnknownVersion(version)),
+        (kind, _) => return Err(DecodeError::UnknownKind(kind)),
+    }
+    let term = TermId { number: bytes.get_u32(), lineage: bytes.get_u64() };
+    let frame = Frame::decode(bytes)?;
+    if frame.slot != frame.room.slot() || frame.n == 0 { Err(DecodeError::MalformedName) } else { Ok((term, frame)) }
+}
+
+/// The kind of a lane message, given by its first byte.
+pub(super) enum LaneKind {
+    Frame,
+    Control,
+    Replicate,
+}
+
+impl LaneKind {
+    pub(super) fn of(bytes: &[u8]) -> Result<LaneKind, DecodeError> {
+        match bytes.first() {
+            Some(&KIND_FRAME) => Ok(LaneKind::Frame),
+            Some(&KIND_CONTROL) => Ok(LaneKind::Control),
+            Some(&KIND_REPLICATE) => Ok(LaneKind::Replicate),
+            Some(&kind) => Err(DecodeError::UnknownKind(kind)),
+            None => Err(DecodeError::Truncated),
+        }
+    }
+}
+
 /// One message of a lane, as received.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LaneMessage<'a> {
@@ -366,9 +444,7 @@ impl<'a> LaneMessage<'a> {
         match LaneKind::of(bytes)? {
             LaneKind::Frame => Frame::decode(bytes.clone()).map(LaneMessage::Frame),
             LaneKind::Control => decode_whole(&bytes[1..]).map(LaneMessage::Control),
-            LaneKind::Replicate => {
-                triple::decode_replicate(bytes.clone()).map(|(term, frame)| LaneMessage::Keep(term, frame))
-            }
+            LaneKind::Replicate => decode_replicate(bytes.clone()).map(|(term, frame)| LaneMessage::Keep(term, frame)),
         }
     }
 }

@@ -11,7 +11,7 @@
 //! | 0x21 | control message | `message` |
 //! | 0x22 | event for one socket | `direct` |
 //! | 0x23, 0x24 | broadcast with acks, and its reports | `survey` |
-//! | 0x25 | frame for the replica | `triple` |
+//! | 0x25 | frame for the replica | `message` |
 //! | 0x26 | store notice | `notice` |
 
 pub mod address;
@@ -30,4 +30,6 @@ pub(crate) mod rewrite;
 pub mod sockets;
 pub mod survey;
 mod tags;
+pub mod term;
+#[deprecated(note = "renamed to `term`")]
 pub mod triple;

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     message::{DecodeError, config, decode_whole},
-    triple::Term,
+    term::Term,
 };
 use crate::room::RoomKey;
 

@@ -1,16 +1,12 @@
-//! The presence messages that nodes exchange inside [`Control::Presence`].
+//! The presence messages that nodes exchange inside [`Control::Presence`](super::message::Control::Presence).
 //!
 //! The invariants of `message` apply. Ids and bodies are UTF-8, which the receiver validates.
 
 use bincode::{BorrowDecode, Encode};
-use bytes::Bytes;
-
-use super::message::Control;
-use crate::room::RoomKey;
 
 /// A presence message about one room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
-pub enum Said<'a> {
+pub enum PresenceMessage<'a> {
     /// Subscriber → owner: a member on the sending node enters the presence list.
     Enter {
         /// The member's id.
@@ -66,9 +62,6 @@ pub struct Part<'a> {
     pub members: &'a [u8],
 }
 
-impl Said<'_> {
-    /// Encodes this message about `room` for a lane.
-    pub fn encode(self, room: &RoomKey) -> Bytes {
-        Control::Presence { room: room.as_bytes(), said: self }.encode()
-    }
-}
+// The enum is re-exported, because `use OldName::Variant` does not work through a type alias.
+#[deprecated(note = "renamed to `PresenceMessage`")]
+pub use PresenceMessage as Said;

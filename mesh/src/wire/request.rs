@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::{
     message::{DecodeError, config, decode_whole},
-    sockets::{Audience, Deed},
-    triple::Term,
+    sockets::{Action, Audience},
+    term::Term,
 };
 
 /// A request from one node to another.
@@ -33,7 +33,7 @@ pub enum Request<'a> {
         /// The retention limit: only frames from this time on are eligible, in Unix milliseconds.
         oldest_ms: u64,
     },
-    /// The node's metrics for `GET /api/cluster`. The reply is `Figures`.
+    /// The node's metrics for `GET /api/cluster`. The reply is `NodeMetrics`.
     Figures,
     /// The presence list of `room`.
     Presence {
@@ -45,7 +45,7 @@ pub enum Request<'a> {
         /// The sockets to select.
         audience: Audience<'a>,
         /// The operation to apply.
-        deed: Deed<'a>,
+        deed: Action<'a>,
     },
     /// A page of a slot's data, which a replica requests from the owner for backfill.
     Copy {
@@ -54,12 +54,12 @@ pub enum Request<'a> {
         /// An opaque backfill cursor: the position to continue from.
         after: &'a [u8],
     },
-    /// The node's term state for a slot. The reply is `Seats`.
+    /// The node's term state for a slot. The reply is `TermReport`.
     Seats {
         /// The slot.
         slot: u16,
     },
-    /// Starts, stops or queries a rebalance of the node's connections. The reply is `Moving`.
+    /// Starts, stops or queries a rebalance of the node's connections. The reply is `RebalanceProgress`.
     Balance(Balance),
     /// Synchronizes a set that is replicated to all nodes. The mesh treats the request and the reply as opaque.
     Facts {
@@ -104,7 +104,7 @@ impl<'a> Request<'a> {
 
 /// The reply to `Request::Figures`: a node's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
-pub struct Figures {
+pub struct NodeMetrics {
     /// Open client connections.
     pub connections: u64,
     /// The slots that the node owns according to its own table.
@@ -154,7 +154,7 @@ pub struct Load {
 
 /// The reply to `Request::Balance`: the progress of a rebalance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
-pub struct Moving {
+pub struct RebalanceProgress {
     /// Whether the rebalance is running.
     pub goes_on: bool,
     /// The disconnect limit of the last command.
@@ -167,7 +167,7 @@ pub struct Moving {
 
 /// The reply to `Request::Seats`: a node's term state for a slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
-pub struct Seats {
+pub struct TermReport {
     /// The newest term of the slot that the node knows, if any.
     pub term: Option<Term>,
     /// The node's role in that term.
@@ -194,53 +194,36 @@ pub enum Part {
     Witness,
 }
 
-impl Seats {
-    /// Encodes the reply.
-    pub fn encode(&self) -> Bytes {
-        bincode::encode_to_vec(self, config()).unwrap_or_default().into()
-    }
+/// Gives each reply its `encode` and `decode`.
+macro_rules! replies {
+    ($($reply:ident),*) => {$(
+        impl $reply {
+            /// Encodes the reply.
+            pub fn encode(&self) -> Bytes {
+                bincode::encode_to_vec(self, config()).unwrap_or_default().into()
+            }
 
-    /// Decodes a reply.
-    pub fn decode(bytes: &[u8]) -> Result<Seats, DecodeError> {
-        decode_whole(bytes)
-    }
+            /// Decodes a reply.
+            pub fn decode(bytes: &[u8]) -> Result<$reply, DecodeError> {
+                decode_whole(bytes)
+            }
+        }
+    )*};
 }
 
-impl Moving {
-    /// Encodes the reply.
-    pub fn encode(&self) -> Bytes {
-        bincode::encode_to_vec(self, config()).unwrap_or_default().into()
-    }
+replies!(TermReport, RebalanceProgress, Load, NodeMetrics);
 
-    /// Decodes a reply.
-    pub fn decode(bytes: &[u8]) -> Result<Moving, DecodeError> {
-        decode_whole(bytes)
-    }
-}
+/// The old name of [`TermReport`].
+#[deprecated(note = "renamed to `TermReport`")]
+pub type Seats = TermReport;
 
-impl Load {
-    /// Encodes the reply.
-    pub fn encode(&self) -> Bytes {
-        bincode::encode_to_vec(self, config()).unwrap_or_default().into()
-    }
+/// The old name of [`NodeMetrics`].
+#[deprecated(note = "renamed to `NodeMetrics`")]
+pub type Figures = NodeMetrics;
 
-    /// Decodes a reply.
-    pub fn decode(bytes: &[u8]) -> Result<Load, DecodeError> {
-        decode_whole(bytes)
-    }
-}
-
-impl Figures {
-    /// Encodes the reply.
-    pub fn encode(&self) -> Bytes {
-        bincode::encode_to_vec(self, config()).unwrap_or_default().into()
-    }
-
-    /// Decodes a reply.
-    pub fn decode(bytes: &[u8]) -> Result<Figures, DecodeError> {
-        decode_whole(bytes)
-    }
-}
+/// The old name of [`RebalanceProgress`].
+#[deprecated(note = "renamed to `RebalanceProgress`")]
+pub type Moving = RebalanceProgress;
 
 #[cfg(test)]
 mod tests {
@@ -285,8 +268,8 @@ mod tests {
             assert_eq!(Request::Balance(balance).encode(), bytes, "{balance:?}");
             assert_eq!(Request::decode(bytes), Ok(Request::Balance(balance)));
         }
-        let moving = Moving { goes_on: true, limit: 100, told: 7, why: "so".to_owned() };
+        let moving = RebalanceProgress { goes_on: true, limit: 100, told: 7, why: "so".to_owned() };
         assert_eq!(moving.encode()[..], *b"\x01\x64\x07\x02so");
-        assert_eq!(Moving::decode(&moving.encode()), Ok(moving));
+        assert_eq!(RebalanceProgress::decode(&moving.encode()), Ok(moving));
     }
 }

@@ -32,7 +32,7 @@ pub struct Audience<'a> {
 
 /// The operation to apply to each selected socket.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
-pub enum Deed<'a> {
+pub enum Action<'a> {
     /// Lists up to `limit` sockets whose id is greater than `after`, sorted by id.
     List {
         /// The exclusive lower bound; empty for the first page.
@@ -67,7 +67,7 @@ pub enum Deed<'a> {
 
 /// One entry of a socket or room listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct ListEntry {
     /// The socket's id or the room's name.
     pub id: ByteString,
     /// The entry's details, opaque to the mesh.
@@ -82,7 +82,7 @@ pub struct Done {
     /// The number of refused joins.
     pub refused: u64,
     /// The listed entries, sorted by id.
-    pub sockets: Vec<Told>,
+    pub sockets: Vec<ListEntry>,
     /// The listing was truncated: more entries follow the last one.
     pub more: bool,
 }
@@ -90,12 +90,12 @@ pub struct Done {
 impl Done {
     /// Encodes the reply.
     pub fn encode(&self) -> Bytes {
-        let told = self.sockets.iter().map(|told| 6 + told.id.len() + told.body.len()).sum::<usize>();
-        let mut out = BytesMut::with_capacity(18 + told);
+        let entry = self.sockets.iter().map(|entry| 6 + entry.id.len() + entry.body.len()).sum::<usize>();
+        let mut out = BytesMut::with_capacity(18 + entry);
         out.put_slice(&[VERSION, u8::from(self.more)]);
         out.put_u64(self.count);
         out.put_u64(self.refused);
-        for Told { id, body } in &self.sockets {
+        for ListEntry { id, body } in &self.sockets {
             // Neither conversion fails: socket ids have twenty bytes, and bodies are bounded by the page size.
             let (Ok(id_len), Ok(body_len)) = (u16::try_from(id.len()), u32::try_from(body.len())) else { continue };
             out.put_u16(id_len);
@@ -119,11 +119,19 @@ impl Done {
             let id_len = usize::from(bytes.try_get_u16().map_err(truncated)?);
             let body_len = bytes.try_get_u32().map_err(truncated)? as usize;
             let (id, body) = (take_text(&mut bytes, id_len)?, take_text(&mut bytes, body_len)?);
-            sockets.push(Told { id, body });
+            sockets.push(ListEntry { id, body });
         }
         Ok(Done { count, refused, sockets, more })
     }
 }
+
+/// The old name of [`ListEntry`].
+#[deprecated(note = "renamed to `ListEntry`")]
+pub type Told = ListEntry;
+
+// The enum is re-exported, because `use OldName::Variant` does not work through a type alias.
+#[deprecated(note = "renamed to `Action`")]
+pub use Action as Deed;
 
 #[cfg(test)]
 mod tests {
@@ -135,8 +143,8 @@ mod tests {
     #[test]
     fn the_encoding_of_a_sockets_request_is_stable() {
         let audience = Audience { namespace: b"/", rooms: vec![b"red", b"blue"], except: vec![b"x"] };
-        let list = Deed::List { after: b"", limit: 10 };
-        let rooms = Deed::Rooms { after: b"r", limit: 10 };
+        let list = Action::List { after: b"", limit: 10 };
+        let rooms = Action::Rooms { after: b"r", limit: 10 };
         for (deed, deed_bytes) in [(list, &b"\0\0\x0a"[..]), (rooms, b"\x04\x01r\x0a")] {
             let request = Request::Sockets { audience: audience.clone(), deed };
             let golden = [b"\x03\x01/\x02\x03red\x04blue\x01\x01x", deed_bytes].concat();
@@ -147,8 +155,8 @@ mod tests {
 
     #[test]
     fn the_encoding_of_a_reply_is_stable_and_truncated_entries_are_rejected() {
-        let told = Told { id: "ab".into(), body: "{}".into() };
-        let done = Done { count: 2, refused: 1, sockets: vec![told], more: true };
+        let entry = ListEntry { id: "ab".into(), body: "{}".into() };
+        let done = Done { count: 2, refused: 1, sockets: vec![entry], more: true };
         let golden = b"\x01\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\x02\0\0\0\x02ab{}";
         assert_eq!(&done.encode()[..], golden);
         assert_eq!(Done::decode(Bytes::from_static(golden)), Ok(done));

@@ -27,7 +27,7 @@ const KIND_REPORT: u8 = 0x24;
 /// Version of both layouts.
 const VERSION: u8 = 1;
 /// The codes of the report types.
-const ASKED: u8 = 0;
+const SENT: u8 = 0;
 const ANSWER: u8 = 1;
 const SILENCE: u8 = 2;
 
@@ -86,7 +86,7 @@ pub enum What {
 
 /// A request or a report, as decoded from a lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum SurveyMessage {
     /// A broadcast that collects acks.
     Survey(Survey),
     /// A report about such a broadcast.
@@ -130,7 +130,7 @@ impl Report {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         let what = match self.what {
-            What::Asked { .. } => ASKED,
+            What::Asked { .. } => SENT,
             What::Answer { .. } => ANSWER,
             What::Silence => SILENCE,
         };
@@ -160,7 +160,7 @@ impl Report {
         let (shard, what) = (bytes.try_get_u8().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
         let survey = bytes.try_get_u64().map_err(truncated)?;
         let what = match what {
-            ASKED => {
+            SENT => {
                 let (clients, shards) =
                     (bytes.try_get_u32().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
                 What::Asked { clients, shards }
@@ -178,18 +178,18 @@ impl Report {
     }
 }
 
-impl Said {
+impl SurveyMessage {
     /// Whether a lane message is a request or a report that `decode` can read.
     pub fn is(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(&(KIND_SURVEY | KIND_REPORT)))
     }
 
     /// Reads what `Survey::encode` or `Report::encode` made. Names, payload and attachments are slices of `bytes`.
-    pub fn decode(mut bytes: Bytes) -> Result<Said, DecodeError> {
+    pub fn decode(mut bytes: Bytes) -> Result<SurveyMessage, DecodeError> {
         let (kind, version) = (bytes.try_get_u8().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
         match (kind, version) {
-            (KIND_SURVEY, VERSION) => Survey::decode(bytes).map(Said::Survey),
-            (KIND_REPORT, VERSION) => Report::decode(bytes).map(Said::Report),
+            (KIND_SURVEY, VERSION) => Survey::decode(bytes).map(SurveyMessage::Survey),
+            (KIND_REPORT, VERSION) => Report::decode(bytes).map(SurveyMessage::Report),
             (KIND_SURVEY | KIND_REPORT, version) => Err(DecodeError::UnknownVersion(version)),
             (kind, _) => Err(DecodeError::UnknownKind(kind)),
         }
@@ -200,6 +200,10 @@ fn attachment(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
     let len = bytes.try_get_u32().map_err(truncated)? as usize;
     take(bytes, len)
 }
+
+// The enum is re-exported, because `use OldName::Variant` does not work through a type alias.
+#[deprecated(note = "renamed to `SurveyMessage`")]
+pub use SurveyMessage as Said;
 
 #[cfg(test)]
 mod tests {
@@ -226,30 +230,33 @@ mod tests {
 
     #[test]
     fn the_encoding_of_broadcasts_and_reports_is_stable() {
-        let golden: [(&[u8], Said); 4] = [
+        let golden: [(&[u8], SurveyMessage); 4] = [
             (
                 b"\x23\x01\x01\x01\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\x01\xf4\
                   \0\x01/\0\x03red\0\x02id\x81\x0642[0]",
-                Said::Survey(survey()),
+                SurveyMessage::Survey(survey()),
             ),
             (
                 b"\x24\x01\x01\0\0\0\0\0\0\0\0\x07\0\0\0\x03\x02",
-                Said::Report(report(What::Asked { clients: 3, shards: 2 })),
+                SurveyMessage::Report(report(What::Asked { clients: 3, shards: 2 })),
             ),
             (
                 b"\x24\x01\x01\x01\0\0\0\0\0\0\0\x07\x01\0\0\0\x02ab[1]",
-                Said::Report(report(What::Answer { json: "[1]".into(), attachments: vec![Bytes::from_static(b"ab")] })),
+                SurveyMessage::Report(report(What::Answer {
+                    json: "[1]".into(),
+                    attachments: vec![Bytes::from_static(b"ab")],
+                })),
             ),
-            (b"\x24\x01\x01\x02\0\0\0\0\0\0\0\x07", Said::Report(report(What::Silence))),
+            (b"\x24\x01\x01\x02\0\0\0\0\0\0\0\x07", SurveyMessage::Report(report(What::Silence))),
         ];
-        for (bytes, said) in golden {
-            let encoded = match &said {
-                Said::Survey(survey) => survey.encode(),
-                Said::Report(report) => report.encode(),
+        for (bytes, message) in golden {
+            let encoded = match &message {
+                SurveyMessage::Survey(survey) => survey.encode(),
+                SurveyMessage::Report(report) => report.encode(),
             };
             assert_eq!(&encoded[..], bytes);
-            assert!(Said::is(bytes));
-            assert_eq!(Said::decode(Bytes::copy_from_slice(bytes)), Ok(said));
+            assert!(SurveyMessage::is(bytes));
+            assert_eq!(SurveyMessage::decode(Bytes::copy_from_slice(bytes)), Ok(message));
         }
     }
 
@@ -257,12 +264,12 @@ mod tests {
     fn truncated_bytes_and_unknown_kinds_are_rejected() {
         let whole = survey().encode();
         for len in 0..whole.len() - survey().payload.len() {
-            assert_eq!(Said::decode(whole.slice(..len)), Err(DecodeError::Truncated), "{len}");
+            assert_eq!(SurveyMessage::decode(whole.slice(..len)), Err(DecodeError::Truncated), "{len}");
         }
-        assert_eq!(Said::decode(Bytes::from_static(b"\x23\x02")), Err(DecodeError::UnknownVersion(2)));
-        assert_eq!(Said::decode(Bytes::from_static(b"\x20\x01")), Err(DecodeError::UnknownKind(0x20)));
+        assert_eq!(SurveyMessage::decode(Bytes::from_static(b"\x23\x02")), Err(DecodeError::UnknownVersion(2)));
+        assert_eq!(SurveyMessage::decode(Bytes::from_static(b"\x20\x01")), Err(DecodeError::UnknownKind(0x20)));
         let unknown = Bytes::from_static(b"\x24\x01\x01\x09\0\0\0\0\0\0\0\x07");
-        assert_eq!(Said::decode(unknown), Err(DecodeError::UnknownKind(9)));
+        assert_eq!(SurveyMessage::decode(unknown), Err(DecodeError::UnknownKind(9)));
     }
 
     proptest! {
@@ -274,7 +281,7 @@ mod tests {
             if bytes.len() > 2 {
                 bytes[..2].copy_from_slice(&[kind, VERSION]);
             }
-            let _ = Said::decode(Bytes::from(bytes));
+            let _ = SurveyMessage::decode(Bytes::from(bytes));
         }
     }
 }

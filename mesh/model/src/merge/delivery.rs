@@ -9,8 +9,8 @@ use super::{
 
 /// A replica receives its owner's next frame, or a node delivers the next committed frame to its member.
 pub(super) fn receive(state: &State, node: u8, steps: &mut Steps) {
-    let Node { role, lineage, owner, log, at, .. } = *state.node(node);
-    if role == Role::Owner || state.is_orphan(node) || state.node(owner).lineage != lineage {
+    let Node { role, epoch, owner, log, at, .. } = *state.node(node);
+    if role == Role::Owner || state.is_orphan(node) || state.node(owner).epoch != epoch {
         return;
     }
     let leads = state.node(owner);

@@ -5,7 +5,7 @@ use crate::describe::name;
 
 /// Describes a step; `state` is its result.
 pub(super) fn step(action: Action, state: &State) -> String {
-    let lineage = |node: u8| state.node(node).lineage;
+    let epoch = |node: u8| state.node(node).epoch;
     let newest = |node: u8| match state.node(node).log.entries().last() {
         Some(entry) if entry.history_only => "as history",
         Some(_) | None => "as a new message",
@@ -18,7 +18,7 @@ pub(super) fn step(action: Action, state: &State) -> String {
         };
     match action {
         Action::Send { node, message, arrives: false } => {
-            format!("message {message}, which {} sends in lineage {}, is lost", name(node), lineage(node))
+            format!("message {message}, which {} sends in epoch {}, is lost", name(node), epoch(node))
         }
         Action::Send { node, message, arrives: true } => {
             let owner = state.node(node).owner;
@@ -35,12 +35,12 @@ pub(super) fn step(action: Action, state: &State) -> String {
         }
         Action::Commit { node } => format!("{} commits a frame; its own member is {}", name(node), delivery(node)),
         Action::Deliver { node } => format!("the member of {} is {}", name(node), delivery(node)),
-        Action::TakeOver { node } => format!("{} takes over lineage {}", name(node), lineage(node)),
+        Action::TakeOver { node } => format!("{} takes over epoch {}", name(node), epoch(node)),
         Action::Replace { node, with } => format!("{} makes {} its replica", name(node), name(with)),
-        Action::Begin { node } => format!("{} starts lineage {} alone", name(node), lineage(node)),
+        Action::Begin { node } => format!("{} starts epoch {} alone", name(node), epoch(node)),
         Action::Subscribe { node, owner, behind } => {
             let how = if behind { "follows its owner and" } else { "leaves its owner and" };
-            format!("{} {how} subscribes to {} in lineage {}", name(node), name(owner), lineage(node))
+            format!("{} {how} subscribes to {} in epoch {}", name(node), name(owner), epoch(node))
         }
         Action::Merge { node, to, message } => {
             format!(

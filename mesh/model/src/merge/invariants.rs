@@ -111,8 +111,8 @@ impl Model for MergeRules {
     }
 
     fn title(&self) -> String {
-        let Bounds { nodes, messages, lineages, crashes } = self.bounds;
-        format!("{nodes} nodes, {messages} messages, {lineages} lineages, 1 partition, {crashes} crash")
+        let Bounds { nodes, messages, epochs, crashes } = self.bounds;
+        format!("{nodes} nodes, {messages} messages, {epochs} epochs, 1 partition, {crashes} crash")
     }
 
     fn describe_violation(violation: Violation) -> &'static str {
@@ -132,7 +132,7 @@ impl Model for MergeRules {
 /// The owner that all nodes subscribe to, if the merge is finished.
 fn sole_owner(state: &State) -> Option<u8> {
     let owner = (0..state.size).find(|node| state.leads(*node))?;
-    let lineage = state.node(owner).lineage;
-    let follows = |node: &Node| node.owner == owner && node.lineage == lineage && node.disk == 0;
+    let epoch = state.node(owner).epoch;
+    let follows = |node: &Node| node.owner == owner && node.epoch == epoch && node.disk == 0;
     (state.partition == 0 && state.nodes.iter().take(usize::from(state.size)).all(follows)).then_some(owner)
 }

@@ -1,6 +1,6 @@
 //! The state of the merge model: what each node holds, and which messages its client has received.
 //!
-//! A node's knowledge is in [`Node`], and an epoch (`lineage` in the code) is only a number. Each node has exactly one
+//! A node's knowledge is in [`Node`], and an epoch is only a number. Each node has exactly one
 //! client, which is a member of the room.
 
 use std::ops::Range;
@@ -20,7 +20,7 @@ pub(crate) struct Entry {
     pub(crate) history_only: bool,
     /// The other epoch to which the message was sent earlier, or [`NONE`] unless there is exactly one. That epoch's
     /// owner knows whether it committed the message.
-    pub(crate) earlier_lineage: u8,
+    pub(crate) earlier_epoch: u8,
 }
 
 /// An owner's log, or a replica's copy of it. It has one spare entry so that a duplicate can be detected.
@@ -92,7 +92,7 @@ pub(crate) enum Replica {
 pub(crate) struct Node {
     pub(crate) role: Role,
     /// The node's epoch; [`NONE`] after a restart.
-    pub(crate) lineage: u8,
+    pub(crate) epoch: u8,
     /// The owner of the node's term, possibly the node itself; [`NONE`] if that owner has crashed.
     pub(crate) owner: u8,
     /// Whether the rest of the replica set has entered a later term without this node, which then gets no votes and no
@@ -121,10 +121,10 @@ impl Node {
     /// A node that just started.
     pub(crate) const EMPTY: Node = Node {
         role: Role::Subscriber,
-        lineage: NONE,
+        epoch: NONE,
         owner: NONE,
         fenced: false,
-        log: Log { entries: [Entry { message: 0, history_only: false, earlier_lineage: 0 }; MESSAGES + 1], len: 0 },
+        log: Log { entries: [Entry { message: 0, history_only: false, earlier_epoch: 0 }; MESSAGES + 1], len: 0 },
         committed: 0,
         base: 0,
         delivered_elsewhere: 0,
@@ -151,9 +151,9 @@ impl Node {
     }
 
     /// Subscribes to `owner`. The messages stored so far stay on disk, because no other node may have them.
-    pub(crate) fn subscribe(&mut self, owner: u8, lineage: u8, at: u8) {
+    pub(crate) fn subscribe(&mut self, owner: u8, epoch: u8, at: u8) {
         let (delivered, disk) = (self.delivered, self.disk | self.stored());
-        *self = Node { owner, lineage, at, delivered, disk, ..Node::EMPTY };
+        *self = Node { owner, epoch, at, delivered, disk, ..Node::EMPTY };
     }
 }
 
@@ -179,7 +179,7 @@ pub(crate) struct State {
     pub(crate) size: u8,
     pub(crate) publishes: [Publish; MESSAGES],
     pub(crate) published: u8,
-    pub(crate) lineages: u8,
+    pub(crate) epochs: u8,
     /// The nodes on one side of the partition, as a bit set; 0 if there is no partition.
     pub(crate) partition: u8,
     pub(crate) partitions: u8,
@@ -223,9 +223,9 @@ impl State {
 
     /// Whether `node` has a reachable replica that accepts its frames.
     pub(crate) fn has_replica(&self, node: u8) -> bool {
-        let Node { replica: Replica::Is(replica), lineage, .. } = *self.node(node) else { return false };
+        let Node { replica: Replica::Is(replica), epoch, .. } = *self.node(node) else { return false };
         let copy = self.node(replica);
-        let copies = copy.role == Role::Replica && copy.owner == node && copy.lineage == lineage && !copy.fenced;
+        let copies = copy.role == Role::Replica && copy.owner == node && copy.epoch == epoch && !copy.fenced;
         copies && self.reaches(node, replica)
     }
 
@@ -255,7 +255,7 @@ impl State {
     /// A hash of the state.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut bytes = Vec::with_capacity(128);
-        bytes.extend([self.published, self.lineages, self.partition, self.partitions, self.crashes, self.committed]);
+        bytes.extend([self.published, self.epochs, self.partition, self.partitions, self.crashes, self.committed]);
         bytes.extend([self.unreplicated, u8::from(self.repeated)]);
         for node in &self.nodes {
             let replica = match node.replica {
@@ -265,7 +265,7 @@ impl State {
             };
             bytes.extend([
                 node.role as u8 | u8::from(node.fenced) << 2,
-                node.lineage,
+                node.epoch,
                 node.owner,
                 replica,
                 node.merging_into,
@@ -283,7 +283,7 @@ impl State {
                 node.log
                     .entries()
                     .iter()
-                    .flat_map(|entry| [entry.message | u8::from(entry.history_only) << 4, entry.earlier_lineage]),
+                    .flat_map(|entry| [entry.message | u8::from(entry.history_only) << 4, entry.earlier_epoch]),
             );
         }
         bytes.extend(self.publishes.iter().flat_map(|publish| [publish.by, publish.sent]));

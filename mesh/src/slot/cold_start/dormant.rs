@@ -15,7 +15,7 @@ use crate::{
     NodeId,
     wire::{
         notice::{Holding, Stopped},
-        triple::{Incarnation, ReplicaSet, Term},
+        term::{Incarnation, ReplicaSet, Term},
     },
 };
 
@@ -168,7 +168,7 @@ fn renews(next: &Term, owner: &Stopped) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::triple::TermId;
+    use crate::wire::term::TermId;
 
     fn term(number: u32) -> Term {
         let incarnation = |node| Incarnation { node: NodeId(node), generation: 5 };
@@ -203,13 +203,13 @@ mod tests {
 
     #[test]
     fn a_replica_that_may_have_gone_on_proves_nothing_and_the_longest_log_opens() {
-        let other_lineage = Term { id: TermId { number: 3, lineage: 8 }, ..term(3) };
+        let other_epoch = Term { id: TermId { number: 3, lineage: 8 }, ..term(3) };
         for replica in [
             None,
             Some(stopped(4)),
             Some(Stopped { generation: 6, ..stopped(3) }),
             Some(Stopped { deserted: true, ..stopped(3) }),
-            Some(Stopped { term: other_lineage, ..stopped(3) }),
+            Some(Stopped { term: other_epoch, ..stopped(3) }),
         ] {
             let dormant = with_replica(replica);
             assert_eq!((dormant.proof(9), dormant.opener(9)), (None, Some(NodeId(1))), "{replica:?}");

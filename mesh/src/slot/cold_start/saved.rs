@@ -18,15 +18,14 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{
     slot::{
-        Limits, Resume,
         context::Context,
-        election::{Role, TermState},
-        log::{ID_WINDOW, SlotLog},
-        replication::{RoomsPage, put_frame, take_frame},
+        log::{ID_WINDOW, Limits, Resume, SlotLog, put_frame},
+        replication::{RoomsPage, take_frame},
+        terms::{Role, TermState},
     },
     wire::{
         notice::Stopped,
-        triple::{Incarnation, ReplicaSet, Term, TermId},
+        term::{Incarnation, ReplicaSet, Term, TermId},
     },
 };
 
@@ -120,7 +119,7 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
         let resume =
             Resume::decode(bytes.clone()).filter(|resume| cx.disk.complete_log(number) == Some(resume.lineage))?;
         let slot_log = SlotLog::resume(resume, cx.config.started_ms);
-        let term = Term::first(slot_log.term, ReplicaSet { owner: cx.me(), replica: None, witness: None });
+        let term = Term::first(slot_log.term, ReplicaSet::alone(cx.me()));
         let stopped = Stopped {
             generation: cx.config.generation,
             term,
@@ -150,9 +149,9 @@ pub(super) fn save_term_state(term_state: &TermState, owned: Option<&SlotLog>, n
         resumable: false,
     };
     match (term_state.as_owner(), owned, term_state.contiguous_copy()) {
-        (Some(owner_state), Some(slot_log), _) if !owner_state.scanning_disk => {
-            let resumable = owner_state.merge.is_none() && owner_state.missing_quorum.is_none();
-            Saved::new(Stopped { resumable, ..stopped }, slot_log, owner_state.base, now_ms)
+        (Some(owner_state), Some(slot_log), _) if !owner_state.is_recovering() => {
+            let resumable = !owner_state.is_merging() && owner_state.missing_quorum().is_none();
+            Saved::new(Stopped { resumable, ..stopped }, slot_log, owner_state.base(), now_ms)
         }
         (None, _, Some(slot_log)) => {
             let resumable = matches!(&term_state.role, Role::Replica(copy) if copy.complete) && !stopped.deserted;

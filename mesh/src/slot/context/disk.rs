@@ -1,8 +1,8 @@
 //! Tracks what this node's store holds of each slot. Every write to the store passes through here.
 //!
-//! The *log of an epoch* (`lineage`) is what its first owner had on disk, followed by every frame committed in that
-//! epoch. A durable marker per slot names the log that the disk holds and how far it has no holes, so a restarted node
-//! fetches only the rest.
+//! The *log of an epoch* is what its first owner had on disk, followed by every frame committed in that epoch. A
+//! durable marker per slot names the log that the disk holds and how far it has no holes, so a restarted node fetches
+//! only the rest.
 //!
 //! Invariant: a marker that reports a hole precedes the appends after that hole, and a marker that reports none follows
 //! the appends that closed it. A crash loses only a suffix of the writes, so the marker that survives is true.
@@ -15,16 +15,16 @@ use super::{edits::Edits, outputs::Outputs, removals::Removals};
 use crate::{
     SLOTS,
     slot::{
-        Effect, Output,
+        api::{Effect, Output},
         log::{Skipped, SlotLog, TermStarts},
     },
     wire::{
         message::Frame,
-        triple::{Known, TermId},
+        term::{Known, TermId},
     },
 };
 
-/// First byte of a marker: `version u8 | lineage u64 | complete through u64, all ones = no holes`.
+/// First byte of a marker: `version u8 | epoch u64 | complete through u64, all ones = no holes`.
 const MARKER_VERSION: u8 = 1;
 /// The size of a marker. One more byte follows if the slot may be unsorted; earlier versions ignore it.
 const MARKER_BYTES: usize = 17;
@@ -52,8 +52,8 @@ enum Content {
     Unmarked,
     /// The store did not list its slots, and may hold anything.
     Unlisted,
-    /// All frames belong to the log of the epoch `lineage`. Frames may be missing after the offset `hole`.
-    Log { lineage: u64, hole: Option<u64> },
+    /// All frames belong to the log of `epoch`. Frames may be missing after the offset `hole`.
+    Log { epoch: u64, hole: Option<u64> },
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -122,7 +122,7 @@ impl Disk {
     /// The epoch whose log the store holds without holes.
     pub(crate) fn complete_log(&self, slot: u16) -> Option<u64> {
         match self.entry(slot).content {
-            Content::Log { lineage, hole: None } => Some(lineage),
+            Content::Log { epoch, hole: None } => Some(epoch),
             Content::Log { .. } | Content::Unmarked | Content::Unlisted => None,
         }
     }
@@ -132,11 +132,11 @@ impl Disk {
     }
 
     /// The offset up to which no frame is missing, if all stored frames of the slot belong to the log of the epoch
-    /// `lineage`.
-    pub(crate) fn prefix(&self, slot: u16, lineage: u64) -> Option<u64> {
+    /// `epoch`.
+    pub(crate) fn prefix(&self, slot: u16, epoch: u64) -> Option<u64> {
         let Entry { content, last, .. } = self.entry(slot);
         match content {
-            Content::Log { lineage: stored, hole: first_missing } if stored == lineage => {
+            Content::Log { epoch: stored, hole: first_missing } if stored == epoch => {
                 Some(first_missing.unwrap_or(last))
             }
             Content::Log { .. } | Content::Unmarked | Content::Unlisted => None,
@@ -154,24 +154,23 @@ impl Disk {
         has_diverged
     }
 
-    /// Marks the slot's stored frames as part of the log of the epoch `lineage`, if that log contains them all. `known`
-    /// lists how far the log includes each earlier epoch. Returns whether the frames now belong to it.
-    pub(crate) fn adopt(&mut self, slot: u16, lineage: u64, known: &Known, outputs: &mut Outputs) -> bool {
-        let Entry { content: Content::Log { lineage: stored, hole: first_missing }, last, .. } = self.entry(slot)
-        else {
+    /// Marks the slot's stored frames as part of the log of `epoch`, if that log contains them all. `known` lists how
+    /// far the log includes each earlier epoch. Returns whether the frames now belong to it.
+    pub(crate) fn adopt(&mut self, slot: u16, epoch: u64, known: &Known, outputs: &mut Outputs) -> bool {
+        let Entry { content: Content::Log { epoch: stored, hole: first_missing }, last, .. } = self.entry(slot) else {
             return false;
         };
-        let contained = stored == lineage || known.iter().any(|(of, end)| *of == stored && last <= *end);
+        let contained = stored == epoch || known.iter().any(|(of, end)| *of == stored && last <= *end);
         if contained {
-            self.mark(slot, lineage, first_missing, outputs);
+            self.mark(slot, epoch, first_missing, outputs);
         }
         contained
     }
 
-    /// Records that the store holds the slot's log of the epoch `lineage`, and that frames may be missing after the
-    /// offset `first_missing`.
-    pub(crate) fn mark(&mut self, slot: u16, lineage: u64, first_missing: Option<u64>, outputs: &mut Outputs) {
-        let content = Content::Log { lineage, hole: first_missing };
+    /// Records that the store holds the slot's log of `epoch`, and that frames may be missing after the offset
+    /// `first_missing`.
+    pub(crate) fn mark(&mut self, slot: u16, epoch: u64, first_missing: Option<u64>, outputs: &mut Outputs) {
+        let content = Content::Log { epoch, hole: first_missing };
         if first_missing.is_none() {
             self.edits.end_backfill(slot);
         }
@@ -279,9 +278,9 @@ impl Disk {
     }
 
     fn write_marker(&self, slot: u16, outputs: &mut Outputs) {
-        if let Content::Log { lineage, hole } = self.entry(slot).content {
+        if let Content::Log { epoch, hole } = self.entry(slot).content {
             let unsorted: &[u8] = if self.is_sorted(slot) { &[] } else { &[1] };
-            outputs.push(Effect::Mark { slot, marker: [&encode(lineage, hole), unsorted].concat().into() });
+            outputs.push(Effect::Mark { slot, marker: [&encode(epoch, hole), unsorted].concat().into() });
         }
     }
 
@@ -296,10 +295,10 @@ impl Disk {
     /// Records that the store lost an unknown part of its content, so any frame of any slot may be missing.
     pub(crate) fn lose(&mut self, outputs: &mut Outputs) {
         for slot in 0..SLOTS {
-            if let Content::Log { lineage, .. } = self.entry(slot).content {
+            if let Content::Log { epoch, .. } = self.entry(slot).content {
                 // The stored marker may be gone too, so it is written even if it was the same.
                 self.update(slot, |entry| entry.content = Content::Unmarked);
-                self.mark(slot, lineage, Some(0), outputs);
+                self.mark(slot, epoch, Some(0), outputs);
             }
         }
     }
@@ -324,24 +323,24 @@ impl Disk {
         let last = self.last(number);
         let head = self.entry(number).head.max(last);
         let mut slot_log = SlotLog::new(id, head, TermId::default());
-        if let Some(lineage) = self.complete_log(number).filter(|_| last > 0) {
-            slot_log.starts = TermStarts::stored(lineage, last, head);
+        if let Some(epoch) = self.complete_log(number).filter(|_| last > 0) {
+            slot_log.starts = TermStarts::stored(epoch, last, head);
         }
         slot_log
     }
 }
 
-fn encode(lineage: u64, first_missing: Option<u64>) -> Bytes {
+fn encode(epoch: u64, first_missing: Option<u64>) -> Bytes {
     let mut out = vec![MARKER_VERSION];
-    out.put_u64(lineage);
+    out.put_u64(epoch);
     out.put_u64(first_missing.unwrap_or(u64::MAX));
     out.into()
 }
 
 fn decode(mut marker: &[u8]) -> Option<Content> {
     (marker.try_get_u8().ok()? == MARKER_VERSION).then_some(())?;
-    let (lineage, first_missing) = (marker.try_get_u64().ok()?, marker.try_get_u64().ok()?);
-    Some(Content::Log { lineage, hole: Some(first_missing).filter(|first_missing| *first_missing != u64::MAX) })
+    let (epoch, first_missing) = (marker.try_get_u64().ok()?, marker.try_get_u64().ok()?);
+    Some(Content::Log { epoch, hole: Some(first_missing).filter(|first_missing| *first_missing != u64::MAX) })
 }
 
 #[cfg(test)]
@@ -355,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_limits_the_prefix_to_its_hole_and_its_lineage() {
+    fn a_marker_limits_the_prefix_to_its_hole_and_its_epoch() {
         assert_eq!(encode(7, Some(2))[..], [1, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 2]);
         let (complete, holed) = (restarted(90, &encode(7, None)), restarted(90, &encode(7, Some(40))));
         assert_eq!((complete.prefix(3, 7), complete.prefix(3, 8)), (Some(90), None));
@@ -364,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_lineage_adopts_only_a_disk_that_its_log_contains() {
+    fn a_later_epoch_adopts_only_a_disk_that_its_log_contains() {
         let (mut outputs, mut known) = (Outputs::default(), Known::default());
         known[0] = (7, 89);
         let mut disk = restarted(90, &encode(7, None));

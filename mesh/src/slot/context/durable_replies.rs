@@ -9,7 +9,10 @@ use std::collections::BTreeMap;
 use super::outputs::Outputs;
 use crate::{
     NodeId,
-    slot::{Effect, Position, log::Waiter},
+    slot::{
+        api::Effect,
+        log::{Position, Waiter},
+    },
 };
 
 /// The acknowledgement of a publish in `slot`.

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{LANES, MemberState, NodeId, Table, View, wire::triple::Incarnation};
+use crate::{LANES, MemberState, NodeId, Table, View, wire::term::Incarnation};
 
 /// A peer counts as reachable, and may join a replica set, for this long after its last message.
 pub(crate) const REACHABLE_WITHIN: Duration = Duration::from_millis(700);
@@ -223,7 +223,7 @@ impl Liveness {
 
     /// The reachable members that may join the slot's replica set, with the ring's choices first.
     pub(crate) fn candidates(&self, number: u16, now: Instant) -> Vec<Incarnation> {
-        let ring = self.table.iter().flat_map(|table| table.triple(number)).flatten();
+        let ring = self.table.iter().flat_map(|table| table.replica_set(number)).flatten();
         let mut nodes: Vec<NodeId> = Vec::new();
         for node in ring.chain(self.members.keys().copied()) {
             if node != self.me.node && !nodes.contains(&node) {

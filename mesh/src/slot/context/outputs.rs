@@ -18,8 +18,8 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Answer, Effect, Output, Position, RequestId,
-        log::{Shards, SlotLog},
+        api::{Answer, Effect, Output},
+        log::{Position, RequestId, Shards, SlotLog},
     },
     wire::message::Frame,
 };
@@ -138,13 +138,13 @@ impl Outputs {
         }
     }
 
-    pub(crate) fn notify_gap_at(&mut self, room: &RoomKey, shards: Shards, stamp: Position) {
+    pub(crate) fn notify_gap_at(&mut self, room: &RoomKey, shards: Shards, position: Position) {
         self.gaps.remove(room);
         if room.room().is_empty() {
             return;
         }
         for shard in shards.iter() {
-            self.push_back(Output::Gap { shard, room: room.clone(), stamp });
+            self.push_back(Output::Gap { shard, room: room.clone(), stamp: position });
         }
     }
 
@@ -152,16 +152,16 @@ impl Outputs {
     pub(crate) fn flush_gap(&mut self, room: &RoomKey) {
         // Fast path: there is almost never a pending notice.
         if !self.gaps.is_empty()
-            && let Some((shards, stamp)) = self.gaps.remove(room)
+            && let Some((shards, position)) = self.gaps.remove(room)
         {
-            self.notify_gap_at(room, shards, stamp);
+            self.notify_gap_at(room, shards, position);
         }
     }
 
     /// Sends all pending gap notices.
     pub(super) fn flush_gaps(&mut self) {
-        for (room, (shards, stamp)) in std::mem::take(&mut self.gaps) {
-            self.notify_gap_at(&room, shards, stamp);
+        for (room, (shards, position)) in std::mem::take(&mut self.gaps) {
+            self.notify_gap_at(&room, shards, position);
         }
     }
 
@@ -170,6 +170,6 @@ impl Outputs {
     pub(crate) fn notify_gap(&mut self, slot_log: &SlotLog, room: &RoomKey) {
         let room_state = slot_log.room_state(room);
         let shards = slot_log.rooms.get(room).map(|room| room.shards).unwrap_or_default();
-        self.notify_gap_at(room, shards, Position { lineage: room_state.lineage, n: room_state.head });
+        self.notify_gap_at(room, shards, Position { lineage: room_state.epoch, n: room_state.head });
     }
 }

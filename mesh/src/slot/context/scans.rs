@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use super::outputs::Outputs;
-use crate::slot::{Output, log::MERGE_BITS};
+use crate::slot::{api::Output, log::MERGE_BITS};
 
 /// The purpose of a store scan, which determines where its result goes.
 #[derive(Clone, Copy, Debug)]

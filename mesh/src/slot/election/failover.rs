@@ -5,18 +5,15 @@
 
 use std::time::{Duration, Instant};
 
-use super::{
-    moves::REPLICA_SILENT,
-    term_state::{BackfillStep, Role, Source},
-    terms::{Terms, Transition},
-};
+use super::moves::REPLICA_SILENT;
 use crate::{
     slot::{
         context::{Context, Due},
-        pubsub::OpenSlots,
+        open_slots::OpenSlots,
         replication::{Backfill, Owner, accept_store_loss},
+        terms::{ACK_TICKS, BackfillStep, Role, Source, Terms, Transition},
     },
-    wire::triple::{Incarnation, ReplicaSet},
+    wire::term::{Incarnation, ReplicaSet},
 };
 
 /// The replica starts a failover when the owner has been silent for this long, like Raft's election timeout.
@@ -26,8 +23,6 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replica that cannot complete its copy or get a vote starts a new epoch when the owner has been silent for this
 /// long. This is shorter than `Limits::patience`, so waiting requests do not time out first.
 const OWNER_LOST: Duration = Duration::from_secs(4);
-/// A replica acks in one of this many ticks, if that tick checks its slot. A former owner replies with the newer term.
-pub(super) const ACK_TICKS: u16 = 50;
 
 /// Checks a slot that this node owns: resends unanswered messages, and decides on a new epoch if no quorum is left.
 pub(crate) fn check_owner(
@@ -40,18 +35,16 @@ pub(crate) fn check_owner(
     let other = terms.rival(number).map(|rival| rival.triple.owner);
     let Some(state) = terms.get_mut(number) else { return Transition::Stay };
     let (term, voted) = (state.term, state.voted);
-    if let Some(merge) = state.as_owner_mut().and_then(|owner_state| owner_state.merge.as_mut()) {
+    let Some(owner_state) = state.as_owner_mut() else { return Transition::Stay };
+    if let Some(merge) = owner_state.merge_mut() {
         return if merge.retry(number, cx) { Transition::ContinueMerge } else { Transition::AbortMerge };
     }
-    let Some(owner_state) = state.as_owner_mut() else { return Transition::Stay };
     // Do not resend while the lane to the replica is full: the unacknowledged frames may still be queued in it.
     let has_room = term.triple.replica.is_some_and(|replica| cx.pace.has_room(replica.node, number));
-    let resends = has_room && owner_state.is_resend_due();
-    let unconfirmed = (term.triple.replica.is_some() && owner_state.acked.is_none())
-        || (term.triple.witness.is_some() && !owner_state.witness_confirmed);
-    let replica_unconfirmed = term.triple.replica.is_some() && owner_state.acked.is_none();
-    owner_state.unconfirmed_since = replica_unconfirmed.then(|| owner_state.unconfirmed_since.unwrap_or(now));
-    let unconfirmed_since = owner_state.unconfirmed_since;
+    let progress = owner_state.progress_mut();
+    let resends = has_room && progress.is_resend_due();
+    let confirmed = progress.confirmed(term.triple);
+    let unconfirmed_since = progress.await_replica(term.triple, now);
 
     // If two nodes opened the slot at once, each with the other as its replica, no ack will come, so wait less.
     let in_other_epoch = term.triple.replica.is_some_and(|replica| owner_state.is_in_other_epoch(replica, now));
@@ -64,16 +57,16 @@ pub(crate) fn check_owner(
         let can_vote = |witness: &Incarnation| {
             let has_left = other == Some(*witness) || owner_state.is_in_other_epoch(*witness, now);
             // A witness that has not confirmed an elected term may only be stalled. The vote has its own timeout.
-            (owner_state.witness_confirmed || term.parent != term.id) && !has_left && !cx.liveness.is_gone(*witness)
+            (confirmed.witness.is_some() || term.parent != term.id) && !has_left && !cx.liveness.is_gone(*witness)
         };
-        let Some(witness) = term.triple.witness.filter(can_vote) else { return Transition::NewLineage };
+        let Some(witness) = term.triple.witness.filter(can_vote) else { return Transition::NewEpoch };
         if voted.is_none() {
             let swapped = ReplicaSet { replica: Some(witness), witness: term.triple.replica, ..term.triple };
             return terms.propose(number, swapped, now, cx);
         }
     }
     if let Some(mut owner) = Owner::of(number, terms, slots, cx) {
-        if unconfirmed {
+        if confirmed != term.triple {
             owner.send_term_start();
         }
         if resends {
@@ -87,7 +80,7 @@ pub(crate) fn check_owner(
         let no_voter_left =
             term.triple.members().all(|incarnation| incarnation == cx.me() || cx.liveness.is_gone(incarnation));
         if no_voter_left || cx.liveness.has_waited(since, VOTE_TIMEOUT, now) {
-            return Transition::NewLineage;
+            return Transition::NewEpoch;
         }
         terms.request_votes(number, cx);
         return Transition::Stay;
@@ -97,7 +90,7 @@ pub(crate) fn check_owner(
     let silent =
         |incarnation: Incarnation| incarnation == cx.me() || cx.liveness.is_silent(incarnation, VOTE_TIMEOUT, now);
     if term.triple.quorum() > 1 && term.triple.members().all(silent) {
-        return Transition::NewLineage;
+        return Transition::NewEpoch;
     }
     Transition::Reconfigure
 }
@@ -143,7 +136,7 @@ pub(crate) fn check_replica(
     let owner_lost = cx.liveness.is_silent(owner, OWNER_LOST, now);
     let vote_timed_out = voted.is_some_and(|(_, since)| cx.liveness.has_waited(since, VOTE_TIMEOUT, now));
     if (cannot_take_over && owner_lost) || vote_timed_out {
-        return Transition::NewLineage;
+        return Transition::NewEpoch;
     }
     if voted.is_some() {
         terms.request_votes(number, cx);

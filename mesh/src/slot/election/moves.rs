@@ -8,14 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    term_state::{OwnerState, TermState},
-    terms::Terms,
-};
 use crate::{
     NodeId,
-    slot::context::Context,
-    wire::triple::{Incarnation, ReplicaSet},
+    slot::{
+        context::Context,
+        terms::{OwnerState, TermState, Terms},
+    },
+    wire::term::{Incarnation, ReplicaSet},
 };
 
 /// A replica that is silent for this long is replaced.
@@ -41,7 +40,9 @@ impl Moves {
         let is_running = |state: &TermState| {
             let replica = state.term.triple.replica;
             let replaces = state.voted.is_some_and(|(next, _)| next.triple.replica != replica);
-            state.as_owner().is_some_and(|owner_state| replaces || (replica.is_some() && !owner_state.replica_in_sync))
+            state.as_owner().is_some_and(|owner_state| {
+                replaces || (replica.is_some() && !owner_state.progress().is_replica_in_sync())
+            })
         };
         self.running = numbers.iter().copied().filter(|number| terms.get(*number).is_some_and(is_running)).collect();
         self.waiting.clear();
@@ -90,11 +91,7 @@ enum Change {
 
 /// The replica set in which owner and replica have changed places, if the replica is ready to be the owner.
 fn handed_over(owner_state: &OwnerState, ReplicaSet { owner, replica, witness }: ReplicaSet) -> Option<ReplicaSet> {
-    let is_ready = owner_state.replica_in_sync
-        && !owner_state.scanning_disk
-        && owner_state.missing_quorum.is_none()
-        && owner_state.acked.is_some();
-    let successor = replica.filter(|_| is_ready)?;
+    let successor = replica.filter(|_| owner_state.can_hand_over())?;
     Some(ReplicaSet {
         owner: successor,
         replica: Some(owner),
@@ -112,7 +109,9 @@ fn wanted_change(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Opti
     }
     let mut others = cx.liveness.candidates(number, now);
     others.retain(|incarnation| !owner_state.is_in_other_epoch(*incarnation, now));
-    let is_lost = |replica: &Incarnation| owner_state.deserted || cx.liveness.is_silent(*replica, REPLICA_SILENT, now);
+    let is_lost = |replica: &Incarnation| {
+        owner_state.progress().is_deserted() || cx.liveness.is_silent(*replica, REPLICA_SILENT, now)
+    };
     let Some(replica) = replica.filter(|replica| !is_lost(replica) && can_store(*replica, cx)) else {
         return with_new_replica(replica_set, replica.is_some_and(|replica| is_lost(&replica)), &others, cx)
             .map(Change::Now);
@@ -126,7 +125,7 @@ fn wanted_change(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Opti
     if cx.stores.has_failed() || !cx.disk.is_complete(number) {
         return handed_over(owner_state, replica_set).map(Change::Now);
     }
-    if !owner_state.replica_in_sync && cx.liveness.is_member(replica) {
+    if !owner_state.progress().is_replica_in_sync() && cx.liveness.is_member(replica) {
         return None;
     }
     // A node that has not sent its terms yet may own a competing epoch, in which case it would not replicate this one.
@@ -146,7 +145,7 @@ fn with_new_replica(replica_set: ReplicaSet, lost: bool, others: &[Incarnation],
         in_order().find(|incarnation| can_store(*incarnation, cx)).or_else(|| in_order().next().filter(|_| lost))
     else {
         let goes_on_alone = replica.is_some() && !lost && !cx.stores.has_failed();
-        return goes_on_alone.then_some(ReplicaSet { owner, replica: None, witness: None });
+        return goes_on_alone.then_some(ReplicaSet::alone(owner));
     };
     let spare = in_order().find(|incarnation| *incarnation != fresh);
     let previous = replica.filter(|replica| !cx.liveness.is_gone(*replica));
@@ -164,7 +163,7 @@ fn towards_ring(
     cx: &Context,
 ) -> Option<Change> {
     let table = cx.liveness.table()?;
-    let ring = table.triple(number);
+    let ring = table.replica_set(number);
     // A move within a zone goes through the replica, so that the two copies are never in one zone.
     let goes_through_replica = |next: Incarnation| {
         table.share_zone(owner.node, next.node)
@@ -177,9 +176,8 @@ fn towards_ring(
         |next: Incarnation| Change::Planned(ReplicaSet { owner, replica: Some(next), witness: Some(replica) });
     match holders().next().filter(|node| *node != owner.node).and_then(incarnation) {
         Some(first) if first == replica || goes_through_replica(first) => {
-            let stays = owner_state.stays_until.is_some_and(|until| now < until);
             return handed_over(owner_state, ReplicaSet { owner, replica: Some(replica), witness })
-                .filter(|_| !stays)
+                .filter(|_| !owner_state.must_stay(now))
                 .map(Change::Now);
         }
         Some(first) => return Some(copied_to(first)),
@@ -188,9 +186,7 @@ fn towards_ring(
     match holders().find(|node| *node != owner.node).map(incarnation) {
         Some(Some(second)) if second != replica => Some(copied_to(second)),
         // The only other node with a working store is leaving.
-        None if cx.liveness.leaving(replica.node) == Some(replica) => {
-            Some(Change::Now(ReplicaSet { owner, replica: None, witness: None }))
-        }
+        None if cx.liveness.leaving(replica.node) == Some(replica) => Some(Change::Now(ReplicaSet::alone(owner))),
         Some(_) | None => {
             let third = ring.into_iter().flatten().filter(|node| *node != owner.node && *node != replica.node);
             let third = third.filter_map(incarnation).next().filter(|third| Some(*third) != witness)?;

@@ -5,11 +5,14 @@
 //!
 //! Invariant: as a safeguard, a slot at rest is still checked about once a minute, and its replica acknowledges then.
 
-use super::{OwnerState, Role, TermState, Terms};
-use crate::slot::{
-    context::{Context, Due, Sweep},
-    pubsub::OpenSlots,
-    replication::Backfill,
+use crate::{
+    slot::{
+        context::{Context, Due, Sweep},
+        open_slots::OpenSlots,
+        replication::Backfill,
+        terms::{OwnerState, Role, Terms},
+    },
+    wire::term::ReplicaSet,
 };
 
 /// Ends a tick that checked these slots, and deactivates those at rest. Returns whether any of them stays active.
@@ -76,7 +79,7 @@ fn is_at_rest(number: u16, terms: &Terms, slots: &OpenSlots, backfill: &Backfill
     };
     match &state.role {
         Role::Owner(owner_state) => {
-            is_owner_at_rest(number, state, owner_state, cx)
+            is_owner_at_rest(number, state.term.triple, owner_state, cx)
                 && slots.log(number).is_some_and(|slot_log| slot_log.tail.is_empty())
         }
         Role::Replica(copy) => {
@@ -91,20 +94,14 @@ fn is_at_rest(number: u16, terms: &Terms, slots: &OpenSlots, backfill: &Backfill
 }
 
 /// Whether an owned slot has the replica set that the ring assigns, and nothing waits for a member of that set.
-fn is_owner_at_rest(number: u16, state: &TermState, owner: &OwnerState, cx: &Context) -> bool {
-    let (set, liveness) = (state.term.triple, &cx.liveness);
+fn is_owner_at_rest(number: u16, set: ReplicaSet, owner: &OwnerState, cx: &Context) -> bool {
+    let liveness = &cx.liveness;
     let members = [Some(set.owner), set.replica, set.witness];
-    let is_placed = liveness.table().map(|table| table.triple(number))
+    let is_placed = liveness.table().map(|table| table.replica_set(number))
         == Some(members.map(|member| member.map(|incarnation| incarnation.node)));
-    let is_replicated = owner.replica_in_sync && owner.acked.is_some_and(|acked| owner.sent <= acked);
     is_placed
         && set.members().all(|member| liveness.is_member(member))
-        && (set.replica.is_none() || is_replicated)
-        && (set.witness.is_none() || owner.witness_confirmed)
-        && !(state.is_suspended() || owner.deserted || owner.frames_lost)
-        && owner.busy_ticks == 0
-        && owner.held.is_empty()
-        && owner.deferred.is_empty()
+        && owner.is_at_rest(set)
         && cx.disk.is_complete(number)
         && cx.disk.is_sorted(number)
 }

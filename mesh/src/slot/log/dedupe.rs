@@ -89,20 +89,20 @@ impl Origins {
 
     /// The position of this publish, if it was accepted before and is still remembered.
     pub(super) fn position_of(&self, origin: Origin) -> Option<Position> {
-        self.resent.stamps.get(&origin).copied().or_else(|| match self.check(origin, 0) {
-            DedupeCheck::Duplicate(Ok(stamp)) => Some(stamp),
+        self.resent.positions.get(&origin).copied().or_else(|| match self.check(origin, 0) {
+            DedupeCheck::Duplicate(Ok(position)) => Some(position),
             DedupeCheck::Duplicate(Err(_)) | DedupeCheck::New | DedupeCheck::OutOfOrder | DedupeCheck::Stale => None,
         })
     }
 
     /// Records the position of a publish that another epoch may also hold.
-    pub(crate) fn record_resent(&mut self, origin: Origin, stamp: Position, now: Instant) {
-        self.resent.record(origin, stamp, now + RESENT_WINDOW, RESENT_MAX);
+    pub(crate) fn record_resent(&mut self, origin: Origin, position: Position, now: Instant) {
+        self.resent.record(origin, position, now + RESENT_WINDOW, RESENT_MAX);
     }
 
     /// The publishes recorded by `record_resent`, oldest first.
     pub(crate) fn resent_publishes(&self) -> impl Iterator<Item = (Origin, Position)> {
-        self.resent.recorded().map(|(origin, stamp)| (*origin, stamp))
+        self.resent.recorded().map(|(origin, position)| (*origin, position))
     }
 
     /// Evicts the entries whose window has passed.
@@ -130,14 +130,19 @@ impl Origins {
 impl Origins {
     /// Exports the publishes up to the commit offset `shown`, for a backfill. Each origin's entries start with one that
     /// has a zero position and holds the origin's high-water mark from before those publishes.
-    pub(crate) fn published(&self, shown: u64) -> Vec<(Origin, Position)> {
+    pub(crate) fn published(&self, committed: u64) -> Vec<(Origin, Position)> {
         let mut published = Vec::new();
         for ((node, shard), mark) in &self.marks {
             let origin = |oseq| Origin { node: *node, generation: mark.generation, shard: *shard, oseq };
             let before = mark.recent.front().map_or(mark.high, |(oseq, _)| oseq - 1);
             published.push((origin(before), Position { lineage: 0, n: 0 }));
-            let stamped = mark.recent.iter().filter_map(|(oseq, answer)| answer.ok().map(|stamp| (*oseq, stamp)));
-            published.extend(stamped.filter(|(_, stamp)| stamp.n <= shown).map(|(oseq, stamp)| (origin(oseq), stamp)));
+            let accepted =
+                mark.recent.iter().filter_map(|(oseq, answer)| answer.ok().map(|position| (*oseq, position)));
+            published.extend(
+                accepted
+                    .filter(|(_, position)| position.n <= committed)
+                    .map(|(oseq, position)| (origin(oseq), position)),
+            );
         }
         published.sort_unstable_by_key(|(origin, _)| *origin);
         published
@@ -151,9 +156,9 @@ impl Origins {
             let past =
                 std::mem::replace(mark, HighWaterMark { generation: origin.generation, ..HighWaterMark::default() });
             for (oseq, answer) in past.recent {
-                if let Ok(stamp) = answer {
+                if let Ok(position) = answer {
                     let origin = Origin { generation: past.generation, oseq, ..origin };
-                    self.resent.record(origin, stamp, now + RESENT_WINDOW, RESENT_MAX);
+                    self.resent.record(origin, position, now + RESENT_WINDOW, RESENT_MAX);
                 }
             }
         }
@@ -161,9 +166,9 @@ impl Origins {
     }
 
     /// Imports one entry of another node's `published` list.
-    pub(crate) fn import(&mut self, origin: Origin, stamp: Position, now: Instant) {
-        if stamp.lineage != 0 {
-            return self.record(origin, Ok(stamp), now);
+    pub(crate) fn import(&mut self, origin: Origin, position: Position, now: Instant) {
+        if position.lineage != 0 {
+            return self.record(origin, Ok(position), now);
         }
         let mark = self.mark(origin, now);
         if origin.generation == mark.generation {
@@ -180,18 +185,18 @@ impl Ids {
     /// The position of the first publish with this `id` in `room`, if it is within the window.
     pub(crate) fn position_of(&mut self, room: &RoomKey, id: &ByteString, now: Instant) -> Option<Position> {
         self.expire(now);
-        self.0.stamps.get(&(room.clone(), id.clone())).copied()
+        self.0.positions.get(&(room.clone(), id.clone())).copied()
     }
 
     /// Records the position for an `id`. The key is copied, because `room` and `id` would keep the buffer of their
     /// frame alive for the whole window.
-    pub(crate) fn record(&mut self, room: &RoomKey, id: &ByteString, stamp: Position, now: Instant) {
-        self.0.record((room.detached(), ByteString::from(&**id)), stamp, now + ID_WINDOW, IDS_MAX);
+    pub(crate) fn record(&mut self, room: &RoomKey, id: &ByteString, position: Position, now: Instant) {
+        self.0.record((room.detached(), ByteString::from(&**id)), position, now + ID_WINDOW, IDS_MAX);
     }
 
     /// All remembered ids, oldest first.
     pub(crate) fn recorded(&self) -> impl Iterator<Item = (RoomKey, ByteString, Position)> {
-        self.0.recorded().map(|((room, id), stamp)| (room.clone(), id.clone(), stamp))
+        self.0.recorded().map(|((room, id), position)| (room.clone(), id.clone(), position))
     }
 
     /// Evicts the ids whose window has passed.
@@ -203,20 +208,20 @@ impl Ids {
 /// A map from keys to positions whose entries expire.
 #[derive(Debug)]
 struct Window<K> {
-    stamps: HashMap<K, Position>,
+    positions: HashMap<K, Position>,
     order: VecDeque<(Instant, K)>,
 }
 
 impl<K> Default for Window<K> {
     fn default() -> Window<K> {
-        Window { stamps: HashMap::new(), order: VecDeque::new() }
+        Window { positions: HashMap::new(), order: VecDeque::new() }
     }
 }
 
 impl<K: Clone + Eq + Hash> Window<K> {
     /// Records a position with an expiry time. Beyond `most` entries, the oldest is evicted early.
-    fn record(&mut self, key: K, stamp: Position, until: Instant, most: usize) {
-        if self.stamps.insert(key.clone(), stamp).is_some() {
+    fn record(&mut self, key: K, position: Position, until: Instant, most: usize) {
+        if self.positions.insert(key.clone(), position).is_some() {
             // The key keeps its original expiry time.
             return;
         }
@@ -227,7 +232,7 @@ impl<K: Clone + Eq + Hash> Window<K> {
     }
 
     fn recorded(&self) -> impl Iterator<Item = (&K, Position)> {
-        self.order.iter().filter_map(|(_, key)| Some((key, *self.stamps.get(key)?)))
+        self.order.iter().filter_map(|(_, key)| Some((key, *self.positions.get(key)?)))
     }
 
     fn expire(&mut self, now: Instant) {
@@ -238,7 +243,7 @@ impl<K: Clone + Eq + Hash> Window<K> {
 
     fn forget_oldest(&mut self) {
         if let Some((_, key)) = self.order.pop_front() {
-            self.stamps.remove(&key);
+            self.positions.remove(&key);
         }
     }
 }
@@ -247,7 +252,7 @@ impl<K: Clone + Eq + Hash> Window<K> {
 mod tests {
     use super::*;
 
-    const STAMP: Position = Position { lineage: 1, n: 1 };
+    const POSITION: Position = Position { lineage: 1, n: 1 };
 
     fn origin(generation: u64, oseq: u64) -> Origin {
         Origin { node: NodeId(1), generation, shard: 0, oseq }
@@ -266,8 +271,8 @@ mod tests {
         let (mut origins, now) = (Origins::default(), clock());
         assert_eq!(origins.check(origin(1, 5), 0), DedupeCheck::New);
         assert_eq!(origins.check(origin(1, 6), 5), DedupeCheck::OutOfOrder);
-        origins.record(origin(1, 5), Ok(STAMP), now);
-        assert_eq!(origins.check(origin(1, 5), 0), DedupeCheck::Duplicate(Ok(STAMP)));
+        origins.record(origin(1, 5), Ok(POSITION), now);
+        assert_eq!(origins.check(origin(1, 5), 0), DedupeCheck::Duplicate(Ok(POSITION)));
         assert_eq!(origins.check(origin(1, 4), 0), DedupeCheck::Stale, "a later publish overtook it");
         assert_eq!(origins.check(origin(1, 9), 5), DedupeCheck::New);
         assert_eq!(origins.check(origin(1, 9), 8), DedupeCheck::OutOfOrder);
@@ -276,12 +281,12 @@ mod tests {
     #[test]
     fn a_restarted_origin_starts_a_new_sequence_and_its_old_publishes_are_remembered() {
         let (mut origins, now) = (Origins::default(), clock());
-        origins.record(origin(1, 5), Ok(STAMP), now);
+        origins.record(origin(1, 5), Ok(POSITION), now);
         assert_eq!(origins.check(origin(2, 1), 0), DedupeCheck::New);
         assert_eq!(origins.check(origin(2, 2), 1), DedupeCheck::OutOfOrder);
-        origins.record(origin(2, 1), Ok(STAMP), now);
+        origins.record(origin(2, 1), Ok(POSITION), now);
         assert_eq!(origins.check(origin(1, 6), 0), DedupeCheck::Stale);
-        assert_eq!(origins.position_of(origin(1, 5)), Some(STAMP), "a merge may resend it");
+        assert_eq!(origins.position_of(origin(1, 5)), Some(POSITION), "a merge may resend it");
         origins.expire(now + RESENT_WINDOW);
         assert_eq!(origins.position_of(origin(1, 5)), None);
     }
@@ -289,20 +294,20 @@ mod tests {
     #[test]
     fn an_id_is_remembered_for_its_window_and_takes_no_memory_after_it() {
         let (mut ids, room, now) = (Ids::default(), RoomKey::new("/", "a"), clock());
-        ids.record(&room, &"k".into(), STAMP, now);
+        ids.record(&room, &"k".into(), POSITION, now);
         ids.expire(now + ID_WINDOW - Duration::from_millis(1));
-        assert_eq!(ids.position_of(&room, &"k".into(), now), Some(STAMP));
+        assert_eq!(ids.position_of(&room, &"k".into(), now), Some(POSITION));
         ids.expire(now + ID_WINDOW);
-        assert!(ids.0.stamps.is_empty() && ids.0.order.is_empty());
+        assert!(ids.0.positions.is_empty() && ids.0.order.is_empty());
     }
 
     #[test]
     fn a_remembered_id_does_not_keep_the_buffer_of_its_frame() {
         let (mut ids, buffer) = (Ids::default(), bytes::Bytes::from(b"/\0akey and a large payload".to_vec()));
         let room = RoomKey::from_bytes(buffer.slice(..3)).unwrap();
-        ids.record(&room, &ByteString::try_from(buffer.slice(3..6)).unwrap(), STAMP, clock());
+        ids.record(&room, &ByteString::try_from(buffer.slice(3..6)).unwrap(), POSITION, clock());
         drop(room);
-        assert_eq!(ids.position_of(&RoomKey::new("/", "a"), &"key".into(), clock()), Some(STAMP));
+        assert_eq!(ids.position_of(&RoomKey::new("/", "a"), &"key".into(), clock()), Some(POSITION));
         assert!(buffer.is_unique());
     }
 }

@@ -13,7 +13,7 @@ use std::{collections::HashSet, sync::Arc};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-use super::limits::RetentionLimits;
+use super::retention::RetentionLimits;
 use crate::wire::message::{DecodeError, Frame, Refusal};
 
 /// The history that a join or a history request needs.
@@ -55,8 +55,8 @@ impl Want {
     /// The offset and epoch from which a join resumes.
     pub(crate) fn position(self) -> Option<(u64, Option<u64>)> {
         match self {
-            Want::Since { after, lineage } => Some((after, lineage)),
-            Want::Missed { after, lineage } => Some((after, Some(lineage))),
+            Want::Since { after, lineage: epoch } => Some((after, epoch)),
+            Want::Missed { after, lineage: epoch } => Some((after, Some(epoch))),
             Want::Nothing | Want::Settled | Want::Last(_) | Want::Page { .. } => None,
         }
     }
@@ -64,20 +64,20 @@ impl Want {
     /// The range to read for this request, within the retention `keep`.
     pub(crate) fn range(self, keep: RetentionLimits, now_ms: u64) -> Range {
         let (size, oldest_ms) = (keep.size, keep.oldest_ms(now_ms));
-        let all = Range { after: 0, upto: u64::MAX, lineage: 0, count: size, newest: true, size, oldest_ms };
+        let all = Range { after: 0, upto: u64::MAX, epoch: 0, count: size, newest: true, size, oldest_ms };
         match self {
             Want::Nothing | Want::Settled => Range { count: 0, ..all },
             Want::Last(count) => Range { count: count.min(size), ..all },
-            Want::Since { after, lineage } => Range { after, lineage: lineage.unwrap_or(0), ..all },
-            Want::Missed { after, lineage } => Range { after, lineage, ..all },
+            Want::Since { after, lineage: epoch } => Range { after, epoch: epoch.unwrap_or(0), ..all },
+            Want::Missed { after, lineage: epoch } => Range { after, epoch, ..all },
             Want::Page { limit, since, reverse } => {
                 let page = Range { count: limit.min(size), ..all };
                 match since {
                     None => page,
-                    Some((below, lineage)) if reverse => {
-                        Range { upto: below.saturating_sub(1), lineage: lineage.unwrap_or(0), ..page }
+                    Some((below, epoch)) if reverse => {
+                        Range { upto: below.saturating_sub(1), epoch: epoch.unwrap_or(0), ..page }
                     }
-                    Some((after, lineage)) => Range { after, lineage: lineage.unwrap_or(0), newest: false, ..page },
+                    Some((after, epoch)) => Range { after, epoch: epoch.unwrap_or(0), newest: false, ..page },
                 }
             }
         }
@@ -92,7 +92,7 @@ pub(crate) struct Range {
     /// The upper bound of the offsets, inclusive.
     pub(crate) upto: u64,
     /// The epoch that the bounds belong to; 0 for none.
-    pub(crate) lineage: u64,
+    pub(crate) epoch: u64,
     pub(crate) count: u32,
     /// Whether to read the newest `count` frames of the range instead of the oldest.
     pub(crate) newest: bool,
@@ -106,14 +106,14 @@ impl Range {
     /// Whether the range starts at a valid position of this log. Offsets of another epoch are not comparable, and an
     /// offset beyond the head must come from an owner that took over from this one.
     fn is_known(self, room_state: RoomState) -> bool {
-        self.lineage == room_state.lineage && self.after <= room_state.head
+        self.epoch == room_state.epoch && self.after <= room_state.head
     }
 
     /// Clamps the range to the room's state: bounds from an unknown position are dropped, and frames after the room's
     /// last offset are excluded.
     pub(crate) fn within(self, room_state: RoomState) -> Range {
         let (after, upto) = if self.is_known(room_state) { (self.after, self.upto) } else { (0, u64::MAX) };
-        Range { after, upto: upto.min(room_state.last), lineage: room_state.lineage, ..self }
+        Range { after, upto: upto.min(room_state.last), epoch: room_state.epoch, ..self }
     }
 
     pub(crate) fn is_empty(self) -> bool {
@@ -180,8 +180,8 @@ impl Found {
         }
     }
 
-    /// Removes the frames that are past retention, and the records of deletions. When reading backwards, an expired frame also means that no more
-    /// pages follow.
+    /// Removes the frames that are past retention, and the records of deletions. When reading backwards, an expired
+    /// frame also means that no more pages follow.
     pub(crate) fn expire(&mut self, range: &Range) {
         let before = self.frames.len();
         self.frames.retain(|frame| frame.time_ms >= range.oldest_ms && !frame.is_deletion());
@@ -203,7 +203,7 @@ impl Found {
 /// reply is evaluated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoomState {
-    pub(crate) lineage: u64,
+    pub(crate) epoch: u64,
     pub(crate) head: u64,
     /// The offset of the room's last frame, or an upper bound of it.
     pub(crate) last: u64,
@@ -224,7 +224,7 @@ pub(crate) fn assemble(want: Want, range: Range, room_state: RoomState, mut foun
     let is_truncated = found.more && found.messages() < range.count as usize;
 
     let mut history = History {
-        lineage: room_state.lineage,
+        lineage: room_state.epoch,
         head: room_state.head,
         frames: found.frames,
         recovered: None,
@@ -266,7 +266,7 @@ fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
 
 /// A node's reply to a peer's `Request::History`.
 ///
-/// Layout: `status u8 | lineage u64 | head u64 | last u64 | more u8 | (len u32, frame)*`. Status 0 has no further
+/// Layout: `status u8 | epoch u64 | head u64 | last u64 | more u8 | (len u32, frame)*`. Status 0 has no further
 /// fields, and status 2 stands for `RoomState::is_moved`. Earlier versions treat it like 1.
 #[derive(Clone, Debug)]
 pub(crate) enum HistoryReply {
@@ -281,14 +281,12 @@ impl HistoryReply {
         let HistoryReply::Found(room_state, found) = self else { return Bytes::from_static(&[0]) };
         let mut out = BytesMut::new();
         out.put_u8(1 + u8::from(room_state.is_moved));
-        out.put_u64(room_state.lineage);
+        out.put_u64(room_state.epoch);
         out.put_u64(room_state.head);
         out.put_u64(room_state.last);
         out.put_u8(u8::from(found.more));
         for frame in &found.frames {
-            let bytes = frame.encode();
-            out.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
-            out.put_slice(&bytes);
+            put_frame(&mut out, frame);
         }
         out.freeze()
     }
@@ -298,23 +296,32 @@ impl HistoryReply {
         if status == 0 {
             return Ok(HistoryReply::Unavailable);
         }
-        let lineage = bytes.try_get_u64().map_err(short)?;
+        let epoch = bytes.try_get_u64().map_err(short)?;
         let head = bytes.try_get_u64().map_err(short)?;
         let last = bytes.try_get_u64().map_err(short)?;
         let more = bytes.try_get_u8().map_err(short)? != 0;
         let mut frames = Vec::new();
         while bytes.has_remaining() {
-            let len = bytes.try_get_u32().map_err(short)? as usize;
-            if bytes.len() < len {
-                return Err(DecodeError::Truncated);
-            }
-            frames.push(Arc::new(Frame::decode(bytes.split_to(len))?));
+            frames.push(Arc::new(Frame::decode(split_frame(&mut bytes)?)?));
         }
-        Ok(HistoryReply::Found(RoomState { lineage, head, last, is_moved: status == 2 }, Found { frames, more }))
+        Ok(HistoryReply::Found(RoomState { epoch, head, last, is_moved: status == 2 }, Found { frames, more }))
     }
 }
 
-fn short(_: bytes::TryGetError) -> DecodeError {
+/// Appends a frame behind its length.
+pub(crate) fn put_frame(out: &mut BytesMut, frame: &Frame) {
+    let bytes = frame.encode();
+    out.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+    out.put_slice(&bytes);
+}
+
+/// Splits off the encoding of a frame that [`put_frame`] appended.
+pub(crate) fn split_frame(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
+    let len = bytes.try_get_u32().map_err(short)? as usize;
+    if bytes.len() < len { Err(DecodeError::Truncated) } else { Ok(bytes.split_to(len)) }
+}
+
+pub(crate) fn short(_: bytes::TryGetError) -> DecodeError {
     DecodeError::Truncated
 }
 

@@ -9,7 +9,7 @@ use crate::{
     wire::{
         message::{FLAG_HISTORY_ONLY, FLAG_MAYBE_DUPLICATE, Frame, Origin},
         rewrite::BRANCH_MAX,
-        triple::Incarnation,
+        term::Incarnation,
     },
 };
 
@@ -55,9 +55,17 @@ fn pack(origin: Origin) -> (u64, u64) {
 /// that must not be delivered again.
 pub(crate) fn to_merged_frame(frame: &Frame, by: Incarnation, oseq: u64, past: bool) -> Frame {
     let origin = Origin { node: by.node, generation: by.generation, shard: MERGED, oseq };
-    let (lineage, n) = pack(frame.origin);
+    let (epoch, n) = pack(frame.origin);
     let past = if past || frame.revision() > 0 { FLAG_HISTORY_ONLY } else { 0 };
-    Frame { origin, lineage, term: 0, n, prev: 0, flags: frame.flags | FLAG_MAYBE_DUPLICATE | past, ..frame.clone() }
+    Frame {
+        origin,
+        lineage: epoch,
+        term: 0,
+        n,
+        prev: 0,
+        flags: frame.flags | FLAG_MAYBE_DUPLICATE | past,
+        ..frame.clone()
+    }
 }
 
 /// What another epoch needs of a frame. The record of an edit is valid only in its own log, so its message takes its

@@ -22,7 +22,7 @@ pub struct Resume {
 }
 
 impl Resume {
-    /// Encodes the state as `lineage u64 | n u64 | watermark u64 | (len u16, room, last u64)*`, big-endian.
+    /// Encodes the state as `epoch u64 | n u64 | watermark u64 | (len u16, room, last u64)*`, big-endian.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u64(self.lineage);
@@ -42,7 +42,7 @@ impl Resume {
     /// Decodes the output of `encode`. Returns `None` for other bytes, and the slot then starts a new epoch.
     pub fn decode(mut bytes: Bytes) -> Option<Resume> {
         // No epoch id is zero. A leading zero marks the saved state of a cluster node.
-        let lineage = bytes.try_get_u64().ok().filter(|lineage| *lineage != 0)?;
+        let epoch = bytes.try_get_u64().ok().filter(|epoch| *epoch != 0)?;
         let n = bytes.try_get_u64().ok()?;
         let watermark = bytes.try_get_u64().ok()?;
         let mut rooms = BTreeMap::new();
@@ -54,6 +54,6 @@ impl Resume {
             let room = RoomKey::from_bytes(bytes.split_to(len))?;
             rooms.insert(room, bytes.try_get_u64().ok()?);
         }
-        Some(Resume { lineage, n, rooms, watermark })
+        Some(Resume { lineage: epoch, n, rooms, watermark })
     }
 }

@@ -36,7 +36,7 @@ use crate::{
     wire::{
         message::{FLAG_HISTORY_ONLY, Frame, Refusal},
         rewrite::deletion_covers,
-        triple::TermId,
+        term::TermId,
     },
 };
 
@@ -157,8 +157,8 @@ pub(crate) struct SlotLog {
 }
 
 impl SlotLog {
-    /// An empty log that continues after the given offset, which was assigned in the term `stamped`.
-    pub(crate) fn new(term: TermId, n: u64, stamped: TermId) -> SlotLog {
+    /// An empty log that continues after the given offset, which was assigned in the term `frame_term`.
+    pub(crate) fn new(term: TermId, n: u64, frame_term: TermId) -> SlotLog {
         SlotLog {
             rooms: HashMap::new(),
             term,
@@ -168,7 +168,7 @@ impl SlotLog {
             origins: Origins::default(),
             ids: Ids::default(),
             tail: VecDeque::new(),
-            starts: TermStarts::new(stamped),
+            starts: TermStarts::new(frame_term),
             exposed_upto: n,
             first_sent_to: BTreeMap::new(),
             leases: BTreeMap::new(),
@@ -214,7 +214,7 @@ impl SlotLog {
     /// The epoch, the commit offset and the room's last offset, against which history requests are evaluated.
     pub(crate) fn room_state(&self, key: &RoomKey) -> RoomState {
         let last = self.rooms.get(key).map_or(self.watermark, |room| room.last);
-        RoomState { lineage: self.term.lineage, head: self.head(), last, is_moved: false }
+        RoomState { epoch: self.term.lineage, head: self.head(), last, is_moved: false }
     }
 
     /// Starts assigning offsets in `term`.
@@ -230,7 +230,7 @@ impl SlotLog {
         if !is_new {
             match self.origins.check(origin, frame.prev) {
                 DedupeCheck::New => {}
-                DedupeCheck::Duplicate(Ok(stamp)) => return self.duplicate(stamp),
+                DedupeCheck::Duplicate(Ok(position)) => return self.duplicate(position),
                 DedupeCheck::Duplicate(Err(why)) => return PublishOutcome::Refuse(why),
                 DedupeCheck::OutOfOrder => return PublishOutcome::OutOfOrder,
                 // A stale frame of an epoch merge is a duplicate: its sender has already merged it here.
@@ -238,8 +238,8 @@ impl SlotLog {
                     return PublishOutcome::Duplicate(Position { lineage: 0, n: 0 });
                 }
                 DedupeCheck::Stale => {
-                    let stamp = self.origins.position_of(origin);
-                    return stamp.map_or(PublishOutcome::Ignore, |stamp| self.duplicate(stamp));
+                    let position = self.origins.position_of(origin);
+                    return position.map_or(PublishOutcome::Ignore, |position| self.duplicate(position));
                 }
             }
         }
@@ -251,9 +251,9 @@ impl SlotLog {
         }
         // The edited form of a known message is no duplicate. Sorting keeps the higher revision.
         let again = (frame.is_maybe_duplicate() && !(is_merged && frame.revision() > 0)).then_some(frame.origin);
-        if let Some(stamp) = again.and_then(|origin| self.origins.position_of(origin)) {
-            self.origins.record(origin, Ok(stamp), context.now);
-            return self.duplicate(stamp);
+        if let Some(position) = again.and_then(|origin| self.origins.position_of(origin)) {
+            self.origins.record(origin, Ok(position), context.now);
+            return self.duplicate(position);
         }
         let elsewhere = Some(frame.lineage).filter(|_| !is_merged && self.was_sent_elsewhere(&frame));
         // Store the publish as history only if it was first sent to another epoch, whose owner may have delivered it.
@@ -271,13 +271,13 @@ impl SlotLog {
             return outcome;
         }
         match &outcome {
-            PublishOutcome::Committed(_, stamp)
-            | PublishOutcome::Appended(stamp)
-            | PublishOutcome::DuplicatePending(stamp)
-            | PublishOutcome::Duplicate(stamp) => {
-                self.origins.record(origin, Ok(*stamp), context.now);
+            PublishOutcome::Committed(_, position)
+            | PublishOutcome::Appended(position)
+            | PublishOutcome::DuplicatePending(position)
+            | PublishOutcome::Duplicate(position) => {
+                self.origins.record(origin, Ok(*position), context.now);
                 if let Some(origin) = again {
-                    self.origins.record_resent(origin, *stamp, context.now);
+                    self.origins.record_resent(origin, *position, context.now);
                 }
             }
             // Do not record the refusal: the merging node resends the frame until it is accepted.
@@ -288,10 +288,10 @@ impl SlotLog {
         outcome
     }
 
-    fn duplicate(&self, stamp: Position) -> PublishOutcome {
+    fn duplicate(&self, position: Position) -> PublishOutcome {
         // A known position from another epoch was committed in that epoch.
-        let waits = stamp.lineage == self.term.lineage && stamp.n > self.committed;
-        if waits { PublishOutcome::DuplicatePending(stamp) } else { PublishOutcome::Duplicate(stamp) }
+        let waits = position.lineage == self.term.lineage && position.n > self.committed;
+        if waits { PublishOutcome::DuplicatePending(position) } else { PublishOutcome::Duplicate(position) }
     }
 
     fn assign_offset(&mut self, mut frame: Frame, is_merged: bool, context: &PublishContext<'_>) -> PublishOutcome {
@@ -313,10 +313,10 @@ impl SlotLog {
             frame.set_removes(&(0..=self.last_offset));
         }
         if !frame.id.is_empty()
-            && let Some(stamp) = self.ids.position_of(&frame.room, &frame.id, now)
+            && let Some(position) = self.ids.position_of(&frame.room, &frame.id, now)
             && frame.revision() == 0
         {
-            return self.duplicate(stamp);
+            return self.duplicate(position);
         }
         match storage {
             // A merged frame was already accepted once, and its sender is joining this epoch, so it needs no quorum.
@@ -328,27 +328,27 @@ impl SlotLog {
             return PublishOutcome::Refuse(Refusal::BUSY);
         }
         self.last_offset += 1;
-        let stamp = Position { lineage: term.lineage, n: self.last_offset };
+        let position = Position { lineage: term.lineage, n: self.last_offset };
         if !frame.id.is_empty() {
-            self.ids.record(&frame.room, &frame.id, stamp, now);
+            self.ids.record(&frame.room, &frame.id, position, now);
         }
         let room = if let Some(room) = self.rooms.get_mut(&frame.room) { room } else { self.room(&frame.room) };
-        (frame.n, frame.prev) = (stamp.n, std::mem::replace(&mut room.last_assigned, stamp.n));
+        (frame.n, frame.prev) = (position.n, std::mem::replace(&mut room.last_assigned, position.n));
         self.rewrites.note(&frame);
         let frame = Arc::new(frame);
         if alone && self.tail.is_empty() {
             // Cache the frame only if it can be read again: as the room's history, or by a later owner of the slot.
             let is_read = context.remember || context.limits.retention_of(&frame.room).size > 0;
             self.commit(&frame, is_read.then_some(context.limits), now_ms);
-            return PublishOutcome::Committed(frame, stamp);
+            return PublishOutcome::Committed(frame, position);
         }
         self.push(frame, Bytes::new(), TermId::default());
-        PublishOutcome::Appended(stamp)
+        PublishOutcome::Appended(position)
     }
 
-    fn push(&mut self, frame: Arc<Frame>, keep: Bytes, encoded_in: TermId) {
+    fn push(&mut self, frame: Arc<Frame>, encoded: Bytes, encoded_in: TermId) {
         let start = self.tail.back().map_or(0, TailEntry::end);
-        self.tail.push_back(TailEntry { frame, start, encoded: keep, encoded_in, waiting: SmallVec::new() });
+        self.tail.push_back(TailEntry { frame, start, encoded, encoded_in, waiting: SmallVec::new() });
     }
 
     /// The size of the tail in bytes, including overhead.
@@ -357,12 +357,12 @@ impl SlotLog {
     }
 
     /// On the replica: appends the owner's next frame. Returns `false` if the frame does not have the next offset.
-    pub(crate) fn append_replicated(&mut self, frame: Frame, keep: Bytes, encoded_in: TermId) -> bool {
+    pub(crate) fn append_replicated(&mut self, frame: Frame, encoded: Bytes, encoded_in: TermId) -> bool {
         let next = frame.n == self.last_offset + 1;
         if next {
             self.last_offset = frame.n;
             self.starts.note(frame.n, TermId { number: frame.term, lineage: frame.lineage });
-            self.push(Arc::new(frame), keep, encoded_in);
+            self.push(Arc::new(frame), encoded, encoded_in);
         }
         next
     }

@@ -8,7 +8,7 @@
 
 use std::{collections::VecDeque, ops::Range};
 
-use crate::wire::triple::{Known, TermId};
+use crate::wire::term::{Known, TermId};
 
 /// The number of terms remembered. A replica whose log ends before all of them is backfilled from scratch.
 const MAX: usize = 64;
@@ -36,10 +36,10 @@ impl TermStarts {
         TermStarts(VecDeque::from([(0, term)]))
     }
 
-    /// The term history of a log that was read from disk. Offsets up to `last` belong to the epoch `lineage`, in
-    /// unknown terms; the epoch of the later ones up to `head` is unknown.
-    pub(crate) fn stored(lineage: u64, last: u64, head: u64) -> TermStarts {
-        let mut starts = TermStarts::new(TermId { number: 0, lineage });
+    /// The term history of a log that was read from disk. Offsets up to `last` belong to `epoch`, in unknown terms; the
+    /// epoch of the later ones up to `head` is unknown.
+    pub(crate) fn stored(epoch: u64, last: u64, head: u64) -> TermStarts {
+        let mut starts = TermStarts::new(TermId { number: 0, lineage: epoch });
         if head > last {
             starts.note(last + 1, TermId::default());
         }
@@ -90,13 +90,13 @@ impl TermStarts {
         let ends = self.0.iter().skip(1).map(|(first, _)| first.saturating_sub(1)).chain([end]);
         for ((_, term), end) in self.0.iter().zip(ends) {
             match known.last_mut() {
-                Some((lineage, last)) if *lineage == term.lineage => *last = end,
+                Some((epoch, last)) if *epoch == term.lineage => *last = end,
                 Some(_) | None => known.push((term.lineage, end)),
             }
         }
         let mut newest = Known::default();
         let skip = known.len().saturating_sub(newest.len());
-        newest.iter_mut().zip(known.into_iter().skip(skip)).for_each(|(place, lineage)| *place = lineage);
+        newest.iter_mut().zip(known.into_iter().skip(skip)).for_each(|(place, epoch)| *place = epoch);
         newest
     }
 

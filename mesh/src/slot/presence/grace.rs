@@ -8,8 +8,8 @@
 
 use std::{collections::BTreeSet, time::Instant};
 
-use super::{Effect, Member, Presence};
-use crate::{NodeId, room::RoomKey, wire::presence::Said};
+use super::{Effect, Presence};
+use crate::{NodeId, room::RoomKey, slot::api::Member, wire::presence::PresenceMessage};
 
 impl Presence {
     /// Starts a full grace period for the members of `node`, replacing any running one.
@@ -33,8 +33,8 @@ impl Presence {
         gone.into_iter().for_each(|node| self.start_grace(node, now));
     }
 
-    /// Asks a reconnected node to resend its members of each room in which they are unconfirmed. A node with no members
-    /// left in such a room would otherwise never report that.
+    /// Requests that a reconnected node resend its members of each room in which they are unconfirmed. A node with no
+    /// members left in such a room would otherwise never report that.
     pub(super) fn query_unconfirmed(&mut self, node: NodeId) {
         let me = self.me;
         let owned = self.lists.iter().filter(|(_, list)| list.owner == Some(me));
@@ -69,7 +69,7 @@ impl Presence {
 
     /// Prompts a node to resend its members of a room, by sending it an out-of-sequence change about one of them.
     pub(super) fn prompt_resend(&mut self, node: NodeId, room: &RoomKey, Member { id, body }: &Member) {
-        let message = Said::Change { seq: 0, node: node.0, id: id.as_bytes(), body: Some(body.as_bytes()) };
+        let message = PresenceMessage::Change { seq: 0, node: node.0, id: id.as_bytes(), body: Some(body.as_bytes()) };
         self.effects.push_back(Effect::Send { to: node, room: room.clone(), bytes: message.encode(room) });
     }
 

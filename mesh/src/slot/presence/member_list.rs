@@ -12,10 +12,14 @@ use std::{
 
 use bytestring::ByteString;
 
-use super::{Change, Member, parts::Incoming};
+use super::parts::Incoming;
 use crate::{
     NodeId,
-    slot::{log::Shards, read::PendingJoin},
+    slot::{
+        api::{Change, Member},
+        log::Shards,
+        pending::PendingJoin,
+    },
 };
 
 /// The most members listed per room. Further joins with presence fail with `limit_reached`.

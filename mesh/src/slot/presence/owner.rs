@@ -11,14 +11,15 @@ use std::time::Instant;
 use bytestring::ByteString;
 
 use super::{
-    Change, Effect, Member, Presence, SETTLE,
+    Effect, Presence, SETTLE,
     member_list::ListFull,
     parts::{self, DecodedPart},
 };
 use crate::{
     NodeId,
     room::RoomKey,
-    wire::{message::Control, presence::Said},
+    slot::api::{Change, Member},
+    wire::{message::Control, presence::PresenceMessage},
 };
 
 impl Presence {
@@ -161,7 +162,7 @@ impl Presence {
         let is_visible = list.apply(node, &change);
         let Member { id, body } = &change.member;
         let body = change.joined.then(|| body.as_bytes().as_ref());
-        let bytes = Said::Change { seq: list.seq, node: node.0, id: id.as_bytes(), body }.encode(room);
+        let bytes = PresenceMessage::Change { seq: list.seq, node: node.0, id: id.as_bytes(), body }.encode(room);
         // Nodes that are waiting for the full list receive the change as part of it.
         for to in list.nodes.difference(&list.awaiting_list) {
             self.effects.push_back(Effect::Send { to: *to, room: room.clone(), bytes: bytes.clone() });
@@ -184,7 +185,7 @@ impl Presence {
             return;
         }
         let seq = list.seq;
-        let parts = parts::in_parts(list.all(), |part| Said::List { seq, part }.encode(room));
+        let parts = parts::in_parts(list.all(), |part| PresenceMessage::List { seq, part }.encode(room));
         for to in recipients {
             let sends = parts.iter().map(|bytes| Effect::Send { to, room: room.clone(), bytes: bytes.clone() });
             self.effects.extend(sends);
@@ -192,7 +193,7 @@ impl Presence {
     }
 
     fn refuse_member(&mut self, to: NodeId, room: &RoomKey, id: &ByteString) {
-        let bytes = Said::Crowded { id: id.as_bytes() }.encode(room);
+        let bytes = PresenceMessage::Crowded { id: id.as_bytes() }.encode(room);
         self.effects.push_back(Effect::Send { to, room: room.clone(), bytes });
     }
 

@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes};
 use bytestring::ByteString;
 
-use super::{Member, member_list};
+use super::member_list;
 use crate::{
     NodeId,
+    slot::api::Member,
     wire::{message::DecodeError, presence::Part},
 };
 

@@ -13,26 +13,23 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-use super::{Effect, Member, Presence, member_list::Stream};
+use super::{Effect, Presence, member_list::Stream};
 use crate::{
     NodeId, SLOTS, Table,
     room::RoomKey,
-    slot::{Answer, Output, RequestId, Slots, Want, context::Context, read::PendingJoin},
+    slot::{
+        Slots,
+        api::{Answer, Member, Output, Roster},
+        context::Context,
+        log::{RequestId, Want},
+        pending::PendingJoin,
+    },
     wire::{
         message::{Control, DecodeError},
-        presence::Said,
+        presence::PresenceMessage,
         request::Request,
     },
 };
-
-/// The members present in a room.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Roster {
-    /// The public data of each member, ordered by member id.
-    pub members: Vec<ByteString>,
-    /// A node was unreachable, so members may be missing and some listed ones may have left.
-    pub partial: bool,
-}
 
 impl Roster {
     /// Layout: `1 u8 | partial u8 | (len u32, body)*`, big-endian. A node that does not own the room replies with a
@@ -179,7 +176,7 @@ impl Slots {
         &mut self,
         from: NodeId,
         room: &RoomKey,
-        message: Said<'_>,
+        message: PresenceMessage<'_>,
         now: Instant,
         now_ms: u64,
     ) -> Result<(), DecodeError> {
@@ -219,7 +216,7 @@ impl Slots {
                     self.cx.outputs.extend(shards.iter().map(notify));
                 }
                 Effect::Proceed { room, join } => self.join(&room, join, now, now_ms),
-                Effect::Refuse { ask: request_id, why } => {
+                Effect::Refuse { request_id, why } => {
                     self.cx.outputs.send_reply(request_id, Answer::Joined(Err(why)));
                 }
             }

@@ -10,14 +10,15 @@ use std::time::Instant;
 use bytestring::ByteString;
 
 use super::{
-    Change, Effect, Member, Presence, RETRY,
+    Effect, Presence, RETRY,
     member_list::Stream,
     parts::{self, DecodedPart},
 };
 use crate::{
     NodeId,
     room::RoomKey,
-    wire::{message::Refusal, presence::Said},
+    slot::api::{Change, Member},
+    wire::{message::Refusal, presence::PresenceMessage},
 };
 
 impl Presence {
@@ -58,7 +59,7 @@ impl Presence {
             return;
         }
         for join in list.take_waiting(id) {
-            self.effects.push_back(Effect::Refuse { ask: join.ask, why: Refusal::LimitReached });
+            self.effects.push_back(Effect::Refuse { request_id: join.request_id, why: Refusal::LimitReached });
         }
     }
 
@@ -82,7 +83,7 @@ impl Presence {
     /// Reports to an owner that this node has no members in the room. The owner's record is stale, because an old
     /// message arrived late or newer ones were lost.
     fn send_no_members(&mut self, to: NodeId, room: &RoomKey) {
-        let bytes = parts::in_parts(std::iter::empty(), |part| Said::Mine { part }.encode(room));
+        let bytes = parts::in_parts(std::iter::empty(), |part| PresenceMessage::Mine { part }.encode(room));
         self.effects.extend(bytes.into_iter().map(|bytes| Effect::Send { to, room: room.clone(), bytes }));
     }
 
@@ -116,7 +117,7 @@ impl Presence {
         // Include members in their grace period, because their unreachable node cannot report them to a new owner.
         let in_grace = list.all().filter(|(node, _)| *node != me && self.grace_deadlines.contains_key(node));
         let all = own.into_iter().map(|member| (me, member)).chain(in_grace);
-        let parts = parts::in_parts(all, |part| Said::Mine { part }.encode(room));
+        let parts = parts::in_parts(all, |part| PresenceMessage::Mine { part }.encode(room));
         let sends = parts.into_iter().map(|bytes| Effect::Send { to: owner, room: room.clone(), bytes });
         self.effects.extend(sends);
         self.wait(room, now);

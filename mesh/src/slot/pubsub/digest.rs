@@ -10,16 +10,14 @@
 //! - No digest is sent for a slot while one of its rooms is subscribing.
 //! - The owner repairs a mismatch by dropping that node's subscriptions in the slot, before the node resends them all.
 
-use super::{
-    open_slots::{OpenSlots, Slot},
-    subscriber::{Stream, Subscriber},
-};
 use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        context::{Context, Due},
-        election::Terms,
+        context::{Context, Due, Sweep},
+        open_slots::{OpenSlots, Slot},
+        subscriber::{Stream, Subscriber},
+        terms::Terms,
     },
     wire::message::Control,
 };
@@ -31,11 +29,20 @@ fn digest<'a>(rooms: impl Iterator<Item = &'a RoomKey>) -> Digest {
     rooms.fold((0, 0), |(count, sum), room| (count + 1, sum ^ xxhash_rust::xxh3::xxh3_64(room.as_bytes())))
 }
 
+/// Sends a digest for each slot of the sweep's share that another node owns.
+pub(crate) fn send_digests(sweep: Sweep, slots: &OpenSlots, cx: &mut Context) {
+    for (number, slot) in slots.iter().filter(|(number, _)| sweep.includes(**number)) {
+        if let Slot::Subscriber(subscriber) = slot {
+            send_digest(*number, subscriber, cx);
+        }
+    }
+}
+
 /// Sends the owner a digest of this node's subscriptions in the slot, unless one of them is being renewed.
-pub(super) fn send_digest(slot: u16, subscriber: &Subscriber, cx: &mut Context) {
-    let asking =
+fn send_digest(slot: u16, subscriber: &Subscriber, cx: &mut Context) {
+    let subscribing =
         subscriber.rooms().values().any(|room| matches!(room.stream, Stream::Subscribing { contiguous: false, .. }));
-    if let (Some(owner), false) = (subscriber.owner(), asking) {
+    if let (Some(owner), false) = (subscriber.owner(), subscribing) {
         let (rooms, sum) = digest(subscriber.rooms().keys());
         cx.send(owner, slot, Control::InterestDigest(slot, rooms, sum).encode());
     }

@@ -37,7 +37,7 @@ impl Occupancy {
     }
 
     /// Takes the changes since the last call.
-    pub(crate) fn take_news(&mut self) -> Vec<OccupancyChange> {
+    pub(crate) fn take_occupancy_changes(&mut self) -> Vec<OccupancyChange> {
         std::mem::take(&mut self.changes)
     }
 

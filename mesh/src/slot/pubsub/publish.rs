@@ -20,16 +20,17 @@ use bytes::Bytes;
 use crate::{
     NodeId,
     slot::{
-        Answer, Position, Publish, RequestId, Slots,
+        Slots,
+        api::{Answer, Publish},
         context::{Context, Due, HeldReply},
         editing::notify_subscribers,
-        election::{Role, TermState},
-        log::{MERGED, PublishContext, PublishOutcome, SlotLog, Waiter},
+        log::{MERGED, Position, PublishContext, PublishOutcome, RequestId, SlotLog, Waiter},
         replication::Owner,
+        terms::{Role, TermState},
     },
     wire::{
-        message::{Control, Frame, Origin, Refusal},
-        triple::{Incarnation, TermId, TermMessage, encode_replicate, plain},
+        message::{Control, Frame, Origin, Refusal, encode_replicate, plain},
+        term::{Incarnation, TermId, TermMessage},
     },
 };
 
@@ -90,13 +91,10 @@ impl Slots {
         self.open(number);
         let state = self.terms.get_mut(number);
         if let Some(owner_state) = state.filter(|state| state.is_closed()).and_then(|state| state.as_owner_mut()) {
-            if let Err((request_id, refusal)) = owner_state.held.push(frame, request_id, deadline) {
-                self.cx.outputs.send_reply(request_id, refusal);
-            }
-            return;
+            return owner_state.backlog_mut().hold(frame, request_id, deadline, &mut self.cx.outputs);
         }
         if let Some(subscriber) = self.slots.subscriber_mut(number) {
-            return subscriber.forward(frame, request_id, deadline, self.terms.lineage_of(number), now, &mut self.cx);
+            return subscriber.forward(frame, request_id, deadline, self.terms.epoch_of(number), now, &mut self.cx);
         }
         let waiter = Waiter::Local(request_id, deadline);
         let syncs = self.cx.config.limits.syncs(&frame.room);
@@ -136,14 +134,12 @@ impl Slots {
         let Some(outcome) = self.append(frame, false, now, now_ms) else {
             return self.terms.send_not_owner(from, number, &mut self.cx);
         };
-        if let (true, PublishOutcome::Appended(stamp)) = (is_new_to_members, &outcome)
+        if let (true, PublishOutcome::Appended(position)) = (is_new_to_members, &outcome)
             && let Some(owner_state) = self.terms.as_owner_mut(number)
-            && owner_state.deferred.is_empty()
         {
             // Clients in the other epoch have already received this merged frame, and move here if their owner dies.
-            // Defer new joins until the frame is committed, so that they do not receive it again. Requests that are
-            // already deferred do not wait for later frames.
-            owner_state.base = owner_state.base.max(stamp.n);
+            // They must not receive it again.
+            owner_state.defer_until_committed(position.n);
         }
         if matches!(outcome, PublishOutcome::OutOfOrder) {
             return self.cx.send(from, number, Control::Resend { slot: number }.encode());
@@ -181,12 +177,12 @@ impl Slots {
         now_ms: u64,
     ) -> Option<Result<Position, Refusal>> {
         match outcome {
-            PublishOutcome::Committed(frame, stamp) => {
+            PublishOutcome::Committed(frame, position) => {
                 fan_out(self.slots.log(number)?, &frame, || frame.encode(), &mut self.cx);
-                Some(Ok(stamp))
+                Some(Ok(position))
             }
-            PublishOutcome::Appended(stamp) => {
-                self.slots.log_mut(number)?.wait(stamp.n, waiter);
+            PublishOutcome::Appended(position) => {
+                self.slots.log_mut(number)?.wait(position.n, waiter);
                 self.owner(number)?.replicate_tail();
                 if self.terms.is_alone(number) {
                     // Earlier frames are still in the tail, and there is no replica to ack them.
@@ -194,11 +190,11 @@ impl Slots {
                 }
                 None
             }
-            PublishOutcome::DuplicatePending(stamp) => {
-                self.slots.log_mut(number)?.wait(stamp.n, waiter);
+            PublishOutcome::DuplicatePending(position) => {
+                self.slots.log_mut(number)?.wait(position.n, waiter);
                 None
             }
-            PublishOutcome::Duplicate(stamp) => Some(Ok(stamp)),
+            PublishOutcome::Duplicate(position) => Some(Ok(position)),
             PublishOutcome::Refuse(why) => Some(Err(why)),
             PublishOutcome::OutOfOrder | PublishOutcome::Ignore => None,
         }
@@ -247,8 +243,8 @@ impl Slots {
     pub(crate) fn commit_tail(&mut self, number: u16, now_ms: u64) {
         let Some(mut owner) = self.owner(number) else { return };
         if owner.commit(now_ms) {
-            let early = owner.take_deferred();
-            self.serve_deferred(early);
+            let deferred = owner.take_deferred();
+            self.serve_deferred(deferred);
         }
     }
 
@@ -270,8 +266,8 @@ impl Slots {
     pub(crate) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
         let owner_state =
             self.terms.get_mut(number).filter(|state| !state.is_closed()).and_then(|state| state.as_owner_mut());
-        let held = owner_state.map(|owner_state| std::mem::take(&mut owner_state.held)).unwrap_or_default();
-        for (frame, request_id) in held.into_publishes() {
+        let Some(owner_state) = owner_state else { return };
+        for (frame, request_id) in owner_state.backlog_mut().take_held() {
             self.publish_frame(frame, request_id, true, now, now_ms);
         }
     }
@@ -287,16 +283,16 @@ impl Owner<'_> {
             return;
         }
 
-        let acked = owner_state.acked.unwrap_or(0);
+        let progress = owner_state.progress_mut();
         let Some(window_end) = log.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
-        for entry in log.tail_after(acked.max(owner_state.sent)).take_while(|entry| entry.start < window_end) {
+        for entry in log.tail_after(progress.unsent_after()).take_while(|entry| entry.start < window_end) {
             if !cx.pace.has_room(replica.node, number) {
                 return cx.pace.wait(number);
             }
             if entry.encoded_in != term.id {
                 (entry.encoded, entry.encoded_in) = (encode_replicate(term.id, &entry.frame), term.id);
             }
-            owner_state.sent = entry.frame.n;
+            progress.record_sent(entry.frame.n);
             cx.send(replica.node, number, entry.encoded.clone());
         }
     }
@@ -306,15 +302,12 @@ impl Owner<'_> {
     fn record_ack(&mut self, from: Incarnation, n: Option<u64>, complete: bool) -> Option<bool> {
         let (replica_set, lacks_quorum) = (self.state.term.triple, self.state.lacks_quorum());
         let owner_state = self.state.as_owner_mut()?;
-        if replica_set.witness == Some(from) {
-            owner_state.witness_confirmed = true;
-        }
-        let n = n.filter(|_| replica_set.replica == Some(from))?;
-        owner_state.acked = owner_state.acked.max(Some(n.min(self.log.last_offset)));
+        let n = n.map(|n| n.min(self.log.last_offset));
+        let caught_up = owner_state.progress_mut().record_ack(replica_set, from, n, complete)?;
         if !lacks_quorum {
-            owner_state.missing_quorum = None;
+            owner_state.end_previous_epoch();
         }
-        Some(!std::mem::replace(&mut owner_state.replica_in_sync, complete) && complete)
+        Some(caught_up)
     }
 
     /// Commits the frames that the replica has acknowledged, as far as the lanes have space, and replies to their
@@ -322,16 +315,16 @@ impl Owner<'_> {
     fn commit(&mut self, now_ms: u64) -> bool {
         let (number, Owner { state, log, cx, .. }) = (self.number, self);
         let (false, Some(owner_state)) = (state.is_suspended(), state.as_owner()) else { return false };
-        let upto = if state.is_alone() { u64::MAX } else { owner_state.acked.unwrap_or(0) };
+        let upto = if state.is_alone() { u64::MAX } else { owner_state.progress().acked().unwrap_or(0) };
         let before = log.committed;
         while cx.pace.may_commit(number, log, upto, now_ms)
             && let Some(entry) = log.commit_next(upto, &cx.config.limits, now_ms)
         {
             let bytes = || if entry.encoded.is_empty() { entry.frame.encode() } else { plain(&entry.encoded) };
             fan_out(log, &entry.frame, bytes, cx);
-            let stamp = Position { lineage: entry.frame.lineage, n: entry.frame.n };
+            let position = Position { lineage: entry.frame.lineage, n: entry.frame.n };
             for waiter in entry.waiting {
-                reply(number, waiter, Ok(stamp), cx.config.limits.syncs(&entry.frame.room), cx);
+                reply(number, waiter, Ok(position), cx.config.limits.syncs(&entry.frame.room), cx);
             }
         }
         if log.committed != before {
@@ -381,7 +374,7 @@ fn send_reply(slot: u16, to: Waiter, result: Result<Position, Refusal>, cx: &mut
         Waiter::Local(request_id, _) => cx.outputs.send_reply(request_id, Answer::Published(result)),
         Waiter::Remote { node, shard, oseq } => {
             let reply = match result {
-                Ok(Position { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
+                Ok(Position { lineage: epoch, n }) => Control::Published { slot, shard, oseq, lineage: epoch, n },
                 Err(why) => Control::Refused { slot, shard, oseq, why },
             };
             cx.send(node, slot, reply.encode());

@@ -10,13 +10,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::PublishQueue;
-use crate::slot::{
-    Answer, Scanned, Slots,
-    context::{Context, ScanPurpose},
-    log::ID_WINDOW,
+use crate::{
+    slot::{
+        Slots,
+        api::Answer,
+        context::{Context, ScanPurpose},
+        log::{ID_WINDOW, Scanned},
+        pending::PublishQueue,
+    },
+    wire::message::Refusal,
 };
-use crate::wire::message::Refusal;
 
 /// The progress of one shard's scans.
 #[derive(Debug, Default)]

@@ -4,10 +4,10 @@
 //!
 //! Invariant: the result depends only on the stored frames, so every later owner finds the same.
 
-use super::pending::PendingRead;
+use super::running::PendingRead;
 use crate::slot::{
-    Found, Output,
-    log::{Range, RoomState},
+    api::Output,
+    log::{Found, Range, RoomState},
 };
 
 /// Whether the range is read backward from a position within the room's history.

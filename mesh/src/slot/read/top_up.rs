@@ -1,6 +1,6 @@
 //! Continues a read of the store past removed messages, so that a page has as many messages as were requested.
 
-use crate::slot::{Found, log::Range};
+use crate::slot::log::{Found, Range};
 
 /// The fewest frames that a further read requests, so that a run of removed messages takes few reads.
 const FRAMES_MIN: u32 = 256;

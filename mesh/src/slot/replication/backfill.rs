@@ -14,12 +14,12 @@ use bytes::Bytes;
 use crate::{
     NodeId,
     slot::{
-        Effect, Scanned,
+        api::Effect,
         context::{Context, Due},
-        election::{BackfillStep, Durability, ReplicaState, Role, Source, TermState, Terms},
-        log::SlotLog,
+        log::{Scanned, SlotLog},
+        terms::{BackfillStep, Durability, ReplicaState, Role, Source, TermState, Terms},
     },
-    wire::{message::Frame, request::Request, triple::TermId},
+    wire::{message::Frame, request::Request, term::TermId},
 };
 
 mod offer;
@@ -32,7 +32,7 @@ use offer::Offer;
 #[cfg(fuzzing)]
 pub(crate) use page::assert_one_page;
 use page::{Page, PageRequest};
-pub(crate) use page::{RoomsPage, put_frame, take_frame};
+pub(crate) use page::{RoomsPage, take_frame};
 use requests::{Requests, Running};
 use source::REFUSED;
 pub(crate) use source::{accept_store_loss, serve_page, serve_scanned};
@@ -240,10 +240,10 @@ impl Backfill {
                 copy.step = if scanned.next == 0 { BackfillStep::Merge } else { BackfillStep::Compare(scanned.next) };
             }
             (Page::Disk(Scanned { frames, next }), &BackfillStep::Disk(cursor)) => {
-                let (lineage, fence) = (slot_log.term.lineage, copy.fence);
+                let (epoch, fence) = (slot_log.term.lineage, copy.fence);
                 if let Some(from) = copy.rewind_for_edits(cursor, &frames) {
                     copy.step = BackfillStep::Disk(from);
-                    cx.disk.mark(number, lineage, Some(from), &mut cx.outputs);
+                    cx.disk.mark(number, epoch, Some(from), &mut cx.outputs);
                     return self.continue_backfill(number, terms, cx);
                 }
                 let is_last = next == 0 || (request.by_offset && next >= fence);
@@ -253,7 +253,7 @@ impl Backfill {
                     cx.disk.append(frame, bytes, &mut cx.outputs);
                 }
                 if is_last || request.by_offset {
-                    cx.disk.mark(number, lineage, (!is_last).then_some(next), &mut cx.outputs);
+                    cx.disk.mark(number, epoch, (!is_last).then_some(next), &mut cx.outputs);
                 }
             }
             // The page does not match the current step of the backfill.

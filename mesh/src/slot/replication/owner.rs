@@ -7,13 +7,14 @@ use std::time::Instant;
 use crate::{
     NodeId,
     slot::{
-        Answer,
+        api::Answer,
         context::{Context, Due},
-        election::{TermState, Terms},
         log::SlotLog,
-        pubsub::OpenSlots,
+        open_slots::OpenSlots,
+        pending::DeferredRequest,
+        terms::{TermState, Terms},
     },
-    wire::{message::Refusal, triple::TermMessage},
+    wire::{message::Refusal, term::TermMessage},
 };
 
 /// A slot that this node owns in its current term: the term state and the log, borrowed together.
@@ -56,19 +57,17 @@ impl<'a> Owner<'a> {
     pub(crate) fn send_term_start(&mut self) {
         let Owner { number, state, log, cx } = self;
         let (term, Some(owner_state)) = (state.term, state.as_owner()) else { return };
-        let (from, base) = (log.committed, owner_state.base);
-        let stamped = log.starts.term_at(from).unwrap_or_default();
-        let replica = term.triple.replica.filter(|_| owner_state.acked.is_none());
-        let witness = term.triple.witness.filter(|_| !owner_state.witness_confirmed);
-        for member in [replica, witness].into_iter().flatten() {
-            cx.send_term_message(*number, member, TermMessage::Began { term, from, stamped, base });
+        let (from, base) = (log.committed, owner_state.base());
+        let frame_term = log.starts.term_at(from).unwrap_or_default();
+        for member in owner_state.progress().unconfirmed(term.triple) {
+            cx.send_term_message(*number, member, TermMessage::Began { term, from, stamped: frame_term, base });
         }
     }
 
     /// Resends the frames that the replica has not acked.
     pub(crate) fn resend_tail(&mut self) {
         if let Some(owner_state) = self.state.as_owner_mut() {
-            owner_state.sent = 0;
+            owner_state.progress_mut().rewind();
         }
         self.replicate_tail();
     }
@@ -99,10 +98,28 @@ impl<'a> Owner<'a> {
         for request_id in self.log.take_overdue(now) {
             self.cx.outputs.send_reply(request_id, Answer::Published(Err(Refusal::Timeout)));
         }
-        for (request_id, refusal) in
-            self.state.as_owner_mut().map(|owner_state| owner_state.held.expire(now)).unwrap_or_default()
-        {
-            self.cx.outputs.send_reply(request_id, refusal);
+        if let Some(owner_state) = self.state.as_owner_mut() {
+            owner_state.backlog_mut().expire_held(now, &mut self.cx.outputs);
         }
+    }
+
+    /// Whether joins, reads and subscriptions must wait for a commit or a sort.
+    pub(crate) fn must_defer(&self) -> bool {
+        self.state.as_owner().is_some_and(|owner_state| owner_state.must_defer(self.log.committed))
+    }
+
+    /// Holds back a request if it must wait, and returns whether it did.
+    pub(crate) fn defer(&mut self, request: impl FnOnce() -> DeferredRequest) -> bool {
+        let must_defer = self.must_defer();
+        let Some(owner_state) = self.state.as_owner_mut().filter(|_| must_defer) else { return false };
+        owner_state.backlog_mut().defer(request(), &mut self.cx.outputs);
+        true
+    }
+
+    /// Takes the requests that were held back, if they need not wait any longer.
+    pub(crate) fn take_deferred(&mut self) -> Vec<DeferredRequest> {
+        let is_ready = !self.must_defer();
+        let owner_state = self.state.as_owner_mut().filter(|_| is_ready);
+        owner_state.map(|owner_state| owner_state.backlog_mut().take_deferred()).unwrap_or_default()
     }
 }

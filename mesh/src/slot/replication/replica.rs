@@ -15,11 +15,11 @@ use crate::{
     NodeId,
     slot::{
         context::{Context, Due},
-        election::{Role, Source, TermState},
+        terms::{Role, Source, TermState},
     },
     wire::{
         message::Frame,
-        triple::{Incarnation, Term, TermId, TermMessage},
+        term::{Incarnation, Term, TermId, TermMessage},
     },
 };
 
@@ -92,18 +92,18 @@ impl TermState {
     /// Sends the owner an acknowledgement. A replica that has just come in sync also sends it to the witness.
     pub(crate) fn send_ack(&mut self, number: u16, cx: &mut Context) {
         let term = self.term;
-        let (n, complete, tell) = match &mut self.role {
+        let (n, complete, notifies) = match &mut self.role {
             Role::Replica(_) if cx.stores.withholds(number) => return,
             Role::Replica(copy) => {
                 let n = copy.slot_log.as_ref().filter(|_| copy.contacted).map(|slot_log| slot_log.last_offset);
-                let tell = copy.contacted && copy.is_in_sync() && copy.source == Source::Owner;
-                (n, copy.is_in_sync(), tell && !std::mem::replace(&mut copy.witness_notified, tell))
+                let notifies = copy.contacted && copy.is_in_sync() && copy.source == Source::Owner;
+                (n, copy.is_in_sync(), notifies && !std::mem::replace(&mut copy.witness_notified, notifies))
             }
             Role::Owner(_) | Role::Observer(_) => (None, false, false),
         };
         let ack = TermMessage::Ack { term: term.id, n, whole: complete };
         cx.send_term_message(number, term.triple.owner, ack);
-        if let (true, Some(witness)) = (tell, term.triple.witness) {
+        if let (true, Some(witness)) = (notifies, term.triple.witness) {
             cx.send_term_message(number, witness, ack);
         }
     }

@@ -5,31 +5,31 @@ use super::{
     *,
 };
 
-fn ask(world: &mut World) -> RequestId {
+fn request(world: &mut World) -> RequestId {
     RequestId { shard: 0, token: world.token() }
 }
 
 fn scan(world: &mut World, node: u16, room: &RoomKey, scan: Scan) -> History {
-    let (ask, node) = (ask(world), usize::from(node));
-    world.nodes[node].slots.handle_scan(room.slot(), scan, ask);
+    let (request, node) = (request(world), usize::from(node));
+    world.nodes[node].slots.handle_scan(room.slot(), scan, request);
     world.settle();
-    let Some(Answer::History(Ok(page))) = world.nodes[node].answers.remove(&ask.token) else { panic!("no page") };
+    let Some(Answer::History(Ok(page))) = world.nodes[node].answers.remove(&request.token) else { panic!("no page") };
     page
 }
 
 /// Edits the message that was read, and returns whether the owner accepted that.
 fn submit(world: &mut World, node: u16, read: &History, text: Option<&'static str>) -> bool {
-    let (ask, at) = (ask(world), Position { lineage: read.lineage, n: read.head });
+    let (request, at) = (request(world), Position { lineage: read.lineage, n: read.head });
     world.nodes[usize::from(node)].slots.handle_edit(
         &read.frames[0],
         at,
         text.map(Bytes::from),
-        ask,
+        request,
         world.now,
         world.now_ms,
     );
     world.pass(Duration::from_millis(100));
-    world.published(node, ask.token).unwrap().is_ok()
+    world.published(node, request.token).unwrap().is_ok()
 }
 
 fn edit(world: &mut World, node: u16, room: &RoomKey, at: Position, text: Option<&'static str>) {
@@ -97,7 +97,7 @@ fn a_restore_yields_to_a_busy_store_without_a_hole_in_its_batch() {
     }
     for (queued, expected) in [(30, ""), (0, "ab")] {
         target.nodes[0].slots.set_store_queue(queued, 100);
-        let batch = source.stored(0).iter().map(|frame| (Frame::clone(frame), ask(&mut target))).collect();
+        let batch = source.stored(0).iter().map(|frame| (Frame::clone(frame), request(&mut target))).collect();
         target.nodes[1].slots.handle_restore(batch, target.now, target.now_ms);
         target.pass(Duration::from_millis(500));
         assert_eq!(page(&mut target, 2, &room, None, false).0, expected);

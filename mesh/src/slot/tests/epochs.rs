@@ -1,7 +1,7 @@
 //! Tests of the time after a partition in which two epochs of a slot exist and their nodes reach each other.
 
 use super::*;
-use crate::wire::triple::{Incarnation, ReplicaSet, Term, TermId, TermMessage};
+use crate::wire::term::{Incarnation, ReplicaSet, Term, TermId, TermMessage};
 
 /// A partition in which both sides have published, and which has just healed. The ring assigns the room to node 0, the
 /// minority. Returns the node that owns the room in the majority, and its epoch.
@@ -16,9 +16,9 @@ fn healed(room: &RoomKey) -> (World, u16, u64) {
     world.publish(1, room, "majority");
     world.pass(Duration::from_secs(1));
     let owner = (1..3).find(|node| world.nodes[usize::from(*node)].slots.slots.log(room.slot()).is_some()).unwrap();
-    let lineage = world.nodes[usize::from(owner)].slots.terms.lineage_of(room.slot());
+    let epoch = world.nodes[usize::from(owner)].slots.terms.epoch_of(room.slot());
     world.reconnect_first();
-    (world, owner, lineage)
+    (world, owner, epoch)
 }
 
 /// Advances the clock while the links from node 0 carry heartbeats only.
@@ -35,7 +35,7 @@ fn pass_while_minority_is_slow(world: &mut World, time: Duration) {
 }
 
 /// Checks that the majority commits during the merge, and that its members notice nothing but new messages.
-fn assert_majority_kept_its_epoch(mut world: World, room: &RoomKey, lineage: u64) {
+fn assert_majority_kept_its_epoch(mut world: World, room: &RoomKey, epoch: u64) {
     let during = world.publish(1, room, "during");
     pass_while_minority_is_slow(&mut world, Duration::from_millis(50));
     assert!(matches!(world.published(1, during), Some(Ok(_))));
@@ -43,7 +43,7 @@ fn assert_majority_kept_its_epoch(mut world: World, room: &RoomKey, lineage: u64
     world.publish(0, room, "after");
     world.pass(Duration::from_secs(1));
     world.check();
-    assert_eq!(world.nodes[world.owner(room)].slots.terms.lineage_of(room.slot()), lineage);
+    assert_eq!(world.nodes[world.owner(room)].slots.terms.epoch_of(room.slot()), epoch);
     for node in 1..3 {
         let seen = &world.nodes[usize::from(node)].members[room].seen;
         assert!(!seen.iter().any(|seen| matches!(seen, Seen::Gap(_))), "{seen:?}");
@@ -58,16 +58,16 @@ fn replica(world: &World, owner: u16, room: &RoomKey) -> Option<NodeId> {
 #[test]
 fn a_node_does_not_become_the_replica_before_its_terms_have_arrived() {
     let room = room_of(0, 3);
-    let (mut world, owner, lineage) = healed(&room);
+    let (mut world, owner, epoch) = healed(&room);
     pass_while_minority_is_slow(&mut world, Duration::from_secs(3));
     assert_eq!(replica(&world, owner, &room), Some(NodeId(3 - owner)));
-    assert_majority_kept_its_epoch(world, &room, lineage);
+    assert_majority_kept_its_epoch(world, &room, epoch);
 }
 
 #[test]
 fn the_witness_replaces_a_replica_that_turns_out_to_own_another_epoch() {
     let room = room_of(0, 3);
-    let (mut world, owner, lineage) = healed(&room);
+    let (mut world, owner, epoch) = healed(&room);
     pass_while_minority_is_slow(&mut world, Duration::from_secs(6));
     assert_eq!(replica(&world, owner, &room), Some(NodeId(0)), "the wait for its terms has timed out");
     while world.nodes[usize::from(owner)].slots.terms.rival(room.slot()).is_none() {
@@ -77,7 +77,7 @@ fn the_witness_replaces_a_replica_that_turns_out_to_own_another_epoch() {
         pass_while_minority_is_slow(&mut world, Duration::from_secs(1));
         assert_eq!(replica(&world, owner, &room), Some(NodeId(3 - owner)));
     }
-    assert_majority_kept_its_epoch(world, &room, lineage);
+    assert_majority_kept_its_epoch(world, &room, epoch);
 }
 
 #[test]
@@ -94,15 +94,15 @@ fn a_replica_does_not_complete_its_log_from_a_witness_that_owns_another_epoch() 
         let [witness, owner, replica] = [0, 1, 2].map(|node| Incarnation { node: NodeId(node), generation: 1 });
         let id = TermId { number: 1, lineage: 7 };
         let term = Term::first(id, ReplicaSet { owner, replica: Some(replica), witness: Some(witness) });
-        let say = TermMessage::Began { term, from: 2, stamped: id, base: 2 };
-        let began = Control::Slot { slot: room.slot(), say }.encode();
+        let message = TermMessage::Began { term, from: 2, stamped: id, base: 2 };
+        let began = Control::Slot { slot: room.slot(), say: message }.encode();
         world.nodes[2].slots.handle_frame(owner.node, &began, world.now, world.now_ms).unwrap();
         world.cut(1, 2);
         world.connect(0, 2);
         world.stalled.extend([(0, 2), (2, 0)]);
         world.pass(Duration::from_secs(2));
         let copy = world.nodes[2].slots.terms.as_replica_mut(room.slot()).unwrap();
-        assert_eq!((copy.source, copy.complete), (election::Source::Unavailable, false), "{foreign_frames} frames");
+        assert_eq!((copy.source, copy.complete), (terms::Source::Unavailable, false), "{foreign_frames} frames");
         assert_eq!(world.stored(2), []);
     }
 }
@@ -110,7 +110,7 @@ fn a_replica_does_not_complete_its_log_from_a_witness_that_owns_another_epoch() 
 #[test]
 fn a_minority_does_not_win_with_members_that_have_not_confirmed_its_term() {
     let room = room_of(0, 3);
-    let (mut world, _, lineage) = healed(&room);
+    let (mut world, _, epoch) = healed(&room);
     // The majority's terms are delayed until the minority has recruited both nodes, in a term above theirs.
     let [owner, replica, witness] = [0, 1, 2].map(|node| Incarnation { node: NodeId(node), generation: 1 });
     let parent = world.nodes[0].slots.terms.term(room.slot()).unwrap().id;
@@ -118,7 +118,7 @@ fn a_minority_does_not_win_with_members_that_have_not_confirmed_its_term() {
     let recruited = Term { id: TermId { number: parent.number + 9, ..parent }, parent, triple };
     world.nodes[0].slots.enter_term(room.slot(), recruited, world.now, world.now_ms);
     world.pass(Duration::from_secs(10));
-    assert_eq!(world.nodes[world.owner(&room)].slots.terms.lineage_of(room.slot()), lineage);
+    assert_eq!(world.nodes[world.owner(&room)].slots.terms.epoch_of(room.slot()), epoch);
     assert_eq!(world.history(1, &room, Want::Last(9)).frames.len(), 3);
 }
 

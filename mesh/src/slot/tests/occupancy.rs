@@ -4,18 +4,19 @@ use super::*;
 
 /// The changes that the nodes reported since the last call, as "+room" and "-room".
 fn reported(world: &mut World) -> Vec<String> {
-    let news = world.nodes.iter_mut().flat_map(|node| node.slots.take_news());
-    news.map(|news| match news {
-        OccupancyChange::Occupied(room) => format!("+{}", room.room()),
-        OccupancyChange::Vacated(room) => format!("-{}", room.room()),
-    })
-    .collect()
+    let changes = world.nodes.iter_mut().flat_map(|node| node.slots.take_occupancy_changes());
+    changes
+        .map(|change| match change {
+            OccupancyChange::Occupied(room) => format!("+{}", room.room()),
+            OccupancyChange::Vacated(room) => format!("-{}", room.room()),
+        })
+        .collect()
 }
 
 /// Three nodes that track occupancy, and a room that the second one owns.
 fn tracking_cluster() -> (World, RoomKey) {
     let (mut world, room) = (World::new(3), room_of(1, 3));
-    world.nodes.iter_mut().for_each(|node| node.slots.keep_news());
+    world.nodes.iter_mut().for_each(|node| node.slots.track_occupancy());
     (world, room)
 }
 

@@ -19,7 +19,7 @@ impl Scene {
         let table = world.nodes[0].slots.cx.liveness.table().cloned().unwrap();
         let far = 2;
         let fits = |room: &RoomKey| {
-            let [owner, _, third] = table.triple(room.slot());
+            let [owner, _, third] = table.replica_set(room.slot());
             (owner, third, lane_of(room.slot())) == (Some(NodeId(0)), Some(NodeId(far)), 0)
         };
         let rooms: Vec<RoomKey> = (0..).map(|n| RoomKey::new("/", &format!("r{n}"))).filter(fits).take(rooms).collect();
@@ -58,7 +58,7 @@ impl Scene {
 }
 
 #[test]
-fn a_hot_room_goes_no_faster_than_the_line_to_its_members_and_a_quiet_one_passes_it() {
+fn a_hot_room_goes_no_faster_than_the_link_to_its_members_and_a_quiet_one_passes_it() {
     let mut scene = Scene::of(2);
     let (slow, before) = ((0, scene.far), scene.got(0));
     let tokens = scene.flood(0, 0);

@@ -41,7 +41,7 @@ fn read_through(
     reverse: bool,
 ) -> (Vec<String>, bool) {
     let (mut seen, mut gap) = (Vec::new(), false);
-    let mut since = start.map(|stamp| (stamp.n, Some(stamp.lineage)));
+    let mut since = start.map(|position| (position.n, Some(position.lineage)));
     for _ in 0..100 {
         let history = world.history(node, room, Want::Page { limit: 5, since, reverse });
         assert!(!history.frames.is_empty(), "the previous page was incomplete, but this one is empty");
@@ -58,13 +58,13 @@ fn read_through(
 #[test]
 fn paging_forward_reaches_the_newest_message_whatever_the_reply_size() {
     let (mut world, room) = world_with(little_memory(), 3);
-    let stamps = publish_all(&mut world, &room, 0..23);
+    let positions = publish_all(&mut world, &room, 0..23);
     for node in 0..2 {
-        assert_eq!(read_through(&mut world, node, &room, Some(stamps[0]), false), (texts(1..23), false));
+        assert_eq!(read_through(&mut world, node, &room, Some(positions[0]), false), (texts(1..23), false));
     }
     world.join(1, &room, Want::Nothing);
     world.settle();
-    assert_eq!(read_through(&mut world, 1, &room, Some(stamps[4]), false), (texts(5..23), false), "as a member");
+    assert_eq!(read_through(&mut world, 1, &room, Some(positions[4]), false), (texts(5..23), false), "as a member");
 }
 
 #[test]
@@ -83,8 +83,8 @@ fn pages_lead_backwards_from_the_present_to_the_first_message() {
 #[test]
 fn memory_alone_pages_as_the_store_does() {
     let (mut world, room) = world_with(Limits::default(), 0);
-    let stamps = publish_all(&mut world, &room, 0..23);
-    assert_eq!(read_through(&mut world, 0, &room, Some(stamps[0]), false), (texts(1..23), false));
+    let positions = publish_all(&mut world, &room, 0..23);
+    assert_eq!(read_through(&mut world, 0, &room, Some(positions[0]), false), (texts(1..23), false));
     let (mut seen, _) = read_through(&mut world, 0, &room, None, true);
     seen.reverse();
     assert_eq!(seen, texts(0..23));
@@ -93,11 +93,11 @@ fn memory_alone_pages_as_the_store_does() {
 #[test]
 fn a_page_skips_expired_messages() {
     let (mut world, room) = world_with(Limits { history_ttl: Duration::from_secs(60), ..little_memory() }, 3);
-    let stamps = publish_all(&mut world, &room, 0..20);
+    let positions = publish_all(&mut world, &room, 0..20);
     world.pass(Duration::from_secs(70));
     publish_all(&mut world, &room, 20..27);
     for node in 0..2 {
-        assert_eq!(read_through(&mut world, node, &room, Some(stamps[0]), false), (texts(20..27), true));
+        assert_eq!(read_through(&mut world, node, &room, Some(positions[0]), false), (texts(20..27), true));
         let (mut seen, gap) = read_through(&mut world, node, &room, None, true);
         seen.reverse();
         assert_eq!((seen, gap), (texts(20..27), false));
@@ -108,9 +108,9 @@ fn a_page_skips_expired_messages() {
 fn pages_respect_the_history_size_in_memory_and_in_the_store() {
     for limits in [Limits::default(), little_memory()] {
         let (mut world, room) = world_with(Limits { history_size: 7, ..limits }, 3);
-        let stamps = publish_all(&mut world, &room, 0..20);
+        let positions = publish_all(&mut world, &room, 0..20);
         for node in 0..2 {
-            assert_eq!(read_through(&mut world, node, &room, Some(stamps[0]), false), (texts(13..20), true));
+            assert_eq!(read_through(&mut world, node, &room, Some(positions[0]), false), (texts(13..20), true));
             let (seen, _) = read_through(&mut world, node, &room, None, true);
             assert_eq!(seen.len(), 7);
         }
@@ -120,8 +120,8 @@ fn pages_respect_the_history_size_in_memory_and_in_the_store() {
 #[test]
 fn a_position_of_another_epoch_is_a_gap_and_bounds_nothing() {
     let (mut world, room) = world_with(little_memory(), usize::MAX);
-    let stamps = publish_all(&mut world, &room, 0..4);
-    let since = Some((stamps[2].n, Some(stamps[2].lineage + 1)));
+    let positions = publish_all(&mut world, &room, 0..4);
+    let since = Some((positions[2].n, Some(positions[2].lineage + 1)));
     for reverse in [false, true] {
         let mut history = world.history(1, &room, Want::Page { limit: 10, since, reverse });
         if reverse {
@@ -188,14 +188,14 @@ fn rooms_may_keep_more_or_less_than_others() {
     }
     world.settle();
     let page = Want::Page { limit: 100, since: None, reverse: false };
-    let shown = |world: &mut World| rooms.each_ref().map(|room| world.history(0, room, page).frames.len());
-    assert_eq!(shown(&mut world), [3, 0, 10]);
+    let readable = |world: &mut World| rooms.each_ref().map(|room| world.history(0, room, page).frames.len());
+    assert_eq!(readable(&mut world), [3, 0, 10]);
     assert!(
         world.nodes[0].store.iter().all(|frame| frame.room != rooms[1]),
         "a room without history was written to the store"
     );
     world.pass(Duration::from_secs(70));
-    assert_eq!(shown(&mut world), [0, 0, 10], "after a minute");
+    assert_eq!(readable(&mut world), [0, 0, 10], "after a minute");
 }
 
 #[test]
@@ -212,24 +212,20 @@ fn only_session_recovery_reads_beyond_the_visible_history() {
         let table = Table::build(&[0, 1].map(NodeId));
         let mut rooms = (0..).map(|n| RoomKey::new("/", &format!("session {n}")));
         let room = rooms.find(|room| table.owner(room.slot()) == Some(NodeId(0))).unwrap();
-        let stamps = publish_all(&mut world, &room, 0..10);
-        let Position { lineage, n: after } = stamps[1];
+        let positions = publish_all(&mut world, &room, 0..10);
+        let Position { lineage: epoch, n: after } = positions[1];
         for node in 0..2 {
             let mut join = |want| {
-                let token = world.join(node, &room, want);
-                world.settle();
-                match world.nodes[usize::from(node)].answers.remove(&token) {
-                    Some(Answer::Joined(Ok(history))) => (payloads(&history), history.recovered),
-                    other => panic!("not joined: {other:?}"),
-                }
+                let history = world.joined(node, &room, want);
+                (payloads(&history), history.recovered)
             };
             assert_eq!(join(Want::Last(100)), (texts(7..10), None));
-            assert_eq!(join(Want::Since { after, lineage: Some(lineage) }), (texts(7..10), Some(false)));
-            assert_eq!(join(Want::Missed { after, lineage }), (texts(2..10), Some(true)));
-            assert_eq!(read_through(&mut world, node, &room, Some(stamps[1]), false), (texts(7..10), true));
+            assert_eq!(join(Want::Since { after, lineage: Some(epoch) }), (texts(7..10), Some(false)));
+            assert_eq!(join(Want::Missed { after, lineage: epoch }), (texts(2..10), Some(true)));
+            assert_eq!(read_through(&mut world, node, &room, Some(positions[1]), false), (texts(7..10), true));
         }
         world.pass(Duration::from_secs(70));
-        let page = Want::Page { limit: 100, since: Some((after, Some(lineage))), reverse: false };
+        let page = Want::Page { limit: 100, since: Some((after, Some(epoch))), reverse: false };
         for node in 0..2 {
             let history = world.history(node, &room, page);
             assert_eq!((history.frames.len(), history.complete, history.gap), (0, true, true), "after a minute");
@@ -240,7 +236,8 @@ fn only_session_recovery_reads_beyond_the_visible_history() {
 #[test]
 fn an_acked_message_is_readable_on_every_node_that_reaches_the_owner() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
-    let [_, replica, witness] = Table::build(&[0, 1, 2].map(NodeId)).triple(room.slot()).map(|node| node.unwrap().0);
+    let [_, replica, witness] =
+        Table::build(&[0, 1, 2].map(NodeId)).replica_set(room.slot()).map(|node| node.unwrap().0);
     world.join(witness, &room, Want::Nothing);
     world.settle();
     publish_all(&mut world, &room, 0..2);

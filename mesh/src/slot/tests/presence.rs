@@ -1,9 +1,9 @@
 //! Tests of presence: each member's initial list and later events are consistent, and all members converge on the same
 //! list.
 
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
 
-use super::{super::presence::Member, *};
+use super::{super::api::Member, *};
 
 /// The grace period for members of an unreachable node.
 const GRACE: Duration = Duration::from_secs(10);
@@ -40,6 +40,16 @@ impl Observers {
 
 fn body(id: &ByteString) -> ByteString {
     format!("body of {id}").into()
+}
+
+/// A cluster of three nodes, and a room of node 0 that these members have joined, each on its node.
+fn with_members(members: &[(u16, &str)]) -> (World, RoomKey) {
+    let (mut world, room) = (World::settled(), room_of(0, 3));
+    for (node, id) in members {
+        world.join_present(*node, &room, id);
+    }
+    world.settle();
+    (world, room)
 }
 
 impl World {
@@ -144,9 +154,7 @@ fn a_member_that_reconnected_elsewhere_stays_listed_when_its_old_socket_closes()
 #[test]
 fn joining_again_returns_the_list_and_causes_no_event() {
     for node in [0, 1] {
-        let (mut world, room) = (World::settled(), room_of(0, 3));
-        world.join_present(node, &room, "a");
-        world.settle();
+        let (mut world, room) = with_members(&[(node, "a")]);
         world.take_events(node);
         let token = world.join_present(node, &room, "a");
         world.settle();
@@ -158,9 +166,7 @@ fn joining_again_returns_the_list_and_causes_no_event() {
 
 #[test]
 fn a_member_that_leaves_before_it_is_listed_gets_a_reply_and_stays_unlisted() {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
-    world.join_present(0, &room, "a");
-    world.settle();
+    let (mut world, room) = with_members(&[(0, "a")]);
     let token = world.join_present(1, &room, "b");
     world.leave_present(1, &room, "b");
     world.settle();
@@ -192,11 +198,7 @@ fn any_node_can_query_presence_and_reports_whether_it_is_partial() {
 
 #[test]
 fn members_of_a_node_that_is_gone_leave() {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
-    for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.join_present(node, &room, id);
-    }
-    world.settle();
+    let (mut world, room) = with_members(&[(0, "a"), (1, "b"), (2, "c")]);
     world.cut(0, 2);
     world.cut(1, 2);
     world.pass(GRACE - Duration::from_millis(100));
@@ -244,11 +246,7 @@ fn recovering_on_another_node_within_the_grace_period_causes_no_event() {
 #[test]
 fn a_short_partition_causes_events_only_for_members_that_left() {
     for (a, b) in [(0, 1), (0, 2), (1, 2)] {
-        let (mut world, room) = (World::settled(), room_of(0, 3));
-        for (node, id) in [(0, "a"), (1, "b"), (2, "c"), (1, "goes"), (2, "goes too")] {
-            world.join_present(node, &room, id);
-        }
-        world.settle();
+        let (mut world, room) = with_members(&[(0, "a"), (1, "b"), (2, "c"), (1, "goes"), (2, "goes too")]);
         (0..3).for_each(|node| drop(world.take_events(node)));
         for seconds in [1, 5, 8, 9] {
             world.cut(a, b);
@@ -272,10 +270,7 @@ fn a_short_partition_causes_events_only_for_members_that_left() {
 
 #[test]
 fn a_nodes_last_member_that_left_during_a_partition_is_removed_on_reconnect() {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
-    world.join_present(0, &room, "a");
-    world.join_present(2, &room, "c");
-    world.settle();
+    let (mut world, room) = with_members(&[(0, "a"), (2, "c")]);
     world.cut(0, 2);
     world.leave_present(2, &room, "c");
     world.pass(Duration::from_secs(1));
@@ -316,11 +311,7 @@ fn a_node_that_reconnects_before_it_knows_the_owner_causes_no_leave() {
 
 #[test]
 fn a_restart_removes_the_nodes_members() {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
-    for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.join_present(node, &room, id);
-    }
-    world.settle();
+    let (mut world, room) = with_members(&[(0, "a"), (1, "b"), (2, "c")]);
     (0..2).for_each(|node| drop(world.take_events(node)));
     world.cut(0, 2);
     world.cut(1, 2);
@@ -339,11 +330,11 @@ fn a_restart_removes_the_nodes_members() {
 
 #[test]
 fn a_dead_owners_members_get_a_grace_period_at_its_successor() {
-    for (first, shown) in [(true, [0, 1]), (false, [0, 1])] {
+    for (first, listed) in [(true, [0, 1]), (false, [0, 1])] {
         // If `first` is set, the next owner has a presence member of its own.
         let (mut world, room) = (World::settled(), room_of(2, 3));
         let next = Table::build(&[NodeId(0), NodeId(1)]).owner(room.slot()).unwrap().0;
-        let members: Vec<u16> = shown.into_iter().filter(|node| first || *node != next).chain([2]).collect();
+        let members: Vec<u16> = listed.into_iter().filter(|node| first || *node != next).chain([2]).collect();
         for node in &members {
             world.join_present(*node, &room, &node.to_string());
         }
@@ -461,10 +452,7 @@ fn a_node_that_is_slow_to_see_the_new_owner_causes_only_real_leaves() {
 
 #[test]
 fn a_missed_change_is_repaired_with_the_next_one() {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
-    world.join_present(0, &room, "a");
-    world.join_present(1, &room, "b");
-    world.settle();
+    let (mut world, room) = with_members(&[(0, "a"), (1, "b")]);
     world.nodes[1].refuses_control = 1;
     world.join_present(0, &room, "missed");
     world.settle();
@@ -475,10 +463,7 @@ fn a_missed_change_is_repaired_with_the_next_one() {
 
 #[test]
 fn a_full_lane_loses_no_change_for_good() {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
-    world.join_present(0, &room, "a");
-    world.join_present(1, &room, "b");
-    world.settle();
+    let (mut world, room) = with_members(&[(0, "a"), (1, "b")]);
     // First the owner's change for node 1 finds the lane full, then node 1's new member on its way to the owner.
     for (to, node, id) in [(1, 0, "x"), (0, 1, "y")] {
         world.nodes[to].refuses_control = 1;
@@ -638,15 +623,8 @@ fn run(steps: Vec<Step>) {
     }
 }
 
-fn exploration() -> ProptestConfig {
-    let number = |name| std::env::var(name).ok().and_then(|value| value.parse().ok());
-    let seed = number("SCHEDULE_SEED").unwrap_or(0x57a7);
-    let cases = number("SCHEDULES").and_then(|cases| u32::try_from(cases).ok()).unwrap_or(64);
-    ProptestConfig { cases, rng_seed: RngSeed::Fixed(seed), max_shrink_iters: 2_000, ..ProptestConfig::default() }
-}
-
 proptest! {
-    #![proptest_config(exploration())]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 2_000, ..schedule::exploration(64) })]
 
     #[test]
     fn all_members_converge_after_any_schedule(steps in proptest::collection::vec(step(), 1..80)) {

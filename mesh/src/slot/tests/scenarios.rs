@@ -4,7 +4,7 @@ use super::*;
 use crate::wire::{
     message::LaneMessage,
     request::Part,
-    triple::{Incarnation, Known, ReplicaSet, Term, TermId},
+    term::{Incarnation, Known, ReplicaSet, Term, TermId},
 };
 
 fn texts(range: std::ops::Range<u32>) -> Vec<String> {
@@ -189,7 +189,7 @@ fn a_new_slot_has_an_in_sync_replica_from_its_first_message() {
     world.publish(0, &room, "first");
     world.settle();
     let complete =
-        world.nodes.iter().filter(|node| node.slots.seats(room.slot()).part == Part::Replica { whole: true });
+        world.nodes.iter().filter(|node| node.slots.term_report(room.slot()).part == Part::Replica { whole: true });
     let pages: u64 = world.nodes.iter().map(|node| node.slots.handover().progress).sum();
     assert_eq!((complete.count(), pages), (1, 0), "the replica must be in sync without a backfill page");
 }
@@ -346,13 +346,11 @@ fn a_deposed_owner_does_not_report_recovered_for_a_position_beyond_its_log() {
     world.pass(Duration::from_millis(1_500));
     world.publish(1, &room, "elsewhere");
     world.settle();
-    let Some(Seen::Live(stamp, _)) = world.nodes[1].members[&room].seen.last().cloned() else {
+    let Some(Seen::Live(position, _)) = world.nodes[1].members[&room].seen.last().cloned() else {
         panic!("not delivered")
     };
-    let asked = world.join(0, &room, Want::Since { after: stamp.n, lineage: Some(stamp.lineage) });
-    world.settle();
-    let Some(Answer::Joined(Ok(history))) = world.nodes[0].answers.remove(&asked) else { panic!("no answer") };
-    assert_eq!((history.lineage, history.recovered), (stamp.lineage, Some(false)));
+    let history = world.joined(0, &room, Want::Since { after: position.n, lineage: Some(position.lineage) });
+    assert_eq!((history.lineage, history.recovered), (position.lineage, Some(false)));
 }
 
 #[test]
@@ -377,7 +375,7 @@ fn a_new_owner_that_yields_merges_its_uncommitted_inherited_frames() {
     let owner = Incarnation { node: NodeId(2), generation: 1 };
     let replica_set = ReplicaSet { owner, replica: Some(Incarnation { node: NodeId(0), ..owner }), witness: None };
     let into = Term::first(TermId { number: 99, lineage: 99 }, replica_set);
-    let welcome = crate::wire::triple::TermMessage::Welcome { term: into, known: Known::default() };
+    let welcome = crate::wire::term::TermMessage::Welcome { term: into, known: Known::default() };
     world.nodes[1].slots.handle_term_message(owner.node, room.slot(), welcome, now, now_ms);
     world.perform(1);
     let is_merged = |bytes: &Bytes| match LaneMessage::decode(bytes) {
@@ -439,7 +437,7 @@ fn a_graceful_shutdown_keeps_the_epoch_the_offsets_and_recovery() {
     world.settle();
     let tokens: Vec<u64> = (0..3).map(|n| world.publish(0, &room, &n.to_string())).collect();
     world.settle();
-    let stamps: Vec<Position> = tokens.iter().map(|token| world.published(0, *token).unwrap().unwrap()).collect();
+    let positions: Vec<Position> = tokens.iter().map(|token| world.published(0, *token).unwrap().unwrap()).collect();
     let resume = world.nodes[0].slots.to_resume();
     let resume = resume.into_iter().map(|(slot, resume)| (slot, Resume::decode(resume.encode()).unwrap())).collect();
     let store = std::mem::take(&mut world.nodes[0].store);
@@ -447,11 +445,9 @@ fn a_graceful_shutdown_keeps_the_epoch_the_offsets_and_recovery() {
     let token = world.publish(0, &room, "3");
     world.settle();
     let next = world.published(0, token).unwrap().unwrap();
-    assert_eq!((next.lineage, next.n), (stamps[0].lineage, stamps[2].n + 1));
-    let since = Want::Since { after: stamps[0].n, lineage: Some(stamps[0].lineage) };
-    let joined = world.join(0, &room, since);
-    world.settle();
-    let Some(Answer::Joined(Ok(history))) = world.nodes[0].answers.remove(&joined) else { panic!("not joined") };
+    assert_eq!((next.lineage, next.n), (positions[0].lineage, positions[2].n + 1));
+    let since = Want::Since { after: positions[0].n, lineage: Some(positions[0].lineage) };
+    let history = world.joined(0, &room, since);
     assert_eq!((history.recovered, payloads(&history)), (Some(true), texts(1..4)));
 }
 
@@ -461,28 +457,28 @@ fn recovered_is_false_unless_the_history_is_provably_complete() {
     world.nodes[0] = Node::new(0, Limits { history_size: 5, log_items: 3, ..Limits::default() }, BTreeMap::new());
     let first = world.publish(0, &room, "0");
     world.settle();
-    let stamp = world.published(0, first).unwrap().unwrap();
+    let position = world.published(0, first).unwrap().unwrap();
     for n in 1..6 {
         world.publish(0, &room, &n.to_string());
     }
-    let mut request_id = |after, lineage| {
-        let token = world.join(0, &room, Want::Since { after, lineage });
-        world.settle();
-        match world.nodes[0].answers.remove(&token) {
-            Some(Answer::Joined(Ok(history))) => (history.recovered, payloads(&history)),
-            other => panic!("not joined: {other:?}"),
-        }
+    let mut request_id = |after, epoch| {
+        let history = world.joined(0, &room, Want::Since { after, lineage: epoch });
+        (history.recovered, payloads(&history))
     };
-    assert_eq!(request_id(stamp.n, Some(stamp.lineage)), (Some(true), texts(1..6)));
-    assert_eq!(request_id(0, Some(stamp.lineage)), (Some(false), texts(1..6)), "six messages, five retained");
-    assert_eq!(request_id(stamp.n, Some(stamp.lineage + 1)), (Some(false), texts(1..6)), "another epoch");
-    assert_eq!(request_id(stamp.n, None), (Some(false), texts(1..6)), "an epoch that was never issued");
+    assert_eq!(request_id(position.n, Some(position.lineage)), (Some(true), texts(1..6)));
+    assert_eq!(request_id(0, Some(position.lineage)), (Some(false), texts(1..6)), "six messages, five retained");
+    assert_eq!(request_id(position.n, Some(position.lineage + 1)), (Some(false), texts(1..6)), "another epoch");
+    assert_eq!(request_id(position.n, None), (Some(false), texts(1..6)), "an epoch that was never issued");
     assert_eq!(
-        request_id(stamp.n + 5, Some(stamp.lineage)),
+        request_id(position.n + 5, Some(position.lineage)),
         (Some(true), vec![]),
         "a client at the last offset has missed nothing"
     );
-    assert_eq!(request_id(999, Some(stamp.lineage)), (Some(false), texts(1..6)), "a position beyond the commit offset");
+    assert_eq!(
+        request_id(999, Some(position.lineage)),
+        (Some(false), texts(1..6)),
+        "a position beyond the commit offset"
+    );
 }
 
 #[test]
@@ -491,10 +487,10 @@ fn expired_history_is_omitted_and_reported_as_a_gap() {
     let first = world.publish(0, &room, "old");
     world.publish(0, &room, "older than the window");
     world.settle();
-    let stamp = world.published(0, first).unwrap().unwrap();
+    let position = world.published(0, first).unwrap().unwrap();
     world.pass(Duration::from_secs(640));
     world.publish(0, &room, "new");
-    let page = Want::Page { limit: 10, since: Some((stamp.n, Some(stamp.lineage))), reverse: false };
+    let page = Want::Page { limit: 10, since: Some((position.n, Some(position.lineage))), reverse: false };
     let history = world.history(0, &room, page);
     assert_eq!((payloads(&history), history.gap), (vec!["new".to_owned()], true));
 }
@@ -502,7 +498,7 @@ fn expired_history_is_omitted_and_reported_as_a_gap() {
 #[test]
 fn a_join_while_the_link_is_broken_waits_for_the_owner() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
-    let third = world.nodes[0].slots.cx.liveness.table().unwrap().triple(room.slot())[2].unwrap().0;
+    let third = world.nodes[0].slots.cx.liveness.table().unwrap().replica_set(room.slot())[2].unwrap().0;
     world.join(third, &room, Want::Nothing);
     world.settle();
     world.cut(0, third);
@@ -522,7 +518,7 @@ fn a_join_times_out_if_the_owner_cannot_commit_its_inherited_frames() {
     let (mut world, room) = three(0);
     // Simulate a takeover whose new replica does not ack.
     let state = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
-    state.as_owner_mut().unwrap().base = u64::MAX;
+    state.as_owner_mut().unwrap().defer_until_committed(u64::MAX);
     let token = world.join(0, &room, Want::Nothing);
     world.pass(Duration::from_secs(6));
     let answer = world.nodes[0].answers.get(&token);
@@ -586,7 +582,7 @@ fn an_owner_with_a_full_store_refuses_local_and_remote_publishes() {
     world.join(1, &room, Want::Nothing);
     let kept = world.publish_with(1, &room, "kept", 0, "id");
     world.settle();
-    let stamp = world.published(1, kept);
+    let position = world.published(1, kept);
     world.nodes[0].slots.set_storage(Err(Refusal::StorageFull));
     let tokens = [world.publish(0, &room, "local"), world.publish(1, &room, "remote")];
     let passing = world.publish_with(1, &room, "volatile", FLAG_VOLATILE, "");
@@ -595,7 +591,7 @@ fn an_owner_with_a_full_store_refuses_local_and_remote_publishes() {
     assert_eq!(world.published(0, tokens[0]), Some(Err(Refusal::StorageFull)));
     assert_eq!(world.published(1, tokens[1]), Some(Err(Refusal::StorageFull)));
     assert!(matches!(world.published(1, passing), Some(Ok(_))), "a volatile message needs no storage");
-    assert_eq!(world.published(1, again), stamp, "a duplicate gets its original reply");
+    assert_eq!(world.published(1, again), position, "a duplicate gets its original reply");
     world.nodes[0].slots.set_storage(Ok(()));
     world.publish(1, &room, "after");
     world.settle();
@@ -636,9 +632,7 @@ fn rooms_stay_recoverable_after_a_clean_restart_while_their_history_is_retained(
     world.publish(0, &twin(), "elsewhere");
     world.pass(Duration::from_secs(40));
     let since = Want::Since { after: first.n, lineage: Some(first.lineage) };
-    let joined = world.join(0, &room, since);
-    world.settle();
-    let Some(Answer::Joined(Ok(history))) = world.nodes[0].answers.remove(&joined) else { panic!("not joined") };
+    let history = world.joined(0, &room, since);
     assert_eq!((history.recovered, payloads(&history)), (Some(true), vec!["1".to_owned()]));
 }
 
@@ -685,7 +679,8 @@ fn a_publish_held_by_a_suspended_owner_times_out() {
     let (mut world, room) = three(0);
     // Simulate an owner that is scanning its disk or merging into another epoch.
     let state = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
-    state.as_owner_mut().unwrap().scanning_disk = true;
+    let owner_state = state.as_owner_mut().unwrap();
+    *owner_state = std::mem::take(owner_state).into_new_epoch(None);
     let token = world.publish(0, &room, "x");
     world.pass(Duration::from_secs(6));
     let answer = world.published(0, token);
@@ -788,8 +783,8 @@ fn a_full_lane_resyncs_only_the_slots_of_that_lane() {
     };
     assert!(sent[1..].iter().all(is_term), "terms may have been lost, too");
     world.nodes[1].slots.handle_frame(NodeId(0), &sent[0], now, now_ms).unwrap();
-    let asked = sends(&mut world.nodes[1]).len();
-    assert!(asked == owned(Some(2)) && asked < owned(None), "{asked} rooms were resubscribed");
+    let requested = sends(&mut world.nodes[1]).len();
+    assert!(requested == owned(Some(2)) && requested < owned(None), "{requested} rooms were resubscribed");
 }
 
 #[test]
@@ -846,7 +841,7 @@ fn only_a_settled_join_is_ordered_after_all_committed_frames() {
 #[test]
 fn a_stale_failed_fetch_does_not_break_a_subscription_that_has_caught_up() {
     let (mut world, room) = three(0);
-    let replica = world.nodes[0].slots.seats(room.slot()).term.unwrap().triple.replica.unwrap().node.0;
+    let replica = world.nodes[0].slots.term_report(room.slot()).term.unwrap().triple.replica.unwrap().node.0;
     let subscriber = 3 - replica;
     let before = world.live(subscriber, &room).len();
     world.cut(0, subscriber);
@@ -866,7 +861,7 @@ fn a_stale_failed_fetch_does_not_break_a_subscription_that_has_caught_up() {
     // Resubscribe as after a full lane. This time the request gets a reply.
     let (now, now_ms) = (world.now, world.now_ms);
     let Slots { slots, terms, cx, .. } = &mut world.nodes[usize::from(subscriber)].slots;
-    slots.resubscribe(NodeId(0), |slot| slot == room.slot(), terms, now, cx);
+    slots.resubscribe(NodeId(0), |slot| slot == room.slot(), |slot| terms.epoch_of(slot), now, cx);
     world.pass(Duration::from_secs(4));
     assert_eq!(world.live(subscriber, &room).len(), before + 1);
     world.nodes[usize::from(subscriber)].slots.handle_fetched(lost, None, now_ms);

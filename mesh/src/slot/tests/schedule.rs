@@ -106,25 +106,25 @@ fn in_order(world: &World, owner: usize) {
 /// Asserts that every member received all frames since its join, or a gap notice. Two broken links isolate a node,
 /// which may end the epoch.
 fn complete(world: &World, owner: usize, room: &RoomKey) {
-    let stamped: Vec<(u64, String)> = world
+    let accepted: Vec<(u64, String)> = world
         .stored(owner)
         .into_iter()
         .map(|frame| (frame.n, String::from_utf8_lossy(&frame.payload).into_owned()))
         .collect();
-    let mut unique: Vec<&String> = stamped.iter().map(|(_, text)| text).collect();
+    let mut unique: Vec<&String> = accepted.iter().map(|(_, text)| text).collect();
     unique.sort();
     unique.dedup();
-    assert_eq!(unique.len(), stamped.len(), "a message got two offsets");
+    assert_eq!(unique.len(), accepted.len(), "a message got two offsets");
     for (number, node) in world.nodes.iter().enumerate() {
         let Some(Member { joined_at: Some((fence, past)), seen }) = node.members.get(room) else { continue };
         if seen.iter().any(|seen| matches!(seen, Seen::Gap(_))) {
             continue;
         }
-        let live: Vec<&String> = stamped.iter().filter(|(n, _)| *n > fence.n).map(|(_, text)| text).collect();
+        let live: Vec<&String> = accepted.iter().filter(|(n, _)| *n > fence.n).map(|(_, text)| text).collect();
         let mut got = world.live(u16::try_from(number).unwrap(), room);
         got.retain(|text| !text.starts_with('v'));
         assert_eq!(got.iter().collect::<Vec<_>>(), live, "node {number} after its join at {fence:?}");
-        let before: Vec<&String> = stamped.iter().filter(|(n, _)| *n <= fence.n).map(|(_, text)| text).collect();
+        let before: Vec<&String> = accepted.iter().filter(|(n, _)| *n <= fence.n).map(|(_, text)| text).collect();
         let past: Vec<String> = past.iter().map(|payload| String::from_utf8_lossy(payload).into_owned()).collect();
         assert_eq!(past.iter().collect::<Vec<_>>(), before[before.len() - past.len()..], "node {number}'s history");
     }
@@ -147,15 +147,15 @@ fn once(world: &World, room: &RoomKey) {
 
 /// Uses a fixed seed, so that a failure is caused by a code change. `SCHEDULE_SEED=7 SCHEDULES=5000` explores other
 /// schedules.
-fn exploration() -> ProptestConfig {
+pub(super) fn exploration(default_cases: u32) -> ProptestConfig {
     let number = |name| std::env::var(name).ok().and_then(|value| value.parse().ok());
     let seed = number("SCHEDULE_SEED").unwrap_or(0x57a7);
-    let cases = number("SCHEDULES").and_then(|cases| u32::try_from(cases).ok()).unwrap_or(300);
+    let cases = number("SCHEDULES").and_then(|cases| u32::try_from(cases).ok()).unwrap_or(default_cases);
     ProptestConfig { cases, rng_seed: RngSeed::Fixed(seed), ..ProptestConfig::default() }
 }
 
 proptest! {
-    #![proptest_config(exploration())]
+    #![proptest_config(exploration(300))]
 
     #[test]
     fn no_schedule_loses_repeats_or_reorders(steps in proptest::collection::vec(step(), 1..120)) {

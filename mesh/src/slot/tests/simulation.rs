@@ -27,7 +27,7 @@ use crate::{
     wire::{
         message::{Control, LaneMessage, Refusal},
         notice::Notice,
-        triple::{Term, TermId, TermMessage},
+        term::{Term, TermId, TermMessage},
     },
 };
 
@@ -73,7 +73,7 @@ enum Event {
     Dial((usize, usize)),
     NotifyLink { at: usize, peer: usize, link: u64, what: LinkState },
     Idle { pair: (usize, usize), link: u64 },
-    Later { at: usize, life: u64, input: Input },
+    Later { at: usize, generation: u64, input: Input },
     Reply { name: u64, body: Option<Bytes> },
     RequestTimeout(u64),
     Detect,
@@ -82,7 +82,7 @@ enum Event {
     Stall { at: usize, lasts: Ms },
     Reconnect((usize, usize), Ms),
     Storage(usize),
-    Confirm { at: usize, life: u64, slot: u16, id: u64, writes: u64 },
+    Confirm { at: usize, generation: u64, slot: u16, id: u64, writes: u64 },
     Drained { at: usize, since: Ms, away: Ms },
     Depart { at: usize, since: Ms },
     Publish(usize),
@@ -213,8 +213,8 @@ fn describe(bytes: &Bytes) -> String {
                 id(&term)
             )
         }
-        Ok(LaneMessage::Control(Control::Slot { slot, say })) => {
-            let words = match say {
+        Ok(LaneMessage::Control(Control::Slot { slot, say: message })) => {
+            let words = match message {
                 TermMessage::Ask { term, next } => {
                     format!("vote request in {} for {}", probe::describe_term(&term), probe::describe_term(&next))
                 }
@@ -372,7 +372,7 @@ impl Simulation {
             Event::Dial(pair) => self.dialled(pair),
             Event::NotifyLink { at, peer, link, what } => self.notify_link(at, peer, link, what),
             Event::Idle { pair, link } => self.idle(pair, link),
-            Event::Later { at, life: incarnation, input } if self.nodes[at].generation == incarnation => {
+            Event::Later { at, generation: incarnation, input } if self.nodes[at].generation == incarnation => {
                 self.input(at, input);
             }
             Event::Later { .. } => {}
@@ -384,7 +384,7 @@ impl Simulation {
             Event::Stall { at, lasts } => self.stall(at, lasts),
             Event::Reconnect(pair, since) => self.unblock_direction(pair, since),
             Event::Storage(at) => self.set_storage(at, true),
-            Event::Confirm { at, life: incarnation, slot, id, writes } => {
+            Event::Confirm { at, generation: incarnation, slot, id, writes } => {
                 self.confirm(at, incarnation, (slot, id), writes);
             }
             Event::Drained { at, since, away } => self.drained(at, since, away),
@@ -446,7 +446,7 @@ impl Simulation {
                 self.nodes[at].is_up() && self.nodes[at].paused.is_none() && !self.network.is_partitioned(at)
             };
             changes.push(match parent.map(|parent| parent.triple.owner.node) {
-                None if term.parent == term.id => "lineages",
+                None if term.parent == term.id => "epochs",
                 None => "terms whose parent was not seen",
                 Some(old) if old == owner => "replica set changes",
                 Some(old) if there(usize::from(old.0)) => "handovers",

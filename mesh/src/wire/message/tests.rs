@@ -27,7 +27,7 @@ fn the_encoding_of_a_room_frame_is_stable() {
     let golden: &[u8] = &[
         0x20, 1, 0, 0, 0, 7, 0, 3, 1, 1, 1, 3, // kind, version, flags, slot, node, shard, excepts, id, from
         0, 0, 0, 9, // term
-        1, 2, 3, 4, 5, 6, 7, 8, // lineage
+        1, 2, 3, 4, 5, 6, 7, 8, // epoch
         0, 0, 0, 0, 0, 0, 0, 42, 0, 0, 0, 0, 0, 0, 0, 41, // n, prev
         0, 0, 1, 0x8b, 0xcf, 0xe5, 0x68, 0, 0, 0, 0, 0, 0, 0, 0, 5, // generation, oseq
         0, 0, 1, 0x8b, 0xcf, 0xe5, 0x68, 0x7b, // time_ms
@@ -64,21 +64,21 @@ fn the_encoding_of_control_messages_is_stable() {
 
 #[test]
 fn the_encoding_of_presence_messages_is_stable() {
-    use crate::wire::presence::{Part, Said};
+    use crate::wire::presence::{Part, PresenceMessage};
     let room = RoomKey::new("/", "a");
-    let said = |said: Said<'_>| said.encode(&room)[..].to_vec();
+    let encode = |message: PresenceMessage<'_>| message.encode(&room)[..].to_vec();
     let about = |rest: &[u8]| [&[0x21, 8, 3, b'/', 0, b'a'], rest].concat();
-    assert_eq!(said(Said::Enter { id: b"s", body: b"{}" }), about(&[0, 1, b's', 2, b'{', b'}']));
-    assert_eq!(said(Said::Depart { id: b"s" }), about(&[1, 1, b's']));
-    let came = Said::Change { seq: 300, node: 2, id: b"s", body: Some(b"{}") };
-    assert_eq!(said(came), about(&[2, 251, 44, 1, 2, 1, b's', 1, 2, b'{', b'}']));
-    let left = Said::Change { seq: 1, node: 2, id: b"s", body: None };
-    assert_eq!(said(left), about(&[2, 1, 2, 1, b's', 0]));
-    assert_eq!(said(Said::Crowded { id: b"s" }), about(&[3, 1, b's']));
+    assert_eq!(encode(PresenceMessage::Enter { id: b"s", body: b"{}" }), about(&[0, 1, b's', 2, b'{', b'}']));
+    assert_eq!(encode(PresenceMessage::Depart { id: b"s" }), about(&[1, 1, b's']));
+    let came = PresenceMessage::Change { seq: 300, node: 2, id: b"s", body: Some(b"{}") };
+    assert_eq!(encode(came), about(&[2, 251, 44, 1, 2, 1, b's', 1, 2, b'{', b'}']));
+    let left = PresenceMessage::Change { seq: 1, node: 2, id: b"s", body: None };
+    assert_eq!(encode(left), about(&[2, 1, 2, 1, b's', 0]));
+    assert_eq!(encode(PresenceMessage::Crowded { id: b"s" }), about(&[3, 1, b's']));
     let part = Part { first: true, last: false, members: b"m" };
-    assert_eq!(said(Said::Mine { part }), about(&[4, 1, 0, 1, b'm']));
-    assert_eq!(said(Said::List { seq: 7, part }), about(&[5, 7, 1, 0, 1, b'm']));
-    assert_eq!(said(Said::Elsewhere), about(&[6]));
+    assert_eq!(encode(PresenceMessage::Mine { part }), about(&[4, 1, 0, 1, b'm']));
+    assert_eq!(encode(PresenceMessage::List { seq: 7, part }), about(&[5, 7, 1, 0, 1, b'm']));
+    assert_eq!(encode(PresenceMessage::Elsewhere), about(&[6]));
     let bytes = came.encode(&room);
     let control = Control::Presence { room: b"/\0a", said: came };
     assert_eq!(LaneMessage::decode(&bytes), Ok(LaneMessage::Control(control)));
@@ -86,7 +86,7 @@ fn the_encoding_of_presence_messages_is_stable() {
 
 #[test]
 fn the_encoding_of_requests_is_stable() {
-    use crate::wire::request::{Figures, OpenSlots, Request};
+    use crate::wire::request::{NodeMetrics, OpenSlots, Request};
     let request =
         Request::History { room: b"/\0a", after: 1, upto: 300, of: 9, count: 5, newest: true, size: 8, oldest_ms: 6 };
     let golden: &[u8] = &[0, 3, b'/', 0, b'a', 1, 251, 44, 1, 9, 5, 1, 8, 6];
@@ -94,10 +94,10 @@ fn the_encoding_of_requests_is_stable() {
     assert_eq!(Request::decode(golden), Ok(request));
     assert_eq!(&Request::Figures.encode()[..], &[1]);
     let open = OpenSlots { owned: 3, in_sync: 4, syncing: 5, witness: 6, single_copy: 7 };
-    let figures = Figures { connections: 300, slots: 2, open, version: "0.1.0".to_owned() };
+    let metrics = NodeMetrics { connections: 300, slots: 2, open, version: "0.1.0".to_owned() };
     let golden: &[u8] = &[251, 44, 1, 2, 3, 4, 5, 6, 7, 5, b'0', b'.', b'1', b'.', b'0'];
-    assert_eq!(figures.encode(), golden);
-    assert_eq!(Figures::decode(golden), Ok(figures));
+    assert_eq!(metrics.encode(), golden);
+    assert_eq!(NodeMetrics::decode(golden), Ok(metrics));
     assert_eq!(&Request::Presence { room: b"/\0a" }.encode()[..], &[2, 3, b'/', 0, b'a']);
     let copy = Request::Copy { slot: 300, after: &[7, 0] };
     let golden: &[u8] = &[4, 251, 44, 1, 2, 7, 0];
@@ -109,8 +109,8 @@ fn the_encoding_of_requests_is_stable() {
 #[test]
 fn the_encoding_of_a_term_state_reply_is_stable() {
     use crate::wire::{
-        request::{Part, Seats},
-        triple::{Incarnation, ReplicaSet, Term, TermId},
+        request::{Part, TermReport},
+        term::{Incarnation, ReplicaSet, Term, TermId},
     };
     let id = TermId { number: 3, lineage: 9 };
     let triple = ReplicaSet { owner: Incarnation { node: NodeId(2), generation: 7 }, replica: None, witness: None };
@@ -123,10 +123,10 @@ fn the_encoding_of_a_term_state_reply_is_stable() {
     ];
     for (part, bytes) in golden {
         let whole = [&[1, 3, 9, 3, 9, 2, 7, 0, 0], bytes].concat();
-        assert_eq!(Seats { term, part }.encode(), whole);
-        assert_eq!(Seats::decode(&whole), Ok(Seats { term, part }));
+        assert_eq!(TermReport { term, part }.encode(), whole);
+        assert_eq!(TermReport::decode(&whole), Ok(TermReport { term, part }));
     }
-    assert_eq!(&Seats::default().encode()[..], &[0, 0]);
+    assert_eq!(&TermReport::default().encode()[..], &[0, 0]);
 }
 
 #[test]
@@ -169,8 +169,8 @@ proptest! {
         let _ = LaneMessage::decode(&bytes);
         let _ = Frame::decode(bytes.clone());
         let _ = crate::wire::request::Request::decode(&bytes);
-        let _ = crate::wire::request::Figures::decode(&bytes);
-        let _ = crate::wire::request::Seats::decode(&bytes);
+        let _ = crate::wire::request::NodeMetrics::decode(&bytes);
+        let _ = crate::wire::request::TermReport::decode(&bytes);
     }
 
     #[test]

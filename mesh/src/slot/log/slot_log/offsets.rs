@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::SlotLog;
-use crate::wire::{message::Frame, triple::TermId};
+use crate::wire::{message::Frame, term::TermId};
 
 /// The time at which the clock's offset is 0: the start of 2026, in Unix milliseconds.
 const CLOCK_START_MS: u64 = 1_767_225_600_000;

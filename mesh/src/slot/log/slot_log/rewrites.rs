@@ -52,7 +52,7 @@ impl SlotLog {
     /// batch.
     pub(super) fn conflicts(&self, frame: &Frame) -> bool {
         if let Some(target) = frame.edit_target() {
-            return target.lineage != self.term.lineage
+            return target.epoch != self.term.lineage
                 || target.read_at < self.rewrites.unknown_upto
                 || self.rewrites.edits.iter().any(|(record, n)| *n == target.n && *record > target.read_at);
         }

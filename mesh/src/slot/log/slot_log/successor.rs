@@ -19,7 +19,7 @@ use crate::{
     },
     wire::{
         message::{FLAG_HISTORY_ONLY, Frame},
-        triple::TermId,
+        term::TermId,
     },
 };
 
@@ -35,21 +35,20 @@ impl SlotLog {
 
     /// Records the other epoch to which a newly appended frame was sent first.
     pub(super) fn note_first_sent_to(&mut self, elsewhere: Option<u64>, outcome: &PublishOutcome) {
-        if let (Some(lineage), PublishOutcome::Committed(_, stamp) | PublishOutcome::Appended(stamp)) =
+        if let (Some(epoch), PublishOutcome::Committed(_, position) | PublishOutcome::Appended(position)) =
             (elsewhere, outcome)
         {
-            self.first_sent_to.insert(stamp.n, lineage);
+            self.first_sent_to.insert(position.n, epoch);
             if self.first_sent_to.len() > FIRST_SENT_TO_MAX {
                 self.first_sent_to.pop_first();
             }
         }
     }
 
-    /// The offsets of the frames whose publish was first sent to the epoch `lineage`, and which its clients have
-    /// received only if its owner has them. A merge may send these frames to that owner for live delivery.
-    pub(crate) fn undelivered_in(&self, lineage: u64) -> HashSet<u64> {
-        let candidates =
-            self.first_sent_to.iter().filter(|(n, sent_to)| **n > self.exposed_upto && **sent_to == lineage);
+    /// The offsets of the frames whose publish was first sent to `epoch`, and which its clients have received only if
+    /// its owner has them. A merge may send these frames to that owner for live delivery.
+    pub(crate) fn undelivered_in(&self, epoch: u64) -> HashSet<u64> {
+        let candidates = self.first_sent_to.iter().filter(|(n, sent_to)| **n > self.exposed_upto && **sent_to == epoch);
         candidates.map(|(n, _)| *n).collect()
     }
 
@@ -59,19 +58,19 @@ impl SlotLog {
             // A resend must get the position that the first attempt got.
             return;
         }
-        let stamp = Position { lineage: frame.lineage, n: frame.n };
-        self.origins.record(frame.origin, Ok(stamp), now);
+        let position = Position { lineage: frame.lineage, n: frame.n };
+        self.origins.record(frame.origin, Ok(position), now);
         if frame.is_maybe_duplicate() {
-            self.origins.record_resent(frame.origin, stamp, now);
+            self.origins.record_resent(frame.origin, position, now);
         }
         if !frame.id.is_empty() {
-            self.ids.record(&frame.room, &frame.id, stamp, now);
+            self.ids.record(&frame.room, &frame.id, position, now);
         }
     }
 
     /// Adds a frame from the disk scan to the deduplication state, without replacing existing entries.
     pub(crate) fn record_stored_publish(&mut self, frame: &Frame, now: Instant, now_ms: u64) {
-        let stamp = Position { lineage: frame.lineage, n: frame.n };
+        let position = Position { lineage: frame.lineage, n: frame.n };
         let age = Duration::from_millis(now_ms.saturating_sub(frame.time_ms));
         // Remembering every frame would take memory in proportion to the store. Other nodes do not resend an old frame
         // if the log lists its epoch.
@@ -79,10 +78,10 @@ impl SlotLog {
         if (frame.is_maybe_duplicate() || age < RESENT_WINDOW || !is_listed)
             && self.origins.position_of(frame.origin).is_none()
         {
-            self.origins.record_resent(frame.origin, stamp, now);
+            self.origins.record_resent(frame.origin, position, now);
         }
         if age < ID_WINDOW && !frame.id.is_empty() && self.ids.position_of(&frame.room, &frame.id, now).is_none() {
-            self.ids.record(&frame.room, &frame.id, stamp, now);
+            self.ids.record(&frame.room, &frame.id, position, now);
         }
     }
 
@@ -107,8 +106,8 @@ impl SlotLog {
 
     /// All frames in memory, committed or not.
     pub(crate) fn into_frames(self) -> Vec<Arc<Frame>> {
-        let shown = self.rooms.values().flat_map(|room| room.log.range(0, u64::MAX).cloned());
-        shown.chain(self.tail.iter().map(|entry| entry.frame.clone())).collect()
+        let committed = self.rooms.values().flat_map(|room| room.log.range(0, u64::MAX).cloned());
+        committed.chain(self.tail.iter().map(|entry| entry.frame.clone())).collect()
     }
 
     /// Moves the uncommitted frames into the new epoch of `term`.

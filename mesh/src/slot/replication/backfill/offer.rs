@@ -17,14 +17,14 @@ use super::{Backfill, page::Page};
 use crate::{
     slot::{
         context::{Context, REACHABLE_WITHIN},
-        election::{BackfillStep, Terms},
         log::Skipped,
-        partition::Merge,
+        merge::Merge,
+        terms::{BackfillStep, Terms},
     },
     wire::{
         message::Origin,
-        request::{Part, Seats},
-        triple::{Incarnation, Known},
+        request::{Part, TermReport},
+        term::{Incarnation, Known},
     },
 };
 
@@ -99,10 +99,10 @@ impl Backfill {
     /// Handles the owner's reply to whether its replica is in sync, and deletes the slot from this disk if so.
     pub(super) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>, terms: &Terms, cx: &mut Context) {
         let term = terms.term(number);
-        let replicated = Seats { term, part: Part::Owner { copied: true } };
+        let replicated = TermReport { term, part: Part::Owner { copied: true } };
         // The offer ends either way. If the frames are kept, the next tick starts a new one.
         if self.offers.remove(&number).is_some()
-            && body.is_some_and(|body| Seats::decode(body) == Ok(replicated))
+            && body.is_some_and(|body| TermReport::decode(body) == Ok(replicated))
             && !may_need(number, cx)
         {
             cx.disk.forget(number, &mut cx.outputs);
@@ -118,16 +118,16 @@ impl Backfill {
         terms: &mut Terms,
         cx: &mut Context,
     ) {
-        let lineage = terms.get(number).map(|state| state.term.id.lineage);
+        let epoch = terms.get(number).map(|state| state.term.id.lineage);
         let Some(offer) = self.offers.get_mut(&number).filter(|offer| offer.step == *requested) else { return };
         match page {
             Some(Page::Rooms(page)) => {
                 let starts = page.into_starts();
                 (offer.known, offer.skipped) = (starts.known(u64::MAX), starts.skipped());
                 cx.disk.unmark_if_diverged(number, &offer.skipped);
-                if let Some(lineage) =
-                    lineage.filter(|lineage| starts.term_at(u64::MAX).is_some_and(|term| term.lineage == *lineage))
-                    && cx.disk.adopt(number, lineage, &offer.known, &mut cx.outputs)
+                if let Some(epoch) =
+                    epoch.filter(|epoch| starts.term_at(u64::MAX).is_some_and(|term| term.lineage == *epoch))
+                    && cx.disk.adopt(number, epoch, &offer.known, &mut cx.outputs)
                 {
                     offer.step = BackfillStep::CheckReplica;
                 } else {
@@ -157,5 +157,6 @@ impl Backfill {
 /// Whether the ring assigns this node a copy of the slot, or will again after its restart.
 fn may_need(number: u16, cx: &Context) -> bool {
     let me = cx.config.node;
-    cx.liveness.is_draining() || cx.liveness.table().is_some_and(|table| table.triple(number)[..2].contains(&Some(me)))
+    cx.liveness.is_draining()
+        || cx.liveness.table().is_some_and(|table| table.replica_set(number)[..2].contains(&Some(me)))
 }

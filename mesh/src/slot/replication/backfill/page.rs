@@ -13,13 +13,12 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Limits, Position, Resume, Scanned,
-        election::BackfillStep,
-        log::{SlotLog, SlotRoom, TermStarts},
+        log::{Limits, Position, Resume, Scanned, SlotLog, SlotRoom, TermStarts, put_frame, short, split_frame},
+        terms::BackfillStep,
     },
     wire::{
         message::{DecodeError, Frame, Origin},
-        triple::TermId,
+        term::TermId,
     },
 };
 
@@ -66,14 +65,14 @@ pub(super) struct PageRequest {
 }
 
 impl PageRequest {
-    /// Layout: `fence u64 | number u32 | lineage u64`, then `1 u8, key`, `2 u8, n u64`, `3 u8` or `4 u8, since u64,
+    /// Layout: `fence u64 | number u32 | epoch u64`, then `1 u8, key`, `2 u8, n u64`, `3 u8` or `4 u8, since u64,
     /// key`.
     pub(super) fn encode(&self) -> Bytes {
-        let (fence, stamped) = self.fence;
+        let (fence, frame_term) = self.fence;
         let mut out = BytesMut::new();
         out.put_u64(fence);
-        out.put_u32(stamped.number);
-        out.put_u64(stamped.lineage);
+        out.put_u32(frame_term.number);
+        out.put_u64(frame_term.lineage);
         match &self.step {
             BackfillStep::Rooms(after) if self.since == 0 => {
                 out.put_u8(1);
@@ -96,7 +95,7 @@ impl PageRequest {
 
     pub(super) fn decode(mut bytes: &[u8]) -> Option<PageRequest> {
         let fence = bytes.try_get_u64().ok()?;
-        let stamped = TermId { number: bytes.try_get_u32().ok()?, lineage: bytes.try_get_u64().ok()? };
+        let frame_term = TermId { number: bytes.try_get_u32().ok()?, lineage: bytes.try_get_u64().ok()? };
         let (since, step) = match bytes.try_get_u8().ok()? {
             1 => (0, BackfillStep::Rooms(Bytes::copy_from_slice(bytes))),
             2 => (0, BackfillStep::Disk(bytes.try_get_u64().ok()?)),
@@ -104,7 +103,7 @@ impl PageRequest {
             4 => (bytes.try_get_u64().ok()?, BackfillStep::Rooms(Bytes::copy_from_slice(bytes))),
             _ => return None,
         };
-        Some(PageRequest { step, fence: (fence, stamped), since })
+        Some(PageRequest { step, fence: (fence, frame_term), since })
     }
 }
 
@@ -165,8 +164,9 @@ impl RoomsPage {
         let mut page = RoomsPage::first(slot_log);
         // Save individual publishes instead of high-water marks, because the publishing nodes restart too, perhaps with
         // a lower generation.
-        let is_recent =
-            |(_, stamp): &(Origin, Position)| stamp.lineage != 0 && stamp.n + SAVED_PUBLISHES > slot_log.committed;
+        let is_recent = |(_, position): &(Origin, Position)| {
+            position.lineage != 0 && position.n + SAVED_PUBLISHES > slot_log.committed
+        };
         page.resent.extend(page.published.drain(..).filter(is_recent));
         let rooms = slot_log.rooms.iter().filter(|(_, room)| room.last > slot_log.watermark || room.newest_ms > 0);
         let part = |(key, room): (&RoomKey, &SlotRoom)| RoomPart {
@@ -184,9 +184,9 @@ impl RoomsPage {
         self.ids.clear();
     }
 
-    pub(crate) fn into_resume(self, lineage: u64, n: u64) -> Resume {
+    pub(crate) fn into_resume(self, epoch: u64, n: u64) -> Resume {
         let rooms = self.rooms.into_iter().map(|room| (room.key, room.last)).collect();
-        Resume { lineage, n, rooms, watermark: self.watermark }
+        Resume { lineage: epoch, n, rooms, watermark: self.watermark }
     }
 
     /// A page without rooms: the term history and the recent publishes of a slot's log.
@@ -194,8 +194,12 @@ impl RoomsPage {
         RoomsPage {
             watermark: slot_log.watermark,
             published: slot_log.origins.published(slot_log.committed),
-            resent: slot_log.origins.resent_publishes().filter(|(_, stamp)| stamp.n <= slot_log.committed).collect(),
-            ids: slot_log.ids.recorded().filter(|(_, _, stamp)| stamp.n <= slot_log.committed).collect(),
+            resent: slot_log
+                .origins
+                .resent_publishes()
+                .filter(|(_, position)| position.n <= slot_log.committed)
+                .collect(),
+            ids: slot_log.ids.recorded().filter(|(_, _, position)| position.n <= slot_log.committed).collect(),
             ..RoomsPage::starts_of(slot_log)
         }
     }
@@ -221,18 +225,18 @@ impl RoomsPage {
         page
     }
 
-    /// Whether the page is from a log that has not diverged from a replica's, whose backfill ends at `fence`. The source
-    /// may have moved to another epoch since the term began.
+    /// Whether the page is from a log that has not diverged from a replica's, whose backfill ends at `fence`. The
+    /// source may have moved to another epoch since the term began.
     pub(super) fn continues(&self, slot_log: &SlotLog, fence: u64) -> bool {
-        let lineage = slot_log.term.lineage;
+        let epoch = slot_log.term.lineage;
         let mut frames = self.rooms.iter().flat_map(|room| &room.frames);
         // A copy that has no frame of the replica's epoch yet is valid if it ends where that epoch begins.
         let ends_at_fence = |last: &TermId| {
             slot_log.starts.term_at(fence).is_some_and(|term| term.lineage == last.lineage)
                 && self.rooms.iter().all(|room| room.last <= fence)
         };
-        frames.all(|frame| frame.n <= slot_log.last_offset || frame.lineage == lineage)
-            && self.starts.last().is_none_or(|(_, last)| last.lineage == lineage || ends_at_fence(last))
+        frames.all(|frame| frame.n <= slot_log.last_offset || frame.lineage == epoch)
+            && self.starts.last().is_none_or(|(_, last)| last.lineage == epoch || ends_at_fence(last))
     }
 
     /// Adds the page to a replica's log, which may have received newer frames meanwhile.
@@ -241,14 +245,14 @@ impl RoomsPage {
         if !self.starts.is_empty() && fence != u64::MAX {
             slot_log.starts.import(&self.starts, fence);
         }
-        for (origin, stamp) in self.published {
-            slot_log.origins.import(origin, stamp, now);
+        for (origin, position) in self.published {
+            slot_log.origins.import(origin, position, now);
         }
-        for (origin, stamp) in self.resent {
-            slot_log.origins.record_resent(origin, stamp, now);
+        for (origin, position) in self.resent {
+            slot_log.origins.record_resent(origin, position, now);
         }
-        for (room, id, stamp) in self.ids {
-            slot_log.ids.record(&room, &id, stamp, now);
+        for (room, id, position) in self.ids {
+            slot_log.ids.record(&room, &id, position, now);
         }
         for part in self.rooms {
             let frames = if slot_log.has_committed_edit() { Vec::new() } else { part.frames };
@@ -259,9 +263,9 @@ impl RoomsPage {
         }
     }
 
-    /// Layout, big-endian: `1 u8 | watermark u64 | more (len u16, key) | count u32 × (first n u64, term u32, lineage
-    /// u64) | twice (count u32 × (node u16, shard u8, generation u64, oseq u64, lineage u64, n u64)) | count u32 ×
-    /// (room (len u16), id (len u8), lineage u64, n u64) | rooms to the end: key (len u16), last u64, newest_ms u64,
+    /// Layout, big-endian: `1 u8 | watermark u64 | more (len u16, key) | count u32 × (first n u64, term u32, epoch
+    /// u64) | twice (count u32 × (node u16, shard u8, generation u64, oseq u64, epoch u64, n u64)) | count u32 ×
+    /// (room (len u16), id (len u8), epoch u64, n u64) | rooms to the end: key (len u16), last u64, newest_ms u64,
     /// count u32 × (len u32, frame)`.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
@@ -277,11 +281,11 @@ impl RoomsPage {
         put_published(&mut out, &self.published);
         put_published(&mut out, &self.resent);
         out.put_u32(u32::try_from(self.ids.len()).unwrap_or(u32::MAX));
-        for (room, id, stamp) in &self.ids {
+        for (room, id, position) in &self.ids {
             put_key(&mut out, room.as_bytes());
             put_key(&mut out, id.as_bytes());
-            out.put_u64(stamp.lineage);
-            out.put_u64(stamp.n);
+            out.put_u64(position.lineage);
+            out.put_u64(position.n);
         }
         for room in &self.rooms {
             put_key(&mut out, room.key.as_bytes());
@@ -331,10 +335,10 @@ impl RoomsPage {
 
 fn put_published(out: &mut BytesMut, published: &[(Origin, Position)]) {
     out.put_u32(u32::try_from(published.len()).unwrap_or(u32::MAX));
-    for (origin, stamp) in published {
+    for (origin, position) in published {
         out.put_u16(origin.node.0);
         out.put_u8(origin.shard);
-        [origin.generation, origin.oseq, stamp.lineage, stamp.n].into_iter().for_each(|word| out.put_u64(word));
+        [origin.generation, origin.oseq, position.lineage, position.n].into_iter().for_each(|word| out.put_u64(word));
     }
 }
 
@@ -344,16 +348,10 @@ fn take_published(bytes: &mut Bytes) -> Result<Vec<(Origin, Position)>, DecodeEr
         let node = NodeId(bytes.try_get_u16().map_err(short)?);
         let shard = bytes.try_get_u8().map_err(short)?;
         let (generation, oseq) = (word(bytes)?, word(bytes)?);
-        let stamp = Position { lineage: word(bytes)?, n: word(bytes)? };
-        published.push((Origin { node, generation, shard, oseq }, stamp));
+        let position = Position { lineage: word(bytes)?, n: word(bytes)? };
+        published.push((Origin { node, generation, shard, oseq }, position));
     }
     Ok(published)
-}
-
-pub(crate) fn put_frame(out: &mut BytesMut, frame: &Frame) {
-    let bytes = frame.encode();
-    out.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
-    out.put_slice(&bytes);
 }
 
 fn put_key(out: &mut BytesMut, key: &[u8]) {
@@ -363,12 +361,8 @@ fn put_key(out: &mut BytesMut, key: &[u8]) {
 }
 
 pub(crate) fn take_frame(bytes: &mut Bytes) -> Result<Arc<Frame>, DecodeError> {
-    let len = bytes.try_get_u32().map_err(short)? as usize;
-    if bytes.len() < len {
-        return Err(DecodeError::Truncated);
-    }
     // A page holds many frames. Copy this one so that it does not keep the whole page alive.
-    Frame::decode(Bytes::copy_from_slice(&bytes.split_to(len))).map(Arc::new)
+    Frame::decode(Bytes::copy_from_slice(&split_frame(bytes)?)).map(Arc::new)
 }
 
 fn take_key(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
@@ -378,8 +372,4 @@ fn take_key(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
 
 fn word(bytes: &mut Bytes) -> Result<u64, DecodeError> {
     bytes.try_get_u64().map_err(short)
-}
-
-fn short(_: bytes::TryGetError) -> DecodeError {
-    DecodeError::Truncated
 }

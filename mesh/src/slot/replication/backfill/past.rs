@@ -17,11 +17,11 @@ use super::{Backfill, backfill_since, mark_disk_incomplete};
 use crate::{
     slot::{
         context::Context,
-        election::{BackfillStep, ReplicaState, Role, Source, Terms},
         log::SlotLog,
-        partition::Merge,
+        merge::Merge,
+        terms::{BackfillStep, ReplicaState, Role, Source, Terms},
     },
-    wire::{message::Frame, triple::plain},
+    wire::message::{Frame, plain},
 };
 
 /// The most frames and payload bytes buffered during the reconciliation. Beyond either limit, the buffer is dropped and
@@ -79,7 +79,7 @@ impl Backfill {
     /// The running transfer of this node's frames of the slot to the owner of another epoch, whatever this node's role.
     pub(crate) fn merge_mut<'a>(&'a mut self, number: u16, terms: &'a mut Terms) -> Option<&'a mut Merge> {
         match &mut terms.get_mut(number)?.role {
-            Role::Owner(owner_state) => owner_state.merge.as_mut(),
+            Role::Owner(owner_state) => owner_state.merge_mut(),
             Role::Replica(copy) => copy.merge.as_deref_mut(),
             Role::Observer(_) => self.offers.get_mut(&number)?.merge.as_mut(),
         }
@@ -106,10 +106,10 @@ impl Backfill {
     }
 
     /// Writes a committed frame to the store, or holds it back while the disk may have frames that the owner lacks.
-    pub(crate) fn store(&mut self, number: u16, frame: Arc<Frame>, keep: &Bytes, cx: &mut Context) {
+    pub(crate) fn store(&mut self, number: u16, frame: Arc<Frame>, encoded: &Bytes, cx: &mut Context) {
         match self.pending_rewrites.get_mut(&number) {
             Some(held) => held.push(frame),
-            None => cx.disk.append(frame, plain(keep), &mut cx.outputs),
+            None => cx.disk.append(frame, plain(encoded), &mut cx.outputs),
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::slot::election::BackfillStep;
+use crate::slot::terms::BackfillStep;
 
 /// A request in flight.
 #[derive(Debug)]

@@ -10,13 +10,12 @@ use super::{
 };
 use crate::{
     slot::{
-        Scanned,
         context::{Context, ScanPurpose},
-        election::{BackfillStep, Terms},
-        log::SlotLog,
-        pubsub::OpenSlots,
+        log::{Scanned, SlotLog},
+        open_slots::OpenSlots,
+        terms::{BackfillStep, OwnerState, Terms},
     },
-    wire::triple::TermId,
+    wire::term::TermId,
 };
 
 /// The reply of a node that cannot serve the page.
@@ -33,14 +32,14 @@ pub(crate) fn serve_page(
     cx: &mut Context,
 ) {
     let Some(PageRequest { step, fence, since }) = PageRequest::decode(body) else { return refuse(request, cx) };
-    if terms.as_owner(slot).is_some_and(|owner_state| owner_state.scanning_disk) {
+    if terms.as_owner(slot).is_some_and(OwnerState::is_recovering) {
         // The first page lists the publishes that the slot has, and the owner is still reading them from its disk.
         return refuse(request, cx);
     }
     if step != BackfillStep::Starts
         && !cx.disk.is_complete(slot)
         && let Some(owner_state) = terms.as_owner_mut(slot)
-        && std::mem::replace(&mut owner_state.refused_replica, true)
+        && owner_state.progress_mut().refuse_backfill()
     {
         // This owner lost frames and has already refused the replica once. The replica then tried the witness, which
         // had no copy, so this disk is the best one left.
@@ -82,7 +81,7 @@ pub(crate) fn accept_store_loss(slot: u16, slots: &OpenSlots, cx: &mut Context) 
 /// first.
 fn source_log<'a>(
     slot: u16,
-    (fence, stamped): (u64, TermId),
+    (fence, frame_term): (u64, TermId),
     backfill: &mut Backfill,
     slots: &'a OpenSlots,
     terms: &'a mut Terms,
@@ -93,7 +92,7 @@ fn source_log<'a>(
         let term_state = terms.get_mut(slot)?;
         term_state
             .contiguous_copy()
-            .filter(|slot_log| slot_log.last_offset >= fence && slot_log.starts.term_at(fence) == Some(stamped))?;
+            .filter(|slot_log| slot_log.last_offset >= fence && slot_log.starts.term_at(fence) == Some(frame_term))?;
         term_state.commit_copy(slot, fence, backfill, cx.timers.now()?, cx.timers.now_ms(), cx);
         term_state.contiguous_copy()
     })

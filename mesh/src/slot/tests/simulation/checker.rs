@@ -31,7 +31,7 @@ pub(super) type LogPosition = (u64, u64);
 /// The messages that one member received without interruption, from a join or gap to the next gap or leave.
 #[derive(Clone, Debug)]
 pub(super) struct Segment {
-    pub(super) lineage: u64,
+    pub(super) epoch: u64,
     /// The offset after which the segment starts.
     pub(super) after: u64,
     pub(super) seen: Vec<(u64, Key)>,
@@ -149,14 +149,14 @@ impl Checker {
     }
 
     /// Records the ack of a publish, and checks that it agrees with earlier acks.
-    pub(super) fn record_ack(&mut self, key: Key, stamp: Position, now: Ms) {
+    pub(super) fn record_ack(&mut self, key: Key, position: Position, now: Ms) {
         let Some(record) = self.messages.get_mut(&key) else { return };
         match record.ack {
-            Some((first, _)) if first.lineage == stamp.lineage && first.n != stamp.n => {
-                self.report(format!("two positions for {key:?}: {first:?} and {stamp:?}"));
+            Some((first, _)) if first.lineage == position.lineage && first.n != position.n => {
+                self.report(format!("two positions for {key:?}: {first:?} and {position:?}"));
             }
             Some(_) => {}
-            None => record.ack = Some((stamp, now)),
+            None => record.ack = Some((position, now)),
         }
     }
 
@@ -172,7 +172,7 @@ impl Checker {
             if upto <= segment.after {
                 continue;
             }
-            let range = (segment.lineage, segment.after + 1)..=(segment.lineage, upto);
+            let range = (segment.epoch, segment.after + 1)..=(segment.epoch, upto);
             let was: Vec<(u64, Key)> = self.delivered[room].range(range).map(|(place, key)| (place.1, *key)).collect();
             // A join after a sort has a message only at its new position.
             let has_moved = |key: &Key| {
@@ -198,7 +198,7 @@ impl Checker {
                 self.report(format!(
                     "gap undetected: member {member} of room {room} saw {after}..{last} of epoch {:x}{} without \
                      {missed:?}",
-                    segment.lineage,
+                    segment.epoch,
                     if segment.open { " and on" } else { "" },
                 ));
             }
@@ -209,7 +209,7 @@ impl Checker {
     pub(super) fn check_room(
         &mut self,
         room: usize,
-        lineage: u64,
+        epoch: u64,
         history: &[(LogPosition, Key)],
         alive: &BTreeSet<(usize, u64)>,
     ) {
@@ -232,7 +232,7 @@ impl Checker {
             }
         }
         for (key, record) in self.messages.iter().filter(|(_, record)| record.room == room) {
-            let Some((stamp, acked)) = record.ack else { continue };
+            let Some((position, acked)) = record.ack else { continue };
             // The ack may still have been on its way to the publisher at the crash.
             let late = |crash: &Ms| {
                 self.rules.loss_window.is_some_and(|loss_window| {
@@ -245,15 +245,18 @@ impl Checker {
                 }
                 None if self.may_be_deleted(record) => {}
                 Some([place])
-                    if place.0 == stamp.lineage && place.1 != stamp.n && !record.sorted && !record.merged_back =>
+                    if place.0 == position.lineage
+                        && place.1 != position.n
+                        && !record.sorted
+                        && !record.merged_back =>
                 {
-                    found.push(format!("moved: {key:?} was acked as {stamp:?} and is at {place:?} of room {room}"));
+                    found.push(format!("moved: {key:?} was acked as {position:?} and is at {place:?} of room {room}"));
                 }
                 Some(_) => {}
                 None if record.destroyed || self.crashes.iter().any(late) => self.lost += 1,
-                None if stamp.lineage == lineage => {
+                None if position.lineage == epoch => {
                     found.push(format!(
-                        "lost: {key:?} was acked as {stamp:x?} and is missing from room {room}, in the same epoch"
+                        "lost: {key:?} was acked as {position:x?} and is missing from room {room}, in the same epoch"
                     ));
                 }
                 None if self.rules.strict
@@ -262,7 +265,7 @@ impl Checker {
                 {
                     let holders: Vec<_> = record.holders.intersection(alive).collect();
                     found.push(format!(
-                        "lost: {key:?} was acked as {stamp:x?} and is missing from room {room}, although \
+                        "lost: {key:?} was acked as {position:x?} and is missing from room {room}, although \
                          {holders:?} held it"
                     ));
                 }
@@ -315,8 +318,10 @@ impl Checker {
                 && record.attempts == 1
                 && self.messages.get(before).is_some_and(|before| {
                     before.attempts == 1
-                        && (!before.sorted || before.ack.is_some_and(|(stamp, _)| stamp.lineage == place.0))
-                        && record.ack.is_some_and(|(stamp, at)| stamp.lineage == place.0 && at < before.first_sent)
+                        && (!before.sorted || before.ack.is_some_and(|(position, _)| position.lineage == place.0))
+                        && record
+                            .ack
+                            .is_some_and(|(position, at)| position.lineage == place.0 && at < before.first_sent)
                 })
             {
                 self.violations.push(format!("reordered: room {room}: {before:?} at {n} before {key:?} at {place:?}"));

@@ -122,7 +122,7 @@ impl Simulation {
         }
         let (room, ids) = (self.publishers[client].room, self.publishers[client].ids);
         self.schedule(REPLY_TIMEOUT, Event::PublishTimeout { who: client, seq, token: request_id.token });
-        self.input(node, Input::Publish { room, key, ids, ask: request_id });
+        self.input(node, Input::Publish { room, key, ids, request_id });
     }
 
     /// Fails a publish attempt that got no reply in time.
@@ -166,12 +166,12 @@ impl Simulation {
             return;
         }
         match result {
-            Ok(stamp) => {
+            Ok(position) => {
                 self.publishers[client].open.remove(&seq);
                 let (key, room, now) = (self.key(client, seq), self.publishers[client].room, self.now);
                 self.count("acked");
-                self.checker.record_ack(key, stamp, now);
-                self.record_delivery(Some(node), room, (stamp.lineage, stamp.n), key);
+                self.checker.record_ack(key, position, now);
+                self.record_delivery(Some(node), room, (position.lineage, position.n), key);
             }
             Err(Refusal::Timeout | Refusal::Internal) => self.fail(client, seq, true),
             Err(
@@ -258,7 +258,7 @@ impl Simulation {
             }
         };
         let want = match (self.members[client].cursor, self.rng.below(10)) {
-            (Some(Position { lineage, n }), 0..=6) => Want::Since { after: n, lineage: Some(lineage) },
+            (Some(Position { lineage: epoch, n }), 0..=6) => Want::Since { after: n, lineage: Some(epoch) },
             (_, 7 | 8) => Want::Nothing,
             (_, _) => Want::Last(u32::try_from(1 + self.rng.below(30)).unwrap()),
         };
@@ -266,7 +266,7 @@ impl Simulation {
         self.members[client].at = Some(node);
         self.members[client].joining = Some((request_id.token, want));
         let room = self.members[client].room;
-        self.input(node, Input::Join { room, want, ask: request_id });
+        self.input(node, Input::Join { room, want, request_id });
     }
 
     /// Makes the member leave its room, and schedules a rejoin.
@@ -298,8 +298,8 @@ impl Simulation {
 
     pub(super) fn handle_reply(&mut self, node: usize, request_id: RequestId, answer: Answer) {
         let token = request_id.token;
-        let Some(asked) = self.client_requests.remove(&token) else { return };
-        match (asked, answer) {
+        let Some(request) = self.client_requests.remove(&token) else { return };
+        match (request, answer) {
             (ClientRequest::Publish(client, seq), Answer::Published(result)) => {
                 self.published(node, (client, seq), token, result);
             }
@@ -318,7 +318,7 @@ impl Simulation {
                 self.count(if result.is_ok() { "deletions" } else { "failed deletions" });
             }
             (ClientRequest::Reading, Answer::History(result)) => drop(self.readings.insert((node, token), result)),
-            (asked, answer) => self.checker.report(format!("unexpected reply to {asked:?}: {answer:?}")),
+            (request, answer) => self.checker.report(format!("unexpected reply to {request:?}: {answer:?}")),
         }
     }
 
@@ -335,7 +335,7 @@ impl Simulation {
             self.checker.report(format!("reordered: the history of room {room} for member {client}: {frames:x?}"));
         }
         let since = want.position();
-        let same = since.is_some_and(|(_, lineage)| lineage == Some(history.lineage));
+        let same = since.is_some_and(|(_, epoch)| epoch == Some(history.lineage));
         let recovered = history.recovered == Some(true);
         if self.checker.rules.strict && since.is_some() && !recovered {
             self.checker.report(format!("false recovered=false: member {client} of room {room}, same epoch: {same}"));
@@ -367,7 +367,7 @@ impl Simulation {
         }
         self.members[client].cursor = Some(Position { lineage: history.lineage, n: history.head });
         let known = BTreeSet::new();
-        let head = Segment { lineage: history.lineage, after, seen: tail, known, open: true };
+        let head = Segment { epoch: history.lineage, after, seen: tail, known, open: true };
         self.members[client].segment = Some(head);
         if self.members[client].rejoins {
             let wait = 1_000 + self.rng.below(20_000);
@@ -383,8 +383,8 @@ impl Simulation {
         for client in self.listeners(node, shard, room) {
             let member = &mut self.members[client];
             let (Some(segment), Some(cursor)) = (&mut member.segment, member.cursor) else { continue };
-            if segment.lineage != frame.lineage {
-                let was = segment.lineage;
+            if segment.epoch != frame.lineage {
+                let was = segment.epoch;
                 return self.checker.report(format!(
                     "epoch change without a gap notice: member {client} of room {room} in epoch {was:x} received \
                      {key:?} at {place:x?}"
@@ -408,21 +408,21 @@ impl Simulation {
     }
 
     /// Delivers a gap notice to the shard's members.
-    pub(super) fn handle_gap(&mut self, node: usize, shard: u8, room: usize, stamp: Position) {
+    pub(super) fn handle_gap(&mut self, node: usize, shard: u8, room: usize, position: Position) {
         for client in self.listeners(node, shard, room) {
             self.count("gaps");
             // During startup, nodes that discover each other one by one may open a slot twice, so gaps are allowed
             // then.
             if self.checker.rules.strict && self.full {
                 self.checker.report(format!(
-                    "gap for member {client} of room {room}, although a single fault must cause none: {stamp:x?}"
+                    "gap for member {client} of room {room}, although a single fault must cause none: {position:x?}"
                 ));
             }
             self.end_segment(client, false);
-            let Position { lineage, n } = stamp;
+            let Position { lineage: epoch, n } = position;
             let known = self.members[client].known.clone();
-            self.members[client].segment = Some(Segment { lineage, after: n, seen: Vec::new(), known, open: true });
-            self.members[client].cursor = Some(stamp);
+            self.members[client].segment = Some(Segment { epoch, after: n, seen: Vec::new(), known, open: true });
+            self.members[client].cursor = Some(position);
         }
     }
 

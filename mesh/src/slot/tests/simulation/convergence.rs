@@ -118,7 +118,7 @@ impl Simulation {
             }
         }
         let up: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_up()).collect();
-        let asked: Vec<(usize, usize, u64)> = (0..self.rooms.len())
+        let requests: Vec<(usize, usize, u64)> = (0..self.rooms.len())
             .flat_map(|room| up.iter().map(move |at| (room, *at)))
             .collect::<Vec<_>>()
             .into_iter()
@@ -128,7 +128,7 @@ impl Simulation {
             .collect();
         self.pass(3_000);
         let mut finals: BTreeMap<usize, (u64, Vec<(LogPosition, Key)>)> = BTreeMap::new();
-        for (room, at, token) in asked {
+        for (room, at, token) in requests {
             let Some(Ok(history)) = self.readings.remove(&(at, token)) else {
                 self.checker.report(format!("node {at} failed to read room {room}"));
                 continue;
@@ -148,16 +148,16 @@ impl Simulation {
             }
         }
         let alive: BTreeSet<(usize, u64)> = self.alive();
-        let mut lineages = Vec::new();
-        for (room, (lineage, frames)) in finals {
+        let mut epochs = Vec::new();
+        for (room, (epoch, frames)) in finals {
             for (place, key) in &frames {
                 let slot = self.rooms[room].slot();
                 self.checker.record_delivery(room, slot, *place, *key);
             }
-            self.checker.check_room(room, lineage, &frames, &alive);
-            lineages.push(lineage);
+            self.checker.check_room(room, epoch, &frames, &alive);
+            epochs.push(epoch);
         }
         self.checker.check_segments();
-        lineages
+        epochs
     }
 }

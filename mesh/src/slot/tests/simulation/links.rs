@@ -28,7 +28,7 @@ impl Simulation {
     /// Schedules an input from the node's own threads, after a random delay of up to `most`.
     pub(super) fn later(&mut self, at: usize, most: Ms, input: Input) {
         let (incarnation, wait) = (self.nodes[at].generation, 10 + self.rng.below(most) / 10 * 10);
-        self.schedule(wait, Event::Later { at, life: incarnation, input });
+        self.schedule(wait, Event::Later { at, generation: incarnation, input });
     }
 
     /// Schedules connections between the node and all others.
@@ -175,7 +175,7 @@ impl Simulation {
 
     /// Sends a request to a peer, outside the lanes.
     pub(super) fn send_request(&mut self, at: usize, read: u64, to: usize, request: Bytes) {
-        self.trace.note(self.now, at, "asks", &[to as u64, read], || format!("N{to}"));
+        self.trace.note(self.now, at, "requests", &[to as u64, read], || format!("N{to}"));
         self.trace.bytes(&request);
         let lost = self.rng.below(1_000) < self.plan.requests_lost || self.network.is_blocked(at, to);
         if !self.network.is_up(at, to) {
@@ -189,7 +189,7 @@ impl Simulation {
         if !lost {
             self.schedule(
                 wait,
-                Event::Later { at: to, life: incarnation, input: Input::Request { name, body: request } },
+                Event::Later { at: to, generation: incarnation, input: Input::Request { name, body: request } },
             );
         }
     }

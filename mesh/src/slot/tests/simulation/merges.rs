@@ -1,4 +1,5 @@
-//! Scenarios that end in a merge: disks that return late, deletions on either side, and a stall while a partition heals.
+//! Scenarios that end in a merge: disks that return late, deletions on either side, and a stall while a partition
+//! heals.
 
 use super::{ClientRequest, Input, Ms, Simulation, checker::Deletion, probe};
 use crate::{
@@ -45,9 +46,9 @@ impl Simulation {
 
     /// Checks that a node accepts a merged frame only once that is durable.
     pub(super) fn check_merge_reply(&mut self, at: usize, sent: &bytes::Bytes) {
-        if let Ok(LaneMessage::Control(Control::Published { slot, shard: MERGED, lineage, n, .. })) =
+        if let Ok(LaneMessage::Control(Control::Published { slot, shard: MERGED, lineage: epoch, n, .. })) =
             LaneMessage::decode(sent)
-            && self.nodes[at].store.is_queued(slot, (lineage, n))
+            && self.nodes[at].store.is_queued(slot, (epoch, n))
         {
             self.checker.report(format!("node {at} accepts the merged frame {n} before it is durable"));
         }
@@ -72,6 +73,6 @@ impl Simulation {
         self.tokens += 1;
         self.client_requests.insert(self.tokens, ClientRequest::Delete(self.checker.deletions.len()));
         self.checker.deletions.push(Deletion { room, sent: self.now, acked: None, destroyed: false });
-        self.input(at, Input::Delete { room, ask: RequestId { shard: 0, token: self.tokens } });
+        self.input(at, Input::Delete { room, request_id: RequestId { shard: 0, token: self.tokens } });
     }
 }

@@ -39,12 +39,12 @@ pub(super) enum Input {
     Read { read: u64, found: Option<Found> },
     Scanned { scan: u64, scanned: Option<Scanned> },
     Confirmed { slot: u16, id: u64, durable: bool },
-    Publish { room: usize, key: Key, ids: bool, ask: RequestId },
+    Publish { room: usize, key: Key, ids: bool, request_id: RequestId },
     PublishVolatile { room: usize, number: u64 },
-    Join { room: usize, want: Want, ask: RequestId },
-    Delete { room: usize, ask: RequestId },
+    Join { room: usize, want: Want, request_id: RequestId },
+    Delete { room: usize, request_id: RequestId },
     Leave { room: usize, shard: u8 },
-    History { room: usize, want: Want, ask: RequestId },
+    History { room: usize, want: Want, request_id: RequestId },
 }
 
 /// A simulated node. Its store survives restarts of its process.
@@ -228,7 +228,7 @@ impl Simulation {
         if !durable || node.store.has_confirmed(writes) {
             self.input(at, Input::Confirmed { slot, id, durable });
         } else {
-            self.schedule(50, Event::Confirm { at, life: incarnation, slot, id, writes });
+            self.schedule(50, Event::Confirm { at, generation: incarnation, slot, id, writes });
         }
     }
 
@@ -281,7 +281,7 @@ impl Simulation {
             Input::Read { read, found } => slots.handle_read(read, found, now_ms),
             Input::Scanned { scan, scanned } => slots.handle_scanned(scan, scanned, now, now_ms),
             Input::Confirmed { slot, id, durable } => slots.handle_confirmed(slot, id, durable),
-            Input::Publish { room, key, ids, ask: request_id } => {
+            Input::Publish { room, key, ids, request_id } => {
                 let publish = Publish {
                     room: rooms[room].clone(),
                     flags: 0,
@@ -293,14 +293,14 @@ impl Simulation {
                 slots.handle_publish(publish, request_id, now, now_ms);
             }
             Input::PublishVolatile { room, number } => {
-                slots.handle_publish(volatile::publish(&rooms[room], number), volatile::ASK, now, now_ms);
+                slots.handle_publish(volatile::publish(&rooms[room], number), volatile::REQUEST_ID, now, now_ms);
             }
-            Input::Join { room, want, ask: request_id } => {
+            Input::Join { room, want, request_id } => {
                 slots.handle_join(&rooms[room].clone(), want, request_id, now, now_ms);
             }
-            Input::Delete { room, ask } => slots.handle_delete(rooms[room].clone(), ask, now, now_ms),
+            Input::Delete { room, request_id } => slots.handle_delete(rooms[room].clone(), request_id, now, now_ms),
             Input::Leave { room, shard } => slots.handle_leave(&rooms[room].clone(), shard, now),
-            Input::History { room, want, ask: request_id } => {
+            Input::History { room, want, request_id } => {
                 slots.handle_history(&rooms[room].clone(), want, request_id, now_ms);
             }
         }
@@ -318,7 +318,7 @@ impl Simulation {
                     Effect::Mark { slot, marker } => node.store.write(Write::Marker(slot, marker), self.now),
                     Effect::Confirm { slot, id } => {
                         let (incarnation, writes) = (node.generation, node.store.accepted());
-                        self.schedule(TICK, Event::Confirm { at, life: incarnation, slot, id, writes });
+                        self.schedule(TICK, Event::Confirm { at, generation: incarnation, slot, id, writes });
                     }
                 }
             }
@@ -328,7 +328,7 @@ impl Simulation {
                 slots.handle_send_failed(to, lane, now);
             }
             let is_full = |to: NodeId, lane| full.get(&(usize::from(to.0), lane)).is_some_and(|left| *left > 0);
-            slots.look_at_lanes(|to, lane| if is_full(to, lane) { crate::LANE_SOFT_BYTES } else { 0 }, now, now_ms);
+            slots.update_lanes(|to, lane| if is_full(to, lane) { crate::LANE_SOFT_BYTES } else { 0 }, now, now_ms);
             if !slots.has_output() {
                 break;
             }
@@ -346,12 +346,12 @@ impl Simulation {
                 });
                 self.delivered(at, shard, &frame);
             }
-            Output::Gap { shard, room, stamp } => {
-                self.trace.note(now, at, "gap", &[u64::from(shard), stamp.lineage, stamp.n], || {
-                    format!("{} continues after {} of {:x}", room.room(), stamp.n, stamp.lineage)
+            Output::Gap { shard, room, stamp: position } => {
+                self.trace.note(now, at, "gap", &[u64::from(shard), position.lineage, position.n], || {
+                    format!("{} continues after {} of {:x}", room.room(), position.n, position.lineage)
                 });
                 if let Some(room) = self.room(&room) {
-                    self.handle_gap(at, shard, room, stamp);
+                    self.handle_gap(at, shard, room, position);
                 }
             }
             Output::Presence { .. } => {}
@@ -407,7 +407,7 @@ impl Simulation {
 
     fn trace_reply(&mut self, at: usize, request_id: RequestId, answer: &Answer) {
         let (kind, place) = match answer {
-            Answer::Published(Ok(stamp)) => ("acks", *stamp),
+            Answer::Published(Ok(position)) => ("acks", *position),
             Answer::Joined(Ok(history)) => {
                 ("joins", crate::slot::Position { lineage: history.lineage, n: history.head })
             }
@@ -419,12 +419,12 @@ impl Simulation {
             }
             Answer::Presence(_) => return,
         };
-        let asked = self.client_requests.get(&request_id.token).copied();
+        let requested = self.client_requests.get(&request_id.token).copied();
         self.trace.note(self.now, at, kind, &[request_id.token, place.lineage, place.n], || match answer {
-            Answer::Published(Err(why)) => format!("{asked:?}: {why:?}"),
-            Answer::Joined(Err(why)) | Answer::History(Err(why)) => format!("{asked:?}: {why:?}"),
+            Answer::Published(Err(why)) => format!("{requested:?}: {why:?}"),
+            Answer::Joined(Err(why)) | Answer::History(Err(why)) => format!("{requested:?}: {why:?}"),
             Answer::Published(Ok(_)) | Answer::Joined(Ok(_)) | Answer::History(Ok(_)) | Answer::Presence(_) => {
-                format!("{asked:?}: n {} of {:x}", place.n, place.lineage)
+                format!("{requested:?}: n {} of {:x}", place.n, place.lineage)
             }
         });
     }
@@ -476,7 +476,7 @@ impl Simulation {
         self.tokens += 1;
         let request_id = RequestId { shard: 0, token: self.tokens };
         self.client_requests.insert(self.tokens, ClientRequest::Reading);
-        self.input(at, Input::History { room, want, ask: request_id });
+        self.input(at, Input::History { room, want, request_id });
         request_id.token
     }
 }

@@ -3,8 +3,13 @@
 
 use super::checker::LogPosition;
 use crate::{
-    slot::{Slot, Slots, election::Role, log::SlotLog, pubsub::Subscription},
-    wire::triple::{Incarnation, ReplicaSet, Term},
+    slot::{
+        Slot, Slots,
+        log::SlotLog,
+        subscriber::Subscription,
+        terms::{OwnerState, Role},
+    },
+    wire::term::{Incarnation, ReplicaSet, Term},
 };
 
 /// Whether this node holds the frame at that position in an uncommitted tail.
@@ -58,11 +63,7 @@ pub(super) fn copying(slots: &Slots) -> Option<BackfillProbe> {
 
 /// Whether this node is merging a slot that it owns into another epoch.
 pub(super) fn is_merging(slots: &Slots) -> bool {
-    slots
-        .terms
-        .iter()
-        .map(|(_, state)| state)
-        .any(|state| state.as_owner().is_some_and(|owner_state| owner_state.merge.is_some()))
+    slots.terms.iter().map(|(_, state)| state).any(|state| state.as_owner().is_some_and(OwnerState::is_merging))
 }
 
 /// The number of slots whose stored frames this node is still reconciling with their owner.
@@ -83,11 +84,11 @@ pub(super) fn incomplete(slots: &Slots) -> usize {
 /// Whether this node assigned offset `n` in its current term, and that term has a replica.
 pub(super) fn needs_replica(slots: &Slots, slot: u16, n: u64) -> bool {
     let term = slots.terms.get(slot).filter(|state| state.as_owner().is_some()).map(|state| state.term);
-    let stamped = match slots.slots.get(slot) {
+    let log_term = match slots.slots.get(slot) {
         Some(Slot::Owner(slot_log)) => slot_log.starts.term_at(n),
         Some(Slot::Subscriber(_)) | None => None,
     };
-    term.is_some_and(|term| term.triple.replica.is_some() && stamped == Some(term.id))
+    term.is_some_and(|term| term.triple.replica.is_some() && log_term == Some(term.id))
 }
 
 /// The payload of the newest uncommitted frame that this node holds of the slot.

@@ -87,14 +87,14 @@ const RUNS: &[Run] = &[
         script: |sim| sim.during_backfill(|copying| !copying.contacted, Simulation::pause_briefly),
     },
     Run {
-        name: "unmet-hears-late",
+        name: "late-term-start",
         plan: |_| Plan { delay: SLOW, rules: Guarantees { max_wait: None, ..STRICT }, ..moving() },
         script: |sim| sim.during_backfill(|copying| !copying.contacted, Simulation::delay_owner_contact),
     },
     Run { name: "kill-owner-slow", plan: |_| slow(), script: |sim| sim.kill(OWNER) },
     Run { name: "link-to-replica-slow", plan: |_| slow(), script: |sim| sim.cut_link(REPLICA, OWNER) },
     Run { name: "full-lanes", plan: |_| full_lanes(), script: Simulation::inject_random_faults },
-    Run { name: "drain-unheard", plan: |_| blocked_lane(), script: Simulation::drain_witness_unnoticed },
+    Run { name: "drain-unnoticed", plan: |_| blocked_lane(), script: Simulation::drain_witness_unnoticed },
     Run { name: "halves", plan: |_| halves(), script: Simulation::partition_in_halves },
     Run {
         name: "two-disks-return",
@@ -308,7 +308,7 @@ impl Simulation {
             .filter(|at| self.nodes[*at].is_up())
             .map(|at| crate::NodeId(u16::try_from(at).unwrap()))
             .collect();
-        usize::from(detector::table(&up, self.zones()).triple(self.rooms[0].slot())[role].unwrap().0)
+        usize::from(detector::table(&up, self.zones()).replica_set(self.rooms[0].slot())[role].unwrap().0)
     }
 
     /// Runs the workload for a random time of up to two seconds.
@@ -476,10 +476,10 @@ impl Simulation {
     }
 
     /// Each room's epoch as its members know it; 0 for a room without members.
-    fn lineages(&self) -> Vec<u64> {
+    fn epochs(&self) -> Vec<u64> {
         let of = |room| self.members.iter().find(|member| member.room == room && member.segment.is_some());
         (0..self.rooms.len())
-            .map(|room| of(room).and_then(|member| member.segment.as_ref()).map_or(0, |stretch| stretch.lineage))
+            .map(|room| of(room).and_then(|member| member.segment.as_ref()).map_or(0, |stretch| stretch.epoch))
             .collect()
     }
 }
@@ -517,7 +517,7 @@ fn run_scenario(sim: &mut Simulation, run: &Run) -> Option<()> {
     sim.pass(6_000).then_some(())?;
     sim.converge(convergence::CONVERGES_WITHIN)?;
     sim.full = sim.plan.nodes > 2;
-    let lineages = sim.lineages();
+    let epochs = sim.epochs();
     sim.pass(500).then_some(())?;
     let from = sim.now;
     (run.script)(sim);
@@ -539,14 +539,14 @@ fn run_scenario(sim: &mut Simulation, run: &Run) -> Option<()> {
             .filter(|(_, at)| *at >= from)
             .min_by_key(|(_, at)| *at)
     };
-    let known = |(room, lineage): (usize, u64)| {
-        if lineage == 0 { acked_in(room).map_or(0, |(stamp, _)| stamp.lineage) } else { lineage }
+    let known = |(room, epoch): (usize, u64)| {
+        if epoch == 0 { acked_in(room).map_or(0, |(position, _)| position.lineage) } else { epoch }
     };
-    let lineages: Vec<u64> = lineages.into_iter().enumerate().map(known).collect();
-    let ended = lineages.iter().zip(&finals).position(|(before, after)| *before != 0 && before != after);
+    let epochs: Vec<u64> = epochs.into_iter().enumerate().map(known).collect();
+    let ended = epochs.iter().zip(&finals).position(|(before, after)| *before != 0 && before != after);
     let clean = sim.nodes.len() == 1 && sim.checker.crashes.is_empty();
     if let (Some(room), true) = (ended, strict || clean) {
-        sim.checker.report(format!("epoch: room {room} had {:x} and has {:x}", lineages[room], finals[room]));
+        sim.checker.report(format!("epoch: room {room} had {:x} and has {:x}", epochs[room], finals[room]));
     }
     let longest = sim.checker.longest_wait(from);
     if pause.is_some_and(|most| longest > most) {
@@ -676,7 +676,10 @@ fn frequent_link_faults_and_pauses_violate_no_guarantee() {
 fn volatile_messages_arrive_at_most_once_and_always_without_faults() {
     for name in ["chatter", "chatter-owner"] {
         let sums = check(name, SEEDS);
-        assert!(sums["said"] > 1_000 && sums["heard"] > sums["said"], "{name}: {sums:?}");
+        assert!(
+            sums["volatile published"] > 1_000 && sums["volatile delivered"] > sums["volatile published"],
+            "{name}: {sums:?}"
+        );
     }
 }
 
@@ -745,13 +748,13 @@ fn a_full_stop_keeps_every_epoch() {
 
 #[test]
 fn a_replica_that_proposed_the_witness_ignores_its_owner() {
-    let sums = check("unmet-hears-late", SEEDS);
+    let sums = check("late-term-start", SEEDS);
     assert!(sums["moments"] > 5 && sums["takeovers"] > 5, "{sums:?}");
 }
 
 #[test]
 fn lost_and_late_messages_violate_no_guarantee() {
-    for (name, counted) in [("full-lanes", "full lanes"), ("drain-unheard", "full lanes"), ("halves", "moments")] {
+    for (name, counted) in [("full-lanes", "full lanes"), ("drain-unnoticed", "full lanes"), ("halves", "moments")] {
         let sums = check(name, 1..4);
         assert!(sums.get(counted).is_some_and(|times| *times > 1), "{name}: {sums:?}");
     }

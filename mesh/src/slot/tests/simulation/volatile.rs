@@ -23,7 +23,7 @@ pub(super) struct VolatileTraffic {
 }
 
 /// The request id of every volatile publish. The immediate reply is ignored.
-pub(super) const ASK: RequestId = RequestId { shard: 0, token: 0 };
+pub(super) const REQUEST_ID: RequestId = RequestId { shard: 0, token: 0 };
 
 /// A volatile publish. Its payload does not decode as a `Key`, so the checker ignores it.
 pub(super) fn publish(room: &RoomKey, number: u64) -> Publish {
@@ -52,7 +52,7 @@ impl Simulation {
     fn publish_volatile(&mut self, at: usize, room: usize) -> u64 {
         self.volatile.published += 1;
         let number = self.volatile.published;
-        self.count("said");
+        self.count("volatile published");
         self.input(at, Input::PublishVolatile { room, number });
         number
     }
@@ -60,7 +60,7 @@ impl Simulation {
     /// Records the delivery of a volatile message to a shard, and checks that it is no duplicate.
     pub(super) fn record_volatile(&mut self, at: usize, shard: u8, frame: &Frame) {
         let Some(number) = decode(&frame.payload) else { return };
-        self.count("heard");
+        self.count("volatile delivered");
         if !self.volatile.deliveries.insert((number, at, self.nodes[at].generation, shard)) {
             self.checker.report(format!("duplicate: volatile message {number} again for shard {shard} of node {at}"));
         }
@@ -99,14 +99,14 @@ impl Simulation {
             let members: Vec<(usize, u8)> = shards.filter(|(at, shard)| self.has_member(*at, *shard, room)).collect();
             for from in &nodes {
                 let number = self.publish_volatile(*from, room);
-                let heard = |(at, shard): &(usize, u8)| (room, (number, *at, self.nodes[*at].generation, *shard));
-                expected.extend(members.iter().map(heard));
+                let delivery = |(at, shard): &(usize, u8)| (room, (number, *at, self.nodes[*at].generation, *shard));
+                expected.extend(members.iter().map(delivery));
             }
         }
         self.pass(WITHIN).then_some(())?;
         // Members that left meanwhile are not expected to receive the message.
         let stays = |(room, (_, at, _, shard)): &(usize, Delivery)| self.has_member(*at, *shard, *room);
-        let undelivered = expected.into_iter().filter(stays).map(|(_, heard)| heard);
-        Some(undelivered.filter(|heard| !self.volatile.deliveries.contains(heard)).collect())
+        let undelivered = expected.into_iter().filter(stays).map(|(_, delivery)| delivery);
+        Some(undelivered.filter(|delivery| !self.volatile.deliveries.contains(delivery)).collect())
     }
 }

@@ -103,8 +103,8 @@ impl Plan {
             }
         }
         let (last, mut prev) = (stored.last()?.n, stored.get(kept)?.prev);
-        // One more message is copied than clients can read. The first readable one then links to no earlier position, so
-        // a read from any of them reports a gap.
+        // One more message is copied than clients can read. The first readable one then links to no earlier position,
+        // so a read from any of them reports a gap.
         let beyond_size = wanted.len().saturating_sub(size + 1);
         if kept < beyond_size {
             wanted.drain(usize::from(deletion.is_some())..beyond_size);

@@ -11,18 +11,17 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
+use super::{
+    context::{Context, ScanPurpose},
+    log::{Scanned, Skipped, SlotLog, mergeable, to_merged_frame},
+};
 use crate::{
     NodeId,
     room::RoomKey,
-    slot::{
-        Scanned,
-        context::{Context, ScanPurpose},
-        log::{Skipped, SlotLog, mergeable, to_merged_frame},
-    },
     wire::{
         message::{FLAG_HISTORY_ONLY, Frame, Origin},
         rewrite::deletion_covers,
-        triple::{Known, Term},
+        term::{Known, Term},
     },
 };
 
@@ -83,8 +82,8 @@ impl Merge {
     }
 
     fn target_has(&self, frame: &Frame) -> bool {
-        let (epoch, n) = frame.revised_at();
-        let known = self.known.iter().any(|(lineage, last)| epoch == *lineage && n <= *last);
+        let (revised_in, n) = frame.revised_at();
+        let known = self.known.iter().any(|(epoch, last)| revised_in == *epoch && n <= *last);
         let known = known && !self.skipped.contains(n);
         known || frame.superseding_keys().iter().any(|key| self.origins.contains(key))
     }
@@ -96,7 +95,7 @@ impl Merge {
     }
 
     /// The term that the frames are sent to.
-    pub(super) fn target(&self) -> Term {
+    pub(crate) fn target(&self) -> Term {
         self.into
     }
 
@@ -143,7 +142,7 @@ impl Merge {
     }
 
     /// Records that `from` has accepted a frame. Returns `false` if that node is not the target.
-    pub(super) fn acknowledge(&mut self, from: NodeId, oseq: u64) -> bool {
+    pub(crate) fn acknowledge(&mut self, from: NodeId, oseq: u64) -> bool {
         let is_target = self.into.triple.owner.node == from;
         if is_target {
             self.sent.remove(&oseq);
@@ -165,7 +164,7 @@ impl Merge {
     }
 
     /// Queues those frames of a stored page that the target lacks. `slot_log` is given if this node owns the slot.
-    pub(super) fn add_page(&mut self, scanned: Option<Scanned>, slot_log: Option<&SlotLog>, now_ms: u64, cx: &Context) {
+    pub(crate) fn add_page(&mut self, scanned: Option<Scanned>, slot_log: Option<&SlotLog>, now_ms: u64, cx: &Context) {
         let (me, limits) = (cx.me(), &cx.config.limits);
 
         let (exposed_upto, settled, inherited) = match slot_log {

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::plan::{Entry, Plan};
 use crate::{
     room::RoomKey,
-    slot::{Found, Output},
+    slot::{api::Output, log::Found},
     wire::message::Frame,
 };
 

@@ -4,14 +4,10 @@
 
 use std::time::Instant;
 
-use super::{Terms, Transition};
+use super::{OwnerState, Role, TermState, Terms, Transition};
 use crate::{
-    slot::{
-        context::Context,
-        election::term_state::{OwnerState, Role, TermState},
-        pubsub::OpenSlots,
-    },
-    wire::triple::{Incarnation, ReplicaSet, Term, TermId, TermMessage},
+    slot::{context::Context, open_slots::OpenSlots},
+    wire::term::{Incarnation, ReplicaSet, Term, TermId, TermMessage},
 };
 
 /// How many of the epochs that this node has left are remembered per slot. Few are needed, because a new epoch takes a
@@ -89,7 +85,7 @@ impl Terms {
         let Some(term_state) = self.get_mut(number) else { return false };
         let (term, voted) = (term_state.term, term_state.voted);
         if let (true, Some(owner_state)) = (next.parent == term.id, term_state.as_owner_mut()) {
-            owner_state.deserted |= term.triple.replica == Some(from) && next.triple.owner != from;
+            owner_state.progress_mut().record_proposal(term.triple, from, next.triple.owner);
         }
         if next.parent != term.id {
             // The proposal is based on an earlier term, or is for the term that this node is already in.
@@ -139,7 +135,7 @@ impl Terms {
                 let gave_way = mine.triple.owner == from;
                 let orphaned = gone && mine.triple.replica == Some(from);
                 match term_state.role {
-                    Role::Owner(OwnerState { merge: Some(ref merge), .. }) if merge.has_new_target_owner(&term) => {
+                    Role::Owner(ref owner_state) if owner_state.has_new_merge_target(&term) => {
                         // The merge starts again, from its first frame, with the new owner of that epoch.
                         self.rivals.insert(number, term);
                         return Transition::AbortMerge;
@@ -167,7 +163,7 @@ impl Terms {
                     // A replica's frames must not be lost. If their owner is gone, the replica takes over and merges
                     // them itself.
                     Role::Replica(ref copy) => gave_way || (gone && copy.contacted && copy.slot_log.is_none()),
-                    Role::Observer(Some(_)) if orphaned => return Transition::NewLineage,
+                    Role::Observer(Some(_)) if orphaned => return Transition::NewEpoch,
                     Role::Observer(Some(_)) => gave_way,
                     Role::Observer(None) if gave_way || gone => true,
                     // Local members may have received frames that the other epoch lacks. They switch only after the
@@ -195,8 +191,7 @@ impl Terms {
         let Some(owner_state) = term_state.as_owner_mut() else { return };
         let is_elsewhere = !is_ours && theirs.triple.has(from) && theirs.triple.owner != from;
         if is_ours || is_elsewhere {
-            owner_state.in_other_epoch.retain(|(incarnation, _)| incarnation.node != from.node);
-            owner_state.in_other_epoch.extend(is_elsewhere.then_some((from, now)));
+            owner_state.record_epoch_report(from, is_elsewhere, now);
         }
     }
 
@@ -226,7 +221,7 @@ impl Terms {
     /// Leaves the current term for the first term of a new epoch, numbered above `saved` and every other known term.
     /// Returns the new term, the replica set from which it needs a quorum before it accepts publishes (if any), and
     /// this node's previous role.
-    pub(crate) fn leave_for_new_lineage(
+    pub(crate) fn leave_for_new_epoch(
         &mut self,
         number: u16,
         saved: Option<u32>,
@@ -240,16 +235,15 @@ impl Terms {
         let rival = self.rivals.get(&number).map(|term| term.id.number);
 
         let above = before.as_ref().map(|term_state| term_state.term.id.number).max(rival).max(saved).unwrap_or(0);
-        let id = TermId { number: above + 1, lineage: self.new_lineage_id() };
+        let id = TermId { number: above + 1, lineage: self.new_epoch_id() };
         // If a competing epoch exists, one of the two must merge into the other. Recruit no replica until then.
-        let alone = ReplicaSet { owner: cx.me(), replica: None, witness: None };
-        let apart = before.as_ref().and_then(|term_state| term_state.as_owner()?.in_other_epoch.first());
-        let is_one_of_two = rival.is_some() || apart.is_some();
+        let alone = ReplicaSet::alone(cx.me());
+        let owner_state = before.as_ref().and_then(TermState::as_owner);
+        let is_one_of_two = rival.is_some() || owner_state.is_some_and(OwnerState::knows_other_epoch);
         let term = Term::first(id, if is_one_of_two { alone } else { wanted });
-        let still = before.as_ref().and_then(|term_state| term_state.as_owner()?.missing_quorum);
-        let unasked = still.unwrap_or_else(|| before.as_ref().map_or(term.triple, |term_state| term_state.term.triple));
-        let unasked = Some(unasked).filter(|_| cx.config.limits.needs_quorum);
-        (term, unasked, before.map(|term_state| term_state.role))
+        let last_set = before.as_ref().map_or(term.triple, |term_state| term_state.term.triple);
+        let voters = owner_state.and_then(OwnerState::missing_quorum).unwrap_or(last_set);
+        (term, cx.config.limits.needs_quorum.then_some(voters), before.map(|term_state| term_state.role))
     }
 
     /// Called when the next owner has accepted this node as its replica. If this node handed the slot over, records how

@@ -1,5 +1,6 @@
 //! Golden tests for the encoding of term messages and replicated frames.
 
+use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::*;
@@ -7,7 +8,10 @@ use crate::{
     room::RoomKey,
     wire::{
         address::{Address, Purpose},
-        message::{Control, LaneMessage, Origin},
+        message::{
+            Control, DecodeError, Frame, LaneMessage, Origin, REPLICATE_HEADER, decode_replicate, encode_replicate,
+            plain,
+        },
     },
 };
 
@@ -59,10 +63,10 @@ fn the_encoding_of_term_messages_is_stable() {
         (TermMessage::Yield { term: term(2) }, [&[5][..], &two].concat()),
         (TermMessage::Welcome { term: term(2), known }, [&[6][..], &two, &[9, 251, 44, 1], &[0; 14]].concat()),
     ];
-    for (say, bytes) in golden {
-        let control = Control::Slot { slot: 300, say };
+    for (message, bytes) in golden {
+        let control = Control::Slot { slot: 300, say: message };
         let encoded = control.encode();
-        assert_eq!(encoded, [&[0x21, 11, 251, 44, 1][..], &bytes].concat(), "{say:?}");
+        assert_eq!(encoded, [&[0x21, 11, 251, 44, 1][..], &bytes].concat(), "{message:?}");
         assert_eq!(LaneMessage::decode(&encoded), Ok(LaneMessage::Control(control)));
         assert_eq!(Address::peek(&encoded), Ok(Address::Slot(300)));
     }

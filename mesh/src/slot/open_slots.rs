@@ -5,18 +5,13 @@
 use std::time::Instant;
 
 use super::{
-    digest::send_digest,
+    context::{Context, Due, Sweep, lane_of},
+    log::{Position, RoomLog, RoomState, Shards, SlotLog, SlotMap},
     subscriber::{Subscriber, Subscription},
 };
 use crate::{
     NodeId,
     room::RoomKey,
-    slot::{
-        Position,
-        context::{Context, Due, Sweep, lane_of},
-        election::Terms,
-        log::{RoomLog, RoomState, Shards, SlotLog, SlotMap},
-    },
     wire::message::{Control, Refusal},
 };
 
@@ -168,8 +163,8 @@ impl OpenSlots {
         if !owned.nodes.contains(&node) {
             owned.nodes.push(node);
         }
-        let RoomState { lineage, head, last, .. } = slot_log.room_state(room);
-        cx.send(node, number, Control::InterestAck { room: room.as_bytes(), lineage, head, last }.encode());
+        let RoomState { epoch, head, last, .. } = slot_log.room_state(room);
+        cx.send(node, number, Control::InterestAck { room: room.as_bytes(), lineage: epoch, head, last }.encode());
         cx.outputs.schedule(Due::Leases, number);
         true
     }
@@ -187,13 +182,13 @@ impl OpenSlots {
         &mut self,
         node: NodeId,
         meant: impl Fn(u16) -> bool,
-        terms: &Terms,
+        epoch_of: impl Fn(u16) -> u64,
         now: Instant,
         cx: &mut Context,
     ) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| meant(**number)) {
             if let Slot::Subscriber(subscriber) = slot {
-                subscriber.resync_with_owner(node, terms.lineage_of(*number), now, cx);
+                subscriber.resync_with_owner(node, epoch_of(*number), now, cx);
             }
         }
     }
@@ -226,16 +221,12 @@ impl OpenSlots {
         }
     }
 
-    /// In one share of the slots: evicts expired frames, deduplication records and leases, and sends each remote owner
-    /// a digest of this node's subscriptions.
-    pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &mut Context) {
-        for (number, slot) in self.0.iter_mut().filter(|(number, _)| sweep.includes(**number)) {
+    /// In one share of the slots: evicts expired frames, deduplication records and leases.
+    pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &Context) {
+        for (_, slot) in self.0.iter_mut().filter(|(number, _)| sweep.includes(**number)) {
             match slot {
                 Slot::Owner(slot_log) => slot_log.sweep(&cx.config.limits, now, now_ms),
-                Slot::Subscriber(subscriber) => {
-                    subscriber.leases_mut().expire(now);
-                    send_digest(*number, subscriber, cx);
-                }
+                Slot::Subscriber(subscriber) => subscriber.leases_mut().expire(now),
             }
         }
     }

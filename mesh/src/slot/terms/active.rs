@@ -4,9 +4,10 @@
 //! - A slot is active from any change of its term state until a tick finds it at rest (`rest`).
 //! - After a change in the cluster, every slot stays active for [`ACK_TICKS`] ticks, so that each replica acknowledges.
 
-use super::failover::ACK_TICKS;
 use crate::SLOTS;
 
+/// A replica acks in one of this many ticks, if that tick checks its slot. A former owner replies with the newer term.
+pub(crate) const ACK_TICKS: u16 = 50;
 const WORD_BITS: u16 = 64;
 
 /// The active slots.
@@ -29,7 +30,7 @@ impl ActiveSlots {
         }
     }
 
-    pub(super) fn deactivate(&mut self, number: u16) {
+    pub(crate) fn deactivate(&mut self, number: u16) {
         if let Some(word) = self.words.get_mut(usize::from(number / WORD_BITS)) {
             *word &= !(1 << (number % WORD_BITS));
         }
@@ -41,7 +42,7 @@ impl ActiveSlots {
     }
 
     /// Counts a tick, and returns whether it may deactivate slots.
-    pub(super) fn end_tick(&mut self) -> bool {
+    pub(crate) fn end_tick(&mut self) -> bool {
         self.held_ticks = self.held_ticks.saturating_sub(1);
         self.held_ticks == 0
     }

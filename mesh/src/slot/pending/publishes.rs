@@ -15,8 +15,8 @@ use bytes::Bytes;
 
 use crate::{
     slot::{
-        Answer, RequestId,
-        log::{RECENT_MAX, UNREACHABLE},
+        api::Answer,
+        log::{RECENT_MAX, RequestId, UNREACHABLE},
     },
     wire::message::{FLAG_MAYBE_DUPLICATE, Frame, Refusal},
 };
@@ -41,7 +41,7 @@ pub(crate) struct PublishQueue {
 #[derive(Debug)]
 struct PendingPublish {
     frame: Frame,
-    ask: RequestId,
+    request_id: RequestId,
     deadline: Instant,
     /// When the publish was last sent; `None` if it has not been sent yet.
     sent_at: Option<Instant>,
@@ -54,19 +54,19 @@ impl PendingPublish {
     /// accepted gets `Timeout` instead.
     fn refused(self, why: Refusal) -> (RequestId, Answer) {
         let why = if self.frame.is_maybe_duplicate() { Refusal::Timeout } else { why };
-        (self.ask, Answer::Published(Err(why)))
+        (self.request_id, Answer::Published(Err(why)))
     }
 
     fn bytes(&self) -> usize {
         self.frame.payload.len() + OVERHEAD
     }
 
-    /// Encodes the publish for the owner of the epoch `lineage`, and marks it as sent. The owner accepts it only after
-    /// the publish with the sequence number `before`.
-    fn send(&mut self, before: u64, lineage: u64, now: Instant) -> Bytes {
+    /// Encodes the publish for the owner of `epoch`, and marks it as sent. The owner accepts it only after the publish
+    /// with the sequence number `before`.
+    fn send(&mut self, before: u64, epoch: u64, now: Instant) -> Bytes {
         (self.sent_at, self.is_due) = (Some(now), false);
         if self.frame.lineage == 0 {
-            self.frame.lineage = lineage;
+            self.frame.lineage = epoch;
         }
         self.frame.prev = before;
         let bytes = self.frame.encode();
@@ -84,7 +84,7 @@ impl PublishQueue {
         request_id: RequestId,
         deadline: Instant,
     ) -> Result<(), (RequestId, Answer)> {
-        let pending = PendingPublish { frame, ask: request_id, deadline, sent_at: None, is_due: true };
+        let pending = PendingPublish { frame, request_id, deadline, sent_at: None, is_due: true };
         let bytes = self.bytes + pending.bytes();
         if self.publishes.len() >= PENDING_MAX || (bytes > PENDING_BYTES_MAX && !self.is_empty()) {
             return Err(pending.refused(Refusal::BUSY));
@@ -104,29 +104,23 @@ impl PublishQueue {
     }
 
     /// Encodes the newest publish for sending, unless an earlier one must be sent first.
-    pub(super) fn newest_to_send(&mut self, lineage: u64, now: Instant) -> Option<Bytes> {
+    pub(crate) fn newest_to_send(&mut self, epoch: u64, now: Instant) -> Option<Bytes> {
         let before = self.publishes.iter().nth_back(1);
         if before.is_some_and(|before| before.is_due) {
             return None;
         }
         let before = before.map_or(0, |before| before.frame.origin.oseq);
-        self.publishes.back_mut().map(|pending| pending.send(before, lineage, now))
+        self.publishes.back_mut().map(|pending| pending.send(before, epoch, now))
     }
 
     /// Encodes publishes for sending, in order, until `space` bytes are used: all of them, or only the unsent and
     /// overdue ones. Also returns whether more are due.
-    pub(super) fn due_to_send(
-        &mut self,
-        all: bool,
-        mut space: usize,
-        lineage: u64,
-        now: Instant,
-    ) -> (Vec<Bytes>, bool) {
+    pub(crate) fn due_to_send(&mut self, all: bool, mut space: usize, epoch: u64, now: Instant) -> (Vec<Bytes>, bool) {
         let (mut before, mut due, mut more) = (0, Vec::new(), false);
         for pending in &mut self.publishes {
             pending.is_due |= all || is_overdue(pending.sent_at, now);
             if pending.is_due && space > 0 {
-                let bytes = pending.send(before, lineage, now);
+                let bytes = pending.send(before, epoch, now);
                 space = space.saturating_sub(bytes.len());
                 due.push(bytes);
             }
@@ -141,7 +135,7 @@ impl PublishQueue {
         let at = self.publishes.binary_search_by_key(&oseq, |pending| pending.frame.origin.oseq).ok()?;
         let pending = self.publishes.remove(at)?;
         self.bytes -= pending.bytes();
-        Some(pending.ask)
+        Some(pending.request_id)
     }
 
     /// Removes the oldest publishes whose deadlines have passed, and returns their replies. A publish never expires
@@ -154,12 +148,12 @@ impl PublishQueue {
 
     /// All queued publishes in order, for publishing them again.
     pub(crate) fn into_publishes(self) -> impl Iterator<Item = (Frame, RequestId)> {
-        self.publishes.into_iter().map(|pending| (pending.frame, pending.ask))
+        self.publishes.into_iter().map(|pending| (pending.frame, pending.request_id))
     }
 }
 
 /// Whether a request that was last sent at this time, or never, must be sent now.
-pub(super) fn is_overdue(sent_at: Option<Instant>, now: Instant) -> bool {
+pub(crate) fn is_overdue(sent_at: Option<Instant>, now: Instant) -> bool {
     sent_at.is_none_or(|at| at + RESEND_AFTER <= now)
 }
 

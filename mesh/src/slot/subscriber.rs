@@ -8,29 +8,28 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use super::{
-    unacked::{PublishQueue, is_overdue},
-    volatile::Leases,
+    api::Answer,
+    context::{Context, RETRY},
+    log::{Position, RequestId, UNREACHABLE},
+    pending::{PendingJoin, PublishQueue, is_overdue},
 };
 use crate::{
     NodeId,
     room::RoomKey,
-    slot::{
-        Answer, Position, RequestId,
-        context::{Context, RETRY},
-        log::UNREACHABLE,
-        read::PendingJoin,
-    },
     wire::{
         message::{Control, Frame, Refusal},
-        triple::Incarnation,
+        term::Incarnation,
     },
 };
 
 mod handover;
+mod leases;
 mod room;
 mod stream;
 
 pub(crate) use handover::Leftovers;
+use leases::Leases;
+pub(crate) use leases::{Route, UNSOLICITED};
 pub(crate) use room::{Stream, Subscription};
 pub(crate) use stream::Subscribed;
 
@@ -64,11 +63,11 @@ impl Subscriber {
 
     /// The rooms whose subscription request must be resent: every pending one if `all`, else only the overdue ones.
     fn due_to_subscribe(&self, all: bool, now: Instant) -> Vec<RoomKey> {
-        let asking = self.rooms.iter().filter(|(_, room)| match room.stream {
+        let subscribing = self.rooms.iter().filter(|(_, room)| match room.stream {
             Stream::Subscribing { requested_at, .. } => all || is_overdue(requested_at, now),
             Stream::Live | Stream::CatchingUp { .. } => false,
         });
-        asking.map(|(key, _)| key.clone()).collect()
+        subscribing.map(|(key, _)| key.clone()).collect()
     }
 
     /// Whether a publish or a subscription is waiting for the owner.
@@ -78,8 +77,8 @@ impl Subscriber {
 
     /// Whether local members receive the slot's frames from `owner`.
     pub(crate) fn receives_from(&self, owner: Incarnation) -> bool {
-        let shown = |room: &Subscription| room.lineage.is_some() && !room.shards.is_empty();
-        self.owner == Some(owner.node) && self.rooms.values().any(shown)
+        let is_delivered = |room: &Subscription| room.epoch.is_some() && !room.shards.is_empty();
+        self.owner == Some(owner.node) && self.rooms.values().any(is_delivered)
     }
 
     /// The slot's owner, as far as this node knows.
@@ -96,7 +95,7 @@ impl Subscriber {
         &self.rooms
     }
 
-    pub(super) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Subscription> {
+    pub(crate) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Subscription> {
         self.rooms.get_mut(room)
     }
 
@@ -110,12 +109,12 @@ impl Subscriber {
     }
 
     /// Queues a publish until the owner replies, and sends it unless it has to wait for older ones or for the lane.
-    pub(super) fn forward(
+    pub(crate) fn forward(
         &mut self,
         frame: Frame,
         request_id: RequestId,
         deadline: Instant,
-        lineage: u64,
+        epoch: u64,
         now: Instant,
         cx: &mut Context,
     ) {
@@ -126,7 +125,7 @@ impl Subscriber {
         let has_space = |owner: &NodeId| cx.pace.space(*owner, self.slot, self.pending.bytes()) > 0;
         let Some(owner) = self.reachable(cx).filter(has_space) else { return cx.pace.wait(self.slot) };
         if !self.resend_all
-            && let Some(frame) = self.pending.newest_to_send(lineage, now)
+            && let Some(frame) = self.pending.newest_to_send(epoch, now)
         {
             cx.send(owner, self.slot, frame);
         }
@@ -149,10 +148,10 @@ impl Subscriber {
 
     /// Sends the slot's pending publishes in order, as far as the lane has capacity: all of them, or only those that
     /// are due.
-    pub(crate) fn resend(&mut self, all: bool, lineage: u64, now: Instant, cx: &mut Context) {
+    pub(crate) fn resend(&mut self, all: bool, epoch: u64, now: Instant, cx: &mut Context) {
         let Some(owner) = self.reachable(cx) else { return };
         let space = cx.pace.space(owner, self.slot, self.pending.bytes());
-        let (frames, more) = self.pending.due_to_send(all, space, lineage, now);
+        let (frames, more) = self.pending.due_to_send(all, space, epoch, now);
         for frame in frames {
             cx.send(owner, self.slot, frame);
         }
@@ -162,9 +161,9 @@ impl Subscriber {
     }
 
     /// Sends the publishes that waited for space in the lane.
-    pub(crate) fn resume(&mut self, lineage: u64, now: Instant, cx: &mut Context) {
+    pub(crate) fn resume(&mut self, epoch: u64, now: Instant, cx: &mut Context) {
         if !self.resend_all {
-            self.resend(false, lineage, now, cx);
+            self.resend(false, epoch, now, cx);
         }
     }
 
@@ -178,7 +177,7 @@ impl Subscriber {
     }
 
     /// Resends all of the slot's subscriptions and pending publishes, if `node` is its owner.
-    pub(crate) fn resync_with_owner(&mut self, node: NodeId, lineage: u64, now: Instant, cx: &mut Context) {
+    pub(crate) fn resync_with_owner(&mut self, node: NodeId, epoch: u64, now: Instant, cx: &mut Context) {
         if self.owner != Some(node) {
             return;
         }
@@ -190,7 +189,7 @@ impl Subscriber {
         for room in self.rooms.keys().cloned().collect::<Vec<_>>() {
             self.send_subscribe(&room, now, cx);
         }
-        self.resend(true, lineage, now, cx);
+        self.resend(true, epoch, now, cx);
         self.schedule_retry(now, cx);
     }
 
@@ -219,12 +218,7 @@ impl Subscriber {
 
     /// If the retry is due: times out requests, ends idle subscriptions and resends what has no reply. Returns the
     /// joins that can proceed. The caller serves them, and then calls [`Subscriber::end_retry`].
-    pub(crate) fn retry(
-        &mut self,
-        lineage: u64,
-        now: Instant,
-        cx: &mut Context,
-    ) -> Option<Vec<(RoomKey, PendingJoin)>> {
+    pub(crate) fn retry(&mut self, epoch: u64, now: Instant, cx: &mut Context) -> Option<Vec<(RoomKey, PendingJoin)>> {
         if self.retry_at.is_some_and(|at| at > now) {
             return None;
         }
@@ -241,7 +235,7 @@ impl Subscriber {
         for room in self.due_to_subscribe(all, now) {
             self.send_subscribe(&room, now, cx);
         }
-        self.resend(all, lineage, now, cx);
+        self.resend(all, epoch, now, cx);
         let open = self.rooms.iter_mut().filter(|(_, room)| room.is_live());
         Some(open.flat_map(|(key, room)| room.joins.drain(..).map(|join| (key.clone(), join))).collect())
     }
@@ -260,7 +254,7 @@ impl Subscriber {
             let (over, waiting): (Vec<PendingJoin>, Vec<PendingJoin>) =
                 std::mem::take(&mut room.joins).into_iter().partition(|join| join.deadline <= now);
             room.joins = waiting;
-            answers.extend(over.into_iter().map(|join| (join.ask, Answer::Joined(Err(UNREACHABLE)))));
+            answers.extend(over.into_iter().map(|join| (join.request_id, Answer::Joined(Err(UNREACHABLE)))));
         }
         answers
     }

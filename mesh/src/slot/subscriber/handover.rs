@@ -9,8 +9,7 @@ use crate::{
     room::RoomKey,
     slot::{
         log::{Shards, SlotLog},
-        pubsub::unacked::PublishQueue,
-        read::PendingJoin,
+        pending::{PendingJoin, PublishQueue},
     },
     wire::message::Frame,
 };
@@ -33,7 +32,7 @@ impl Subscriber {
         for (key, room) in slot_log.rooms.iter_mut().filter(|(_, room)| !room.shards.is_empty()) {
             let mut subscription = Subscription::new();
             subscription.shards = std::mem::take(&mut room.shards);
-            subscription.lineage = Some(slot_log.term.lineage);
+            subscription.epoch = Some(slot_log.term.lineage);
             subscription.last = room.last.max(room.delivered);
             subscriber.rooms.insert(key.clone(), subscription);
         }
@@ -46,19 +45,19 @@ impl Subscriber {
     /// Moves this node's members into the log of a slot that it now owns. `forks` means that a new epoch begins.
     pub(crate) fn into_owner(self, slot_log: &mut SlotLog, forks: bool) -> Leftovers {
         let (mut missed, mut lost, mut joins) = (Vec::new(), Vec::new(), Vec::new());
-        let lineage = slot_log.term.lineage;
+        let epoch = slot_log.term.lineage;
         for (key, subscription) in self.rooms {
             let room = slot_log.room(&key);
             room.shards = subscription.shards;
             joins.extend(subscription.joins.into_iter().map(|join| (key.clone(), join)));
-            let Some(known) = subscription.lineage else { continue };
+            let Some(known) = subscription.epoch else { continue };
             // Members may already have received frames that are still uncommitted here.
-            room.delivered = if known == lineage { subscription.last } else { room.last };
+            room.delivered = if known == epoch { subscription.last } else { room.last };
             if forks {
                 // In a new epoch, no inherited frame is delivered as new.
                 room.delivered = room.last;
                 lost.push(key);
-            } else if known == lineage && (subscription.last >= room.last || room.log.covers(subscription.last)) {
+            } else if known == epoch && (subscription.last >= room.last || room.log.covers(subscription.last)) {
                 let frames = room.log.range(subscription.last, u64::MAX);
                 missed.extend(frames.cloned().map(|frame| (subscription.shards, frame)));
             } else {

@@ -7,17 +7,13 @@
 //! Invariant: both owners rank the epochs alike (`Term::outranks`), by the terms in these messages and not by earlier
 //! ones. An owner accepts a merge only if it also wins without the members that have not confirmed its term.
 
-use std::{collections::HashSet, time::Instant};
+use std::time::Instant;
 
-use super::{Terms, Transition};
+use super::{OwnerState, Terms, Transition};
 use crate::{
-    slot::{context::Context, election::term_state::OwnerState, partition::Merge, pubsub::OpenSlots},
-    wire::triple::{Incarnation, Known, ReplicaSet, Term, TermMessage},
+    slot::{context::Context, open_slots::OpenSlots},
+    wire::term::{Incarnation, Known, Term, TermMessage},
 };
-
-/// An owner drops a witness that has not confirmed its term after this many offers to merge, of which one comes per
-/// tick.
-const IGNORED_YIELDS_MAX: u32 = 30;
 
 impl Terms {
     /// The term of another epoch of the slot, if one is known.
@@ -32,10 +28,10 @@ impl Terms {
         let term = term_state.term;
         if cx.liveness.is_gone(rival.triple.owner) {
             self.rivals.remove(&number);
-        } else if term_state.as_owner().is_some_and(|owner_state| owner_state.merge.is_none()) {
+        } else if term_state.as_owner().is_some_and(|owner_state| !owner_state.is_merging()) {
             let owner = rival.triple.owner;
-            let say = if rival.outranks(&term) { TermMessage::Yield { term } } else { TermMessage::Exists(term) };
-            cx.send_term_message(number, owner, say);
+            let message = if rival.outranks(&term) { TermMessage::Yield { term } } else { TermMessage::Exists(term) };
+            cx.send_term_message(number, owner, message);
         }
     }
 
@@ -50,33 +46,29 @@ impl Terms {
         cx: &mut Context,
     ) -> Transition {
         let Some(state) = self.states.get(number) else { return Transition::Stay };
-        let (term, leads) = (state.term, state.as_owner().is_some_and(|owner_state| owner_state.merge.is_none()));
+        let (term, leads) = (state.term, state.as_owner().is_some_and(|owner_state| !owner_state.is_merging()));
         if !leads || state.is_handing_over() || theirs.id.lineage == term.id.lineage {
             cx.send_term_message(number, from, TermMessage::Exists(term));
             return Transition::Stay;
         }
         self.rivals.insert(number, *theirs);
         self.active.activate(number);
-        if !term.outranks(theirs) || state.as_owner().is_some_and(|owner_state| owner_state.scanning_disk) {
+        if !term.outranks(theirs) || state.as_owner().is_some_and(OwnerState::is_recovering) {
             // Ignoring the offer to merge is safe: the other owner repeats it.
             return Transition::Stay;
         }
         if let Some(owner_state) = self.as_owner_mut(number) {
             // An owner that was alone names its members without their votes, and they may be in the other epoch.
-            let replica = term.triple.replica.filter(|_| owner_state.acked.is_some());
-            let witness = term.triple.witness.filter(|_| owner_state.witness_confirmed);
-            let confirmed = Term { triple: ReplicaSet { replica, witness, ..term.triple }, ..term };
+            let confirmed = Term { triple: owner_state.progress().confirmed(term.triple), ..term };
             if !confirmed.outranks(theirs) {
                 // The failover check replaces a replica that does not confirm.
-                owner_state.ignored_yields += 1;
-                let drops_witness = replica.is_some() && owner_state.ignored_yields > IGNORED_YIELDS_MAX;
+                let drops_witness = owner_state.progress_mut().ignore_yield() && confirmed.triple.replica.is_some();
                 return if drops_witness { self.propose(number, confirmed.triple, now, cx) } else { Transition::Stay };
             }
         }
         if term.id.number > theirs.id.number {
             if let Some(owner_state) = self.as_owner_mut(number) {
-                // The other epoch accepts no more writes, so this one no longer needs a quorum.
-                owner_state.missing_quorum = None;
+                owner_state.end_previous_epoch();
             }
             let Some(slot_log) = slots.log(number) else { return Transition::Stay };
             let known = slot_log.starts.known(slot_log.last_offset);
@@ -99,23 +91,16 @@ impl Terms {
     ) -> bool {
         let Some(state) = self.get(number) else { return false };
         let term = state.term;
-        let free = |owner_state: &&OwnerState| {
-            owner_state.merge.is_none()
-                && !owner_state.scanning_disk
-                && !owner_state.is_sorting()
-                && state.voted.is_none()
-        };
-        let Some(owner_state) = state.as_owner().filter(free) else { return false };
+        let is_free = |owner_state: &OwnerState| !owner_state.is_suspended() && !owner_state.is_sorting();
+        if state.voted.is_some() || !state.as_owner().is_some_and(is_free) {
+            return false;
+        }
         let other = into.triple.owner == from && into.id.lineage != term.id.lineage;
         if !other || into.id.number <= term.id.number || !into.outranks(&term) {
             return false;
         }
-        // Reuse the earlier base, so that each frame keeps its sequence number if the merge restarts with another
-        // target. A removal changes the numbering.
-        let (named, fresh) = (owner_state.merge_base, cx.scans.merge_base(number));
         if let Some(owner_state) = self.as_owner_mut(number) {
-            owner_state.merge_base = if named == 0 || cx.disk.removals().has_any(number) { fresh } else { named };
-            owner_state.merge = Some(Merge::new(into, known, HashSet::new(), owner_state.merge_base));
+            owner_state.begin_merge(number, into, known, cx);
         }
         // A silent subscriber may already be in the other epoch, with clients that received frames of this one.
         if let Some(slot_log) = slots.log_mut(number)

@@ -9,17 +9,16 @@
 use std::collections::BTreeMap;
 
 use super::{
-    copying::Copying,
-    plan::{Entry, Plan},
+    context::{Context, ScanPurpose},
+    log::{Found, Scanned, SlotLog},
 };
-use crate::{
-    room::RoomKey,
-    slot::{
-        Found, Scanned,
-        context::{Context, ScanPurpose},
-        log::SlotLog,
-    },
-};
+use crate::room::RoomKey;
+
+mod copying;
+mod plan;
+
+use copying::Copying;
+use plan::{Entry, Plan};
 
 /// A slot that has been closed for this many ticks opens again before its next room is sorted.
 const CLOSED_TICKS: u32 = 10;
@@ -28,7 +27,7 @@ const STALLED_TICKS: u32 = 50;
 
 /// The result of [`Sort::advance`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// The sort waits for the store or the replica.
     Wait,
     /// The log has new copies to replicate.
@@ -60,18 +59,18 @@ impl Sort {
     }
 
     /// Counts a tick, and returns whether the sort has stalled.
-    pub(super) fn tick(&mut self) -> bool {
+    pub(crate) fn tick(&mut self) -> bool {
         self.closed_ticks = self.closed_ticks.map(|ticks| ticks + 1);
         self.idle_ticks += 1;
         self.idle_ticks > STALLED_TICKS
     }
 
     /// Ends the pending request if it has this id, and returns whether it does.
-    pub(super) fn finish_request(&mut self, id: u64) -> bool {
+    pub(crate) fn finish_request(&mut self, id: u64) -> bool {
         self.request.take_if(|request| *request == id).is_some()
     }
 
-    pub(super) fn add_scanned(&mut self, Scanned { frames, next }: Scanned) {
+    pub(crate) fn add_scanned(&mut self, Scanned { frames, next }: Scanned) {
         for frame in frames {
             self.rooms.entry(frame.room.detached()).or_default().push(Entry::of(&frame));
             self.cursor = frame.n;
@@ -79,14 +78,14 @@ impl Sort {
         (self.cursor, self.is_scanned, self.idle_ticks) = (self.cursor.max(next), next == 0, 0);
     }
 
-    pub(super) fn add_read(&mut self, found: Found) {
+    pub(crate) fn add_read(&mut self, found: Found) {
         self.idle_ticks = 0;
         if let Some(copying) = &mut self.copying {
             copying.add(found);
         }
     }
 
-    pub(super) fn advance(&mut self, number: u16, log: &mut SlotLog, cx: &mut Context) -> Step {
+    pub(crate) fn advance(&mut self, number: u16, log: &mut SlotLog, cx: &mut Context) -> Step {
         if self.request.is_some() || (self.closes_slot() && !log.tail.is_empty()) {
             return Step::Wait;
         }

@@ -9,24 +9,30 @@ use std::{
 };
 
 use super::{
-    active::ActiveSlots,
-    term_state::{OwnerState, ReplicaState, Role, TermState},
+    context::{Context, Due, lane_of},
+    log::SlotMap,
 };
 use crate::{
     NodeId,
-    slot::{
-        context::{Context, Due, lane_of},
-        log::SlotMap,
-    },
     wire::{
         message::{Control, Refusal},
-        triple::{ReplicaSet, Term, TermId, TermMessage},
+        term::{ReplicaSet, Term, TermId, TermMessage},
     },
 };
 
+mod active;
+mod owner;
+mod progress;
+mod replica;
 mod rivals;
+mod state;
 mod votes;
 
+pub(crate) use active::ACK_TICKS;
+use active::ActiveSlots;
+pub(crate) use owner::OwnerState;
+pub(crate) use replica::{BackfillStep, Durability, ReplicaState, Source};
+pub(crate) use state::{Role, TermState};
 pub(crate) use votes::Previous;
 
 /// The election state of one shard's slots.
@@ -47,7 +53,7 @@ pub(crate) struct Terms {
     /// Any mutable access to a slot's state activates the slot.
     active: ActiveSlots,
     /// The id of the last epoch that this process created; initially the random seed.
-    lineage_counter: u64,
+    epoch_counter: u64,
 }
 
 /// A step that `Slots` has to take in a slot as the result of a decision.
@@ -59,7 +65,7 @@ pub(crate) enum Transition {
     /// Enter this term, which has already been elected.
     Enter(Term),
     /// Become the owner of a new epoch, without votes.
-    NewLineage,
+    NewEpoch,
     /// The owner is healthy, and may change its replica set.
     Reconfigure,
     /// The owner's merge can take its next step.
@@ -78,7 +84,7 @@ impl Terms {
             owners_changed: false,
             owners_unsettled: false,
             active: ActiveSlots::none(),
-            lineage_counter: seed,
+            epoch_counter: seed,
         }
     }
 
@@ -147,7 +153,7 @@ impl Terms {
         std::mem::take(&mut self.owners_unsettled)
     }
 
-    pub(super) fn note_owner_changed(&mut self) {
+    pub(crate) fn note_owner_changed(&mut self) {
         self.owners_changed = true;
     }
 
@@ -157,7 +163,7 @@ impl Terms {
     }
 
     /// The slot's epoch as far as this node knows; 0 if it knows none.
-    pub(crate) fn lineage_of(&self, number: u16) -> u64 {
+    pub(crate) fn epoch_of(&self, number: u16) -> u64 {
         self.get(number).map_or(0, |state| state.term.id.lineage)
     }
 
@@ -179,8 +185,9 @@ impl Terms {
 
     /// Whether this node owns the slot and has a live, in-sync replica with a working store.
     pub(crate) fn has_replica_in_sync(&self, number: u16, cx: &Context) -> bool {
-        let Some(state) =
-            self.get(number).filter(|state| state.as_owner().is_some_and(|owner_state| owner_state.replica_in_sync))
+        let Some(state) = self
+            .get(number)
+            .filter(|state| state.as_owner().is_some_and(|owner_state| owner_state.progress().is_replica_in_sync()))
         else {
             return false;
         };
@@ -206,9 +213,9 @@ impl Terms {
 
     /// Generates an epoch id that no other process generates: a random start, stepped by an odd constant (a full-period
     /// sequence).
-    pub(crate) fn new_lineage_id(&mut self) -> u64 {
-        self.lineage_counter = self.lineage_counter.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.lineage_counter.max(1)
+    pub(crate) fn new_epoch_id(&mut self) -> u64 {
+        self.epoch_counter = self.epoch_counter.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.epoch_counter.max(1)
     }
 
     /// Sends a node the term of the slot, if one is known.
@@ -227,7 +234,7 @@ impl Terms {
     /// Sends the known term to `owner` if that term names another owner, which is gone. `owner` may be in another
     /// epoch. It replies with its own term before any room data, so this node can decide whether to switch epochs
     /// before its members receive a frame.
-    pub(super) fn check_owner_term(&self, number: u16, owner: NodeId, cx: &mut Context) {
+    pub(crate) fn check_owner_term(&self, number: u16, owner: NodeId, cx: &mut Context) {
         let known = self.term(number);
         if let Some(term) = known.filter(|term| term.triple.owner.node != owner) {
             cx.send_term_message_to_node(number, owner, TermMessage::Exists(term));
@@ -260,7 +267,7 @@ impl Terms {
             let ReplicaSet { owner, replica, .. } = term_state.term.triple;
             match &mut term_state.role {
                 Role::Owner(owner_state) if replica.is_some_and(|replica| replica.node == node) => {
-                    owner_state.frames_lost = true;
+                    owner_state.progress_mut().record_overflow();
                 }
                 Role::Replica(copy) if owner.node == node => copy.ack_lost = true,
                 Role::Owner(_) | Role::Replica(_) | Role::Observer(_) => {}

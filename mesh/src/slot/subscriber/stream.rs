@@ -17,10 +17,9 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Found, Position,
         context::Context,
-        log::{Range, RoomState},
-        read::PendingJoin,
+        log::{Found, Position, Range, RoomState},
+        pending::PendingJoin,
     },
     wire::{
         message::{Control, Frame},
@@ -43,7 +42,7 @@ impl Subscriber {
     pub(crate) fn admit(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, cx: &mut Context) -> bool {
         let subscription = self.rooms.entry(room.clone()).or_insert_with(Subscription::new);
         subscription.linger_until = None;
-        let minds = !join.checked && join.needs_owner_check(subscription.lineage, subscription.last);
+        let minds = !join.checked && join.needs_owner_check(subscription.epoch, subscription.last);
         let waits = minds || !subscription.is_contiguous();
         if waits {
             self.wait_for_owner(room, join, now, cx);
@@ -59,7 +58,7 @@ impl Subscriber {
         if checks {
             subscription.stream = Stream::Subscribing { requested_at: None, contiguous: true };
         }
-        if checks || (subscription.lineage.is_none() && subscription.joins.is_empty()) {
+        if checks || (subscription.epoch.is_none() && subscription.joins.is_empty()) {
             self.send_subscribe(room, now, cx);
         }
         if let Some(subscription) = self.rooms.get_mut(room) {
@@ -72,10 +71,8 @@ impl Subscriber {
     /// Sends the owner a subscription request for `room`.
     pub(crate) fn send_subscribe(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
         let Some(owner) = self.reachable(cx) else { return };
-        if let Some(Subscription { stream: Stream::Subscribing { requested_at: asked_at, .. }, .. }) =
-            self.rooms.get_mut(room)
-        {
-            *asked_at = Some(now);
+        if let Some(Subscription { stream: Stream::Subscribing { requested_at, .. }, .. }) = self.rooms.get_mut(room) {
+            *requested_at = Some(now);
             cx.send(owner, self.slot, Control::InterestAdd { room: room.as_bytes() }.encode());
         }
     }
@@ -99,30 +96,30 @@ impl Subscriber {
         if subscription.is_live() {
             return None;
         }
-        let known = subscription.lineage;
-        if known == Some(room_state.lineage) && room_state.last > subscription.last {
+        let known = subscription.epoch;
+        if known == Some(room_state.epoch) && room_state.last > subscription.last {
             subscription.head = room_state.head;
             let (after, size) = (subscription.last, cx.config.limits.retention_of(room).size);
-            let (upto, of) = (room_state.last, room_state.lineage);
+            let (upto, of) = (room_state.last, room_state.epoch);
             let read = cx.outputs.next_id();
             subscription.stream = Stream::CatchingUp { read, upto, held: FrameBuffer::default() };
             return Some(Subscribed::Missing(
                 read,
-                Range { after, upto, lineage: of, count: size, newest: true, size, oldest_ms: 0 },
+                Range { after, upto, epoch: of, count: size, newest: true, size, oldest_ms: 0 },
             ));
         }
-        if known != Some(room_state.lineage) {
+        if known != Some(room_state.epoch) {
             subscription.log.clear();
         }
-        subscription.lineage = Some(room_state.lineage);
+        subscription.epoch = Some(room_state.epoch);
         subscription.head = room_state.head;
-        subscription.last = if known == Some(room_state.lineage) { subscription.last } else { room_state.last };
+        subscription.last = if known == Some(room_state.epoch) { subscription.last } else { room_state.last };
         subscription.stream = Stream::Live;
-        if known.is_some_and(|known| known != room_state.lineage) {
+        if known.is_some_and(|known| known != room_state.epoch) {
             cx.outputs.notify_gap_at(
                 room,
                 subscription.shards,
-                Position { lineage: room_state.lineage, n: room_state.head },
+                Position { lineage: room_state.epoch, n: room_state.head },
             );
         }
         Some(Subscribed::Open(std::mem::take(&mut subscription.joins)))
@@ -192,37 +189,37 @@ impl Subscriber {
         if *expected != read {
             return;
         }
-        if subscription.lineage != Some(room_state.lineage) {
+        if subscription.epoch != Some(room_state.epoch) {
             return self.mark_for_resubscribe(room);
         }
         let (upto, held) = (*upto, std::mem::take(held));
         let shards = subscription.shards;
         subscription.stream = Stream::Live;
         // The members' events in order: a frame, or the offset at which a gap ends.
-        let mut news: Vec<Result<Arc<Frame>, u64>> = Vec::new();
+        let mut deliveries: Vec<Result<Arc<Frame>, u64>> = Vec::new();
         for frame in found.frames {
             if frame.n > subscription.last {
-                news.extend(subscription.skip_to(frame.prev).map(Err));
+                deliveries.extend(subscription.skip_to(frame.prev).map(Err));
                 subscription.advance(&frame, &cx.config.limits);
-                news.push(Ok(frame));
+                deliveries.push(Ok(frame));
             }
         }
-        news.extend(subscription.skip_to(upto).map(Err));
+        deliveries.extend(subscription.skip_to(upto).map(Err));
         let mut broken = false;
         for frame in held.into_frames() {
             broken |= frame.prev > subscription.last;
             if !broken && frame.n > subscription.last {
                 subscription.advance(&frame, &cx.config.limits);
-                news.push(Ok(frame));
+                deliveries.push(Ok(frame));
             }
         }
         if std::mem::take(&mut subscription.is_fetch_outdated) {
             subscription.log.clear();
         }
-        for new in news {
+        for new in deliveries {
             match new {
                 Ok(frame) => cx.outputs.deliver(shards, &frame),
-                Err(n) => cx.outputs.notify_gap_at(room, shards, Position { lineage: room_state.lineage, n }),
+                Err(n) => cx.outputs.notify_gap_at(room, shards, Position { lineage: room_state.epoch, n }),
             }
         }
         if broken {

@@ -6,9 +6,8 @@ use std::{sync::Arc, time::Instant};
 
 use crate::{
     slot::{
-        Limits,
-        log::{RoomLog, RoomState, Shards},
-        read::PendingJoin,
+        log::{Limits, RoomLog, RoomState, Shards},
+        pending::PendingJoin,
     },
     wire::message::Frame,
 };
@@ -72,7 +71,7 @@ pub(crate) struct Subscription {
     pub(crate) shards: Shards,
     pub(crate) stream: Stream,
     /// The room's epoch; `None` until the owner's first reply.
-    pub(crate) lineage: Option<u64>,
+    pub(crate) epoch: Option<u64>,
     pub(crate) head: u64,
     pub(crate) last: u64,
     pub(crate) log: RoomLog,
@@ -89,7 +88,7 @@ impl Subscription {
         Subscription {
             shards: Shards::default(),
             stream: Stream::Subscribing { requested_at: None, contiguous: false },
-            lineage: None,
+            epoch: None,
             head: 0,
             last: 0,
             log: RoomLog::default(),
@@ -115,12 +114,12 @@ impl Subscription {
     }
 
     pub(crate) fn room_state(&self) -> RoomState {
-        RoomState { lineage: self.lineage.unwrap_or(0), head: self.head, last: self.last, is_moved: false }
+        RoomState { epoch: self.epoch.unwrap_or(0), head: self.head, last: self.last, is_moved: false }
     }
 
     /// Accepts a frame if it directly follows the room's last one.
     pub(super) fn accept(&mut self, frame: &Arc<Frame>, limits: &Limits) -> Accepted {
-        if self.lineage != Some(frame.lineage) || frame.prev > self.last {
+        if self.epoch != Some(frame.lineage) || frame.prev > self.last {
             return Accepted::Gap;
         }
         if frame.n <= self.last {
@@ -162,7 +161,7 @@ pub(crate) enum Accepted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::slot::pubsub::unacked::tests::frame;
+    use crate::slot::pending::publishes::tests::frame;
 
     #[test]
     fn held_frames_are_bounded_in_number_and_in_bytes() {
