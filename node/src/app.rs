@@ -39,20 +39,21 @@ use crate::{
         reload::{ConfigReloader, SetFilter},
         shard_thread::SavedSlots,
     },
+    auth,
     cluster::{Cluster, Sampler, auth_admin::AuthAdmin, key, rebalance::Coordinator, revocation::Revocations},
-    config::{Config, Extra, Loaded, Sources, preflight},
+    config::{NodeConfig, preflight},
     extensions::{
         admin_ui,
         backend::{Webhooks, backup_node, socket_backup},
     },
+    runtime::{self, clock},
     server::tls,
     shard::{
         context::Context,
         handler::{self, Handler, NoHandler},
-        journals,
+        workers::journals,
     },
-    state::{anti_entropy, auth, memory, repair, shutdown::Urgency},
-    util::{clock, runtime},
+    state::{anti_entropy, memory, repair, shutdown::Urgency},
 };
 use start::{Node, Services, Serving, Started, StopTokens};
 #[cfg(test)]
@@ -68,9 +69,11 @@ const SAVE_ATTEMPTS: u32 = 250;
 
 /// Runs a node until SIGTERM or SIGINT. On SIGHUP, a configuration that was loaded from sources is reloaded.
 ///
+/// `config` is a [`NodeConfig`], a [`Loaded`](crate::config::Loaded) or a [`Config`](crate::config::Config).
+///
 /// # Errors
 /// The node could not start, or could not stop cleanly. The message explains what to do.
-pub fn serve(config: impl Into<Loaded>) -> anyhow::Result<()> {
+pub fn serve(config: impl Into<NodeConfig>) -> anyhow::Result<()> {
     serve_with(config, NoHandler)
 }
 
@@ -78,22 +81,15 @@ pub fn serve(config: impl Into<Loaded>) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// As for [`serve`].
-pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::Result<()> {
-    let loaded = config.into();
-    let (extra, Loaded { config, origins, sources, .. }) = (loaded.extra(), loaded);
+pub fn serve_with(config: impl Into<NodeConfig>, handler: impl Handler) -> anyhow::Result<()> {
+    let config: NodeConfig = config.into();
     let (set_filter, _flush) = start::log(&config.log)?;
-    preflight::descriptors(&config, &origins)?;
+    preflight::descriptors(&config, &config.origins)?;
     let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
     loop {
         // Each start attempt has its own runtime, so that a failed attempt leaves no connections open.
         let runtime = runtime::single_threaded()?;
-        let result = runtime.block_on(run(
-            (config.clone(), extra.clone()),
-            handler.clone(),
-            sources.clone(),
-            set_filter.clone(),
-            earlier,
-        ));
+        let result = runtime.block_on(run(config.clone(), handler.clone(), set_filter.clone(), earlier));
         match result.as_ref().err().and_then(anyhow::Error::downcast_ref) {
             Some(behind @ GenerationBehind(later)) if *later > earlier => {
                 tracing::warn!("{behind}; starting again with a higher generation");
@@ -112,13 +108,7 @@ pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::R
 struct GenerationBehind(u64);
 
 /// Runs the node until it has shut down. Its generation (process run number) is chosen to be above `earlier`.
-async fn run(
-    config: (Config, Extra),
-    handler: Arc<dyn Handler>,
-    sources: Option<Sources>,
-    set_filter: SetFilter,
-    earlier: u64,
-) -> anyhow::Result<()> {
+async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilter, earlier: u64) -> anyhow::Result<()> {
     // Handle SIGXFSZ, so that exceeding the file size limit gives the store an error instead of killing the process.
     let _file_size_signal = signal(SignalKind::from_raw(start::SIGXFSZ))?;
     let terminate = signal(SignalKind::terminate())?;
@@ -129,7 +119,7 @@ async fn run(
     key::retired::load(&context);
     let vetting = api::workers::vetting::Vetting(&context);
     vetting.load();
-    let configuration = ConfigReloader::new(&context, services.api_keys.clone(), sources, set_filter);
+    let configuration = ConfigReloader::new(&context, services.api_keys.clone(), set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port is served from before the first client until after the last, so startup and shutdown can be
     // observed.

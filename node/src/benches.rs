@@ -6,12 +6,12 @@ use bytes::Bytes;
 use mesh::room::RoomKey;
 
 use crate::{
+    formats::conn_key::ConnKey,
     shard::{
-        outbox::{Outbox, Progress},
+        connection::outbox::{Outbox, Progress},
         room::{DeliveryOptions, Encoding, Rooms, StreamId},
-        tcp::Tcp,
+        transport::tcp::Tcp,
     },
-    util::conn_key::ConnKey,
 };
 
 const OUTBOXES: u32 = 100;

@@ -42,7 +42,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use self::admin_client::AdminArgs;
-use crate::config::{Loaded, Problem, check_path};
+use crate::config::{Loaded, NodeConfig, Problem, check_path};
 
 /// Runs a node until it stops. Returns an error if the node could not start or failed.
 pub type Serve = fn(Loaded) -> Result<(), anyhow::Error>;
@@ -322,11 +322,17 @@ struct ExplainArgs {
 
 /// Runs the command given on this process's command line. Usage errors exit with code 2.
 pub fn run(serve: Serve) -> ExitCode {
+    run_with("", |config| serve(config.into_loaded()))
+}
+
+/// Like [`run`], with configuration keys that the program sets. Every command that loads the configuration applies
+/// `overrides`, as [`NodeConfig::load`] describes.
+pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> ExitCode {
     let cli = Cli::parse();
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
-        Command::Serve(arguments) => run_serve(&arguments, serve),
+        Command::Serve(arguments) => run_serve(&arguments, overrides, serve),
         Command::Dev(arguments) => dev::run(arguments),
-        Command::Config(command) => config::run(&command),
+        Command::Config(command) => config::run(&command, overrides),
         Command::Status(arguments) => status::run(&arguments),
         Command::Top(arguments) => top::run(&arguments),
         Command::Explain(arguments) => explain::run(&arguments),
@@ -337,9 +343,9 @@ pub fn run(serve: Serve) -> ExitCode {
         Command::Drain(arguments) => drain::run(&arguments),
         Command::Bootstrap(arguments) => bootstrap::run(&arguments),
         Command::Rebalance(arguments) => rebalance::run(&arguments),
-        Command::Doctor(arguments) => doctor::run(&arguments),
+        Command::Doctor(arguments) => doctor::run(&arguments, overrides),
         Command::History(command) => history::run(&command),
-        Command::Token(command) => token::run(&command),
+        Command::Token(command) => token::run(&command, overrides),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "starling", &mut script);
@@ -364,8 +370,8 @@ fn directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| check_path(&path).map(|()| path))
 }
 
-fn run_serve(arguments: &ServeArgs, serve: Serve) -> Exit {
-    let loaded = match sources::load(arguments) {
+fn run_serve(arguments: &ServeArgs, overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Result<()>) -> Exit {
+    let loaded = match sources::load(arguments, overrides) {
         Ok(loaded) => loaded,
         Err(problems) => {
             print_error(fatal::problems(&problems));

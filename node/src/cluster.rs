@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 use mesh::{
     LANES, Mesh, NodeId, SLOTS, View,
     slot::COPIES,
-    wire::request::{Figures, Load, OpenSlots, Request},
+    wire::request::{Load, NodeMetrics, OpenSlots, Request},
 };
 
 use persistence::Status;
@@ -29,11 +29,12 @@ use crate::{
         BoxFuture, ClusterInfo, ClusterReport, LinkReport, LinkState, MemberReport, MemberState, OpenReport,
         PlacementReport,
     },
+    logging::log_queue,
     metrics::{self, Label as _, Lane, MeshRefusal},
     platform,
+    runtime::clock,
     shard::context::Context,
     state::{health::Condition, peers::Census, threads},
-    util::{clock, log_queue},
 };
 
 mod changes;
@@ -48,10 +49,10 @@ pub(crate) use load::load;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// This node's connection count, slot counts and version.
-pub(crate) fn node_stats(context: &Context) -> Figures {
+pub(crate) fn node_stats(context: &Context) -> NodeMetrics {
     let connections = context.open_connections() as u64;
     let slots = context.mesh.as_ref().map_or(u64::from(SLOTS), |mesh| u64::from(slots(&mesh.view(), context.node)));
-    Figures { connections, slots, open: open(&context.metrics), version: env!("CARGO_PKG_VERSION").to_owned() }
+    NodeMetrics { connections, slots, open: open(&context.metrics), version: env!("CARGO_PKG_VERSION").to_owned() }
 }
 
 /// Reads this node's slot counts by role from the gauges that the shards update about once per second.
@@ -114,7 +115,7 @@ impl Cluster {
                 None => (Some(node_stats(&self.context)), Some(load(&self.context))),
                 Some((figures, load)) => {
                     let (figures, load) = tokio::join!(figures, load);
-                    let figures = figures.ok().and_then(|body| Figures::decode(&body).ok());
+                    let figures = figures.ok().and_then(|body| NodeMetrics::decode(&body).ok());
                     (figures, load.ok().and_then(|body| Load::decode(&body).ok()))
                 }
             };
@@ -144,8 +145,8 @@ impl Cluster {
 }
 
 /// Adds the statistics that a member reported, if it replied.
-fn with_stats(member: MemberReport, node_stats: Option<Figures>) -> MemberReport {
-    let Some(Figures { connections, open, version, .. }) = node_stats else { return member };
+fn with_stats(member: MemberReport, node_stats: Option<NodeMetrics>) -> MemberReport {
+    let Some(NodeMetrics { connections, open, version, .. }) = node_stats else { return member };
     let OpenSlots { owned, in_sync: replica, syncing, witness, single_copy } = open;
     let open = Some(OpenReport { owned, replica, syncing, witness, single_copy });
     MemberReport { connections: Some(connections), version: Some(version), open, ..member }
@@ -223,7 +224,7 @@ impl Sampler {
     pub(crate) fn sample(&mut self, context: &Context) {
         let metrics = &context.metrics;
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let mailboxes: usize = context.shards.iter().map(crate::util::mailbox::Sender::bytes).sum();
+        let mailboxes: usize = context.shards.iter().map(crate::runtime::mailbox::Sender::bytes).sum();
         metrics.mailbox_bytes.of(metrics::Queue::Shard).set(bytes(mailboxes as u64));
         let limit = context.settings().config.limits.connections;
         metrics.connections_limit.set(bytes(limit as u64));

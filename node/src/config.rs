@@ -1,11 +1,11 @@
 //! The configuration of one node: a typed tree, read from a TOML file, the environment and flags, in that order.
 //!
-//! [`load`] reads the sources (`source`) into the keys (`key`, which explains how to add one), fills in `defaults` and
-//! validates the result (`check`). `render` prints a configuration, `reload` compares two, and `preflight` checks one
-//! against the machine. Most other modules define one section.
+//! [`NodeConfig::load`] reads the sources (`source`) into the keys (`key`, which explains how to add one), fills in
+//! `defaults` and validates the result (`check`). `render` prints a configuration, `reload` compares two, and
+//! `preflight` checks one against the machine. Most other modules define one section.
 //!
 //! Invariants:
-//! - A `Config` returned by [`load`] is complete and validated. No reader validates it again.
+//! - A loaded configuration is complete and validated. No reader validates it again.
 //! - Every key is defined once, in [`KEYS`]. Parsing, `config show`, `config env` and the example file derive from it.
 //! - A key that this version does not implement is refused as unknown. No key is accepted and then ignored.
 //! - All problems are reported together, one per line, and loading has no side effects.
@@ -20,11 +20,12 @@ mod defaults;
 mod deprecated;
 mod encoding;
 mod environment;
-mod extra;
 mod key;
 mod limits;
+mod loading;
 mod namespace;
 pub(crate) mod namespace_table;
+mod node_config;
 mod origins;
 pub(crate) mod pattern;
 pub(crate) mod preflight;
@@ -47,21 +48,19 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use key::Diagnostics;
-
 pub use self::deprecated::*;
-pub use crate::util::url::Url;
+pub use crate::net::url::Url;
 pub(crate) use admin::ADMIN_UI_NAMESPACE;
 pub use admin::{Admin, ApiKey, Role, read_api_key};
 pub use auth::{Algorithm, Auth, Jwt, KeySet};
 pub use backend::{Backend, EnumSet, Webhooks};
 pub use bridge::{Bridge, BridgeMode, Channel, Commands, Redis, RedisUrl};
-pub(crate) use extra::Extra;
 pub(crate) use key::nearest;
 pub use key::{KEYS, Key};
 pub use limits::Limits;
 pub(crate) use namespace::RECOVERY_WINDOW;
 pub use namespace::{Access, Class, HistoryRule, Namespace, Recovery, Relay, RoomRule};
+pub use node_config::NodeConfig;
 pub use origins::Origins;
 pub(crate) use origins::canonical_origin;
 pub use problem::{Code, Origin, Problem};
@@ -74,7 +73,7 @@ pub(crate) use value::check_path;
 pub use value::{LogFormat, Minority, Networks, Raw, Size, StoreKind, Transports};
 pub(crate) use workers::{KeyRole, KeyRow};
 
-/// The complete configuration of a node.
+/// The keys that a program can set as fields. [`NodeConfig`] has every key, and this struct gains no more.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
     /// Development mode, with permissive defaults: there is no configuration file, and clients are served on loopback
@@ -258,18 +257,6 @@ pub struct Loaded {
     pub sources: Option<Sources>,
 }
 
-impl Loaded {
-    /// The settings that `config` has no fields for; their defaults if there are no sources. This struct cannot gain a
-    /// field either, so they are parsed from the text in `sources`, without reading a file.
-    pub(crate) fn extra(&self) -> Extra {
-        let mut diagnostics = Diagnostics::default();
-        if let Some(sources) = &self.sources {
-            source::apply(sources, &mut defaults::defaults(&sources.facts), &mut diagnostics);
-        }
-        diagnostics.extra
-    }
-}
-
 impl From<Config> for Loaded {
     fn from(config: Config) -> Loaded {
         Loaded { config, origins: BTreeMap::new(), warnings: Vec::new(), sources: None }
@@ -282,21 +269,5 @@ impl From<Config> for Loaded {
 /// Every problem found, in this order: file, environment, flags, cross-key rules. The caller prints one line per
 /// problem and exits with code 78. Warnings alone are not an error.
 pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
-    let mut notes = Diagnostics::default();
-    let mut config = defaults::defaults(&sources.facts);
-    let file_is_readable = source::apply(sources, &mut config, &mut notes);
-    let Diagnostics { origins, mut problems, extra } = notes;
-    spelling::normalize(&mut config);
-    let mesh_port = config.cluster.mesh_listen.port();
-    config.cluster.advertise = extra.cluster.advertise.and_then(|advertise| advertise.readings(mesh_port).next());
-    defaults::apply_dependent_defaults(&mut config, &extra, &origins, sources.file.is_some());
-    // If the file is not valid TOML, all its values are missing, and cross-key rules would report false problems.
-    if file_is_readable {
-        check::check(&config, &extra, &origins, &mut problems);
-    }
-    if problems.iter().all(|problem| problem.code.is_warning()) {
-        Ok(Loaded { config, origins, warnings: problems, sources: Some(sources.clone()) })
-    } else {
-        Err(problems)
-    }
+    NodeConfig::load(sources, "").map(NodeConfig::into_loaded)
 }

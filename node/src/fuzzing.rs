@@ -19,14 +19,14 @@ use serde_json::{Value, json, value::RawValue};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    auth,
     cli::archive::{FileValidator, Line},
     config::{Auth, token_keys::Keys},
     extensions::redis::{
         plain, requests,
         resp::{Part, Replies},
     },
-    state::auth,
-    util::envelope,
+    formats::envelope,
 };
 
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 4_000, name_bytes: 64, json_depth: 64 };

@@ -10,16 +10,22 @@
 //! |---|---|
 //! | `platform` | Calls that differ between Linux and macOS |
 //! | [`metrics`] | Prometheus metrics |
-//! | `util` | Building blocks that hold no node state |
+//! | `runtime` | Clocks, rates, queues between threads, and memory pressure |
+//! | `logging` | The log queue, rate-limited warnings, and escaping of client text |
+//! | `formats` | Names, ids, event payloads and recovery tokens |
+//! | `files` | Reading and watching key and certificate files |
+//! | `net` | Listeners, URLs, HTTP syntax and the HTTP client |
 //! | [`config`] | Parsing and validation of the configuration |
-//! | [`policy`] | Authorization and retention rules |
+//! | [`policy`] | Authorization and retention rules, and the error codes of refusals |
 //! | `worker` | The protocol of the link to a worker, and the state of each link |
-//! | `state` | State that all threads share: settings, authentication, connection limits, shutdown |
+//! | `auth` | Authentication: tokens, identities and revocations |
+//! | `state` | State that all threads share: settings, connection limits, shutdown |
 //! | `shard` | One thread's connections, rooms and fan-out, and the [`handler`] API |
 //! | `server` | The client port: HTTP, WebSocket, TLS, forwarding to other nodes |
 //! | [`api`] | The admin port |
 //! | `cluster` | Status and operations that span nodes |
-//! | `extensions` | Built-in events, backend hooks and webhooks, the Redis bridge, the Admin UI |
+//! | `room_api` | The built-in `room:*` events |
+//! | `extensions` | Backend hooks and webhooks, the Redis bridge, the Admin UI |
 //! | [`app`] | Threads, wiring, startup and shutdown |
 //! | [`cli`] | The commands of the `starling` binary |
 //!
@@ -42,15 +48,21 @@ pub mod fuzzing;
 pub mod metrics;
 pub mod policy;
 
+mod auth;
 #[cfg(test)]
 mod benches;
 mod cluster;
 mod extensions;
+mod files;
+mod formats;
+mod logging;
+mod net;
 mod platform;
+mod room_api;
+mod runtime;
 mod server;
 mod shard;
 mod state;
-mod util;
 mod worker;
 
 pub use crate::server::assets;

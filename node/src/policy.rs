@@ -16,13 +16,7 @@
 //! - A refusal does not depend on whether the room exists.
 //! - A decision does not allocate.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::time::Duration;
 
 use mesh::{
     room::RoomKey,
@@ -35,6 +29,7 @@ use serde::{Deserialize, Serialize};
 mod capability;
 mod namespaces;
 pub(crate) mod recovery;
+pub(crate) mod refusal;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +40,7 @@ use crate::config::{
 };
 pub use capability::Capability;
 use namespaces::Occupancy;
+use recovery::WorkerRetention;
 
 /// An action that a client requests. Tokens write it in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -120,8 +116,7 @@ pub struct Policy {
     history: History,
     namespaces: Namespaces<Rules>,
     occupancy: Occupancy,
-    /// For how many seconds every namespace retains messages for the workers' sessions, or 0.
-    worker_retention: Arc<AtomicU64>,
+    worker_retention: WorkerRetention,
 }
 
 #[derive(Debug)]
@@ -145,7 +140,7 @@ impl Policy {
             history: config.store.history.clone(),
             namespaces: Namespaces::new(config, Rules::new),
             occupancy: Occupancy::default(),
-            worker_retention: Arc::default(),
+            worker_retention: WorkerRetention::default(),
         }
     }
 
@@ -156,12 +151,8 @@ impl Policy {
     }
 
     /// Makes every namespace retain what a worker's session can have missed in this time.
-    pub(crate) fn retain_for_workers(&self, retention: Duration) {
-        self.worker_retention.fetch_max(retention.as_secs(), Relaxed);
-    }
-
-    fn worker_retention(&self) -> Duration {
-        Duration::from_secs(self.worker_retention.load(Relaxed))
+    pub(crate) fn retain_for_workers(&mut self, retention: WorkerRetention) {
+        self.worker_retention = retention;
     }
 
     /// Whether a namespace exists: by its name, or because it matches a pattern.
@@ -248,7 +239,7 @@ impl Policy {
         self.namespaces
             .get(namespace)
             .map_or(RECOVERY_WINDOW, |rules| rules.config.recovery_window)
-            .max(self.worker_retention())
+            .max(self.worker_retention.get())
     }
 
     /// The limits on the history that clients can read in a room.
@@ -278,7 +269,7 @@ impl Policy {
         let recovering = self.namespaces.values().filter(|rules| rules.config.recovery != Recovery::Off);
         let windows = recovering.flat_map(|rules| [rules.config.recovery_window, recovery::RECORD_TTL]);
         let open = self.development.then_some(recovery::RECORD_TTL);
-        written.chain(windows).chain(open).fold(self.history.ttl, Duration::max)
+        written.chain(windows).chain(open).fold(self.history.ttl.max(self.worker_retention.get()), Duration::max)
     }
 }
 
@@ -286,7 +277,7 @@ impl Retention for Policy {
     /// Retains the readable history, plus the messages that recovering sessions need.
     fn keep(&self, room: &RoomKey) -> RetentionLimits {
         let shown = self.show(room);
-        let is_off = self.recovery(room.namespace()) == Recovery::Off && self.worker_retention().is_zero();
+        let is_off = self.recovery(room.namespace()) == Recovery::Off && self.worker_retention.get().is_zero();
         if is_off || recovery::is_record(room.room()) {
             return shown;
         }

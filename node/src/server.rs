@@ -50,14 +50,15 @@ use websocket::{Invalid, is_upgrade};
 
 use crate::{
     metrics::{HandshakeError, RejectReason},
+    net::{http_client::streaming::Origin, query::Query},
+    runtime::clock,
     server::{forward::edge, transport::Body},
     shard::{
         Shard,
         message::{HttpMessage, Message},
-        poll_reply::PollReply,
+        transport::poll_reply::PollReply,
     },
     state::admission::AdmissionError,
-    util::{clock, http_client::streaming::Origin, query::Query},
 };
 
 pub(crate) use acceptor::accept;
@@ -262,7 +263,7 @@ async fn upgrade(
             return response;
         }
     };
-    let compresses = shard.context().settings().extra.compression.enabled;
+    let compresses = shard.context().settings().config.compression.enabled;
     let mut deflate = compresses.then(|| Offer::select(request.headers())).flatten();
     let mut target = match session {
         Some((SessionLocation::Shard(at), sid)) => UpgradeTarget::Local(LocalSession::Existing(at, sid)),

@@ -1,42 +1,50 @@
 //! One thread's share of the clients and rooms. [`Shard`] is the handle through which the thread's tasks use it.
 //!
-//! - `gateway` is the state machine: it takes client input and `message`s from other threads, and runs in turns.
-//! - `handler` is the API for application code. It depends on `gateway`, and `gateway` on it: the gateway calls the
-//!   handler, and the handler's `Socket` borrows the gateway.
-//! - Per connection: `connection`, `client_limiter`, `recovery`, `poll_reply`, and for WebSockets `outbox`,
-//!   `ws_writer`, `tcp` and `raw_socket`.
-//! - Per room: `room`, `overlap` and `listeners`.
-//! - For all connections: `deflate`.
-//! - Beyond the shard: `context`, `commands`, `forwarded`, `export`, `counters`, `journals`, `worker_recovery`.
+//! The folders, lowest first. Those before `gateway` own their state, and never name the gateway.
+//!
+//! | Folder | Job |
+//! |---|---|
+//! | `transport` | TCP streams, compression and polling responses |
+//! | `room` | The local members of each room, and its logs of encoded frames |
+//! | `recovery` | Sessions, their records, and the decision whether one can be recovered |
+//! | `connection` | The connections with their sockets, input limits and output |
+//! | `delivery` | Finds the recipients of a message, and writes it to them |
+//! | `workers` | Worker mode. It reaches the gateway only through the traits in `workers::host` |
+//! | `gateway` | The state machine that composes these: it takes client input and `message`s, and runs in turns |
+//! | `handler` | The API for application code |
+//!
+//! `gateway` and `handler` depend on each other: the gateway calls the handler, and the handler's `Socket` borrows the
+//! gateway. Lower modules only store the handler (`context`) and its callbacks (`message`, `recovery`).
+//!
+//! - Shared by the folders: `env`, `audience`, `socket_ref`, `disconnect`, `emit_error` and `counters`.
+//! - Between threads and nodes: `context`, `message`, `commands`, `export` and `stored_history`.
+//! - `worker_recovery` is a task that drives a recovery in `workers` through the [`Shard`].
 //!
 //! Invariants:
 //! - The gateway is never borrowed across an await.
 //! - Every input through `with` wakes the turn loop.
 //! - Every task that has work to finish is on one tracker, and ends with the shard.
 
-pub(crate) mod client_limiter;
+pub(crate) mod audience;
 pub(crate) mod commands;
 pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod counters;
-pub(crate) mod deflate;
+pub(crate) mod delivery;
+pub(crate) mod disconnect;
+pub(crate) mod emit_error;
+pub(crate) mod env;
 pub(crate) mod export;
-pub(crate) mod forwarded;
 pub(crate) mod gateway;
 pub mod handler;
-pub(crate) mod journals;
-pub(crate) mod listeners;
 pub(crate) mod message;
-pub(crate) mod outbox;
-pub(crate) mod overlap;
-pub(crate) mod poll_reply;
-pub(crate) mod raw_socket;
 pub(crate) mod recovery;
 pub(crate) mod room;
+pub(crate) mod socket_ref;
 pub(crate) mod stored_history;
-pub(crate) mod tcp;
+pub(crate) mod transport;
 pub(crate) mod worker_recovery;
-pub(crate) mod ws_writer;
+pub(crate) mod workers;
 
 use std::{
     cell::{Cell, RefCell},
@@ -53,12 +61,12 @@ use mesh::slot::Slots;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
+    formats::conn_key::ConnKey,
     shard::{
         context::Context,
         gateway::{Gateway, Task},
         message::Message,
     },
-    util::conn_key::ConnKey,
 };
 
 /// The size of the buffer for one read from a client.

@@ -1,14 +1,13 @@
 //! State that all threads of a node share. [`NodeState`] holds one of each part, and none of them knows about shards.
 //!
 //! - Configuration in force: `settings`, `client_limits`.
-//! - Admission of clients: `auth` (tokens), `admission` and `ip_limits` (connection limits), `refusal` (error codes).
+//! - Admission of clients: `admission` and `ip_limits` (connection limits).
 //! - Condition of the process: `health`, `peers`, `threads`, `memory`, `shutdown`, `forwarding`.
-//! - Damaged history: `repair`.
+//! - Damaged history: `repair`, `repair_queue`.
 //! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
 pub(crate) mod admission;
 pub(crate) mod anti_entropy;
-pub(crate) mod auth;
 pub(crate) mod client_limits;
 pub(crate) mod epoch_marks;
 pub(crate) mod forwarding;
@@ -17,8 +16,8 @@ pub(crate) mod ip_limits;
 pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod peers;
-pub(crate) mod refusal;
 pub(crate) mod repair;
+pub(crate) mod repair_queue;
 pub(crate) mod replicated_set;
 pub(crate) mod settings;
 pub(crate) mod shutdown;

@@ -32,7 +32,7 @@ fn parts(output: &Output) -> (i32, String, String) {
 #[test]
 fn version_and_help_print_to_standard_output() {
     let (code, out, err) = run(&["version"]);
-    assert_eq!((code, out.as_str(), err.as_str()), (0, "starling 0.1.0\n", ""));
+    assert_eq!((code, out.as_str(), err.as_str()), (0, concat!("starling ", env!("CARGO_PKG_VERSION"), "\n"), ""));
     let (code, out, _) = run(&["--help"]);
     assert_eq!(code, 0);
     for command in [
@@ -155,7 +155,7 @@ fn config_and_version_commands_have_json_output() {
     let (code, variables) = json(&["config", "env", "--json"]);
     let listen = variables.as_array().unwrap().iter().find(|row| row["key"] == "server.listen").unwrap();
     assert_eq!((code, &listen["variable"]), (0, &serde_json::json!("STARLING_SERVER__LISTEN")));
-    assert_eq!(json(&["version", "--json"]).1["version"], "0.1.0");
+    assert_eq!(json(&["version", "--json"]).1["version"], env!("CARGO_PKG_VERSION"));
 }
 
 #[test]

@@ -22,8 +22,8 @@ use sha2::Sha256;
 use super::{Shared, refusal::ApiError};
 use crate::{
     config::{ApiKey, KeyRole, KeyRow, Role, read_api_key},
+    files::file_watch,
     metrics::Metrics,
-    util::file_watch,
 };
 
 type KeyDigest = [u8; 32];

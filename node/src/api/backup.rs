@@ -15,10 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{access::Caller, operations::Nothing, refusal::ApiError};
 use crate::{
+    formats::{base64_bytes, envelope},
     policy::recovery,
+    runtime::clock,
     shard::{handler::Node, stored_history::StoredHistory},
     state::peers::Census,
-    util::{base64_bytes, clock, envelope},
 };
 
 /// The most frames in one restore request. It leaves most of a slot's queue to new messages.

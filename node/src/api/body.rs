@@ -13,8 +13,8 @@ use tokio::{
 
 use super::refusal::ApiError;
 use crate::{
+    logging::log_limit::warn_limited,
     shard::handler::{Code, Refused},
-    util::log_limit::warn_limited,
 };
 
 /// A request body up to this size is always accepted, because a batch holds many calls. A larger body needs a permit.

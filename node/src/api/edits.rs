@@ -11,11 +11,11 @@ use super::{
     refusal::ApiError,
 };
 use crate::{
+    formats::envelope::{self, EventName, Name},
     shard::{
         handler::{Args, Refused},
         stored_history::StoredHistory,
     },
-    util::envelope::{self, EventName, Name},
 };
 
 #[derive(Deserialize, JsonSchema)]

@@ -8,9 +8,9 @@ use serde_json::value::RawValue;
 
 use super::{access::Caller, refusal::ApiError};
 use crate::{
+    formats::envelope::{self, Name},
     policy::USER_ROOM,
     shard::handler::{Args, Emitter},
-    util::envelope::{self, Name},
 };
 
 /// The default namespace.

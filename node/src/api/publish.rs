@@ -13,8 +13,8 @@ use super::{
     sockets::{NODE_TIMEOUT, Partial},
 };
 use crate::{
+    formats::envelope::{self, Name},
     shard::handler::{Args, Published},
-    util::envelope::{self, Name},
 };
 
 /// The default time that clients have to ack. `ACK_TIMEOUT_MS_MAX` is the upper limit.

@@ -13,7 +13,7 @@ use super::{
     parameters::{name, optional_name},
     refusal::ApiError,
 };
-use crate::{policy::Action, state::auth::MILLISECONDS, util::envelope::Name};
+use crate::{auth::MILLISECONDS, formats::envelope::Name, policy::Action};
 
 /// Explains access decisions and revokes tokens.
 pub trait Rights: Send + Sync {

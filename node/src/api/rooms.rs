@@ -14,8 +14,8 @@ use super::{
     sockets::{NODE_TIMEOUT, Partial, page},
 };
 use crate::{
+    formats::envelope::{self, Name},
     shard::handler::{History, Item, Page, Present},
-    util::envelope::{self, Name},
 };
 
 #[derive(Deserialize, JsonSchema)]

@@ -33,9 +33,9 @@ use super::{
 };
 use crate::{
     config::{Role, nearest},
+    files::key_file::BOM,
     metrics::ApiResult,
     shard::handler::{Code, Refused},
-    util::key_file::BOM,
 };
 
 /// The overall timeout of an API call. It is a backstop: each call has a shorter timeout of its own.

@@ -25,8 +25,9 @@ use super::{
     router,
 };
 use crate::{
+    logging::log_limit::warn_limited,
+    net::{http_syntax, proxy_protocol},
     server::tls::Tls,
-    util::{http_syntax, log_limit::warn_limited, proxy_protocol},
 };
 
 /// The most concurrent connections. A further one evicts the connection that has been idle longest.

@@ -13,8 +13,8 @@ use super::{
     refusal::ApiError,
 };
 use crate::{
+    formats::envelope::Name,
     shard::handler::{BulkResult, Listing, SocketInfo},
-    util::envelope::Name,
 };
 
 /// How long to wait for the replies of other nodes.

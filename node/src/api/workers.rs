@@ -38,12 +38,10 @@ use super::{
     refusal::ApiError,
 };
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::ApiResult,
-    state::{
-        health::Condition,
-        refusal::{Code, Refused},
-    },
-    util::log_limit::warn_limited,
+    policy::refusal::{Code, Refused},
+    state::health::Condition,
     worker::{PROTOCOL, REVISION},
 };
 
@@ -85,7 +83,7 @@ fn check(state: &Shared, request: &Request) -> Result<(), ApiError> {
 
 fn check_caller(state: &Shared, request: &Request) -> Result<(), ApiError> {
     request.extensions().get().copied().unwrap_or(CallerRole::NONE).require_worker()?;
-    if !state.node.context().settings().extra.workers.enabled {
+    if !state.node.context().settings().config.workers.enabled {
         return Err(ApiError::conflict("this node accepts no workers: set workers.enabled = true"));
     }
     Ok(())

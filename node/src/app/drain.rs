@@ -21,9 +21,9 @@ use super::handover::{self, HandoverWait, has_successors};
 use crate::{
     api::DrainState,
     cluster::shedder::Shedder,
+    runtime::{clock, pace::Pace},
     shard::context::Context,
     state::{health::Condition, shutdown::Urgency},
-    util::{clock, pace::Pace},
 };
 
 /// The extra time after the drain window for the last connections to close.

@@ -15,12 +15,12 @@ use tokio::{
 };
 
 use crate::{
+    runtime::clock,
     shard::{
         context::Context,
         message::{AdminMessage, Message},
     },
     state::shutdown::Urgency,
-    util::clock,
 };
 
 /// How often the shards are polled.

@@ -25,8 +25,8 @@ use self::{
     turn_away::turn_away,
 };
 use crate::{
+    runtime::clock,
     state::{NodeState, health::Condition, peers::Census},
-    util::clock,
 };
 
 /// How long a node without `cluster.expected_nodes` waits for its first peer before it serves alone.

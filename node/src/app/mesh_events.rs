@@ -30,27 +30,28 @@ use crate::{
         workers::{directory, vetting::Vetting},
         zones,
     },
+    auth::Revoked,
     cluster::{changes, key, load, node_stats, rebalance::Rebalancer, revocation::Revocations},
     extensions::backend::{Webhooks, socket_backup},
     metrics,
+    runtime::{clock, mailbox},
     shard::{
+        audience::Audience,
         commands::Command,
         context::Context,
         counters::note_dropped,
-        deflate::Window,
-        forwarded::Forwarded,
-        gateway::{AckReport, BroadcastAck, ReturnAddress},
-        handler::Audience,
-        journals,
-        message::{HandlerMessage, Message, PeerMessage},
+        message::{
+            HandlerMessage, Message, PeerMessage,
+            broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
+        },
+        transport::{deflate::Window, forwarded::Forwarded},
+        workers::journals,
     },
     state::{
-        auth::Revoked,
         repair,
         replicated_set::{self, ReplicatedSet as _},
         tombstones::Tombstones,
     },
-    util::{clock, mailbox},
     worker::emitted,
 };
 
@@ -226,7 +227,7 @@ impl Peers {
         let (forwarded_request, window) = match (Errand::decode(head), CompressedUpgrade::decode(head)) {
             (Ok(forwarded_request), _) => (forwarded_request, None),
             (Err(_), Some(CompressedUpgrade { window_bits, sid })) => match Window::at_most(window_bits) {
-                Some(window) if self.context.settings().extra.compression.enabled => {
+                Some(window) if self.context.settings().config.compression.enabled => {
                     (Errand { what: What::Upgrade, sid }, Some(window))
                 }
                 Some(_) | None => return,

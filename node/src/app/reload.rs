@@ -19,10 +19,11 @@ use tokio::{signal::unix::Signal, time::sleep};
 
 use crate::{
     api::Keys,
-    config::{Problem, Sources, changes, load, merge_reloadable, preflight},
+    config::{KeyRow, NodeConfig, Problem, Sources, changes, merge_reloadable, preflight},
+    files::file_watch::POLL_INTERVAL,
     metrics::ReloadResult,
+    runtime::clock,
     state::{NodeState, settings::Settings},
-    util::{clock, file_watch::POLL_INTERVAL},
 };
 
 /// Sets the log filter, or returns the reason why it cannot.
@@ -46,14 +47,10 @@ struct Reloaded {
 
 impl ConfigReloader {
     /// Creates the reloader of a node that has just started. Without a file there is nothing to reload.
-    pub(crate) fn new(
-        context: &NodeState,
-        api_keys: Arc<Keys>,
-        sources: Option<Sources>,
-        set_filter: SetFilter,
-    ) -> ConfigReloader {
-        let sources = sources.filter(|sources| sources.file.is_some());
-        ConfigReloader { sources, set_filter, api_keys, store_retention: context.settings().policy.longest_ttl() }
+    pub(crate) fn new(context: &NodeState, api_keys: Arc<Keys>, set_filter: SetFilter) -> ConfigReloader {
+        let settings = context.settings();
+        let sources = settings.config.sources.clone().filter(|sources| sources.file.is_some());
+        ConfigReloader { sources, set_filter, api_keys, store_retention: settings.store_policy().longest_ttl() }
     }
 
     /// Reloads the configuration on every trigger, for the lifetime of the node.
@@ -96,24 +93,23 @@ impl ConfigReloader {
     }
 
     fn reload(&self, context: &NodeState, sources: &Sources) -> Result<Reloaded, Vec<String>> {
-        let found = load(&sources.reread()).map_err(|problems| error_lines(&problems))?;
         let before = context.settings().clone();
-        let found_extra = found.extra();
-        let extra = before.extra.merge_reloadable(&found_extra);
-        let config = merge_reloadable(&before.config, &extra, &found).map_err(|problems| error_lines(&problems))?;
+        let found = NodeConfig::load(&sources.reread(), &before.config.overrides);
+        let found = found.map_err(|problems| error_lines(&problems))?;
+        let config = merge_reloadable(&before.config, &found).map_err(|problems| error_lines(&problems))?;
         // Run all fallible steps before applying the rest.
         preflight::descriptors(&config, &found.origins).map_err(|why| vec![why.to_string()])?;
-        self.api_keys.set_files(&extra.workers.key_rows(&config)).map_err(|why| vec![format!("admin.keys: {why}")])?;
+        self.api_keys.set_files(&KeyRow::of(&config)).map_err(|why| vec![format!("admin.keys: {why}")])?;
         if config.log.filter != before.config.log.filter {
             (self.set_filter)(&config.log.filter).map_err(|why| vec![why])?;
         }
-        let changed = changes((&before.config, &before.extra), (&config, &extra));
-        let mut needs_restart = changes((&config, &extra), (&found.config, &found_extra));
+        let changed = changes(&before.config, &config);
+        let mut needs_restart = changes(&config, &found);
         context.authenticator.reconfigure(&config);
         context.permits.addresses().set_limits(&config.limits);
-        let mut settings = Settings::new(config, extra);
+        let mut settings = Settings::new(config);
         settings.policy.inherit(&before.policy);
-        if settings.policy.longest_ttl() > self.store_retention {
+        if settings.store_policy().longest_ttl() > self.store_retention {
             needs_restart
                 .push(format!("a store that keeps history for longer than {} s", self.store_retention.as_secs()));
         }

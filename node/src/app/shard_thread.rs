@@ -28,17 +28,18 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    runtime::{self, clock, mailbox},
     server::{self, ClientPort, forward, transport::readers::Readers},
     shard::{
         Shard, commands,
         context::Context,
         counters::log_refusals,
-        gateway::{Awaited, CommandTask, ReplyTo, Task},
+        gateway::{CommandTask, ReplyTo, Task},
+        handler::Awaited,
         message::Message,
         worker_recovery,
     },
     state::health::Condition,
-    util::{clock, mailbox, runtime},
 };
 
 /// The longest time between two iterations of the shard's event loop.

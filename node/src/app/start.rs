@@ -15,7 +15,6 @@ use std::{
     io::Write as _,
     sync::{Arc, atomic::AtomicUsize},
     thread::{self, JoinHandle},
-    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -38,19 +37,20 @@ use crate::{
         shard_thread::{self, SavedSlots},
     },
     cluster::key,
-    config::{Config, Extra, StoreKind, preflight},
+    config::{Config, NodeConfig, StoreKind, preflight},
     extensions::redis,
+    net::dual_stack,
     platform,
+    runtime::{
+        clock,
+        mailbox::{self, mailbox},
+    },
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
         export::Export,
         handler::Handler,
     },
     state::{memory, settings::Settings},
-    util::{
-        clock, dual_stack,
-        mailbox::{self, mailbox},
-    },
 };
 
 /// Signal number of SIGXFSZ.
@@ -105,28 +105,26 @@ pub(super) struct Serving {
 }
 
 /// Opens the store, binds every listener and starts the mesh, with a generation above `earlier`.
-pub(super) fn begin(
-    (config, extra): (Config, Extra),
-    handler: Arc<dyn Handler>,
-    earlier: u64,
-) -> anyhow::Result<Started> {
-    preflight::volume(&config)?;
-    let mut opened = open_store(&config, &extra)?;
+pub(super) fn begin(config: NodeConfig, handler: Arc<dyn Handler>, earlier: u64) -> anyhow::Result<Started> {
+    let settings = Settings::new(config);
+    let config = &settings.config;
+    preflight::volume(config)?;
+    let mut opened = open_store(&settings)?;
     opened.generation = opened.generation.max(earlier.saturating_add(1));
-    preflight::claim_volume(&config);
+    preflight::claim_volume(config);
     let listeners = platform::listen(dual_stack::bindable(config.server.listen), config.server.shards)
         .with_context(|| format!("cannot listen on {} for clients", config.server.listen))?;
     let admin = dual_stack::listen(config.server.admin_listen)
         .with_context(|| format!("cannot listen on {} for the admin port", config.server.admin_listen))?;
-    let keys = cluster_keys(&config)?;
+    let keys = cluster_keys(config)?;
     let (end, ended) = (StopTokens::default(), CancellationToken::new());
     let bound = match &keys {
-        Some(keys) => Some(mesh_thread::bind((&config, &extra), keys, opened.generation, &end.mesh, &ended)?),
+        Some(keys) => Some(mesh_thread::bind(config, keys, opened.generation, &end.mesh, &ended)?),
         None => None,
     };
     let mesh = bound.as_ref().map(|(mesh, _)| mesh.clone());
-    let (outgoing, outward) = publishes_to_bridge(&config).then(mailbox).unzip();
-    let (context, services, inboxes) = assemble((config, extra), handler, &opened, (mesh, outgoing), keys.as_ref())?;
+    let (outgoing, outward) = publishes_to_bridge(config).then(mailbox).unzip();
+    let (context, services, inboxes) = assemble(settings, handler, &opened, (mesh, outgoing), keys.as_ref())?;
     context.store.set_retention(Arc::new(StoreRetention::Running(context.live.clone(), context.tombstones.clone())));
     context.note_store();
     let peers = Peers::new(context.clone(), services.rebalancer.clone(), services.webhooks.clone());
@@ -188,28 +186,23 @@ pub(crate) fn parts_alone(
     settings: &str,
     handler: impl Handler,
 ) -> anyhow::Result<(Arc<Context>, Slots, mailbox::Receiver<Message>)> {
-    use crate::config::{Sources, load};
+    use crate::config::Sources;
     let allowed =
         ["join", "publish", "history", "presence", "broadcast"].map(|what| format!("allow_{what} = \"anonymous\"\n"));
     let namespaces = ["/", "/chat", "/open", "/closed", "/panic", "/panics-at-the-end"]
         .map(|name| format!("[[namespace]]\nname = \"{name}\"\n{}", allowed.concat()));
     let text = format!("store.kind = \"memory\"\nserver.shards = 1\n{settings}\n{}", namespaces.concat());
-    let loaded = load(&Sources::of_text(Some(&text)));
-    let loaded = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?;
-    let (extra, config) = (loaded.extra(), loaded.config);
-    let opened = open_store(&config, &extra)?;
-    let (context, _, mut inboxes) = assemble((config, extra), Arc::new(handler), &opened, (None, None), None)?;
+    let config = NodeConfig::load(&Sources::of_text(Some(&text)), "");
+    let settings = Settings::new(config.map_err(|problems| anyhow::anyhow!("{problems:?}"))?);
+    let opened = open_store(&settings)?;
+    let (context, _, mut inboxes) = assemble(settings, Arc::new(handler), &opened, (None, None), None)?;
     let slots = slots::restore(&context, &opened, 0)?;
     Ok((context, slots, inboxes.remove(0)))
 }
 
-fn open_store(config: &Config, extra: &Extra) -> anyhow::Result<Opened> {
-    let settings = Settings::new(config.clone(), extra.clone());
-    // No worker has linked yet, so the store allows for the longest window that one can request.
-    let for_workers = if extra.workers.enabled { settings.worker_retention(u64::MAX) } else { Duration::ZERO };
-    let policy = Box::new(settings.policy);
-    policy.retain_for_workers(for_workers);
-    let (retention, max_bytes) = (policy.longest_ttl().max(for_workers), config.store.max_bytes.0);
+fn open_store(settings: &Settings) -> anyhow::Result<Opened> {
+    let (config, policy) = (&settings.config, Box::new(settings.store_policy()));
+    let (retention, max_bytes) = (policy.longest_ttl(), config.store.max_bytes.0);
     let kind = match config.store.kind {
         StoreKind::Memory => {
             Kind::Memory { retention, max_bytes: memory::history_limit(config), queue_bytes: STORE_QUEUE_BYTES }

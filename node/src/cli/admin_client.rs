@@ -21,11 +21,9 @@ use tokio::runtime::Runtime;
 use super::Exit;
 use crate::{
     config::read_api_key,
-    util::{
-        http_client::{Client, HttpError, HttpResponse, Limits},
-        runtime,
-        terminal::printable_json,
-    },
+    logging::terminal::printable_json,
+    net::http_client::{Client, HttpError, HttpResponse, Limits},
+    runtime,
 };
 
 /// The largest response that is read.
@@ -192,6 +190,9 @@ fn refused(response: &HttpResponse) -> AdminError {
 /// Prints a failed request's error and returns its exit code.
 pub(super) fn report_error(node: &AdminArgs, error: &AdminError) -> Exit {
     super::print_error(format_args!("error: {}: {error}", node.admin));
+    if matches!(error, AdminError::Refused { status: 401 | 403, .. }) {
+        super::print_error("pass a key of admin.keys with --key-file");
+    }
     match error {
         AdminError::Address(_) | AdminError::Key(_) => Exit::Usage,
         AdminError::Unreachable(_) | AdminError::Malformed => Exit::Unreachable,

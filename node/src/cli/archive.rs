@@ -26,7 +26,7 @@ use serde::Deserialize;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::util::envelope;
+use crate::formats::envelope;
 
 mod lines;
 

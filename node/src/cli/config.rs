@@ -9,10 +9,10 @@ use std::path::Path;
 use super::{ConfigCommand, Exit, ServeArgs, print_error, print_line, report, sources};
 use crate::config::{self, Problem};
 
-pub(super) fn run(command: &ConfigCommand) -> Exit {
+pub(super) fn run(command: &ConfigCommand, overrides: &str) -> Exit {
     match command {
-        ConfigCommand::Check { json, serve } => check(*json, serve),
-        ConfigCommand::Show { origin, json, serve } => show(*origin, *json, serve),
+        ConfigCommand::Check { json, serve } => check(*json, serve, overrides),
+        ConfigCommand::Show { origin, json, serve } => show(*origin, *json, serve, overrides),
         ConfigCommand::Init { file: Some(path) } => create(path),
         ConfigCommand::Init { file: None } => {
             print_line(config::example().trim_end());
@@ -29,8 +29,8 @@ pub(super) fn run(command: &ConfigCommand) -> Exit {
     }
 }
 
-fn check(json: bool, arguments: &ServeArgs) -> Exit {
-    let (exit, problems) = match sources::load(arguments) {
+fn check(json: bool, arguments: &ServeArgs, overrides: &str) -> Exit {
+    let (exit, problems) = match sources::load(arguments, overrides) {
         Ok(loaded) => (Exit::Ok, loaded.warnings),
         Err(problems) => (Exit::BadConfig, problems),
     };
@@ -46,16 +46,16 @@ fn check(json: bool, arguments: &ServeArgs) -> Exit {
     exit
 }
 
-fn show(origin: bool, json: bool, arguments: &ServeArgs) -> Exit {
-    let loaded = match sources::load(arguments) {
+fn show(origin: bool, json: bool, arguments: &ServeArgs, overrides: &str) -> Exit {
+    let loaded = match sources::load(arguments, overrides) {
         Ok(loaded) => loaded,
         Err(problems) => return report(&problems),
     };
     loaded.warnings.iter().for_each(print_error);
     if json {
-        print_line(config::show_json(&loaded));
+        print_line(loaded.show_json());
     } else {
-        print_line(config::show(&loaded, origin).trim_end());
+        print_line(loaded.show(origin).trim_end());
     }
     Exit::Ok
 }

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::{Cli, Command, DoctorArgs, Exit, ServeArgs, print_line, sources};
 use crate::{
-    config::{Loaded, Problem},
+    config::{NodeConfig, Problem},
     platform,
 };
 
@@ -65,10 +65,10 @@ impl Finding {
     }
 }
 
-pub(super) fn run(arguments: &DoctorArgs) -> Exit {
+pub(super) fn run(arguments: &DoctorArgs, overrides: &str) -> Exit {
     let has_flags = arguments.serve != ServeArgs::default();
     let node = if has_flags { None } else { platform::container_arguments().and_then(serve_flags) };
-    let mut findings = examine(node.as_ref().unwrap_or(&arguments.serve));
+    let mut findings = examine(node.as_ref().unwrap_or(&arguments.serve), overrides);
     if node.is_some() {
         findings.insert(0, Finding::ok("flags", "those of the node that runs in this container"));
     }
@@ -89,8 +89,8 @@ fn serve_flags(command_line: Vec<OsString>) -> Option<ServeArgs> {
     Some(flags)
 }
 
-fn examine(arguments: &ServeArgs) -> Vec<Finding> {
-    let (mut findings, loaded) = match sources::load(arguments) {
+fn examine(arguments: &ServeArgs, overrides: &str) -> Vec<Finding> {
+    let (mut findings, loaded) = match sources::load(arguments, overrides) {
         Ok(loaded) => (configuration(&loaded.warnings), Some(loaded)),
         Err(problems) => (configuration(&problems), None),
     };
@@ -113,15 +113,14 @@ fn configuration(problems: &[Problem]) -> Vec<Finding> {
     problems.iter().map(finding).collect()
 }
 
-fn check_environment(loaded: &Loaded, findings: &mut Vec<Finding>) {
-    let config = &loaded.config;
+fn check_environment(config: &NodeConfig, findings: &mut Vec<Finding>) {
     let running = network::is_running(config);
     findings.extend(network::ports(config, running));
-    findings.extend(network::certificates(config, &loaded.extra()));
+    findings.extend(network::certificates(config));
     findings.extend(network::seeds(config));
     findings.extend(network::redis(config));
     findings.extend(storage::directory(config));
-    findings.extend(machine::descriptors(config, &loaded.origins, running));
+    findings.extend(machine::descriptors(config, &config.origins, running));
     findings.extend(machine::kernel(config));
     findings.push(machine::clock(config));
     findings.extend(machine::resources(config, platform::resource_limits(), platform::total_memory()));

@@ -9,8 +9,8 @@ use super::admin_client::encoded;
 use super::{Exit, ExplainArgs, admin_client, print_line};
 use crate::{
     api::{PlacementReport, RightsReport, RightsRequest, SeatsReport},
+    logging::terminal::{printable, printable_json},
     policy::Action,
-    util::terminal::{printable, printable_json},
 };
 
 /// The client and the action to check.

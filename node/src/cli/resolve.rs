@@ -3,7 +3,7 @@
 //! Invariant: names are resolved as in a running node (`mesh::dns`), never by the C library, for which the container
 //! image has no NSS configuration.
 
-use crate::util::runtime;
+use crate::runtime;
 use std::{io, net::SocketAddr};
 
 /// Resolves HOST:PORT to its current addresses. Blocks for at most a few seconds.

@@ -8,7 +8,7 @@ use super::{
     admin_client::{self, AdminArgs},
     print_line,
 };
-use crate::util::terminal::printable;
+use crate::logging::terminal::printable;
 
 #[derive(Debug, Args)]
 pub(super) struct RoomsArgs {

@@ -8,7 +8,7 @@ use super::{
     print_line,
     rooms::names,
 };
-use crate::util::terminal::printable;
+use crate::logging::terminal::printable;
 
 #[derive(Debug, Args)]
 pub(super) struct SocketsArgs {

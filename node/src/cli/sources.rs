@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::ServeArgs;
 use crate::{
-    config::{self, Code, File, Flag, HostInfo, Loaded, Problem, Raw, Sources},
+    config::{Code, File, Flag, HostInfo, NodeConfig, Problem, Raw, Sources},
     platform,
 };
 
@@ -15,8 +15,8 @@ use crate::{
 const CUSTOMARY_FILE: &str = "./starling.toml";
 
 /// Loads the configuration that the arguments describe, with a warning if `./starling.toml` exists but was not named.
-pub(super) fn load(arguments: &ServeArgs) -> Result<Loaded, Vec<Problem>> {
-    let mut loaded = config::load(&gather(arguments));
+pub(super) fn load(arguments: &ServeArgs, overrides: &str) -> Result<NodeConfig, Vec<Problem>> {
+    let mut loaded = NodeConfig::load(&gather(arguments), overrides);
     if arguments.config.is_none() && Path::new(CUSTOMARY_FILE).is_file() {
         let warning = Problem::new(Code::Ignored, format!("{CUSTOMARY_FILE} was not read: none of its settings apply"));
         let problems = match &mut loaded {

@@ -13,7 +13,7 @@ use super::{
     admin_client::{self, AdminArgs, encoded},
     print_error,
 };
-use crate::util::terminal::{printable, printable_json};
+use crate::logging::terminal::{printable, printable_json};
 
 #[derive(Debug, Args)]
 pub(super) struct TapArgs {

@@ -16,12 +16,10 @@ use super::{
 };
 use crate::{
     api::{RevokeReport, RevokeRequest},
-    config::{self, Config, Flag, Jwt, KeySet, Raw, token_keys::Keys},
-    state::auth::{self, BadToken, issuer::Issuer},
-    util::{
-        clock, runtime,
-        terminal::{printable, printable_json},
-    },
+    auth::{self, BadToken, issuer::Issuer},
+    config::{Config, Flag, Jwt, KeySet, NodeConfig, Raw, token_keys::Keys},
+    logging::terminal::{printable, printable_json},
+    runtime::{self, clock},
 };
 
 #[derive(Debug, Subcommand)]
@@ -98,10 +96,10 @@ struct KeyArgs {
     algorithm: Option<String>,
 }
 
-pub(super) fn run(command: &TokenCommand) -> Exit {
+pub(super) fn run(command: &TokenCommand, overrides: &str) -> Exit {
     match command {
-        TokenCommand::Mint(arguments) => mint(arguments),
-        TokenCommand::Inspect(arguments) => inspect(arguments),
+        TokenCommand::Mint(arguments) => mint(arguments, overrides),
+        TokenCommand::Inspect(arguments) => inspect(arguments, overrides),
         TokenCommand::Revoke(arguments) => revoke(arguments),
     }
 }
@@ -130,8 +128,8 @@ fn revoke(arguments: &Revoke) -> Exit {
     Exit::Ok
 }
 
-fn mint(arguments: &Mint) -> Exit {
-    let (config, keys) = match load(&arguments.keys) {
+fn mint(arguments: &Mint, overrides: &str) -> Exit {
+    let (config, keys) = match load(&arguments.keys, overrides) {
         Ok(loaded) => loaded,
         Err(exit) => return exit,
     };
@@ -181,8 +179,8 @@ fn claims(arguments: &Mint, config: &Config, now: u64, random: [u8; 12]) -> Valu
     Value::Object(claims)
 }
 
-fn inspect(arguments: &Inspect) -> Exit {
-    let (config, keys) = match load(&arguments.keys) {
+fn inspect(arguments: &Inspect, overrides: &str) -> Exit {
+    let (config, keys) = match load(&arguments.keys, overrides) {
         Ok(loaded) => loaded,
         Err(exit) => return exit,
     };
@@ -228,7 +226,7 @@ fn format_claim(name: &str, value: &Value, now_ms: u64) -> String {
 }
 
 /// Loads the configuration, with the key flags applied, and the token keys.
-fn load(arguments: &KeyArgs) -> Result<(Config, Keys), Exit> {
+fn load(arguments: &KeyArgs, overrides: &str) -> Result<(NodeConfig, Keys), Exit> {
     let mut sources = sources::gather(&ServeArgs { config: arguments.config.clone(), ..ServeArgs::default() });
     let flags = [
         ("--key-file", "auth.jwt.key_file", &arguments.key_file),
@@ -238,9 +236,8 @@ fn load(arguments: &KeyArgs) -> Result<(Config, Keys), Exit> {
         let raw = Raw::Word(value.clone()?);
         Some(Flag { name, path, raw })
     }));
-    let loaded = config::load(&sources).map_err(|problems| report(&problems))?;
-    loaded.warnings.iter().for_each(print_error);
-    let config = loaded.config;
+    let config = NodeConfig::load(&sources, overrides).map_err(|problems| report(&problems))?;
+    config.warnings.iter().for_each(print_error);
     if !config.auth.jwt.is_on() {
         return Err(fail("no token key is configured: give --key-file, or a --config with auth.jwt"));
     }

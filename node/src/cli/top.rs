@@ -32,7 +32,7 @@ use super::{
     admin_client::{self, AdminArgs, AdminError},
     print_line, status,
 };
-use crate::util::clock;
+use crate::runtime::clock;
 
 /// Interval between samples.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

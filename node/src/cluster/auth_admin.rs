@@ -6,17 +6,15 @@ use protocol::socket_id;
 
 use crate::{
     api::{BoxFuture, RevokeReport, RevokeRequest, Rights, RightsReport, RightsRequest},
+    auth::{LEEWAY, RevocationScope, Span},
     cluster::revocation::Revocations,
     policy::{Action, Denied, Rule, Subject},
+    runtime::clock,
     shard::{
         context::Context,
         handler::{Code, Identity},
     },
-    state::{
-        anti_entropy,
-        auth::{LEEWAY, RevocationScope, Span},
-    },
-    util::clock,
+    state::anti_entropy,
 };
 
 /// Explains access decisions and revokes tokens for the admin port.

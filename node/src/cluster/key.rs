@@ -18,9 +18,9 @@ use mesh::{ClusterKey, ClusterKeys, NodeId, wire::request::Request};
 
 use crate::{
     config::{previous_of, read_key_file},
+    files::{file_watch, key_file::BOM},
     shard::context::Context,
     state::NodeState,
-    util::{file_watch, key_file::BOM},
 };
 
 /// The name under which peers request proofs that this node holds its keys.

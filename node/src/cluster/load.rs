@@ -22,7 +22,7 @@ pub(crate) fn load(context: &Context) -> Load {
     }
     let own = Source::ALL.iter().filter(|source| **source != Source::Mesh);
     Load {
-        uptime_s: context.health.uptime(crate::util::clock::now()).as_secs(),
+        uptime_s: context.health.uptime(crate::runtime::clock::now()).as_secs(),
         published: own.map(|source| metrics.events_published.of(*source).get()).sum(),
         delivered: metrics.deliveries.get(),
         delivery_times,

@@ -8,8 +8,8 @@ use mesh::{
     NodeId,
     room::RoomKey,
     wire::{
-        request::{Part, Request, Seats},
-        triple::Term,
+        request::{Part, Request, TermReport},
+        term::Term,
     },
 };
 use tokio::{sync::oneshot, time::timeout};
@@ -17,12 +17,12 @@ use tokio::{sync::oneshot, time::timeout};
 use super::{Cluster, STATUS_TIMEOUT, name};
 use crate::{
     api::{PlacementReport, SeatsReport},
+    formats::envelope,
     shard::{
         context::Context,
         message::{AdminMessage, Message},
     },
     state::node::others,
-    util::envelope,
 };
 
 impl Cluster {
@@ -43,7 +43,7 @@ impl Cluster {
             return fill_report(report, state.unwrap_or_default(), mark, |_| me.clone());
         };
         let view = mesh.view();
-        let [owner, replica, witness] = view.table.triple(slot).map(|node| node.map(|node| name(&view, node)));
+        let [owner, replica, witness] = view.table.replica_set(slot).map(|node| node.map(|node| name(&view, node)));
         report.ring = SeatsReport { owner, replica, witness };
         let requests: Vec<_> = others(&view, self.context.node)
             .map(|(node, name)| (name, mesh.request(node, Request::Seats { slot }.encode(), STATUS_TIMEOUT)))
@@ -54,19 +54,19 @@ impl Cluster {
             None => report.silent.push(self.context.settings().config.cluster.node.clone()),
         }
         for (name, answer) in requests {
-            match answer.await.ok().and_then(|body| Seats::decode(&body).ok()) {
+            match answer.await.ok().and_then(|body| TermReport::decode(&body).ok()) {
                 Some(state) => known.push(state),
                 None => report.silent.push(name),
             }
         }
         report.partial = !report.silent.is_empty();
-        fill_report(report, Seats::best(known), mark, |node| name(&view, node))
+        fill_report(report, TermReport::best(known), mark, |node| name(&view, node))
     }
 }
 
 /// Fetches what this node knows of a slot's current term and replica set. `None` if the slot's shard does not reply in
 /// time.
-async fn local_term_state(context: &Context, slot: u16) -> Option<Seats> {
+async fn local_term_state(context: &Context, slot: u16) -> Option<TermReport> {
     let (reply, replied) = oneshot::channel();
     let shard = context.shard_of_slot(slot);
     context.shards.get(usize::from(shard))?.send(Message::Admin(AdminMessage::Seats { slot, reply }));
@@ -75,7 +75,12 @@ async fn local_term_state(context: &Context, slot: u16) -> Option<Seats> {
 
 /// Fills in the report from a slot's term and replica set. `mark` is XORed into the slot's epoch, so that a room whose
 /// history was deleted has a new epoch.
-fn fill_report(report: PlacementReport, state: Seats, mark: u64, name: impl Fn(NodeId) -> String) -> PlacementReport {
+fn fill_report(
+    report: PlacementReport,
+    state: TermReport,
+    mark: u64,
+    name: impl Fn(NodeId) -> String,
+) -> PlacementReport {
     let Some(Term { id, triple, .. }) = state.term else { return report };
     let replica_whole = match state.part {
         Part::Owner { copied } => Some(copied),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use mesh::{
     NodeId,
-    wire::request::{Balance, Moving, Request},
+    wire::request::{Balance, RebalanceProgress, Request},
 };
 use tokio::sync::oneshot;
 
@@ -137,7 +137,8 @@ impl Coordinator {
             let mut moves =
                 NodeMoves { node: has.name, connections: has.connections.unwrap_or(0), limit, ..NodeMoves::default() };
             if let Some(balance) = command_for(limit) {
-                let Some(Moving { goes_on, limit, told, why }) = self.send_command(node, balance).await else {
+                let Some(RebalanceProgress { goes_on, limit, told, why }) = self.send_command(node, balance).await
+                else {
                     report.silent.push(moves.node);
                     continue;
                 };
@@ -151,13 +152,13 @@ impl Coordinator {
     }
 
     /// Sends a command to one node. A node of an earlier version does not know the command and does not reply.
-    async fn send_command(&self, node: NodeId, balance: Balance) -> Option<Moving> {
+    async fn send_command(&self, node: NodeId, balance: Balance) -> Option<RebalanceProgress> {
         let context = &self.context;
         if node == context.node {
             return Some(self.local.handle(balance));
         }
         let mesh = context.mesh.as_ref()?;
         let reply = mesh.request(node, Request::Balance(balance).encode(), STATUS_TIMEOUT).await.ok()?;
-        Moving::decode(&reply).ok()
+        RebalanceProgress::decode(&reply).ok()
     }
 }

@@ -3,15 +3,13 @@
 //! Invariant: a revocation applies as soon as a node receives it, to connected clients as well as to new ones.
 
 use crate::{
+    auth::{Entry, Revoked},
+    runtime::clock,
     shard::{
         context::Context,
         message::{AdminMessage, Message},
     },
-    state::{
-        auth::{Entry, Revoked},
-        replicated_set::ReplicatedSet,
-    },
-    util::clock,
+    state::replicated_set::ReplicatedSet,
 };
 
 /// The revoked tokens of a node, as a replicated set.

@@ -10,8 +10,7 @@ use tokio::{sync::oneshot, time::timeout};
 
 use crate::shard::{
     context::Context,
-    gateway::ShedResult,
-    message::{AdminMessage, Message},
+    message::{AdminMessage, Message, ShedResult},
 };
 
 /// How long to wait for a shard's reply.

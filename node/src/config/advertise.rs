@@ -7,8 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::{
-    Config, Raw,
-    key::{Diagnostics, Entry},
+    NodeConfig, Raw,
     value::{Setting, quote, word},
 };
 
@@ -49,11 +48,29 @@ impl Setting for Advertise {
     }
 }
 
-/// Records the key's value. `load` derives `Cluster::advertise` from it when the mesh port is known.
-pub(super) fn set(_: &mut Config, entry: &Entry, diagnostics: &mut Diagnostics) {
-    let mut value = diagnostics.extra.cluster.advertise;
-    diagnostics.set(&mut value, entry);
-    diagnostics.extra.cluster.advertise = value;
+/// The value of the key. It is stored as it was written, and shown as the address that loading derives from it when the
+/// mesh port is known.
+pub(super) struct Advertised(Option<Advertise>);
+
+impl Advertised {
+    pub(super) fn of(config: &NodeConfig) -> Advertised {
+        let derived = config.cluster.advertise.map(|address| Advertise { with_port: Some(address), bare: None });
+        Advertised(derived.or(config.advertise))
+    }
+
+    pub(super) fn store(self, config: &mut NodeConfig) {
+        config.advertise = self.0;
+    }
+}
+
+impl Setting for Advertised {
+    fn read(raw: &Raw) -> Result<Self, String> {
+        Setting::read(raw).map(Advertised)
+    }
+
+    fn literal(&self) -> String {
+        self.0.literal()
+    }
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use super::defaults::ordinal_of;
 use super::secret::{is_world_readable, read_key_file};
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
-use super::{Code, Config, Drain, Extra, Origin, Problem, Size};
+use super::{Code, Drain, KeyRow, NodeConfig, Origin, Problem, Size};
 use crate::config::ADMIN_UI_NAMESPACE;
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
@@ -35,8 +35,8 @@ const HISTORY_SIZE_MAX: usize = 100_000;
 const ZONE_BYTES_MAX: usize = 63;
 
 /// Appends an error for every rule that `config` breaks, and any warnings.
-pub(super) fn check(config: &Config, extra: &Extra, origins: &BTreeMap<String, Origin>, problems: &mut Vec<Problem>) {
-    let mut checker = Checker { config, extra, origins, problems };
+pub(super) fn check(config: &NodeConfig, problems: &mut Vec<Problem>) {
+    let mut checker = Checker { config, origins: &config.origins, problems };
     checker.times();
     checker.amounts();
     checker.names();
@@ -55,8 +55,7 @@ pub(super) fn check(config: &Config, extra: &Extra, origins: &BTreeMap<String, O
 }
 
 struct Checker<'a> {
-    config: &'a Config,
-    extra: &'a Extra,
+    config: &'a NodeConfig,
     origins: &'a BTreeMap<String, Origin>,
     problems: &'a mut Vec<Problem>,
 }
@@ -132,7 +131,7 @@ impl Checker<'_> {
         self.within("limits.queue_bytes", &limits.queue_bytes, &Size(16 * KIB), &Size(GIB));
         self.within("limits.attachments", &limits.attachments, &0, &1_000);
         // serde_json parses the messages for built-in rooms. The search for attachments in any message is recursive.
-        let depth_max = if self.extra.workers.enabled { 1_000 } else { 128 };
+        let depth_max = if self.config.workers.enabled { 1_000 } else { 128 };
         self.within("limits.json_depth", &limits.json_depth, &1, &depth_max);
         self.within("limits.packets_per_poll", &limits.packets_per_poll, &1, &100_000);
         self.within("limits.fragments", &limits.fragments, &1, &1_000_000);
@@ -214,11 +213,11 @@ impl Checker<'_> {
                 "set it to a file with the same 32 random bytes on every node",
             );
         }
-        if self.extra.cluster.expected_nodes > 1 && cluster.key_file.is_none() {
+        if self.config.expected_nodes > 1 && cluster.key_file.is_none() {
             let message = "\"cluster.expected_nodes\" needs \"cluster.key_file\": without it the node runs alone";
             self.refuse(Code::Cluster, "cluster.expected_nodes", message, MAKE_A_KEY);
         }
-        let zone = &self.extra.cluster.zone;
+        let zone = &self.config.zone;
         if zone.len() > ZONE_BYTES_MAX || !zone.bytes().all(|byte| byte.is_ascii_graphic()) {
             let message = format!("\"cluster.zone\" needs at most {ZONE_BYTES_MAX} ASCII characters, without spaces");
             self.refuse(Code::Cluster, "cluster.zone", message, "");
@@ -254,7 +253,7 @@ impl Checker<'_> {
     }
 
     fn api_keys(&mut self) {
-        for (number, key) in self.extra.workers.key_rows(self.config).iter().enumerate() {
+        for (number, key) in KeyRow::of(self.config).iter().enumerate() {
             let path = self.nearest(&format!("admin.keys[{number}]"), "key_file");
             match read_api_key(&key.key_file) {
                 Ok(_) => self.warn_if_world_readable(&path, &key.key_file),

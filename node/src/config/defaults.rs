@@ -2,14 +2,13 @@
 //!
 //! Invariants: an explicitly set value is never changed here. Without a file, the defaults listen on loopback only.
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{
-    Admin, Auth, Backend, Bridge, Cluster, Config, Drain, Extra, History, HostInfo, Limits, Log, LogFormat, Minority,
-    Networks, Origin, Origins, Server, Size, SocketIo, Store, StoreKind, TlsFiles, Transports,
+    Admin, Auth, Backend, Bridge, Cluster, Config, Drain, History, HostInfo, Limits, Log, LogFormat, Minority,
+    Networks, NodeConfig, Origins, Server, Size, SocketIo, Store, StoreKind, TlsFiles, Transports,
 };
 
 const MIB: u64 = 1 << 20;
@@ -78,21 +77,18 @@ pub(super) fn defaults(host: &HostInfo) -> Config {
 }
 
 /// Sets the defaults that depend on other values.
-pub(super) fn apply_dependent_defaults(
-    config: &mut Config,
-    extra: &Extra,
-    origins: &BTreeMap<String, Origin>,
-    has_file: bool,
-) {
+pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) {
+    let NodeConfig { base: config, origins, workers, upstream, .. } = config;
     let unset = |path: &str| !origins.contains_key(path);
-    if extra.workers.enabled {
+    if workers.enabled {
         config.limits.suit_workers(config.socketio.max_payload, origins);
     }
     config.limits.follow_max_payload(config.socketio.max_payload, origins);
-    config.development = !has_file && config.server.listen.ip().is_loopback();
+    // A program that lists its namespaces relies on their rules, as the author of a file does.
+    config.development = !has_file && unset("namespace") && config.server.listen.ip().is_loopback();
     if config.development {
         if unset("server.demo") {
-            config.server.demo = config.socketio.serve_client && extra.server.upstream.is_none();
+            config.server.demo = config.socketio.serve_client && upstream.is_none();
         }
         // A browser sends cookies with requests from any page, so cookie authentication must not allow every origin.
         if unset("server.allowed_origins") && config.auth.cookie.is_none() {

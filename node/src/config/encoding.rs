@@ -2,7 +2,7 @@
 //!
 //! Invariant: decoding keeps every line on its line number, so that positions in messages match the editor's.
 
-use crate::util::key_file::BOM;
+use crate::files::key_file::BOM;
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes when output is redirected with `>`.
 ///

@@ -1,13 +1,13 @@
 //! The tables of configuration keys: each key's path, description, setter and getter.
 //!
-//! To add a key, add a field with its default to [`Extra`], and one line marked `in extra` to [`KEYS`]. Add its bounds,
-//! if any, to the checks. Then run `starling config init > node/starling.toml`. Parsing, `config show`, the example
-//! file and the environment variable derive from that line.
+//! To add a key, add a field with its default to [`NodeConfig`], and one line to [`KEYS`]. Add its bounds, if any, to
+//! the checks. Then run `starling config init > node/starling.toml`. Parsing, `config show`, the example file and the
+//! environment variable derive from that line.
 //!
 //! Invariants:
 //! - Keys are sorted by section, in the order of the example file. Paths are unique.
-//! - A field of `Config` without a line here cannot be configured, and a line without a field does not compile.
-//! - A repeated table (`[[namespace]]`) is a key whose rows have their own keys. It can be set only in the file, and
+//! - A field without a line here cannot be configured, and a line without a field does not compile.
+//! - A repeated table (`[[namespace]]`) is a key whose rows have their own keys. It can be set only in TOML, and
 //!   comes last in its table.
 //! - Keys hold the paths of secret files, never secrets, so printing a configuration cannot reveal one.
 
@@ -15,25 +15,32 @@
 mod macros;
 mod notes;
 
+use std::marker::PhantomData;
+
 pub(super) use self::notes::{Diagnostics, Entry};
+use super::advertise::Advertised;
 use super::auth::Audiences;
 use super::bridge::Channel;
 use super::namespace::{Namespace, RoomRule};
 use super::value::Setting;
 use super::workers::KeyRow;
-use super::{Config, Extra, TlsFiles};
+use super::{Config, NodeConfig, TlsFiles};
 
-/// One key of a table that is read into a `T`.
-pub struct Key<T: 'static = Config> {
+/// One key of a table that is read into a `V`. `T` has no effect, and remains so that programs can name `Key<Config>`.
+pub struct Key<T: 'static = Config, V: 'static = NodeConfig> {
     /// Dotted path, for example `store.history.size`.
     pub path: &'static str,
     /// The description for the example file and `config env`. Lines are separated by `\n`.
     pub doc: &'static str,
     /// Whether the key is a repeated table instead of a value.
     pub repeats: bool,
-    pub(super) set: fn(&mut T, &Entry, &mut Diagnostics),
-    pub(super) show: fn(&T, &Extra) -> Rendered,
+    pub(super) set: fn(&mut V, &Entry, &mut Diagnostics),
+    pub(super) show: fn(&V) -> Rendered,
+    table: PhantomData<fn(T)>,
 }
+
+/// A key that is read into a `V`.
+pub(super) type KeyOf<V> = Key<Config, V>;
 
 /// The value of a key, rendered as text.
 #[derive(Clone, Debug)]
@@ -55,30 +62,30 @@ pub(super) struct Line {
 /// A row of a repeated table.
 pub(super) trait Row: Default + 'static {
     /// The keys of a row. A repeated table comes last.
-    const KEYS: &'static [Key<Self>];
+    const KEYS: &'static [KeyOf<Self>];
 }
 
 impl Row for KeyRow {
-    const KEYS: &'static [Key<KeyRow>] = API_KEY_KEYS;
+    const KEYS: &'static [KeyOf<KeyRow>] = API_KEY_KEYS;
 }
 
 impl Row for TlsFiles {
-    const KEYS: &'static [Key<TlsFiles>] = CERTIFICATE_KEYS;
+    const KEYS: &'static [KeyOf<TlsFiles>] = CERTIFICATE_KEYS;
 }
 
 impl Row for Namespace {
-    const KEYS: &'static [Key<Namespace>] = NAMESPACE_KEYS;
+    const KEYS: &'static [KeyOf<Namespace>] = NAMESPACE_KEYS;
 }
 
 impl Row for Channel {
-    const KEYS: &'static [Key<Channel>] = CHANNEL_KEYS;
+    const KEYS: &'static [KeyOf<Channel>] = CHANNEL_KEYS;
 }
 
 impl Row for RoomRule {
-    const KEYS: &'static [Key<RoomRule>] = ROOM_KEYS;
+    const KEYS: &'static [KeyOf<RoomRule>] = ROOM_KEYS;
 }
 
-impl<T> Key<T> {
+impl<T, V> Key<T, V> {
     /// The environment variable that sets this key.
     pub fn variable(&self) -> String {
         format!("STARLING_{}", self.path.replace('.', "__").to_uppercase())
@@ -86,21 +93,25 @@ impl<T> Key<T> {
 }
 
 /// Renders every key of `target`.
-pub(super) fn lines<T>(keys: &'static [Key<T>], target: &T, extra: &Extra) -> Vec<Line> {
-    keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target, extra) }).collect()
+pub(super) fn lines<T>(keys: &'static [KeyOf<T>], target: &T) -> Vec<Line> {
+    keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target) }).collect()
 }
 
-fn show_rows<R: Row>(rows: &[R], extra: &Extra) -> Rendered {
-    Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row, extra)).collect())
+fn show_value(value: &impl Setting) -> Rendered {
+    Rendered::Value(value.literal())
+}
+
+fn show_rows<R: Row>(rows: &[R]) -> Rendered {
+    Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row)).collect())
 }
 
 /// Finds a key by its path.
-pub(super) fn find<T>(keys: &'static [Key<T>], path: &str) -> Option<&'static Key<T>> {
+pub(super) fn find<T>(keys: &'static [KeyOf<T>], path: &str) -> Option<&'static KeyOf<T>> {
     keys.iter().find(|key| key.path == path)
 }
 
 /// Whether `path` is a section, or a table inside one, that holds keys.
-pub(super) fn is_section<T>(keys: &[Key<T>], path: &str) -> bool {
+pub(super) fn is_section<T>(keys: &[KeyOf<T>], path: &str) -> bool {
     keys.iter().any(|key| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
@@ -114,7 +125,7 @@ pub(super) const OTHER_NAMES: [(&str, &str); 5] = [
 ];
 
 /// Suggests the key that an unknown path probably means, in its shortest unambiguous form.
-pub(super) fn suggestion<T>(keys: &[Key<T>], unknown: &str) -> Option<String> {
+pub(super) fn suggestion<T>(keys: &[KeyOf<T>], unknown: &str) -> Option<String> {
     let unknown = unknown.to_lowercase().replace('-', "_");
     let renamed =
         OTHER_NAMES.iter().find(|(other, path)| *other == unknown && keys.iter().any(|key| key.path == *path));
@@ -140,7 +151,7 @@ const SIMILAR: f64 = 0.85;
 
 keys! {
     /// Every key of this version.
-    pub KEYS: Config {
+    pub KEYS: NodeConfig {
         server.listen: "Address of the client port. A non-loopback address requires an explicit [auth].";
         server.admin_listen: "Address of the admin port: probes, metrics and the HTTP API. On a non-loopback address the API requires \
              a key\n(admin.keys).";
@@ -155,11 +166,11 @@ keys! {
         server.tls.cert: "PEM file with the certificate chain of the client port, which then accepts only TLS.\nA changed file is \
              reloaded within seconds; open connections are not affected.";
         server.tls.key: "PEM file with the private key of the certificate.";
-        server.admin_tls.cert in extra: "PEM file with the certificate chain of the admin port, which then accepts both TLS and plain HTTP.";
-        server.admin_tls.key in extra: "PEM file with the private key of that certificate.";
-        server.admin_url in extra: "URL at which workers reach this node's admin port, such as that of a TLS proxy for this node alone.\n\
+        server.admin_tls.cert in admin_tls.cert: "PEM file with the certificate chain of the admin port, which then accepts both TLS and plain HTTP.";
+        server.admin_tls.key in admin_tls.key: "PEM file with the private key of that certificate.";
+        server.admin_url in admin_url: "URL at which workers reach this node's admin port, such as that of a TLS proxy for this node alone.\n\
             Workers whose own URL has another scheme use the address of `admin_listen`.";
-        server.upstream in extra: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
+        server.upstream in upstream: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
             that it does not serve itself.";
 
         admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\". Sign in with a key of \
@@ -176,17 +187,17 @@ keys! {
         socketio.builtin_prefix: "Prefix of the built-in events join, leave, publish and history.";
         socketio.serve_client: "Serve the stock client bundle below `path`.";
 
-        compression.enabled in extra: "Compress messages for clients that support it.";
-        compression.threshold in extra: "Smaller messages are sent uncompressed.";
+        compression.enabled: "Compress messages for clients that support it.";
+        compression.threshold: "Smaller messages are sent uncompressed.";
 
         cluster.node: "Name of this node, unique in the cluster. Default: the host name.";
         cluster.ordinal: "Number of this node, unique in the cluster. Default: a trailing `-N` of the name.";
         cluster.mesh_listen: "UDP address for traffic between nodes.";
-        cluster.advertise in advertise: "IP address at which other nodes reach this node, if it differs from `mesh_listen`. The port is optional.";
+        cluster.advertise via Advertised: "IP address at which other nodes reach this node, if it differs from `mesh_listen`. The port is optional.";
         cluster.seeds: "Nodes to join, as HOST:PORT. Host names are resolved again periodically.";
-        cluster.expected_nodes in extra: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\
+        cluster.expected_nodes in expected_nodes: "Smallest number of nodes with which the cluster is meant to run. A starting node serves no client\n\
             until it reaches a majority of the cluster, or a node that already serves. 0: it serves alone after 10 s.";
-        cluster.zone in extra: "Failure zone of this node, such as \"eu-west-1a\". While every node has one, the owner, replica and\n\
+        cluster.zone in zone: "Failure zone of this node, such as \"eu-west-1a\". While every node has one, the owner, replica and\n\
             witness of a room are in different zones, if there are enough.";
         cluster.key_file: "File with the key that all nodes share, at least 32 bytes. Without it the node runs alone.\nA file with \
              the same name plus `.previous` holds a second accepted key, for rotation.";
@@ -199,7 +210,7 @@ keys! {
         store.dir: "Directory of the embedded store.";
         store.max_bytes: "Maximum size of the store's files, most of which is history. The oldest history is evicted first.\nA \
              store in memory is limited to a quarter of `limits.memory_bytes`.";
-        store.sync_namespaces in extra: "Namespaces whose stored messages are acknowledged only after a sync to disk, such as\n\
+        store.sync_namespaces in sync_namespaces: "Namespaces whose stored messages are acknowledged only after a sync to disk, such as\n\
             \"/orders\", or \"/*\" for all. A power cut then loses none of them. Use the same value on all nodes.";
         store.history.size: "Maximum number of messages retained per room.";
         store.history.ttl: "Maximum age of retained messages.";
@@ -281,7 +292,7 @@ keys! {
         bridge.redis.mode: "\"in\": messages from Redis reach clients here. \"out\": messages from clients are published to \
              Redis.\n\"both\": servers with the Redis adapter and this cluster act as one system.";
         bridge.redis.namespaces: "Namespaces that are bridged. Empty: all that exist.";
-        bridge.redis.python_channels in extra: "Channels of python-socketio's RedisManager that are bridged in worker mode.";
+        bridge.redis.python_channels in python_channels: "Channels of python-socketio's RedisManager that are bridged in worker mode.";
         bridge.redis.commands: "Commands that Redis publishers may run on clients, in addition to emitting: \"join\", \"leave\", \
              \"disconnect\".";
 
@@ -297,24 +308,24 @@ keys! {
         log.format: "Format of the log on standard error: \"text\" or \"json\".";
         log.filter: "Level, or directives such as \"info,mesh=debug\".";
 
-        workers.enabled in extra: "Every client connection belongs to a worker: an application process that links to the\n\
+        workers.enabled: "Every client connection belongs to a worker: an application process that links to the\n\
             admin port and decides about namespaces, rooms and events. No [[namespace]] is needed, and the built-in\n\
             events are off.";
-        workers.history in extra: "Rooms whose broadcasts get one order across all workers and a history, as patterns such as\n\
+        workers.history: "Rooms whose broadcasts get one order across all workers and a history, as patterns such as\n\
             \"chat:*\". store.history sets how much they keep.";
-        workers.timeout in extra: "How long a worker may send nothing, not even its pings, before the node ends its link.";
-        workers.resume_timeout in extra: "How long a node holds the connections of a worker with `resume` while no worker can take them.";
-        workers.recovery_window in extra: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
-        workers.route_by in extra: "Connections with the same value share a worker: \"query:NAME\", \"cookie:NAME\", \"header:NAME\" or\n\
+        workers.timeout: "How long a worker may send nothing, not even its pings, before the node ends its link.";
+        workers.resume_timeout: "How long a node holds the connections of a worker with `resume` while no worker can take them.";
+        workers.recovery_window: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
+        workers.route_by: "Connections with the same value share a worker: \"query:NAME\", \"cookie:NAME\", \"header:NAME\" or\n\
             \"namespace\". Give every node the same setting.";
-        workers.client_buffer in extra: "The most output that may wait for a worker's client that keeps reading.";
-    (server.certificates): "A further certificate of the client port, for clients that request one of its names (SNI).\n\
+        workers.client_buffer: "The most output that may wait for a worker's client that keeps reading.";
+    [[server.certificates in certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\
          All others get that of server.tls. Repeat the table for more.";
-    {admin.keys}: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
+    [[admin.keys via KeyRow]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
          loopback only and needs no key.";
-    [[bridge.redis.channels as "bridge.redis.channels"]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \
+    [[bridge.redis.channels]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \
          with `data`.\nRepeat the table for more channels.";
-    [[namespaces as "namespace"]]: "A namespace that clients may use. Repeat the table for more. Except in development mode (no file, loopback \
+    [[namespace in namespaces]]: "A namespace that clients may use. Repeat the table for more. Except in development mode (no file, loopback \
          address),\nonly the listed namespaces exist, and they allow only what is set here. Access levels: \
          \"nobody\",\n\"anonymous\" (every client), \"authenticated\", \"member\" (of the room).";
     }
@@ -367,7 +378,7 @@ keys! {
              clients\nthat connect with `auth: {recovery: true}`), or \"always\".";
         recovery_window: "How long after a disconnect a session can be recovered. Messages are retained for at least this long.";
 
-        [[rooms as "rooms"]]: "Overrides for some rooms of the namespace above. Repeat the table for more. Omitted keys inherit from \
+        [[rooms]]: "Overrides for some rooms of the namespace above. Repeat the table for more. Omitted keys inherit from \
              the namespace.";
     }
 }

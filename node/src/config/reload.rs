@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Auth, Code, Config, Extra, Jwt, KEYS, Loaded, Log, Namespace, Problem, Server, SocketIo, Store, check,
+    Auth, Code, Config, Jwt, KEYS, Log, Namespace, NodeConfig, Problem, Server, SocketIo, Store, check,
     key::{Line, Rendered, lines},
 };
 
@@ -17,10 +17,10 @@ use super::{
 ///
 /// # Errors
 /// The merged configuration is invalid, even if `found` as a whole is valid and a restart would apply it.
-pub(crate) fn merge_reloadable(running: &Config, extra: &Extra, found: &Loaded) -> Result<Config, Vec<Problem>> {
-    let new = found.config.clone();
+pub(crate) fn merge_reloadable(running: &NodeConfig, found: &NodeConfig) -> Result<NodeConfig, Vec<Problem>> {
+    let new = found.base.clone();
     let (socketio, jwt) = (running.socketio.clone(), running.auth.jwt.clone());
-    let config = Config {
+    let base = Config {
         server: Server {
             allowed_origins: new.server.allowed_origins,
             trusted_proxies: new.server.trusted_proxies,
@@ -42,10 +42,19 @@ pub(crate) fn merge_reloadable(running: &Config, extra: &Extra, found: &Loaded) 
         drain: new.drain,
         log: Log { format: running.log.format, ..new.log },
         namespaces: namespaces(&running.namespaces, new.namespaces),
+        ..running.base.clone()
+    };
+    let config = NodeConfig {
+        base,
+        expected_nodes: found.expected_nodes,
+        sync_namespaces: found.sync_namespaces.clone(),
+        compression: found.compression.clone(),
+        workers: running.workers.merge_reloadable(&found.workers),
+        origins: found.origins.clone(),
         ..running.clone()
     };
     let mut problems = takeovers(&running.namespaces, &config.namespaces);
-    check::check(&config, extra, &found.origins, &mut problems);
+    check::check(&config, &mut problems);
     if problems.iter().all(|problem| problem.code.is_warning()) { Ok(config) } else { Err(problems) }
 }
 
@@ -74,10 +83,10 @@ fn takeovers(running: &[Namespace], renewed: &[Namespace]) -> Vec<Problem> {
 }
 
 /// Lists the differences for the log, such as `limits.per_ip = 5` or `namespace["/chat"] is new`. No value is a secret.
-pub(crate) fn changes(before: (&Config, &Extra), after: (&Config, &Extra)) -> Vec<String> {
-    let flat = |(config, extra)| {
+pub(crate) fn changes(before: &NodeConfig, after: &NodeConfig) -> Vec<String> {
+    let flat = |config| {
         let mut values = BTreeMap::new();
-        lines(KEYS, config, extra).iter().for_each(|line| flatten(&mut values, "", line));
+        lines(KEYS, config).iter().for_each(|line| flatten(&mut values, "", line));
         values
     };
     let (before, after) = (flat(before), flat(after));
@@ -118,20 +127,19 @@ fn flatten(values: &mut BTreeMap<String, Option<String>>, above: &str, line: &Li
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Sources, load};
+    use crate::config::Sources;
 
-    fn loaded(text: &str) -> Loaded {
+    fn loaded(text: &str) -> NodeConfig {
         let text = format!("{text}\n[[namespace]]\nname = \"/there\"");
-        let loaded = load(&Sources::of_text(Some(&text)));
+        let loaded = NodeConfig::load(&Sources::of_text(Some(&text)), "");
         loaded.unwrap_or_else(|problems| panic!("{problems:?}"))
     }
 
     /// Returns the changes that a reload applies, and those that need a restart.
     fn renewed(before: &str, after: &str) -> (Vec<String>, Vec<String>) {
-        let (before, after) = (loaded(before).config, loaded(after));
-        let extra = Extra::default();
-        let now = merge_reloadable(&before, &extra, &after).unwrap_or_else(|problems| panic!("{problems:?}"));
-        (changes((&before, &extra), (&now, &extra)), changes((&now, &extra), (&after.config, &extra)))
+        let (before, after) = (loaded(before), loaded(after));
+        let now = merge_reloadable(&before, &after).unwrap_or_else(|problems| panic!("{problems:?}"));
+        (changes(&before, &now), changes(&now, &after))
     }
 
     #[test]
@@ -163,7 +171,7 @@ mod tests {
         let before = "[[namespace]]\nname = \"/tenant-*\"";
         let add = |name: &str, class: &str| {
             let after = format!("{before}\n[[namespace]]\nname = \"{name}\"\nclass = \"{class}\"");
-            merge_reloadable(&loaded(before).config, &Extra::default(), &loaded(&after))
+            merge_reloadable(&loaded(before), &loaded(&after))
         };
         for name in ["/tenant-1", "/tenant-eu-*", "/*-cursors"] {
             assert!(add(name, "ordered").is_ok(), "{name}");
@@ -177,7 +185,7 @@ mod tests {
     #[test]
     fn a_reload_is_refused_if_the_merged_configuration_is_invalid() {
         let before = "[server]\nproxy_protocol = true\ntrusted_proxies = [\"10.0.0.0/8\"]";
-        let problems = merge_reloadable(&loaded(before).config, &Extra::default(), &loaded("")).unwrap_err();
+        let problems = merge_reloadable(&loaded(before), &loaded("")).unwrap_err();
         assert!(problems[0].message.contains("server.proxy_protocol"), "{problems:?}");
     }
 }

@@ -9,31 +9,40 @@ use serde_json::{Map, Value, json};
 
 use super::defaults::defaults;
 use super::key::{Line, Rendered, lines};
-use super::{
-    Admin, ApiKey, Channel, Config, Extra, HostInfo, KEYS, Loaded, Namespace, Origin, Role, RoomRule, TlsFiles,
-};
+use super::{ApiKey, Channel, HostInfo, KEYS, Loaded, Namespace, NodeConfig, Origin, Role, RoomRule, TlsFiles};
 
 /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
 pub fn show(loaded: &Loaded, origin: bool) -> String {
-    let pieces = toml_lines(lines(KEYS, &loaded.config, &loaded.extra()));
-    let width = pieces.iter().map(|piece| piece.text.chars().count()).max().unwrap_or(0);
-    layout(&pieces, |piece| match piece.kind {
-        Kind::Value | Kind::Row if origin => {
-            format!("{:width$}  # {}\n", piece.text, origin_of(&loaded.origins, &piece.path))
-        }
-        Kind::Value | Kind::Row | Kind::Section => format!("{}\n", piece.text),
-    })
+    NodeConfig::from(loaded.clone()).show(origin)
 }
 
 /// The effective configuration as a JSON object from path to `{value, origin}`. Sizes and durations are strings.
 pub fn show_json(loaded: &Loaded) -> Value {
-    let pieces =
-        toml_lines(lines(KEYS, &loaded.config, &loaded.extra())).into_iter().filter(|piece| piece.kind == Kind::Value);
-    let entry = |piece: TomlLine| {
-        let origin = origin_of(&loaded.origins, &piece.path);
-        (piece.path, json!({ "value": json_of(&piece.literal), "origin": origin }))
-    };
-    Value::Object(pieces.map(entry).collect())
+    NodeConfig::from(loaded.clone()).show_json()
+}
+
+impl NodeConfig {
+    /// As [`show`].
+    pub(crate) fn show(&self, origin: bool) -> String {
+        let pieces = toml_lines(lines(KEYS, self));
+        let width = pieces.iter().map(|piece| piece.text.chars().count()).max().unwrap_or(0);
+        layout(&pieces, |piece| match piece.kind {
+            Kind::Value | Kind::Row if origin => {
+                format!("{:width$}  # {}\n", piece.text, origin_of(&self.origins, &piece.path))
+            }
+            Kind::Value | Kind::Row | Kind::Section => format!("{}\n", piece.text),
+        })
+    }
+
+    /// As [`show_json`].
+    pub(crate) fn show_json(&self) -> Value {
+        let pieces = toml_lines(lines(KEYS, self)).into_iter().filter(|piece| piece.kind == Kind::Value);
+        let entry = |piece: TomlLine| {
+            let origin = origin_of(&self.origins, &piece.path);
+            (piece.path, json!({ "value": json_of(&piece.literal), "origin": origin }))
+        };
+        Value::Object(pieces.map(entry).collect())
+    }
 }
 
 /// The example file: every key with its description and default. All but the required lines are commented out.
@@ -44,11 +53,12 @@ pub fn example() -> String {
     let rule = RoomRule { pattern: "user:{user}:*".to_owned(), ..RoomRule::default() };
     let namespace = Namespace { name: "/".to_owned(), rooms: vec![rule], ..Namespace::default() };
     let key = ApiKey { role: Role::Publish, key_file: "/run/secrets/starling-backend.key".into() };
-    let mut config = Config { namespaces: vec![namespace], admin: Admin { keys: vec![key], ui: false }, ..typical() };
+    let mut config = typical();
+    config.namespaces = vec![namespace];
+    config.admin.keys = vec![key];
     config.bridge.redis.channels = vec![Channel { name: "news".to_owned(), ..Channel::default() }];
-    let mut extra = Extra::default();
-    extra.server.certificates = vec![TlsFiles::default()];
-    let body = layout(&toml_lines(lines(KEYS, &config, &extra)), |piece| {
+    config.certificates = vec![TlsFiles::default()];
+    let body = layout(&toml_lines(lines(KEYS, &config)), |piece| {
         let doc: String = piece.doc.lines().map(|line| format!("# {line}\n")).collect();
         let is_needed = piece.kind == Kind::Section || ["namespace[0]", "namespace[0].name"].contains(&&*piece.path);
         format!("{doc}{}{}\n", if is_needed { "" } else { "#" }, piece.text)
@@ -82,7 +92,7 @@ struct Variable {
 }
 
 fn variables() -> impl Iterator<Item = Variable> {
-    let shown = lines(KEYS, &typical(), &Extra::default());
+    let shown = lines(KEYS, &typical());
     KEYS.iter().zip(shown).filter_map(|(key, line)| match line.shown {
         Rendered::Value(literal) => Some(Variable { name: key.variable(), path: key.path, doc: key.doc, literal }),
         Rendered::Rows(_) => None,
@@ -90,8 +100,8 @@ fn variables() -> impl Iterator<Item = Variable> {
 }
 
 /// The defaults for an example host, so that the output does not depend on this machine.
-fn typical() -> Config {
-    defaults(&HostInfo { host_name: "starling-0".to_owned(), cores: 2 })
+fn typical() -> NodeConfig {
+    defaults(&HostInfo { host_name: "starling-0".to_owned(), cores: 2 }).into()
 }
 
 /// Converts a TOML literal to environment syntax: no quotes, and lists separated by commas.

@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::util::key_file::without_bom;
+use crate::files::key_file::without_bom;
 
 /// Shortest key in bytes, after white space around it was removed.
 pub const KEY_BYTES_MIN: usize = 32;

@@ -1,4 +1,5 @@
-//! The sources of configuration values: a TOML file, the environment and flags. Later sources override earlier ones.
+//! The sources of configuration values: a TOML file, the environment, flags and an embedding program's overrides. Later
+//! sources take precedence.
 //!
 //! Invariants: reading has no side effects. Every accepted value has an origin. An invalid value leaves its key
 //! unchanged and adds one problem.
@@ -10,7 +11,7 @@ use toml::de::{DeString, DeTable, DeValue};
 
 use super::key::{self, Diagnostics, Entry, KEYS};
 use super::value::{Node, Raw, Table};
-use super::{Code, Config, Origin, Problem, encoding, environment};
+use super::{Code, NodeConfig, Origin, Problem, encoding, environment};
 
 /// All inputs from which a configuration is loaded.
 #[derive(Clone, Debug)]
@@ -87,8 +88,13 @@ pub struct HostInfo {
     pub cores: usize,
 }
 
-/// Applies all sources to `config`. Returns `false` if the file could not be read, so that its values are unknown.
-pub(super) fn apply(sources: &Sources, config: &mut Config, diagnostics: &mut Diagnostics) -> bool {
+/// Applies all sources to `config`. Returns `false` if a TOML text could not be read, so that its values are unknown.
+pub(super) fn apply(
+    sources: &Sources,
+    overrides: &str,
+    config: &mut NodeConfig,
+    diagnostics: &mut Diagnostics,
+) -> bool {
     let readable = sources.file.as_ref().is_none_or(|file| read_file(file, config, diagnostics));
     read_environment(&sources.environment, config, diagnostics);
     for flag in &sources.flags {
@@ -97,10 +103,11 @@ pub(super) fn apply(sources: &Sources, config: &mut Config, diagnostics: &mut Di
             (key.set)(config, &Entry { path: key.path.to_owned(), raw: flag.raw.clone(), origin }, diagnostics);
         }
     }
-    readable
+    let overrides = File { name: "overrides".to_owned(), text: Ok(overrides.to_owned()) };
+    read_file(&overrides, config, diagnostics) && readable
 }
 
-fn read_environment(variables: &[(String, String)], config: &mut Config, diagnostics: &mut Diagnostics) {
+fn read_environment(variables: &[(String, String)], config: &mut NodeConfig, diagnostics: &mut Diagnostics) {
     for (name, value) in variables {
         match environment::read(name, value) {
             Ok(Some((key, raw))) => {
@@ -113,7 +120,7 @@ fn read_environment(variables: &[(String, String)], config: &mut Config, diagnos
     }
 }
 
-fn read_file(file: &File, config: &mut Config, diagnostics: &mut Diagnostics) -> bool {
+fn read_file(file: &File, config: &mut NodeConfig, diagnostics: &mut Diagnostics) -> bool {
     let text = match &file.text {
         Ok(text) => text,
         Err(reason) => {
@@ -133,9 +140,10 @@ fn read_file(file: &File, config: &mut Config, diagnostics: &mut Diagnostics) ->
         diagnostics.problems.push(Problem { hint, ..Problem::new(Code::Syntax, message).at(origin.as_ref()) });
         return false;
     }
+    let earlier = diagnostics.problems.len();
     diagnostics.read_table(config, KEYS, ("", ""), &nodes(table.get_ref(), &origin));
     // The parser sorts keys by name. Report problems in line order instead.
-    diagnostics.problems.sort_by_key(|problem| problem.origin.as_ref().map_or((0, 0), Origin::place));
+    diagnostics.problems[earlier..].sort_by_key(|problem| problem.origin.as_ref().map_or((0, 0), Origin::place));
     true
 }
 

@@ -18,7 +18,7 @@ use serde::Deserialize;
 
 use crate::{
     config::{Algorithm, Jwt, KeySet, check_key, previous_of, read_key_file},
-    util::key_file::{BOM, read_pem, read_text},
+    files::key_file::{BOM, read_pem, read_text},
 };
 
 /// The keys that verify tokens.

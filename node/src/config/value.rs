@@ -14,7 +14,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::Origin;
-use crate::util::url::{Url, without_password};
+use crate::net::url::{Url, without_password};
 
 /// A value before it is parsed as its key's type.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,11 +1,11 @@
 //! `[workers]`: application processes that own the client connections.
 //!
 //! Programs outside this crate match on [`Role`], so a new variant would break them. The keys with the role `worker`
-//! are therefore stored here instead of in [`Config`].
+//! are therefore stored here instead of in [`Config`](super::Config).
 
 use std::{path::PathBuf, time::Duration};
 
-use super::{ApiKey, Config, Role, Size, pattern::Pattern, route_by::RouteBy, value::choice};
+use super::{ApiKey, NodeConfig, Role, Size, pattern::Pattern, route_by::RouteBy, value::choice};
 
 /// `[workers]`
 #[derive(Clone, Debug, PartialEq)]
@@ -64,25 +64,6 @@ impl Workers {
             ..found.clone()
         }
     }
-
-    /// Divides the rows of `[[admin.keys]]` between `config` and these settings.
-    pub(super) fn set_key_rows(&mut self, config: &mut Config, rows: Vec<KeyRow>) {
-        for (number, KeyRow { role, key_file }) in rows.into_iter().enumerate() {
-            match role.api_role() {
-                Some(role) => config.admin.keys.push(ApiKey { role, key_file }),
-                None => self.keys.push((number, key_file)),
-            }
-        }
-    }
-
-    /// All rows of `[[admin.keys]]`, in the order of the file.
-    pub(crate) fn key_rows(&self, config: &Config) -> Vec<KeyRow> {
-        let mut rows: Vec<KeyRow> = config.admin.keys.iter().map(KeyRow::from).collect();
-        for (number, key_file) in &self.keys {
-            rows.insert((*number).min(rows.len()), KeyRow { role: KeyRole::Worker, key_file: key_file.clone() });
-        }
-        rows
-    }
 }
 
 /// One `[[admin.keys]]` as it is written.
@@ -90,6 +71,29 @@ impl Workers {
 pub(crate) struct KeyRow {
     pub(crate) role: KeyRole,
     pub(crate) key_file: PathBuf,
+}
+
+impl KeyRow {
+    /// All rows of `[[admin.keys]]`, in the order of the file.
+    pub(crate) fn of(config: &NodeConfig) -> Vec<KeyRow> {
+        let mut rows: Vec<KeyRow> = config.admin.keys.iter().map(KeyRow::from).collect();
+        for (number, key_file) in &config.workers.keys {
+            rows.insert((*number).min(rows.len()), KeyRow { role: KeyRole::Worker, key_file: key_file.clone() });
+        }
+        rows
+    }
+
+    /// Divides the rows between `[admin]` and `[workers]`.
+    pub(super) fn store(rows: Vec<KeyRow>, config: &mut NodeConfig) {
+        config.admin.keys.clear();
+        config.workers.keys.clear();
+        for (number, KeyRow { role, key_file }) in rows.into_iter().enumerate() {
+            match role.api_role() {
+                Some(role) => config.admin.keys.push(ApiKey { role, key_file }),
+                None => config.workers.keys.push((number, key_file)),
+            }
+        }
+    }
 }
 
 impl Default for KeyRow {
@@ -137,19 +141,17 @@ impl KeyRole {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{File, HostInfo, Loaded, Sources, load, show};
+    use crate::config::Sources;
 
-    fn loaded(text: &str) -> Result<Loaded, String> {
-        let file = Some(File { name: "test".to_owned(), text: Ok(text.to_owned()) });
-        let facts = HostInfo { host_name: "test".to_owned(), cores: 1 };
-        let sources = Sources { file, environment: Vec::new(), flags: Vec::new(), facts };
-        load(&sources).map_err(|problems| problems.iter().map(ToString::to_string).collect())
+    fn loaded(text: &str) -> Result<NodeConfig, String> {
+        NodeConfig::load(&Sources::of_text(Some(text)), "")
+            .map_err(|problems| problems.iter().map(ToString::to_string).collect())
     }
 
     #[test]
     fn worker_mode_needs_no_namespace_and_no_authentication() {
         let text = "server.listen = '0.0.0.0:3000'\nworkers = { enabled = true, history = ['chat:*'] }";
-        let workers = loaded(text).unwrap().extra().workers;
+        let workers = loaded(text).unwrap().workers;
         assert!(workers.enabled && workers.has_history("chat:1") && !workers.has_history("news"));
     }
 
@@ -174,7 +176,7 @@ mod tests {
         std::fs::write(&key, "0123456789abcdefghijklmnopqrstuvwxyz").unwrap();
         let rows = ["worker", "read"].map(|role| format!("[[admin.keys]]\nrole = '{role}'\nkey_file = {key:?}\n"));
         let first = loaded(&format!("workers.enabled = true\n{}", rows.concat())).unwrap();
-        assert_eq!(first.config.admin.keys, [ApiKey { role: Role::Read, key_file: key }]);
-        assert_eq!(loaded(&show(&first, false)).unwrap().extra(), first.extra());
+        assert_eq!(first.admin.keys, [ApiKey { role: Role::Read, key_file: key }]);
+        assert_eq!(loaded(&first.show(false)).unwrap().workers, first.workers);
     }
 }

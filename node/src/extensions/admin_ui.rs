@@ -27,11 +27,11 @@ use tokio::sync::Notify;
 use crate::{
     api::Keys,
     config::{ADMIN_UI_NAMESPACE, Role},
+    runtime::clock,
     shard::handler::{
         Ack, Admission, Args, BulkResult, Code, Decision, Deferred, DisconnectReason, Emitter, Event, Handled, Handler,
         Handshake, Identity, Layer, Message, Node, Publish, Refused, Reply, Socket,
     },
-    util::clock,
 };
 
 pub(crate) use poller::serve_pages;

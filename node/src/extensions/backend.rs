@@ -25,14 +25,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(crate) use self::{failure::Failure, reply::HookReply, webhooks::Webhooks};
 use crate::{
     config::{Config, EnumSet},
+    logging::log_limit::{excerpt, warn_limited},
     metrics::{Hook, HookResult, Label, Metrics},
+    net::http_client::{Client, Limits},
+    runtime::clock,
     shard::export::Call,
     state::health::Health,
-    util::{
-        clock,
-        http_client::{Client, Limits},
-        log_limit::{excerpt, warn_limited},
-    },
 };
 use breaker::{Breaker, CallPermit, State};
 use budget::Budget;

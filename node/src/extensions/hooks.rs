@@ -11,11 +11,10 @@ use std::sync::Arc;
 use serde_json::{Map, Value, value::RawValue};
 
 use crate::{
-    extensions::{
-        backend::{Backend, Failure, HookReply},
-        builtin::REFRESH,
-    },
+    extensions::backend::{Backend, Failure, HookReply},
+    formats::envelope,
     metrics::Hook,
+    room_api::REFRESH,
     shard::{
         export::Call,
         handler::{
@@ -24,7 +23,6 @@ use crate::{
         },
     },
     state::settings::SharedSettings,
-    util::envelope,
 };
 
 /// The handler that calls the backend.

@@ -35,16 +35,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     config::{BridgeMode, Redis, RedisUrl},
+    logging::log_limit::{excerpt, warn_limited},
     metrics::{BridgeDrop, Direction},
+    runtime::{self, clock, mailbox},
     shard::{
         context::Context,
         export::Export,
         handler::{self, Code, Refused},
-    },
-    util::{
-        clock,
-        log_limit::{excerpt, warn_limited},
-        mailbox, runtime,
     },
 };
 
@@ -191,9 +188,9 @@ pub(crate) fn start(
 
 /// Only workers use these channels, and a plain channel of the same name takes precedence.
 fn python_channels(context: &Context, redis: &Redis) -> Vec<String> {
-    let extra = &context.settings().extra;
-    let is_used = |name: &&String| extra.workers.enabled && redis.channels.iter().all(|plain| plain.name != **name);
-    extra.bridge.redis.python_channels.iter().filter(is_used).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+    let config = &context.settings().config;
+    let is_used = |name: &&String| config.workers.enabled && redis.channels.iter().all(|plain| plain.name != **name);
+    config.python_channels.iter().filter(is_used).collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
 /// Checks that the bridge could connect to Redis and subscribe with these settings. Blocks for a few seconds at most.
@@ -214,7 +211,7 @@ impl Bridge {
     }
 
     fn has_workers(&self) -> bool {
-        self.context.settings().extra.workers.enabled
+        self.context.settings().config.workers.enabled
     }
 
     async fn run(&self, outward: Option<mailbox::Receiver<Export>>, end: CancellationToken) {

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::{Action, USER_ROOM};
 use crate::{
     config::pattern::{Fit, Pattern},
-    util::envelope::Name,
+    formats::envelope::Name,
 };
 
 /// A pattern of rooms, and the actions allowed in them.

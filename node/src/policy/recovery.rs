@@ -1,6 +1,14 @@
 //! How much history rooms retain for connection state recovery.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use crate::runtime::clock;
 
 /// The number of messages retained in the internal room that stores a session: enough for its newest record and the
 /// later claims by reconnecting clients.
@@ -20,4 +28,22 @@ pub(crate) const RECORDS: char = '\u{2}';
 /// Whether a room holds the record of a session.
 pub(crate) fn is_record(room: &str) -> bool {
     room.starts_with(RECORDS)
+}
+
+/// How long the rooms and the journal retain messages for the workers' sessions. It is zero until a worker requests
+/// recovery, and never falls. Clones share the value.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct WorkerRetention {
+    micros: Arc<AtomicU64>,
+}
+
+impl WorkerRetention {
+    /// Raises the value to at least `retention`, and returns the previous one.
+    pub(crate) fn raise(&self, retention: Duration) -> Duration {
+        Duration::from_micros(self.micros.fetch_max(clock::micros(retention), Relaxed))
+    }
+
+    pub(crate) fn get(&self) -> Duration {
+        Duration::from_micros(self.micros.load(Relaxed))
+    }
 }

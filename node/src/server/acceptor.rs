@@ -29,15 +29,16 @@ use super::{
     connection::{Site, serve},
     remote_addr::RemoteAddr,
     reserve::{Reserve, Verdict},
+    tls::Tls,
     upstream::Upstream,
 };
 use crate::{
     metrics::RejectReason,
+    net::proxy_protocol,
     platform,
-    server::tls::Tls,
-    shard::{Shard, context::Context, tcp::limit_unsent},
+    runtime::clock,
+    shard::{Shard, context::Context, transport::tcp::limit_unsent},
     state::admission::{AdmissionError, HttpPermit},
-    util::{clock, proxy_protocol},
 };
 
 /// The pause after `accept` fails, so that the loop does not spin while file descriptors are exhausted.

@@ -14,7 +14,10 @@ use http::{HeaderMap, HeaderValue, Response, header};
 use tokio::task::yield_now;
 
 use super::{assets::accepts_gzip, transport::Body};
-use crate::shard::{Shard, deflate::Window, poll_reply::PollReply};
+use crate::shard::{
+    Shard,
+    transport::{deflate::Window, poll_reply::PollReply},
+};
 
 /// A gzip header without a name or a time (RFC 1952, 2.3).
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
@@ -111,7 +114,7 @@ fn split_unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
 /// The size from which the response to a polling request is compressed, or `None` if it must not be.
 pub(super) fn gzip_threshold(shard: &Shard, request: &HeaderMap) -> Option<usize> {
     let settings = shard.context().settings();
-    let settings = &settings.extra.compression;
+    let settings = &settings.config.compression;
     (settings.enabled && accepts_gzip(request)).then(|| settings.threshold.bytes())
 }
 

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     metrics::RejectReason,
+    net::{http_client::streaming::Stream, http_syntax},
     shard::Shard,
-    util::{http_client::streaming::Stream, http_syntax},
 };
 
 /// The smallest header buffer that hyper accepts.

@@ -9,14 +9,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use crate::{
+    logging::log_limit::warn_limited,
+    runtime::clock,
     shard::{
         Shard,
-        deflate::Window,
         message::{HttpMessage, Message},
-        tcp::Tcp,
+        transport::{deflate::Window, tcp::Tcp},
     },
     state::admission::NewSession,
-    util::{clock, log_limit::warn_limited},
 };
 
 /// The session that a local WebSocket belongs to.

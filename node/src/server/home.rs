@@ -13,7 +13,7 @@ use super::{
     forward::edge,
     transport::polling::{OpenPoll, post},
 };
-use crate::shard::{Shard, poll_reply::PollReply};
+use crate::shard::{Shard, transport::poll_reply::PollReply};
 
 /// The location of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

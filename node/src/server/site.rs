@@ -8,9 +8,9 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::Full;
 
 use crate::{
+    net::query::Query,
     server::{assets::Assets, transport::Body},
     state::NodeState,
-    util::query::Query,
 };
 
 /// Whether a request's path is the configured one. Clients and proxies add or remove trailing slashes.

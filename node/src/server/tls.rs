@@ -21,11 +21,12 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use crate::{
     config::TlsFiles,
-    metrics::Metrics,
-    util::{
-        clock, file_watch,
+    files::{
+        file_watch,
         tls_pair::{CertificatePair, provider},
     },
+    metrics::Metrics,
+    runtime::clock,
 };
 
 /// The first byte of every TLS handshake (RFC 8446, 5.1).

@@ -11,7 +11,7 @@ mod websocket;
 use bytes::Bytes;
 use http_body_util::Full;
 
-use crate::{metrics::RejectReason, shard::context::Context, util::pressure::Level};
+use crate::{metrics::RejectReason, runtime::pressure::Level, shard::context::Context};
 
 /// The minimum rate, in bytes per second, at which a client must send the rest of a message that it has started.
 const RATE_MIN: f64 = 1_024.0;

@@ -29,13 +29,11 @@ use super::{
     websocket::is_upgrade,
 };
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::UpstreamResult,
+    net::http_client::streaming::{Origin, Stream, StreamingClient},
+    runtime::pressure::Level,
     state::{NodeState, admission::AdmissionError},
-    util::{
-        http_client::streaming::{Origin, Stream, StreamingClient},
-        log_limit::warn_limited,
-        pressure::Level,
-    },
 };
 
 /// The status and the text for a client that gets no response from the application.

@@ -12,10 +12,10 @@ use tokio::time::timeout;
 
 use super::{plain, remote_addr::ClientInfo, transport::Body, websocket::is_upgrade};
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::WorkerHandshake,
     shard::Shard,
     state::admission::NewSession,
-    util::log_limit::warn_limited,
     worker::{ConnId, command::Verdict, route::RouteKey},
 };
 
@@ -56,7 +56,7 @@ pub(super) async fn offer<B>(
     new_session: &mut NewSession,
 ) -> Result<Option<(Offer, HeaderMap)>, Box<Response<Body>>> {
     let settings = shard.context().settings().clone();
-    if !settings.extra.workers.enabled {
+    if !settings.config.workers.enabled {
         return Ok(None);
     }
     let count = |result| _ = shard.context().metrics.worker_handshakes.of(result).inc();
@@ -66,7 +66,7 @@ pub(super) async fn offer<B>(
         warn_limited!("refusing a client with 503: some running workers have not linked to this node");
         return Err(unavailable("some workers have not linked to this node\n"));
     }
-    let route = settings.extra.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request));
+    let route = settings.config.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request));
     let description = describe(client, request, new_session.legacy_query.is_some());
     let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&description, route)) else {
         count(WorkerHandshake::NoWorker);

@@ -18,18 +18,21 @@ use mesh::{
     MemberState, NodeId,
     wire::{
         request::Request,
-        sockets::{self, Done, Told},
+        sockets::{self, Done, ListEntry},
     },
 };
 use protocol::socket_id;
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::shard::{
-    context::Context,
-    handler::{Audience, text},
-    message::{HandlerMessage, Message},
+use crate::{
+    shard::{
+        audience::{Audience, text},
+        context::Context,
+        disconnect::DisconnectScope,
+        message::{HandlerMessage, Message},
+    },
+    worker::journal::{self, Effect, Entry, Journal},
 };
-use crate::worker::journal::{self, Effect, Entry, Journal};
 
 /// Maximum number of entries in one page of a listing.
 pub(crate) const PAGE_MAX: u32 = 1_000;
@@ -37,17 +40,6 @@ pub(crate) const PAGE_MAX: u32 = 1_000;
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// How long a node works on a peer's command. The issuer has stopped waiting by then.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The scope of a server-side disconnect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DisconnectScope {
-    /// Only the socket leaves its namespace.
-    Namespace,
-    /// The whole connection is closed.
-    Connection,
-    /// Every socket of the connection leaves its namespace before it is closed, so the client does not reconnect.
-    Client,
-}
 
 /// Among the exceptions of a disconnect in the mesh protocol, marks [`DisconnectScope::Client`]. An older node finds no
 /// such room, and only closes the connection.
@@ -287,8 +279,8 @@ fn merged_within(parts: Vec<Done>, limit: usize, bytes_max: usize) -> Done {
 }
 
 /// Adds the member counts of a room that two parts list. Returns `false` if the entries are sockets rather than rooms.
-fn merge_room_counts(first: &mut Told, again: &Told) -> bool {
-    let members = |entry: &Told| entry.body.parse::<u64>();
+fn merge_room_counts(first: &mut ListEntry, again: &ListEntry) -> bool {
+    let members = |entry: &ListEntry| entry.body.parse::<u64>();
     let (Ok(some), Ok(more)) = (members(first), members(again)) else { return false };
     first.body = (some + more).to_string().into();
     true

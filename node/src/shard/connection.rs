@@ -5,6 +5,15 @@
 //!   afterwards.
 //! - A pending poll gets exactly one reply.
 
+pub(crate) mod client_limiter;
+pub(crate) mod clients;
+pub(crate) mod input_limits;
+mod labels;
+pub(crate) mod lifecycle;
+pub(crate) mod outbox;
+pub(crate) mod socket_id;
+pub(crate) mod ws_writer;
+
 use std::{net::IpAddr, time::Instant};
 
 use bytes::Bytes;
@@ -21,15 +30,15 @@ use protocol::{
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
+use self::{client_limiter::ClientLimiter, outbox::behind_max, ws_writer::Wire};
 use crate::{
+    auth::{handshake::Headers, identity::Identity},
     shard::{
-        client_limiter::ClientLimiter, deflate::Window, outbox::behind_max, poll_reply::PollReply, recovery::Session,
-        room::RoomId, ws_writer::Wire,
+        recovery::Session,
+        room::RoomId,
+        transport::{deflate::Window, poll_reply::PollReply},
     },
-    state::{
-        admission::SessionPermit,
-        auth::{handshake::Headers, identity::Identity},
-    },
+    state::admission::SessionPermit,
 };
 
 /// A socket: one connection's state in one namespace.

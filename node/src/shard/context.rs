@@ -8,10 +8,10 @@ use protocol::sid::Sid;
 
 use super::{
     export::{Export, WebhookSink},
-    handler::{Handler, Layer},
+    handler::Handler,
     message::Message,
 };
-use crate::{state::NodeState, util::mailbox};
+use crate::{runtime::mailbox, state::NodeState};
 
 /// Maximum bytes of history queued for the disk. New messages are refused once half of that is queued.
 pub(crate) const STORE_QUEUE_BYTES: usize = 16 * 1024 * 1024;
@@ -57,4 +57,14 @@ impl Context {
 pub(crate) fn low_generation(generation: u64) -> u32 {
     // The upper bits are dropped on purpose.
     u32::try_from(generation & 0xff_ffff).unwrap_or(0)
+}
+
+/// The protocol whose messages a handler gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layer {
+    /// Namespaces, events and acknowledgements. Every method except [`Handler::on_message`] is used.
+    SocketIo,
+    /// Raw text or binary messages, passed to [`Handler::on_message`] only. There are no sockets or rooms, and no
+    /// deadline for connecting to a namespace.
+    EngineIo,
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 pub(crate) use self::log::log_refusals;
 use crate::{
     metrics::{DropReason, Label as _, Metrics, PacketType, Path, RejectReason, Sent, Source},
-    util::clock,
+    runtime::clock,
 };
 use mesh::wire::message::DecodeError;
 

@@ -13,12 +13,10 @@ use mesh::room::RoomKey;
 
 pub(crate) use self::call::Call;
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::{BridgeDrop, Webhook},
+    runtime::mailbox::{self, Weigh},
     state::NodeState,
-    util::{
-        log_limit::warn_limited,
-        mailbox::{self, Weigh},
-    },
     worker::command::{BulkAction, Target},
 };
 

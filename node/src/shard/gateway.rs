@@ -16,10 +16,11 @@
 //! | `calls` | Calls into the handler |
 //! | `publish` | A publish, from request to reply |
 //! | `join` | A join, from request to reply, and a leave |
-//! | `list_requests` | Flow control for joins and reads that return a presence list |
+//! | `presence_lists` | Starts the joins and reads that return a presence list |
 //! | `reconnect` | Connection state recovery |
+//! | `worker_host` | The operations that worker mode may use |
 //!
-//! In worker mode, `workers` takes the place of `calls`.
+//! In worker mode, `shard::workers` takes the place of `calls`.
 //!
 //! Invariants:
 //! - Every request gets exactly one reply, and never inside the call that made the request.
@@ -37,61 +38,57 @@ use mesh::{
     slot::{Answer, Slots},
     wire::message::Refusal,
 };
-use tokio::sync::oneshot;
 
 use self::{
     acks::ClientAcks,
     broadcast_acks::BroadcastAcks,
-    clients::Clients,
     commands::Commands,
-    env::Env,
-    fanout::Fanout,
     handler_queues::HandlerQueues,
     history::Reader,
     list_requests::ListRequests,
-    members::Members,
     outgoing::Outgoing,
     overload::Overload,
     pending::{PendingRequest, Request},
     presence::Presence,
-    quota::Quota,
     records::{RecordSchedule, Records},
     slots::SlotDriver,
     unicast::Unicast,
     webhooks::WebhookEvents,
-    workers::{Driver, Tracker, Workers},
 };
 use crate::{
     metrics::RejectReason,
+    runtime::clock,
     shard::{
-        commands::DisconnectScope, context::Context, counters::Tally, deflate::Deflater, handler::Outcome,
-        message::SlotEvent, outbox::behind_max, room::Rooms,
+        connection::{clients::Clients, outbox::behind_max},
+        context::Context,
+        counters::Tally,
+        delivery::{fanout::Fanout, members::Members, quota::Quota},
+        disconnect::DisconnectScope,
+        env::Env,
+        handler::Outcome,
+        message::{SlotEvent, reply},
+        room::Rooms,
+        transport::deflate::Deflater,
+        workers::{Workers, driver::Driver, tracker::Tracker},
     },
-    util::clock,
 };
 
 mod acks;
 mod broadcast_acks;
 mod calls;
-mod clients;
 mod commands;
-mod env;
-mod epochs;
 mod expiry;
-mod fanout;
 mod handler_queues;
 mod history;
 mod inbox;
-mod input_limits;
 mod join;
 mod list_requests;
-mod members;
 mod outgoing;
 mod overload;
 mod pending;
 mod presence;
+mod presence_lists;
 mod publish;
-mod quota;
 mod reconnect;
 mod records;
 mod sessions;
@@ -99,20 +96,15 @@ mod slots;
 mod sockets;
 mod unicast;
 mod webhooks;
-mod workers;
+mod worker_host;
 
 pub use acks::AskError;
 pub(crate) use acks::Waiter;
 pub use broadcast_acks::Answers;
-pub(crate) use broadcast_acks::{AckReport, AckSink, BroadcastAck, Progress, ReturnAddress};
-pub(crate) use calls::{Awaited, SocketTask};
-pub(crate) use clients::SocketRef;
+pub(crate) use broadcast_acks::{AckSink, Progress};
 pub(crate) use commands::{CommandTask, ReplyTo};
-pub(crate) use members::EVERYONE;
 pub(crate) use outgoing::Task;
-pub(crate) use overload::ShedResult;
-pub(crate) use pending::{JoinParams, PendingRequests, Requester};
-pub(crate) use workers::{Claimant, Restorer, Subscription};
+pub(crate) use pending::{JoinParams, PendingRequests};
 
 /// The maximum number of passes of polling slots, delivering and flushing in one turn. Each pass does the work that the
 /// previous one caused; the rest waits for the next turn.
@@ -407,9 +399,4 @@ impl Gateway {
         let Gateway { env, clients, rooms, schedule, pending, slots, outgoing, .. } = self;
         Records { env, clients, rooms, schedule, pending, slots, outgoing }
     }
-}
-
-/// Sends a reply. The requester may have stopped waiting, which is not an error.
-fn reply<T>(to: oneshot::Sender<T>, value: T) {
-    let _ = to.send(value);
 }

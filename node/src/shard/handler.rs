@@ -12,13 +12,11 @@
 //! - An event is acknowledged at most once, because replying consumes its [`Ack`].
 //! - A panic in a handler is counted and closes the connection that it was called for. It has no other effect.
 
-mod audience;
 mod broadcast;
 mod deferred;
 mod deletion;
 mod deprecated;
 mod emitter;
-mod errors;
 mod event;
 mod history;
 mod listener;
@@ -34,17 +32,10 @@ pub use protocol::{
     socketio::Args,
 };
 
-pub(crate) use self::{
-    audience::{Audience, text},
-    broadcast::ID_BYTES_MAX,
-    deferred::Completion,
-    outcome::{HistoryMode, Joined, Outcome, Then},
-};
 pub use self::{
     broadcast::Broadcast,
     deferred::Deferred,
     emitter::Emitter,
-    errors::EmitError,
     event::{Ack, Event, Publish, ReadError},
     history::{Join, Page},
     listener::{Listener, RoomEvent},
@@ -54,12 +45,22 @@ pub use self::{
     socket::Socket,
     sockets::{BulkResult, ConnectionInfo, Listing, RoomList, SocketInfo, Sockets},
 };
-pub use crate::shard::gateway::{Answers, AskError};
-pub use crate::state::auth::{
+pub(crate) use self::{
+    broadcast::ID_BYTES_MAX,
+    deferred::{Awaited, Completion, Resume},
+    outcome::{HistoryMode, Joined, Outcome, Then},
+};
+pub use crate::auth::{
     handshake::Handshake,
     identity::{INFO_BYTES_MAX, Identity},
 };
-pub use crate::state::refusal::{Code, Refused};
+pub use crate::policy::refusal::{Code, Refused};
+pub use crate::shard::{
+    context::Layer,
+    disconnect::DisconnectReason,
+    emit_error::EmitError,
+    gateway::{Answers, AskError},
+};
 
 /// The callbacks of an application that embeds a node. Every method has a default. With all defaults, the node behaves
 /// as it does without an application: every namespace is accepted, and only the built-in events are handled.
@@ -142,16 +143,6 @@ pub struct NoHandler;
 
 impl Handler for NoHandler {}
 
-/// The protocol whose messages a handler gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layer {
-    /// Namespaces, events and acknowledgements. Every method except [`Handler::on_message`] is used.
-    SocketIo,
-    /// Raw text or binary messages, passed to [`Handler::on_message`] only. There are no sockets or rooms, and no
-    /// deadline for connecting to a namespace.
-    EngineIo,
-}
-
 /// The handler's decision on a client that connects to a namespace. A `Result<Identity, Refused>` converts into it with
 /// `into()`.
 #[must_use]
@@ -209,13 +200,5 @@ impl Decision {
     }
 }
 
-/// Why a socket disconnected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DisconnectReason {
-    /// The client left the namespace. The connection may stay open.
-    Left,
-    /// The server disconnected the socket ([`Socket::disconnect`]). The connection stays open.
-    Dismissed,
-    /// The connection was closed.
-    Closed(CloseReason),
-}
+/// A closure that runs with a socket on that socket's shard.
+pub(crate) type SocketTask = Box<dyn FnOnce(&mut Socket<'_>) + Send>;

@@ -4,6 +4,8 @@
 //! - A message refers to the shard's state by `Sid`, token or room, never by pointer.
 //! - Every `reply` channel is used or dropped. For an HTTP request, a dropped one means that the session is gone.
 
+pub(crate) mod broadcast_ack;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
@@ -15,25 +17,23 @@ use mesh::{
     wire::{
         direct::Direct,
         message::{Frame, Refusal},
-        request::Seats,
+        request::TermReport,
         sockets::Done,
     },
 };
 use protocol::{engine::session::CloseReason, sid::Sid, socketio::Args};
 use tokio::sync::{mpsc, oneshot};
 
+use self::broadcast_ack::{AckReport, BroadcastAck};
 use crate::{
     metrics::RejectReason,
+    runtime::mailbox::Weigh,
     shard::{
         commands::Command,
-        deflate::Window,
-        forwarded::Forwarded,
-        gateway::{AckReport, BroadcastAck, Requester, ShedResult, SocketTask},
-        handler::Ack,
-        poll_reply::PollReply,
-        tcp::Tcp,
+        handler::{Ack, SocketTask},
+        socket_ref::Requester,
+        transport::{deflate::Window, forwarded::Forwarded, poll_reply::PollReply, tcp::Tcp},
     },
-    util::mailbox::Weigh,
     worker::batch::WorkerMessage,
 };
 
@@ -157,11 +157,20 @@ pub(crate) enum AdminMessage {
     /// Requests the progress of this shard's slot handover during a drain. The reply is sent after all pending output.
     Handover { reply: oneshot::Sender<Handover> },
     /// Requests the replica set of a slot, as this node knows it.
-    Seats { slot: u16, reply: oneshot::Sender<Seats> },
+    Seats { slot: u16, reply: oneshot::Sender<TermReport> },
     /// Reads or changes stored history. The channel has room for all replies.
     Stored { request: StoredRequest, replies: mpsc::Sender<StoredReply> },
     /// Closes up to `count` connections.
     Shed { count: usize, reason: CloseReason, reply: oneshot::Sender<ShedResult> },
+}
+
+/// The result of a request to shed connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ShedResult {
+    /// The number of connections closed.
+    pub(crate) closed: usize,
+    /// The approximate number of connections that can still be closed.
+    pub(crate) left: usize,
 }
 
 /// An operation on the stored history of a shard's slots.
@@ -256,6 +265,11 @@ impl HandlerMessage {
             | HandlerMessage::SocketlessTask { .. } => 0,
         }
     }
+}
+
+/// Sends a reply. The requester may have stopped waiting, which is not an error.
+pub(crate) fn reply<T>(to: oneshot::Sender<T>, value: T) {
+    let _ = to.send(value);
 }
 
 fn payload_bytes(frames: &[Arc<Frame>]) -> usize {

@@ -24,8 +24,8 @@ pub(crate) use record::{Fence, Kind, Record, RecordedRoom};
 pub(crate) use session::{JoinedRoom, PendingConnect, Phase, RecoveryAttempt, Session};
 pub(crate) use trail::{Checkpoint, Departure, RoomMark, Trail, unordered_key};
 
+pub(crate) use crate::formats::positions::{Positions, room_hash};
 pub(crate) use crate::policy::recovery::{MISSED_MAX, RECORDS_KEPT, is_record};
-pub(crate) use crate::util::positions::{Positions, room_hash};
 use crate::{config::Recovery, policy::recovery::RECORDS};
 
 /// Maximum number of rooms of a recoverable session. A session with more is not recovered.

@@ -8,7 +8,9 @@
 //!   `log_bytes_max`.
 //! - A room exists while it has a member, a listener, a pending join, or a cursor into one of its logs.
 
+pub(crate) mod listeners;
 mod notices;
+pub(crate) mod overlap;
 mod recoverable;
 mod stream;
 
@@ -24,12 +26,10 @@ use protocol::socketio::{Parser, TranscodeError, transcode};
 use slab::Slab;
 use smallvec::SmallVec;
 
+use self::listeners::ListenerTx;
 use crate::{
-    shard::{
-        deflate::{Deflater, Window},
-        listeners::ListenerTx,
-    },
-    util::conn_key::ConnKey,
+    formats::conn_key::ConnKey,
+    shard::transport::deflate::{Deflater, Window},
 };
 pub(crate) use recoverable::{Batch, QueuedMessage, Recipient, RecoverableMembers};
 pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, Log, Skip, Stream, StreamId};

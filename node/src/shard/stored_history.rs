@@ -15,8 +15,9 @@ use super::{
     message::{AdminMessage, Message, StoredReply, StoredRequest},
 };
 use crate::{
-    state::refusal::{Code, Refused},
-    util::{clock, envelope, pressure::Level},
+    formats::envelope,
+    policy::refusal::{Code, Refused},
+    runtime::{clock, pressure::Level},
 };
 
 /// How long a node that has just linked gets to report what its version supports.

@@ -19,16 +19,16 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     Shard,
-    gateway::{Claimant, Restorer},
-    journals,
+    gateway::Gateway,
     recovery::{
         self, Fence, Kind, MISSED_MAX, Positions, Record, StoredRecord,
         missed::{Absence, Entries, Replay},
     },
+    workers::{journals, recovery::Claimant, restorer::Restorer},
 };
 use crate::{
     metrics::RecoveryResult::{self, Unreachable},
-    util::clock,
+    runtime::clock,
     worker::journal::Excerpt,
 };
 
@@ -90,7 +90,7 @@ impl Task<'_> {
         self.read(claim).await.map(drop)
     }
 
-    fn with<T>(&self, step: impl FnOnce(&mut Restorer<'_>) -> T) -> T {
+    fn with<T>(&self, step: impl FnOnce(&mut Restorer<'_, Gateway>) -> T) -> T {
         self.shard.with(|gateway| step(&mut Restorer::new(gateway, clock::now())))
     }
 

@@ -17,13 +17,13 @@ use http::{HeaderMap, HeaderName, Request, header};
 use protocol::engine::Revision;
 
 use crate::{
+    auth::handshake::Headers,
     metrics::RejectReason,
+    net::query::Query,
     state::{
-        auth::handshake::Headers,
         ip_limits::{Addresses, Client, Excess, Kind},
         settings::SharedSettings,
     },
-    util::query::Query,
     worker::ConnId,
 };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{config, util::rate::Rate};
+use crate::{config, runtime::rate::Rate};
 
 /// The burst that a client may send without delay, as this many seconds' worth of its rate limit.
 const BURST_SECONDS: u64 = 2;

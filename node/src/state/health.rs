@@ -233,7 +233,7 @@ fn report(checks: impl IntoIterator<Item = Check>) -> Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::util::clock;
+    use crate::runtime::clock;
 
     #[test]
     fn an_ended_thread_fails_liveness_and_readiness() {

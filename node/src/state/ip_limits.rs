@@ -23,7 +23,7 @@ use arc_swap::ArcSwap;
 
 use crate::{
     config::Limits,
-    util::rate::{Bucket, Rate},
+    runtime::rate::{Bucket, Rate},
 };
 
 /// The most addresses in the table, at about 100 bytes each.
@@ -270,7 +270,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::util::clock;
+    use crate::runtime::clock;
 
     fn addresses(per_ip: u64, per_second: u64) -> Addresses {
         let bounds = Bounds {

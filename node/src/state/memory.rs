@@ -13,8 +13,8 @@ use tokio::time::sleep;
 use crate::{
     config::{Config, Size},
     platform,
+    runtime::pressure::{self, Level, Limit},
     state::NodeState,
-    util::pressure::{self, Level, Limit},
 };
 
 /// Interval between memory samples.

@@ -14,22 +14,19 @@ use protocol::socket_id;
 
 use super::{
     admission::{AdmissionError, NewSession, Permits},
-    auth::Authenticator,
     health::Health,
-    repair::Repairs,
+    repair_queue::Repairs,
     settings::{Settings, SharedSettings},
     shutdown::Shutdown,
     threads::Threads,
     tombstones::Tombstones,
 };
 use crate::{
+    auth::Authenticator,
     config::ADMIN_UI_NAMESPACE,
+    formats::{names::Names, sid_keys::SidKeys},
     metrics::Metrics,
-    util::{
-        names::Names,
-        pressure::{Level, Pressure},
-        sid_keys::SidKeys,
-    },
+    runtime::pressure::{Level, Pressure},
     worker::registry::Registry,
 };
 

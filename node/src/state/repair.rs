@@ -7,60 +7,25 @@
 
 mod transfer;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use mesh::wire::message::Frame;
 use persistence::{Damage, Record};
-use tokio::{sync::Notify, time::timeout};
+use tokio::time::timeout;
 
 use super::NodeState;
-use crate::util::clock;
+use crate::runtime::clock;
 pub(crate) use transfer::{KIND, serve};
 
 /// The pause between two background repairs of all damaged slots.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The most requests that wait. Each holds a query, but no messages.
-const WAITING_MAX: usize = 8_192;
-
-/// Receives whether all known damage of the slot was repaired.
-type Waiter = Box<dyn FnOnce(bool) + Send>;
-
-/// The reads and scans that wait for a repair.
-#[derive(Default)]
-pub(crate) struct Repairs {
-    waiting: Mutex<Vec<(u16, Waiter)>>,
-    added: Notify,
-}
-
-impl Repairs {
-    /// Calls `waiter` after the next repair of `slot`, or at once with `false` if too many requests wait.
-    pub(crate) fn request(&self, slot: u16, waiter: impl FnOnce(bool) + Send + 'static) {
-        let mut waiting = self.lock();
-        if waiting.len() >= WAITING_MAX {
-            drop(waiting);
-            return waiter(false);
-        }
-        waiting.push((slot, Box::new(waiter)));
-        self.added.notify_one();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(u16, Waiter)>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Runs repairs for the lifetime of the node.
 pub(crate) async fn run(node: &NodeState) {
     let Some(mesh) = &node.mesh else { return std::future::pending().await };
     let (mut background, mut due) = (BTreeMap::new(), clock::now() + INTERVAL);
     loop {
-        let mut slots: BTreeMap<u16, Vec<Waiter>> = BTreeMap::new();
-        node.repairs.lock().drain(..).for_each(|(slot, waiter)| slots.entry(slot).or_default().push(waiter));
-        for (slot, waiters) in slots {
+        for (slot, waiters) in node.repairs.take() {
             let is_whole = transfer::repair_slot(node, mesh, slot).await;
             waiters.into_iter().for_each(|waiter| waiter(is_whole));
         }
@@ -72,7 +37,7 @@ pub(crate) async fn run(node: &NodeState) {
             (background, due) = (node.store.damaged_slots(), clock::now() + INTERVAL);
         } else {
             // The next round finds out whether a request or the deadline ended the wait.
-            let _ = timeout(due.saturating_duration_since(clock::now()), node.repairs.added.notified()).await;
+            let _ = timeout(due.saturating_duration_since(clock::now()), node.repairs.added()).await;
         }
     }
 }

@@ -9,8 +9,11 @@ use arc_swap::ArcSwap;
 use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
 use crate::{
-    config::{Config, Extra, Namespace, Recovery, pattern::Pattern},
-    policy::{Policy, recovery::RENEW_INTERVAL},
+    config::{Config, Namespace, NodeConfig, Recovery, pattern::Pattern},
+    policy::{
+        Policy,
+        recovery::{RENEW_INTERVAL, WorkerRetention},
+    },
     state::client_limits,
 };
 
@@ -25,8 +28,7 @@ const ATTACHED_BYTES_MAX: usize = 32 << 20;
 /// An immutable snapshot of the configuration and the values derived from it.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    pub(crate) config: Config,
-    pub(crate) extra: Extra,
+    pub(crate) config: NodeConfig,
     /// Parameters of new Engine.IO sessions.
     pub(crate) session: Arc<SessionConfig>,
     /// Limits for the messages that the node itself publishes.
@@ -44,25 +46,20 @@ pub(crate) type SharedSettings = Arc<ArcSwap<Settings>>;
 
 impl Settings {
     /// Derives the settings from a validated configuration.
-    pub(crate) fn new(config: Config, extra: Extra) -> Settings {
+    pub(crate) fn new(config: NodeConfig) -> Settings {
         Settings {
             session: Arc::new(session(&config)),
             decoder: decoder(&config),
             client_limits: client_limits::Limits::new(&config),
-            policy: if extra.workers.enabled {
-                Policy::new(&with_any_namespace(&config))
-            } else {
-                Policy::new(&config)
-            },
-            sync_namespaces: extra.store.sync_namespaces.iter().map(|name| Pattern::new(name)).collect(),
+            policy: policy(&config),
+            sync_namespaces: config.sync_namespaces.iter().map(|name| Pattern::new(name)).collect(),
             config,
-            extra,
         }
     }
 
     /// Limits for decoding client messages. A stock server applies its size limit to each attachment separately.
     pub(crate) fn client_decoder(&self) -> DecoderLimits {
-        if !self.extra.workers.enabled {
+        if !self.config.workers.enabled {
             return self.decoder;
         }
         let bytes = self.decoder.bytes + (self.decoder.bytes * ATTACHED_PAYLOADS).min(ATTACHED_BYTES_MAX);
@@ -77,13 +74,29 @@ impl Settings {
     /// How long messages are retained for the sessions of a worker that requests a recovery window of `millis`.
     pub(crate) fn worker_retention(&self, millis: u64) -> Duration {
         // A session's record can be one renewal old, and its client can have been unreachable for one heartbeat.
-        self.extra.workers.recovery_window_for(millis) + RENEW_INTERVAL + self.heartbeat()
+        self.config.workers.recovery_window_for(millis) + RENEW_INTERVAL + self.heartbeat()
+    }
+
+    /// The policy by which the store retains messages when it opens. No worker has linked by then, so it allows for the
+    /// longest recovery window that one can request.
+    pub(crate) fn store_policy(&self) -> Policy {
+        let retention = WorkerRetention::default();
+        if self.config.workers.enabled {
+            retention.raise(self.worker_retention(u64::MAX));
+        }
+        let mut policy = policy(&self.config);
+        policy.retain_for_workers(retention);
+        policy
     }
 
     /// Whether a recovered socket can be known by an id that points to another shard or node.
     pub(crate) fn sockets_may_move(&self, namespace: &str) -> bool {
-        self.extra.workers.enabled || self.policy.recovery(namespace) != Recovery::Off
+        self.config.workers.enabled || self.policy.recovery(namespace) != Recovery::Off
     }
+}
+
+fn policy(config: &NodeConfig) -> Policy {
+    if config.workers.enabled { Policy::new(&with_any_namespace(config)) } else { Policy::new(config) }
 }
 
 /// Adds the pattern under which the workers' namespaces exist, unless the configuration has it.
@@ -117,5 +130,20 @@ fn decoder(config: &Config) -> DecoderLimits {
         bytes: config.socketio.max_payload.bytes(),
         name_bytes: config.limits.name_bytes,
         json_depth: config.limits.json_depth.min(DecoderLimits::NONE.json_depth),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Sources;
+
+    #[test]
+    fn the_store_allows_for_the_longest_recovery_window_before_a_worker_links() {
+        let text = "workers = { enabled = true, recovery_window = '1h' }";
+        let settings = Settings::new(NodeConfig::load(&Sources::of_text(Some(text)), "").unwrap());
+        let longest = Duration::from_secs(3_600) + RENEW_INTERVAL + settings.heartbeat();
+        assert_eq!(settings.store_policy().longest_ttl(), longest);
+        assert_eq!(settings.policy.longest_ttl(), settings.config.store.history.ttl);
     }
 }

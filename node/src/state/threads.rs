@@ -87,7 +87,7 @@ impl BusySampler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{metrics::Metrics, util::clock};
+    use crate::{metrics::Metrics, runtime::clock};
 
     #[tokio::test]
     async fn a_thread_that_works_half_of_the_time_is_half_busy() {

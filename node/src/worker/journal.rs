@@ -14,17 +14,14 @@ mod tests;
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use mesh::room::RoomKey;
 
 pub(crate) use self::entry::{Effect, Entry, Excerpt, Park, Query, Span, UNNUMBERED, names, source_of};
-use crate::util::{clock, positions::Positions};
+use crate::{formats::positions::Positions, policy::recovery::WorkerRetention, runtime::clock};
 
 const BYTES_MAX: usize = 128 << 20;
 /// Enough for the most that one session may miss, with the entries' overhead.
@@ -123,14 +120,13 @@ impl State {
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     state: Mutex<State>,
-    /// How long entries are kept, or 0 while no worker has requested recovery.
-    retention_us: AtomicU64,
+    retention: WorkerRetention,
 }
 
 impl Journal {
     /// Keeps entries for at least this long from now on.
     pub(crate) fn retain_for(&self, retention: Duration, now_us: u64) {
-        if self.retention_us.fetch_max(clock::micros(retention), Relaxed) == 0 {
+        if self.retention.raise(retention).is_zero() {
             let coverage = &mut self.state().coverage;
             coverage.since_us = now_us;
             coverage.spans.iter_mut().for_each(|span| span.after = span.upto);
@@ -138,11 +134,16 @@ impl Journal {
     }
 
     pub(crate) fn retention(&self) -> Duration {
-        Duration::from_micros(self.retention_us.load(Relaxed))
+        self.retention.get()
+    }
+
+    /// The retention, for the policy to follow.
+    pub(crate) fn shared_retention(&self) -> WorkerRetention {
+        self.retention.clone()
     }
 
     pub(crate) fn is_enabled(&self) -> bool {
-        self.retention_us.load(Relaxed) > 0
+        !self.retention().is_zero()
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -197,7 +198,7 @@ impl Journal {
 
     /// Drops the entries that are older than the retention.
     pub(crate) fn expire(&self, now_us: u64) {
-        self.state().sweep(LOG_BYTES_MAX, now_us.saturating_sub(self.retention_us.load(Relaxed)));
+        self.state().sweep(LOG_BYTES_MAX, now_us.saturating_sub(clock::micros(self.retention())));
     }
 
     /// Returns `None` if the journal is off, or if the query selects more than a session may miss.

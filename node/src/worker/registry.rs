@@ -19,8 +19,8 @@ use super::{
     profile::Facts,
 };
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::{Metrics, WorkerDrop, WorkerLinkEnd},
-    util::log_limit::warn_limited,
 };
 
 /// The links of this node, and the tasks that serve them.

@@ -15,8 +15,8 @@ use crate::{
     api::{Keys, State, openapi, router, tests::state},
     app::gateway_with_inbox,
     config::ApiKey,
+    runtime::clock,
     shard::handler::{NoHandler, Node},
-    util::clock,
 };
 
 async fn send(state: &State, method: &Method, path: &str, key: &str, body: String) -> (StatusCode, Value) {

@@ -95,7 +95,7 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         node: settings.config.cluster.node.clone(),
         ordinal: node.node.0,
         admin: settings.config.server.admin_listen,
-        url: settings.extra.server.admin_url.as_ref().map(|url| url.uri().to_string()),
+        url: settings.config.admin_url.as_ref().map(|url| url.uri().to_string()),
         workers: node.workers.links().iter().map(|link| WorkerReport::of(link)).collect(),
         held: node.metrics.worker_connections_held.get().unsigned_abs(),
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
@@ -113,7 +113,7 @@ fn with_address(mut entry: NodeWorkers, reachable: Option<IpAddr>) -> NodeWorker
 
 /// The reply to a peer's request, or `None` if this node accepts no workers.
 pub(crate) fn reply(node: &NodeState) -> Option<Vec<u8>> {
-    node.settings().extra.workers.enabled.then(|| serde_json::to_vec(&own(node, None)).ok())?
+    node.settings().config.workers.enabled.then(|| serde_json::to_vec(&own(node, None)).ok())?
 }
 
 /// One process of another node, with the IP address of its mesh port.
@@ -145,7 +145,7 @@ pub(super) async fn of_peers(node: &NodeState) -> impl Iterator<Item = NodeWorke
 
 /// Collects the workers of all nodes.
 pub(super) async fn report(node: &NodeState) -> WorkersReport {
-    if !node.settings().extra.workers.enabled {
+    if !node.settings().config.workers.enabled {
         return WorkersReport::default();
     }
     let mut nodes: Vec<NodeWorkers> = of_peers(node).await.chain([own(node, None)]).collect();

@@ -6,12 +6,13 @@ use serde_json::json;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::{
+    formats::envelope,
+    logging::log_limit::warn_limited,
     shard::{
         context::Context,
         handler::{Code, Refused},
         stored_history::StoredHistory,
     },
-    util::{envelope, log_limit::warn_limited},
     worker::{batch::Share, command::Edit, event::Event, link::Link},
 };
 

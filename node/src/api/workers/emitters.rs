@@ -34,12 +34,10 @@ use tokio::{sync::oneshot, time::timeout};
 use super::directory;
 use crate::{
     api::{Shared, body::BodyReader, refusal::ApiError},
+    logging::log_limit::warn_limited,
     metrics::ApiResult,
-    state::{
-        NodeState,
-        refusal::{Code, Refused},
-    },
-    util::log_limit::warn_limited,
+    policy::refusal::{Code, Refused},
+    state::NodeState,
     worker::{
         command::Command,
         emitted::{self, BatchId, Input, Place, Submission},

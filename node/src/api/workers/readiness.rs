@@ -15,9 +15,10 @@ use tokio::time::timeout;
 
 use super::{directory, vetting::Vetting};
 use crate::{
-    shard::{context::Context, journals},
+    logging::log_limit::warn_limited,
+    runtime::clock,
+    shard::{context::Context, workers::journals},
     state::{anti_entropy, health::Condition},
-    util::{clock, log_limit::warn_limited},
     worker::link::Link,
 };
 
@@ -28,7 +29,7 @@ const LINK_TIME: Duration = Duration::from_secs(3);
 
 /// Updates the node's readiness. Never returns.
 pub(crate) async fn watch(context: &Context) {
-    if !context.settings().extra.workers.enabled {
+    if !context.settings().config.workers.enabled {
         return std::future::pending().await;
     }
     let (mut changes, mut first_link) = (context.workers.subscribe(), None::<Instant>);

@@ -24,9 +24,10 @@ use super::{
     vetting::Vetting,
 };
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::{Direction, Metrics, WorkerLinkEnd},
+    runtime::clock,
     shard::{context::Context, message::Message},
-    util::{clock, log_limit::warn_limited},
     worker::{
         ProtocolError,
         batch::WorkerMessage,
@@ -142,9 +143,7 @@ async fn run(
 fn begin_journal(context: &Context, hello: &Hello) {
     let (journal, settings) = (context.workers.journal(), context.settings());
     if hello.recovery_ms > 0 {
-        let retention = settings.worker_retention(hello.recovery_ms);
-        settings.policy.retain_for_workers(retention);
-        journal.retain_for(retention, clock::wall_us());
+        journal.retain_for(settings.worker_retention(hello.recovery_ms), clock::wall_us());
     }
     if hello.is_revised() {
         journal.link(hello.source(), hello.position);
@@ -168,9 +167,9 @@ fn welcome(context: &Context) -> Value {
             "ping_timeout_ms": socketio.ping_timeout.as_millis(),
             "allow_eio3": socketio.allow_eio3,
             "parser": "default",
-            "recovery_window_ms": settings.extra.workers.recovery_window.as_millis(),
+            "recovery_window_ms": settings.config.workers.recovery_window.as_millis(),
             "redis": context.outbound.is_some(),
-            "history": settings.extra.workers.history,
+            "history": settings.config.workers.history,
         },
     })
 }
@@ -269,7 +268,7 @@ impl Reader<'_> {
         if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
             self.buffer.reserve(READ_BYTES);
         }
-        let limit = self.context.settings().extra.workers.timeout;
+        let limit = self.context.settings().config.workers.timeout;
         let mut socket = (&mut self.socket).take(READ_BYTES as u64);
         let mut read = timeout(limit.min(UNRESPONSIVE_AFTER), socket.read_buf(&mut self.buffer)).await;
         if read.is_err() {

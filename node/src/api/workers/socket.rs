@@ -11,7 +11,7 @@ use tokio::{
 };
 use tokio_rustls::server::TlsStream;
 
-use crate::util::dual_stack::canonical;
+use crate::net::dual_stack::canonical;
 
 pub(super) type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;
 /// Must be flushed, because TLS buffers its output.

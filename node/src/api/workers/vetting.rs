@@ -89,6 +89,6 @@ impl ReplicatedSet for Vetting<'_> {
     }
 
     fn is_enabled(&self) -> bool {
-        self.0.settings().extra.workers.enabled
+        self.0.settings().config.workers.enabled
     }
 }

@@ -84,7 +84,7 @@ mod tests {
     use mesh::SeedStatus;
 
     use super::*;
-    use crate::util::clock;
+    use crate::runtime::clock;
 
     /// Three nodes are configured. The seed lists the `present` nodes and `unreached` others.
     fn census(present: &[u16], unreached: u16) -> Census {

@@ -18,13 +18,15 @@ use tokio::time::{Instant as Deadline, sleep_until};
 use super::*;
 use crate::{
     app::parts_alone,
+    runtime,
     shard::{
         handler::NoHandler,
-        raw_socket::{ReaderWaker, Stream},
-        tcp::Tcp,
+        transport::{
+            raw_socket::{ReaderWaker, Stream},
+            tcp::Tcp,
+        },
     },
     state::admission,
-    util::runtime,
 };
 
 const UNLIMITED: &str = "limits.per_ip = 0\nlimits.per_ip_rate = 0\nlimits.connections = 1000000";

@@ -10,13 +10,21 @@ use persistence::Opened;
 use super::layers::Layers;
 use crate::{
     api::Keys,
+    auth::{Authenticator, Revoked},
     cluster::rebalance::Rebalancer,
-    config::{Config, Extra, Store, StoreKind},
+    config::{NodeConfig, Store, StoreKind},
     extensions::{
         admin_ui::AdminUiClients,
         backend::{self, BackendParts, Webhooks},
     },
+    formats::{names::Names, sid_keys::SidKeys},
     metrics::Metrics,
+    net::http_client::streaming::Origin,
+    runtime::{
+        clock,
+        mailbox::{self, mailbox},
+        pressure::Pressure,
+    },
     server::{
         ClientPort,
         assets::{Assets, Options},
@@ -31,21 +39,13 @@ use crate::{
     state::{
         NodeState,
         admission::Permits,
-        auth::Authenticator,
         health::Health,
-        repair::Repairs,
+        repair_queue::Repairs,
+        replicated_set,
         settings::{Settings, SharedSettings},
         shutdown::Shutdown,
         threads::Threads,
         tombstones::Tombstones,
-    },
-    util::{
-        clock,
-        http_client::streaming::Origin,
-        mailbox::{self, mailbox},
-        names::Names,
-        pressure::Pressure,
-        sid_keys::SidKeys,
     },
     worker::registry::Registry,
 };
@@ -69,14 +69,15 @@ pub(in crate::app) struct Services {
 
 /// Reads the keys and certificates that the configuration names, and builds the node's state.
 pub(super) fn assemble(
-    (config, extra): (Config, Extra),
+    mut settings: Settings,
     handler: Arc<dyn Handler>,
     opened: &Opened,
     (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Export>>),
     keys: Option<&ClusterKeys>,
 ) -> anyhow::Result<(Arc<Context>, Services, Inboxes)> {
+    let config = &settings.config;
     anyhow::ensure!(
-        !extra.workers.enabled || handler.layer() == Layer::SocketIo,
+        !config.workers.enabled || handler.layer() == Layer::SocketIo,
         "workers.enabled needs a handler at the Socket.IO layer"
     );
     let shards = config.server.shards;
@@ -89,20 +90,22 @@ pub(super) fn assemble(
             SidKeys::alone(&random)
         }
     };
-    let port = Arc::new(client_port(&config, &extra)?);
-    let admin_tls =
-        Tls::new(&extra.server.admin_tls, &[]).map_err(|error| anyhow::anyhow!("server.admin_tls: {error}"))?;
+    let port = Arc::new(client_port(config)?);
+    let admin_tls = Tls::new(&config.admin_tls, &[]).map_err(|error| anyhow::anyhow!("server.admin_tls: {error}"))?;
     let metrics = Arc::new(Metrics::new(&threads.names()));
     let forgotten = load_tombstones(&config.store);
     let names = Names::new(config.limits.name_bytes, &config.socketio.builtin_prefix);
-    let names = if extra.workers.enabled { names.without_builtins() } else { names };
-    let authenticator = Authenticator::new(&config, names.clone(), metrics.clone());
+    let names = if config.workers.enabled { names.without_builtins() } else { names };
+    let authenticator = Authenticator::new(config, names.clone(), metrics.clone());
     let authenticator = authenticator.map_err(|error| anyhow::anyhow!("auth.jwt: {error}"))?;
+    load_revocations(&authenticator, &config.store);
     let health = Arc::new(Health::new(&threads.names(), clock::now()));
-    let behind = backend::start(&config, opened.generation, &metrics, health.clone());
+    let behind = backend::start(config, opened.generation, &metrics, health.clone());
     let BackendParts { hooks, webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
     let node = NodeId(config.cluster.ordinal);
-    let live = SharedSettings::new(ArcSwap::from_pointee(Settings::new(config, extra)));
+    let workers = Registry::default();
+    settings.policy.retain_for_workers(workers.journal().shared_retention());
+    let live = SharedSettings::new(ArcSwap::from_pointee(settings));
     let Layers { handler, headers, api_keys, visits } =
         Layers::around(handler, hooks, &authenticator, (&names, &live))?;
     let state = NodeState {
@@ -119,7 +122,7 @@ pub(super) fn assemble(
         repairs: Repairs::default(),
         tombstones: Arc::new(forgotten),
         mesh,
-        workers: Registry::default(),
+        workers,
         metrics,
         health,
         threads,
@@ -132,20 +135,28 @@ pub(super) fn assemble(
     Ok((context, Services { port, admin_tls, api_keys, visits, webhooks, rebalancer }, inboxes))
 }
 
-fn client_port(config: &Config, extra: &Extra) -> anyhow::Result<ClientPort> {
+fn client_port(config: &NodeConfig) -> anyhow::Result<ClientPort> {
     let assets = Assets::new(&Options {
         path: &config.socketio.path,
         serve_client: config.socketio.serve_client,
         demo: config.server.demo,
         builtin_prefix: &config.socketio.builtin_prefix,
     });
-    let tls = Tls::new(&config.server.tls, &extra.server.certificates);
-    let upstream = extra.server.upstream.as_ref().map(Origin::new).transpose();
+    let tls = Tls::new(&config.server.tls, &config.certificates);
+    let upstream = config.upstream.as_ref().map(Origin::new).transpose();
     Ok(ClientPort {
         assets,
         tls: tls.map_err(|error| anyhow::anyhow!("server.tls: {error}"))?,
         upstream: upstream.map_err(|error| anyhow::anyhow!("server.upstream: {error}"))?,
     })
+}
+
+fn load_revocations(authenticator: &Authenticator, store: &Store) {
+    if authenticator.accepts_tokens() && store.kind == StoreKind::Sled {
+        for entry in replicated_set::read(&store.dir, Revoked::KIND) {
+            authenticator.revoked_mut().add(entry);
+        }
+    }
 }
 
 /// Loads the tombstones, which record the rooms whose history was deleted.

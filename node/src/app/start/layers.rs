@@ -8,15 +8,17 @@ use http::HeaderName;
 
 use crate::{
     api::Keys,
+    auth::Authenticator,
+    config::KeyRow,
     extensions::{
         admin_ui::{AdminUi, AdminUiClients},
         backend::Backend,
-        builtin::Builtin,
         hooks::Hooks,
     },
+    formats::names::Names,
+    room_api::Builtin,
     shard::handler::Handler,
-    state::{auth::Authenticator, settings::SharedSettings},
-    util::names::Names,
+    state::settings::SharedSettings,
 };
 
 /// The handler chain and the state that its layers share with the node.
@@ -41,8 +43,7 @@ impl Layers {
     ) -> anyhow::Result<Layers> {
         let settings = live.load();
         let config = &settings.config;
-        let api_keys = Keys::from_rows(&settings.extra.workers.key_rows(config))
-            .map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
+        let api_keys = Keys::from_rows(&KeyRow::of(config)).map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
         let (api_keys, visits) = (Arc::new(api_keys), Arc::new(AdminUiClients::default()));
         let handler = match hooks {
             Some(backend) => Arc::new(Hooks::new(backend, live.clone(), program)),

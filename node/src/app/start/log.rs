@@ -2,6 +2,8 @@
 //!
 //! Invariant: each event is one line, and no field can send control sequences to the terminal.
 
+mod targets;
+
 use std::{fmt, io::IsTerminal, thread, time::Duration};
 
 use anyhow::Context as _;
@@ -12,32 +14,12 @@ use tracing_subscriber::{
     reload::Handle,
 };
 
+use self::targets::with_current_paths;
 use crate::{
     app::reload::SetFilter,
     config::{Log, LogFormat},
-    util::{log_queue, terminal::needs_escape},
+    logging::{log_queue, terminal::needs_escape},
 };
-
-/// The modules of version 0.1 that log and have another path now. A filter may still use the old path.
-const MOVED_MODULES: [(&str, &str); 17] = [
-    ("admin_ui", "extensions::admin_ui"),
-    ("auth", "state::auth"),
-    ("backend", "extensions::backend"),
-    ("bridge", "extensions::redis"),
-    ("builtin", "extensions::builtin"),
-    ("cluster_key", "cluster::key"),
-    ("departure", "state::shutdown"),
-    ("facts", "state::anti_entropy"),
-    ("forward", "server::forward"),
-    ("gateway", "shard::gateway"),
-    ("handler", "shard::handler"),
-    ("memory", "state::memory"),
-    ("orders", "shard::commands"),
-    ("peers", "app::mesh_events"),
-    ("rebalance", "cluster::rebalance"),
-    ("reload", "app::reload"),
-    ("tally", "shard::counters"),
-];
 
 /// How long a stopping node waits for standard error to accept its last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -82,18 +64,6 @@ fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {
     })
 }
 
-/// Replaces the old module paths in the directives of a filter.
-fn with_current_paths(filter: &str) -> String {
-    let current = |directive: &str| {
-        let path = directive.trim_start().strip_prefix("starling::")?;
-        let (module, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
-        let (_, moved) = MOVED_MODULES.iter().find(|(old, _)| *old == module)?;
-        Some(format!("starling::{moved}{rest}"))
-    };
-    let directives = filter.split(',').map(|directive| current(directive).unwrap_or_else(|| directive.to_owned()));
-    directives.collect::<Vec<_>>().join(",")
-}
-
 /// The default text format for messages and fields, with control characters escaped. Many fields hold text from
 /// clients.
 struct EscapedFields;
@@ -123,18 +93,6 @@ mod tests {
     use std::fs;
 
     use super::*;
-
-    #[test]
-    fn a_filter_may_use_the_module_paths_of_version_0_1() {
-        assert_eq!(
-            with_current_paths("info,starling::bridge=debug,starling::backend::webhooks,starling::api=off,mesh"),
-            "info,starling::extensions::redis=debug,starling::extensions::backend::webhooks,starling::api=off,mesh"
-        );
-        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        for (_, moved) in MOVED_MODULES {
-            assert!(sources.join(moved.replace("::", "/") + ".rs").exists(), "there is no module {moved}");
-        }
-    }
 
     #[test]
     fn text_from_clients_cannot_forge_a_line_or_control_the_terminal() {

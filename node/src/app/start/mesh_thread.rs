@@ -19,9 +19,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     app::mesh_events::Peers,
-    config::{Config, Extra},
+    config::NodeConfig,
+    net::dual_stack,
+    runtime::{self, clock},
     shard::context::Context,
-    util::{clock, dual_stack, runtime},
 };
 
 /// How often the thread sends a heartbeat.
@@ -44,7 +45,7 @@ impl MeshThread {
 
 /// Starts the thread and binds the mesh on it.
 pub(super) fn bind(
-    (config, extra): (&Config, &Extra),
+    config: &NodeConfig,
     keys: &ClusterKeys,
     generation: u64,
     end: &CancellationToken,
@@ -54,9 +55,9 @@ pub(super) fn bind(
     let node = NodeId(cluster.ordinal);
     let listen = dual_stack::bindable(cluster.mesh_listen);
     let mut settings = mesh::Config::new(node, &cluster.node, generation, keys.clone(), listen);
-    settings.advertise = advertised(config, extra);
+    settings.advertise = advertised(config);
     settings.seeds.clone_from(&cluster.seeds);
-    let zone = extra.cluster.zone.clone();
+    let zone = config.zone.clone();
     let (bound, binding) = mpsc::channel();
     let (context, contexts) = mpsc::channel();
     let end = end.clone();
@@ -87,10 +88,10 @@ pub(super) fn bind(
 }
 
 /// The address to advertise. Of two readings of `cluster.advertise`, one that is an address of this host is preferred.
-fn advertised(config: &Config, extra: &Extra) -> Option<SocketAddr> {
+fn advertised(config: &NodeConfig) -> Option<SocketAddr> {
     let configured = config.cluster.advertise?;
     let port = config.cluster.mesh_listen.port();
-    let readings: Vec<_> = extra.cluster.advertise.iter().flat_map(|advertise| advertise.readings(port)).collect();
+    let readings: Vec<_> = config.advertise.iter().flat_map(|advertise| advertise.readings(port)).collect();
     // A program may have replaced the address after loading the configuration.
     let is_ambiguous = readings.len() > 1 && readings.contains(&configured);
     let local = readings.into_iter().find(|address| is_ambiguous && UdpSocket::bind((address.ip(), 0)).is_ok());

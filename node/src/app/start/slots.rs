@@ -9,7 +9,7 @@ use mesh::{
 };
 use persistence::Opened;
 
-use crate::{config::Minority, shard::context::Context, state::tombstones::RoomRetention, util::clock};
+use crate::{config::Minority, runtime::clock, shard::context::Context, state::tombstones::RoomRetention};
 
 /// Builds the slots of `shard` and restores their state from the store.
 pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::Result<Slots> {

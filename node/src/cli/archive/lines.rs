@@ -7,7 +7,7 @@ use std::io::{self, BufRead, Read};
 
 use serde::de::IgnoredAny;
 
-use crate::util::key_file::{BOM, without_bom};
+use crate::files::key_file::{BOM, without_bom};
 
 /// The size limit of the first record, which is the header. It is low, so that an unrelated large file is not read into
 /// memory.

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use super::nodes::{KillError, Nodes};
 use super::plan::{Plan, secret};
 use super::view::{self, Reports};
-use crate::{cli::print_error, util::clock};
+use crate::{cli::print_error, runtime::clock};
 
 /// The header that carries the CSRF token of a kill request.
 const TOKEN: &str = "x-starling-demo";

@@ -132,7 +132,7 @@ impl Nodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::util::clock;
+    use crate::runtime::clock;
 
     fn serving(count: u16) -> Nodes {
         let nodes = Nodes::new(count);

@@ -195,7 +195,7 @@ mod tests {
     use super::*;
     use crate::api::MemberReport;
     use crate::cli::DevArgs;
-    use crate::util::clock;
+    use crate::runtime::clock;
 
     fn plan() -> Plan {
         Plan::new(DevArgs { nodes: 3, port: 3000, data_dir: "data".into(), workers: false, upstream: None }).unwrap()

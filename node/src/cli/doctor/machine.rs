@@ -14,7 +14,7 @@ use crate::{
         preflight::{self, PreflightError},
     },
     platform::{self, ResourceLimits},
-    util::clock,
+    runtime::clock,
 };
 
 const DESCRIPTORS: &str = "descriptors";
@@ -150,7 +150,7 @@ fn cores(shards: usize, millicores: u64) -> Finding {
 mod tests {
     use super::super::State;
     use super::*;
-    use crate::config::{HostInfo, Sources, load};
+    use crate::config::{Sources, load};
 
     #[test]
     fn the_limits_of_the_container_count_and_not_the_size_of_the_host() {
@@ -185,8 +185,7 @@ mod tests {
 
     #[test]
     fn required_memory_is_estimated_from_the_connection_limit() {
-        let facts = HostInfo { host_name: "a".to_owned(), cores: 1 };
-        let sources = Sources { file: None, environment: Vec::new(), flags: Vec::new(), facts };
+        let sources = Sources::of_text(None);
         let config = load(&sources).unwrap().config;
         assert_eq!(memory(&config, 128 * MIB).state, State::Warn);
         assert_eq!(memory(&config, 1024 * MIB).state, State::Ok);

@@ -11,10 +11,12 @@ use super::super::resolve::resolve;
 use super::Finding;
 use crate::{
     cli::admin_client,
-    config::{Config, Extra},
+    config::{Config, NodeConfig},
     extensions::redis,
+    files::tls_pair::CertificatePair,
+    net::dual_stack::bindable,
     platform,
-    util::{clock, dual_stack::bindable, tls_pair::CertificatePair},
+    runtime::clock,
 };
 
 /// How long to wait for a seed's reply.
@@ -69,8 +71,8 @@ fn port(about: &'static str, address: SocketAddr, bound: std::io::Result<()>, ru
 }
 
 /// Checks when each certificate expires. Loading the configuration already checked that they are readable.
-pub(super) fn certificates(config: &Config, extra: &Extra) -> Vec<Finding> {
-    let files = [&config.server.tls, &extra.server.admin_tls].into_iter().chain(&extra.server.certificates);
+pub(super) fn certificates(config: &NodeConfig) -> Vec<Finding> {
+    let files = [&config.server.tls, &config.admin_tls].into_iter().chain(&config.certificates);
     let findings = files.filter_map(|files| {
         let (cert, key) = files.paths()?;
         let pair = CertificatePair::read(cert, key).ok()?;

@@ -15,7 +15,7 @@ use crate::{
         Config, StoreKind,
         preflight::{self, PreflightError},
     },
-    util::clock,
+    runtime::clock,
 };
 
 const DIRECTORY: &str = "data directory";

@@ -9,7 +9,7 @@ use super::progress::Progress;
 use crate::{
     api::backup::{EncodedFrame, RestoreAnswer, RestoreRequest, ScanAnswer, ScanRequest, SlotsAnswer},
     cli::admin_client::{self, AdminArgs, AdminError, RepeatedCall},
-    util::clock,
+    runtime::clock,
 };
 
 /// How long one request is repeated.

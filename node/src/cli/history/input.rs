@@ -12,7 +12,7 @@ use anyhow::Context as _;
 
 use crate::{
     cli::archive::{FileValidator, Line, Records, Totals},
-    util::terminal::printable,
+    logging::terminal::printable,
 };
 
 /// An export that can be read repeatedly.

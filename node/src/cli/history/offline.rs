@@ -14,7 +14,7 @@ use bytes::Bytes;
 use persistence::{AppendError, Config, Cursor, Kind, Record, ScanPage, Status, Store};
 
 use super::refuse_if_in_use;
-use crate::{cli::print_error, state::repair, util::clock};
+use crate::{cli::print_error, runtime::clock, state::repair};
 
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// Approximate bytes read from the store at a time.

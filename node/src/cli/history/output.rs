@@ -11,7 +11,7 @@ use anyhow::Context as _;
 
 use crate::{
     cli::archive::{Header, Line, Totals},
-    util::clock,
+    runtime::clock,
 };
 
 const BUFFER_BYTES: usize = 256 << 10;

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{cli::print_error, util::clock};
+use crate::{cli::print_error, runtime::clock};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 

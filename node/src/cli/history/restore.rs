@@ -14,7 +14,7 @@ use super::{FileArgs, cluster::Cluster, input::Input, progress::Progress};
 use crate::{
     api::backup::{EncodedFrame, RESTORE_FRAMES_MAX},
     cli::{Exit, archive::Line, print_line},
-    util::clock,
+    runtime::clock,
 };
 
 /// The most bytes of messages in one request, unless it has only one.

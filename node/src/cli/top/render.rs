@@ -248,7 +248,7 @@ mod tests {
     use ratatui::{Terminal, backend::TestBackend};
 
     use super::*;
-    use crate::{api::MemberState, cli::top::snapshot::tests::sample, util::clock};
+    use crate::{api::MemberState, cli::top::snapshot::tests::sample, runtime::clock};
 
     fn drawn(dashboard: &Dashboard, keys: Option<bool>, (width, height): (u16, u16)) -> String {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();

@@ -233,7 +233,7 @@ pub(super) mod tests {
     use super::*;
     use crate::{
         api::{LinkReport, MemberState},
-        util::clock,
+        runtime::clock,
     };
 
     /// A sample of three nodes, taken `seconds` after `start`.

@@ -14,7 +14,7 @@ use std::{
 
 use mesh::{
     NodeId,
-    wire::request::{Balance, Moving},
+    wire::request::{Balance, RebalanceProgress},
 };
 use protocol::engine::session::CloseReason;
 use tokio::{
@@ -25,9 +25,9 @@ use tokio::{
 use super::tally::Tally;
 use crate::{
     cluster::shedder::Shedder,
+    runtime::{clock, pace::Pace},
     shard::context::Context,
     state::shutdown::Urgency,
-    util::{clock, pace::Pace},
 };
 
 /// Why a node refuses a second rebalance.
@@ -50,7 +50,7 @@ struct RebalanceCommand {
 struct State {
     command: Option<RebalanceCommand>,
     stop: bool,
-    progress: Moving,
+    progress: RebalanceProgress,
 }
 
 /// The pending command and the progress of this node's rebalance.
@@ -77,17 +77,17 @@ impl Rebalancer {
     }
 
     /// Handles a peer's request. While this node coordinates rounds, it reports that the rebalance goes on.
-    pub(crate) fn handle_peer(&self, balance: Balance) -> Moving {
+    pub(crate) fn handle_peer(&self, balance: Balance) -> RebalanceProgress {
         let coordinates = self.rounds(|rounds| rounds.is_running());
         if matches!(balance, Balance::Begin { .. }) && !coordinates {
             self.rounds(|rounds| *rounds = Tally::default());
         }
         let progress = self.handle(balance);
-        Moving { goes_on: progress.goes_on || coordinates, ..progress }
+        RebalanceProgress { goes_on: progress.goes_on || coordinates, ..progress }
     }
 
     /// Handles a rebalance request, and returns the progress of this node's round.
-    pub(super) fn handle(&self, balance: Balance) -> Moving {
+    pub(super) fn handle(&self, balance: Balance) -> RebalanceProgress {
         match balance {
             Balance::Look => {}
             Balance::Stop => {
@@ -95,7 +95,7 @@ impl Rebalancer {
                 self.rounds(Tally::stop);
             }
             Balance::Begin { target, limit, over_ms } => {
-                let refusal = |why: &str| Moving { why: why.to_owned(), ..Moving::default() };
+                let refusal = |why: &str| RebalanceProgress { why: why.to_owned(), ..RebalanceProgress::default() };
                 if self.context.shutdown.urgency() > Urgency::None {
                     return refusal("it is stopping");
                 }
@@ -104,7 +104,7 @@ impl Rebalancer {
                     if state.progress.goes_on {
                         return false;
                     }
-                    let moving = Moving { goes_on: true, limit, ..Moving::default() };
+                    let moving = RebalanceProgress { goes_on: true, limit, ..RebalanceProgress::default() };
                     *state = State { command: Some(order), stop: false, progress: moving };
                     true
                 });

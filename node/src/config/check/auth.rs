@@ -8,7 +8,7 @@ use super::{Checker, Code, Setting};
 use crate::{
     config::{Algorithm, KeySet, Url, previous_of, token_keys::Keys},
     metrics::Hook,
-    util::query::ENGINE_PARAMETERS,
+    net::query::ENGINE_PARAMETERS,
 };
 
 const LIFETIME_MIN: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         names(checker);
         return tokens(checker);
     }
-    if checker.extra.workers.enabled || checker.config.backend.hooks.has(Hook::Connect) {
+    if checker.config.workers.enabled || checker.config.backend.hooks.has(Hook::Connect) {
         // The workers, or the backend's `connect` hook, decide which clients may connect.
     } else if !auth.anonymous {
         let message = "\"auth.anonymous\" = false would refuse every client: no token keys are configured";

@@ -7,7 +7,7 @@ use http::HeaderName;
 use super::{Checker, Code};
 use crate::{
     config::{Url, value::quote},
-    util::http_client::tls,
+    net::http_client::tls,
 };
 
 pub(super) fn check(checker: &mut Checker<'_>) {

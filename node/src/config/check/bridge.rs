@@ -6,7 +6,7 @@
 use super::{Checker, Code, quote};
 use crate::{
     config::{BridgeMode, Commands, Config, namespace_table::Namespaces, secret},
-    util::http_client::tls,
+    net::http_client::tls,
 };
 
 /// Maximum length of the channel prefix in bytes.
@@ -60,7 +60,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
 }
 
 fn exists(checker: &mut Checker<'_>, config: &Config, path: &str, name: &str) {
-    if !config.development && !checker.extra.workers.enabled && Namespaces::new(config, |_| ()).get(name).is_none() {
+    if !config.development && !checker.config.workers.enabled && Namespaces::new(config, |_| ()).get(name).is_none() {
         let message = format!("the bridge names the namespace {}, which does not exist", quote(name));
         checker.refuse(Code::Conflict, path, message, "write a [[namespace]] with this name");
     }

@@ -14,7 +14,7 @@ const RECOVERY_WINDOW_MAX: Duration = Duration::from_secs(300);
 /// Appends every rule that a namespace breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
     let config = checker.config;
-    if !config.development && !checker.extra.workers.enabled && !checker.origins.contains_key("namespace") {
+    if !config.development && !checker.config.workers.enabled && !checker.origins.contains_key("namespace") {
         let message = "no [[namespace]] is written, so that no client could connect";
         let hint = "write one in a file, starling config init shows how; without a file, listen on loopback";
         checker.refuse(Code::Conflict, "namespace", message, hint);

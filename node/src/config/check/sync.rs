@@ -9,12 +9,12 @@ const KEY: &str = "store.sync_namespaces";
 
 /// Appends every rule that the key breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
-    let (config, extra) = (checker.config, checker.extra);
-    if config.store.kind == StoreKind::Memory && !extra.store.sync_namespaces.is_empty() {
+    let config = checker.config;
+    if config.store.kind == StoreKind::Memory && !config.sync_namespaces.is_empty() {
         checker.refuse(Code::Conflict, KEY, format!("\"{KEY}\" needs a store on disk"), "set store.kind = \"sled\"");
     }
-    let has_any_name = extra.workers.enabled || config.namespaces.is_empty();
-    for name in &extra.store.sync_namespaces {
+    let has_any_name = config.workers.enabled || config.namespaces.is_empty();
+    for name in &config.sync_namespaces {
         let entry = Namespace { name: name.clone(), ..Namespace::default() };
         let matches = |it: &Namespace| it.class == Class::Ordered && (it.name == *name || it.may_overlap(&entry));
         if !name.starts_with('/') || !(has_any_name || config.namespaces.iter().any(matches)) {

@@ -12,7 +12,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// Appends every rule that `[workers]` breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
-    let (config, workers) = (checker.config, &checker.extra.workers);
+    let (config, workers) = (checker.config, &checker.config.workers);
     checker.within("workers.timeout", &workers.timeout, &TIMEOUT_MIN, &HOUR);
     checker.within("workers.resume_timeout", &workers.resume_timeout, &Duration::from_secs(1), &HOUR);
     checker.within("workers.recovery_window", &workers.recovery_window, &Duration::from_secs(1), &(24 * HOUR));

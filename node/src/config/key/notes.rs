@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{KEYS, Key, Row, find, is_section, suggestion};
+use super::{KEYS, KeyOf, Row, find, is_section, suggestion};
 use crate::config::{
-    Code, Extra, Origin, Problem,
+    Code, Origin, Problem,
     value::{Node, Raw, Setting},
 };
 
@@ -21,8 +21,6 @@ pub(in crate::config) struct Entry {
 pub(in crate::config) struct Diagnostics {
     pub(in crate::config) origins: BTreeMap<String, Origin>,
     pub(in crate::config) problems: Vec<Problem>,
-    /// The values that a `Config` has no fields for.
-    pub(in crate::config) extra: Extra,
 }
 
 impl Diagnostics {
@@ -37,10 +35,13 @@ impl Diagnostics {
         self.origins.insert(entry.path.clone(), entry.origin.clone());
     }
 
-    /// Reads the rows of a repeated table.
+    /// Reads the rows of a repeated table, which replace those of an earlier source.
     pub(in crate::config) fn set_rows<R: Row>(&mut self, rows: &mut Vec<R>, entry: &Entry) {
         let path = &entry.path;
         if let Raw::Tables(tables) = &entry.raw {
+            let row_prefix = format!("{path}[");
+            self.origins.retain(|path, _| !path.starts_with(&row_prefix));
+            rows.clear();
             for (number, table) in tables.iter().enumerate() {
                 let mut row = R::default();
                 self.read_table(&mut row, R::KEYS, (&format!("{path}[{number}]."), ""), &table.nodes);
@@ -59,7 +60,7 @@ impl Diagnostics {
     pub(in crate::config) fn read_table<T>(
         &mut self,
         target: &mut T,
-        keys: &'static [Key<T>],
+        keys: &'static [KeyOf<T>],
         base: (&str, &str),
         nodes: &[Node],
     ) {
@@ -89,7 +90,7 @@ impl Diagnostics {
     }
 }
 
-fn unknown<T>(keys: &[Key<T>], above: &str, name: &str, origin: &Origin) -> Problem {
+fn unknown<T>(keys: &[KeyOf<T>], above: &str, name: &str, origin: &Origin) -> Problem {
     let problem = Problem::new(Code::UnknownKey, format!("unknown key \"{above}{name}\"")).at(Some(origin));
     match suggestion(keys, name) {
         Some(nearest) => problem.hint(format!("did you mean \"{nearest}\"?")),

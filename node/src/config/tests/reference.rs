@@ -4,7 +4,7 @@ use std::{fmt::Write, fs};
 
 use super::host_info;
 use crate::config::{
-    ApiKey, Channel, Config, Extra, KEYS, Namespace, RoomRule,
+    ApiKey, Channel, Config, KEYS, Namespace, NodeConfig, RoomRule,
     defaults::defaults,
     key::{Line, Rendered, lines},
 };
@@ -31,13 +31,12 @@ fn the_key_reference_is_current() {
 fn page() -> String {
     // One default row in each repeated table, so that its keys are rendered.
     let namespace = Namespace { rooms: vec![RoomRule::default()], ..Namespace::default() };
-    let mut config = Config { namespaces: vec![namespace], ..defaults(&host_info()) };
+    let mut config = NodeConfig::from(Config { namespaces: vec![namespace], ..defaults(&host_info()) });
     config.admin.keys = vec![ApiKey::default()];
     config.bridge.redis.channels = vec![Channel::default()];
-    let mut extra = Extra::default();
-    extra.server.certificates = vec![config.server.tls.clone()];
+    config.certificates = vec![config.server.tls.clone()];
     let mut page = HEAD.to_owned();
-    write_tables(&mut page, "", &lines(KEYS, &config, &extra));
+    write_tables(&mut page, "", &lines(KEYS, &config));
     page
 }
 

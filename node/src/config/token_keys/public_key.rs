@@ -8,7 +8,7 @@ use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, alg_id, pem::Pem
 
 use crate::{
     config::Algorithm,
-    util::{
+    files::{
         certificate::Certificate,
         key_file::{contains, is_der},
     },

@@ -17,11 +17,11 @@ use crate::{
     api::{ClusterInfo as _, Keys},
     cluster::Cluster,
     config::ADMIN_UI_NAMESPACE,
+    runtime::clock,
     shard::{
         context::Context,
         handler::{Args, Listing, Node},
     },
-    util::clock,
 };
 
 /// How often the cluster is polled. The page shows a server as unhealthy after ten seconds without statistics.

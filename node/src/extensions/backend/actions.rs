@@ -12,11 +12,9 @@ use protocol::socketio::Args;
 use tokio::sync::oneshot;
 
 use crate::{
+    formats::envelope::Name,
+    logging::log_limit::{excerpt, warn_limited},
     shard::handler::{Ack, Broadcast, Code, Deferred, EmitError, Refused, Socket},
-    util::{
-        envelope::Name,
-        log_limit::{excerpt, warn_limited},
-    },
 };
 
 /// How long other nodes may take to flush rooms or to disconnect a socket.

@@ -24,13 +24,13 @@ use super::{
 use crate::{
     config::Recovery,
     metrics::Webhook,
+    runtime::clock,
     shard::{
+        audience::Audience,
         commands::{self, Command, CommandAction},
         context::Context,
         export::WebhookSink,
-        handler::Audience,
     },
-    util::clock,
 };
 
 /// How often the backups are checked against the cluster's membership.

@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn it_stays_closed_while_some_calls_succeed() {
-        let now = crate::util::clock::now();
+        let now = crate::runtime::clock::now();
         let mut breaker = Breaker::new();
         for _ in 0..100 {
             (1..FAILURES_MAX).for_each(|_| fail(&mut breaker, now));
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn half_open_allows_one_probe_whose_success_closes_it() {
-        let now = crate::util::clock::now();
+        let now = crate::runtime::clock::now();
         let mut breaker = open(now);
         let later = now + FIRST_PAUSE;
         assert!(breaker.try_acquire(later).is_some() && breaker.try_acquire(later).is_none());
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn calls_started_before_it_opened_do_not_keep_it_open() {
-        let now = crate::util::clock::now();
+        let now = crate::runtime::clock::now();
         let mut breaker = Breaker::new();
         let old: Vec<CallPermit> = (0..100).filter_map(|_| breaker.try_acquire(now)).collect();
         let later = now + FIRST_PAUSE;
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn each_failed_probe_doubles_the_pause_up_to_its_bound() {
-        let mut now = crate::util::clock::now();
+        let mut now = crate::runtime::clock::now();
         let mut breaker = open(now);
         let mut pauses = Vec::new();
         for _ in 0..7 {

@@ -17,13 +17,11 @@ use tokio_util::task::TaskTracker;
 use super::secret::Secret;
 use crate::{
     config::Config,
+    files::file_watch,
     metrics::Metrics,
+    net::http_client::{Client, HttpError, HttpResponse},
+    runtime::{self, clock},
     state::health::Health,
-    util::{
-        clock, file_watch,
-        http_client::{Client, HttpError, HttpResponse},
-        runtime,
-    },
 };
 
 /// The signing secret and the runtime that hook calls and webhooks share.

@@ -4,8 +4,8 @@ use http::StatusCode;
 
 use crate::{
     metrics::HookResult,
+    net::http_client::HttpError,
     shard::handler::{Code, Refused},
-    util::http_client::HttpError,
 };
 
 /// A hook call without a usable reply. Its text is for the log, and may quote the backend.

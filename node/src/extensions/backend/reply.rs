@@ -12,12 +12,10 @@ use serde_json::{Value, value::RawValue};
 
 use super::actions::{self, Action};
 use crate::{
+    files::key_file::BOM,
+    formats::envelope::{self, Name},
+    runtime::clock,
     shard::handler::{Ack, Admission, Code, Decision, Handled, Identity, OnConnect, Refused, Socket},
-    util::{
-        clock,
-        envelope::{self, Name},
-        key_file::BOM,
-    },
 };
 
 /// The backend's reply to a hook call. An empty reply leaves a decision to the configuration, and marks an event as

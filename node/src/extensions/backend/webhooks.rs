@@ -29,13 +29,11 @@ use tokio::{
 use super::{BackendClient, backup_node::PeerBackups, budget::Budget, socket_backup::SocketBackup};
 use crate::{
     config::{Config, EnumSet},
+    logging::log_limit::warn_limited,
     metrics::{Webhook, WebhookResult},
+    net::http_client::{Client, Limits},
+    runtime::clock,
     shard::export::{Call, Event, WebhookSink},
-    util::{
-        clock,
-        http_client::{Client, Limits},
-        log_limit::warn_limited,
-    },
 };
 use delivery::Delivery;
 

@@ -23,7 +23,9 @@ use tokio_rustls::TlsConnector;
 use super::resp::{NotRedis, Part, Replies, Reply, put_command};
 use crate::{
     config::{Redis, RedisUrl, read_password_file},
-    util::{clock, http_client::tls, log_limit::excerpt},
+    logging::log_limit::excerpt,
+    net::http_client::tls,
+    runtime::clock,
 };
 
 /// How long Redis may stay unresponsive. It is pinged every second.

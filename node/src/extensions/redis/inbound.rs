@@ -12,9 +12,9 @@ use protocol::socketio::{Broadcast, DecodeError, DecoderLimits};
 
 use super::{Bridge, plain, recipients::Recipients};
 use crate::{
+    logging::log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
     shard::handler::{Event, Published, Reply},
-    util::log_limit::{excerpt, warn_limited},
 };
 
 /// The most unacknowledged publishes, counting one per room of a message. A single message may exceed this limit and

@@ -13,8 +13,8 @@ use super::{
     responses::Responder,
 };
 use crate::{
+    runtime::mailbox::{self, Weigh},
     shard::handler::{Code, Emitter, Listing, Refused, SocketInfo},
-    util::mailbox::{self, Weigh},
 };
 
 /// How long nodes may take to list one page of sockets. Socket.IO servers wait five seconds for a response by default.

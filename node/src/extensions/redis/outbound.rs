@@ -12,9 +12,11 @@ use protocol::socketio::{Broadcast, Question};
 
 use super::{Bridge, plain, python, requests};
 use crate::{
+    formats::envelope,
+    logging::log_limit::warn_limited,
     metrics::BridgeDrop,
+    runtime::mailbox,
     shard::export::{Effect, Export, Operation, Outbound, queue_bytes_max},
-    util::{envelope, log_limit::warn_limited, mailbox},
     worker::command::Target,
 };
 

@@ -13,7 +13,7 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::util::envelope::Name;
+use crate::formats::envelope::Name;
 
 #[derive(Serialize, Deserialize)]
 struct Message<'a, Room> {

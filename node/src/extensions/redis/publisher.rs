@@ -18,8 +18,8 @@ use super::{
     resp::{Part, put_command},
 };
 use crate::{
+    logging::log_limit::{excerpt, warn_limited},
     metrics::{BridgeDrop, Direction},
-    util::log_limit::{excerpt, warn_limited},
 };
 
 /// The size limit of a reply, which is a number, a status or an error.

@@ -10,9 +10,9 @@ use super::{
     responses::Responder,
 };
 use crate::{
+    logging::log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
     shard::gateway::Progress,
-    util::log_limit::{excerpt, warn_limited},
 };
 
 /// python-socketio keeps a callback forever. The Python package has the same limit.

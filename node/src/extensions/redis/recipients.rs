@@ -9,8 +9,8 @@ use indexmap::IndexSet;
 
 use super::Bridge;
 use crate::{
-    shard::handler::{Audience, Emitter},
-    util::log_limit::{excerpt, warn_limited},
+    logging::log_limit::{excerpt, warn_limited},
+    shard::{audience::Audience, handler::Emitter},
 };
 
 /// The distinct, valid target rooms of a message. An empty list means the whole namespace.

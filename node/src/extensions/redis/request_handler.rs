@@ -19,12 +19,12 @@ use super::{
 };
 use crate::{
     config::Commands,
+    logging::log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
     shard::{
         gateway::Progress,
         handler::{BulkResult, Code, Event, Refused},
     },
-    util::log_limit::{excerpt, warn_limited},
 };
 
 /// How long nodes may take to run a socket command.

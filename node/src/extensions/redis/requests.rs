@@ -9,8 +9,8 @@ use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
 use crate::{
+    formats::envelope::Name,
     shard::handler::SocketInfo,
-    util::envelope::Name,
     worker::command::{BulkAction, Change, Target},
 };
 

@@ -6,11 +6,9 @@ use bytes::Bytes;
 
 use super::Bridge;
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::{BridgeDrop, Metrics},
-    util::{
-        log_limit::warn_limited,
-        mailbox::{self, Weigh},
-    },
+    runtime::mailbox::{self, Weigh},
 };
 
 /// The most bytes of queued responses, in the mailbox and in the outbox each. Further responses are dropped.

@@ -22,12 +22,10 @@ use super::{
 };
 use crate::{
     config::BridgeMode,
+    logging::log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
+    runtime::clock,
     state::shutdown::Urgency,
-    util::{
-        clock,
-        log_limit::{excerpt, warn_limited},
-    },
 };
 
 /// The `PING` payload whose echo confirms that all subscriptions are active.
@@ -190,7 +188,7 @@ impl Subscriber<'_, '_> {
         // pattern, and those of workers.
         let node = self.bridge.context.settings();
         let has_patterns = node.config.namespaces.iter().any(|one| one.name.contains('*'));
-        if settings.mode != BridgeMode::Both || has_patterns || node.extra.workers.enabled {
+        if settings.mode != BridgeMode::Both || has_patterns || node.config.workers.enabled {
             patterns.push(names.requests());
         }
         (patterns, channels)

@@ -12,7 +12,7 @@ use super::{
     connection::{Link, LinkError},
     resp::Part,
 };
-use crate::util::log_limit::{excerpt, warn_limited};
+use crate::logging::log_limit::{excerpt, warn_limited};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Listing the channels costs Redis time for each one, so a long list is requested less often.

@@ -28,8 +28,7 @@ use crate::{
     shard::{
         Shard,
         context::{Context, low_generation},
-        deflate::Window,
-        poll_reply::PollReply,
+        transport::{deflate::Window, poll_reply::PollReply},
     },
 };
 
@@ -134,7 +133,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl BodySource) -> 
         let (max, time_limit) = {
             let settings = context.settings();
             // The session's node applies the limit too, and only it can report the cause to a worker.
-            let max = if settings.extra.workers.enabled { usize::MAX } else { settings.session.max_payload };
+            let max = if settings.config.workers.enabled { usize::MAX } else { settings.session.max_payload };
             (max, settings.config.limits.body_timeout)
         };
         let mut body = LimitedBody::new(body, max, time_limit).map_err(body_error(context))?;

@@ -22,16 +22,13 @@ use tokio::{
 
 use super::{PATIENCE, relay};
 use crate::{
+    runtime::clock,
     server::transport::polling::{self, BodySource, Broken, OpenPoll},
     shard::{
         Shard,
-        deflate::Window,
-        forwarded::Forwarded,
         message::{HttpMessage, Message},
-        poll_reply::PollReply,
-        tcp::Tcp,
+        transport::{deflate::Window, forwarded::Forwarded, poll_reply::PollReply, tcp::Tcp},
     },
-    util::clock,
 };
 
 /// If a request has no reply after this time, a keep-alive shows the forwarding node that the session exists.

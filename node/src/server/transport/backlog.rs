@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     fn at(ms: u64) -> impl FnOnce() -> Instant {
-        static START: LazyLock<Instant> = LazyLock::new(crate::util::clock::now);
+        static START: LazyLock<Instant> = LazyLock::new(crate::runtime::clock::now);
         move || *START + Duration::from_millis(ms)
     }
 

@@ -25,7 +25,7 @@ use super::{
     frames::{Content, FrameTracker},
     inflate::{Budget, InflateError, Inflation, compressed_size_max},
 };
-use crate::util::{clock, log_limit::warn_limited};
+use crate::{logging::log_limit::warn_limited, runtime::clock};
 
 /// The minimum size of a parser's read buffer. It grows while a larger message is read.
 const PARSE_BYTES: usize = 1_000;

@@ -19,13 +19,13 @@ use tokio::{
 use super::{RATE_MIN, must_shed_upload, size_limit_reason};
 use crate::{
     metrics::RejectReason,
+    runtime::clock,
     shard::{
         Shard,
         context::Context,
         message::{HttpMessage, Message},
-        poll_reply::PollReply,
+        transport::poll_reply::PollReply,
     },
-    util::clock,
 };
 
 /// The initial time allowance for a request body. Every `RATE_MIN` bytes received add one second.

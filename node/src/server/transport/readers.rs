@@ -24,13 +24,11 @@ use tokio::{
 
 use super::websocket::{Reader, Readiness, Step};
 use crate::{
+    formats::conn_key::{ConnKey, OwnMap},
+    logging::log_limit::warn_limited,
     metrics::RejectReason,
-    shard::{Shard, raw_socket::ReaderWaker, ws_writer::WireHandle},
-    util::{
-        clock,
-        conn_key::{ConnKey, OwnMap},
-        log_limit::warn_limited,
-    },
+    runtime::clock,
+    shard::{Shard, connection::ws_writer::WireHandle, transport::raw_socket::ReaderWaker},
 };
 
 /// The most events taken from the kernel at once.

@@ -27,9 +27,10 @@ use super::{
     size_limit_reason,
 };
 use crate::{
+    formats::conn_key::ConnKey,
     metrics::{Direction, RejectReason},
-    shard::{Shard, ws_writer::WireHandle},
-    util::{clock, conn_key::ConnKey},
+    runtime::clock,
+    shard::{Shard, connection::ws_writer::WireHandle},
 };
 
 /// How long a client has to close its side after the node has closed its own. Closing the socket at once, with input

@@ -1,6 +1,6 @@
 //! Tests of merged listings: paging across several nodes returns every socket once, in order.
 
-use mesh::wire::sockets::Told;
+use mesh::wire::sockets::ListEntry;
 use proptest::prelude::*;
 
 use super::*;
@@ -10,8 +10,8 @@ const BYTES_MAX: usize = 1_000;
 
 /// The page after `after` that a node with these sockets returns.
 fn node_page(ids: &[u32], after: &str, limit: usize, body: usize) -> Done {
-    let entry = |id: &u32| Told { id: format!("{id:05}").into(), body: "x".repeat(body).into() };
-    let sockets: Vec<Told> = ids.iter().map(entry).filter(|entry| *entry.id > *after).collect();
+    let entry = |id: &u32| ListEntry { id: format!("{id:05}").into(), body: "x".repeat(body).into() };
+    let sockets: Vec<ListEntry> = ids.iter().map(entry).filter(|entry| *entry.id > *after).collect();
     let done = Done { count: ids.len() as u64, sockets, ..Done::default() };
     merged_within(vec![done], limit, BYTES_MAX)
 }
@@ -51,7 +51,8 @@ fn commands_without_a_listing_only_sum_counts() {
 
 #[test]
 fn a_room_with_members_on_several_nodes_is_listed_once() {
-    let entry = |(name, members): &(&'static str, &'static str)| Told { id: (*name).into(), body: (*members).into() };
+    let entry =
+        |(name, members): &(&'static str, &'static str)| ListEntry { id: (*name).into(), body: (*members).into() };
     let part = |rooms: &[_], more| Done { sockets: rooms.iter().map(entry).collect(), more, ..Done::default() };
     let page =
         merged(vec![part(&[("a", "1"), ("c", "2")], true), part(&[("a", "3"), ("b", "1"), ("d", "9")], false)], 9);

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::{
     metrics::{DropReason, Label, Metrics, RejectReason},
-    util::clock,
+    runtime::clock,
 };
 
 /// How often the counters are read.

@@ -8,9 +8,9 @@ use std::fmt::Write as _;
 use serde_json::value::RawValue;
 
 use crate::{
+    formats::envelope::{self, EventName},
     metrics::Label,
     shard::handler::Event,
-    util::envelope::{self, EventName},
 };
 
 /// A hook call or webhook event whose JSON object is being built.

@@ -14,17 +14,18 @@ use std::{
 use mesh::NodeId;
 use protocol::socketio::Args;
 
-use super::{
-    broadcast_acks::{AckReport, BroadcastAck, ReturnAddress},
-    clients::SocketRef,
-    env::Env,
-    members::Members,
-    unicast::Unicast,
-};
+use super::unicast::Unicast;
 use crate::{
+    formats::conn_key::ConnKey,
+    logging::log_limit::warn_limited,
     metrics::Sent,
-    shard::handler::{EmitError, Socket},
-    util::{conn_key::ConnKey, log_limit::warn_limited},
+    shard::{
+        delivery::members::Members,
+        env::Env,
+        handler::{EmitError, Socket},
+        message::broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
+        socket_ref::SocketRef,
+    },
 };
 
 /// Maximum number of pending acks per connection.
@@ -81,7 +82,7 @@ pub(crate) struct ClientAcks {
 impl ClientAcks {
     pub(super) fn new(env: &Env) -> ClientAcks {
         let (node, shard, shards) = (env.context.node, env.shard, env.context.shards.len() as u64);
-        let beside_workers = env.settings.extra.workers.enabled;
+        let beside_workers = env.settings.config.workers.enabled;
         ClientAcks { node, shard, shards, next: 0, beside_workers, open: HashMap::new(), due: BTreeSet::new() }
     }
 

@@ -22,11 +22,17 @@ use mesh::{LANES, NodeId, wire::survey};
 use protocol::socketio::{Args, ROOT_NAMESPACE};
 
 use self::tally::{AckTally, Observer};
-use super::{clients::SocketRef, env::Env, outgoing::Outgoing};
+use super::outgoing::Outgoing;
 use crate::shard::{
-    handler::{Audience, Socket},
-    message::{HandlerMessage, Message},
-    overlap::Overlap,
+    audience::Audience,
+    env::Env,
+    handler::Socket,
+    message::{
+        HandlerMessage, Message,
+        broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
+    },
+    room::overlap::Overlap,
+    socket_ref::SocketRef,
 };
 
 mod tally;
@@ -71,36 +77,6 @@ pub(crate) enum AckSink {
     Collect(SocketRef, Collector),
     /// Receives the progress as it happens.
     Stream(Observer),
-}
-
-/// A broadcast that expects acks, as each shard receives it.
-#[derive(Debug)]
-pub(crate) struct BroadcastAck {
-    pub(crate) audience: Audience,
-    /// The ack id.
-    pub(crate) id: u64,
-    pub(crate) payload: Bytes,
-    pub(crate) due: Instant,
-    pub(crate) reply_to: ReturnAddress,
-}
-
-/// Identifies the originating shard and the broadcast that reports belong to.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReturnAddress {
-    pub(crate) node: NodeId,
-    pub(crate) shard: u8,
-    pub(crate) broadcast_id: u64,
-}
-
-/// A shard's report to the origin of a broadcast that expects acks.
-#[derive(Debug)]
-pub(crate) enum AckReport {
-    /// The event is sent to this many clients. Each of the node's `shards` reports this once.
-    Sent { clients: usize, shards: u8 },
-    /// One client's ack.
-    Ack(Args),
-    /// One client timed out or disconnected.
-    NoAck,
 }
 
 impl ReturnAddress {

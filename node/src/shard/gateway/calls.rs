@@ -9,7 +9,6 @@
 //! - A deferred result that arrives after its socket is gone is still applied in that socket's name.
 
 use std::{
-    fmt,
     future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     pin::Pin,
@@ -22,34 +21,22 @@ use protocol::{engine::session::CloseReason, socketio::Args};
 use super::{
     Gateway,
     acks::{AskError, ExpectedAck, Waiter},
-    broadcast_acks::{AckReport, Answers, Purpose},
-    clients::SocketRef,
+    broadcast_acks::{Answers, Purpose},
     outgoing::Task,
     pending::PendingRequest,
-    workers::Membership,
 };
 use crate::{
+    formats::conn_key::ConnKey,
+    runtime::clock,
     shard::{
-        commands::DisconnectScope,
-        handler::{Ack, Code, Completion, Deferred, Event, Handled, Handler, Outcome, Refused, Socket, Then},
+        disconnect::DisconnectScope,
+        handler::{
+            Ack, Awaited, Code, Completion, Deferred, Event, Handled, Handler, Outcome, Refused, Resume, Socket, Then,
+        },
+        message::broadcast_ack::AckReport,
+        socket_ref::SocketRef,
     },
-    util::{clock, conn_key::ConnKey},
 };
-
-/// A closure that runs with a socket on that socket's shard.
-pub(crate) type SocketTask = Box<dyn FnOnce(&mut Socket<'_>) + Send>;
-
-/// The continuation that runs on the gateway when a future has completed.
-pub(crate) type Resume = Box<dyn FnOnce(&mut Gateway, Instant)>;
-
-/// A future of the handler, which the shard's driver runs.
-pub(crate) struct Awaited(pub(crate) Pin<Box<dyn Future<Output = Resume>>>);
-
-impl fmt::Debug for Awaited {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Awaited")
-    }
-}
 
 impl Gateway {
     /// Calls the handler with an event. Returns whether the result is deferred.
@@ -134,7 +121,7 @@ impl Gateway {
             }
             Then::Command(command) => self.commands.complete_join(command, outcome.is_err()),
             Then::Barrier(barrier) => self.arrive_at_barrier(barrier, clock::now()),
-            Then::Worker(subscription) => Membership::new(self, clock::now()).complete(*subscription, outcome),
+            Then::Worker(subscription) => self.complete_subscription(*subscription, outcome),
             Then::Rejoin => self.handle_rejoined(&socket_ref, outcome),
         }
     }

@@ -20,19 +20,18 @@ use bytestring::ByteString;
 use mesh::{
     Responder,
     room::RoomKey,
-    wire::sockets::{Done, Told},
+    wire::sockets::{Done, ListEntry},
 };
 use slab::Slab;
 use tokio::sync::oneshot;
 
-use super::{
-    clients::{Clients, SocketRef},
-    members::Members,
-    reply,
-};
 use crate::shard::{
     commands::{Command, CommandAction, merged},
+    connection::clients::Clients,
+    delivery::members::Members,
+    message::reply,
     room::{RoomId, Rooms},
+    socket_ref::SocketRef,
 };
 
 pub(super) mod listing;
@@ -97,7 +96,7 @@ impl LocalCommand {
     }
 
     /// Replies with the number of sockets and a page of at most `limit` entries.
-    pub(super) fn finish_listing(self, entries: Vec<Told>, limit: usize) {
+    pub(super) fn finish_listing(self, entries: Vec<ListEntry>, limit: usize) {
         let done = Done { count: self.sockets.len() as u64, sockets: entries, ..Done::default() };
         reply(self.reply, merged(vec![done], limit));
     }

@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{
-    clients::{Clients, SocketRef},
-    env::Env,
-    unicast::Unicast,
-};
+use super::unicast::Unicast;
 use crate::{
-    shard::connection::Connection,
-    util::{clock, conn_key::ConnKey, envelope},
+    formats::{conn_key::ConnKey, envelope},
+    runtime::clock,
+    shard::{
+        connection::{Connection, clients::Clients},
+        env::Env,
+        socket_ref::SocketRef,
+    },
 };
 
 /// The event that notifies a client that its token has expired.

@@ -13,10 +13,9 @@ use std::collections::{HashMap, VecDeque};
 use bytestring::ByteString;
 use protocol::socketio::Args;
 
-use super::clients::SocketRef;
 use crate::{
-    shard::{commands::DisconnectScope, handler::Ack},
-    util::conn_key::ConnKey,
+    formats::conn_key::ConnKey,
+    shard::{disconnect::DisconnectScope, handler::Ack, socket_ref::SocketRef},
 };
 
 /// Events that may be queued for one socket.

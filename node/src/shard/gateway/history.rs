@@ -11,15 +11,17 @@ use mesh::{
 };
 
 use super::{
-    clients::SocketRef,
-    env::Env,
-    epochs,
     list_requests::{ListRequest, ListRequests},
     outgoing::Outgoing,
     pending::{HISTORY_WEIGHT, PendingRequests, Request},
     slots::SlotDriver,
 };
-use crate::shard::handler::{Outcome, Refused};
+use crate::shard::{
+    delivery::epochs,
+    env::Env,
+    handler::{Outcome, Refused},
+    socket_ref::SocketRef,
+};
 
 /// Borrows the parts of the gateway that start history and presence reads.
 pub(crate) struct Reader<'a> {

@@ -14,20 +14,21 @@ use tokio::sync::oneshot;
 
 use super::{
     Gateway,
-    clients::SocketRef,
     commands::{CommandTask, LocalCommand, ReplyTo, listing},
-    expiry, input_limits,
+    expiry,
     outgoing::Task,
-    pending::{JoinParams, JoinRequest, PendingRequest, Request, Requester},
-    reply,
+    pending::{JoinParams, JoinRequest, PendingRequest, Request},
     unicast::Unicast,
-    workers::Driver,
 };
 use crate::shard::{
+    audience::Audience,
     commands::{Command, CommandAction, CommandResult},
-    handler::{Audience, Outcome, Then},
-    message::{AdminMessage, HandlerMessage, HttpMessage, Message, PeerMessage},
-    poll_reply::PollReply,
+    connection::input_limits,
+    handler::{Outcome, Then},
+    message::{AdminMessage, HandlerMessage, HttpMessage, Message, PeerMessage, reply},
+    socket_ref::{Requester, SocketRef},
+    transport::poll_reply::PollReply,
+    workers::driver::Driver,
 };
 
 impl Gateway {

@@ -20,23 +20,21 @@ use mesh::{
 
 use super::{
     Gateway,
-    clients::SocketRef,
-    epochs,
     list_requests::ListRequest,
-    members::EVERYONE,
-    pending::{HISTORY_WEIGHT, JoinParams, JoinRequest, Request, Requester},
+    pending::{HISTORY_WEIGHT, JoinParams, JoinRequest, Request},
     unicast::Unicast,
-    workers::Tracker,
 };
 use crate::{
     metrics::{Replay, Webhook},
+    runtime::clock,
     shard::{
+        delivery::{epochs, members::EVERYONE},
         handler::{Code, HistoryMode, Identity, Joined, Outcome, Refused, Then},
-        listeners::ListenerTx,
         recovery::Fence,
-        room::{Encoding, JoinOptions, RoomId},
+        room::{Encoding, JoinOptions, RoomId, listeners::ListenerTx},
+        socket_ref::{Requester, SocketRef},
+        workers::tracker::Tracker,
     },
-    util::clock,
 };
 
 impl Gateway {

@@ -8,18 +8,21 @@ use bytes::Bytes;
 use mesh::{NodeId, SendError};
 use protocol::sid::Sid;
 
-use super::{calls::Awaited, commands::CommandTask, env::Env, workers::Claimant};
+use super::commands::CommandTask;
 use crate::{
+    formats::conn_key::ConnKey,
     metrics::DropReason,
     shard::{
         commands::Command,
+        connection::ws_writer::WireHandle,
         counters::Tally,
+        env::Env,
         export::{self, Export, Outbound},
-        forwarded::Forwarded,
+        handler::Awaited,
         message::Message,
-        ws_writer::WireHandle,
+        transport::forwarded::Forwarded,
+        workers::recovery::Claimant,
     },
-    util::conn_key::ConnKey,
 };
 
 /// Asynchronous work that the gateway cannot do itself. The shard's event loop starts it after each turn.

@@ -15,12 +15,14 @@ use protocol::{engine::session::CloseReason, sid::Sid};
 use slab::Slab;
 
 use super::{
-    clients::Clients,
-    env::Env,
     outgoing::{Outgoing, Task},
     pending::PendingRequests,
 };
-use crate::util::{conn_key::ConnKey, pressure::Level};
+use crate::{
+    formats::conn_key::ConnKey,
+    runtime::pressure::Level,
+    shard::{connection::clients::Clients, env::Env, message::ShedResult},
+};
 
 /// The interval at which connections are closed under memory pressure.
 const RELIEVE_EVERY: Duration = Duration::from_millis(500);
@@ -30,15 +32,6 @@ const RELIEF_SHARE: usize = 8;
 
 /// Minimum backlog of a connection that is closed under memory pressure. A smaller one would free too little.
 const BEHIND_MIN: usize = 16 * 1024;
-
-/// The result of a request to shed connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ShedResult {
-    /// The number of connections closed.
-    pub(crate) closed: usize,
-    /// The approximate number of connections that can still be closed.
-    pub(crate) left: usize,
-}
 
 /// The state of load shedding and memory relief.
 #[derive(Debug, Default)]

@@ -17,16 +17,15 @@ use mesh::{
 use slab::Slab;
 use tokio::sync::oneshot;
 
-use super::{clients::SocketRef, webhooks::PublishedMessage};
+use super::webhooks::PublishedMessage;
 use crate::{
-    metrics::Source,
+    formats::conn_key::{ConnKey, OwnMap},
     shard::{
         export::Outbound,
         handler::{Code, Refused, Then},
-        overlap::is_digest,
-        room::{JoinOptions, RoomId},
+        room::{JoinOptions, RoomId, overlap::is_digest},
+        socket_ref::{NO_CONNECTION, SocketRef},
     },
-    util::conn_key::{ConnKey, OwnMap},
 };
 
 /// The maximum total weight of one connection's pending requests. A request that would exceed it is refused.
@@ -138,46 +137,6 @@ impl Request {
             Request::History(_) | Request::Presence | Request::List => HISTORY_WEIGHT,
             Request::Bulk => BULK_WEIGHT,
             Request::Group { .. } | Request::Recovery(_) | Request::Task(_) | Request::Decided => 0,
-        }
-    }
-}
-
-/// A sender that has no socket. The pending requests of each are bounded separately, like those of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Requester {
-    /// The application that embeds this node.
-    Program,
-    /// Callers of the HTTP API.
-    Api,
-    /// Other servers, through the Redis bridge.
-    Bridge,
-    /// Commands that wait for earlier messages to be delivered. They have their own budget, so that they cannot use up
-    /// that of `Program`.
-    Barrier,
-}
-
-/// The connection index of senders without a socket. No connection table grows this large.
-const NO_CONNECTION: u32 = u32::MAX;
-
-impl Requester {
-    /// The placeholder socket in whose name this sender makes requests.
-    pub(super) fn socket_ref(self) -> SocketRef {
-        let key = ConnKey { index: NO_CONNECTION, serial: 2 * self as u32 };
-        SocketRef { key, namespace: ByteString::new(), socket: ByteString::new() }
-    }
-
-    /// Whether `socket_ref` is this sender's placeholder.
-    pub(crate) fn is(self, socket_ref: &SocketRef) -> bool {
-        socket_ref.key == self.socket_ref().key
-    }
-
-    /// The metric label for the source of a publish.
-    pub(super) fn source(socket_ref: &SocketRef) -> Source {
-        match socket_ref.key.index {
-            NO_CONNECTION if Requester::Api.is(socket_ref) => Source::Api,
-            NO_CONNECTION if Requester::Bridge.is(socket_ref) => Source::Redis,
-            NO_CONNECTION => Source::Program,
-            _ => Source::Client,
         }
     }
 }

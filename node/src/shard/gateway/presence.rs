@@ -16,20 +16,19 @@ use mesh::{
 };
 use serde_json::value::RawValue;
 
-use super::{
-    clients::{Clients, SocketRef},
-    env::Env,
-    outgoing::Outgoing,
-    slots::SlotDriver,
-};
+use super::{outgoing::Outgoing, slots::SlotDriver};
 use crate::{
+    formats::{conn_key::ConnKey, envelope},
     metrics::DropReason,
+    runtime::clock,
     shard::{
+        connection::clients::Clients,
         counters::Tally,
+        env::Env,
         handler::Identity,
         room::{RoomId, Rooms},
+        socket_ref::SocketRef,
     },
-    util::{clock, conn_key::ConnKey, envelope},
 };
 
 /// The public description of a socket in a presence list.

@@ -2,7 +2,7 @@
 //!
 //! 1. [`Gateway::publish`] admits the request and sends it to the room's slot.
 //! 2. The slot's owner assigns an offset and replicates the message. Every shard with members then receives the frame,
-//!    which [`Fanout`](super::fanout::Fanout) delivers.
+//!    which [`Fanout`](crate::shard::delivery::fanout::Fanout) delivers.
 //! 3. [`Gateway::complete_publish`] turns the slot's reply into the outcome for the publisher, and notifies the Redis
 //!    bridge and the webhooks.
 //!
@@ -28,19 +28,20 @@ use protocol::socket_id::Place;
 
 use super::{
     Gateway,
-    broadcast_acks::{AckSink, BroadcastAck},
-    clients::SocketRef,
-    env::Env,
-    epochs,
-    pending::{NO_POSITION, PendingPublish, Request, Requester},
+    broadcast_acks::AckSink,
+    pending::{NO_POSITION, PendingPublish, Request},
 };
 use crate::{
+    runtime::{clock, pressure::Level},
     shard::{
+        audience::Audience,
+        delivery::epochs,
+        env::Env,
         export::Outbound,
-        handler::{Audience, Outcome, Refused},
-        message::{HandlerMessage, Message},
+        handler::{Outcome, Refused},
+        message::{HandlerMessage, Message, broadcast_ack::BroadcastAck},
+        socket_ref::{Requester, SocketRef},
     },
-    util::{clock, pressure::Level},
 };
 
 /// Among the exceptions of a message to a socket id, marks that the room of that id receives a stored copy.

@@ -30,21 +30,23 @@ use tokio::sync::oneshot;
 use self::replay::replay;
 use super::{
     Gateway,
-    clients::SocketRef,
     outgoing::Task,
     pending::{JoinParams, JoinRequest, Step},
     records::{Operation, Timer},
-    workers::Tracker,
 };
 use crate::{
     metrics::{Label as _, RecoveryResult},
+    runtime::clock,
     shard::{
-        commands::{Command, CommandAction, DisconnectScope},
-        handler::{Audience, Decision, Outcome, Refused, Then},
+        audience::Audience,
+        commands::{Command, CommandAction},
+        disconnect::DisconnectScope,
+        handler::{Decision, Outcome, Refused, Then},
         message::{HandlerMessage, Message},
         recovery::{self, Fence, JoinedRoom, PendingConnect, Phase, Record, RecoveryAttempt, RejoinPlan, StoredRecord},
+        socket_ref::SocketRef,
+        workers::tracker::Tracker,
     },
-    util::clock,
 };
 
 mod replay;

@@ -19,24 +19,25 @@ use mesh::{
 use tokio::sync::oneshot;
 
 use super::{
-    clients::{Clients, SocketRef},
-    env::Env,
     outgoing::Outgoing,
     pending::{JoinParams, PendingRequests, Request, Step},
     slots::SlotDriver,
 };
 use crate::{
+    formats::conn_key::ConnKey,
     policy::recovery::RENEW_INTERVAL,
+    runtime::clock,
     shard::{
-        connection::Socket,
+        connection::{Socket, clients::Clients},
+        env::Env,
         handler::{DisconnectReason, Identity},
         recovery::{
             self, Fence, JoinedRoom, Kind, PendingConnect, Phase, RECORDS_KEPT, ROOMS_MAX, Record, RecoveryAttempt,
             Session,
         },
         room::{RoomId, Rooms},
+        socket_ref::SocketRef,
     },
-    util::{clock, conn_key::ConnKey},
 };
 
 /// The delay before a failed record write is retried.

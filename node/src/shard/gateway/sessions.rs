@@ -21,30 +21,30 @@ use protocol::{
 };
 use tokio::sync::oneshot;
 
-use super::{Gateway, expiry, input_limits, outgoing::Task, reply, workers};
+use super::{Gateway, expiry, outgoing::Task};
 use crate::{
+    formats::conn_key::ConnKey,
     metrics::{DropReason, RejectReason, UpgradeResult},
     shard::{
-        client_limiter::{Flood, Input},
-        deflate::Window,
+        connection::{
+            client_limiter::{Flood, Input},
+            input_limits, lifecycle,
+            ws_writer::{Wire, WireHandle},
+        },
         handler::DisconnectReason,
-        poll_reply::PollReply,
-        tcp::Tcp,
-        ws_writer::{Wire, WireHandle},
+        message::reply,
+        transport::{deflate::Window, poll_reply::PollReply, tcp::Tcp},
+        workers::{closing, mover},
     },
     state::admission::NewSession,
-    util::conn_key::ConnKey,
     worker::ConnId,
 };
-
-mod connection;
-mod labels;
 
 impl Gateway {
     /// Opens a session for a polling handshake; `to` receives the open packet.
     pub(crate) fn open_polling(&mut self, new_session: NewSession, to: oneshot::Sender<PollReply>, now: Instant) {
         let worker = new_session.worker;
-        let (opened, implied) = connection::open(&self.env, Transport::Polling, new_session, None, now);
+        let (opened, implied) = lifecycle::open(&self.env, Transport::Polling, new_session, None, now);
         let (sid, key) = (opened.sid, self.clients.insert(opened));
         // Handle an Engine.IO 3 client's implied CONNECT first, so that the handshake response includes the reply.
         self.begin_connection(key, worker, implied, now);
@@ -65,7 +65,7 @@ impl Gateway {
         wire.become_transport();
         let handle = wire.handle().clone();
         let worker = new_session.worker;
-        let (opened, implied) = connection::open(&self.env, Transport::WebSocket, new_session, Some(wire), now);
+        let (opened, implied) = lifecycle::open(&self.env, Transport::WebSocket, new_session, Some(wire), now);
         let key = self.clients.insert(opened);
         self.outgoing.spawn(Task::ReadWebSocket { key, handle, rest });
         self.drive(key, now);
@@ -74,7 +74,7 @@ impl Gateway {
 
     /// Assigns a new connection to its worker, and handles the CONNECT that a Socket.IO 2 handshake implies.
     fn begin_connection(&mut self, key: ConnKey, worker: Option<ConnId>, implied: Option<Packet>, now: Instant) {
-        if worker.is_some_and(|conn| !workers::attach(self, conn, key, now)) {
+        if worker.is_some_and(|conn| !mover::attach(self, conn, key, now)) {
             self.close(key, CloseReason::Rebalanced, now);
         } else if let Some(connect) = implied {
             self.handle_packet(key, connect, now);
@@ -196,7 +196,7 @@ impl Gateway {
         if let (Some(code), Some(wire)) = (code, &mut connection.wire) {
             frame::put_close(wire.own(), code, "");
         }
-        if connection::lose_websocket(connection, clean, &self.env, &mut self.rooms, &mut self.tally, now) {
+        if lifecycle::lose_websocket(connection, clean, &self.env, &mut self.rooms, &mut self.tally, now) {
             self.drive(key, now);
         }
     }
@@ -209,7 +209,7 @@ impl Gateway {
             let Some(output) = connection.session.poll_output() else { break };
             match output {
                 Output::Message(message) => self.handle_message(key, message, now),
-                Output::PollAnswer(body) => connection::complete_poll(connection, body, &mut self.tally, now),
+                Output::PollAnswer(body) => lifecycle::complete_poll(connection, body, &mut self.tally, now),
                 Output::WebSocket(packet) => {
                     if let Some(wire) = &mut connection.wire {
                         wire.put_messages(|out| connection.sid.revision().put_packet(out, &packet));
@@ -217,16 +217,16 @@ impl Gateway {
                     }
                 }
                 Output::Upgraded => {
-                    connection::upgrade(connection, &self.env);
+                    lifecycle::upgrade(connection, &self.env);
                     self.workers.connections().notify_upgraded(key);
                     upgraded = true;
                 }
                 Output::CloseWebSocket(code) => {
-                    connection::close_websocket(connection, code, &self.env, &mut self.rooms, &mut self.tally, now);
+                    lifecycle::close_websocket(connection, code, &self.env, &mut self.rooms, &mut self.tally, now);
                 }
                 // Input that arrived before the client left is still processed.
                 Output::Closed(reason)
-                    if connection::is_caused_by_client(reason) && connection.limiter.linger(reason, now) => {}
+                    if lifecycle::is_caused_by_client(reason) && connection.limiter.linger(reason, now) => {}
                 Output::Closed(reason) => return self.remove_connection(key, reason, now),
             }
         }
@@ -261,7 +261,7 @@ impl Gateway {
             }
         }
         let charged = match connection.limiter.resume_at().or_else(|| connections.delays_input(key, now)) {
-            None => input_limits::charge(connection, &input, many_reads, &self.queues, &self.env, now),
+            None => input_limits::charge(connection, &input, many_reads, |id| self.queues.is_full(id), &self.env, now),
             Some(resume_at) => Err(resume_at),
         };
         let Err(resume_at) = charged else { return self.dispatch(key, input, now) };
@@ -285,7 +285,7 @@ impl Gateway {
             let charged = if let Some(resume_at) = self.workers.connections().delays_input(key, now) {
                 Err(resume_at)
             } else {
-                input_limits::charge(connection, &input, many_reads, &self.queues, &self.env, now)
+                input_limits::charge(connection, &input, many_reads, |id| self.queues.is_full(id), &self.env, now)
             };
             let Err(resume_at) = charged else {
                 self.dispatch(key, input, now);
@@ -355,7 +355,7 @@ impl Gateway {
             if reason != CloseReason::TransportError {
                 self.tally.dropped.push(DropReason::SlowConsumer);
                 self.close(key, reason, now);
-            } else if connection::lose_websocket(connection, false, &self.env, &mut self.rooms, &mut self.tally, now) {
+            } else if lifecycle::lose_websocket(connection, false, &self.env, &mut self.rooms, &mut self.tally, now) {
                 self.drive(key, now);
             }
         }
@@ -388,8 +388,8 @@ impl Gateway {
         self.remove_sockets(key, DisconnectReason::Closed(reason), now);
         let Some(removed) = self.clients.remove(key) else { return };
         self.queues.remove_connection(key);
-        workers::detach(self, key, reason, now);
-        connection::end(removed, reason, &self.env, &mut self.rooms, &mut self.tally);
+        closing::detach(self, key, reason, now);
+        lifecycle::end(removed, reason, &self.env, &mut self.rooms, &mut self.tally);
     }
 }
 

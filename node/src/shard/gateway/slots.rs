@@ -11,27 +11,24 @@ use mesh::{
     LANES, NodeId, Responder, View,
     room::RoomKey,
     slot::{Effect, Handover, Member, OccupancyChange, Output, Publish, RequestId, Slots, Want},
-    wire::request::Seats,
+    wire::request::TermReport,
 };
 use persistence::Query;
 use slab::Slab;
 use tokio::sync::{mpsc, oneshot};
 
 use self::{gauges::Gauges, store::StoreClient, stored::StoredRequests};
-use super::{
-    env::Env,
-    outgoing::{Outgoing, Task},
-    reply,
-};
+use super::outgoing::{Outgoing, Task};
 use crate::{
     metrics::Source,
+    runtime::clock,
     shard::{
         context::Context,
         counters::{Tally, note_dropped},
-        message::{Message, SlotEvent, SlotRequest, StoreMessage, StoredReply, StoredRequest},
+        env::Env,
+        message::{Message, SlotEvent, SlotRequest, StoreMessage, StoredReply, StoredRequest, reply},
         room::Rooms,
     },
-    util::clock,
 };
 
 mod gauges;
@@ -194,8 +191,8 @@ impl SlotDriver {
         self.stored.start(&mut self.slots, request, replies, now);
     }
 
-    pub(super) fn replica_set(&self, slot: u16) -> Seats {
-        self.slots.seats(slot)
+    pub(super) fn replica_set(&self, slot: u16) -> TermReport {
+        self.slots.term_report(slot)
     }
 
     /// Registers a request for the state of the handover, to which `report_handover` replies.
@@ -208,7 +205,7 @@ impl SlotDriver {
 impl SlotDriver {
     pub(super) fn new(env: &Env, mut slots: Slots) -> SlotDriver {
         if env.context.webhooks.is_some() {
-            slots.keep_news();
+            slots.track_occupancy();
         }
         SlotDriver {
             slots,
@@ -240,7 +237,7 @@ impl SlotDriver {
         self.check_store(0);
         if let Some(mesh) = &self.context.mesh {
             self.slots.set_expected_peers(mesh.seeded_peers());
-            self.slots.look_at_traffic(|node| (0..LANES).map(|lane| mesh.received_bytes(node, lane)).sum(), now);
+            self.slots.update_traffic(|node| (0..LANES).map(|lane| mesh.received_bytes(node, lane)).sum(), now);
         }
         self.slots.handle_timeout(now, clock::wall_ms());
     }
@@ -306,7 +303,7 @@ impl SlotDriver {
 
     /// Takes the changes in the occupancy of rooms whose slots this shard owns.
     pub(super) fn take_occupancy_changes(&mut self) -> Vec<OccupancyChange> {
-        self.slots.take_news()
+        self.slots.take_occupancy_changes()
     }
 
     /// Passes this turn's appends to the store, and counts the volatile messages that did not reach a peer.
@@ -318,7 +315,7 @@ impl SlotDriver {
     /// Reports the length of the mesh's send queues to the slots, which pace themselves by it.
     pub(super) fn check_lanes(&mut self, now: Instant) {
         if let Some(mesh) = &self.context.mesh {
-            self.slots.look_at_lanes(|node, lane| mesh.queued_bytes(node, lane), now, clock::wall_ms());
+            self.slots.update_lanes(|node, lane| mesh.queued_bytes(node, lane), now, clock::wall_ms());
         }
     }
 

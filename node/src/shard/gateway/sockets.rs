@@ -5,39 +5,29 @@
 
 use std::time::Instant;
 
-use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::{room::RoomKey, wire::message::Refusal};
 use protocol::{
-    engine::{Revision, session::CloseReason},
-    sid::Sid,
-    socket_id,
-    socketio::{Args, Packet, Parser, ROOT_NAMESPACE},
+    engine::session::CloseReason,
+    socketio::{Args, Packet, Parser},
 };
 
-use super::{
-    Gateway,
-    acks::AskError,
-    clients::SocketRef,
-    env::Env,
-    expiry,
-    members::EVERYONE,
-    pending::JoinParams,
-    workers::{Tracker, Uplink, sockets_of},
-};
+use super::{Gateway, acks::AskError, expiry, pending::JoinParams};
 use crate::{
     config::Recovery,
+    formats::conn_key::ConnKey,
+    logging::log_limit::{excerpt, warn_limited},
     metrics::{PacketType, RejectReason},
     shard::{
-        commands::DisconnectScope,
+        connection::socket_id::{detach, new_socket_id},
+        delivery::members::EVERYONE,
+        disconnect::DisconnectScope,
         handler::{Ack, Admission, Code, DisconnectReason, Event, Handshake, Identity, Refused, Socket},
         recovery::{PendingConnect, RecoveryIntent},
+        socket_ref::SocketRef,
+        workers::{tracker::Tracker, uplink::Uplink},
     },
     state::admission::BARRED,
-    util::{
-        conn_key::ConnKey,
-        log_limit::{excerpt, warn_limited},
-    },
 };
 
 impl Gateway {
@@ -247,7 +237,7 @@ impl Gateway {
         self.fanout().deliver_socket(socket_ref, leaving);
         match leaving {
             DisconnectScope::Client => {
-                for socket in sockets_of(self, socket_ref.key) {
+                for socket in self.clients.sockets_of(socket_ref.key) {
                     self.disconnect(&socket, DisconnectScope::Namespace, now);
                 }
                 self.close(socket_ref.key, CloseReason::ServerClose, now);
@@ -306,26 +296,4 @@ impl Gateway {
             self.complete_ack(expected, Err(AskError::Gone), now);
         }
     }
-}
-
-/// Creates the id of a new socket. Returns `None` if the system provides no randomness.
-pub(super) fn new_socket_id(env: &Env, sid: &Sid, namespace: &str) -> Option<ByteString> {
-    let mut random = [0; 8];
-    getrandom::fill(&mut random).ok()?;
-    let context = &env.context;
-    let old = sid.revision() == Revision::V3;
-    let id = old.then(|| context.resolve_legacy_name(&socket_id::own_name(sid, namespace))).flatten();
-    Some(id.unwrap_or_else(|| compact(socket_id::mint(context.node.0, env.shard, random, &context.sid_keys.signing()))))
-}
-
-/// Stores a socket id of the usual length in one allocation. A `String` needs a second one as soon as it is cloned.
-fn compact(id: String) -> ByteString {
-    let owned =
-        <[u8; socket_id::CHARS]>::try_from(id.as_bytes()).ok().and_then(|id| Bytes::from_owner(id).try_into().ok());
-    owned.unwrap_or_else(|| id.into())
-}
-
-/// Copies a namespace's name out of a packet, where it is a slice that would keep the client's whole buffer alive.
-pub(super) fn detach(namespace: &str) -> ByteString {
-    if namespace == ROOT_NAMESPACE { ByteString::from_static(ROOT_NAMESPACE) } else { namespace.into() }
 }

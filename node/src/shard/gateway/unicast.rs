@@ -7,21 +7,20 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use protocol::socketio::{Args, Packet};
 
-use super::{
-    clients::{Clients, SocketRef},
-    env::Env,
-    outgoing::Outgoing,
-};
+use super::outgoing::Outgoing;
 use crate::{
+    formats::{conn_key::ConnKey, envelope},
     metrics::Sent,
+    runtime::clock,
     shard::{
-        connection::Connection,
+        connection::{Connection, clients::Clients},
         counters::Tally,
+        env::Env,
         handler::{Ack, Outcome, Refused},
         message::{HandlerMessage, Message},
         room::Rooms,
+        socket_ref::SocketRef,
     },
-    util::{clock, conn_key::ConnKey, envelope},
 };
 
 impl Sent {

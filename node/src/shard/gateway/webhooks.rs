@@ -18,20 +18,19 @@ use mesh::{
     slot::{OccupancyChange, Position, Publish},
 };
 
-use super::{
-    clients::{Clients, SocketRef},
-    env::Env,
-    members::EVERYONE,
-    slots::SlotDriver,
-};
+use super::slots::SlotDriver;
 use crate::{
+    formats::envelope,
     metrics::Webhook,
     shard::{
+        connection::clients::Clients,
+        delivery::members::EVERYONE,
+        env::Env,
         export::{Call, Event, WebhookSink},
         handler::{self, DisconnectReason, Identity},
         recovery,
+        socket_ref::SocketRef,
     },
-    util::envelope,
 };
 
 /// How long a room must stay empty before it is reported as vacated, so that a reconnect does not count.

@@ -18,19 +18,22 @@ use protocol::socketio::Args;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    Answers, Audience, BulkResult, Code, EmitError, History, Listener, Listing, Page, Pending, Present, Published,
-    Refused, RoomList, Socket, Sockets,
+    Answers, BulkResult, Code, EmitError, History, Listener, Listing, Page, Pending, Present, Published, Refused,
+    RoomList, Socket, Sockets,
     socket::{check, check_event, owned},
 };
 use crate::{
     config::Class,
+    formats::envelope,
     shard::{
-        commands::{CommandAction, DisconnectScope, PAGE_MAX},
-        gateway::{AckSink, EVERYONE, Progress, Requester},
-        listeners::listener_channel,
-        overlap::Overlap,
+        audience::Audience,
+        commands::{CommandAction, PAGE_MAX},
+        delivery::members::EVERYONE,
+        disconnect::DisconnectScope,
+        gateway::{AckSink, Progress},
+        room::{listeners::listener_channel, overlap::Overlap},
+        socket_ref::Requester,
     },
-    util::envelope,
     worker::PUBLISH_ID_PREFIX,
 };
 
@@ -291,7 +294,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     pub fn disconnect_sockets(self, close: bool, timeout: Duration) -> Result<Pending<'s, BulkResult>, EmitError> {
         // The clients of workers expect what a stock server does for this command from Redis.
         let is_stock =
-            Requester::Bridge.is(&self.socket.socket_ref) && self.socket.gateway.env().settings.extra.workers.enabled;
+            Requester::Bridge.is(&self.socket.socket_ref) && self.socket.gateway.env().settings.config.workers.enabled;
         let closing = if is_stock { DisconnectScope::Client } else { DisconnectScope::Connection };
         self.command(CommandAction::Disconnect(if close { closing } else { DisconnectScope::Namespace }), timeout)
     }
@@ -389,7 +392,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let rooms = &self.audience.rooms;
         let kept = !self.volatile && !rooms.is_empty() && !rooms.iter().any(|room| self.socket.is_socket_id(room));
         let is_reserved =
-            self.socket.gateway.env().settings.extra.workers.enabled && self.id.starts_with(PUBLISH_ID_PREFIX);
+            self.socket.gateway.env().settings.config.workers.enabled && self.id.starts_with(PUBLISH_ID_PREFIX);
         if kept && !is_reserved && self.id.len() <= ID_BYTES_MAX { Ok(()) } else { Err(EmitError::Id) }
     }
 }

@@ -5,7 +5,7 @@
 use mesh::room::RoomKey;
 
 use super::{Code, Node, Page, Refused};
-use crate::{shard::stored_history::StoredHistory, state::anti_entropy, util::clock};
+use crate::{runtime::clock, shard::stored_history::StoredHistory, state::anti_entropy};
 
 impl Node {
     /// Deletes a room's history. Returns the names of the nodes that have not confirmed the room's new epoch.

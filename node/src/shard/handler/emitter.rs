@@ -13,12 +13,11 @@ use bytestring::ByteString;
 use mesh::room::RoomKey;
 
 use super::{
-    Answers, Args, Audience, Broadcast, BulkResult, Code, EmitError, History, Listener, Listing, Node, Page, Present,
-    Published, Refused, Reply, RoomList, Sockets, reply::ReplySender, socket::owned,
+    Answers, Args, Broadcast, BulkResult, Code, EmitError, History, Listener, Listing, Node, Page, Present, Published,
+    Refused, Reply, RoomList, Sockets, reply::ReplySender, socket::owned,
 };
 use crate::shard::{
-    context::Context,
-    gateway::{EVERYONE, Progress, Requester},
+    audience::Audience, context::Context, delivery::members::EVERYONE, gateway::Progress, socket_ref::Requester,
 };
 
 /// A builder for broadcasts and bulk operations without a socket. Nothing happens until a final method such as

@@ -6,7 +6,7 @@
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
-use crate::util::envelope;
+use crate::formats::envelope;
 use bytes::Bytes;
 use bytestring::ByteString;
 use protocol::socketio::Args;

@@ -5,7 +5,7 @@
 use mesh::slot::Want;
 
 use super::Refused;
-use crate::{shard::room::JoinOptions, util::envelope};
+use crate::{formats::envelope, shard::room::JoinOptions};
 
 /// A room to join, with options for history and presence.
 #[derive(Clone, Copy, Debug)]

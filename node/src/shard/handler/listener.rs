@@ -9,11 +9,11 @@ use mesh::room::RoomKey;
 
 use super::{Item, Node};
 use crate::{
+    formats::envelope,
     shard::{
-        gateway::Requester,
-        listeners::{ListenerItem, ListenerRx},
+        room::listeners::{ListenerItem, ListenerRx},
+        socket_ref::Requester,
     },
-    util::envelope,
 };
 
 /// A subscription to the events published to a room on any node. It can be used from any thread, with any executor.

@@ -9,8 +9,8 @@ use std::{fmt, sync::Arc};
 use super::{Ack, Args, EmitError, Emitter, Socket, socket};
 use crate::shard::{
     context::Context,
-    gateway::Requester,
     message::{HandlerMessage, Message},
+    socket_ref::Requester,
 };
 use protocol::socket_id::{self, Place};
 

@@ -16,11 +16,12 @@ use protocol::socketio::{Args, Parser};
 
 use super::{Ack, BulkResult, Code, Refused, RoomList, Socket, Sockets, sockets};
 use crate::{
+    formats::envelope,
     shard::{
         commands::CommandResult,
-        gateway::{Gateway, PendingRequests, Subscription},
+        gateway::{Gateway, PendingRequests},
+        workers::subscription::Subscription,
     },
-    util::envelope,
 };
 
 /// A request whose outcome has not arrived yet. Dropping it ignores the outcome; the request still runs.

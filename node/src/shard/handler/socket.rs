@@ -15,16 +15,17 @@ use mesh::room::RoomKey;
 use protocol::socketio::{Args, Packet, RESERVED_EVENTS};
 use serde_json::value::RawValue;
 
-use super::{
-    Ack, Audience, Broadcast, EmitError, History, Identity, Join, Node, Page, Pending, Present, Published, Refused,
-};
+use super::{Ack, Broadcast, EmitError, History, Identity, Join, Node, Page, Pending, Present, Published, Refused};
 use crate::{
+    auth::{Authenticator, identity::Grant},
+    formats::{envelope, names::Names},
+    runtime::clock,
     shard::{
-        commands::DisconnectScope,
-        gateway::{AskError, Gateway, JoinParams, SocketRef, Waiter},
+        audience::Audience,
+        disconnect::DisconnectScope,
+        gateway::{AskError, Gateway, JoinParams, Waiter},
+        socket_ref::SocketRef,
     },
-    state::auth::{Authenticator, identity::Grant},
-    util::{clock, envelope, names::Names},
 };
 
 /// A client's socket during a handler call. Use it to emit, acknowledge, join rooms and broadcast.

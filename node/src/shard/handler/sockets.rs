@@ -7,7 +7,7 @@
 
 use std::{fmt::Write as _, net::IpAddr};
 
-use mesh::wire::sockets::Told;
+use mesh::wire::sockets::ListEntry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -111,7 +111,7 @@ impl Sockets {
 
 impl RoomList {
     pub(super) fn of(result: &CommandResult) -> RoomList {
-        let room = |entry: &Told| Some((entry.id.to_string(), entry.body.parse().ok()?));
+        let room = |entry: &ListEntry| Some((entry.id.to_string(), entry.body.parse().ok()?));
         let rooms = result.done.sockets.iter().filter_map(room).collect();
         RoomList { rooms, next: next(result).map(str::to_owned), unheard: result.unreachable_nodes.clone() }
     }
@@ -173,7 +173,7 @@ mod tests {
     fn a_program_sees_where_sockets_are_connected_from_and_clients_do_not() {
         let connection = r#"{"id":"0-0-1","node":"gw-0","transport":"polling","address":"203.0.113.7","age_s":1}"#;
         let body = format!(r#"{{"id":"a","user":"ada","rooms":["red"],"connection":{connection}}}"#);
-        let entry = Told { id: "a".into(), body: body.into() };
+        let entry = ListEntry { id: "a".into(), body: body.into() };
         let result = CommandResult {
             done: Done { count: 1, sockets: vec![entry], ..Done::default() },
             unreachable_nodes: Vec::new(),

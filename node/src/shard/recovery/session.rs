@@ -12,11 +12,12 @@ use mesh::wire::message::Frame;
 
 use super::{Fence, Kind, MISSED_BYTES_MAX, Positions, Record, RecordedRoom, Trail};
 use crate::{
+    auth::identity::Identity,
+    policy::refusal::Refused,
     shard::{
         handler::OnConnect,
         room::{JoinOptions, QueuedMessage, RoomId, Rooms},
     },
-    state::{auth::identity::Identity, refusal::Refused},
 };
 
 /// A room that the socket has joined or is joining.

@@ -9,7 +9,7 @@ use mesh::room::RoomKey;
 use serde::{Deserialize, Serialize};
 
 use super::record::Fence;
-use crate::util::{
+use crate::formats::{
     base64_bytes,
     positions::{Positions, room_hash},
 };

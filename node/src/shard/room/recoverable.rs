@@ -12,7 +12,7 @@ use indexmap::{IndexMap, map::Entry};
 use mesh::slot::Position;
 
 use super::Encoding;
-use crate::util::conn_key::ConnKey;
+use crate::formats::conn_key::ConnKey;
 
 /// A message or presence notice queued for recoverable members.
 #[derive(Clone, Debug, Default)]

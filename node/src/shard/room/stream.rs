@@ -17,7 +17,7 @@ use protocol::{engine::burst_allowance, socketio::Parser};
 use serde::{Deserialize, Serialize};
 
 use super::RoomId;
-use crate::{shard::deflate::Window, util::conn_key::ConnKey};
+use crate::{formats::conn_key::ConnKey, shard::transport::deflate::Window};
 
 /// The capacity that an empty log retains.
 const BYTES_KEPT: usize = 16 * 1024;

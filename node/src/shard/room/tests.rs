@@ -298,7 +298,7 @@ fn present(rooms: &mut Rooms, count: u32) -> StreamId {
 
 #[test]
 fn notices_stand_between_the_messages_of_members_with_presence_only() {
-    let (mut rooms, now) = (Rooms::new(1_000), crate::util::clock::now());
+    let (mut rooms, now) = (Rooms::new(1_000), crate::runtime::clock::now());
     let stream = present(&mut rooms, 1);
     assert!(rooms.get_mut(stream.room).unwrap().insert(member(1), Encoding::default()));
     rooms.append_notice(stream.room, &Bytes::from_static(b"+"), now).unwrap();
@@ -311,7 +311,7 @@ fn notices_stand_between_the_messages_of_members_with_presence_only() {
 
 #[test]
 fn a_steady_stream_of_notices_costs_a_large_room_few_writes() {
-    let (mut rooms, start) = (Rooms::new(1_000), crate::util::clock::now());
+    let (mut rooms, start) = (Rooms::new(1_000), crate::runtime::clock::now());
     let stream = present(&mut rooms, 2_000);
     let (mut writes, mut notices) = (0, 0);
     for ms in 0..1_200 {
@@ -335,7 +335,7 @@ fn a_steady_stream_of_notices_costs_a_large_room_few_writes() {
 fn a_message_takes_the_held_notices_along() {
     let mut rooms = Rooms::new(1_000);
     let stream = present(&mut rooms, 100);
-    rooms.append_notice(stream.room, &Bytes::from_static(b"+"), crate::util::clock::now()).unwrap();
+    rooms.append_notice(stream.room, &Bytes::from_static(b"+"), crate::runtime::clock::now()).unwrap();
     assert!(!rooms.has_pending());
     append(&mut rooms, stream.room, b"a", &[]);
     assert_eq!(rooms.next_behind(), Some(stream));

@@ -39,7 +39,7 @@ pub(crate) fn serve(store: &Store, request: &[u8], responder: Responder) {
 pub(super) async fn repair_slot(node: &NodeState, mesh: &Mesh, slot: u16) -> bool {
     let view = mesh.view();
     let mut peers: Vec<NodeId> = others(&view, node.node).map(|(peer, _)| peer).collect();
-    peers.sort_by_key(|peer| !view.table.triple(slot).contains(&Some(*peer)));
+    peers.sort_by_key(|peer| !view.table.replica_set(slot).contains(&Some(*peer)));
     let mut damaged = node.store.damaged(slot);
     for peer in peers {
         if damaged.is_empty() || node.store.status() != Status::Ok {

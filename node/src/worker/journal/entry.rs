@@ -7,7 +7,8 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    util::{base64_bytes, clock, positions::Positions},
+    formats::{base64_bytes, positions::Positions},
+    runtime::clock,
     worker::rooms,
 };
 

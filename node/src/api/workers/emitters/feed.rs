@@ -22,8 +22,8 @@ use super::{
 use crate::{
     api::workers::dispatch::Dispatcher,
     metrics::WorkerLinkEnd,
+    runtime::clock,
     shard::{context::Context, message::Message},
-    util::clock,
     worker::{
         REVISION,
         batch::WorkerMessage,

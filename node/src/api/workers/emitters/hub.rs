@@ -30,8 +30,9 @@ use super::{
 };
 use crate::{
     api::workers::directory::{self, Peer},
+    logging::log_limit::warn_limited,
+    runtime::clock,
     shard::context::Context,
-    util::{clock, log_limit::warn_limited},
     worker::emitted::{self, Input, Operations, Place, Submission},
 };
 
@@ -169,7 +170,7 @@ impl Hub {
                 warn_limited!("dropping an undecodable batch of an emitter from another node");
                 continue;
             };
-            if self.context.settings().extra.workers.enabled {
+            if self.context.settings().config.workers.enabled {
                 duplicates
                     .extend(header.id.filter(|id| self.recent.place_of(*id).is_some_and(|it| it != header.place)));
                 dispatched.push(self.apply(header, operations, false));

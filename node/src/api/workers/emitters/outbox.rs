@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::wire::{ChunkReply, Request};
-use crate::{shard::context::Context, util::log_limit::warn_limited, worker::emitted::BatchId};
+use crate::{logging::log_limit::warn_limited, shard::context::Context, worker::emitted::BatchId};
 
 const QUEUE_BYTES: u32 = 64 << 20;
 /// A node does not decode a much larger request.

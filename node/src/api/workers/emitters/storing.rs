@@ -37,7 +37,7 @@ pub(super) struct Job {
 pub(super) fn stored<'a>(context: &Context, command: &'a Command) -> Option<&'a Broadcast> {
     let Command::Broadcast(broadcast @ Broadcast { volatile: false, target, .. }) = command else { return None };
     let [room] = &target.rooms[..] else { return None };
-    context.settings().extra.workers.has_history(room).then_some(broadcast)
+    context.settings().config.workers.has_history(room).then_some(broadcast)
 }
 
 /// Converts a broadcast to a history room into the marker of its message.

@@ -17,12 +17,10 @@ use tokio::{
 
 use super::Webhooks;
 use crate::{
+    logging::log_limit::{excerpt, warn_limited},
     metrics::{Label as _, WebhookResult},
+    net::http_client::{Client, HttpError},
     shard::export::Event,
-    util::{
-        http_client::{Client, HttpError},
-        log_limit::{excerpt, warn_limited},
-    },
 };
 
 /// The most events in one request.

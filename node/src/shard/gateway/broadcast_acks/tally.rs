@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use mesh::NodeId;
 
-use super::{AckReport, Answers, Progress};
-use crate::util::log_limit::warn_limited;
+use super::{Answers, Progress};
+use crate::{logging::log_limit::warn_limited, shard::message::broadcast_ack::AckReport};
 
 /// Maximum bytes of collected replies. A client whose reply does not fit is counted as timed out.
 const ANSWERS_BYTES_MAX: usize = 8 * 1024 * 1024;

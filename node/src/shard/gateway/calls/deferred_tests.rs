@@ -97,6 +97,6 @@ fn queued_events_are_bounded_per_socket() {
     fixture.complete_deferred(Some("go on"));
     assert_eq!(fixture.handler.calls().len(), 3);
     assert_eq!(fixture.gateway.queues.bytes(), 0);
-    fixture.gateway.turn(crate::util::clock::now() + std::time::Duration::from_millis(100));
+    fixture.gateway.turn(crate::runtime::clock::now() + std::time::Duration::from_millis(100));
     assert_eq!(fixture.handler.calls().len(), 1, "the event that did not fit was delayed, not refused");
 }

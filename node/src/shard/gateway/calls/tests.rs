@@ -15,6 +15,7 @@ use super::*;
 use crate::{
     app::gateway_alone,
     metrics::RejectReason,
+    runtime::clock,
     shard::{
         gateway::Task,
         handler::{
@@ -22,10 +23,9 @@ use crate::{
             Layer,
         },
         message,
-        poll_reply::PollReply,
+        transport::poll_reply::PollReply,
     },
     state::admission,
-    util::clock,
 };
 
 /// A handler that records its calls and acts according to the event's name.

@@ -5,20 +5,18 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use bytestring::ByteString;
-use mesh::wire::sockets::Told;
+use mesh::wire::sockets::ListEntry;
 
 use crate::{
+    formats::conn_key::ConnKey,
     metrics::{Label as _, Transport},
     shard::{
-        connection::{Connection, Socket},
-        gateway::{
-            clients::{Clients, SocketRef},
-            env::Env,
-        },
+        connection::{Connection, Socket, clients::Clients},
+        env::Env,
         handler::{ConnectionInfo, SocketInfo},
         room::Rooms,
+        socket_ref::SocketRef,
     },
-    util::conn_key::ConnKey,
 };
 
 /// Describes the sockets with the lowest ids above `after`.
@@ -30,7 +28,7 @@ pub(in crate::shard::gateway) fn sockets(
     after: &ByteString,
     limit: usize,
     now: Instant,
-) -> Vec<Told> {
+) -> Vec<ListEntry> {
     let mut selected: Vec<&SocketRef> = selected.iter().filter(|socket_ref| socket_ref.socket > *after).collect();
     let wanted = limit.saturating_add(1);
     if selected.len() > wanted {
@@ -41,7 +39,7 @@ pub(in crate::shard::gateway) fn sockets(
         let connection =
             clients.get(socket_ref.key).map(|connection| connection_info(env, socket_ref.key, connection, now));
         let body = serde_json::to_string(&socket_info(rooms, clients.socket(socket_ref)?, connection)).ok()?;
-        Some(Told { id: socket_ref.socket.clone(), body: body.into() })
+        Some(ListEntry { id: socket_ref.socket.clone(), body: body.into() })
     });
     entries.collect()
 }
@@ -55,7 +53,7 @@ pub(in crate::shard::gateway) fn rooms(
     selected: &[SocketRef],
     after: &ByteString,
     limit: usize,
-) -> Vec<Told> {
+) -> Vec<ListEntry> {
     let mut members: BTreeMap<&str, u64> = BTreeMap::new();
     for socket in selected.iter().filter_map(|socket_ref| clients.socket(socket_ref)) {
         let own = socket.rooms.iter().filter_map(|id| rooms.get(*id));
@@ -65,7 +63,7 @@ pub(in crate::shard::gateway) fn rooms(
         }
     }
     let named = members.into_iter().filter(|(name, _)| env.locate_socket(name).is_none()).take(limit.saturating_add(1));
-    named.map(|(name, members)| Told { id: name.into(), body: members.to_string().into() }).collect()
+    named.map(|(name, members)| ListEntry { id: name.into(), body: members.to_string().into() }).collect()
 }
 
 fn socket_info(rooms: &Rooms, socket: &Socket, connection: Option<ConnectionInfo>) -> SocketInfo {

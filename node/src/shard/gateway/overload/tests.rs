@@ -9,14 +9,15 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::{
     app::gateway_alone,
+    runtime::clock,
     shard::{
-        gateway::{Gateway, SocketRef, pending::Request},
+        gateway::{Gateway, pending::Request},
         handler::NoHandler,
         message::{AdminMessage, Message},
-        poll_reply::PollReply,
+        socket_ref::SocketRef,
+        transport::poll_reply::PollReply,
     },
     state::admission,
-    util::clock,
 };
 
 /// A gateway with polling sessions, the most recently active first.

@@ -6,13 +6,15 @@ use mesh::{slot::Position, wire::message::Frame};
 use serde_json::json;
 
 use crate::{
+    formats::envelope,
     shard::{
-        gateway::{clients::SocketRef, epochs, members::Members, unicast::Unicast},
+        delivery::{epochs, members::Members},
+        gateway::unicast::Unicast,
         handler::Refused,
         recovery,
         room::{QueuedMessage, RoomId},
+        socket_ref::SocketRef,
     },
-    util::envelope,
 };
 
 /// Sends the `missed` history, then the messages `held` during the recovery, then a notice for each `removed` room.

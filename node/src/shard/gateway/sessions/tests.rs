@@ -13,9 +13,13 @@ use super::*;
 use crate::{
     app::gateway_alone,
     metrics::{self, UpgradeResult},
-    shard::{handler::NoHandler, message, raw_socket::ReaderWaker, tcp},
+    runtime::clock,
+    shard::{
+        handler::NoHandler,
+        message,
+        transport::{raw_socket::ReaderWaker, tcp},
+    },
     state::admission,
-    util::clock,
 };
 
 /// Returns both ends of a TCP connection. The client's end has a read timeout of one second.

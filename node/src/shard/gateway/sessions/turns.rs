@@ -4,9 +4,9 @@
 use super::*;
 use crate::{
     app::gateway_alone,
+    runtime::clock,
     shard::{handler::NoHandler, message},
     state::admission,
-    util::clock,
 };
 
 const SETTINGS: &str = "limits.per_ip = 0\nlimits.per_ip_rate = 0";
@@ -27,7 +27,7 @@ impl Fixture {
     fn enter(&mut self, room: usize) {
         let new_session = self.gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), self.now);
         let (opened, _) =
-            connection::open(&self.gateway.env, Transport::Polling, new_session.ok().unwrap(), None, self.now);
+            lifecycle::open(&self.gateway.env, Transport::Polling, new_session.ok().unwrap(), None, self.now);
         let (sid, key) = (opened.sid, self.gateway.clients.insert(opened));
         self.gateway.clients.arm_timer(&self.gateway.env, key);
         assert!(answer(&mut self.poll(&sid)).unwrap().starts_with(b"0{"));

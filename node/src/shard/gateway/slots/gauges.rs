@@ -12,8 +12,8 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use crate::{
     metrics::{Metrics, SlotRole},
+    runtime::clock,
     shard::{counters::Tally, room::Rooms},
-    util::clock,
 };
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -19,14 +19,15 @@ use persistence::{Query, Record, Status};
 
 use self::reads::Reads;
 use crate::{
+    logging::log_limit::warn_limited,
     metrics::DropReason,
+    runtime::mailbox,
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
         counters::Tally,
-        gateway::env::Env,
+        env::Env,
         message::{Message, StoreMessage},
     },
-    util::{log_limit::warn_limited, mailbox},
 };
 
 /// A shard's access to the store. Results arrive in the shard's mailbox.

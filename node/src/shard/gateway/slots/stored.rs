@@ -10,8 +10,8 @@ use slab::Slab;
 use tokio::sync::mpsc::Sender;
 
 use crate::{
+    runtime::clock,
     shard::message::{StoredReply, StoredRequest},
-    util::clock,
 };
 
 /// The shard number in the request ids of these operations. No shard has this number.

@@ -14,12 +14,11 @@ use super::{
 use crate::{
     metrics::RecoveryResult,
     shard::{
-        overlap::Digests,
         recovery::{
             Checkpoint, Departure, Fence, MISSED_BYTES_MAX, MISSED_MAX, Positions, RecordedRoom, Trail, room_hash,
             unordered_key,
         },
-        room::JoinOptions,
+        room::{JoinOptions, overlap::Digests},
     },
     worker::journal::{Effect, Entry, UNNUMBERED},
 };

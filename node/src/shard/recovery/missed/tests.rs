@@ -9,12 +9,12 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
+    formats::envelope,
     metrics::RecoveryResult,
     shard::{
         recovery::{Checkpoint, Fence, Kind, Positions, Record, RecordedRoom, RoomMark, Trail, room_hash},
         room::JoinOptions,
     },
-    util::envelope,
     worker::{
         journal::{Effect, Entry, Journal, Park, source_of},
         publish_id,

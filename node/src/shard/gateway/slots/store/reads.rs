@@ -17,12 +17,12 @@ use mesh::{
 use persistence::{Query, ReadError, Record};
 
 use crate::{
+    logging::log_limit::warn_limited,
     shard::{
         context::Context,
         message::{Message, StoreMessage},
     },
     state::repair,
-    util::log_limit::warn_limited,
 };
 
 /// Bytes of a slot's history in one page of its scan.

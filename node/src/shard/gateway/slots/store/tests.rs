@@ -8,7 +8,7 @@ use mesh::{
 };
 
 use super::{reads::SCAN_BYTES_MAX, *};
-use crate::{app::gateway_with_inbox, shard::handler::NoHandler, util::clock};
+use crate::{app::gateway_with_inbox, runtime::clock, shard::handler::NoHandler};
 
 #[tokio::test]
 async fn forgetting_a_slot_deletes_earlier_appends_and_keeps_later_ones() {

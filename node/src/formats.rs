@@ -1,0 +1,11 @@
+//! The formats of names, ids and payloads.
+//!
+//! - Names and ids: `names`, `conn_key`, `sid_keys`.
+//! - Payloads: `envelope`, `positions`, `base64_bytes`.
+
+pub(crate) mod base64_bytes;
+pub(crate) mod conn_key;
+pub(crate) mod envelope;
+pub(crate) mod names;
+pub(crate) mod positions;
+pub(crate) mod sid_keys;

@@ -1,0 +1,11 @@
+//! Network code that the client port, the admin port and outgoing calls share.
+//!
+//! - Listeners: `dual_stack`, `proxy_protocol`.
+//! - HTTP: `http_client`, `http_syntax`, `query`, `url`.
+
+pub(crate) mod dual_stack;
+pub(crate) mod http_client;
+pub(crate) mod http_syntax;
+pub(crate) mod proxy_protocol;
+pub(crate) mod query;
+pub(crate) mod url;

@@ -1,0 +1,19 @@
+//! What every thread runs on. Each has its own Tokio runtime, so tasks never move between threads.
+//!
+//! - Time and pacing: `clock`, `rate`, `pace`.
+//! - Queues and memory: `mailbox`, `pressure`.
+
+pub(crate) mod clock;
+pub(crate) mod mailbox;
+pub(crate) mod pace;
+pub(crate) mod pressure;
+pub(crate) mod rate;
+
+use std::io;
+
+use tokio::runtime::{Builder, Runtime};
+
+/// A runtime that runs on the calling thread, with I/O and timers.
+pub(crate) fn single_threaded() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}

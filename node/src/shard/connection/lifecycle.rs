@@ -1,0 +1,170 @@
+//! The steps in the life of one connection's transport, with their metrics: open, poll response, upgrade and end.
+
+use std::time::Instant;
+
+use bytestring::ByteString;
+use protocol::{
+    engine::{
+        Revision,
+        session::{CloseReason, Session, Transport},
+    },
+    sid::Sid,
+    socketio::{Decoder, Packet},
+};
+use smallvec::SmallVec;
+
+use super::{Connection, client_limiter::ClientLimiter, ws_writer::Wire};
+use crate::{
+    metrics::{RejectReason, UpgradeResult},
+    shard::{
+        context::{Layer, low_generation},
+        counters::Tally,
+        env::Env,
+        room::Rooms,
+        transport::poll_reply::PollReply,
+    },
+    state::admission::NewSession,
+};
+
+/// Creates a connection. An Engine.IO 3 client implies a CONNECT by its handshake; that packet is returned too.
+pub(crate) fn open(
+    env: &Env,
+    transport: Transport,
+    new_session: NewSession,
+    wire: Option<Wire>,
+    now: Instant,
+) -> (Connection, Option<Packet>) {
+    let Env { context, settings, .. } = env;
+    let generation = low_generation(context.generation);
+    let revision = if new_session.legacy_query.is_some() { Revision::V3 } else { Revision::V4 };
+    let sid =
+        Sid::mint(context.node.0, generation, env.shard, revision, new_session.random, &context.sid_keys.signing());
+    let (decoder, implied) = match (context.layer, new_session.legacy_query) {
+        (Layer::SocketIo, Some(query)) => {
+            let (decoder, connect) = Decoder::for_old(&query, settings.client_decoder());
+            (decoder, Some(connect))
+        }
+        (Layer::SocketIo | Layer::EngineIo, _) => (Decoder::new(settings.client_decoder()), None),
+    };
+    let mut session = Session::new(settings.session.clone(), transport, &sid, now);
+    if new_session.is_python {
+        session.omit_close_packet();
+    }
+    if new_session.long_responses {
+        session.allow_long_responses();
+    }
+    context.metrics.connections.of(transport.into()).inc();
+    context.metrics.connections_opened.of(transport.into()).inc();
+    if revision == Revision::V3 {
+        context.metrics.old_connections.inc();
+    }
+    let connection = Connection {
+        permit: new_session.permit,
+        address: new_session.address,
+        headers: new_session.headers,
+        sid,
+        session,
+        decoder,
+        sockets: SmallVec::new(),
+        wire,
+        polling: None,
+        connecting_since: match context.layer {
+            Layer::SocketIo => Some(Box::new(now)),
+            Layer::EngineIo => None,
+        },
+        auth_deadline: None,
+        expiry_notified: false,
+        limiter: ClientLimiter::default(),
+        opened: env.uptime_seconds(now),
+        last_input: env.uptime_seconds(now),
+        timer_at: None,
+        dirty: false,
+        shed: false,
+    };
+    (connection, implied)
+}
+
+/// Responds to the open poll. If its client has disconnected, the packets are lost, and so the session is closed.
+pub(crate) fn complete_poll(connection: &mut Connection, body: ByteString, tally: &mut Tally, now: Instant) {
+    let Some(poll) = connection.polling.as_mut().and_then(|polling| polling.poll.take()) else { return };
+    let bytes = body.len() as u64;
+    match poll.send(PollReply::packets(body)) {
+        Ok(()) => tally.bytes_sent += bytes,
+        Err(lost) if lost.has_data() => connection.session.close(CloseReason::TransportError, now),
+        Err(_) => {}
+    }
+}
+
+/// Makes the candidate WebSocket the connection's transport.
+pub(crate) fn upgrade(connection: &mut Connection, env: &Env) {
+    if let Some(wire) = &mut connection.wire {
+        wire.become_transport();
+    }
+    // The session has completed its last poll before it reports the upgrade.
+    connection.polling = None;
+    let metrics = &env.context.metrics;
+    metrics.connections.of(Transport::Polling.into()).dec();
+    metrics.connections.of(Transport::WebSocket.into()).inc();
+    metrics.upgrades.of(UpgradeResult::Upgraded).inc();
+}
+
+/// Closes the connection's WebSocket from the server's side.
+pub(crate) fn close_websocket(
+    connection: &mut Connection,
+    code: Option<u16>,
+    env: &Env,
+    rooms: &mut Rooms,
+    tally: &mut Tally,
+    now: Instant,
+) {
+    let Some(wire) = connection.wire.take() else { return };
+    wire.close(code, connection.session.closed_for(), rooms, tally);
+    if connection.polls() {
+        let late = connection.polling.as_ref().and_then(|polling| polling.upgrade_by).is_some_and(|by| by <= now);
+        let result = if late { UpgradeResult::TimedOut } else { UpgradeResult::Abandoned };
+        env.context.metrics.upgrades.of(result).inc();
+    }
+}
+
+/// Drops a WebSocket that has ended or failed, and returns whether there was one. A polling session continues.
+pub(crate) fn lose_websocket(
+    connection: &mut Connection,
+    clean: bool,
+    env: &Env,
+    rooms: &mut Rooms,
+    tally: &mut Tally,
+    now: Instant,
+) -> bool {
+    let Some(wire) = connection.wire.take() else { return false };
+    wire.end(rooms, tally);
+    if connection.polls() {
+        env.context.metrics.upgrades.of(UpgradeResult::Abandoned).inc();
+    }
+    connection.session.handle_websocket_closed(clean, now);
+    true
+}
+
+/// Releases the resources of a removed connection.
+pub(crate) fn end(mut connection: Connection, reason: CloseReason, env: &Env, rooms: &mut Rooms, tally: &mut Tally) {
+    if let Some(wire) = connection.wire.take() {
+        wire.end(rooms, tally);
+    }
+    let metrics = &env.context.metrics;
+    metrics.connections.of(connection.session.transport().into()).dec();
+    metrics.connections_closed.of(reason.into()).inc();
+    if connection.sid.revision() == Revision::V3 {
+        metrics.old_connections.dec();
+    }
+    if reason == CloseReason::SlowConsumer {
+        metrics.slow_consumers_closed.inc();
+        tally.rejected.push(RejectReason::SlowConsumer);
+    }
+}
+
+/// Whether the client or its network ended the session, rather than this node.
+pub(crate) fn is_caused_by_client(reason: CloseReason) -> bool {
+    matches!(
+        reason,
+        CloseReason::ClientClose | CloseReason::TransportClose | CloseReason::TransportError | CloseReason::PingTimeout
+    )
+}

@@ -1,0 +1,277 @@
+//! The write side of a connection's WebSocket, whether it is an upgrade candidate or the transport. Nothing else writes
+//! to it.
+//!
+//! Invariants:
+//! - Every write ends in `finish_write`, the only place that marks and counts lagging connections, and detects a
+//!   backlog over its limit.
+//! - A wire that is removed from its connection is ended with `close` or `end`. That releases its cursors and stops its
+//!   reader, which holds the same `WireHandle`.
+
+use std::{
+    cell::{Cell, OnceCell},
+    fmt,
+    hint::black_box,
+    rc::Rc,
+};
+
+use bytes::Bytes;
+use protocol::engine::{frame, session::CloseReason};
+
+use super::outbox::{Outbox, Progress};
+use crate::shard::{
+    counters::Tally,
+    room::{Rooms, StreamId},
+    transport::{
+        deflate::{Deflater, Window},
+        raw_socket::ReaderWaker,
+        tcp::Tcp,
+    },
+};
+
+/// The state that a `Wire` shares with the reader of its TCP socket.
+pub(crate) struct WireHandle {
+    tcp: Tcp,
+    /// The shard's compressor and the negotiated window, if the client accepted `permessage-deflate`.
+    deflater: Option<Rc<Deflater>>,
+    window: Option<Window>,
+    /// Whether this WebSocket is the transport. Duplicates the session's state, so that a fan-out avoids a cache miss.
+    is_transport: Cell<bool>,
+    ended: Cell<bool>,
+    /// Whether the wire has a backlog that the kernel has not accepted.
+    lags: Cell<bool>,
+    /// The socket must not be read for now.
+    paused: Cell<bool>,
+    /// Wakes the reader when the pause ends or the `Wire` is dropped.
+    reader: OnceCell<ReaderWaker>,
+}
+
+impl fmt::Debug for WireHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WireHandle").field("tcp", &self.tcp).field("ended", &self.ended).finish_non_exhaustive()
+    }
+}
+
+impl WireHandle {
+    /// The TCP socket. Only the `Wire` writes to it.
+    pub(crate) fn tcp(&self) -> &Tcp {
+        &self.tcp
+    }
+
+    /// The window of outgoing messages, if compression was negotiated.
+    pub(crate) fn window(&self) -> Option<Window> {
+        self.window
+    }
+
+    /// As [`Deflater::compress_frames`]. Returns `None` if compression was not negotiated.
+    pub(crate) fn compress(&self, frames: &[u8]) -> Option<Vec<u8>> {
+        self.deflater.as_ref()?.compress_frames(frames, self.window?, 0)
+    }
+
+    /// Stops or resumes reading. While the socket is not read, TCP flow control slows the client down.
+    pub(crate) fn set_paused(&self, paused: bool) {
+        if self.paused.replace(paused) && !paused {
+            self.wake_reader();
+        }
+    }
+
+    /// Whether reading is paused.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused.get()
+    }
+
+    /// Has `reader` woken when a pause ends or the `Wire` is dropped. A handle keeps its first reader.
+    pub(crate) fn set_reader(&self, reader: ReaderWaker) {
+        self.reader.get_or_init(|| reader);
+    }
+
+    fn wake_reader(&self) {
+        self.reader.get().into_iter().for_each(ReaderWaker::wake);
+    }
+
+    /// Whether the wire has a backlog, so that it must catch up when the socket becomes writable.
+    pub(crate) fn lags(&self) -> bool {
+        self.lags.get()
+    }
+
+    /// Whether the `Wire` has been dropped.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.ended.get()
+    }
+}
+
+/// The action that the caller must take after a write.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub(crate) enum Next {
+    /// No action is needed.
+    Nothing,
+    /// Close the connection, because the client lags too far.
+    Behind,
+    /// Close the connection, because it is broken.
+    Lost,
+}
+
+/// The write side of one WebSocket, with its queue of unwritten output.
+#[derive(Debug)]
+pub(crate) struct Wire {
+    handle: Rc<WireHandle>,
+    outbox: Outbox,
+}
+
+impl Wire {
+    /// Creates the write side of a WebSocket that is not yet the connection's transport. With a `window`, its
+    /// messages are compressed.
+    pub(crate) fn new(tcp: Tcp, window: Option<Window>, deflater: &Rc<Deflater>) -> Wire {
+        let handle = Rc::new(WireHandle {
+            tcp,
+            deflater: window.map(|_| deflater.clone()),
+            window,
+            is_transport: Cell::new(false),
+            ended: Cell::new(false),
+            lags: Cell::new(false),
+            paused: Cell::new(false),
+            reader: OnceCell::new(),
+        });
+        Wire { handle, outbox: Outbox::default() }
+    }
+
+    /// Makes this WebSocket the connection's transport.
+    pub(crate) fn become_transport(&mut self) {
+        self.handle.is_transport.set(true);
+    }
+
+    /// Whether this WebSocket is the connection's transport.
+    pub(crate) fn is_transport(&self) -> bool {
+        self.handle.is_transport.get()
+    }
+
+    /// The state shared with the reader of this WebSocket.
+    pub(crate) fn handle(&self) -> &Rc<WireHandle> {
+        &self.handle
+    }
+
+    /// Whether `handle` belongs to this wire.
+    pub(crate) fn is(&self, handle: &Rc<WireHandle>) -> bool {
+        Rc::ptr_eq(&self.handle, handle)
+    }
+
+    /// Whether the wire has a backlog that the kernel has not accepted.
+    pub(crate) fn lags(&self) -> bool {
+        self.handle.lags()
+    }
+
+    /// Prefetches the fields that a write reads into the CPU cache.
+    pub(crate) fn prefetch(&self) {
+        black_box((self.is_transport(), self.outbox.is_lagging()));
+        self.handle.tcp.warm();
+    }
+
+    /// The buffer for frames that only this client gets. The next `flush` writes them.
+    pub(crate) fn own(&mut self) -> &mut Vec<u8> {
+        self.outbox.own()
+    }
+
+    /// Adds the messages that `put` encodes to the connection's own frames, compressed if that was negotiated.
+    pub(crate) fn put_messages(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
+        let own = self.outbox.own();
+        let start = own.len();
+        put(own);
+        if let Some(compressed) = self.handle.compress(&own[start..]) {
+            own.truncate(start);
+            own.extend_from_slice(&compressed);
+        }
+    }
+
+    /// Writes the connection's own frames.
+    pub(crate) fn flush(&mut self, queue_bytes: usize, tally: &mut Tally) -> Next {
+        let progress = self.outbox.flush(&self.handle.tcp);
+        self.finish_write(progress, queue_bytes, tally)
+    }
+
+    /// Writes frames shared with other connections, after the connection's own.
+    pub(crate) fn write_shared(&mut self, frames: &Bytes, queue_bytes: usize, tally: &mut Tally) -> Next {
+        tally.writes += u64::from(!self.lags());
+        let progress = self.outbox.write_shared(&self.handle.tcp, frames);
+        self.finish_write(progress, queue_bytes, tally)
+    }
+
+    /// Writes `turn`, the part of a room's log from position `start` on.
+    ///
+    /// The returned flag is set if unwritten bytes were queued as a new cursor into the log. The caller must report
+    /// that to `Rooms::give_back`.
+    #[inline(always)]
+    pub(crate) fn write_turn(
+        &mut self,
+        (stream, start, turn): (StreamId, u64, &[u8]),
+        queue_bytes: usize,
+        tally: &mut Tally,
+    ) -> (Next, bool) {
+        tally.writes += u64::from(!self.lags());
+        let (progress, cursor) = self.outbox.write_turn(&self.handle.tcp, stream, start, turn);
+        (self.finish_write(progress, queue_bytes, tally), cursor)
+    }
+
+    /// Writes as much of the backlog as the kernel accepts.
+    pub(crate) fn catch_up(&mut self, rooms: &mut Rooms, queue_bytes: usize, tally: &mut Tally) -> Next {
+        tally.writes += 1;
+        let progress = self.outbox.catch_up(&self.handle.tcp, rooms);
+        self.finish_write(progress, queue_bytes, tally)
+    }
+
+    /// The size of the backlog in bytes.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.outbox.backlog_bytes()
+    }
+
+    /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
+    pub(crate) fn stays_behind(&mut self, queue_bytes: usize, reading_suffices: bool) -> bool {
+        self.outbox.stays_behind(queue_bytes, reading_suffices)
+    }
+
+    /// Sends a close frame, with the code and reason if there is a code, and ends the wire. The backlog of a client
+    /// that is not reading is discarded first, since it would only delay the close frame.
+    pub(crate) fn close(
+        mut self,
+        code: Option<u16>,
+        reason: Option<CloseReason>,
+        rooms: &mut Rooms,
+        tally: &mut Tally,
+    ) {
+        let reads = !matches!(reason, Some(CloseReason::SlowConsumer | CloseReason::PingTimeout));
+        if reads || self.outbox.discard_backlog(&self.handle.tcp, rooms) {
+            match code {
+                Some(code) => frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str)),
+                None => self.own().extend_from_slice(&[0x88, 0]),
+            }
+        }
+        self.end(rooms, tally);
+    }
+
+    /// Ends the wire: writes what the kernel accepts now, discards the rest, and shuts down the write side.
+    pub(crate) fn end(mut self, rooms: &mut Rooms, tally: &mut Tally) {
+        self.outbox.finish(&self.handle.tcp, rooms);
+        tally.bytes_sent += self.outbox.take_sent();
+        tally.lagging -= i64::from(self.handle.lags.take());
+        self.handle.tcp.shut_down_write();
+    }
+
+    #[inline]
+    fn finish_write(&mut self, progress: Progress, queue_bytes: usize, tally: &mut Tally) -> Next {
+        tally.bytes_sent += self.outbox.take_sent();
+        let lagged = self.handle.lags.replace(self.outbox.is_lagging());
+        tally.lagging += i64::from(self.lags()) - i64::from(lagged);
+        match progress {
+            Progress::Broken => Next::Lost,
+            Progress::Behind => Next::Behind,
+            Progress::Blocked if self.outbox.exceeds_limit(queue_bytes) => Next::Behind,
+            Progress::Blocked | Progress::Done => Next::Nothing,
+        }
+    }
+}
+
+impl Drop for Wire {
+    fn drop(&mut self) {
+        self.handle.ended.set(true);
+        self.handle.wake_reader();
+    }
+}

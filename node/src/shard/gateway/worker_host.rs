@@ -1,0 +1,192 @@
+//! The operations that the gateway offers to worker mode.
+
+use std::time::Instant;
+
+use bytestring::ByteString;
+use mesh::{
+    room::RoomKey,
+    slot::{Publish, Want},
+};
+use protocol::{
+    engine::session::CloseReason,
+    socketio::{Args, Packet},
+};
+
+use super::{
+    Gateway,
+    outgoing::Task,
+    pending::{JoinParams, JoinRequest, NO_POSITION},
+    records::Timer,
+};
+use crate::{
+    formats::conn_key::ConnKey,
+    policy::refusal::Refused,
+    runtime::clock,
+    shard::{
+        connection::clients::Clients,
+        delivery::epochs,
+        disconnect::{DisconnectReason, DisconnectScope},
+        env::Env,
+        handler::{Outcome, Then},
+        recovery::Record,
+        room::{JoinOptions, RoomId, Rooms},
+        socket_ref::{Requester, SocketRef},
+        workers::{
+            Workers,
+            host::{Host, Parts, RoomHost, ShardState},
+            membership::Membership,
+            recovery::Claimant,
+            storage::Request,
+            subscription::Subscription,
+        },
+    },
+};
+
+impl ShardState for Gateway {
+    fn env(&self) -> &Env {
+        &self.env
+    }
+
+    fn clients(&self) -> &Clients {
+        &self.clients
+    }
+
+    fn rooms(&self) -> &Rooms {
+        &self.rooms
+    }
+
+    fn workers(&self) -> &Workers {
+        &self.workers
+    }
+
+    fn parts(&mut self) -> Parts<'_> {
+        let Gateway { env, clients, rooms, tally, workers, .. } = self;
+        Parts { env, clients, rooms, tally, workers }
+    }
+}
+
+impl RoomHost for Gateway {
+    fn add_member(&mut self, socket: &SocketRef, room: RoomId, options: JoinOptions) {
+        Gateway::add_member(self, socket, room, options);
+    }
+
+    fn remove_member(&mut self, socket: &SocketRef, room: RoomId, now: Instant) {
+        Gateway::remove_member(self, socket, room, now);
+    }
+
+    fn release_room(&mut self, room: RoomId, now: Instant) {
+        Gateway::release_room(self, room, now);
+    }
+
+    fn subscribe(&mut self, subscription: Subscription, want: Want, now: Instant) {
+        let (room, history) = (subscription.room(), subscription.is_history_join());
+        let params = JoinParams { want: epochs::internal_range(&self.env, room, want), ..JoinParams::PLAIN };
+        let (id, requester) = (self.rooms.find_or_create(room), Requester::Barrier.socket_ref());
+        let request = JoinRequest { room: id, history, replay: false, options: params.options, cancelled: true };
+        let ask = self.register_join(&requester, request);
+        self.send_join(&requester, room, params, ask, now);
+        self.pending.set_then(ask.token, Then::Worker(Box::new(subscription)));
+    }
+
+    fn submit(&mut self, request: Request, message: Result<Option<Publish>, Refused>, now: Instant) {
+        let requester = Requester::Program.socket_ref();
+        let token = match message {
+            Ok(Some(message)) => self.publish(&requester, message, now),
+            Ok(None) => self.pending.insert_ready(&requester, Ok(NO_POSITION)),
+            Err(why) => self.pending.insert_ready(&requester, Err(why)),
+        };
+        self.pending.set_then(token, reply_to(request));
+    }
+
+    fn read(&mut self, request: Request, page: Result<(RoomKey, Want), Refused>) {
+        let requester = Requester::Program.socket_ref();
+        let token = match page {
+            Ok((room, want)) => self.reader().history(&requester, &room, want),
+            Err(why) => self.pending.insert_ready(&requester, Err(why)),
+        };
+        self.pending.set_then(token, reply_to(request));
+    }
+
+    fn activate_session(&mut self, socket: &SocketRef, now: Instant) {
+        self.records().activate(socket, now);
+    }
+
+    fn write_record(&mut self, socket: &SocketRef, now: Instant) {
+        self.records().write(socket, now);
+    }
+
+    fn write_last_record(&mut self, socket: &SocketRef, pid: &str, record: &Record, now: Instant) {
+        drop(self.records().write_for_task(socket, pid, record, now));
+    }
+
+    fn schedule_checkpoint(&mut self, at: Instant, socket: &SocketRef) {
+        self.schedule.set_timer(at, socket, Timer::Checkpoint);
+    }
+}
+
+impl Host for Gateway {
+    fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant) {
+        Gateway::handle_packet(self, key, packet, now);
+    }
+
+    fn resume_input(&mut self, key: ConnKey, now: Instant) {
+        Gateway::resume_input(self, key, now);
+    }
+
+    fn complete_node_ack(&mut self, key: ConnKey, namespace: &str, id: u64, args: &Args, now: Instant) -> bool {
+        let Some(expected) = self.acks.take(key, namespace, id) else { return false };
+        self.complete_ack(expected, Ok(args.clone()), now);
+        true
+    }
+
+    fn spawn_recovery(&mut self, claimant: Claimant) {
+        self.outgoing.spawn(Task::Recover(claimant));
+    }
+
+    fn refuse_connect(&mut self, key: ConnKey, namespace: ByteString, why: &Refused) {
+        self.unicast().refuse_connect(key, namespace, why);
+    }
+
+    fn report_connected(&mut self, socket: &SocketRef) {
+        self.webhooks.connected(&self.clients, socket);
+    }
+
+    fn disconnect(&mut self, socket: &SocketRef, scope: DisconnectScope, now: Instant) {
+        Gateway::disconnect(self, socket, scope, now);
+    }
+
+    fn remove_socket(&mut self, socket: &SocketRef, why: DisconnectReason, now: Instant) {
+        Gateway::remove_socket(self, socket, why, now);
+    }
+
+    fn remove_sockets(&mut self, key: ConnKey, why: DisconnectReason, now: Instant) {
+        Gateway::remove_sockets(self, key, why, now);
+    }
+
+    fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        Gateway::close(self, key, reason, now);
+    }
+}
+
+impl Gateway {
+    /// Passes the reply to `RoomHost::subscribe` to worker mode.
+    pub(super) fn complete_subscription(&mut self, subscription: Subscription, outcome: Result<Outcome, Refused>) {
+        let history = match outcome {
+            Ok(Outcome::Joined(joined)) => Ok(joined.history),
+            // A join has no other outcome.
+            Ok(_) => return,
+            Err(why) => Err(why),
+        };
+        Membership::new(self, clock::now()).complete(subscription, history);
+    }
+}
+
+/// Sends the outcome of a request to its worker.
+fn reply_to(request: Request) -> Then {
+    Then::Call(Box::new(move |_, outcome| match outcome {
+        Ok(Outcome::Published(position)) => request.reply_position(position),
+        Ok(Outcome::History(history)) => request.reply_page(history),
+        Ok(_) => request.fail(),
+        Err(why) => request.refuse(&why),
+    }))
+}

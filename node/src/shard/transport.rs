@@ -1,0 +1,14 @@
+//! The ends of a client's transport, which know nothing of sessions or rooms.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `tcp`, `raw_socket` | The stream of a WebSocket |
+//! | `deflate` | WebSocket compression |
+//! | `poll_reply` | The response to a polling request |
+//! | `forwarded` | A client's request that another node has forwarded |
+
+pub(crate) mod deflate;
+pub(crate) mod forwarded;
+pub(crate) mod poll_reply;
+pub(crate) mod raw_socket;
+pub(crate) mod tcp;

@@ -1,0 +1,162 @@
+//! Handles a worker's `ADMIT`, for a socket that is new, resumed or recovered.
+//!
+//! Invariant: afterwards the worker and the node list the same rooms for the socket, once the worker has read its link.
+
+use std::{collections::HashSet, time::Instant};
+
+use bytestring::ByteString;
+use protocol::engine::session::CloseReason;
+
+use super::{
+    closing::close,
+    delivery::Message,
+    host::{Host, Parts, ShardState},
+    membership::Membership,
+    restorer::Restorer,
+    tracker::Tracker,
+};
+use crate::{
+    config::Recovery,
+    formats::conn_key::ConnKey,
+    logging::log_limit::warn_limited,
+    metrics::RejectReason,
+    runtime::clock,
+    shard::{
+        delivery::members::EVERYONE,
+        disconnect::DisconnectReason,
+        recovery::{Phase, RecoveryIntent, Session, Trail, is_workers_pid},
+        socket_ref::SocketRef,
+    },
+    worker::{
+        command::{Admit, Change},
+        event::Event,
+        link::Link,
+        rooms,
+    },
+};
+
+/// A view for admitting sockets.
+pub(super) struct Admission<'a, G> {
+    gateway: &'a mut G,
+    now: Instant,
+}
+
+impl<'a, G: Host> Admission<'a, G> {
+    pub(super) fn new(gateway: &'a mut G, now: Instant) -> Admission<'a, G> {
+        Admission { gateway, now }
+    }
+
+    pub(super) fn admit(&mut self, key: ConnKey, link: &Link, admit: Admit) {
+        let Parts { workers, clients, .. } = self.gateway.parts();
+        let (connections, namespace) = (&mut workers.connections, &admit.namespace);
+        if let Some(offered) = connections.moves_mut().take_offer(key, namespace) {
+            let Some(socket) = clients.socket_in(key, namespace) else {
+                return connections.notify(key, |conn| Event::Disconnected { conn, namespace });
+            };
+            Tracker::new(self.gateway, self.now).note_owner(&socket, link.hello().source());
+            return self.reconcile(&socket, &offered, &admit.rooms);
+        }
+        let reserved = connections.get_mut(key).and_then(|owned| owned.take_reserved(namespace, admit.packet.body()));
+        let Some(socket) = reserved else { return };
+        let mut restorer = Restorer::new(self.gateway, self.now);
+        if restorer.check(&socket).is_ok() {
+            restorer.admit(&socket, &admit);
+        } else if self.create(&socket, &admit) {
+            self.start(&socket, link, admit);
+        }
+    }
+
+    /// Creates a socket without rooms, and writes its CONNECT packet. Returns false if the connection is closed instead.
+    pub(super) fn create(&mut self, socket: &SocketRef, admit: &Admit) -> bool {
+        let (gateway, key) = (&mut *self.gateway, socket.key);
+        let Some(owned) = gateway.parts().workers.connections.get_mut(key) else { return false };
+        owned.recoverable |= !admit.session && admit.packet.body().contains(r#""pid""#);
+        if let Some(earlier) = gateway.clients().socket_in(key, &socket.namespace) {
+            gateway.remove_socket(&earlier, DisconnectReason::Dismissed, self.now);
+        }
+        if !gateway.env().settings.policy.enter_namespace(&socket.namespace) {
+            gateway.parts().tally.rejected.push(RejectReason::Namespaces);
+            warn_limited!("closing a connection: too many namespaces of one pattern are in use (max_names)");
+            close(gateway, key, CloseReason::Overloaded, self.now);
+            return false;
+        }
+        gateway.parts().clients.insert_socket(socket);
+        gateway.parts().tally.sockets += 1;
+        gateway.parts().workers.interest.add(&socket.socket);
+        if let Some(since) = gateway.parts().clients.get_mut(key).and_then(|connection| connection.mark_connected()) {
+            gateway.env().context.metrics.handshake_duration_seconds.observe(self.now.saturating_duration_since(since));
+        }
+        gateway.report_connected(socket);
+        gateway.parts().delivery().send_packet(key, &admit.packet, Message::of(admit.packet.frames()));
+        true
+    }
+
+    /// Gives a new socket its session and its rooms.
+    fn start(&mut self, socket: &SocketRef, link: &Link, admit: Admit) {
+        let intent = admit.session.then(|| RecoveryIntent::of(Recovery::Always, Some(admit.packet.body()))).flatten();
+        if let Some(RecoveryIntent::Recover { pid, .. }) = intent {
+            let (mut session, mut tracker) =
+                (Session::new(pid.into(), Phase::Live), Tracker::new(self.gateway, self.now));
+            session.trail = Some(Box::default());
+            tracker.open(socket, session);
+            tracker.note_owner(socket, link.hello().source());
+        }
+        let mut membership = Membership::new(self.gateway, self.now);
+        membership.enter_namespace(socket);
+        membership.apply(socket, &Change::Join(admit.rooms));
+        if admit.replay {
+            let Parts { workers, env, .. } = self.gateway.parts();
+            workers.output.hold(socket.clone(), self.now + env.settings.config.workers.timeout);
+            let (namespace, token) = (&socket.namespace, &workers.token(link.id()));
+            workers.connections.notify(socket.key, |conn| Event::Admitted { conn, namespace, token });
+        }
+    }
+
+    /// Takes over the session of a connected socket, which the workers have held since before an upgrade.
+    pub(super) fn adopt(&mut self, socket: &SocketRef, link: &Link, pid: &str) {
+        if !is_workers_pid(pid) || self.gateway.clients().socket(socket).is_none_or(|it| it.recovery.is_some()) {
+            return;
+        }
+        self.gateway.parts().delivery().take_from_rooms(socket.key);
+        let (mut session, mut tracker) = (Session::new(pid.into(), Phase::Live), Tracker::new(self.gateway, self.now));
+        session.trail = Some(Box::new(Trail::adopted(clock::wall_us(), &mut session.positions)));
+        tracker.open(socket, session);
+        tracker.note_owner(socket, link.hello().source());
+        Membership::new(self.gateway, self.now).make_recoverable(socket);
+    }
+
+    /// Merges two sets of changes to the rooms that a worker was `offered`: its middleware's, which gave `listed`, and
+    /// those that other workers and the HTTP API made meanwhile.
+    pub(super) fn reconcile(&mut self, socket: &SocketRef, offered: &[ByteString], listed: &[ByteString]) {
+        let mut membership = Membership::new(self.gateway, self.now);
+        membership.apply(socket, &Change::Join(without(listed, offered)));
+        membership.apply(socket, &Change::Leave(without(offered, listed)));
+        let (actual, connections) = (rooms_of(self.gateway, socket), &self.gateway.workers().connections);
+        let (joined, mut left) = (without(&actual, listed), without(listed, &actual));
+        left.retain(|room| *room != socket.socket);
+        if connections.get(socket.key).is_some_and(|owned| owned.outside_own_room.contains(&socket.namespace)) {
+            left.push(socket.socket.clone());
+        }
+        if !joined.is_empty() {
+            connections.notify_joined(socket, &joined);
+        }
+        if !left.is_empty() {
+            connections.notify_left(socket, &left);
+        }
+    }
+}
+
+/// A socket's rooms as its worker lists them.
+pub(super) fn rooms_of(gateway: &impl ShardState, socket: &SocketRef) -> Vec<ByteString> {
+    for_worker(gateway.members().room_names(socket).into_iter(), &socket.socket)
+}
+
+/// The worker's names for the rooms of the socket `id`, without those that it is in implicitly.
+pub(super) fn for_worker<'a>(names: impl Iterator<Item = &'a str>, id: &str) -> Vec<ByteString> {
+    names.filter(|name| *name != EVERYONE && *name != id).map(|name| rooms::unescape(name).into()).collect()
+}
+
+fn without(rooms: &[ByteString], others: &[ByteString]) -> Vec<ByteString> {
+    let others: HashSet<&str> = others.iter().map(|room| &**room).collect();
+    rooms.iter().filter(|room| !others.contains(&room[..])).cloned().collect()
+}

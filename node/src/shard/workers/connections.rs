@@ -1,0 +1,348 @@
+//! Which worker owns each connection of a shard.
+//!
+//! Invariants:
+//! - A connection belongs to one link at a time, or is held between two. Each link knows it by an id of its own.
+//! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse or release, and nothing after it.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytestring::ByteString;
+use protocol::engine::session::CloseReason;
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+use super::resume::{Moves, Phase, Saved};
+use crate::{
+    formats::conn_key::{ConnKey, OwnMap},
+    metrics,
+    shard::{connection::input_limits, socket_ref::SocketRef},
+    worker::{
+        ConnId,
+        command::Verdict,
+        event::Event,
+        link::{Link, LinkId},
+        route::RouteKey,
+    },
+};
+
+/// How often the input of a moving connection is looked at. The end of the move releases it at once.
+const MOVING_RETRY: Duration = Duration::from_secs(1);
+
+/// A handshake for which there is no session yet.
+struct Handshake {
+    link: Arc<Link>,
+    /// Present until the worker has decided.
+    verdict: Option<oneshot::Sender<Verdict>>,
+    /// The worker has already closed the connection.
+    closed: bool,
+    saved: Option<Box<Saved>>,
+    route: Option<RouteKey>,
+}
+
+/// A connection that belongs to a worker.
+pub(super) struct Owned {
+    pub(super) id: ConnId,
+    /// Its worker or, while it is held, the last one.
+    pub(super) link: Arc<Link>,
+    /// The sockets whose CONNECT the worker has not decided on, oldest first.
+    pub(super) reserved: Vec<SocketRef>,
+    /// The namespaces whose socket has left the room that is named by its id.
+    pub(super) outside_own_room: Vec<ByteString>,
+    /// The client has a session that its worker holds, and takes the last argument of every event as its token.
+    pub(super) recoverable: bool,
+    /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
+    pub(super) saved: Option<Box<Saved>>,
+    pub(super) route: Option<RouteKey>,
+}
+
+impl Owned {
+    /// Drops what was saved only to route the connection, once it has reached its worker.
+    pub(super) fn settle(&mut self) {
+        self.saved.take_if(|_| self.route.is_some() && !self.link.hello().resume);
+    }
+
+    pub(super) fn has_reserved(&self, namespace: &str) -> bool {
+        self.reserved.iter().any(|socket| socket.namespace == namespace)
+    }
+
+    /// Takes the reservation that a CONNECT or CONNECT_ERROR packet replies to: the one whose id is in the packet's
+    /// `body`, or else the oldest.
+    pub(super) fn take_reserved(&mut self, namespace: &str, body: &str) -> Option<SocketRef> {
+        let in_namespace = || self.reserved.iter().enumerate().filter(|(_, socket)| socket.namespace == namespace);
+        let named = in_namespace().find(|(_, socket)| body.contains(&*socket.socket));
+        let socket = self.reserved.remove(named.or_else(|| in_namespace().next())?.0);
+        self.reserved.shrink_to_fit();
+        Some(socket)
+    }
+}
+
+/// The workers' connections on one shard.
+pub(crate) struct Connections {
+    shard: u8,
+    next_serial: u64,
+    handshakes: OwnMap<ConnId, Handshake>,
+    keys: OwnMap<ConnId, ConnKey>,
+    owned: OwnMap<ConnKey, Owned>,
+    moves: Moves,
+}
+
+/// Handshakes.
+impl Connections {
+    pub(super) fn new(shard: u8) -> Connections {
+        let (handshakes, keys, owned, moves) = Default::default();
+        Connections { shard, next_serial: 0, handshakes, keys, owned, moves }
+    }
+
+    pub(super) fn offer(
+        &mut self,
+        link: &Arc<Link>,
+        request: &Value,
+        route: Option<RouteKey>,
+        may_move: bool,
+    ) -> (ConnId, oneshot::Receiver<Verdict>) {
+        let (id, (verdict, decided)) = (self.open(link, request), oneshot::channel());
+        let saved = may_move.then(|| Box::new(Saved::new(request)));
+        self.handshakes
+            .insert(id, Handshake { link: link.clone(), verdict: Some(verdict), closed: false, saved, route });
+        (id, decided)
+    }
+
+    fn open(&mut self, link: &Link, request: &Value) -> ConnId {
+        self.next_serial += 1;
+        let id = ConnId::new(self.shard, self.next_serial);
+        link.add_connection();
+        link.queue(Event::Open(id, request));
+        id
+    }
+
+    /// Passes a worker's decision to the task that serves the handshake.
+    pub(super) fn decide(&mut self, link: LinkId, id: ConnId, verdict: Verdict) {
+        let Some(handshake) = self.handshakes.get_mut(&id).filter(|it| it.link.id() == link) else { return };
+        let Some(to) = handshake.verdict.take() else { return };
+        if matches!(verdict, Verdict::Refuse { .. }) {
+            handshake.link.remove_connection();
+            self.handshakes.remove(&id);
+        } else if !handshake.link.is_serving() {
+            // The worker has turned out to be a job. Without a decision the client gets 503.
+            return;
+        }
+        // If the client has left, its task has withdrawn the handshake or is about to.
+        let _ = to.send(verdict);
+    }
+
+    /// Makes a connection close as soon as its session is opened.
+    pub(super) fn close_handshake(&mut self, link: LinkId, id: ConnId) {
+        if let Some(handshake) = self.handshakes.get_mut(&id).filter(|it| it.link.id() == link) {
+            handshake.closed = true;
+        }
+    }
+
+    /// Fails the undecided handshakes of a link.
+    pub(super) fn fail_handshakes(&mut self, link: LinkId) {
+        self.handshakes.values_mut().filter(|it| it.link.id() == link).for_each(|it| it.verdict = None);
+    }
+
+    pub(super) fn withdraw(&mut self, id: ConnId) {
+        if let Some(Handshake { link, .. }) = self.handshakes.remove(&id) {
+            link.remove_connection();
+            link.queue(Event::Closed(id, reason_text(CloseReason::TransportClose)));
+        }
+    }
+
+    /// Assigns a new session to the worker that accepted its handshake. Returns false if it has to be closed at once.
+    pub(super) fn attach(&mut self, id: ConnId, key: ConnKey) -> bool {
+        let Some(Handshake { link, closed, saved, route, .. }) = self.handshakes.remove(&id) else { return false };
+        let stays = !closed && (link.is_open() || saved.is_some());
+        self.keys.insert(id, key);
+        let (reserved, outside_own_room) = Default::default();
+        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, recoverable: false, saved, route });
+        stays
+    }
+}
+
+/// Moves between workers.
+impl Connections {
+    pub(super) fn moves(&self) -> &Moves {
+        &self.moves
+    }
+
+    pub(crate) fn is_moving(&self, key: ConnKey) -> bool {
+        self.moves.phase(key).is_some()
+    }
+
+    /// Whether a moving connection's acks can be handled ahead of its other input.
+    pub(crate) fn takes_acks(&self, key: ConnKey) -> bool {
+        self.assigned(key).is_none_or(|owned| owned.link.has_credit())
+    }
+
+    pub(super) fn moves_mut(&mut self) -> &mut Moves {
+        &mut self.moves
+    }
+
+    pub(super) fn saved_mut(&mut self, key: ConnKey) -> Option<&mut Saved> {
+        self.get_mut(key)?.saved.as_deref_mut()
+    }
+
+    /// Takes a connection from its worker, which has released it or is gone.
+    pub(super) fn hold(&mut self, key: ConnKey, now: Instant) {
+        if let Some(Owned { id, link, .. }) = self.owned.get(&key)
+            && self.keys.remove(id).is_some()
+        {
+            link.remove_connection();
+            self.moves.set(key, Phase::Held, now);
+        }
+    }
+
+    /// Offers a held connection to a worker.
+    pub(super) fn assign(&mut self, key: ConnKey, link: &Arc<Link>, request: &Value, now: Instant) {
+        let id = self.open(link, request);
+        if let Some(owned) = self.owned.get_mut(&key) {
+            (owned.id, owned.link) = (id, link.clone());
+            self.keys.insert(id, key);
+            self.moves.set(key, Phase::Offered, now);
+        }
+    }
+
+    /// Drops what was saved for a socket that has disconnected.
+    pub(crate) fn forget_socket(&mut self, socket: &SocketRef) {
+        if let Some(saved) = self.saved_mut(socket.key) {
+            saved.remove(&socket.socket);
+        }
+    }
+
+    /// The connection, unless it is held.
+    fn assigned(&self, key: ConnKey) -> Option<&Owned> {
+        self.get(key).filter(|_| self.moves.phase(key) != Some(Phase::Held))
+    }
+
+    /// Whether the connection's worker has its socket in this namespace. During a move it may not have it yet.
+    pub(super) fn is_at_worker(&self, key: ConnKey, namespace: &str) -> bool {
+        match self.moves.phase(key) {
+            None | Some(Phase::Releasing) => true,
+            Some(Phase::Held | Phase::Offered) => false,
+            Some(Phase::Restoring) => !self.moves.is_offered(key, namespace),
+        }
+    }
+}
+
+/// Open connections. Each method does nothing for a connection that has no worker.
+impl Connections {
+    pub(super) fn get(&self, key: ConnKey) -> Option<&Owned> {
+        self.owned.get(&key)
+    }
+
+    pub(super) fn get_mut(&mut self, key: ConnKey) -> Option<&mut Owned> {
+        self.owned.get_mut(&key)
+    }
+
+    /// Finds a connection that a link's frame names.
+    pub(super) fn find(&self, link: LinkId, id: ConnId) -> Option<ConnKey> {
+        self.keys.get(&id).copied().filter(|key| self.belongs_to(*key, link))
+    }
+
+    pub(super) fn belongs_to(&self, key: ConnKey, link: LinkId) -> bool {
+        self.assigned(key).is_some_and(|owned| owned.link.id() == link)
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = ConnKey> {
+        self.owned.keys().copied()
+    }
+
+    pub(super) fn of_link(&self, link: LinkId) -> impl Iterator<Item = ConnKey> {
+        self.keys().filter(move |key| self.belongs_to(*key, link))
+    }
+
+    /// When to try the connection's input again, if it has to wait for a worker.
+    pub(crate) fn delays_input(&self, key: ConnKey, now: Instant) -> Option<Instant> {
+        let Owned { link, saved, .. } = self.get(key)?;
+        // What a silent worker receives is lost if it never returns.
+        if self.is_moving(key) || (saved.is_some() && (link.has_ended() || link.is_silent())) {
+            return Some(now + MOVING_RETRY);
+        }
+        (!link.has_credit() && !link.has_ended()).then(|| now + input_limits::RETRY)
+    }
+
+    /// Ends the worker's ownership of a connection.
+    pub(super) fn detach(&mut self, key: ConnKey, reason: CloseReason) {
+        if is_caused_by_node(reason) {
+            self.notify_cause(key, metrics::CloseReason::from(reason).description());
+        }
+        self.moves.end(key);
+        if let Some(Owned { id, link, .. }) = self.owned.remove(&key)
+            && self.keys.remove(&id).is_some()
+        {
+            link.remove_connection();
+            link.queue(Event::Closed(id, reason_text(reason)));
+        }
+    }
+
+    /// Reports why the node is about to close a connection. The worker keeps the first cause.
+    pub(crate) fn notify_cause(&self, key: ConnKey, cause: &str) {
+        if self.get(key).is_some_and(|owned| owned.link.hello().is_revised()) {
+            self.notify(key, |conn| Event::Cause(conn, cause));
+        }
+    }
+
+    pub(crate) fn notify_upgraded(&self, key: ConnKey) {
+        self.notify(key, Event::Upgraded);
+    }
+
+    pub(crate) fn notify_pong(&self, key: ConnKey) {
+        if self.get(key).is_some_and(|owned| owned.link.hello().pongs) {
+            self.notify(key, Event::Pong);
+        }
+    }
+
+    /// Reports a join that the socket's worker did not request.
+    pub(crate) fn notify_joined(&self, socket: &SocketRef, rooms: &[ByteString]) {
+        self.notify_socket(socket, |conn| Event::Joined { conn, namespace: &socket.namespace, rooms });
+    }
+
+    /// Reports a leave that the socket's worker did not request.
+    pub(crate) fn notify_left(&self, socket: &SocketRef, rooms: &[ByteString]) {
+        self.notify_socket(socket, |conn| Event::Left { conn, namespace: &socket.namespace, rooms });
+    }
+
+    /// Reports a disconnect that the socket's worker did not request.
+    pub(crate) fn notify_disconnected(&self, socket: &SocketRef) {
+        self.notify_socket(socket, |conn| Event::Disconnected { conn, namespace: &socket.namespace });
+    }
+
+    fn notify_socket<'a>(&self, socket: &SocketRef, event: impl FnOnce(ConnId) -> Event<'a>) {
+        if self.is_at_worker(socket.key, &socket.namespace) {
+            self.notify(socket.key, event);
+        }
+    }
+
+    /// Queues a frame for the connection's worker.
+    pub(super) fn notify<'a>(&self, key: ConnKey, event: impl FnOnce(ConnId) -> Event<'a>) {
+        if let Some(owned) = self.assigned(key) {
+            owned.link.queue(event(owned.id));
+        }
+    }
+}
+
+/// Whether [`reason_text`] alone would hide the cause from the application.
+fn is_caused_by_node(reason: CloseReason) -> bool {
+    use CloseReason::{Draining, Overloaded, RateLimited, Rebalanced, SlowConsumer};
+    matches!(reason, Draining | Overloaded | RateLimited | Rebalanced | SlowConsumer)
+}
+
+/// The reason that Socket.IO passes to `disconnect` handlers.
+fn reason_text(reason: CloseReason) -> &'static str {
+    match reason {
+        CloseReason::TransportClose | CloseReason::ClientClose | CloseReason::Draining | CloseReason::Rebalanced => {
+            "transport close"
+        }
+        CloseReason::TransportError
+        | CloseReason::SlowConsumer
+        | CloseReason::RateLimited
+        | CloseReason::Overloaded => "transport error",
+        CloseReason::PingTimeout => "ping timeout",
+        CloseReason::ParseError => "parse error",
+        CloseReason::ServerClose | CloseReason::ConnectTimeout | CloseReason::Unauthorized => "forced close",
+    }
+}

@@ -1,0 +1,346 @@
+//! Writes a worker's packets to clients, in order.
+//!
+//! A broadcast to one room is appended to that room's log, and reaches all members together at the end of the turn. A
+//! connection's own output leaves before that. So before a connection gets output by another route, what its rooms
+//! still hold for it is moved into its own output.
+//!
+//! Invariants:
+//! - At most one room's log holds undelivered packets of workers for a connection, and its own output is older.
+//! - A socket that awaits a replay receives nothing until the replay has been written.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
+use protocol::{
+    engine::session::CloseReason,
+    socketio::{self, OpenEvent, Parser},
+};
+
+use super::{
+    backlogs::Backlogs,
+    connections::Connections,
+    selection::{self, Keys, Selector},
+};
+use crate::{
+    formats::conn_key::{ConnKey, OwnMap},
+    logging::log_limit::warn_limited,
+    metrics::{Sent, WorkerDrop},
+    shard::{
+        connection::outbox::behind_max,
+        delivery::{
+            epochs,
+            fanout::{COPY_BYTES_MAX, Fanout},
+        },
+        recovery::{missed::publisher_of, room_hash, unordered_key},
+        room::{DeliveryOptions, RoomId},
+        socket_ref::SocketRef,
+    },
+    worker::{
+        command::Target,
+        link::LinkId,
+        packet::{Kind, Packet},
+    },
+};
+
+/// A packet for clients, with what their recovery tokens record of it.
+#[derive(Clone, Copy)]
+pub(super) struct Message<'a> {
+    pub(super) frames: &'a Bytes,
+    /// The frames with the token for the sessions that workers hold themselves.
+    pub(super) with_worker_token: Option<&'a Bytes>,
+    pub(super) volatile: bool,
+    /// Its place in a room's history.
+    pub(super) stored: Option<(&'a RoomKey, Position)>,
+    /// The key of its worker in tokens, and its position there.
+    pub(super) source: Option<(u64, u64)>,
+}
+
+impl<'a> Message<'a> {
+    pub(super) fn of(frames: &'a Bytes) -> Message<'a> {
+        Message { frames, with_worker_token: None, volatile: false, stored: None, source: None }
+    }
+
+    pub(super) fn of_frame(frame: &'a Frame) -> Message<'a> {
+        Message {
+            stored: Some((&frame.room, Position { lineage: frame.lineage, n: frame.n })),
+            ..Message::of(&frame.payload)
+        }
+    }
+}
+
+/// The `source` of a worker's stored message that reaches a client before its marker.
+pub(super) fn unordered_source(frame: &Frame) -> Option<(u64, u64)> {
+    publisher_of(frame).map(|(source, position)| (unordered_key(&frame.room, source), position))
+}
+
+/// The output of a socket that awaits a replay.
+struct Hold {
+    socket: SocketRef,
+    frames: Vec<Bytes>,
+    bytes: usize,
+    deadline: Instant,
+}
+
+/// What delivery remembers between operations.
+#[derive(Default)]
+pub(super) struct Output {
+    /// The room of the last append. No member of it has undelivered packets in another room.
+    last_room: Option<RoomId>,
+    /// By socket id.
+    holds: OwnMap<ByteString, Hold>,
+    backlogs: Backlogs,
+}
+
+impl Output {
+    pub(super) fn is_idle(&self) -> bool {
+        self.holds.is_empty() && self.backlogs.is_empty()
+    }
+
+    pub(super) fn backlogs(&mut self) -> &mut Backlogs {
+        &mut self.backlogs
+    }
+
+    /// Holds a socket's further output until [`Delivery::release`].
+    pub(super) fn hold(&mut self, socket: SocketRef, deadline: Instant) {
+        self.holds.insert(socket.socket.clone(), Hold { socket, frames: Vec::new(), bytes: 0, deadline });
+    }
+
+    /// Ends the holds that have timed out, and returns their sockets.
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<SocketRef> {
+        self.holds.extract_if(|_, hold| hold.deadline <= now).map(|(_, hold)| hold.socket).collect()
+    }
+}
+
+/// A view for writing to the workers' clients.
+pub(super) struct Delivery<'a> {
+    fanout: Fanout<'a>,
+    connections: &'a Connections,
+    output: &'a mut Output,
+}
+
+impl<'a> Delivery<'a> {
+    pub(super) fn new(fanout: Fanout<'a>, connections: &'a Connections, output: &'a mut Output) -> Delivery<'a> {
+        Delivery { fanout, connections, output }
+    }
+
+    /// Sends frames to the sockets that a target selects, except those of the connections in `skip`.
+    pub(super) fn broadcast(&mut self, target: &Target, sender: LinkId, message: Message<'_>, skip: &[ConnKey]) {
+        let selector =
+            Selector { clients: self.fanout.clients, rooms: self.fanout.rooms, connections: self.connections };
+        if let [room] = &selection::audience(target)[..]
+            && !target.local
+            && selector.namesake(room).is_none()
+            // A room has one payload for all members, so it cannot serve both kinds of token.
+            && !(message.with_worker_token.is_some() && selector.has_sessions(room))
+        {
+            if let Some(id) = selector.rooms.find(room) {
+                let mut excluded = selector.excluded(target);
+                excluded.extend(skip);
+                self.append(id, message, excluded);
+            }
+        } else {
+            let recipients = selector.select(target, sender).into_iter().filter(|key| !skip.contains(key));
+            self.multicast(recipients, &target.namespace, message);
+        }
+    }
+
+    /// Sends the same frames to the sockets that these connections have in a namespace.
+    pub(super) fn multicast(&mut self, keys: impl Iterator<Item = ConnKey>, namespace: &str, message: Message<'_>) {
+        let queue_bytes = self.fanout.env.queue_bytes();
+        for key in keys {
+            let Some(connection) = self.fanout.clients.get(key) else { continue };
+            if message.volatile && connection.is_full(message.frames.len(), queue_bytes) {
+                self.fanout.tally.missed += 1;
+                continue;
+            }
+            self.fanout.tally.deliveries += 1;
+            self.deliver(key, namespace, message, Delivery::write_shared);
+        }
+    }
+
+    /// Sends a message to a connection's socket in `namespace`.
+    pub(super) fn send(&mut self, key: ConnKey, namespace: &str, message: Message<'_>) {
+        self.deliver(key, namespace, message, Delivery::write);
+    }
+
+    /// Sends and counts a packet that a worker has addressed to this connection.
+    pub(super) fn send_packet(&mut self, key: ConnKey, packet: &Packet, message: Message<'_>) {
+        let is_old = self.fanout.clients.get(key).is_some_and(|connection| connection.parser() == Parser::Old);
+        let converted = is_old.then(|| for_old_client(packet)).flatten();
+        self.send(key, packet.namespace(), converted.as_ref().map_or(message, Message::of));
+        self.fanout.tally.note_sent(match packet.kind() {
+            Kind::Connect => Sent::Connect,
+            Kind::Disconnect => Sent::Disconnect,
+            Kind::Event => Sent::Event,
+            Kind::Ack => Sent::Ack,
+            Kind::ConnectError => Sent::ConnectError,
+        });
+    }
+
+    fn deliver(&mut self, key: ConnKey, namespace: &str, message: Message<'_>, write: fn(&mut Self, ConnKey, &Bytes)) {
+        if let Some(notice) = self.position_notice(key, message) {
+            self.send(key, namespace, Message::of(&notice));
+        }
+        let frames = message.with_worker_token.unwrap_or(message.frames);
+        if !self.try_hold(key, namespace, frames) {
+            self.take_from_rooms(key);
+            let with_token = self.with_token(key, namespace, message);
+            write(self, key, with_token.as_ref().unwrap_or(frames));
+        }
+    }
+
+    /// The notice that precedes a stored message, if the member has requested positions.
+    fn position_notice(&self, key: ConnKey, message: Message<'_>) -> Option<Bytes> {
+        let ((room, at), rooms) = (message.stored?, &self.fanout.rooms);
+        rooms
+            .get(rooms.find(room)?)?
+            .encoding_of(&key)?
+            .positions
+            .then(|| epochs::position_notice(self.fanout.env, room, Some(at)))
+    }
+
+    /// If the cluster holds the socket's session, advances it and returns the event with its token.
+    fn with_token(&mut self, key: ConnKey, namespace: &str, message: Message<'_>) -> Option<Bytes> {
+        let positions = &mut self.fanout.clients.get_mut(key)?.socket_mut(namespace)?.recovery.as_mut()?.positions;
+        let stored = message.stored.map(|(room, at)| (room_hash(room, at.lineage), at.n));
+        stored.into_iter().chain(message.source).for_each(|(key, n)| positions.advance(key, n));
+        Some(OpenEvent::of(message.frames)?.with(&positions.to_token()))
+    }
+
+    /// Ends a socket's hold, if it has one, and sends `replay` before the held output.
+    pub(super) fn release<'f>(&mut self, socket: &SocketRef, replay: impl Iterator<Item = &'f Bytes>) {
+        if let Some(hold) = self.output.holds.remove(&socket.socket) {
+            self.take_from_rooms(socket.key);
+            replay.for_each(|frames| self.write(socket.key, frames));
+            hold.frames.iter().for_each(|frames| self.write(socket.key, frames));
+        }
+    }
+
+    /// Moves what the connection's rooms hold for it into its own output.
+    pub(super) fn take_from_rooms(&mut self, key: ConnKey) {
+        for (room, key) in self.undelivered(std::iter::once(key), None) {
+            self.fanout.queue_for_members(room, &[key]);
+        }
+    }
+
+    /// The fast path: appends frames to a room's log, once for all members.
+    fn append(&mut self, id: RoomId, message: Message<'_>, mut excluded: Keys) {
+        let Message { frames, with_worker_token, volatile, stored, source } = message;
+        let frames = with_worker_token.unwrap_or(frames);
+        if self.output.last_room.replace(id) != Some(id) {
+            self.take_from_other_rooms(id);
+        }
+        let Fanout { env, clients, rooms, .. } = &mut self.fanout;
+        let Some(room) = rooms.get(id) else { return };
+        let namespace = room.key.namespace();
+        for hold in self.output.holds.values_mut().filter(|hold| hold.socket.namespace == namespace) {
+            let key = hold.socket.key;
+            let is_member = room.contains(&key) && clients.socket(&hold.socket).is_some();
+            if is_member && excluded.insert(key) && !hold.push(frames, env.queue_bytes()) {
+                clients.mark_broken(key, CloseReason::SlowConsumer);
+            }
+        }
+        // The log evaluates exceptions when it delivers, and rooms may change until then. Socket ids do not.
+        let excluded = excluded.iter().filter(|key| room.contains(key));
+        let except: Vec<_> =
+            excluded.filter_map(|key| Some(clients.get(*key)?.socket(namespace)?.id.clone())).collect();
+        self.fanout.append(
+            id,
+            frames,
+            DeliveryOptions { at: stored.map(|(_, at)| at), source, except: &except, volatile },
+        );
+    }
+
+    fn take_from_other_rooms(&mut self, id: RoomId) {
+        let members = self.fanout.rooms.get(id).into_iter().flat_map(|room| room.members().copied());
+        let mut undelivered = self.undelivered(members, Some(id));
+        undelivered.sort_unstable();
+        for of_room in undelivered.chunk_by(|a, b| a.0 == b.0) {
+            let members: Vec<ConnKey> = of_room.iter().map(|(_, key)| *key).collect();
+            self.fanout.queue_for_members(of_room[0].0, &members);
+        }
+    }
+
+    /// The rooms, other than `except`, that hold undelivered frames for these connections.
+    fn undelivered(&self, keys: impl Iterator<Item = ConnKey>, except: Option<RoomId>) -> Vec<(RoomId, ConnKey)> {
+        let Fanout { clients, rooms, .. } = &self.fanout;
+        if !rooms.has_pending() {
+            return Vec::new();
+        }
+        let rooms_of = |key| {
+            let sockets = clients.get(key).into_iter().flat_map(|connection| &connection.sockets);
+            sockets.flat_map(|socket| &socket.rooms).map(move |room| (*room, key))
+        };
+        keys.flat_map(rooms_of).filter(|(room, key)| Some(*room) != except && rooms.holds_for(*room, key)).collect()
+    }
+
+    /// Adds frames to the hold of the connection's socket in `namespace`. Returns false if there is no such hold.
+    fn try_hold(&mut self, key: ConnKey, namespace: &str, frames: &Bytes) -> bool {
+        if self.output.holds.is_empty() {
+            return false;
+        }
+        let socket = self.fanout.clients.get(key).and_then(|connection| connection.socket(namespace));
+        let Some(hold) = socket.and_then(|socket| self.output.holds.get_mut(&socket.id)) else { return false };
+        if !hold.push(frames, self.fanout.env.queue_bytes()) {
+            self.fanout.clients.mark_broken(key, CloseReason::SlowConsumer);
+        }
+        true
+    }
+
+    /// As `write`, but large frames are not copied for each recipient.
+    fn write_shared(&mut self, key: ConnKey, frames: &Bytes) {
+        let Fanout { env, clients, tally, .. } = &mut self.fanout;
+        let is_shared = |parser| parser == Parser::Json && frames.len() > COPY_BYTES_MAX;
+        match clients.get_mut(key).filter(|it| is_shared(it.parser())).and_then(|connection| connection.websocket()) {
+            Some(wire) => {
+                let compressed = wire.handle().compress(frames).map(Bytes::from);
+                let next = wire.write_shared(compressed.as_ref().unwrap_or(frames), env.burst_bytes(), tally);
+                clients.after_write(key, next);
+            }
+            None => self.write(key, frames),
+        }
+    }
+
+    /// Adds frames to a connection's own output.
+    fn write(&mut self, key: ConnKey, frames: &Bytes) {
+        let Fanout { env, clients, .. } = &mut self.fanout;
+        let Some(connection) = clients.get_mut(key) else { return };
+        if let Err(error) = connection.send_payload(frames) {
+            env.context.metrics.worker_dropped.of(WorkerDrop::Encoding).inc();
+            warn_limited!(%error, "dropping a worker's packet that cannot be converted for its client's parser");
+        }
+        self.output.backlogs.note_write(key, connection);
+        if connection.polls_too_slowly(env.burst_bytes()) {
+            clients.mark_broken(key, CloseReason::SlowConsumer);
+        }
+        clients.mark_dirty(key);
+        self.fanout.flush_if_large(key);
+    }
+}
+
+impl Hold {
+    /// Returns false, and drops the frames, if the socket is too far behind.
+    fn push(&mut self, frames: &Bytes, queue_bytes: usize) -> bool {
+        let fits = self.bytes <= behind_max(queue_bytes);
+        if fits {
+            self.bytes += size_of::<Bytes>() + frames.len();
+            self.frames.push(frames.clone());
+        }
+        fits
+    }
+}
+
+/// The frames of a CONNECT or CONNECT_ERROR packet for a Socket.IO 2 client. Other packets need no conversion here.
+fn for_old_client(packet: &Packet) -> Option<Bytes> {
+    let nsp = packet.namespace().clone();
+    let packet = match packet.kind() {
+        Kind::Connect => socketio::Packet::Connect { nsp, auth: None },
+        Kind::ConnectError => socketio::Packet::ConnectError { nsp, data: Some(packet.body().into()) },
+        Kind::Disconnect | Kind::Event | Kind::Ack => return None,
+    };
+    let mut frames = Vec::new();
+    packet.encode_as(Parser::Old).put_frames(&mut frames);
+    Some(frames.into())
+}

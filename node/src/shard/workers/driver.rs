@@ -1,0 +1,290 @@
+//! Receives the workers' commands, and runs each as soon as its worker's order allows.
+//!
+//! Invariant: every wait ends. A marker and a frame wait for each other until a timeout, a cycle between workers is
+//! broken when it is found, and a join with history gets a reply from its slot.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use protocol::engine::session::CloseReason;
+
+use super::{
+    Peer, Workers,
+    admission::rooms_of,
+    closing::close,
+    executor::{Executor, release_frames},
+    host::{Host, Parts},
+    membership::Membership,
+    mover::Mover,
+    operation::{Operation, Snapshot, Step},
+    order::Scheduler,
+    restorer::Restorer,
+    selection::{Selector, room_key},
+    sequencer::LATE_MAX,
+    storage::{self, Request},
+    tracker::Tracker,
+};
+use crate::{
+    logging::log_limit::warn_limited,
+    metrics::WorkerDrop,
+    worker::{
+        ConnId,
+        batch::{Batch, Input, Share, Shared, WorkerMessage},
+        command::Action,
+        link::{Link, LinkId},
+    },
+};
+
+/// The time between two connections that a node closes because their worker is gone: 2,000 a second.
+const CLOSE_INTERVAL: Duration = Duration::from_micros(500);
+/// Closing them takes no longer than this, however many they are.
+const CLOSE_WINDOW_MAX: Duration = Duration::from_secs(10);
+
+/// A stopping worker keeps its connections for up to this many more ticks while their next workers are busy. A worker
+/// that has just started is slow, and a connection's input would wait for it.
+const SLACK_TICKS: u8 = 20;
+
+/// A view for running the workers' commands.
+pub(crate) struct Driver<'a, G> {
+    gateway: &'a mut G,
+    now: Instant,
+}
+
+impl<'a, G: Host> Driver<'a, G> {
+    pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Driver<'a, G> {
+        Driver { gateway, now }
+    }
+
+    pub(crate) fn handle(&mut self, message: WorkerMessage) {
+        let workers = self.gateway.parts().workers;
+        match message {
+            WorkerMessage::Linked(link) => self.link(link),
+            WorkerMessage::Evict { socket, claim } => Restorer::new(self.gateway, self.now).evict(&socket, claim),
+            WorkerMessage::Reviewed => Mover::new(self.gateway, self.now).reroute(),
+            WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
+            WorkerMessage::Batch(Batch { link, inputs, turn, memory, .. }) => {
+                workers.turn_shares.push(turn);
+                let Some(link) = workers.peers.get(&link).map(|peer| peer.link.clone()) else { return };
+                inputs.into_iter().for_each(|input| self.receive(&link, input, &memory));
+            }
+            WorkerMessage::Unlinked(id) => {
+                workers.sequencer.unlink(id);
+                workers.connections.fail_handshakes(id);
+                let Some(peer) = workers.peers.get_mut(&id) else { return };
+                peer.unlinked_at = Some(self.now);
+                let link = peer.link.clone();
+                let source = link.hello().source();
+                if workers.peers.values().all(|peer| peer.unlinked_at.is_some() || peer.link.hello().source() != source)
+                {
+                    workers.sessions.received.unlink(source, self.now);
+                }
+                Mover::new(self.gateway, self.now).note_workers_changed();
+                let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
+                self.schedule(&link, Step::Shared(Shared::Stop(window.min(CLOSE_WINDOW_MAX))), None);
+            }
+        }
+    }
+
+    fn link(&mut self, link: Arc<Link>) {
+        let (id, hello) = (link.id(), link.hello());
+        if hello.position > self.gateway.workers().sessions.received.of(hello.source()) {
+            self.handle_missed_operations(&link);
+        }
+        let Parts { workers, env, .. } = self.gateway.parts();
+        workers.sessions.received.expire(env.context.workers.journal().retention(), self.now);
+        if hello.is_revised() {
+            workers.sessions.received.advance(hello.source(), hello.position);
+        }
+        workers.sequencer.link(id, hello.id.clone(), hello.number);
+        workers.interest.greet(&link);
+        let (seq, scheduler) = (hello.seq, Scheduler::default());
+        workers.peers.insert(
+            id,
+            Peer { link, scheduler, seq, closing: None, slack: SLACK_TICKS, stop_by: None, unlinked_at: None },
+        );
+        Mover::new(self.gateway, self.now).note_workers_changed();
+    }
+
+    /// Handles a worker that has sent operations while it had no link to this node.
+    fn handle_missed_operations(&mut self, link: &Link) {
+        let received = self.gateway.workers().sessions.received.of(link.hello().source());
+        if !link.hello().partial || link.hello().visible.is_some_and(|position| position <= received) {
+            // They concern no client, or are lost as in a crash. Later recoveries must not depend on them.
+            return Tracker::new(self.gateway, self.now).renew_all();
+        }
+        // The clients can recover them from another node's journal, and otherwise learn that they have a gap.
+        for key in self.gateway.workers().connections.keys().collect::<Vec<_>>() {
+            warn_limited!(
+                worker = link.hello().name,
+                "closing the connections that missed broadcasts while a worker had no link"
+            );
+            close(self.gateway, key, CloseReason::Rebalanced, self.now);
+        }
+    }
+
+    fn receive(&mut self, link: &Arc<Link>, input: Input, memory: &Share) {
+        let (workers, request) =
+            (self.gateway.parts().workers, |id, share| Request { link: link.clone(), id, _share: share });
+        match input {
+            Input::Verdict(conn, verdict) => match workers.connections.find(link.id(), conn) {
+                Some(key) => Mover::new(self.gateway, self.now).handle_verdict(key, link, &verdict),
+                None => workers.connections.decide(link.id(), conn, *verdict),
+            },
+            Input::Position(position) => workers.sessions.received.advance(link.hello().source(), position),
+            Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, memory),
+            Input::Shared(shared) => {
+                if let Some((position, _)) = shared.numbered() {
+                    workers.sessions.received.advance(link.hello().source(), position);
+                }
+                if let Shared::Marker(publish) = &shared {
+                    let room = room_key(&publish.broadcast.target.namespace, &publish.room);
+                    if !workers.sequencer.open_marker(link.id(), publish.number, room, self.now) {
+                        return;
+                    }
+                }
+                self.schedule(link, Step::Shared(shared), Some(memory));
+            }
+            Input::Submit { request: id, publish, share } => {
+                let message = storage::message(self.gateway.env(), link, &publish);
+                self.gateway.submit(request(id, share), message, self.now);
+            }
+            Input::Read { request: id, namespace, room, range, share } => {
+                let page = storage::page(self.gateway.env(), &namespace, &room, &range);
+                self.gateway.read(request(id, share), page);
+            }
+        }
+    }
+
+    fn receive_action(&mut self, link: &Arc<Link>, conn: ConnId, action: Action, share: Option<Share>, memory: &Share) {
+        let connections = &mut self.gateway.parts().workers.connections;
+        let Some(key) = connections.find(link.id(), conn) else {
+            if let Action::JoinHistory { request, .. } = action {
+                link.send_error(request, "not_found", "the socket has disconnected");
+            } else if let Action::Close = action {
+                connections.close_handshake(link.id(), conn);
+            }
+            return;
+        };
+        let wait = match (&action, &share) {
+            (Action::JoinHistory { namespace, room, .. }, Some(share)) => {
+                Some(Step::AwaitJoin { key, room: room_key(namespace, room), join: Arc::downgrade(share) })
+            }
+            _ => None,
+        };
+        self.schedule(link, Step::Connection(key, action, share), Some(memory));
+        if let Some(wait) = wait {
+            self.schedule(link, wait, Some(memory));
+        }
+    }
+
+    /// Appends a step to its worker's order, and runs it unless it has to wait.
+    fn schedule(&mut self, link: &Arc<Link>, step: Step, memory: Option<&Share>) {
+        if let Some(peer) = self.gateway.parts().workers.peers.get_mut(&link.id()) {
+            peer.scheduler.push(Operation { step, _memory: memory.cloned() });
+        }
+        while self.run_one(link, |scheduler, shard| scheduler.pop(shard)) {}
+    }
+
+    /// Runs the operation that `take` removes from a link's scheduler. Returns whether there was one.
+    fn run_one(
+        &mut self,
+        link: &Arc<Link>,
+        take: impl Fn(&mut Scheduler<Operation>, &Snapshot<'_>) -> Option<Operation>,
+    ) -> bool {
+        let Parts { env, clients, rooms, workers: Workers { peers, connections, sequencer, sessions, .. }, .. } =
+            self.gateway.parts();
+        let selector = Selector { clients, rooms, connections };
+        let shard = Snapshot { env, selector, sequencer, attempts: &sessions.attempts, link: link.id(), now: self.now };
+        let Some(operation) = peers.get_mut(&link.id()).and_then(|peer| take(&mut peer.scheduler, &shard)) else {
+            return false;
+        };
+        Executor { gateway: self.gateway, link, now: self.now }.run(operation.step);
+        true
+    }
+
+    /// Runs the waiting operations that have become ready. Called in every round of a turn.
+    pub(crate) fn run_ready(&mut self) {
+        while self.gateway.workers().stale {
+            for room in std::mem::take(&mut self.gateway.parts().workers.unsettled) {
+                release_frames(self.gateway, &room, self.now);
+            }
+            let waiting = self.gateway.workers().peers.values().filter(|peer| !peer.scheduler.is_empty());
+            let links: Vec<Arc<Link>> = waiting.map(|peer| peer.link.clone()).collect();
+            // Workers that publish to one room alternate. Taking only the oldest operations makes each step cheap.
+            while links.iter().filter(|link| self.run_one(link, |it, shard| it.pop_oldest(shard))).count() > 0 {}
+            self.gateway.parts().workers.stale = false;
+            for link in &links {
+                if let Some(peer) = self.gateway.parts().workers.peers.get_mut(&link.id()) {
+                    peer.scheduler.retry();
+                }
+                while self.run_one(link, |scheduler, shard| scheduler.pop(shard)) {}
+            }
+            if !self.gateway.workers().stale {
+                self.break_cycle();
+            }
+        }
+        Mover::new(self.gateway, self.now).place_held();
+        Tracker::new(self.gateway, self.now).write_records();
+        let Parts { workers, clients, env, .. } = self.gateway.parts();
+        workers.output.backlogs().check(clients, &workers.connections, env);
+    }
+
+    fn break_cycle(&mut self) {
+        let Parts { workers, env, .. } = self.gateway.parts();
+        let oldest_marker = |(link, peer): (&LinkId, &Peer)| {
+            let Step::Shared(Shared::Marker(publish)) = &peer.scheduler.oldest()?.step else { return None };
+            Some((*link, publish.number))
+        };
+        let markers: BTreeMap<LinkId, u64> = workers.peers.iter().filter_map(oldest_marker).collect();
+        if workers.sequencer.break_cycle(&markers, self.now) {
+            env.context.metrics.worker_order_cycles.inc();
+            workers.stale = true;
+        }
+    }
+
+    /// Ends the waits that have timed out, and moves or closes the next connections of workers that stop or are gone.
+    pub(crate) fn handle_timeout(&mut self) {
+        let (workers, now) = (self.gateway.parts().workers, self.now);
+        if workers.next_tick.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        workers.stale = true;
+        workers.unsettled.extend(workers.sequencer.sweep(now));
+        workers.acks.expire(now);
+        let mut due = Vec::new();
+        for peer in workers.peers.values_mut() {
+            if peer.closing.is_some() && peer.slack > 0 && workers.connections.moves().arriving() > 0 {
+                peer.slack -= 1;
+            } else if let Some((keys, pace)) = &mut peer.closing {
+                due.extend(keys.drain(keys.len().saturating_sub(pace.due(now))..));
+            }
+            peer.closing.take_if(|(keys, _)| keys.is_empty());
+        }
+        let is_over = |peer: &Peer| {
+            peer.unlinked_at.is_some_and(|at| at + LATE_MAX <= now)
+                && peer.scheduler.is_empty()
+                && peer.closing.is_none()
+        };
+        workers.peers.extract_if(.., |_, peer| is_over(peer)).for_each(|(link, _)| workers.sequencer.forget(link));
+        for socket in workers.output.take_overdue(now) {
+            if self.gateway.clients().socket(&socket).is_some() {
+                self.gateway.env().context.metrics.worker_dropped.of(WorkerDrop::Replay).inc();
+                warn_limited!("closing a recovered connection: its worker sent no replay within workers.timeout");
+                close(self.gateway, socket.key, CloseReason::Rebalanced, now);
+            }
+        }
+        let mut mover = Mover::new(self.gateway, now);
+        due.into_iter().for_each(|key| mover.evacuate(key));
+        mover.handle_timeout();
+        Membership::new(self.gateway, now).retry();
+        if self.gateway.workers().interest.needs_sweep() {
+            let gateway = &*self.gateway;
+            let sockets = gateway.workers().connections.keys().flat_map(|key| gateway.clients().sockets_of(key));
+            let rooms: Vec<_> = sockets.flat_map(|it| rooms_of(gateway, &it).into_iter().chain([it.socket])).collect();
+            self.gateway.parts().workers.interest.sweep(&rooms);
+        }
+    }
+}

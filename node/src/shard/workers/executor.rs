@@ -1,0 +1,310 @@
+//! Applies one operation of a worker, once the scheduler has released it.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mesh::{room::RoomKey, wire::message::Frame};
+use protocol::{engine::session::CloseReason, socketio::OpenEvent};
+
+use super::{
+    acks::Group,
+    admission::Admission,
+    closing::close,
+    delivery::{Message, unordered_source},
+    host::{Host, Parts, ShardState},
+    membership::Membership,
+    mover::Mover,
+    operation::{self, Step},
+    restorer::Restorer,
+    resume::Phase,
+    selection::{Selector, room_key},
+    sequencer::Release,
+    subscription::HistoryJoin,
+    tracker::Tracker,
+};
+use crate::{
+    formats::conn_key::ConnKey,
+    logging::log_limit::warn_limited,
+    metrics::{WorkerMove, WorkerWait},
+    runtime::pace::Pace,
+    shard::{
+        disconnect::{DisconnectReason, DisconnectScope},
+        socket_ref::SocketRef,
+    },
+    worker::{
+        batch::{JointReply, Share, Shared},
+        command::{Action, Broadcast, Bulk, BulkAction, Change, Publish},
+        link::Link,
+        packet::{Kind, Packet},
+    },
+};
+
+/// A stopping worker's connections move at least this fast, so that a few need not take the whole window.
+const MOVE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A view for applying the operations of one link.
+pub(super) struct Executor<'a, G> {
+    pub(super) gateway: &'a mut G,
+    pub(super) link: &'a Arc<Link>,
+    pub(super) now: Instant,
+}
+
+impl<G: Host> Executor<'_, G> {
+    pub(super) fn run(&mut self, step: Step) {
+        match step {
+            Step::Connection(key, action, share) => self.act(key, action, share),
+            Step::Shared(Shared::Broadcast(broadcast)) => self.broadcast(&broadcast, None, &[]),
+            Step::Shared(Shared::BroadcastAck { broadcast, timeout, reply }) => {
+                self.broadcast_with_ack(&broadcast, timeout, &reply);
+            }
+            Step::Shared(Shared::Bulk(bulk)) => self.bulk(&bulk),
+            Step::Shared(Shared::Marker(publish)) => self.deliver_marker(&publish),
+            Step::Shared(Shared::Stop(window)) => self.begin_closing(window),
+            // These only had to wait.
+            Step::AwaitJoin { .. } | Step::Shared(Shared::Sync(_)) => {}
+        }
+    }
+
+    fn act(&mut self, key: ConnKey, action: Action, share: Option<Share>) {
+        // A worker may send frames for a connection after it has released it.
+        if !self.gateway.workers().connections.belongs_to(key, self.link.id()) {
+            if let Action::JoinHistory { request, .. } = action {
+                self.link.send_error(request, "not_found", "the socket has disconnected");
+            }
+            return;
+        }
+        let socket_in = |namespace: &str| self.gateway.clients().socket_in(key, namespace);
+        match action {
+            Action::Write { volatile, packet } => self.write(key, &packet, volatile),
+            Action::Admit(admit) => Admission::new(self.gateway, self.now).admit(key, self.link, admit),
+            Action::Emit { socket: id, position, previous, packet } => {
+                if let Some(socket) = socket_in(packet.namespace()).filter(|socket| socket.socket == id) {
+                    let source = self.link.hello().source();
+                    Tracker::new(self.gateway, self.now).note_emit(&socket, source, previous, position);
+                    let message = Message { source: Some((source, position)), ..Message::of(packet.frames()) };
+                    self.gateway.parts().delivery().send_packet(key, &packet, message);
+                }
+            }
+            Action::Save { namespace, state } => {
+                let Some(socket) = socket_in(&namespace) else { return };
+                if let Some(saved) = self.gateway.parts().workers.connections.saved_mut(key) {
+                    saved.save(&socket.socket, state.clone());
+                }
+                Tracker::new(self.gateway, self.now).note_state(&socket, state);
+            }
+            Action::Adopt { namespace, pid } => {
+                if let Some(socket) = socket_in(&namespace) {
+                    Admission::new(self.gateway, self.now).adopt(&socket, self.link, &pid);
+                }
+            }
+            Action::Drain => {
+                self.gateway.parts().delivery().take_from_rooms(key);
+                self.gateway.parts().workers.output.backlogs().await_drain(key);
+            }
+            Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
+            Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
+            Action::Membership { namespace, change } => {
+                if let Some(socket) = socket_in(&namespace) {
+                    Membership::new(self.gateway, self.now).apply(&socket, &change);
+                    Tracker::new(self.gateway, self.now).count_change(&socket);
+                }
+            }
+            Action::JoinHistory { request, namespace, room, range } => match socket_in(&namespace) {
+                Some(socket) => {
+                    let join = HistoryJoin { socket, link: self.link.clone(), request, range, _share: share };
+                    Membership::new(self.gateway, self.now).join_with_history(room_key(&namespace, &room), join);
+                }
+                None => self.link.send_error(request, "not_found", "the socket has disconnected"),
+            },
+            Action::Replay { namespace, packets } => {
+                if let Some(socket) = socket_in(&namespace) {
+                    self.gateway.parts().delivery().release(&socket, packets.iter().map(Packet::frames));
+                }
+            }
+            // The client has to reconnect, which some do not after Engine.IO's close packet.
+            Action::Close if self.gateway.workers().connections.moves().phase(key) == Some(Phase::Restoring) => {
+                Mover::new(self.gateway, self.now).fail(key, WorkerMove::Refused);
+            }
+            Action::Close => close(self.gateway, key, CloseReason::ServerClose, self.now),
+        }
+    }
+
+    fn write(&mut self, key: ConnKey, packet: &Packet, volatile: bool) {
+        let (gateway, namespace) = (&mut *self.gateway, packet.namespace());
+        let Parts { clients, tally, workers, .. } = gateway.parts();
+        let Some(connection) = clients.get_mut(key) else { return };
+        if volatile && connection.is_busy() {
+            tally.missed += 1;
+            return;
+        }
+        let connections = &mut workers.connections;
+        // The client is connected, and would not reconnect with fresh credentials after an error packet.
+        if packet.kind() == Kind::ConnectError && !connections.is_at_worker(key, namespace) {
+            return Mover::new(gateway, self.now).fail(key, WorkerMove::Refused);
+        }
+        let translated = packet.requested_ack().and_then(|id| {
+            let acks = connections.saved_mut(key)?.acks(&connection.socket(namespace)?.id)?;
+            Some(acks.for_client(id)).filter(|for_client| *for_client != id).map(|id| packet.frames_with_ack_id(id))
+        });
+        gateway.parts().delivery().send_packet(
+            key,
+            packet,
+            Message::of(translated.as_ref().unwrap_or(packet.frames())),
+        );
+        if packet.kind() == Kind::ConnectError
+            && let Some(socket) =
+                gateway.parts().workers.connections.get_mut(key).and_then(|it| it.take_reserved(namespace, ""))
+        {
+            gateway.parts().workers.connections.forget_socket(&socket);
+            Restorer::new(gateway, self.now).cancel(&socket);
+        } else if packet.kind() == Kind::Disconnect
+            && let Some(socket) = gateway.clients().socket_in(key, namespace)
+        {
+            gateway.parts().delivery().release(&socket, std::iter::empty());
+            gateway.remove_socket(&socket, DisconnectReason::Dismissed, self.now);
+        }
+    }
+
+    fn broadcast(&mut self, broadcast: &Broadcast, stored: Option<&Frame>, skip: &[ConnKey]) {
+        let Broadcast { target, volatile, position, seq, packet } = broadcast;
+        let (workers, link) = (self.gateway.parts().workers, self.link.id());
+        let mut with_token = None;
+        if *seq > 0
+            && let Some(peer) = workers.peers.get_mut(&link)
+        {
+            peer.seq = *seq;
+            with_token = OpenEvent::of(packet.frames()).map(|event| event.with(&workers.token(link)));
+        }
+        let message = Message {
+            frames: packet.frames(),
+            with_worker_token: with_token.as_ref(),
+            volatile: *volatile,
+            stored: stored.and_then(|frame| Message::of_frame(frame).stored),
+            source: (*position > 0).then(|| (self.link.hello().source(), *position)),
+        };
+        self.gateway.parts().delivery().broadcast(target, link, message, skip);
+    }
+
+    fn broadcast_with_ack(&mut self, broadcast: &Broadcast, timeout: Duration, reply: &JointReply) {
+        let Broadcast { target, volatile, packet, .. } = broadcast;
+        let recipients = selector(self.gateway).select(target, self.link.id());
+        if recipients.is_empty() {
+            return;
+        }
+        reply.add(recipients.len());
+        let waiting = recipients.iter().copied().collect();
+        let group = Group { link: self.link.clone(), request: reply.request(), waiting, deadline: self.now + timeout };
+        let Parts { workers, env, .. } = self.gateway.parts();
+        let frames = packet.frames_with_ack_id(workers.acks.expect(group, env));
+        self.gateway.parts().delivery().multicast(
+            recipients.into_iter(),
+            &target.namespace,
+            Message { volatile: *volatile, ..Message::of(&frames) },
+        );
+    }
+
+    fn deliver_marker(&mut self, publish: &Publish) {
+        let (gateway, link) = (&mut *self.gateway, self.link.id());
+        let room = room_key(&publish.broadcast.target.namespace, &publish.room);
+        let timed_out = !gateway.workers().sequencer.is_due(link, publish.number, &room)
+            && operation::awaits_frame(
+                gateway.env(),
+                selector(gateway),
+                &gateway.workers().sessions.attempts,
+                &room,
+                publish,
+            );
+        if timed_out {
+            gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Commit).inc();
+            warn_limited!("delivering a worker's message to a history room without the order of the room's owner");
+        }
+        let (frame, skip) = gateway.parts().workers.sequencer.close_marker(link, publish.number, &room).unzip();
+        if let Some(frame) = &frame {
+            gateway.parts().fanout().notify_listeners(frame);
+        }
+        self.broadcast(&publish.broadcast, frame.as_deref(), &skip.unwrap_or_default());
+        release_frames(self.gateway, &room, self.now);
+        // The room's next frame may be the one that another worker's marker waits for.
+        self.gateway.parts().workers.stale |= self.gateway.workers().sequencer.has_frames(&room);
+    }
+
+    fn bulk(&mut self, Bulk { target, action, .. }: &Bulk) {
+        for key in selector(self.gateway).select(target, self.link.id()) {
+            let Some(socket) = self.gateway.clients().socket_in(key, &target.namespace) else { continue };
+            let connections = &self.gateway.workers().connections;
+            let is_own =
+                connections.belongs_to(key, self.link.id()) && connections.is_at_worker(key, &target.namespace);
+            match action {
+                BulkAction::Membership(change) => {
+                    match change {
+                        _ if is_own => {}
+                        Change::Join(rooms) => connections.notify_joined(&socket, rooms),
+                        Change::Leave(rooms) => connections.notify_left(&socket, rooms),
+                    }
+                    Membership::new(self.gateway, self.now).apply(&socket, change);
+                }
+                // The sender disconnects its own sockets, unless it has just released them.
+                BulkAction::Disconnect { .. } if is_own && !connections.is_moving(key) => {}
+                BulkAction::Disconnect { close: false } => self.disconnect(&socket),
+                BulkAction::Disconnect { close: true } => {
+                    self.gateway.clients().sockets_of(key).iter().for_each(|socket| self.disconnect(socket));
+                    close(self.gateway, key, CloseReason::ServerClose, self.now);
+                }
+            }
+        }
+    }
+
+    /// Disconnects another worker's socket.
+    fn disconnect(&mut self, socket: &SocketRef) {
+        let mut delivery = self.gateway.parts().delivery();
+        delivery.release(socket, std::iter::empty());
+        delivery.take_from_rooms(socket.key);
+        self.gateway.disconnect(socket, DisconnectScope::Namespace, self.now);
+    }
+
+    /// Schedules all connections of the link to be moved or closed, evenly over `window`.
+    fn begin_closing(&mut self, window: Duration) {
+        let workers = self.gateway.parts().workers;
+        let Some(peer) = workers.peers.get_mut(&self.link.id()) else { return };
+        peer.stop_by = Some(self.now + window);
+        // The connections of one routing key must not be divided between two workers.
+        let is_urgent = |key: &ConnKey| {
+            (self.link.hello().resume && peer.unlinked_at.is_some())
+                || workers.connections.get(*key).is_some_and(|owned| owned.route.is_some())
+        };
+        let (urgent, keys): (Vec<_>, Vec<_>) = workers.connections.of_link(self.link.id()).partition(is_urgent);
+        let needed = MOVE_INTERVAL.saturating_mul(u32::try_from(self.link.connections()).unwrap_or(u32::MAX));
+        let pace = Pace::new(keys.len(), if self.link.hello().resume { window.min(needed) } else { window }, self.now);
+        peer.closing = Some((keys, pace));
+        urgent.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
+    }
+}
+
+/// Delivers the oldest frames of a room, up to the first that waits for a marker.
+pub(super) fn release_frames(gateway: &mut impl Host, room: &RoomKey, now: Instant) {
+    while let Some(Release { frame, only, timed_out }) = gateway.parts().workers.sequencer.release(room, now) {
+        if timed_out {
+            gateway.env().context.metrics.worker_order_skipped.of(WorkerWait::Marker).inc();
+            warn_limited!("delivering a message of a history room before its worker's link has brought the marker");
+        }
+        let Some(mut keys) = only else {
+            gateway.parts().fanout().append_frame(&frame, unordered_source(&frame));
+            continue;
+        };
+        gateway.parts().fanout().notify_listeners(&frame);
+        let Some(id) = gateway.rooms().find(room) else { continue };
+        keys.retain(|key| gateway.rooms().get(id).is_some_and(|room| room.contains(key)));
+        gateway.parts().delivery().multicast(keys.iter().copied(), room.namespace(), Message::of_frame(&frame));
+        for key in keys {
+            if let Some(socket) = gateway.clients().socket_in(key, room.namespace()) {
+                Tracker::new(gateway, now).note_history(&socket, id, 1, false);
+            }
+        }
+    }
+}
+
+fn selector(gateway: &impl ShardState) -> Selector<'_> {
+    Selector { clients: gateway.clients(), rooms: gateway.rooms(), connections: &gateway.workers().connections }
+}

@@ -1,0 +1,114 @@
+//! Everything that worker mode may use of its shard. The gateway implements these traits.
+//!
+//! A view names the narrowest one that it needs. None of them exposes the slots, the pending requests or the handler.
+//! They are traits because the calls go both ways: closing a connection also ends its state in worker mode.
+
+use std::time::Instant;
+
+use bytestring::ByteString;
+use mesh::{
+    room::RoomKey,
+    slot::{Publish, Want},
+};
+use protocol::{
+    engine::session::CloseReason,
+    socketio::{Args, Packet},
+};
+
+use super::{Workers, delivery::Delivery, recovery::Claimant, storage::Request, subscription::Subscription};
+use crate::{
+    formats::conn_key::ConnKey,
+    policy::refusal::Refused,
+    shard::{
+        connection::clients::Clients,
+        counters::Tally,
+        delivery::{fanout::Fanout, members::Members},
+        disconnect::{DisconnectReason, DisconnectScope},
+        env::Env,
+        recovery::Record,
+        room::{JoinOptions, RoomId, Rooms},
+        socket_ref::SocketRef,
+    },
+};
+
+/// The parts of a shard that worker mode changes itself, borrowed together.
+pub(crate) struct Parts<'a> {
+    pub(crate) env: &'a Env,
+    pub(crate) clients: &'a mut Clients,
+    pub(crate) rooms: &'a mut Rooms,
+    pub(crate) tally: &'a mut Tally,
+    pub(crate) workers: &'a mut Workers,
+}
+
+impl<'a> Parts<'a> {
+    pub(super) fn fanout(self) -> Fanout<'a> {
+        let Parts { env, clients, rooms, tally, .. } = self;
+        Fanout { env, clients, rooms, tally }
+    }
+
+    pub(super) fn delivery(self) -> Delivery<'a> {
+        let Parts { env, clients, rooms, tally, workers } = self;
+        Delivery::new(Fanout { env, clients, rooms, tally }, &workers.connections, &mut workers.output)
+    }
+}
+
+/// Access to the [`Parts`].
+pub(crate) trait ShardState {
+    fn env(&self) -> &Env;
+    fn clients(&self) -> &Clients;
+    fn rooms(&self) -> &Rooms;
+    fn workers(&self) -> &Workers;
+    fn parts(&mut self) -> Parts<'_>;
+
+    fn members(&self) -> Members<'_> {
+        Members::new(self.clients(), self.rooms())
+    }
+}
+
+/// Memberships, and requests to the owners of rooms and session records. No method ends a socket or a connection.
+pub(crate) trait RoomHost: ShardState {
+    /// Makes a socket a member of a room at once.
+    fn add_member(&mut self, socket: &SocketRef, room: RoomId, options: JoinOptions);
+    /// Removes a member from a room, after delivering the room's earlier frames to it.
+    fn remove_member(&mut self, socket: &SocketRef, room: RoomId, now: Instant);
+    /// Unsubscribes the shard from a room that is no longer used.
+    fn release_room(&mut self, room: RoomId, now: Instant);
+    /// Sends a join that adds no member to a room's slot. The reply goes to `Membership::complete`.
+    fn subscribe(&mut self, subscription: Subscription, want: Want, now: Instant);
+    /// Publishes the message, if there is one. The request gets its reply after this call has returned.
+    fn submit(&mut self, request: Request, message: Result<Option<Publish>, Refused>, now: Instant);
+    /// Reads a page of history. The request gets its reply after this call has returned.
+    fn read(&mut self, request: Request, page: Result<(RoomKey, Want), Refused>);
+    /// Counts a session that has become live, and schedules the renewal of its record.
+    fn activate_session(&mut self, socket: &SocketRef, now: Instant);
+    /// Writes a session's record if it has changed and no write is in flight.
+    fn write_record(&mut self, socket: &SocketRef, now: Instant);
+    /// Writes the record of a session that has no socket here, and ignores the reply.
+    fn write_last_record(&mut self, socket: &SocketRef, pid: &str, record: &Record, now: Instant);
+    /// Calls `Tracker::renew` at this time.
+    fn schedule_checkpoint(&mut self, at: Instant, socket: &SocketRef);
+}
+
+/// The life of connections and sockets. These methods may call back into worker mode before they return.
+pub(crate) trait Host: RoomHost {
+    /// Handles a packet as if the client had just sent it.
+    fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant);
+    /// Processes the connection's queued input.
+    fn resume_input(&mut self, key: ConnKey, now: Instant);
+    /// Takes a client's ack if the node itself has requested it, and returns whether it did.
+    fn complete_node_ack(&mut self, key: ConnKey, namespace: &str, id: u64, args: &Args, now: Instant) -> bool;
+    /// Starts the task that prepares the recovery of a session.
+    fn spawn_recovery(&mut self, claimant: Claimant);
+    /// Refuses a CONNECT. The connection stays open.
+    fn refuse_connect(&mut self, key: ConnKey, namespace: ByteString, why: &Refused);
+    /// Reports a new socket to the webhooks.
+    fn report_connected(&mut self, socket: &SocketRef);
+    /// Disconnects a socket, and notifies its client and its worker.
+    fn disconnect(&mut self, socket: &SocketRef, scope: DisconnectScope, now: Instant);
+    /// Removes a socket without notifying its client.
+    fn remove_socket(&mut self, socket: &SocketRef, why: DisconnectReason, now: Instant);
+    /// Removes all sockets of a connection without notifying its client.
+    fn remove_sockets(&mut self, key: ConnKey, why: DisconnectReason, now: Instant);
+    /// Ends a connection's session.
+    fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant);
+}

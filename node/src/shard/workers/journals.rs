@@ -1,0 +1,99 @@
+//! The requests between nodes about the workers' journals and sessions.
+//!
+//! A node of an earlier release refuses them, which counts as no reply.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use mesh::{NodeId, wire::request};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    runtime::clock,
+    shard::{context::Context, message::Message},
+    state::node::others,
+    worker::{
+        batch::WorkerMessage,
+        journal::{Excerpt, Query},
+    },
+};
+
+/// The kind of the mesh request.
+pub(crate) const KIND: &str = "journal";
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+enum Request {
+    Excerpt(Box<Query>),
+    Evict { socket: String, claim: u64 },
+    Started,
+}
+
+/// Handles a peer's request. Returns `None` to refuse it.
+pub(crate) fn reply(context: &Context, body: &[u8]) -> Option<Vec<u8>> {
+    match serde_json::from_slice(body).ok()? {
+        Request::Excerpt(query) => return serde_json::to_vec(&context.workers.journal().excerpt(&query)?).ok(),
+        Request::Evict { socket, claim } => evict_here(context, &socket, claim),
+        Request::Started => to_shards(context, || WorkerMessage::RenewSessions),
+    }
+    Some(Vec::new())
+}
+
+/// Requests an excerpt from every other node.
+pub(crate) fn excerpts<'a>(
+    context: &'a Context,
+    query: &Query,
+) -> FuturesUnordered<impl Future<Output = Option<Excerpt>> + use<'a>> {
+    let body = encode(&Request::Excerpt(Box::new(query.clone())));
+    let replies = peers(context).into_iter().map(|node| send(context, node, body.clone()));
+    replies.map(|reply| async { serde_json::from_slice(&reply.await?).ok() }).collect()
+}
+
+/// Closes the connection at `node` that has a socket under a claim before `claim`.
+pub(crate) async fn evict(context: &Context, node: NodeId, socket: String, claim: u64) {
+    if node == context.node {
+        evict_here(context, &socket, claim);
+    } else {
+        send(context, node, encode(&Request::Evict { socket, claim })).await;
+    }
+}
+
+/// Notifies the other nodes that this node's journal has begun.
+pub(crate) async fn announce_start(context: &Context) {
+    let requests = peers(context).into_iter().map(|node| send(context, node, encode(&Request::Started)));
+    requests.collect::<FuturesUnordered<_>>().count().await;
+}
+
+/// Drops the journal's old entries. Never returns.
+pub(crate) async fn expire(context: &Context) {
+    loop {
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        let journal = context.workers.journal();
+        journal.expire(clock::wall_us());
+        context.metrics.worker_journal_bytes.set(i64::try_from(journal.bytes()).unwrap_or(i64::MAX));
+    }
+}
+
+fn evict_here(context: &Context, socket: &str, claim: u64) {
+    to_shards(context, || WorkerMessage::Evict { socket: socket.into(), claim });
+}
+
+fn to_shards(context: &Context, message: impl Fn() -> WorkerMessage) {
+    context.shards.iter().for_each(|shard| shard.send(Message::Worker(message())));
+}
+
+fn peers(context: &Context) -> Vec<NodeId> {
+    let view = context.mesh.as_ref().map(mesh::Mesh::view);
+    view.iter().flat_map(|view| others(view, context.node)).map(|(node, _)| node).collect()
+}
+
+fn encode(request: &Request) -> Bytes {
+    // Serializing strings and numbers cannot fail.
+    request::Request::Facts { kind: KIND, said: &serde_json::to_vec(request).unwrap_or_default() }.encode()
+}
+
+async fn send(context: &Context, node: NodeId, body: Bytes) -> Option<Bytes> {
+    context.mesh.as_ref()?.request(node, body, TIMEOUT).await.ok()
+}

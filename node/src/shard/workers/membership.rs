@@ -1,0 +1,323 @@
+//! Joins and leaves of the workers' sockets.
+//!
+//! A plain join takes effect at once, as Socket.IO's does. The shard subscribes to the room in the background, which
+//! brings the messages of the HTTP API and the order of a history room. A join with history takes effect with the
+//! reply to its subscription, so that the history and the live messages meet without a gap or a repeat.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mesh::{
+    room::RoomKey,
+    slot::{History, Position, Want},
+    wire::message::Frame,
+};
+use protocol::socketio::OpenEvent;
+use serde_json::json;
+use tokio::sync::oneshot;
+
+use super::{
+    delivery::Message,
+    host::{Parts, RoomHost},
+    selection::room_key,
+    subscription::{HistoryJoin, Purpose, Subscription},
+    tracker::Tracker,
+};
+use crate::{
+    formats::envelope,
+    logging::log_limit::warn_limited,
+    policy::refusal::Refused,
+    shard::{
+        delivery::{epochs, members::EVERYONE},
+        recovery::MISSED_MAX,
+        room::{JoinOptions, RoomId},
+        socket_ref::SocketRef,
+    },
+    worker::{
+        command::{Change, Range},
+        event::Event,
+    },
+};
+
+/// Messages that a subscription to a history room reads in addition, to find those that were committed before it but
+/// whose markers are still to come.
+const LOOK_BACK: u32 = 32;
+/// How soon a join that waits for a commit reads the room again. A commit takes about as long.
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A view for changing the rooms of the workers' sockets.
+pub(crate) struct Membership<'a, G> {
+    gateway: &'a mut G,
+    now: Instant,
+}
+
+impl<'a, G: RoomHost> Membership<'a, G> {
+    pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Membership<'a, G> {
+        Membership { gateway, now }
+    }
+
+    pub(super) fn apply(&mut self, socket: &SocketRef, change: &Change) {
+        let joins = matches!(change, Change::Join(_));
+        for name in change.rooms() {
+            if *name == socket.socket {
+                self.mark_own_room(socket, joins);
+                if !self.has_session(socket) {
+                    continue;
+                }
+            }
+            if joins {
+                self.join(socket, &room_key(&socket.namespace, name));
+            } else {
+                self.leave(socket, &room_key(&socket.namespace, name));
+            }
+        }
+    }
+
+    /// Puts a new socket into its namespace and into the room of its id.
+    pub(super) fn enter_namespace(&mut self, socket: &SocketRef) {
+        self.mark_own_room(socket, true);
+        self.join(socket, &RoomKey::new(&socket.namespace, EVERYONE));
+        // Only a session has to subscribe to that room: messages to other sockets are routed by their ids.
+        if self.has_session(socket) {
+            let room = RoomKey::new(&socket.namespace, &socket.socket);
+            self.add_member(socket, &room, false);
+            self.subscribe(room, Want::Last(MISSED_MAX), Purpose::OwnRoom(socket.clone()));
+        }
+    }
+
+    /// Records a socket's present rooms in the session that it has just got.
+    pub(super) fn make_recoverable(&mut self, socket: &SocketRef) {
+        for id in self.gateway.clients().socket(socket).map(|it| it.rooms.to_vec()).unwrap_or_default() {
+            let Some(room) = self.gateway.parts().rooms.get_mut(id) else { continue };
+            let Some(encoding) = room.encoding_of(&socket.key) else { continue };
+            room.remove(&socket.key);
+            room.insert_recoverable(socket.key, encoding);
+            let mut tracker = Tracker::new(self.gateway, self.now);
+            tracker.note_join(socket, id);
+            tracker.note_history(socket, id, 0, encoding.positions);
+        }
+        let owned = self.gateway.workers().connections.get(socket.key);
+        if owned.is_some_and(|owned| !owned.outside_own_room.contains(&socket.namespace)) {
+            self.join(socket, &RoomKey::new(&socket.namespace, &socket.socket));
+        }
+    }
+
+    /// Requests the current position of a room that has members.
+    pub(super) fn refresh(&mut self, room: RoomKey) {
+        self.subscribe(room, Want::Settled, Purpose::Members);
+    }
+
+    fn has_session(&self, socket: &SocketRef) -> bool {
+        self.gateway.clients().socket(socket).is_some_and(|socket| socket.recovery.is_some())
+    }
+
+    /// Subscribes to a room for a recovery. Returns `None` for a room that can have no history.
+    pub(super) fn read_for_recovery(
+        &mut self,
+        socket: &SocketRef,
+        room: &RoomKey,
+        want: Want,
+    ) -> Option<oneshot::Receiver<History>> {
+        self.check_name(room).ok()?;
+        let (to, reply) = oneshot::channel();
+        self.subscribe(room.clone(), want, Purpose::Recovery(socket.clone(), to));
+        Some(reply)
+    }
+
+    /// Records whether a socket is in the room of its id.
+    pub(super) fn mark_own_room(&mut self, socket: &SocketRef, is_in: bool) {
+        if let Some(owned) = self.gateway.parts().workers.connections.get_mut(socket.key) {
+            owned.outside_own_room.retain(|namespace| *namespace != socket.namespace);
+            owned.outside_own_room.extend((!is_in).then(|| socket.namespace.clone()));
+        }
+    }
+
+    fn join(&mut self, socket: &SocketRef, room: &RoomKey) {
+        let rooms = self.gateway.rooms();
+        let known = rooms.find(room).and_then(|id| rooms.get(id));
+        let is_subscribed = known.is_some_and(|room| !room.is_empty() || room.joining > 0);
+        self.add_member(socket, room, false);
+        if !is_subscribed && self.check_name(room).is_ok() {
+            let is_ordered = self.gateway.env().settings.config.workers.has_history(room.room());
+            self.subscribe(
+                room.clone(),
+                if is_ordered { Want::Last(LOOK_BACK) } else { Want::Nothing },
+                Purpose::Members,
+            );
+        }
+    }
+
+    fn add_member(&mut self, socket: &SocketRef, room: &RoomKey, positions: bool) -> RoomId {
+        self.gateway.parts().delivery().take_from_rooms(socket.key);
+        let id = self.gateway.parts().rooms.find_or_create(room);
+        self.gateway.add_member(socket, id, JoinOptions { positions, ..JoinOptions::default() });
+        id
+    }
+
+    fn leave(&mut self, socket: &SocketRef, room: &RoomKey) {
+        let Some(id) = self.gateway.rooms().find(room) else { return };
+        let Some(rooms) = self.gateway.clients().socket(socket).map(|socket| &socket.rooms) else { return };
+        let Some(at) = rooms.iter().position(|room| *room == id) else { return };
+        self.gateway.parts().delivery().take_from_rooms(socket.key);
+        if let Some(socket) = self.gateway.parts().clients.socket_mut(socket) {
+            socket.rooms.swap_remove(at);
+        }
+        self.gateway.parts().workers.sequencer.remove_joiner(room, socket.key);
+        self.gateway.remove_member(socket, id, self.now);
+    }
+
+    /// Starts a join with history, once the history has the worker's earlier messages to the room.
+    pub(super) fn join_with_history(&mut self, room: RoomKey, join: HistoryJoin) {
+        if let Err(why) = self.check_name(&room) {
+            return self.fail(&room, &join, &why);
+        }
+        if self.gateway.workers().sequencer.is_unconfirmed(join.link.id(), &room, self.now) {
+            return self.subscribe(room, Want::Last(LOOK_BACK), Purpose::Probe(join));
+        }
+        let want = match &join.range {
+            Range { since: Some(after), epoch, .. } => {
+                Want::Since { after: *after, lineage: epoch.as_deref().and_then(envelope::lineage) }
+            }
+            Range { last, .. } => Want::Last(last.unwrap_or(0).saturating_add(LOOK_BACK)),
+        };
+        self.subscribe(room, want, Purpose::Join(join));
+    }
+
+    /// Repeats the subscriptions that have failed, and the joins that wait for a commit.
+    pub(super) fn retry(&mut self) {
+        for (room, join) in std::mem::take(&mut self.gateway.parts().workers.postponed) {
+            self.join_with_history(room, join);
+        }
+        for room in std::mem::take(&mut self.gateway.parts().workers.unsubscribed) {
+            let rooms = self.gateway.rooms();
+            if rooms.find(&room).and_then(|id| rooms.get(id)).is_some_and(|room| !room.is_empty()) {
+                self.subscribe(room, Want::Nothing, Purpose::Members);
+            }
+        }
+    }
+
+    /// Fails for a name that the cluster cannot carry. Such a room works, but only for the workers' broadcasts.
+    fn check_name(&self, room: &RoomKey) -> Result<(), Refused> {
+        if room.room() == EVERYONE {
+            return Ok(());
+        }
+        self.gateway.env().context.names.room(room.room()).map_err(Refused::bad_request)
+    }
+
+    /// Sends a join that adds no member to the room's slot.
+    fn subscribe(&mut self, room: RoomKey, want: Want, purpose: Purpose) {
+        self.gateway.subscribe(Subscription { room, purpose }, want, self.now);
+    }
+
+    /// Handles the reply to a subscription.
+    pub(crate) fn complete(&mut self, subscription: Subscription, outcome: Result<History, Refused>) {
+        let Subscription { room, purpose } = subscription;
+        let Parts { workers, clients, .. } = self.gateway.parts();
+        if matches!(purpose, Purpose::Probe(_) | Purpose::Join(_)) {
+            workers.unsettle(&room);
+        }
+        let history = match outcome {
+            Ok(history) => history,
+            Err(why) => {
+                warn_limited!(reason = %why.message, "subscribing to a room of a worker failed; trying again");
+                if let Purpose::OwnRoom(socket) = &purpose
+                    && clients.socket(socket).is_some()
+                {
+                    return self.subscribe(room, Want::Last(MISSED_MAX), purpose);
+                }
+                workers.unsubscribed.insert(room.clone());
+                if let Purpose::Probe(join) | Purpose::Join(join) = purpose {
+                    self.fail(&room, &join, &why);
+                }
+                return;
+            }
+        };
+        let past = workers.sequencer.subscribed(&room, &history.frames, self.now);
+        if past < history.frames.len() {
+            workers.unsettle(&room);
+        }
+        match purpose {
+            Purpose::Members => {}
+            Purpose::OwnRoom(socket) if self.gateway.members().is_in(&socket, room.room()) => {
+                let members = self.gateway.members();
+                let frames: Vec<_> = history
+                    .frames
+                    .into_iter()
+                    .filter(|it| !it.is_removed() && !members.is_excluded(&socket, &it.except))
+                    .collect();
+                self.send_history(&socket, &room, &frames, false);
+            }
+            Purpose::OwnRoom(_) => {}
+            Purpose::Recovery(socket, to) => {
+                self.gateway.parts().workers.sessions.attempts.add_history(&socket, &history.frames);
+                // The recovery may have stopped waiting.
+                let _ = to.send(history);
+            }
+            Purpose::Probe(join) => self.complete_probe(room, join, &history),
+            Purpose::Join(join) => self.replay(&room, &join, &history, past),
+        }
+    }
+
+    fn complete_probe(&mut self, room: RoomKey, join: HistoryJoin, history: &History) {
+        let Parts { workers, env, .. } = self.gateway.parts();
+        let most = env.settings.policy.history(room.namespace(), room.room()).size.min(LOOK_BACK as usize);
+        workers.sequencer.confirm(join.link.id(), &room, &history.frames, history.frames.len() >= most);
+        if workers.sequencer.is_unconfirmed(join.link.id(), &room, self.now) {
+            workers.postponed.push((room, join));
+            workers.next_tick = workers.next_tick.into_iter().chain([self.now + PROBE_INTERVAL]).min();
+        } else {
+            self.join_with_history(room, join);
+        }
+    }
+
+    /// Joins without history, because the worker already lists the socket as a member, and reports the failure.
+    fn fail(&mut self, room: &RoomKey, join: &HistoryJoin, why: &Refused) {
+        if self.gateway.clients().socket(&join.socket).is_some() {
+            self.send_history(&join.socket, room, &[], join.range.positions);
+            Tracker::new(self.gateway, self.now).count_change(&join.socket);
+        }
+        join.link.send_error(join.request, why.code.as_str(), &why.message);
+    }
+
+    /// Makes a socket a member, and sends it old messages of the room.
+    fn send_history(&mut self, socket: &SocketRef, room: &RoomKey, frames: &[Arc<Frame>], positions: bool) {
+        let id = self.add_member(socket, room, positions);
+        let workers = self.gateway.workers();
+        let token =
+            workers.connections.get(socket.key).filter(|it| it.recoverable).map(|it| workers.token(it.link.id()));
+        for frame in frames {
+            let with_token = token.as_ref().and_then(|token| Some(OpenEvent::of(&frame.payload)?.with(token)));
+            let message = Message { with_worker_token: with_token.as_ref(), ..Message::of_frame(frame) };
+            self.gateway.parts().delivery().send(socket.key, &socket.namespace, message);
+        }
+        self.gateway.parts().tally.deliveries += frames.len() as u64;
+        Tracker::new(self.gateway, self.now).note_history(socket, id, frames.len(), positions);
+    }
+
+    /// Makes a socket a member, and sends it the requested part of the first `past` frames. The others follow live.
+    fn replay(&mut self, room: &RoomKey, join: &HistoryJoin, history: &History, past: usize) {
+        let HistoryJoin { socket, link, request, range, .. } = join;
+        if self.gateway.clients().socket(socket).is_none() {
+            return link.send_error(*request, "not_found", "the socket has disconnected");
+        }
+        let wanted = if range.since.is_some() { usize::MAX } else { range.last.unwrap_or(0) as usize };
+        let messages: Vec<_> = history.frames[..past].iter().filter(|frame| !frame.is_removed()).cloned().collect();
+        let frames = &messages[messages.len().saturating_sub(wanted)..];
+        // A member that requests no history already receives every message.
+        if wanted > 0 || !self.gateway.members().is_in(socket, room.room()) {
+            let seen = range.since.filter(|_| history.recovered == Some(true)).unwrap_or(0);
+            self.gateway.parts().workers.sequencer.add_joiner(room, socket.key, seen, self.now);
+        }
+        self.send_history(socket, room, frames, range.positions);
+        Tracker::new(self.gateway, self.now).count_change(socket);
+        let head =
+            epochs::public_position(self.gateway.env(), room, Position { lineage: history.lineage, n: history.head });
+        let complete = (history.complete || frames.len() == wanted) && history.recovered != Some(false);
+        let (epoch, count) = (envelope::epoch(head.lineage), frames.len());
+        let offset = history.frames.get(past).map_or(history.head, |first_live| first_live.n - 1);
+        let reply = json!({"epoch": epoch, "offset": offset, "count": count, "complete": complete});
+        link.queue(Event::Reply(*request, &reply));
+    }
+}

@@ -1,0 +1,143 @@
+//! A worker's command as the scheduler sees it: what it touches, and when it is ready.
+
+use std::{sync::Weak, time::Instant};
+
+use mesh::room::RoomKey;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::{
+    connections::Connections,
+    order::{Footprint, World},
+    recovery::Attempts,
+    selection::{self, Selector, room_key, room_keys},
+    sequencer::Sequencer,
+    storage,
+};
+use crate::{
+    formats::conn_key::ConnKey,
+    shard::{delivery::members::EVERYONE, env::Env},
+    worker::{
+        batch::{Share, Shared},
+        command::{Action, Admit, Broadcast, BulkAction, Publish, Target},
+        link::LinkId,
+    },
+};
+
+/// One step in a worker's order.
+pub(super) struct Operation {
+    pub(super) step: Step,
+    /// Counts the operation against its link's memory budget until it has run.
+    pub(super) _memory: Option<Share>,
+}
+
+pub(super) enum Step {
+    /// The share is present for a join with history, which holds it until the join is complete.
+    Connection(ConnKey, Action, Option<Share>),
+    /// Follows a join with history, and keeps later operations behind it until the join has dropped its share.
+    AwaitJoin {
+        key: ConnKey,
+        room: RoomKey,
+        join: Weak<OwnedSemaphorePermit>,
+    },
+    Shared(Shared),
+}
+
+/// The state of a shard against which the operations of one link are examined.
+pub(super) struct Snapshot<'a> {
+    pub(super) env: &'a Env,
+    pub(super) selector: Selector<'a>,
+    pub(super) sequencer: &'a Sequencer,
+    pub(super) attempts: &'a Attempts,
+    pub(super) link: LinkId,
+    pub(super) now: Instant,
+}
+
+impl Snapshot<'_> {
+    fn is_marker_ready(&self, publish: &Publish) -> bool {
+        let room = room_key(&publish.broadcast.target.namespace, &publish.room);
+        self.sequencer.is_due(self.link, publish.number, &room)
+            || !awaits_frame(self.env, self.selector, self.attempts, &room, publish)
+            || self.sequencer.is_overdue(self.link, publish.number, self.now)
+    }
+}
+
+/// Whether a marker's frame can reach this shard: the message is stored, and the room has members here, or
+/// clients that are recovering.
+pub(super) fn awaits_frame(
+    env: &Env,
+    selector: Selector<'_>,
+    attempts: &Attempts,
+    room: &RoomKey,
+    publish: &Publish,
+) -> bool {
+    selector.members(room).chain(attempts.watchers(room)).next().is_some() && storage::is_stored(env, publish)
+}
+
+impl World<Operation> for Snapshot<'_> {
+    fn footprint(&self, operation: &Operation) -> Footprint {
+        match &operation.step {
+            Step::Connection(key, action, _) => {
+                let changes = changed_rooms(*key, action, self.selector.connections);
+                Footprint { connection: Some(*key), changes, ..Footprint::default() }
+            }
+            Step::AwaitJoin { key, room, .. } => {
+                Footprint { connection: Some(*key), changes: vec![room.clone()], ..Footprint::default() }
+            }
+            Step::Shared(Shared::Broadcast(broadcast) | Shared::BroadcastAck { broadcast, .. }) => {
+                of_broadcast(broadcast)
+            }
+            Step::Shared(Shared::Marker(publish)) => of_broadcast(&publish.broadcast),
+            Step::Shared(Shared::Bulk(bulk)) => match &bulk.action {
+                BulkAction::Membership(change) => {
+                    Footprint { changes: room_keys(&bulk.target.namespace, change.rooms()), ..of_target(&bulk.target) }
+                }
+                BulkAction::Disconnect { .. } => of_target(&bulk.target),
+            },
+            Step::Shared(Shared::Sync(_) | Shared::Stop(_)) => Footprint { barrier: true, ..Footprint::default() },
+        }
+    }
+
+    fn is_ready(&self, operation: &Operation) -> bool {
+        match &operation.step {
+            Step::AwaitJoin { join, .. } => join.strong_count() == 0,
+            Step::Shared(Shared::Marker(publish)) => self.is_marker_ready(publish),
+            Step::Connection(..) | Step::Shared(_) => true,
+        }
+    }
+
+    fn any_member(&self, room: &RoomKey, test: &mut dyn FnMut(ConnKey) -> bool) -> bool {
+        self.selector.members(room).chain(self.attempts.watchers(room)).any(test)
+    }
+}
+
+fn of_target(target: &Target) -> Footprint {
+    let reads = room_keys(&target.namespace, &target.except);
+    Footprint { audience: selection::audience(target), reads, ..Footprint::default() }
+}
+
+fn of_broadcast(broadcast: &Broadcast) -> Footprint {
+    Footprint { numbered: broadcast.seq > 0, ..of_target(&broadcast.target) }
+}
+
+/// The rooms that an action adds its socket to or removes it from. A disconnect names none: it conflicts with every
+/// operation that could select the socket through the connection.
+fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Vec<RoomKey> {
+    match action {
+        Action::Admit(Admit { namespace, rooms, .. }) => {
+            let reserved = connections.get(key).into_iter().flat_map(|owned| &owned.reserved);
+            let implicit = reserved.map(|socket| &*socket.socket).chain([EVERYONE]);
+            implicit.map(|name| RoomKey::new(namespace, name)).chain(room_keys(namespace, rooms)).collect()
+        }
+        Action::Membership { namespace, change } => room_keys(namespace, change.rooms()),
+        Action::JoinHistory { namespace, room, .. } => vec![room_key(namespace, room)],
+        Action::Write { .. }
+        | Action::Replay { .. }
+        | Action::Close
+        | Action::Drain
+        | Action::Save { .. }
+        | Action::Adopt { .. }
+        | Action::Released { .. }
+        | Action::Resumed { .. }
+        | Action::Emit { .. } => Vec::new(),
+    }
+}

@@ -1,0 +1,272 @@
+//! The steps of a recovery that need the gateway, from the client's CONNECT to the replay.
+//!
+//! Invariant: the replay is computed, and the socket joins its rooms, in one step. Each operation is therefore either
+//! in the replay or applied live.
+
+use std::time::Instant;
+
+use bytestring::ByteString;
+use mesh::{
+    room::RoomKey,
+    slot::{History, Want},
+};
+use protocol::{engine::session::CloseReason, socketio::Encoded};
+use tokio::sync::oneshot;
+
+use super::{
+    admission::{self, Admission},
+    closing::close,
+    delivery::Message,
+    host::{Host, Parts},
+    membership::Membership,
+    recovery::{Attempt, Claimant},
+    tracker::Tracker,
+};
+use crate::{
+    formats::conn_key::ConnKey,
+    logging::log_limit::warn_limited,
+    metrics::{Label as _, RecoveryResult},
+    runtime::clock,
+    shard::{
+        recovery::{
+            JoinedRoom, Kind, Phase, Positions, Record, Session, is_workers_pid,
+            missed::{Absence, Entries, Replay},
+        },
+        socket_ref::SocketRef,
+    },
+    worker::{
+        command::Admit,
+        event::{Event, Restore},
+        journal::Excerpt,
+    },
+};
+
+type Result<T> = std::result::Result<T, RecoveryResult>;
+
+/// The result of a step whose attempt has been cancelled. It is not counted.
+const CANCELLED: RecoveryResult = RecoveryResult::Taken;
+
+/// A view for recovering sessions. A `socket` is the reservation for a client's CONNECT.
+pub(crate) struct Restorer<'a, G> {
+    gateway: &'a mut G,
+    now: Instant,
+}
+
+/// The steps of the task that prepares a recovery.
+impl<'a, G: Host> Restorer<'a, G> {
+    pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Restorer<'a, G> {
+        Restorer { gateway, now }
+    }
+
+    pub(crate) fn begin(&mut self, claimant: Claimant, connect: Encoded) {
+        self.gateway.parts().workers.sessions.attempts.insert(claimant.clone(), connect);
+        self.gateway.spawn_recovery(claimant);
+    }
+
+    /// Fails if the attempt has been cancelled.
+    pub(crate) fn check(&self, socket: &SocketRef) -> Result<()> {
+        self.attempt(socket).map(drop)
+    }
+
+    /// Starts to watch rooms. The workers' operations on them keep their order after the returned positions.
+    pub(crate) fn watch<'r>(
+        &mut self,
+        socket: &SocketRef,
+        rooms: impl Iterator<Item = &'r RoomKey>,
+    ) -> Result<Positions> {
+        self.check(socket)?;
+        let gateway = &mut *self.gateway;
+        for room in rooms {
+            let id = gateway.parts().rooms.find_or_create(room);
+            gateway.parts().rooms.get_mut(id).into_iter().for_each(|room| room.joining += 1);
+            gateway.parts().workers.sessions.attempts.watch(socket, room);
+            gateway.parts().workers.note_member(room, socket.key);
+        }
+        Ok(gateway.workers().sessions.received.all())
+    }
+
+    /// Reads a watched room's history. Returns `None` for a room that can have none.
+    pub(crate) fn subscribe(
+        &mut self,
+        socket: &SocketRef,
+        room: &RoomKey,
+        want: Want,
+    ) -> Result<Option<oneshot::Receiver<History>>> {
+        self.check(socket)?;
+        Ok(Membership::new(self.gateway, self.now).read_for_recovery(socket, room, want))
+    }
+
+    /// Whether this shard has applied the operations on the watched rooms up to `frontier`, as far as it ever will.
+    pub(crate) fn has_applied(&self, socket: &SocketRef, frontier: &Positions) -> Result<bool> {
+        let (attempt, received) = (self.attempt(socket)?, &self.gateway.workers().sessions.received);
+        let (applied, linked) = (self.gateway.workers().applied(|room| attempt.watches(room)), received.linked());
+        let is_final = |source, position| position == received.of(source) && !linked.contains(&source);
+        Ok(applied.iter().all(|(source, position)| position >= frontier.of(source) || is_final(source, position)))
+    }
+
+    /// Gives the session to this attempt, and returns the record that states that.
+    pub(crate) fn take_over(
+        &mut self,
+        socket: &SocketRef,
+        mut absence: Absence,
+        entries: &Entries,
+        remote: Vec<Excerpt>,
+        claim: u64,
+    ) -> Result<Record> {
+        let Parts { workers, env, .. } = self.gateway.parts();
+        let source = workers.connections.get(socket.key).ok_or(CANCELLED)?.link.hello().source();
+        absence.take_over(entries, claim, env.context.node.0, (source, workers.sessions.received.of(source)));
+        let record = absence.to_record(Kind::Live);
+        workers.sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.taken = Some((absence, remote));
+        Ok(record)
+    }
+
+    /// Passes the CONNECT to the worker, with the session if it can be recovered.
+    pub(crate) fn conclude(&mut self, socket: &SocketRef, prepared: Result<()>) {
+        let result = prepared.and_then(|()| self.replay(self.attempt(socket)?));
+        let workers = self.gateway.parts().workers;
+        let Some(Attempt { connect, taken, offered, .. }) = workers.sessions.attempts.get_mut(socket) else { return };
+        let namespace = &socket.namespace;
+        match result.and_then(|replay| Ok((replay, taken.as_ref().ok_or(CANCELLED)?))) {
+            Ok((replay, (absence, _))) => {
+                let (id, claim, state) = (&absence.query().socket, absence.claim(), replay.trail.state());
+                *offered = admission::for_worker(replay.rooms.keys().map(String::as_str), id);
+                let restore = Restore { namespace, socket: id, claim, rooms: offered, state, connect };
+                workers.connections.notify(socket.key, |conn| Event::Restore(conn, &restore));
+            }
+            Err(why) => {
+                workers.connections.notify(socket.key, |conn| Event::Enter {
+                    conn,
+                    namespace,
+                    socket: &socket.socket,
+                    packet: connect,
+                });
+                self.fail(socket, why);
+            }
+        }
+    }
+
+    fn attempt(&self, socket: &SocketRef) -> Result<&Attempt> {
+        self.gateway.workers().sessions.attempts.get(socket).ok_or(CANCELLED)
+    }
+
+    /// What the session has missed up to this moment on this shard.
+    fn replay(&self, attempt: &Attempt) -> Result<Replay> {
+        let (workers, env) = (self.gateway.workers(), self.gateway.env());
+        let (absence, remote) = attempt.taken.as_ref().ok_or(CANCELLED)?;
+        let local = env.context.workers.journal().excerpt(absence.query()).ok_or(RecoveryResult::TooMuch)?;
+        let entries = absence.prove([&local].into_iter().chain(remote))?;
+        let applied = workers.applied(|room| attempt.watches(room));
+        // The journal is ahead of the shard.
+        let unfinished =
+            local.spans.iter().filter(|span| span.ended_us.is_none() || applied.of(span.source) < span.upto);
+        let limit = unfinished.map(|span| (span.source, applied.of(span.source))).collect();
+        let replay =
+            Replay::of(absence, &entries, &attempt.frames(|room| workers.sequencer.oldest_offset(room))?, &limit)?;
+        let is_watched = |name: &String| attempt.watches(&RoomKey::new(&absence.query().namespace, name));
+        if replay.visited.keys().all(is_watched) { Ok(replay) } else { Err(RecoveryResult::Unfenced) }
+    }
+}
+
+/// The ends of an attempt.
+impl<G: Host> Restorer<'_, G> {
+    /// Creates the socket that a worker has admitted with its session, and sends the missed events.
+    pub(crate) fn admit(&mut self, reserved: &SocketRef, admit: &Admit) {
+        let Ok(attempt @ Attempt { taken: Some((absence, _)), .. }) = self.attempt(reserved) else { return };
+        let socket = SocketRef { socket: absence.query().socket.as_str().into(), ..reserved.clone() };
+        let (mut session, offered) =
+            (Session::new(attempt.claimant.pid.as_str().into(), Phase::Live), attempt.offered.clone());
+        (session.claim, session.recovered) = (absence.claim(), true);
+        let result = self.replay(attempt);
+        self.evict(&socket.socket, session.claim);
+        let is_free = self.gateway.clients().connection_of_socket(&socket.socket).is_none();
+        match result.and_then(|replay| if is_free { Ok(replay) } else { Err(RecoveryResult::Taken) }) {
+            Ok(replay) => {
+                if let Some(saved) = self.gateway.parts().workers.connections.saved_mut(socket.key) {
+                    saved.rename(&reserved.socket, socket.socket.clone());
+                }
+                if Admission::new(self.gateway, self.now).create(&socket, admit) {
+                    self.restore(&socket, session, replay);
+                    Admission::new(self.gateway, self.now).reconcile(&socket, &offered, &admit.rooms);
+                    self.gateway.env().context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
+                    self.end(reserved, None);
+                }
+            }
+            // The worker already has the socket, so the client must reconnect to get a new one.
+            Err(why) => {
+                self.fail(reserved, why);
+                close(self.gateway, reserved.key, CloseReason::Rebalanced, self.now);
+            }
+        }
+    }
+
+    fn restore(&mut self, socket: &SocketRef, mut session: Session, replay: Replay) {
+        let Replay { events, rooms, mut trail, token, .. } = replay;
+        trail.note_recovery(clock::wall_us());
+        let (gateway, owner) = (&mut *self.gateway, trail.owner());
+        for room in rooms.values() {
+            let id = gateway.parts().rooms.find_or_create(&RoomKey::new(&socket.namespace, &room.name));
+            session.rooms.push(JoinedRoom { room: id, fence: room.fence, options: room.manner });
+        }
+        let joined = session.rooms.clone();
+        (session.positions, session.trail) = (token, Some(Box::new(trail)));
+        Tracker::new(gateway, self.now).open(socket, session);
+        joined.iter().for_each(|room| gateway.add_member(socket, room.room, room.options));
+        Membership::new(gateway, self.now).mark_own_room(socket, rooms.contains_key(&*socket.socket));
+        // The client may have filled its token with anything.
+        Tracker::new(gateway, self.now).prune_token(socket);
+        for event in &events {
+            let stored = event.stored.as_ref().map(|(room, at)| (room, *at));
+            gateway.parts().delivery().send(
+                socket.key,
+                &socket.namespace,
+                Message { stored, source: event.source, ..Message::of(&event.frames) },
+            );
+        }
+        gateway.parts().tally.deliveries += events.len() as u64;
+        Tracker::new(gateway, self.now).note_owner(socket, owner);
+    }
+
+    /// Closes the connection that has a socket, or is about to get it, under a claim before `claim`.
+    pub(crate) fn evict(&mut self, id: &ByteString, claim: u64) {
+        let Parts { clients, workers, .. } = self.gateway.parts();
+        let socket =
+            clients.find_socket(id).filter(|socket| clients.recovery_mut(socket).is_some_and(|it| it.claim < claim));
+        if let Some(key) = socket.map(|socket| socket.key).or_else(|| workers.sessions.attempts.holder_of(id, claim)) {
+            close(self.gateway, key, CloseReason::TransportClose, self.now);
+        }
+    }
+
+    /// Ends an attempt, and leaves its session to the client's next one.
+    pub(crate) fn cancel(&mut self, socket: &SocketRef) {
+        self.end(socket, Some(Kind::Away));
+    }
+
+    pub(crate) fn cancel_all(&mut self, key: ConnKey) {
+        let sockets: Vec<SocketRef> = self.gateway.workers().sessions.attempts.of_connection(key).cloned().collect();
+        sockets.iter().for_each(|socket| self.cancel(socket));
+    }
+
+    fn fail(&mut self, socket: &SocketRef, why: RecoveryResult) {
+        // The workers may still hold this session.
+        if why == RecoveryResult::Unknown && self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
+            return self.cancel(socket);
+        }
+        self.gateway.env().context.metrics.recoveries.of(why).inc();
+        warn_limited!(why = why.as_str(), "a worker's session could not be recovered; its client gets a new one");
+        self.cancel(socket);
+    }
+
+    /// Removes an attempt. If it holds its session, writes a last record of this kind.
+    fn end(&mut self, socket: &SocketRef, last_record: Option<Kind>) {
+        let Some(attempt) = self.gateway.parts().workers.sessions.attempts.remove(socket) else { return };
+        if let Some(((absence, _), kind)) = attempt.taken.as_ref().zip(last_record) {
+            self.gateway.write_last_record(socket, &attempt.claimant.pid, &absence.to_record(kind), self.now);
+        }
+        for room in attempt.rooms() {
+            let Some(id) = self.gateway.rooms().find(room) else { continue };
+            self.gateway.parts().rooms.get_mut(id).into_iter().for_each(|room| room.joining -= 1);
+            self.gateway.release_room(id, self.now);
+        }
+    }
+}

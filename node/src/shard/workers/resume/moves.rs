@@ -1,0 +1,121 @@
+//! The connections of a shard that are between two workers, and the phase of each.
+
+use std::{collections::VecDeque, time::Instant};
+
+use bytestring::ByteString;
+
+use crate::formats::conn_key::{ConnKey, OwnMap};
+
+/// The phases of a move, in order. It starts with `Held` if the old worker is gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// The old worker finishes its handlers.
+    Releasing,
+    /// The connection has no worker.
+    Held,
+    /// The new worker decides about the handshake.
+    Offered,
+    /// The new worker runs the sockets' middleware and `connection` handlers.
+    Restoring,
+}
+
+struct Move {
+    phase: Phase,
+    since: Instant,
+    /// The number of workers that the connection was offered to.
+    offers: u32,
+    /// The namespaces that the new worker has not resumed. Until its `ADMIT`, each has the rooms that were sent to it.
+    pending: Vec<(ByteString, Option<Vec<ByteString>>)>,
+}
+
+/// The moves of one shard.
+#[derive(Default)]
+pub(crate) struct Moves {
+    moves: OwnMap<ConnKey, Move>,
+    /// The held connections, oldest first, and some that have ended since.
+    held: VecDeque<ConnKey>,
+    /// The number of moves in each phase.
+    counts: [usize; 4],
+}
+
+impl Moves {
+    pub(crate) fn len(&self) -> usize {
+        self.moves.len()
+    }
+
+    pub(crate) fn count(&self, phase: Phase) -> usize {
+        self.counts[phase as usize]
+    }
+
+    /// The number of connections that their new workers are busy with.
+    pub(crate) fn arriving(&self) -> usize {
+        self.count(Phase::Offered) + self.count(Phase::Restoring)
+    }
+
+    pub(crate) fn phase(&self, key: ConnKey) -> Option<Phase> {
+        Some(self.moves.get(&key)?.phase)
+    }
+
+    pub(crate) fn offers(&self, key: ConnKey) -> u32 {
+        self.moves.get(&key).map_or(0, |it| it.offers)
+    }
+
+    /// Each move, with the time at which it entered its phase.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ConnKey, Phase, Instant)> {
+        self.moves.iter().map(|(key, it)| (*key, it.phase, it.since))
+    }
+
+    pub(crate) fn set(&mut self, key: ConnKey, phase: Phase, now: Instant) {
+        let offers = self.offers(key) + u32::from(phase == Phase::Offered);
+        self.end(key);
+        self.moves.insert(key, Move { phase, since: now, offers, pending: Vec::new() });
+        self.counts[phase as usize] += 1;
+        self.held.extend((phase == Phase::Held).then_some(key));
+    }
+
+    pub(crate) fn end(&mut self, key: ConnKey) {
+        if let Some(ended) = self.moves.remove(&key) {
+            self.counts[ended.phase as usize] -= 1;
+            if self.moves.is_empty() {
+                *self = Moves::default();
+            }
+        }
+    }
+
+    /// Takes the connection that has been held longest. The caller must change its phase, end its move or requeue it.
+    pub(crate) fn next_held(&mut self) -> Option<ConnKey> {
+        std::iter::from_fn(|| self.held.pop_front())
+            .find(|key| self.moves.get(key).is_some_and(|it| it.phase == Phase::Held))
+    }
+
+    pub(crate) fn requeue(&mut self, keys: Vec<ConnKey>) {
+        self.held.extend(keys);
+    }
+
+    /// Records that a socket was sent to the new worker with these rooms.
+    pub(crate) fn offer(&mut self, key: ConnKey, namespace: ByteString, rooms: Vec<ByteString>) {
+        if let Some(it) = self.moves.get_mut(&key) {
+            it.pending.push((namespace, Some(rooms)));
+        }
+    }
+
+    /// Whether a socket awaits the new worker's `ADMIT`.
+    pub(crate) fn is_offered(&self, key: ConnKey, namespace: &str) -> bool {
+        self.moves
+            .get(&key)
+            .is_some_and(|it| it.pending.iter().any(|(name, rooms)| *name == namespace && rooms.is_some()))
+    }
+
+    /// Takes the rooms with which a socket was offered.
+    pub(crate) fn take_offer(&mut self, key: ConnKey, namespace: &str) -> Option<Vec<ByteString>> {
+        self.moves.get_mut(&key)?.pending.iter_mut().find(|(name, _)| *name == namespace)?.1.take()
+    }
+
+    /// Records that the new worker has resumed a socket. Returns whether that completes the move.
+    pub(crate) fn note_resumed(&mut self, key: ConnKey, namespace: &str) -> bool {
+        self.moves.get_mut(&key).is_some_and(|it| {
+            it.pending.retain(|(name, rooms)| *name != namespace || rooms.is_some());
+            it.phase == Phase::Restoring && it.pending.is_empty()
+        })
+    }
+}

@@ -1,0 +1,352 @@
+//! Merges the order of each history room with the order of each worker.
+//!
+//! A publish reaches a shard twice: as a marker on the worker's link, and as a committed frame from the room's owner.
+//! The marker carries the message, selects its recipients and delivers it. The frame only decides when: a marker is
+//! ready once its frame is the oldest of its room. A marker whose frame does not arrive is delivered after a timeout,
+//! so members miss nothing even if the owner refuses the message. Likewise a frame whose marker does not arrive is
+//! delivered after a timeout, without the worker's order, so that one stalled link cannot block a room.
+//!
+//! Invariants:
+//! - A socket receives each message at most once: from its marker, from the history, or as a [`Release`].
+//! - A socket that joined with history receives every frame that follows that history.
+//! - Where the two orders contradict each other, the worker's order wins.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mesh::{room::RoomKey, wire::message::Frame};
+
+use crate::{
+    formats::conn_key::ConnKey,
+    runtime::clock,
+    worker::{PUBLISH_ID_PREFIX, link::LinkId, parse_publish_id},
+};
+
+/// How long a marker waits for its frame, or a frame for its marker. A failover of the room's owner takes less.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after its marker a frame can still arrive.
+pub(super) const LATE_MAX: Duration = Duration::from_secs(30);
+/// While more bytes of frames are queued, every wait counts as timed out.
+const QUEUED_BYTES_MAX: usize = 64 << 20;
+/// The most frames of one worker that are remembered as delivered before their markers.
+const EARLY_MAX: usize = 65_536;
+
+/// The markers of one link.
+struct Publisher {
+    worker: String,
+    /// Markers with numbers in `before + 1..=last` have arrived.
+    before: u64,
+    last: u64,
+    linked: bool,
+    /// The markers that are not delivered, each with its room and deadline.
+    open: BTreeMap<u64, (RoomKey, Instant)>,
+    /// The numbers and rooms of frames that were delivered before their markers arrived.
+    early: BTreeMap<u64, RoomKey>,
+    /// For each room, the last marker that was delivered without its frame, until that frame is seen.
+    unconfirmed: HashMap<RoomKey, Unconfirmed>,
+    /// For each room whose frames keep arriving, the earliest deadline of a marker. A burst may take long to commit.
+    extended: HashMap<RoomKey, Instant>,
+}
+
+/// A publish that may not be committed yet.
+struct Unconfirmed {
+    number: u64,
+    /// When its marker was delivered, in Unix milliseconds.
+    time_ms: u64,
+    deadline: Instant,
+}
+
+/// The state of a frame's marker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Marker {
+    /// There will be none: the frame is from the HTTP API, or from a worker that was not linked to this node.
+    None,
+    Expected(LinkId, u64),
+    Open(LinkId, u64),
+    Delivered(LinkId, u64),
+}
+
+struct Queued {
+    frame: Arc<Frame>,
+    deadline: Instant,
+    /// Members that already had the frame when they joined.
+    skip: Vec<ConnKey>,
+}
+
+/// A socket that recently joined with history.
+struct Joiner {
+    key: ConnKey,
+    /// For each link, the lowest number of a marker that could still select this socket.
+    first_markers: Vec<(LinkId, u64)>,
+    expires: Instant,
+}
+
+#[derive(Default)]
+struct RoomQueue {
+    frames: VecDeque<Queued>,
+    joiners: VecDeque<Joiner>,
+}
+
+/// A frame that no marker delivers.
+pub(super) struct Release {
+    pub(super) frame: Arc<Frame>,
+    /// The recipients, if its marker has already reached the other members. `None` stands for all members.
+    pub(super) only: Option<Vec<ConnKey>>,
+    /// It was released because its marker did not arrive in time.
+    pub(super) timed_out: bool,
+}
+
+/// The markers and frames of a shard's history rooms that wait for each other.
+#[derive(Default)]
+pub(super) struct Sequencer {
+    publishers: BTreeMap<LinkId, Publisher>,
+    rooms: HashMap<RoomKey, RoomQueue>,
+    queued_bytes: usize,
+}
+
+/// Links and markers.
+impl Sequencer {
+    /// Adds a link whose markers start after the number `before`.
+    pub(super) fn link(&mut self, link: LinkId, worker: String, before: u64) {
+        let (open, early, unconfirmed, extended) = Default::default();
+        self.publishers
+            .insert(link, Publisher { worker, before, last: before, linked: true, open, early, unconfirmed, extended });
+    }
+
+    /// Expects no more markers from a link. Its earlier ones are remembered until [`Sequencer::forget`].
+    pub(super) fn unlink(&mut self, link: LinkId) {
+        if let Some(publisher) = self.publishers.get_mut(&link) {
+            publisher.linked = false;
+        }
+    }
+
+    pub(super) fn forget(&mut self, link: LinkId) {
+        self.publishers.remove(&link);
+    }
+
+    /// Registers a marker. Returns false if its message has been delivered already.
+    pub(super) fn open_marker(&mut self, link: LinkId, number: u64, room: RoomKey, now: Instant) -> bool {
+        let Some(publisher) = self.publishers.get_mut(&link) else { return false };
+        publisher.last = publisher.last.max(number);
+        let is_new = publisher.early.remove(&number).is_none_or(|delivered| delivered != room);
+        if is_new {
+            publisher.open.insert(number, (room, now + TIMEOUT));
+        }
+        is_new
+    }
+
+    /// Whether a marker's turn in its room has come. A later frame of the same worker shows that its own was lost.
+    pub(super) fn is_due(&self, link: LinkId, number: u64, room: &RoomKey) -> bool {
+        matches!(self.oldest(room), Marker::Open(of, next) | Marker::Expected(of, next) if of == link && next >= number)
+    }
+
+    /// Whether a marker has waited long enough.
+    pub(super) fn is_overdue(&self, link: LinkId, number: u64, now: Instant) -> bool {
+        let deadline = self.publishers.get(&link).and_then(|publisher| {
+            let (room, deadline) = publisher.open.get(&number)?;
+            Some(deadline.max(publisher.extended.get(room).unwrap_or(deadline)))
+        });
+        deadline.is_none_or(|deadline| *deadline <= now) || self.queued_bytes > QUEUED_BYTES_MAX
+    }
+
+    /// Records the delivery of a marker. If its frame is the room's oldest, returns that with the members to skip.
+    pub(super) fn close_marker(
+        &mut self,
+        link: LinkId,
+        number: u64,
+        room: &RoomKey,
+    ) -> Option<(Arc<Frame>, Vec<ConnKey>)> {
+        let is_oldest = self.oldest(room) == Marker::Open(link, number);
+        let publisher = self.publishers.get_mut(&link)?;
+        let (room, deadline) = publisher.open.remove(&number)?;
+        if !is_oldest {
+            publisher.unconfirmed.insert(room, Unconfirmed { number, time_ms: clock::wall_ms(), deadline });
+            return None;
+        }
+        publisher.unconfirmed.remove(&room);
+        let Queued { frame, skip, deadline } = self.pop_oldest(&room)?;
+        self.publishers.get_mut(&link)?.extended.insert(room, deadline);
+        Some((frame, skip))
+    }
+
+    /// Whether a link's last publish to a room may not be committed yet, so that a read of the history could miss it.
+    pub(super) fn is_unconfirmed(&self, link: LinkId, room: &RoomKey, now: Instant) -> bool {
+        let publish = self.publishers.get(&link).and_then(|publisher| publisher.unconfirmed.get(room));
+        publish.is_some_and(|publish| now < publish.deadline)
+    }
+
+    /// Confirms a link's last publish if a room's `newest` frames contain it. If they are as many as were requested
+    /// (`is_full`) and are all later, they have displaced it.
+    pub(super) fn confirm(&mut self, link: LinkId, room: &RoomKey, newest: &[Arc<Frame>], is_full: bool) {
+        let Some(Publisher { worker, unconfirmed, .. }) = self.publishers.get_mut(&link) else { return };
+        let Some(publish) = unconfirmed.get(room) else { return };
+        let is_listed = newest
+            .iter()
+            .filter_map(|it| parse_publish_id(&it.id))
+            .any(|(of, at)| of == worker && at >= publish.number);
+        if is_listed || (is_full && newest.first().is_none_or(|oldest| oldest.time_ms >= publish.time_ms)) {
+            unconfirmed.remove(room);
+        }
+    }
+
+    /// Finds workers that wait for each other: each one's oldest marker is behind a frame of the next. If there are
+    /// such, makes one of those markers overdue and returns true.
+    pub(super) fn break_cycle(&mut self, oldest_markers: &BTreeMap<LinkId, u64>, now: Instant) -> bool {
+        let waits_for = |link: &LinkId| {
+            let (room, _) = self.publishers.get(link)?.open.get(oldest_markers.get(link)?)?;
+            if let Marker::Open(next, _) = self.oldest(room) { Some(next) } else { None }
+        };
+        let is_in_cycle = |start: &LinkId| {
+            std::iter::successors(waits_for(start), waits_for).take(oldest_markers.len()).any(|link| link == *start)
+        };
+        let found = oldest_markers.iter().find(|(link, _)| is_in_cycle(link));
+        let Some((link, number)) = found.filter(|(link, number)| !self.is_overdue(**link, **number, now)) else {
+            return false;
+        };
+        if let Some(publisher) = self.publishers.get_mut(link)
+            && let Some((room, deadline)) = publisher.open.get_mut(number)
+        {
+            *deadline = now;
+            publisher.extended.remove(room);
+        }
+        true
+    }
+
+    fn marker_of(&self, frame: &Frame) -> Marker {
+        let Some((worker, number)) = parse_publish_id(&frame.id) else { return Marker::None };
+        let mut links = self.publishers.iter().filter(|(_, it)| it.worker == worker && number > it.before);
+        match links.find(|(_, publisher)| number <= publisher.last || publisher.linked) {
+            Some((link, publisher)) if number > publisher.last => Marker::Expected(*link, number),
+            Some((link, publisher)) if publisher.open.contains_key(&number) => Marker::Open(*link, number),
+            Some((link, _)) => Marker::Delivered(*link, number),
+            None => Marker::None,
+        }
+    }
+
+    fn oldest(&self, room: &RoomKey) -> Marker {
+        let oldest = self.rooms.get(room).and_then(|queue| queue.frames.front());
+        oldest.map_or(Marker::None, |queued| self.marker_of(&queued.frame))
+    }
+}
+
+/// Frames and joins.
+impl Sequencer {
+    /// Whether a frame has to pass through [`Sequencer::push`]: it is a worker's, or must not overtake one.
+    pub(super) fn concerns(&self, frame: &Frame) -> bool {
+        frame.id.starts_with(PUBLISH_ID_PREFIX) || (frame.n > 0 && self.has_frames(&frame.room))
+    }
+
+    /// Queues a committed frame.
+    pub(super) fn push(&mut self, frame: Arc<Frame>, now: Instant) {
+        self.queued_bytes += weight(&frame);
+        // The frame's own key would keep its whole buffer alive.
+        let room = RoomKey::new(frame.room.namespace(), frame.room.room());
+        self.rooms.entry(room).or_default().frames.push_back(Queued {
+            frame,
+            deadline: now + TIMEOUT,
+            skip: Vec::new(),
+        });
+    }
+
+    /// Takes a room's oldest frame, unless it waits for a marker.
+    pub(super) fn release(&mut self, room: &RoomKey, now: Instant) -> Option<Release> {
+        let queue = self.rooms.get(room)?;
+        let oldest = queue.frames.front()?;
+        let (only, timed_out) = match self.marker_of(&oldest.frame) {
+            Marker::None => (None, false),
+            Marker::Delivered(link, number) => {
+                let missed = |joiner: &&Joiner| joiner.first_markers.iter().any(|it| it.0 == link && number < it.1);
+                let keys = queue.joiners.iter().filter(missed).map(|joiner| joiner.key);
+                (Some(keys.filter(|key| !oldest.skip.contains(key)).collect()), false)
+            }
+            Marker::Expected(link, number) if oldest.deadline <= now || self.queued_bytes > QUEUED_BYTES_MAX => {
+                let early = &mut self.publishers.get_mut(&link)?.early;
+                early.insert(number, RoomKey::new(room.namespace(), room.room()));
+                if early.len() > EARLY_MAX {
+                    early.pop_first();
+                }
+                (None, true)
+            }
+            Marker::Expected(..) | Marker::Open(..) => return None,
+        };
+        Some(Release { frame: self.pop_oldest(room)?.frame, only, timed_out })
+    }
+
+    /// Takes the history that the reply to a subscription holds, and returns how many of its frames are in the past.
+    ///
+    /// The others were committed before the subscription but have not been delivered, and are queued.
+    pub(super) fn subscribed(&mut self, room: &RoomKey, history: &[Arc<Frame>], now: Instant) -> usize {
+        let queued = self.rooms.get(room).and_then(|queue| queue.frames.front().zip(queue.frames.back()));
+        let queued = queued.map(|(oldest, newest)| (oldest.frame.n, newest.frame.n));
+        let past = history.iter().position(|frame| match queued {
+            Some((oldest, _)) => frame.n >= oldest,
+            None => matches!(self.marker_of(frame), Marker::Expected(..) | Marker::Open(..)),
+        });
+        let past = past.unwrap_or(history.len());
+        for frame in history[past..].iter().filter(|frame| queued.is_none_or(|(_, newest)| frame.n > newest)) {
+            self.push(frame.clone(), now);
+        }
+        past
+    }
+
+    /// Registers a member that has just received the room's history. Its client has all frames up to the offset `seen`.
+    pub(super) fn add_joiner(&mut self, room: &RoomKey, key: ConnKey, seen: u64, now: Instant) {
+        let first_marker = |(link, publisher): (&LinkId, &Publisher)| {
+            let open = publisher.open.iter().find(|(_, (of, _))| of == room);
+            (*link, open.map_or(publisher.last + 1, |(number, _)| *number))
+        };
+        let first_markers = self.publishers.iter().map(first_marker).collect();
+        let queue = self.rooms.entry(room.clone()).or_default();
+        queue.frames.iter_mut().filter(|queued| queued.frame.n <= seen).for_each(|queued| queued.skip.push(key));
+        queue.joiners.push_back(Joiner { key, first_markers, expires: now + LATE_MAX });
+    }
+
+    /// Forgets that a connection joined a room with history.
+    pub(super) fn remove_joiner(&mut self, room: &RoomKey, key: ConnKey) {
+        if let Some(queue) = self.rooms.get_mut(room) {
+            queue.joiners.retain(|joiner| joiner.key != key);
+        }
+    }
+
+    /// Drops expired state, and returns the rooms that have queued frames.
+    pub(super) fn sweep(&mut self, now: Instant) -> Vec<RoomKey> {
+        for publisher in self.publishers.values_mut() {
+            publisher.unconfirmed.retain(|_, publish| now < publish.deadline);
+            publisher.extended.retain(|_, deadline| now < *deadline);
+        }
+        self.rooms.retain(|_, queue| {
+            while queue.joiners.pop_front_if(|joiner| joiner.expires <= now).is_some() {}
+            !(queue.frames.is_empty() && queue.joiners.is_empty())
+        });
+        self.rooms.iter().filter(|(_, queue)| !queue.frames.is_empty()).map(|(room, _)| room.clone()).collect()
+    }
+
+    /// The offset of a room's oldest frame that has not been delivered.
+    pub(super) fn oldest_offset(&self, room: &RoomKey) -> Option<u64> {
+        Some(self.rooms.get(room)?.frames.front()?.frame.n)
+    }
+
+    pub(super) fn has_frames(&self, room: &RoomKey) -> bool {
+        self.rooms.get(room).is_some_and(|queue| !queue.frames.is_empty())
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.rooms.is_empty() && self.publishers.values().all(|it| it.unconfirmed.is_empty() && it.extended.is_empty())
+    }
+
+    fn pop_oldest(&mut self, room: &RoomKey) -> Option<Queued> {
+        let queued = self.rooms.get_mut(room)?.frames.pop_front()?;
+        self.queued_bytes -= weight(&queued.frame);
+        Some(queued)
+    }
+}
+
+fn weight(frame: &Frame) -> usize {
+    size_of::<Frame>() + frame.payload.len()
+}

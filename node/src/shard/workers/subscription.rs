@@ -1,0 +1,50 @@
+//! The subscriptions to rooms that await their replies, each with its purpose.
+
+use std::sync::Arc;
+
+use mesh::{room::RoomKey, slot::History};
+use tokio::sync::oneshot;
+
+use crate::{
+    shard::socket_ref::SocketRef,
+    worker::{batch::Share, command::Range, link::Link},
+};
+
+/// A subscription to a room that awaits its reply.
+pub(crate) struct Subscription {
+    pub(super) room: RoomKey,
+    pub(super) purpose: Purpose,
+}
+
+impl Subscription {
+    pub(crate) fn room(&self) -> &RoomKey {
+        &self.room
+    }
+
+    /// Whether it is for a worker's join with history.
+    pub(crate) fn is_history_join(&self) -> bool {
+        matches!(self.purpose, Purpose::Join(_))
+    }
+}
+
+pub(super) enum Purpose {
+    /// The room has members.
+    Members,
+    /// A join with history has to know whether its worker's last publish to the room is committed.
+    Probe(HistoryJoin),
+    Join(HistoryJoin),
+    /// The room of a new session's id. What it has stored was sent to the socket before the subscription.
+    OwnRoom(SocketRef),
+    /// A recovery reads what its session has missed.
+    Recovery(SocketRef, oneshot::Sender<History>),
+}
+
+/// A worker's request to join a room with history.
+pub(super) struct HistoryJoin {
+    pub(super) socket: SocketRef,
+    pub(super) link: Arc<Link>,
+    pub(super) request: u32,
+    pub(super) range: Range,
+    /// Dropping it lets the worker's later operations run.
+    pub(super) _share: Option<Share>,
+}

@@ -1,0 +1,181 @@
+//! Passes a client's packets to its worker.
+//!
+//! The worker decides what a packet means, also if it is out of place. The node only reserves socket ids, keeps its
+//! own tables up to date, and takes the acks that it requested itself. It closes a connection whose DISCONNECT precedes
+//! the reply to its CONNECT, as a stock server does.
+
+use std::time::Instant;
+
+use protocol::{engine::session::CloseReason, socketio::Packet};
+
+use super::{
+    closing::close,
+    host::{Host, Parts},
+    mover::Mover,
+    recovery::Claimant,
+    restorer::Restorer,
+};
+use crate::{
+    formats::conn_key::ConnKey,
+    logging::log_limit::warn_limited,
+    metrics::{PacketType, RejectReason, WorkerDrop},
+    policy::refusal::{Code, Refused},
+    shard::{connection::socket_id, disconnect::DisconnectReason, recovery::RecoveryIntent, socket_ref::SocketRef},
+    worker::{event::Event, route::RouteKey},
+};
+
+const OTHER_WORKER: &str =
+    "this namespace belongs to another worker (workers.route_by): connect to it with the option forceNew";
+
+/// A view for handling one packet of a client in worker mode.
+pub(crate) struct Uplink<'a, G> {
+    gateway: &'a mut G,
+    key: ConnKey,
+    now: Instant,
+}
+
+impl<'a, G: Host> Uplink<'a, G> {
+    pub(crate) fn new(gateway: &'a mut G, key: ConnKey, now: Instant) -> Uplink<'a, G> {
+        Uplink { gateway, key, now }
+    }
+
+    /// Handles a packet, or returns it if it is for the Admin UI, which the node serves itself.
+    pub(crate) fn handle(mut self, packet: Packet) -> Option<Packet> {
+        let (Packet::Connect { nsp, .. }
+        | Packet::Disconnect { nsp }
+        | Packet::Event { nsp, .. }
+        | Packet::Ack { nsp, .. }
+        | Packet::ConnectError { nsp, .. }) = &packet;
+        if self.gateway.env().context.is_admin_ui(nsp) {
+            self.release_unused();
+            return Some(packet);
+        }
+        if self
+            .gateway
+            .workers()
+            .connections
+            .get(self.key)
+            .is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended())
+        {
+            self.forward(packet);
+        } else {
+            // The client must reconnect before any worker can handle its packets.
+            self.gateway.env().context.metrics.worker_dropped.of(WorkerDrop::Packet).inc();
+            warn_limited!("dropping a packet and closing its connection, which has no worker any more");
+            self.gateway.close(self.key, CloseReason::Rebalanced, self.now);
+        }
+        None
+    }
+
+    /// Takes a connection from its worker if it uses none of the worker's namespaces, for which that would close it.
+    fn release_unused(&mut self) {
+        let Parts { workers, clients, .. } = self.gateway.parts();
+        if workers.connections.get(self.key).is_some_and(|owned| owned.reserved.is_empty())
+            && clients.get(self.key).is_some_and(|connection| connection.sockets.is_empty())
+        {
+            workers.connections.detach(self.key, CloseReason::ServerClose);
+        }
+    }
+
+    fn forward(&mut self, mut packet: Packet) {
+        let (gateway, key) = (&mut *self.gateway, self.key);
+        let received = &gateway.env().context.metrics.packets_received;
+        match &packet {
+            Packet::Connect { nsp, auth } => {
+                received.of(PacketType::Connect).inc();
+                return self.enter(nsp, auth.as_deref(), &packet);
+            }
+            Packet::Disconnect { nsp } => {
+                received.of(PacketType::Disconnect).inc();
+                if let Some(socket) = gateway.clients().socket_in(key, nsp) {
+                    gateway.remove_socket(&socket, DisconnectReason::Left, self.now);
+                } else if gateway.workers().connections.get(key).is_some_and(|owned| owned.has_reserved(nsp)) {
+                    // An ADMIT that is in flight would create a socket that the worker is about to remove, or take the
+                    // reservation of the client's next CONNECT.
+                    return close(gateway, key, CloseReason::ParseError, self.now);
+                }
+            }
+            Packet::Event { .. } => gateway.parts().tally.events += 1,
+            Packet::Ack { nsp, id, args } => {
+                received.of(PacketType::Ack).inc();
+                if gateway.complete_node_ack(key, nsp, *id, args, self.now) {
+                    return;
+                }
+                let Parts { workers, env, .. } = gateway.parts();
+                if workers.acks.complete(key, *id, &packet, env) {
+                    return;
+                }
+            }
+            Packet::ConnectError { .. } => _ = received.of(PacketType::Invalid).inc(),
+        }
+        if let Packet::Ack { nsp, id, .. } = &mut packet {
+            let Some(own) = self.ack_id_for_worker(nsp, *id) else { return };
+            *id = own;
+        }
+        let packet = packet.encode();
+        self.gateway.workers().connections.notify(key, |conn| Event::Data(conn, &packet));
+    }
+
+    /// Returns `None` for a late ack, which an earlier worker of the socket requested.
+    fn ack_id_for_worker(&mut self, namespace: &str, id: u64) -> Option<u64> {
+        let Parts { workers, clients, env, .. } = self.gateway.parts();
+        let (connections, socket) = (&mut workers.connections, clients.socket_in(self.key, namespace));
+        let is_expected =
+            connections.is_at_worker(self.key, namespace) && (socket.is_some() || !connections.is_moving(self.key));
+        let acks = socket.and_then(|socket| connections.saved_mut(self.key)?.acks(&socket.socket));
+        let own = acks.map_or(Some(id), |acks| acks.for_worker(id)).filter(|_| is_expected);
+        if own.is_none() {
+            env.context.metrics.worker_dropped.of(WorkerDrop::Ack).inc();
+            warn_limited!("dropping a client's ack that its present worker did not request");
+        }
+        own
+    }
+
+    /// Reserves a socket id for a CONNECT. Passes both to the worker, after an attempt to recover the client's session.
+    fn enter(&mut self, namespace: &str, auth: Option<&str>, packet: &Packet) {
+        let (gateway, key, namespace) = (&mut *self.gateway, self.key, socket_id::detach(namespace));
+        if gateway.workers().sessions.attempts.of_connection(key).any(|socket| socket.namespace == namespace) {
+            return close(gateway, key, CloseReason::ParseError, self.now);
+        }
+        let Parts { env, clients, tally, workers, .. } = gateway.parts();
+        let Some(connection) = clients.get(key) else { return };
+        let route = workers.routes_by_namespace.then(|| RouteKey::of(namespace.as_bytes()));
+        let is_elsewhere =
+            route.zip(workers.connections.get(key)).is_some_and(|(route, it)| workers.is_elsewhere(route, &it.link));
+        let Some(owned) = workers.connections.get_mut(key) else { return };
+        // The connection follows its own key if that has just moved.
+        if is_elsewhere && owned.route.is_some() && owned.route != route {
+            tally.rejected.push(RejectReason::BadRequest);
+            warn_limited!("refusing a CONNECT: {OTHER_WORKER}");
+            return gateway.refuse_connect(key, namespace, &Refused::bad_request(OTHER_WORKER));
+        }
+        if connection.sockets.len() + owned.reserved.len() >= env.settings.config.limits.namespaces {
+            tally.rejected.push(RejectReason::Namespaces);
+            let why = Refused::new(Code::LimitReached, "too many namespaces on one connection");
+            return gateway.refuse_connect(key, namespace, &why);
+        }
+        let Some(socket) = socket_id::new_socket_id(env, &connection.sid, &namespace) else {
+            return gateway.close(key, CloseReason::ServerClose, self.now);
+        };
+        let (socket, recovery_ms) = (SocketRef { key, namespace, socket }, owned.link.hello().recovery_ms);
+        let may_recover =
+            recovery_ms > 0 && !owned.has_reserved(&socket.namespace) && connection.socket(&socket.namespace).is_none();
+        owned.reserved.push(socket.clone());
+        if let Some(saved) = &mut owned.saved {
+            saved.insert(socket.socket.clone(), auth);
+        }
+        if route.is_some() && owned.route.is_none() {
+            owned.route = route;
+            if is_elsewhere {
+                return Mover::new(gateway, self.now).redirect(key);
+            }
+            owned.settle();
+        }
+        if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth) {
+            let window = env.settings.config.workers.recovery_window_for(recovery_ms);
+            return Restorer::new(gateway, self.now).begin(Claimant { socket, pid, token, window }, packet.encode());
+        }
+        let (SocketRef { namespace, socket, .. }, packet) = (&socket, &packet.encode());
+        workers.connections.notify(key, |conn| Event::Enter { conn, namespace, socket, packet });
+    }
+}
