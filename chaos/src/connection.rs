@@ -3,21 +3,22 @@
 //! Invariants: only complete packets are returned; pings are answered while the caller awaits the next packet;
 //! receiving is cancel safe, so a client can select on a packet and a timer.
 
+use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::time::Duration;
 
-use bytes::{Buf as _, BytesMut};
-use protocol::engine::frame::{FrameError, Opcode, next_frame, put_masked_text};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use futures_util::{SinkExt as _, StreamExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::client::TlsStream;
+use tokio_tungstenite::tungstenite::{self, Message, protocol::WebSocketConfig};
+use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 use tokio_util::either::Either;
 
 use crate::round_state::Door;
 
-/// The masking key of outgoing WebSocket frames. A fixed key is enough: masking only protects proxies from browser
-/// scripts.
-const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
+/// The read buffer of a connection. The library's default of 128 KiB is too much for thousands of clients.
+const READ_BYTES: usize = 4096;
 /// The timeout for connecting, including the Socket.IO handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The read timeout. It exceeds the `ping_interval` that the test nodes are configured with.
@@ -28,8 +29,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) enum ConnectionError {
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    #[error("frames: {0}")]
-    Frame(#[from] FrameError),
+    #[error("{0}")]
+    WebSocket(#[from] tungstenite::Error),
     #[error("closed")]
     Closed,
     #[error("timed out")]
@@ -40,9 +41,8 @@ pub(crate) enum ConnectionError {
 
 /// A WebSocket connection to a node, joined to namespace `/`.
 pub(crate) struct Connection {
-    stream: Either<TcpStream, TlsStream<TcpStream>>,
-    rest: BytesMut,
-    out: BytesMut,
+    socket: WebSocketStream<Either<TcpStream, TlsStream<TcpStream>>>,
+    queued: VecDeque<Message>,
     last_read: Instant,
 }
 
@@ -59,84 +59,59 @@ impl Connection {
             Some(trust) => Either::Right(trust.handshake(tcp).await?),
             None => Either::Left(tcp),
         };
-        let mut connection =
-            Connection { stream, rest: BytesMut::new(), out: BytesMut::new(), last_read: Instant::now() };
-        let request = format!(
-            "GET /socket.io/?EIO=4&transport=websocket HTTP/1.1\r\nHost: {}\r\nConnection: Upgrade\r\n\
-             Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: bG9hZHRlc3Qta2V5LTAwMQ==\r\n\r\n",
-            endpoint.address
-        );
-        connection.stream.write_all(request.as_bytes()).await?;
-        connection.stream.flush().await?;
-        connection.upgraded().await?;
+        let url = format!("ws://{}/socket.io/?EIO=4&transport=websocket", endpoint.address);
+        let config = WebSocketConfig::default().read_buffer_size(READ_BYTES);
+        let (socket, _) = client_async_with_config(url, stream, Some(config)).await?;
+        let mut connection = Connection { socket, queued: VecDeque::new(), last_read: Instant::now() };
         connection.expect("0{", "an open packet").await?;
         connection.send("40");
         connection.expect("40{", "a CONNECT reply").await?;
         Ok(connection)
     }
 
-    async fn upgraded(&mut self) -> Result<(), ConnectionError> {
-        loop {
-            if let Some(end) = self.rest.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
-                let head = self.rest.split_to(end + 4);
-                if head.starts_with(b"HTTP/1.1 101 ") {
-                    return Ok(());
-                }
-                return Err(unexpected("an upgrade", &String::from_utf8_lossy(&head)));
-            }
-            if self.stream.read_buf(&mut self.rest).await? == 0 {
-                return Err(ConnectionError::Closed);
-            }
-        }
-    }
-
     async fn expect(&mut self, start: &str, wanted: &'static str) -> Result<(), ConnectionError> {
         let packet = self.receive().await?;
-        if packet.starts_with(start) { Ok(()) } else { Err(unexpected(wanted, &packet)) }
+        if packet.starts_with(start) {
+            return Ok(());
+        }
+        Err(ConnectionError::Unexpected { wanted, seen: packet.chars().take(120).collect() })
     }
 
     /// Queues a packet. It is written during the next call of `receive`.
     pub(crate) fn send(&mut self, packet: &str) {
-        let mut frame = Vec::new();
-        put_masked_text(&mut frame, &[packet.as_bytes()], MASK);
-        self.out.extend_from_slice(&frame);
+        self.queued.push_back(Message::text(packet));
     }
 
     /// Writes the queued packets and returns the next packet that is not a heartbeat. Cancel safe.
     pub(crate) async fn receive(&mut self) -> Result<String, ConnectionError> {
         loop {
-            while let Some(packet) = self.next_buffered()? {
-                match packet.as_str() {
-                    "2" => self.send("3"),
-                    _ => return Ok(packet),
-                }
-            }
-            let step = async {
-                // The client's output always fits into the socket buffer, so writing never delays the read.
-                self.stream.write_all_buf(&mut self.out).await?;
-                self.stream.flush().await?;
-                self.stream.read_buf(&mut self.rest).await
-            };
-            if timeout_at(self.last_read + READ_TIMEOUT, step).await.map_err(|_| ConnectionError::TimedOut)?? == 0 {
-                return Err(ConnectionError::Closed);
-            }
+            let message = timeout_at(self.last_read + READ_TIMEOUT, self.exchange()).await;
             self.last_read = Instant::now();
+            match message.map_err(|_| ConnectionError::TimedOut)?? {
+                Some(Message::Text(packet)) if packet == "2" => self.send("3"),
+                Some(Message::Text(packet)) => return Ok(packet.as_str().to_owned()),
+                Some(Message::Close(_)) | None => return Err(ConnectionError::Closed),
+                Some(Message::Binary(_) | Message::Ping(_) | Message::Pong(_) | Message::Frame(_)) => {}
+            }
         }
     }
 
-    fn next_buffered(&mut self) -> Result<Option<String>, ConnectionError> {
-        while let Some((opcode, payload, length)) = next_frame(&self.rest)? {
-            let packet = match opcode {
-                Opcode::Text => Some(String::from_utf8_lossy(&self.rest[payload]).into_owned()),
-                Opcode::Close => return Err(ConnectionError::Closed),
-                Opcode::Binary | Opcode::Ping | Opcode::Pong => None,
-            };
-            self.rest.advance(length);
-            if packet.is_some() {
-                return Ok(packet);
-            }
+    /// Writes the queued packets and reads one message. The output always fits into the socket buffer, so writing never
+    /// delays the read.
+    async fn exchange(&mut self) -> Result<Option<Message>, tungstenite::Error> {
+        let written = self.write().await;
+        // Messages that arrived before the connection broke are still delivered.
+        let message = self.socket.next().await.transpose();
+        if matches!(message, Ok(Some(_))) { message } else { written.and(message) }
+    }
+
+    async fn write(&mut self) -> Result<(), tungstenite::Error> {
+        while !self.queued.is_empty() {
+            // A packet leaves the queue only when the socket accepts it, so that cancellation loses none.
+            poll_fn(|context| self.socket.poll_ready_unpin(context)).await?;
+            self.queued.pop_front().map_or(Ok(()), |packet| self.socket.start_send_unpin(packet))?;
         }
-        Ok(None)
+        self.socket.flush().await
     }
 }
 
@@ -145,8 +120,4 @@ impl Door {
     pub async fn lets_in(&self) -> bool {
         Connection::connect(self).await.is_ok()
     }
-}
-
-fn unexpected(wanted: &'static str, seen: &str) -> ConnectionError {
-    ConnectionError::Unexpected { wanted, seen: seen.chars().take(120).collect() }
 }

@@ -5,7 +5,7 @@
 
 use std::io::{self, Read, Write};
 
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 use tokio_tungstenite::tungstenite::{
     Error, Message,
     protocol::{Role, WebSocketConfig, WebSocketContext},

@@ -3,7 +3,7 @@
 #![no_main]
 
 use bytestring::ByteString;
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 use protocol::engine::Packet;
 
 fuzz_target!(|text: &str| {

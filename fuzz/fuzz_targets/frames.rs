@@ -3,7 +3,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 use protocol::engine::frame;
 
 fuzz_target!(|data: &[u8]| {

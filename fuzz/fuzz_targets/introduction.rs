@@ -3,7 +3,7 @@
 
 #![no_main]
 
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 use proxy_header::{Error, ParseConfig, ProxyHeader};
 
 /// The maximum length of a version 1 header. Input of this length without a line end is invalid.

@@ -4,7 +4,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 use protocol::engine::{
     payload::Limits,
     v3::{self, jsonp},

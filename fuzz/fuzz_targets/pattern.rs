@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 
 #[path = "../../node/src/config/pattern.rs"]
 mod pattern;

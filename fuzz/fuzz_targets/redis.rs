@@ -2,6 +2,6 @@
 
 #![no_main]
 
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 
 fuzz_target!(|data: &[u8]| starling::fuzzing::redis(data));

@@ -2,11 +2,11 @@
 
 #![no_main]
 
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 use protocol::engine::Revision;
 
 #[expect(dead_code, reason = "only the parser is fuzzed")]
-#[path = "../../node/src/util/query.rs"]
+#[path = "../../node/src/net/query.rs"]
 mod query;
 
 fuzz_target!(|text: &str| {

@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration, time::Instant};
 
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 use protocol::{
     Sid, SidKey,
     engine::{
@@ -97,7 +97,8 @@ impl World {
 
     /// Checks the packets of an Engine.IO v3 polling response.
     fn see_row(&mut self, body: Bytes) {
-        let packets = v3::decode(body, Limits { bytes: usize::MAX, packets: usize::MAX }).expect("the session's output is valid");
+        let packets =
+            v3::decode(body, Limits { bytes: usize::MAX, packets: usize::MAX }).expect("the session's output is valid");
         for packet in packets {
             if let Packet::Message(Message::Text(text)) = packet {
                 self.see(&format!("4{text}"));
@@ -113,7 +114,10 @@ impl World {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "the manual clock needs a starting `Instant`, and there is no other way to get one")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the manual clock needs a starting `Instant`, and there is no other way to get one"
+)]
 fn start() -> Instant {
     Instant::now()
 }

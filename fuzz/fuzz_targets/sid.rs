@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use libfuzzer_sys::fuzz_target;
+use harness::fuzz_target;
 use protocol::{
     Sid, SidKey,
     engine::Revision,

@@ -4,10 +4,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use harness::fuzz_target;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use libfuzzer_sys::fuzz_target;
 use starling::config::{self, Networks};
 
+#[expect(dead_code, reason = "only the parsers are fuzzed")]
 #[path = "../../node/src/server/remote_addr.rs"]
 mod remote_addr;
 

@@ -4,7 +4,7 @@
 //! afterwards. The driver and its pinned packages are in `xtask/autobahn`.
 
 use crate::server::{self, Server};
-use crate::{install, run, steps};
+use crate::{binaries, install, run};
 use anyhow::Result;
 use clap::Args;
 
@@ -22,7 +22,7 @@ pub(crate) struct Options {
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let folder = run::root().join("xtask/autobahn");
     let python = install::environment("autobahn", &folder.join("requirements.txt"))?;
-    steps::build()?;
+    binaries::build()?;
     let port = server::free_port()?;
     let mut echo = run::command(run::target().join("debug/examples/echo"));
     let _server = Server::start(echo.args(["--engine", "--large", &port.to_string()]), port)?;

@@ -4,7 +4,7 @@
 
 pub(crate) mod workers;
 
-use crate::{counts::Count, install, released, run, steps};
+use crate::{binaries, counts::Count, install, released, run};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     if options.binary.is_some() {
         build(options.debug)?;
     } else if options.debug {
-        steps::build()?;
+        binaries::build()?;
     } else {
         run::check(&mut run::cargo(&["build", "--profile=dist", "--locked", "-p", "node", "-p", "chaos", "--bins"]))?;
     }
@@ -81,10 +81,10 @@ pub(crate) fn build_released(debug: bool) -> Result<PathBuf> {
 /// recovery and operations on stored history. Each round counts as one test.
 pub(crate) fn short() -> Result<Count> {
     install::npm()?;
-    steps::build()?;
+    binaries::build()?;
     let mut sum = Count::default();
     for arguments in SHORT {
-        sum += rounds(run::command(steps::binaries().join("chaos")).args(arguments.iter()), arguments[0])?;
+        sum += rounds(run::command(binaries::folder().join("chaos")).args(arguments.iter()), arguments[0])?;
     }
     Ok(sum)
 }
@@ -126,7 +126,7 @@ const SHORT: [&[&str]; 7] = [
 ];
 
 fn rounds(chaos: &mut Command, kind: &str) -> Result<Count> {
-    chaos.arg("--binary").arg(steps::binaries().join("starling"));
+    chaos.arg("--binary").arg(binaries::folder().join("starling"));
     chaos.arg("--dir").arg(run::target().join("chaos").join(kind)).env("STARLING_E2E", install::e2e());
     count_rounds(chaos, kind)
 }

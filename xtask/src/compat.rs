@@ -1,88 +1,82 @@
-//! `cargo xtask compat`: compares the public API of the library crates with the latest release, using
-//! cargo-semver-checks.
+//! `cargo xtask compat`: checks that what the latest release offered to users and their programs is still there.
 //!
-//! This module generates the rustdoc JSON, because that tool would ignore `Cargo.lock` and compile the dependencies
-//! again for each crate and version.
+//! `xtask/released.txt` lists the names that the release exposes, so comparing them needs neither the Git history nor a
+//! build of the release. Only the comparison of the Rust API needs both.
 //!
-//! Invariant: both versions share the compiled dependencies, but never an artifact of a workspace crate.
+//! Invariants: the list and the current names come from the same code; no version number allows a break.
 
+mod command_line;
+mod crates;
+mod files;
+mod http;
+mod schema;
+mod surface;
+
+use crate::counts::Count;
 use crate::released::{self, LATEST};
-use crate::{install, run};
+use crate::{binaries, run};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use surface::Surface;
 
-/// The packages that other programs can depend on, and the names of their libraries.
-const LIBRARIES: [(&str, &str); 4] =
-    [("protocol", "protocol"), ("mesh", "mesh"), ("persistence", "persistence"), ("node", "starling")];
+const RECORD: &str = "xtask/released.txt";
 
 /// Options of `cargo xtask compat`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Compare only this package.
-    #[arg(long, short, value_parser = LIBRARIES.map(|(package, _)| package))]
+    /// Compare only the Rust API of this package.
+    #[arg(long, short, value_parser = crates::LIBRARIES.map(|(package, _)| package))]
     package: Option<String>,
+    /// Build the latest release and list its names in xtask/released.txt, instead of comparing.
+    #[arg(long, conflicts_with = "package")]
+    record: bool,
 }
 
-/// Returns true if no crate has a change that needs a major version.
+/// Returns true if nothing of the release is missing.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    install::make()?;
-    install::semver_checks()?;
-    let (baseline, current) = (baseline()?, run::target().join("compat/current"));
-    document(&run::root(), &current)?;
-    let mut failed = Vec::new();
-    for (package, library) in LIBRARIES {
-        if options.package.as_ref().is_some_and(|wanted| wanted != package) {
-            continue;
-        }
-        println!("--- {package}");
-        let mut check = run::cargo(&["semver-checks", "--release-type", "minor"]);
-        check.arg("--baseline-rustdoc").arg(json(&baseline, library));
-        if !run::tee(check.arg("--current-rustdoc").arg(json(&current, library)))?.success {
-            failed.push(package);
-        }
+    if options.record {
+        return record().map(|()| true);
     }
-    ensure!(failed.is_empty(), "the comparison with {LATEST} failed for {}: see above", failed.join(", "));
+    let names_remain = options.package.is_some() || quick()?.failed == 0;
+    crates::check(options.package.as_deref())?;
+    ensure!(names_remain, "names of {LATEST} are gone: see above");
     println!("compatible with {LATEST}");
     Ok(true)
 }
 
-fn json(folder: &Path, library: &str) -> PathBuf {
-    folder.join(library).with_extension("json")
+/// The `compat` step of `cargo xtask test`: everything except the Rust API. Each kind of name counts as a test.
+pub(crate) fn quick() -> Result<Count> {
+    let text = fs::read_to_string(run::root().join(RECORD)).with_context(|| format!("cannot read {RECORD}"))?;
+    let text = text.strip_prefix(&heading());
+    let released = Surface::parse(text.with_context(|| format!("{RECORD} is not of {LATEST}: run with --record"))?);
+    binaries::build()?;
+    let current = collect(&run::root(), &binaries::folder(), &released)?;
+    let mut count = Count::default();
+    for (kind, (names, missing)) in released.missing_in(&current) {
+        missing.iter().for_each(|name| println!("gone since {LATEST}: {name}"));
+        println!("{kind}: {names} names, {} gone", missing.len());
+        count += if missing.is_empty() { Count::ONE } else { Count::of(0, 1) };
+    }
+    Ok(count)
 }
 
-/// The folder with the API of the release. It is generated once for each toolchain.
-fn baseline() -> Result<PathBuf> {
-    let version = run::output(run::command("rustdoc").arg("--version"))?;
-    let folder = run::target().join(format!("compat/{LATEST}-{}", version.split(' ').nth(1).unwrap_or_default()));
-    if LIBRARIES.iter().all(|(_, library)| json(&folder, library).is_file()) {
-        return Ok(folder);
-    }
-    let tree = folder.join("tree");
-    released::export(LATEST, &tree)?;
-    // Cargo identifies a workspace crate by its name, version and relative path, so the release needs another version.
-    let manifest = fs::read_to_string(tree.join("Cargo.toml"))?;
-    let line = manifest.lines().find(|line| line.starts_with("version = ")).context("the release has no version")?;
-    fs::write(tree.join("Cargo.toml"), manifest.replacen(&format!("\n{line}"), "\nversion = \"0.0.0\"", 1))?;
-    run::check(run::cargo(&["update", "--workspace", "--quiet"]).current_dir(&tree))?;
-    document(&tree, &folder)?;
-    Ok(folder)
+fn record() -> Result<()> {
+    let binaries = released::build_tools(LATEST)?;
+    let surface = collect(&released::tree(LATEST), &binaries, &Surface::default())?;
+    fs::write(run::root().join(RECORD), format!("{}{surface}", heading())).context("cannot write the list")
 }
 
-/// Writes the rustdoc JSON of a tree's libraries to `folder`.
-fn document(tree: &Path, folder: &Path) -> Result<()> {
-    let output = run::target().join("doc");
-    // Cargo would skip a crate whose HTML pages are up to date.
-    run::empty_folder(&output)?;
-    let mut cargo = run::cargo(&["doc", "--locked", "--no-deps", "--lib"]);
-    cargo.args(LIBRARIES.iter().flat_map(|(package, _)| ["-p", package])).current_dir(tree);
-    cargo.env("RUSTDOC", run::root().join("xtask/src/compat/rustdoc.sh"));
-    run::check(cargo.env("CARGO_TARGET_DIR", run::target()))?;
-    fs::create_dir_all(folder)?;
-    for (_, library) in LIBRARIES {
-        fs::rename(json(&output, library), json(folder, library))
-            .with_context(|| format!("rustdoc wrote no JSON for {library}"))?;
-    }
-    Ok(())
+fn heading() -> String {
+    format!("# The public names of commit {LATEST}. Generated by `cargo xtask compat --record`.\n")
+}
+
+/// The names that a tree and its binaries expose. Hidden flags are found only if `released` has them.
+fn collect(tree: &Path, binaries: &Path, released: &Surface) -> Result<Surface> {
+    let mut surface = Surface::default();
+    command_line::add(binaries, released, &mut surface)?;
+    http::add(&binaries.join("starling"), &mut surface)?;
+    files::add(tree, &mut surface)?;
+    Ok(surface)
 }

@@ -16,8 +16,16 @@ const SERVER_BYTES_MAX: u64 = 25 << 20;
 const PROGRAMS: [&str; 2] = ["starling", "loadtest"];
 const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
 /// The tracked files that the archive contains: the manual and the compose example.
-const MANUAL: [&str; 7] =
-    ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "docs", "client/README.md", "worker/*/README.md", "compose"];
+const MANUAL: [&str; 8] = [
+    "README.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "docs",
+    "client/README.md",
+    "worker/*/README.md",
+    "compose",
+];
 
 /// The options of `cargo xtask dist`.
 #[derive(clap::Args)]

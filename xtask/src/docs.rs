@@ -7,7 +7,7 @@
 //! Invariants: a page's background processes are stopped when its script ends, and the script has a time limit.
 
 use crate::counts::Count;
-use crate::{install, run, steps};
+use crate::{binaries, install, run};
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 
@@ -34,7 +34,7 @@ pub(crate) fn run() -> Result<Count> {
     let packages = folder().join("node_modules");
     std::fs::create_dir_all(&packages)?;
     link(&install::client()?, &packages.join("starling-client"))?;
-    steps::with_binaries(&mut run::command("true"))?;
+    binaries::with_binaries(&mut run::command("true"))?;
     let mut blocks = 0;
     for page in pages()? {
         let text = std::fs::read_to_string(&page).with_context(|| format!("cannot read {}", page.display()))?;
@@ -126,7 +126,7 @@ fn run_page(name: &str, blocks: &[Block], python: &Path) -> Result<()> {
             Block::File { name, text } => write_inside(&folder, name, text)?,
         }
     }
-    let ours = [Some(steps::binaries()), python.parent().map(Path::to_path_buf)].into_iter().flatten();
+    let ours = [Some(binaries::folder()), python.parent().map(Path::to_path_buf)].into_iter().flatten();
     let others = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(ours.chain(std::env::split_paths(&others)))?;
     let mut bash = run::command("timeout");

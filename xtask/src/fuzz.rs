@@ -58,12 +58,15 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(crashes == 0)
 }
 
-/// Checks that the fuzz targets compile. They are a separate workspace, which other builds do not cover.
+/// Checks that the fuzz targets compile, reusing the dependencies that the `clippy` step has checked.
+///
+/// `RUSTFLAGS` would apply to every dependency, so a wrapper sets `--cfg fuzzing` for the workspace's crates alone.
+/// `--workspace` and one example give the dependencies the same features as in that step.
 pub(crate) fn compiles() -> Result<Count> {
-    let manifest = run::root().join(FOLDER).join("Cargo.toml");
-    let mut cargo = run::cargo(&["check", "--bins", "--manifest-path"]);
-    cargo.arg(manifest).arg("--target-dir").arg(output().join("check")).env("RUSTFLAGS", "--cfg fuzzing -D warnings");
-    run::check(&mut cargo)?;
+    let folder = run::root().join(FOLDER);
+    let mut cargo = run::cargo(&["check", "--locked", "--workspace", "--example", "chat"]);
+    cargo.args(["--features", "starling-fuzz/targets"]).env("RUSTC_WORKSPACE_WRAPPER", folder.join("rustc.sh"));
+    run::check(cargo.args(targets(&folder.join("fuzz_targets"))?.iter().map(|target| format!("--bin={target}"))))?;
     Ok(Count::ONE)
 }
 
@@ -98,7 +101,9 @@ fn installed() -> Result<()> {
 /// libFuzzer's own limits detect excessive memory use.
 fn cargo_fuzz(verb: &str) -> Command {
     let mut cargo = run::cargo(&["fuzz", verb, "--sanitizer", "none", "--fuzz-dir", FOLDER]);
-    cargo.arg("--target-dir").arg(output());
+    cargo.args(["--features", "libfuzzer", "--target-dir"]).arg(output());
+    // The workspace's release profile has LTO, which slows the build of every target.
+    cargo.env("CARGO_PROFILE_RELEASE_LTO", "false");
     cargo
 }
 

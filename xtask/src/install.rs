@@ -3,7 +3,7 @@
 //! Invariants: existing programs are used as they are; only `apt-get` (as root) and `cargo install` write outside
 //! `target/` and the npm folders; if a prerequisite cannot be installed, the error names it.
 
-use crate::run;
+use crate::{binaries, run};
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -96,12 +96,17 @@ pub(crate) fn npm_of(folder: &Path) -> Result<()> {
 
 /// Builds `starling-client` and returns its folder.
 pub(crate) fn client() -> Result<PathBuf> {
-    npm_build(run::root().join("client"))
+    package("client")
 }
 
 /// Builds `starling-worker` for Node.js and returns its folder.
 pub(crate) fn worker_js() -> Result<PathBuf> {
-    npm_build(run::root().join("worker/js"))
+    package("worker/js")
+}
+
+fn package(folder: &str) -> Result<PathBuf> {
+    let folder = run::root().join(folder);
+    if binaries::are_built() { Ok(folder) } else { npm_build(folder) }
 }
 
 /// Builds the npm package in this folder, and returns the folder.

@@ -193,7 +193,7 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
 fn server(cluster: &ClusterOptions, debug: bool) -> Result<PathBuf> {
     match &cluster.binary {
         Some(given) => existing_file(given),
-        None if debug => crate::steps::build().map(|_| crate::steps::binaries().join("starling")),
+        None if debug => crate::binaries::build().map(|()| crate::binaries::folder().join("starling")),
         None => image::build(),
     }
 }

@@ -3,11 +3,13 @@
 //! Invariants: a failing command exits non-zero, and its last lines state what failed and what to do; the product
 //! builds and runs without this crate.
 
+mod advisories;
 mod any_node;
 mod archive;
 mod autobahn;
 mod backend;
 mod bench;
+mod binaries;
 mod chaos;
 mod clock;
 mod compat;
@@ -60,8 +62,10 @@ enum Command {
     },
     /// Check the repository conventions.
     Tidy,
-    /// Check that Rust programs written for the latest release still compile against the library crates.
+    /// Check that nothing of the latest release is gone: routes, keys, flags, metrics, chart values, exports, Rust items.
     Compat(compat::Options),
+    /// Check the Rust, npm and Python dependencies for security advisories; fails if a database is unavailable.
+    Advisories(advisories::Options),
     /// Type-check the `starling` binary for macOS, without building or running it.
     CheckMacos(macos::Options),
     /// Build the container image: target/image.tar, and the folder that the Dockerfile copies.
@@ -136,6 +140,7 @@ fn main() -> ExitCode {
         Command::Test { only, list } => steps::test(&only, list),
         Command::Tidy => tidy::command(),
         Command::Compat(options) => compat::command(&options),
+        Command::Advisories(options) => advisories::command(&options),
         Command::CheckMacos(options) => macos::command(&options),
         Command::Image(options) => image::command(&options),
         Command::Dist(options) => dist::command(&options),

@@ -25,11 +25,20 @@ pub(crate) fn export(commit: &str, tree: &Path) -> Result<()> {
 
 /// Builds the server of a commit, and returns its binary.
 pub(crate) fn build(commit: &str, debug: bool) -> Result<PathBuf> {
+    Ok(build_targets(commit, debug, &["-p", "node", "--bin", "starling"])?.join("starling"))
+}
+
+/// Builds `starling` and `loadtest` of a commit without optimization, and returns their folder.
+pub(crate) fn build_tools(commit: &str) -> Result<PathBuf> {
+    build_targets(commit, true, &["-p", "node", "-p", "loadtest", "--bins"])
+}
+
+fn build_targets(commit: &str, debug: bool, targets: &[&str]) -> Result<PathBuf> {
     let tree = tree(commit);
     let target = tree.with_file_name("target");
     export(commit, &tree)?;
     let (profile, output) = if debug { ("dev", "debug") } else { ("release", "release") };
-    let mut cargo = run::cargo(&["build", "--profile", profile, "--locked", "-p", "node", "--bin", "starling"]);
-    run::check(cargo.current_dir(&tree).env("CARGO_TARGET_DIR", &target))?;
-    Ok(target.join(output).join("starling"))
+    let mut cargo = run::cargo(&["build", "--profile", profile, "--locked"]);
+    run::check(cargo.args(targets).current_dir(&tree).env("CARGO_TARGET_DIR", &target))?;
+    Ok(target.join(output))
 }

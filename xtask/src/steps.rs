@@ -7,13 +7,13 @@ mod lanes;
 mod lint;
 mod workers;
 
+use crate::binaries::{self, with_binaries};
 use crate::counts::{self, Count};
 use crate::run::Finished;
-use crate::{chaos, clock, docs, fuzz, install, instructions, kube, run, tidy};
+use crate::{chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
 use anyhow::{Context, Result, bail};
 use lanes::Lane::{self, Binaries, Compute, Processes, Suites, Tools};
 use std::path::PathBuf;
-use std::process::Command;
 
 /// A step of `cargo xtask test`.
 struct Step {
@@ -28,14 +28,15 @@ const fn step(name: &'static str, lane: Lane, description: &'static str, run: fn
     Step { name, lane, description, run }
 }
 
-const STEPS: [Step; 23] = [
+const STEPS: [Step; 25] = [
     step("fmt", Tools, "the sources are formatted", fmt),
     step("install", Tools, "what is missing is installed", installed),
     step("tidy", Tools, "the repository conventions hold", tidied),
     step("eslint", Tools, "JavaScript and TypeScript pass ESLint", lint::eslint),
     step("ruff", Tools, "Python passes Ruff's default rules", lint::ruff),
     step("deny", Tools, "licences, sources and bans of the dependency tree", deny),
-    step("build", Binaries, "the binaries that the tests start", build),
+    step("packages", Tools, "the npm packages type-check and build", packages),
+    step("build", Binaries, "the binaries that the tests start", || binaries::build().map(|()| Count::ONE)),
     step("simulation", Compute, "the Rust tests that use no real time: codecs and simulators", simulation),
     step("clippy", Compute, "no lint warns", clippy),
     step("instructions", Compute, "no hot function is 10 % above its instruction baseline", instructions::check),
@@ -44,6 +45,7 @@ const STEPS: [Step; 23] = [
     step("e2e-js", Suites, "the official JavaScript client on one and on three processes", e2e_js),
     step("browser", Suites, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
     step("k8s", Suites, "the chart and the manifests render, validate and agree with each other", kube::run),
+    step("compat", Suites, "no route, key, flag, metric, chart value or export of the release is gone", compat::quick),
     step("chaos", Processes, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
     step("client", Processes, "the client package loses no room messages, also in React", client),
     step("e2e-python", Processes, "python-socketio on one and on three processes", e2e_python),
@@ -131,6 +133,12 @@ fn installed() -> Result<Count> {
     Ok(Count::ONE)
 }
 
+fn packages() -> Result<Count> {
+    install::client()?;
+    install::worker_js()?;
+    Ok(Count::ONE)
+}
+
 fn fmt() -> Result<Count> {
     run::check(&mut run::cargo(&["fmt", "--all", "--check"])).context("format with `cargo fmt --all`")?;
     Ok(Count::ONE)
@@ -174,28 +182,6 @@ fn rust_tests(profile: &str) -> Result<Count> {
 
 fn doctest() -> Result<Count> {
     counted(&run::tee(&mut run::cargo(&["test", "--locked", "--workspace", "--doc"]))?, counts::libtest)
-}
-
-/// Builds the binaries with the same profile and packages as the tests, so that nothing is compiled twice. Fewer
-/// packages would change the features of shared dependencies.
-pub(crate) fn build() -> Result<Count> {
-    if std::env::var_os(lanes::BUILT).is_none() {
-        run::check(&mut run::cargo(&["build", "--locked", "--workspace", "--bins", "--examples"]))?;
-    }
-    Ok(Count::ONE)
-}
-
-/// Where `build` leaves the binaries.
-pub(crate) fn binaries() -> PathBuf {
-    run::target().join("debug")
-}
-
-/// Builds the binaries and passes their paths to the command, in the environment variables that the end-to-end suites
-/// read.
-pub(crate) fn with_binaries(command: &mut Command) -> Result<&mut Command> {
-    build()?;
-    let folder = binaries();
-    Ok(command.env("STARLING_BIN", folder.join("starling")).env("LOADTEST_BIN", folder.join("loadtest")))
 }
 
 fn e2e_js() -> Result<Count> {

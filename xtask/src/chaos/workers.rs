@@ -4,7 +4,7 @@
 
 use super::{Options, count_rounds};
 use crate::released::{self, LATEST};
-use crate::{counts::Count, install, run, steps};
+use crate::{binaries, counts::Count, install, run};
 use anyhow::Result;
 use std::process::Command;
 
@@ -22,7 +22,7 @@ pub(super) fn command(options: &Options, arguments: &[String]) -> Result<bool> {
     }
     match &options.binary {
         Some(binary) => trial.env("STARLING_BIN", binary.canonicalize()?),
-        None if options.debug => steps::with_binaries(&mut trial)?,
+        None if options.debug => binaries::with_binaries(&mut trial)?,
         None => trial.env("STARLING_BIN", run::build_dist()?.join("starling")),
     };
     if has("python") && is_unset("PYTHON") {
@@ -51,7 +51,7 @@ pub(crate) fn short() -> Result<Count> {
     for language in ["js", "python"] {
         let mut trial = script();
         trial.args(["--short", "--language", language]).env("PYTHON", install::worker_python()?);
-        sum += count_rounds(steps::with_binaries(&mut trial)?, "workers")?;
+        sum += count_rounds(binaries::with_binaries(&mut trial)?, "workers")?;
     }
     Ok(sum)
 }

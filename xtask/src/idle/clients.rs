@@ -3,28 +3,25 @@
 //! Invariants: every wait has a timeout; an unexpected or missing packet is an error.
 
 use crate::clock;
-use anyhow::{Context, Result, bail};
-use protocol::engine::frame::{Opcode, next_frame, put_masked_text};
+use anyhow::{Context, Result, bail, ensure};
 use socket2::{Domain, Socket, Type};
-use std::io::{ErrorKind, Read, Write};
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
+use tungstenite::{Error, Message, WebSocket, protocol::WebSocketConfig};
 
 /// The number of loopback source addresses, so that none runs out of ports.
 const SOURCES: u32 = 16;
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 const SWEEP: Duration = Duration::from_secs(1);
 /// The read buffer size. The server sends far less before a client is idle.
-const READ_BYTES: usize = 4096;
-const MASK: [u8; 4] = [0; 4];
+const READ_BYTES: usize = 512;
 
 /// A set of connected idle clients.
 pub(super) struct Clients(Vec<Client>);
 
 struct Client {
-    stream: TcpStream,
-    /// Received bytes that do not form a complete frame yet.
-    unread: Vec<u8>,
+    socket: WebSocket<TcpStream>,
     answered: bool,
 }
 
@@ -74,78 +71,32 @@ impl Client {
         socket.connect(&to.into()).context("cannot connect")?;
         let stream = TcpStream::from(socket);
         stream.set_read_timeout(Some(READ_TIMEOUT))?;
-        let mut client = Client { stream, unread: Vec::new(), answered: false };
-        write!(
-            client.stream,
-            "GET /socket.io/?EIO=4&transport=websocket HTTP/1.1\r\nHost: {to}\r\nConnection: Upgrade\r\n\
-             Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
-        )?;
-        client.expect("HTTP/1.1 101", |unread| {
-            let end = unread.windows(4).position(|bytes| bytes == b"\r\n\r\n")? + 4;
-            Some(String::from_utf8_lossy(&unread.drain(..end).collect::<Vec<u8>>()).into_owned())
-        })?;
-        client.expect("0{", next_text)?;
-        client.send("40")?;
-        client.expect("40{", next_text)?;
-        client.unread = Vec::new();
-        client.stream.set_nonblocking(true)?;
+        let url = format!("ws://{to}/socket.io/?EIO=4&transport=websocket");
+        let config = WebSocketConfig::default().read_buffer_size(READ_BYTES);
+        let (socket, _) = tungstenite::client::client_with_config(url, stream, Some(config))?;
+        let mut client = Client { socket, answered: false };
+        client.expect("0{")?;
+        client.socket.send(Message::text("40"))?;
+        client.expect("40{")?;
+        client.socket.get_ref().set_nonblocking(true)?;
         Ok(client)
     }
 
-    /// Reads until `take` extracts a text, which must begin with `start`.
-    fn expect(&mut self, start: &str, take: impl Fn(&mut Vec<u8>) -> Option<String>) -> Result<()> {
-        loop {
-            match take(&mut self.unread) {
-                Some(text) if text.starts_with(start) => return Ok(()),
-                Some(text) => bail!("expected {start:?}, received {text:?}"),
-                None => self.read().context("cannot read from the server")?,
-            }
-        }
+    /// Reads a packet, which must begin with `start`.
+    fn expect(&mut self, start: &str) -> Result<()> {
+        let text = self.socket.read().context("cannot read from the server")?.into_text()?;
+        ensure!(text.starts_with(start), "expected {start:?}, received {text:?}");
+        Ok(())
     }
 
     /// Answers a heartbeat, if there is one.
     fn answer(&mut self) -> Result<()> {
-        match self.read() {
-            Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+        match self.socket.read() {
+            Ok(Message::Text(text)) if text == "2" => self.answered = true,
+            Ok(other) => bail!("received {other:?} while idle"),
+            Err(Error::Io(error)) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
             Err(error) => return Err(error.into()),
         }
-        while let Some(text) = next_text(&mut self.unread) {
-            if text != "2" {
-                bail!("received {text:?} while idle");
-            }
-            self.send("3")?;
-            self.answered = true;
-        }
-        Ok(())
+        Ok(self.socket.send(Message::text("3"))?)
     }
-
-    fn read(&mut self) -> std::io::Result<()> {
-        let mut bytes = [0; READ_BYTES];
-        let read = self.stream.read(&mut bytes)?;
-        if read == 0 {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-        self.unread.extend_from_slice(&bytes[..read]);
-        Ok(())
-    }
-
-    fn send(&mut self, text: &str) -> Result<()> {
-        let mut frame = Vec::new();
-        put_masked_text(&mut frame, &[text.as_bytes()], MASK);
-        Ok(self.stream.write_all(&frame)?)
-    }
-}
-
-/// Removes the next complete frame and returns its text. An invalid or non-text frame yields an empty string, which no
-/// caller accepts.
-fn next_text(unread: &mut Vec<u8>) -> Option<String> {
-    let (opcode, payload, end) = match next_frame(unread) {
-        Ok(frame) => frame?,
-        Err(_) => return Some(String::new()),
-    };
-    let text =
-        if opcode == Opcode::Text { String::from_utf8_lossy(&unread[payload]).into_owned() } else { String::new() };
-    unread.drain(..end);
-    Some(text)
 }

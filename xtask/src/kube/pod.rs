@@ -5,7 +5,7 @@
 
 use super::{array, lint};
 use crate::server::{self, Server};
-use crate::{run, steps};
+use crate::{binaries, run};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ pub(super) struct Files {
 
 impl Files {
     pub(super) fn create(folder: &Path) -> Result<Files> {
-        steps::build()?;
+        binaries::build()?;
         make_secrets(folder)?;
         Ok(Files { folder: folder.to_owned() })
     }
@@ -47,7 +47,7 @@ impl Files {
         let here = |text: &str| secrets.iter().fold(text.to_owned(), |text, at| text.replace(at, &folder));
         let file = self.folder.join("starling.toml");
         std::fs::write(&file, here(config))?;
-        let mut command = run::command(steps::binaries().join("starling"));
+        let mut command = run::command(binaries::folder().join("starling"));
         command.args(["config", action, "--config"]).arg(&file);
         command.envs(environment(workload, ip).into_iter().map(|(name, value)| (name, here(&value))));
         Ok(command)
@@ -58,10 +58,10 @@ impl Files {
 pub(super) fn served_paths(paths: BTreeSet<&str>) -> Result<Vec<String>> {
     let (port, admin) = (server::free_port()?, server::free_port()?);
     let data = run::target().join("k8s-static/probed");
-    let mut node = run::command(steps::binaries().join("starling"));
+    let mut node = run::command(binaries::folder().join("starling"));
     node.env("STARLING_STORE__KIND", "memory").env("STARLING_LOG__FILTER", "warn").arg("--data-dir").arg(data);
     node.args(["--listen", &format!("127.0.0.1:{port}"), "--admin-listen", &format!("127.0.0.1:{admin}")]);
-    let _node = Server::start(steps::with_binaries(&mut node)?, port)?;
+    let _node = Server::start(binaries::with_binaries(&mut node)?, port)?;
     let mut served = Vec::new();
     for path in paths {
         if server::get(admin, path)?.split(' ').nth(1) != Some("404") {

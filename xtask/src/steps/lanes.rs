@@ -6,15 +6,11 @@
 //! is printed last.
 
 use crate::counts::{self, Count};
-use crate::{clock, run};
+use crate::{binaries, clock, run};
 use anyhow::{Context, Result};
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::thread;
-
-/// Set for the steps that run after `build`. They must not call cargo to check the binaries, because another lane may
-/// hold cargo's lock for minutes.
-pub(super) const BUILT: &str = "XTASK_BINARIES_BUILT";
 
 /// A sequence of steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +101,7 @@ impl Children {
         child.args(["-n", if lane == Lane::Compute { "19" } else { "0" }]).arg(&self.program);
         child.args(["test", "--only", step]).stdout(log.try_clone()?).stderr(log);
         if !STAGES[0].contains(&lane) {
-            child.env(BUILT, "1");
+            child.env(binaries::BUILT, "1");
         }
         let status = child.status().context("cannot start nice")?;
         Ok((status.success(), String::from_utf8_lossy(&fs::read(path)?).into_owned()))

@@ -2,7 +2,8 @@
 //!
 //! Invariant: each package is type-checked before its tests run.
 
-use super::{counted, with_binaries};
+use super::counted;
+use crate::binaries::with_binaries;
 use crate::counts::{self, Count};
 use crate::{install, run};
 use anyhow::Result;

@@ -28,7 +28,7 @@ const FORBIDDEN: [(&str, &[&str]); 5] = [
     ("mesh", &["protocol", "persistence", "node", "loadtest", "hyper", "axum", "sled", "serde_json"]),
     ("persistence", &["protocol", "mesh", "node", "loadtest", "quinn", "hyper", "axum"]),
     ("loadtest", &["mesh", "persistence", "node"]),
-    // xtask may use `protocol` to act as a client. It runs the other crates as programs.
+    // xtask runs the other crates as programs.
     ("xtask", &["mesh", "persistence", "node", "loadtest"]),
 ];
 

@@ -1,0 +1,38 @@
+//! The development binaries that the tests start.
+//!
+//! Invariant: they have the same profile and packages as the tests, so that nothing is compiled twice. Fewer packages
+//! would change the features of shared dependencies.
+
+use crate::run;
+use anyhow::Result;
+use std::path::PathBuf;
+use std::process::Command;
+
+/// Set for the steps that run after `build` and `packages`. They must not call cargo to check the binaries, because
+/// another lane may hold cargo's lock for minutes.
+pub(crate) const BUILT: &str = "XTASK_BINARIES_BUILT";
+
+/// Whether an earlier step of this run has built the binaries and the npm packages.
+pub(crate) fn are_built() -> bool {
+    std::env::var_os(BUILT).is_some()
+}
+
+/// Builds the binaries, unless an earlier step has.
+pub(crate) fn build() -> Result<()> {
+    if are_built() {
+        return Ok(());
+    }
+    run::check(&mut run::cargo(&["build", "--locked", "--workspace", "--bins", "--examples"]))
+}
+
+/// Where `build` leaves the binaries.
+pub(crate) fn folder() -> PathBuf {
+    run::target().join("debug")
+}
+
+/// Builds the binaries and passes their paths to the command, in the environment variables that the end-to-end suites
+/// read.
+pub(crate) fn with_binaries(command: &mut Command) -> Result<&mut Command> {
+    build()?;
+    Ok(command.env("STARLING_BIN", folder().join("starling")).env("LOADTEST_BIN", folder().join("loadtest")))
+}
