@@ -68,7 +68,7 @@ spec:
               starling-cluster: starling
       containers:
         - name: starling
-          image: starling:0.1.0
+          image: starling:0.2.0
           args: ["serve", "--config", "/etc/starling/starling.toml"]
           # `kubectl describe pod` then shows why a node exited, for example an invalid configuration.
           terminationMessagePolicy: FallbackToLogsOnError

@@ -13,7 +13,15 @@ import flask_socketio
 import pytest
 import redis
 import socketio
-from harness import PACKAGE, TIMEOUT, WORKER_KEY, redis_server, running_cluster, served, until
+from harness import (
+    PACKAGE,
+    TIMEOUT,
+    WORKER_KEY,
+    redis_server,
+    running_cluster,
+    served,
+    until,
+)
 from starling_worker import use_starling
 
 
