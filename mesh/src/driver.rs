@@ -8,6 +8,7 @@
 
 mod acceptor;
 mod context;
+mod delivery;
 mod dialler;
 mod failure_log;
 mod link_tasks;
@@ -27,11 +28,12 @@ use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::{acceptor::Acceptor, context::Context, state::State};
+use self::{acceptor::Acceptor, context::Context, delivery::Delivery, state::State};
 use crate::{
     BindError, Config, Handler, Mesh, RunError, clock,
     endpoint::{self, Bound},
     identity::Identity,
+    inline::InlineTask,
     input::Input,
     membership::Membership,
     rng::{SplitMix, random_seed},
@@ -82,6 +84,7 @@ pub fn bind_in_zone(config: Config, zone: &str) -> Result<Driver, BindError> {
         seeds: None.into(),
         seeking: false.into(),
         counters: Arc::default(),
+        reception: bound.reception.clone(),
     };
     let (sender, inputs) = mpsc::channel(INPUTS);
     let mesh = Mesh { shared: Arc::new(shared), inputs: sender };
@@ -108,20 +111,25 @@ impl Driver {
         self.mesh.clone()
     }
 
-    /// Runs the mesh until `stop` is cancelled. All handler calls come from this future and from tasks on its runtime,
-    /// which must be single-threaded to preserve the order of events.
+    /// Runs the mesh until `stop` is cancelled. Its runtime must be single-threaded, to preserve the order of events.
     pub async fn run(self, handler: impl Handler, stop: CancellationToken) -> Result<(), RunError> {
         let Driver { config, bound, membership, mesh, mut inputs, rng } = self;
         let tracker = TaskTracker::new();
         let (inputs_of_tasks, shared) = (mesh.inputs.clone(), mesh.shared.clone());
-        let context = Context { handler: Arc::new(handler), inputs: inputs_of_tasks, tracker: tracker.clone(), shared };
+        let handler = Arc::new(Delivery::new(handler));
+        let (flushed, stop_flushing) = (handler.clone(), CancellationToken::new());
+        let flushing = InlineTask::new(Box::pin(async move { flushed.flush_batches().await }));
+        tracker.spawn(stop_flushing.clone().run_until_cancelled_owned(flushing));
+        let stop_flushing = stop_flushing.drop_guard();
+        let context = Context { handler: handler.clone(), inputs: inputs_of_tasks, tracker: tracker.clone(), shared };
         let acceptor = Acceptor::new(context.clone(), config.timings.dial_timeout, bound.half_open_limit);
         let endpoint = bound.transport.endpoint().clone();
         tracker.spawn(acceptor.run(endpoint.clone()));
         let mut state = State::new(config, bound.transport, context, membership, rng);
         let result = event_loop(&mut state, &mut inputs, &stop).await;
         state.stop("stopping");
-        drop(inputs);
+        handler.flush();
+        drop((inputs, stop_flushing));
         tracker.close();
         let stopped = async {
             endpoint.wait_idle().await;

@@ -22,7 +22,9 @@ use crate::{
     BindError, ClusterKeys, Config, LANES, NodeId, Timings,
     inline::InlineRuntime,
     pipe,
+    reception::Reception,
     tls::{self, Crypto, Trust},
+    udp,
 };
 
 /// The requested size of the socket's send buffer and of its receive buffer.
@@ -75,6 +77,7 @@ pub(crate) struct Transport {
 /// A bound endpoint.
 pub(crate) struct Bound {
     pub(crate) transport: Transport,
+    pub(crate) reception: Arc<Reception>,
     pub(crate) address: SocketAddr,
     pub(crate) receive_buffer: usize,
     pub(crate) send_buffer: usize,
@@ -89,13 +92,15 @@ pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
     let receive_buffer = socket.recv_buffer_size().map_err(failed)?;
     let send_buffer = socket.send_buffer_size().map_err(failed)?;
     let Crypto { server, client, trust } = tls::crypto(&config.keys, config.node).map_err(BindError::Certificate)?;
-    let endpoint = Endpoint::new(EndpointConfig::default(), None, socket.into(), Arc::new(InlineRuntime(runtime)));
-    let endpoint = endpoint.map_err(failed)?;
+    let socket = Arc::new(udp::Socket::new(socket.into(), &runtime).map_err(failed)?);
+    let (reception, inline) = (socket.reception(), Arc::new(InlineRuntime(runtime.clone())));
+    let endpoint =
+        Endpoint::new_with_abstract_socket(EndpointConfig::default(), None, socket, inline).map_err(failed)?;
     let address = endpoint.local_addr().map_err(failed)?;
     let (timings, segmentation_offload) = (config.timings.clone(), config.segmentation_offload);
     let mut transport = Transport { endpoint, trust, node: config.node, timings, segmentation_offload };
     transport.configure(server, client);
-    Ok(Bound { transport, address, receive_buffer, send_buffer, half_open_limit: HALF_OPEN })
+    Ok(Bound { transport, reception, address, receive_buffer, send_buffer, half_open_limit: HALF_OPEN })
 }
 
 impl Transport {

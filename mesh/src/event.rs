@@ -1,7 +1,8 @@
 //! The events that the mesh delivers to the gateway.
 //!
 //! Invariants:
-//! - All events come from the mesh thread, in order for each peer.
+//! - Events come from the mesh thread. Frames also come from each thread that uses a [`crate::Receiver`], in the order
+//!   of their lane.
 //! - `LinkUp` and `LinkDown` of a node alternate strictly, starting with `LinkUp`.
 //! - No `Frame`, `Request` or `Pipe` of a link comes before its `LinkUp` or after its `LinkDown`.
 
@@ -67,8 +68,11 @@ pub enum Event {
 
 /// Receives the events of the mesh. The gateway implements it.
 pub trait Handler: Send + Sync + 'static {
-    /// Handles one event. It is called on the mesh thread and must not block.
+    /// Handles one event. It must not block.
     fn handle(&self, event: Event);
+
+    /// Follows each batch of events, so that the handler can wake its threads once per batch. It must not block.
+    fn flush(&self) {}
 
     /// Completes when the handler can accept frames of `lane`. While it is pending the lane is not read, and QUIC flow
     /// control applies backpressure to the senders. It must be cancel safe: it is dropped when the link closes.

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, RequestError, RotateError, SeedStatus, SendError,
-    View, inline,
+    BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, Receiver, RequestError, RotateError, SeedStatus,
+    SendError, View, inline,
     input::Input,
     lane::Lane,
     link::Link,
@@ -128,7 +128,12 @@ impl Mesh {
     /// Calls `queue`, then transmits the frames that it queued on this thread, which saves waking the mesh thread. The
     /// work is bounded to about twenty packets for each of a few links; the mesh thread transmits the rest.
     pub fn transmit<T>(&self, queue: impl FnOnce(&Mesh) -> T) -> T {
-        inline::run_woken(|| queue(self))
+        inline::run_woken(inline::SENDING, || queue(self))
+    }
+
+    /// A receiver for one thread, with which it can receive frames without waking the mesh thread.
+    pub fn receiver(&self) -> Receiver {
+        Receiver::new(self.shared.reception.clone())
     }
 
     /// The bytes queued in a lane to a node; 0 if there is no link.

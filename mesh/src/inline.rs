@@ -2,11 +2,12 @@
 //!
 //! Sending a frame takes two tasks: the lane's writer and QUIC's connection driver. For a small frame, waking the mesh
 //! thread costs about as much as running both, and delays the frame. Inside [`run_woken`], the caller runs them.
+//! Receiving is similar, with QUIC's endpoint, the connection driver and the lane's reader.
 //!
 //! Invariants:
 //! - Every wake-up is followed by a poll, on the waking thread or on the mesh thread.
-//! - The caller of [`run_woken`] polls at most [`POLLS_MAX`] tasks, each once, and skips one that another thread is
-//!   polling. A panic ends only the task, as it does on the mesh thread.
+//! - The caller of [`run_woken`] stays within a [`Budget`], and skips a task that another thread is polling. A panic
+//!   ends only the task, as it does on the mesh thread.
 //! - The future is dropped when its [`InlineTask`] is, even while wakers exist.
 
 use std::{
@@ -25,11 +26,19 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
 
-use crate::udp;
+/// The most polls of one [`run_woken`], in all and per task.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget {
+    polls: usize,
+    polls_per_task: usize,
+}
 
 /// Enough for every lane of a few links. One poll of a link sends about twenty packets at most, so large transfers and
 /// sends to many peers continue on the mesh thread.
-const POLLS_MAX: usize = 16;
+pub(crate) const SENDING: Budget = Budget { polls: 16, polls_per_task: 1 };
+/// Enough for a batch of packets from different peers. The endpoint yields after a large batch, and a link may have to
+/// return flow control credit, so a task gets a second poll.
+pub(crate) const RECEIVING: Budget = Budget { polls: 96, polls_per_task: 2 };
 
 type Boxed = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -39,13 +48,14 @@ thread_local! {
 }
 
 /// Calls `work`, then polls the inline tasks that it woke, and those that they wake. Not reentrant.
-pub(crate) fn run_woken<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn run_woken<T>(budget: Budget, work: impl FnOnce() -> T) -> T {
     let _scope = Scope::enter();
     let result = work();
-    let mut polled = SmallVec::<[_; POLLS_MAX]>::new();
+    let mut polled = SmallVec::<[_; SENDING.polls]>::new();
     while let Some(task) = WOKEN.with_borrow_mut(|woken| woken.as_mut()?.pop_front()) {
         let poll = || task.future.try_lock().is_ok_and(|mut future| task.poll(&mut future).is_pending());
-        let may_poll = polled.len() < POLLS_MAX && !polled.contains(&Arc::as_ptr(&task));
+        let earlier_polls = polled.iter().filter(|earlier| **earlier == Arc::as_ptr(&task)).count();
+        let may_poll = polled.len() < budget.polls && earlier_polls < budget.polls_per_task;
         if may_poll && catch_unwind(AssertUnwindSafe(poll)).unwrap_or(false) {
             polled.push(Arc::as_ptr(&task));
         } else {
@@ -146,7 +156,8 @@ impl Runtime for InlineRuntime {
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        Ok(Arc::new(udp::Socket::new(socket, &self.0)?))
+        let _entered = self.0.enter();
+        TokioRuntime.wrap_udp_socket(socket)
     }
 
     fn now(&self) -> Instant {
@@ -205,7 +216,7 @@ mod tests {
     #[test]
     fn a_task_runs_on_the_waking_thread_only_inside_run_woken() {
         let adder = Adder::start();
-        run_woken(|| adder.numbers.send(1).unwrap());
+        run_woken(SENDING, || adder.numbers.send(1).unwrap());
         assert_eq!(adder.sum_and_wakeups(), (1, 0));
         adder.numbers.send(2).unwrap();
         assert_eq!(adder.sum_and_wakeups(), (1, 1));
@@ -213,24 +224,24 @@ mod tests {
 
     #[test]
     fn tasks_beyond_the_limit_go_to_their_host() {
-        let adders: Vec<Adder> = (0..POLLS_MAX + 2).map(|_| Adder::start()).collect();
-        run_woken(|| adders.iter().for_each(|adder| adder.numbers.send(1).unwrap()));
+        let adders: Vec<Adder> = (0..SENDING.polls + 2).map(|_| Adder::start()).collect();
+        run_woken(SENDING, || adders.iter().for_each(|adder| adder.numbers.send(1).unwrap()));
         let states: Vec<_> = adders.iter().map(Adder::sum_and_wakeups).collect();
-        assert_eq!(states, [vec![(1, 0); POLLS_MAX], vec![(0, 1); 2]].concat());
+        assert_eq!(states, [vec![(1, 0); SENDING.polls], vec![(0, 1); 2]].concat());
     }
 
     #[test]
     fn a_task_that_another_thread_is_polling_goes_to_its_host() {
         let adder = Adder::start();
         let _polling = lock(&adder.task.0.future);
-        run_woken(|| adder.numbers.send(1).unwrap());
+        run_woken(SENDING, || adder.numbers.send(1).unwrap());
         assert_eq!(adder.sum_and_wakeups(), (0, 1));
     }
 
     #[test]
     fn the_host_completes_after_a_task_has_completed_inline() {
         let mut adder = Adder::start();
-        run_woken(|| adder.numbers = mpsc::unbounded_channel().0);
+        run_woken(SENDING, || adder.numbers = mpsc::unbounded_channel().0);
         assert_eq!((adder.sum_and_wakeups(), adder.poll_on_host()), ((0, 1), Poll::Ready(())));
     }
 
@@ -247,7 +258,7 @@ mod tests {
             let waker = Waker::from(host.clone());
             let mut poll_on_host = || Pin::new(&mut task).poll(&mut Context::from_waker(&waker));
             assert!(poll_on_host().is_pending());
-            run_woken(|| start.send(()).unwrap());
+            run_woken(SENDING, || start.send(()).unwrap());
             assert_eq!((host.0.load(Relaxed), poll_on_host().is_ready()), (1, panics));
         }
     }

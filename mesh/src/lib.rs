@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - The mesh handles rooms and bytes, never client sockets or JSON.
-//! - All events come from the thread that runs [`Driver::run`], so those of one peer arrive in order. Only
-//!   [`Mesh::transmit`] sends packets from other threads.
+//! - The thread that runs [`Driver::run`] does all the work, unless another thread takes a share with
+//!   [`Mesh::transmit`] or a [`Receiver`].
 //! - Membership (`membership`), placement (`ring`), framing (`wire`) and the dial policy (`peers`) use no clock or
 //!   socket.
 //! - Nothing from a peer is parsed before its certificate has proved that it holds the cluster key.
@@ -39,6 +39,7 @@ mod membership;
 mod peers;
 mod pipe;
 mod priority;
+mod reception;
 mod refusals;
 mod request;
 mod ring;
@@ -58,6 +59,7 @@ pub use handle::{LaneInfo, LinkInfo, LinkState, Mesh};
 pub use key::{ClusterKey, ClusterKeys};
 pub use lane::{LANE_HARD_BYTES, LANE_SOFT_BYTES, LANE_SPARE_BYTES, MAX_FRAME, MAX_MESSAGE};
 pub use pipe::{MAX_HEAD, Pipe, PipeError, PipeUse};
+pub use reception::Receiver;
 pub use refusals::RefusalReason;
 pub use request::{MAX_ANSWER, MAX_REQUEST};
 pub use ring::Table;

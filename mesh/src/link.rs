@@ -5,7 +5,7 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, RwLock,
         atomic::{AtomicBool, AtomicU8, Ordering::Relaxed},
     },
     time::Duration,
@@ -47,6 +47,8 @@ pub(crate) struct Link {
     pub(crate) pipes: Pipes,
     ended: CancellationToken,
     up: AtomicBool,
+    /// Read-locked during a delivery, which may run on any thread, so that `end` can wait for it.
+    delivering: RwLock<()>,
     /// One bit per lane the peer opened.
     opened: AtomicU8,
     /// The peer's protocol violation, if the connection was closed because of one.
@@ -67,6 +69,7 @@ impl Link {
             pipes: Pipes::default(),
             ended: CancellationToken::new(),
             up: AtomicBool::new(true),
+            delivering: RwLock::default(),
             opened: AtomicU8::new(0),
             fault: OnceLock::new(),
             proven_key: ArcSwapOption::empty(),
@@ -137,6 +140,7 @@ impl Link {
     /// Stops the link's tasks and all further events from it.
     pub(crate) fn end(&self) {
         self.up.store(false, Relaxed);
+        drop(self.delivering.write());
         self.ended.cancel();
     }
 
@@ -148,6 +152,12 @@ impl Link {
     /// Whether the link may still deliver events to the handler.
     pub(crate) fn is_up(&self) -> bool {
         self.up.load(Relaxed)
+    }
+
+    /// Calls `deliver` unless the link has ended, and returns whether it did. The link does not end meanwhile.
+    pub(crate) fn while_up(&self, deliver: impl FnOnce()) -> bool {
+        let _delivering = self.delivering.read();
+        self.is_up().then(deliver).is_some()
     }
 
     /// Marks a lane as opened by the peer. Returns `false` if the lane is already open or does not exist.

@@ -9,7 +9,8 @@ use std::{
 use arc_swap::{ArcSwap, ArcSwapOption};
 
 use crate::{
-    ClusterKeys, NodeId, SeedStatus, View, handshake::LocalNode, identity::Identity, link::Link, stats::Counters,
+    ClusterKeys, NodeId, SeedStatus, View, handshake::LocalNode, identity::Identity, link::Link, reception::Reception,
+    stats::Counters,
 };
 
 /// The state shared by the driver, its tasks and the handles.
@@ -25,6 +26,7 @@ pub(crate) struct Shared {
     /// Whether the application misses peers, so that the seeds are retried quickly.
     pub(crate) seeking: AtomicBool,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) reception: Arc<Reception>,
 }
 
 impl Shared {

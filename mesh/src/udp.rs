@@ -2,6 +2,7 @@
 //!
 //! Linux reports a UDP socket as writable after every packet that it sends. quinn's own socket always listens for
 //! that, so each packet that another thread sends would wake the mesh thread. This one listens only while it is full.
+//! The `reception` module listens for incoming packets.
 
 use std::{
     fmt,
@@ -20,18 +21,18 @@ use quinn::{
     AsyncUdpSocket, UdpPoller,
     udp::{RecvMeta, Transmit, UdpSocketState},
 };
-use tokio::{
-    io::{Interest, unix::AsyncFd},
-    runtime::Handle,
-};
+use tokio::runtime::Handle;
+
+use crate::reception::Reception;
 
 /// How long a sender waits at a full socket if it has no file descriptor for listening.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 
-/// A non-blocking UDP socket that is registered for reading only.
+/// A non-blocking UDP socket.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    io: AsyncFd<UdpSocket>,
+    io: Arc<UdpSocket>,
+    reception: Arc<Reception>,
     state: UdpSocketState,
     /// Whether the last send would have blocked.
     is_full: AtomicBool,
@@ -39,22 +40,32 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Registers `socket` with `runtime`.
+    /// Wraps `socket`, and starts its [`Reception`] on `runtime`.
     pub(crate) fn new(socket: UdpSocket, runtime: &Handle) -> io::Result<Socket> {
-        let (state, _entered) = (UdpSocketState::new((&socket).into())?, runtime.enter());
-        #[expect(deprecated, reason = "sound for an owned descriptor; the replacement is an unsafe function")]
-        let io = AsyncFd::with_interest(socket, Interest::READABLE)?;
-        Ok(Socket { io, state, is_full: AtomicBool::new(false), runtime: runtime.clone() })
+        let (state, io) = (UdpSocketState::new((&socket).into())?, Arc::new(socket));
+        let reception = Arc::new(Reception::new(&io));
+        runtime.spawn(reception.clone().run());
+        Ok(Socket { io, reception, state, is_full: AtomicBool::new(false), runtime: runtime.clone() })
+    }
+
+    pub(crate) fn reception(&self) -> Arc<Reception> {
+        self.reception.clone()
     }
 
     /// Completes when a send may succeed. It listens on a duplicate of the socket, which ends with the wait.
     fn writable(&self) -> Wait {
         let _entered = self.runtime.enter();
-        match self.io.get_ref().try_clone().and_then(tokio::net::UdpSocket::from_std) {
+        match self.io.try_clone().and_then(tokio::net::UdpSocket::from_std) {
             // An error means that the runtime has stopped.
             Ok(duplicate) => Box::pin(async move { drop(duplicate.writable().await) }),
             Err(_) => Box::pin(tokio::time::sleep(FULL_PAUSE)),
         }
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.reception.close();
     }
 }
 
@@ -64,7 +75,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let sent = self.state.send(self.io.get_ref().into(), transmit);
+        let sent = self.state.send((&*self.io).into(), transmit);
         self.is_full.store(sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock), Relaxed);
         sent
     }
@@ -75,25 +86,11 @@ impl AsyncUdpSocket for Socket {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        loop {
-            let mut guard = ready!(self.io.poll_read_ready(cx))?;
-            match self.state.recv(self.io.get_ref().into(), buffers, meta) {
-                Ok(count) => {
-                    // A short batch has emptied the socket, which saves the call that would block.
-                    if count < buffers.len() {
-                        guard.clear_ready();
-                    }
-                    return Poll::Ready(Ok(count));
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => guard.clear_ready(),
-                // Other errors concern one packet. Returning them would end the endpoint.
-                Err(error) => tracing::trace!(%error, "a packet could not be received"),
-            }
-        }
+        self.reception.poll_read(cx, buffers.len(), || self.state.recv((&*self.io).into(), buffers, meta)).map(Ok)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.io.get_ref().local_addr()
+        self.io.local_addr()
     }
 
     fn max_transmit_segments(&self) -> usize {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
+use super::delivery::Delivery;
 use crate::{input::Input, shared::Shared};
 
 /// The resources shared by all tasks of a mesh.
 pub(super) struct Context<H> {
-    pub(super) handler: Arc<H>,
+    pub(super) handler: Arc<Delivery<H>>,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) tracker: TaskTracker,
     pub(super) shared: Arc<Shared>,

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Every task ends when the link ends.
-//! - Tasks report to the driver through [`Input`]s. Frames and requests go directly to the handler, on the same thread.
+//! - Tasks report to the driver through [`Input`]s. Frames and requests go directly to the handler.
 
 use std::{sync::Arc, time::Duration};
 
@@ -107,7 +107,7 @@ async fn serve_lane(link: Arc<Link>, number: u8) {
 async fn accept_streams<H: Handler>(context: Context<H>, link: Arc<Link>) {
     let spawn = Spawn { link: link.clone(), tracker: context.tracker.clone() };
     while let Ok(stream) = link.connection.accept_uni().await {
-        spawn.task(serve_stream(context.clone(), link.clone(), stream));
+        spawn.task(InlineTask::new(Box::pin(serve_stream(context.clone(), link.clone(), stream))));
     }
 }
 
@@ -142,13 +142,8 @@ async fn serve_stream<H: Handler>(context: Context<H>, link: Arc<Link>, mut stre
 
 async fn read_lane<H: Handler>(context: &Context<H>, link: &Link, number: u8, stream: RecvStream, decoder: Decoder) {
     let Some(lane) = link.lane(number) else { return };
-    let deliver = |frame| {
-        let up = link.is_up();
-        if up {
-            context.handler.handle(Event::Frame { from: link.peer.node, lane: number, frame });
-        }
-        up
-    };
+    let deliver =
+        |frame| link.while_up(|| context.handler.handle(Event::Frame { from: link.peer.node, lane: number, frame }));
     let skipped = |frames| context.shared.counters.count_skipped(frames);
     match lane::read(lane, stream, decoder, || context.handler.ready(number), deliver, skipped).await {
         Ok(()) => {}

@@ -1,7 +1,7 @@
 //! Routes the events of the mesh to the shards that they concern.
 //!
 //! Invariants:
-//! - It runs on the mesh thread and never blocks.
+//! - It runs on the mesh thread, or for frames on a shard's thread, and never blocks.
 //! - A slot's frames reach its shard in the order of their lane.
 //! - Backpressure: a lane is not read while a shard with any of its slots is behind (`ready`), because the next frame
 //!   may be for that shard.
@@ -23,7 +23,6 @@ use mesh::{
     },
 };
 use protocol::{sid::Sid, socketio::Args};
-use tokio::sync::Notify;
 
 use crate::{
     api::{
@@ -62,39 +61,23 @@ pub(crate) struct Peers {
     webhooks: Option<Arc<Webhooks>>,
     /// The previous cluster view, for counting membership changes.
     view: ArcSwapOption<View>,
-    /// Notified when messages were queued for shards that have not been woken.
-    queued: Arc<Notify>,
 }
 
 impl Peers {
     /// Creates a router for the shards of `context`.
     pub(crate) fn new(context: Arc<Context>, rebalancer: Arc<Rebalancer>, webhooks: Option<Arc<Webhooks>>) -> Peers {
-        Peers { context, rebalancer, webhooks, view: ArcSwapOption::empty(), queued: Arc::default() }
-    }
-
-    /// The task that wakes the shards, which must be spawned on the mesh thread. It runs after the tasks that are
-    /// already ready, so all frames of a packet, in whichever lanes, cost a shard one wake-up.
-    pub(crate) fn wake_shards(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (context, queued) = (self.context.clone(), self.queued.clone());
-        async move {
-            loop {
-                queued.notified().await;
-                context.shards.iter().for_each(mailbox::Sender::wake);
-            }
-        }
+        Peers { context, rebalancer, webhooks, view: ArcSwapOption::empty() }
     }
 
     fn to_all_shards(&self, message: impl Fn() -> Message) {
         for shard in &self.context.shards {
             shard.queue_all([message()]);
         }
-        self.queued.notify_one();
     }
 
     fn to_slot(&self, slot: u16, message: Message) {
         let shard = self.context.shard_of_slot(slot);
         self.context.shards[usize::from(shard)].queue_all([message]);
-        self.queued.notify_one();
     }
 
     /// Routes an event for one socket of this node.
@@ -286,6 +269,10 @@ impl Handler for Peers {
             Event::Request { from, body, responder } => self.request(from, &body, responder),
             Event::Pipe { from, head, pipe } => self.pipe(from, &head, pipe),
         }
+    }
+
+    fn flush(&self) {
+        self.context.shards.iter().for_each(mailbox::Sender::wake);
     }
 
     async fn ready(&self, lane: u8) {

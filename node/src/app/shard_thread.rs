@@ -8,6 +8,8 @@
 //! - Even while it has work, the loop yields to the thread's other tasks and checks the kernel for input.
 //! - A turn runs at least once a second, and is the thread's heartbeat.
 
+mod packets;
+
 use std::{
     collections::BTreeMap,
     pin::pin,
@@ -27,6 +29,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use self::packets::Packets;
 use crate::{
     runtime::{self, clock, mailbox},
     server::{self, ClientPort, forward, transport::readers::Readers},
@@ -104,11 +107,13 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
     // Both outlive the iterations, so that a short turn does not register them again.
     let (mut ending, mut timer) = (pin!(shard.ending()), pin!(sleep(Duration::ZERO)));
     let mut heartbeat_at = clock::now();
+    let mut packets = Packets::new(shard.context().mesh.as_ref());
     while !shard.is_ending() {
         let due = shard.poll_timeout().into_iter().chain(readers.poll_timeout()).fold(heartbeat_at, Instant::min);
         if shard.has_more() || readers.has_ready() || !inbox.is_empty() || due <= clock::now() {
             yield_now().await;
         } else {
+            packets.prepare_sleep();
             if timer.deadline() != due.into() {
                 timer.as_mut().reset(due.into());
             }
@@ -116,6 +121,7 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
                 tokio::select! {
                     biased;
                     () = inbox.filled() => {}
+                    () = packets.ready() => {}
                     () = readers.ready() => {}
                     () = &mut timer => {}
                     () = &mut ending => {}
@@ -131,16 +137,19 @@ async fn turns(shard: &Rc<Shard>, readers: &mut Readers, mut inbox: mailbox::Rec
         if let Some(lag) = shard.context().metrics.event_loop_lag_seconds.of(thread).filter(|_| due <= now) {
             lag.set((now - due).as_secs_f64());
         }
+        packets.receive();
         if !inbox.is_empty() {
-            shard.with(|gateway| inbox.take().into_iter().for_each(|message| gateway.handle(message, now)));
+            let messages = inbox.take();
+            packets.note(&messages);
+            shard.with(|gateway| messages.into_iter().for_each(|message| gateway.handle(message, now)));
         }
         readers.serve(shard, now);
         for task in shard.turn(clock::now()) {
             start(shard, readers, task);
         }
-        // Yield the core to the mesh thread. Shards occupy every core, and all frames from peers pass through the mesh
-        // thread, so it must not wait behind the fan-out of a large room. The call returns immediately if no other
-        // thread needs this core.
+        // Yield the core to the mesh thread. Shards occupy every core, and occasional frames from peers pass through
+        // the mesh thread, so it must not wait behind the fan-out of a large room. The call returns immediately if no
+        // other thread needs this core.
         if shard.context().mesh.is_some() && shard.has_more() {
             std::thread::yield_now();
         }

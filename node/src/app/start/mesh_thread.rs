@@ -100,8 +100,6 @@ fn advertised(config: &NodeConfig) -> Option<SocketAddr> {
 
 async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: CancellationToken) -> anyhow::Result<()> {
     context.threads.register(context.threads.mesh());
-    #[expect(clippy::disallowed_methods, reason = "it never completes, and is dropped with the thread's runtime")]
-    tokio::spawn(peers.wake_shards());
     let heartbeats = async {
         loop {
             context.health.beat(context.threads.mesh(), clock::now());

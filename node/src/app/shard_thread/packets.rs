@@ -1,0 +1,50 @@
+//! A shard's share in receiving the packets of other nodes.
+//!
+//! A slot belongs to the same shard on every node that has as many shards, so the reply to a frame usually returns to
+//! the shard that handled the frame. That shard therefore waits for the next packet itself.
+
+use std::{collections::VecDeque, future::pending};
+
+use mesh::{Mesh, Receiver};
+
+use crate::shard::message::{Message, PeerMessage};
+
+/// Does nothing on a node without a mesh.
+pub(super) struct Packets {
+    receiver: Option<Receiver>,
+    /// Whether the shard has handled a peer's frame since it last slept.
+    has_frames: bool,
+}
+
+impl Packets {
+    pub(super) fn new(mesh: Option<&Mesh>) -> Packets {
+        Packets { receiver: mesh.map(Mesh::receiver), has_frames: false }
+    }
+
+    /// Notes the messages that the shard is about to handle.
+    pub(super) fn note(&mut self, messages: &VecDeque<Message>) {
+        self.has_frames |= messages.iter().any(|message| matches!(message, Message::Peer(PeerMessage::Frame { .. })));
+    }
+
+    pub(super) fn prepare_sleep(&mut self) {
+        if let (true, Some(receiver)) = (std::mem::take(&mut self.has_frames), &mut self.receiver) {
+            receiver.volunteer();
+        }
+    }
+
+    /// Completes when `receive` has work. Cancel safe.
+    pub(super) async fn ready(&mut self) {
+        match &mut self.receiver {
+            Some(receiver) => receiver.ready().await,
+            None => pending().await,
+        }
+    }
+
+    /// Puts the frames that have arrived into their shards' mailboxes. A shard that finds no time to sleep between
+    /// frames reads in every turn, so that the work spreads over the busy shards.
+    pub(super) fn receive(&mut self) {
+        if let Some(receiver) = &mut self.receiver {
+            receiver.receive(self.has_frames);
+        }
+    }
+}
