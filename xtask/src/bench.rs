@@ -2,7 +2,7 @@
 //!
 //! Absolute results vary with the machine, so only results of one run are compared and the peers alternate in every
 //! round. `suite` defines and runs a comparison. `single`, `cluster` and `workers` hold the scenarios for one
-//! server, three servers and a worker; `peers` and `three_servers` start the servers.
+//! server, a cluster and a worker; `peers` and `servers` start the servers.
 //!
 //! Invariants: Starling is built with the `dist` profile; a measurement that the generator reports as invalid is marked, never dropped;
 //! the page is generated from the measurements and states the method.
@@ -11,14 +11,15 @@ mod background;
 mod chart;
 mod cluster;
 pub(crate) mod crowd;
-mod mesh;
+mod http;
 mod peers;
 mod report;
 mod script;
+mod servers;
 mod single;
 mod slices;
 mod suite;
-mod three_servers;
+mod threads;
 mod wire;
 mod workers;
 
@@ -51,7 +52,7 @@ pub(crate) struct Options {
     /// Print the result without writing the page.
     #[arg(long)]
     dry_run: bool,
-    /// Measure clusters of three servers; writes docs/benchmarks-cluster.md instead of docs/benchmarks.md.
+    /// Measure clusters; writes docs/benchmarks-cluster.md instead of docs/benchmarks.md.
     #[arg(long)]
     cluster: bool,
     /// Measure one Socket.IO application, stock and behind a node; writes docs/benchmarks-workers.md.
@@ -137,6 +138,7 @@ fn measure_when_quiet(
         [script::SCRIPT, ..] => {
             peers.iter().map(|peer| script::measure(scenario, peer, binaries, options.smoke)).collect()
         }
+        [http::WRK, ..] => peers.iter().map(|peer| http::measure(scenario, peer, binaries, options.smoke)).collect(),
         _ => suite::measure(suite, scenario, peers, binaries, options.smoke),
     };
     let mut measurements = measure()?;

@@ -141,6 +141,11 @@ pub(crate) fn valgrind() -> Result<()> {
     programs(&[("valgrind", "valgrind")])
 }
 
+/// Installs wrk, which the benchmarks use for the HTTP API.
+pub(crate) fn wrk() -> Result<()> {
+    programs(&[("wrk", "wrk")])
+}
+
 /// Installs `redis-server`, which the Redis bridge suite starts.
 pub(crate) fn redis() -> Result<()> {
     programs(&[("redis-server", "redis-server")])

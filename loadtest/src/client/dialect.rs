@@ -32,6 +32,8 @@ pub(crate) enum Dialect {
     },
     /// NATS `SUB` and `PUB`. Neither is acked, so a `PING` follows `SUB`, and its `PONG` confirms the subscription.
     Nats,
+    /// Like `Nats`, through a stream that stores the subjects `in.>` and republishes them as `out.>`.
+    JetStream,
 }
 
 /// The parameters of a join request.
@@ -98,8 +100,13 @@ impl Dialect {
     pub(crate) fn is_starling(&self) -> bool {
         match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => true,
-            Dialect::Emit { .. } | Dialect::Send { .. } | Dialect::Nats => false,
+            Dialect::Emit { .. } | Dialect::Send { .. } | Dialect::Nats | Dialect::JetStream => false,
         }
+    }
+
+    /// Whether the dialect uses the NATS protocol instead of Socket.IO.
+    pub(crate) fn is_nats(&self) -> bool {
+        matches!(self, Dialect::Nats | Dialect::JetStream)
     }
 
     /// The error message for a server that never acks a join.
@@ -109,7 +116,9 @@ impl Dialect {
                 "the server does not ack `{join}`; its handler must call the ack callback. Check the name in \
                  --dialect, or use --dialect send:EVENT if the server itself chooses the room"
             ),
-            Dialect::Nats => "the server does not confirm `SUB`; check that --target is a NATS server".to_owned(),
+            Dialect::Nats | Dialect::JetStream => {
+                "the server does not confirm `SUB`; check that --target is a NATS server".to_owned()
+            }
             Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Send { .. } => {
                 "the server does not ack `room:join`; for a worker application or another Socket.IO server, name its \
                  own events with --dialect emit:JOIN,PUBLISH or --dialect send:EVENT"
@@ -135,6 +144,7 @@ impl Dialect {
                 ("room:publish", "if the server has its own events, name them with --dialect emit:JOIN,PUBLISH")
             }
             Dialect::Nats => ("PUB", "check the server's permissions"),
+            Dialect::JetStream => ("PUB", "create a stream that stores `in.>` and republishes it as `out.>`"),
         };
         format!("the server does not answer `{event}`, and no member has received a message; {advice}")
     }
@@ -142,7 +152,7 @@ impl Dialect {
     /// The packet that connects to `namespace`.
     pub(super) fn connect_packet(&self, namespace: &str) -> Vec<u8> {
         match self {
-            Dialect::Nats => b"CONNECT {\"verbose\":false}\r\nPING".to_vec(),
+            Dialect::Nats | Dialect::JetStream => b"CONNECT {\"verbose\":false}\r\nPING".to_vec(),
             Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Emit { .. } | Dialect::Send { .. } => {
                 format!("40{}", prefix(namespace)).into_bytes()
             }
@@ -164,6 +174,7 @@ impl Dialect {
             }
             Dialect::Emit { join, .. } => json!([join, options.room]),
             Dialect::Nats => return Some(format!("SUB {} 1\r\nPING", options.room).into_bytes()),
+            Dialect::JetStream => return Some(format!("SUB out.{} 1\r\nPING", options.room).into_bytes()),
             Dialect::Send { .. } => return None,
         };
         Some(format!("42{}{id}{args}", prefix(namespace)).into_bytes())
@@ -183,8 +194,9 @@ impl Dialect {
             }
             Dialect::Emit { publish, .. } => json!([publish, room, payload]),
             Dialect::Send { event } => json!([event, payload]),
-            Dialect::Nats => {
-                let head = format!("PUB {room} {bytes}\r\n").into_bytes();
+            Dialect::Nats | Dialect::JetStream => {
+                let stream = if *self == Dialect::JetStream { "in." } else { "" };
+                let head = format!("PUB {stream}{room} {bytes}\r\n").into_bytes();
                 // NATS does not distinguish binary from text.
                 return PublishTemplate { head, middle: Vec::new(), tail: Vec::new(), acked: false, binary: false };
             }
@@ -232,12 +244,13 @@ impl std::str::FromStr for Dialect {
             _ if text.eq_ignore_ascii_case("volatile") => Ok(Dialect::Volatile),
             _ if text.eq_ignore_ascii_case("unacked") => Ok(Dialect::Unacked),
             _ if text.eq_ignore_ascii_case("nats") => Ok(Dialect::Nats),
+            _ if text.eq_ignore_ascii_case("jetstream") => Ok(Dialect::JetStream),
             Some((join, publish)) if !join.is_empty() && !publish.is_empty() => {
                 Ok(Dialect::Emit { join: join.to_owned(), publish: publish.to_owned() })
             }
             Some(_) | None => Err(format!(
-                "unknown dialect `{text}`; expected `room`, `volatile`, `unacked`, `emit:JOIN,PUBLISH`, `send:EVENT` \
-                 or `nats`"
+                "unknown dialect `{text}`; expected `room`, `volatile`, `unacked`, `emit:JOIN,PUBLISH`, `send:EVENT`, \
+                 `nats` or `jetstream`"
             )),
         }
     }
@@ -252,6 +265,7 @@ impl std::fmt::Display for Dialect {
             Dialect::Emit { join, publish } => write!(f, "emit:{join},{publish}"),
             Dialect::Send { event } => write!(f, "send:{event}"),
             Dialect::Nats => f.write_str("nats"),
+            Dialect::JetStream => f.write_str("jetstream"),
         }
     }
 }
@@ -298,6 +312,8 @@ mod tests {
         assert_eq!(render(&emit().publish_template("/", "a", 3, false), "", "xyz"), r#"42["publish","a","xyz"]"#);
         assert_eq!(Dialect::Nats.join_packet("/", 0, &options("a", 9, true)).unwrap(), b"SUB a 1\r\nPING");
         assert_eq!(render(&Dialect::Nats.publish_template("/", "a", 3, true), "", "xyz"), "PUB a 3\r\nxyz");
+        assert_eq!(Dialect::JetStream.join_packet("/", 0, &options("a", 0, false)).unwrap(), b"SUB out.a 1\r\nPING");
+        assert_eq!(render(&Dialect::JetStream.publish_template("/", "a", 3, false), "", "xyz"), "PUB in.a 3\r\nxyz");
         let binary = emit().publish_template("/chat", "a", 3, true);
         assert_eq!(render(&binary, "", ""), r#"451-/chat,["publish","a",{"_placeholder":true,"num":0}]"#);
     }
@@ -317,7 +333,7 @@ mod tests {
 
     #[test]
     fn dialects_round_trip_through_text_and_unknown_ones_are_rejected() {
-        for text in ["room", "volatile", "emit:join,publish", "send:message", "nats"] {
+        for text in ["room", "volatile", "emit:join,publish", "send:message", "nats", "jetstream"] {
             assert_eq!(text.parse::<Dialect>().unwrap().to_string(), text);
         }
         for bad in ["", "rooms", "send:", "emit:", "emit:join", "emit:,publish", "emit:join,"] {

@@ -55,7 +55,7 @@ impl Script {
 
     /// Whether the script is for a NATS server.
     pub(super) fn is_for_nats(&self) -> bool {
-        self.dialect == Dialect::Nats
+        self.dialect.is_nats()
     }
 }
 

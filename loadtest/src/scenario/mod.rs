@@ -112,7 +112,8 @@ pub(crate) struct Load {
     pub(crate) auth: Option<Auth>,
     /// How to join and publish [room]: `room` for Starling, `volatile` for Starling's volatile messages, `unacked` for
     /// Starling publishes without acks, `emit:JOIN,PUBLISH` for application events of a worker or any Socket.IO server,
-    /// `send:EVENT` for an application that broadcasts one event to all its clients, `nats` for a NATS server.
+    /// `send:EVENT` for an application that broadcasts one event to all its clients, `nats` for a NATS server,
+    /// `jetstream` for one whose stream republishes `in.>` as `out.>`.
     #[arg(long)]
     #[serde(deserialize_with = "written")]
     pub(crate) dialect: Option<Dialect>,

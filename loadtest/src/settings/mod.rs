@@ -211,7 +211,7 @@ impl RunArgs {
             return Err(UsageError::Invalid("--ca needs a target that begins with https:// or wss://"));
         }
         let needs_http = |it: &Endpoint| it.path != DEFAULT_PATH || !it.compression.is_off();
-        if load.dialect == Some(Dialect::Nats) && (tls || endpoints.iter().any(needs_http)) {
+        if load.dialect.as_ref().is_some_and(Dialect::is_nats) && (tls || endpoints.iter().any(needs_http)) {
             return Err(UsageError::Invalid("the nats dialect supports neither TLS nor --path nor --compression"));
         }
         Ok((endpoints, self.ca.as_deref().map(target::authorities).transpose()?.unwrap_or_default()))
@@ -243,9 +243,9 @@ fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -
         "churn must be longer than 0"
     } else if !namespace.starts_with('/') || namespace.contains([',', '?']) {
         "a namespace must begin with / and contain neither comma nor question mark"
-    } else if load.dialect == Some(Dialect::Nats) && (load.transport.is_some() || load.auth.is_some()) {
+    } else if load.dialect.as_ref().is_some_and(Dialect::is_nats) && (load.transport.is_some() || load.auth.is_some()) {
         "the nats dialect supports neither --transport nor --auth"
-    } else if load.dialect == Some(Dialect::Nats) && load.msgpack == Some(true) {
+    } else if load.dialect.as_ref().is_some_and(Dialect::is_nats) && load.msgpack == Some(true) {
         "the nats dialect does not support --msgpack"
     } else if matches!(load.dialect, Some(Dialect::Send { .. })) && rooms > 1 {
         "with the send dialect the server chooses the room; use --rooms 1"

@@ -1,16 +1,24 @@
-//! The benchmark scenarios for clusters of three servers, and the peers that they compare.
+//! The benchmark scenarios for clusters, and the peers that they compare.
 //!
 //! The servers, the broker and the generator share the machine.
 
 use super::peers::{EMIT, Peer, Program};
+use super::servers;
 use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite, small_rooms};
-use super::three_servers;
 use super::wire::Wire;
 
 const SOCKET_IO: &str = "socket.io, Redis";
 const SOCKETIOXIDE: &str = "socketioxide, Redis";
 const NATS: &str = "nats";
+const JETSTREAM: &str = "nats, JetStream";
 const STARLING: &str = "starling";
+const WORKERS: &str = "workers";
+const FOUR_SHARDS: &str = "starling, four shards";
+const SIZES: [&str; 6] =
+    [STARLING, "starling, 6 nodes", "starling, 12 nodes", WORKERS, "workers, 6 nodes", "workers, 12 nodes"];
+const LARGE_ROOM: &[&str] = &[SOCKET_IO, SOCKETIOXIDE, NATS, STARLING];
+const SMALL_ROOMS: &[&str] = &[SOCKET_IO, SOCKETIOXIDE, NATS, JETSTREAM, STARLING, WORKERS];
+const WITH_WORKERS: Program = Program::Worker { resume: false };
 
 const LOCAL: Metric = Metric { heading: "p99 ms on the publisher's server", pointer: "/step/latency/local/p99_ms" };
 const REMOTE: Metric = Metric { heading: "on another", pointer: "/step/latency/remote/p99_ms" };
@@ -38,21 +46,28 @@ pub(super) static SUITE: Suite = Suite {
     peers: PEERS,
     ratios: &[],
     generator_core: None,
-    start: three_servers::start,
+    start: servers::start,
 };
 
 const PEERS: &[Peer] = &[
-    Peer { name: SOCKET_IO, program: Program::SocketIo, generator_options: EMIT, options: &[] },
-    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), generator_options: EMIT, options: &[] },
-    Peer { name: NATS, program: Program::Nats, generator_options: &["--dialect", "nats"], options: &[] },
-    Peer { name: STARLING, program: Program::Starling, generator_options: &[], options: &[] },
+    Peer::new(SOCKET_IO, Program::SocketIo, EMIT),
+    Peer::new(SOCKETIOXIDE, Program::Rust("socketioxide-peer"), EMIT),
+    Peer::new(NATS, Program::Nats, &["--dialect", "nats"]),
+    Peer::new(JETSTREAM, Program::JetStream, &["--dialect", "jetstream"]),
+    Peer::new(STARLING, Program::Starling, &[]),
+    Peer { servers: 6, ..Peer::new(SIZES[1], Program::Starling, &[]) },
+    Peer { servers: 12, ..Peer::new(SIZES[2], Program::Starling, &[]) },
+    Peer { options: &["--shards", "4"], ..Peer::new(FOUR_SHARDS, Program::Starling, &[]) },
+    Peer::new(WORKERS, WITH_WORKERS, EMIT),
+    Peer { servers: 6, ..Peer::new(SIZES[4], WITH_WORKERS, EMIT) },
+    Peer { servers: 12, ..Peer::new(SIZES[5], WITH_WORKERS, EMIT) },
 ];
 
 const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "10 a second",
         shows: "one room of 3,000 members and three publishers, 10 messages a second of 128 B",
-        peers: &[],
+        peers: LARGE_ROOM,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "10", "--duration", "8s"],
@@ -61,7 +76,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "100 a second",
         shows: "the same room, 100 messages a second",
-        peers: &[],
+        peers: LARGE_ROOM,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "100", "--duration", "8s"],
@@ -70,7 +85,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Saturated",
         shows: "the same room, each publisher with sixteen messages in flight",
-        peers: &[],
+        peers: LARGE_ROOM,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &[
@@ -90,7 +105,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Four in flight",
         shows: "the same room, each publisher with four messages in flight",
-        peers: &[],
+        peers: LARGE_ROOM,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--outstanding", "4", "--duration", "5s"],
@@ -100,7 +115,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "Small rooms",
         shows: "1,000 rooms of 10 members; 30 publishers, each to its own room, send 1,000 messages a second of \
                 128 B in total",
-        peers: &[],
+        peers: SMALL_ROOMS,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &small_rooms("30", ["--rate", "1000"], "5s"),
@@ -109,10 +124,63 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Small rooms, saturated",
         shows: "the same rooms, 64 of them with a message in flight",
-        peers: &[],
+        peers: SMALL_ROOMS,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
         load: &small_rooms("64", ["--outstanding", "1"], "5s"),
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
+    },
+    Scenario {
+        name: "Mesh thread",
+        shows: "the same load on nodes with four shards",
+        peers: &[FOUR_SHARDS],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &small_rooms("64", ["--outstanding", "1"], "20s"),
+        metrics: &[Metric { heading: "% of the CPU time in mesh threads", pointer: "/mesh/percent" }, RATE, LOST],
+    },
+    Scenario {
+        name: "Cluster size",
+        shows: "120 rooms of one member receive 1,000 messages a second in total",
+        peers: &SIZES,
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[
+            "run",
+            "broadcast",
+            "--members",
+            "120",
+            "--rooms",
+            "120",
+            "--publishers",
+            "120",
+            "--rate",
+            "1000",
+            "--duration",
+            "5s",
+        ],
+        metrics: &[CPU, P50, P99, LOST],
+    },
+    Scenario {
+        name: "Hot room",
+        shows: "one room of 30 members; three publishers keep 1,000 messages of 1,500 B in flight each",
+        peers: &[JETSTREAM, STARLING],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[
+            "run",
+            "broadcast",
+            "--members",
+            "30",
+            "--publishers",
+            "3",
+            "--outstanding",
+            "1000",
+            "--payload",
+            "1500",
+            "--duration",
+            "5s",
+        ],
+        metrics: &[Metric { heading: "messages/s", pointer: "/message/per_second" }, CPU, LOST, REORDERED],
     },
 ];

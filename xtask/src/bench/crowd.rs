@@ -5,10 +5,7 @@
 //!
 //! Invariant: the trial fails unless the killed node had its share of the clients, and every member kept its session.
 
-use super::{
-    peers::Program,
-    three_servers::{Layout, SERVERS},
-};
+use super::{peers::Program, servers::Layout};
 use crate::{clock, run, server};
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -19,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+const SERVERS: usize = 3;
 const ROOM_MEMBERS: u32 = 10;
 /// New connections per second.
 const ARRIVALS: u32 = 1_500;
@@ -67,7 +65,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let binaries = super::peers::prepare(&[], options.binaries.as_deref())?;
     let folder = run::target().join("crowd");
     run::empty_folder(&folder)?;
-    let layout = Layout::new(Program::Starling, &binaries, &folder)?;
+    let layout = Layout::new(Program::Starling, SERVERS, &binaries, &folder)?;
     let mut nodes = (0..SERVERS).map(|number| layout.start(number, &[])).collect::<Result<Vec<_>>>()?;
     layout.wait_until_formed()?;
     let report = folder.join("report.json");

@@ -35,6 +35,8 @@ pub(super) enum Program {
     UWebSockets,
     /// Debian's nats-server.
     Nats,
+    /// The same, with a replicated stream that stores each message and then republishes it.
+    JetStream,
 }
 
 /// A server in the comparison: a program and its configuration.
@@ -45,28 +47,37 @@ pub(super) struct Peer {
     pub(super) generator_options: &'static [&'static str],
     /// Additional arguments for the server.
     pub(super) options: &'static [&'static str],
+    /// The number of servers, in the cluster suite.
+    pub(super) servers: usize,
+}
+
+impl Peer {
+    /// A program with default settings, whose cluster has three servers.
+    pub(super) const fn new(name: &'static str, program: Program, generator_options: &'static [&'static str]) -> Peer {
+        Peer { name, program, generator_options, options: &[], servers: 3 }
+    }
 }
 
 /// The running processes of one benchmarked server or cluster.
 pub(super) struct Deployment {
     /// The servers to which clients connect.
     pub(super) servers: Vec<Server>,
-    /// The servers' broker or worker, if they need one.
-    pub(super) backend: Option<Server>,
-    /// The admin port to which a worker is linked.
-    pub(super) link_port: Option<u16>,
+    /// The servers' broker or workers, if they need any.
+    pub(super) backends: Vec<Server>,
+    /// The admin port of a single node.
+    pub(super) admin_port: Option<u16>,
 }
 
 impl Deployment {
     /// The ids of all processes whose CPU time and memory are measured.
     pub(super) fn pids(&self) -> impl Iterator<Item = String> {
-        self.servers.iter().chain(&self.backend).map(Server::pid)
+        self.servers.iter().chain(&self.backends).map(Server::pid)
     }
 
     /// The bytes that the node has received from its worker; `None` if there is no worker.
     pub(super) fn link_bytes(&self) -> Result<Option<f64>> {
         let received = |port| server::metric(port, r#"starling_worker_bytes_total{direction="received"}"#);
-        self.link_port.map(received).transpose()
+        self.admin_port.filter(|_| !self.backends.is_empty()).map(received).transpose()
     }
 }
 
@@ -74,6 +85,10 @@ impl Program {
     /// Whether clients connect to a Starling node.
     pub(super) fn is_node(self) -> bool {
         matches!(self, Program::Starling | Program::Worker { .. })
+    }
+
+    pub(super) fn is_nats(self) -> bool {
+        matches!(self, Program::Nats | Program::JetStream)
     }
 
     /// The program's name and version; `None` for programs whose code is all in this tree.
@@ -97,7 +112,7 @@ impl Program {
             Program::UWebSockets => {
                 Some(format!("socketify {}", pinned(&uwebsockets_folder().join("requirements.txt"), "socketify==")?))
             }
-            Program::Nats => Some(version_of(install::nats()?.as_ref())?.replace(':', "")),
+            Program::Nats | Program::JetStream => Some(version_of(install::nats()?.as_ref())?.replace(':', "")),
         })
     }
 
@@ -109,7 +124,7 @@ impl Program {
             Program::Rust(binary) => on_core(core, target().join("release").join(binary)),
             Program::SocketIo | Program::Application => on_core(core, "node"),
             Program::UWebSockets => on_core(core, uwebsockets()?),
-            Program::Nats => on_core(core, install::nats()?),
+            Program::Nats | Program::JetStream => on_core(core, install::nats()?),
         };
         match self {
             Program::Starling | Program::Rust(_) => {}
@@ -117,7 +132,7 @@ impl Program {
             Program::Application => drop(command.arg("worker/js/bench/server.mjs")),
             Program::Worker { .. } => drop(command.env("STARLING_WORKERS__ENABLED", "true")),
             Program::UWebSockets => drop(command.arg(uwebsockets_folder().join("server.py"))),
-            Program::Nats => {
+            Program::Nats | Program::JetStream => {
                 command.args(["--addr", "127.0.0.1", "--port", &port.to_string()]);
                 return Ok(command);
             }
@@ -148,7 +163,7 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
         install::library(UWEBSOCKETS_NEEDS)?;
         uwebsockets()?;
     }
-    if takes_part(|program| program == Program::Nats) {
+    if takes_part(Program::is_nats) {
         install::nats()?;
     }
     Ok(binaries)
@@ -166,15 +181,16 @@ pub(super) fn start(peer: &Peer, wire: Wire, binaries: &Path, folder: &Path) -> 
     }
     wire.configure_server(peer.program, &mut command, folder)?;
     let server = Server::start(command.args(peer.options), port)?;
-    let link_port = matches!(peer.program, Program::Worker { .. }).then_some(admin);
-    let backend = link_port.map(|admin| start_worker(peer, binaries, admin)).transpose()?;
-    Ok(Deployment { servers: vec![server], backend, link_port })
+    let worker =
+        matches!(peer.program, Program::Worker { .. }).then(|| start_worker(peer, Some(SERVER_CORE), binaries, admin));
+    let backends = worker.into_iter().collect::<Result<_>>()?;
+    Ok(Deployment { servers: vec![server], backends, admin_port: peer.program.is_node().then_some(admin) })
 }
 
 /// Starts the application behind the node with this admin port. It listens only after it has linked.
-fn start_worker(peer: &Peer, binaries: &Path, admin: u16) -> Result<Server> {
+pub(super) fn start_worker(peer: &Peer, core: Option<&str>, binaries: &Path, admin: u16) -> Result<Server> {
     let port = free_port()?;
-    let mut command = Program::Application.command(Some(SERVER_CORE), binaries, port)?;
+    let mut command = Program::Application.command(core, binaries, port)?;
     command.args(matches!(peer.program, Program::Worker { resume: true }).then_some("--resume"));
     Server::start(command.args(["--starling", &format!("http://127.0.0.1:{admin}")]), port)
 }

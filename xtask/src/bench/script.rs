@@ -31,11 +31,9 @@ pub(super) fn measure(scenario: &Scenario, peer: &Peer, binaries: &Path, smoke: 
     let value = |pointer: &str| results.pointer(pointer).and_then(Value::as_f64);
     let has_failed = ["/disconnects", "/lost"].into_iter().filter_map(value).any(|count| count > 0.0);
     Ok(Measurement {
-        peer: peer.name,
-        scenario: scenario.name,
-        values: scenario.metrics.iter().map(|metric| value(metric.pointer)).collect(),
         generator_late: results["late"] == true,
         violates_guarantee: peer.program.is_node() && has_failed,
         background_cores: background.cores()?,
+        ..Measurement::of(scenario, peer, &results)
     })
 }

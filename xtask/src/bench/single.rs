@@ -3,6 +3,7 @@
 //! Invariant: each scenario is as short as accuracy allows. A saturated server delivers a million messages in any of
 //! these durations, and results vary between rounds rather than within one.
 
+use super::http::WRK;
 use super::peers::{self, EMIT, Peer, Program};
 use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite, small_rooms};
 use super::wire::Wire;
@@ -68,22 +69,17 @@ const ACKS_OFF: &[&str] = &["--dialect", "unacked"];
 const HISTORY_OFF: &[&str] = &["--config", "xtask/peers/history-off.toml"];
 
 const PEERS: &[Peer] = &[
-    Peer { name: FLOOR, program: Program::Rust("floor"), generator_options: EMIT, options: &[] },
-    Peer { name: SOCKET_IO, program: Program::SocketIo, generator_options: EMIT, options: &[] },
-    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), generator_options: EMIT, options: &[] },
-    Peer { name: UWEBSOCKETS, program: Program::UWebSockets, generator_options: EMIT, options: &[] },
-    Peer { name: CONTROL, program: Program::Rust("floor"), generator_options: EMIT, options: &[] },
-    Peer { name: NATS, program: Program::Nats, generator_options: &["--dialect", "nats"], options: &[] },
-    Peer { name: STARLING, program: Program::Starling, generator_options: &[], options: &[] },
-    Peer { name: NO_HISTORY, program: Program::Starling, generator_options: &[], options: HISTORY_OFF },
-    Peer { name: UNACKED, program: Program::Starling, generator_options: ACKS_OFF, options: &[] },
-    Peer { name: BARE, program: Program::Starling, generator_options: ACKS_OFF, options: HISTORY_OFF },
-    Peer {
-        name: RECOVERY,
-        program: Program::Starling,
-        generator_options: &["--auth", r#"{"recovery":true}"#],
-        options: &[],
-    },
+    Peer::new(FLOOR, Program::Rust("floor"), EMIT),
+    Peer::new(SOCKET_IO, Program::SocketIo, EMIT),
+    Peer::new(SOCKETIOXIDE, Program::Rust("socketioxide-peer"), EMIT),
+    Peer::new(UWEBSOCKETS, Program::UWebSockets, EMIT),
+    Peer::new(CONTROL, Program::Rust("floor"), EMIT),
+    Peer::new(NATS, Program::Nats, &["--dialect", "nats"]),
+    Peer::new(STARLING, Program::Starling, &[]),
+    Peer { options: HISTORY_OFF, ..Peer::new(NO_HISTORY, Program::Starling, &[]) },
+    Peer::new(UNACKED, Program::Starling, ACKS_OFF),
+    Peer { options: HISTORY_OFF, ..Peer::new(BARE, Program::Starling, ACKS_OFF) },
+    Peer::new(RECOVERY, Program::Starling, &["--auth", r#"{"recovery":true}"#]),
 ];
 
 const ONE_OUTSTANDING: [&str; 2] = ["--outstanding", "1"];
@@ -313,6 +309,19 @@ const SCENARIOS: &[Scenario] = &[
             Metric { heading: "CPU ms per handshake", pointer: "/first/ramp/server_cpu_seconds_per_thousand" },
             Metric { heading: "generator cores", pointer: "/first/ramp/generator_cores" },
             Metric { heading: "memory per idle connection, B", pointer: "/step/server/rss_bytes_per_connection" },
+        ],
+    },
+    Scenario {
+        name: "HTTP API",
+        shows: "wrk publishes 128 B to 1,000 rooms over 64 connections, after as many seconds of `GET /livez`",
+        peers: &[STARLING],
+        sharing: Sharing::Alone,
+        wire: Wire::Plain,
+        load: &[WRK, "--threads=1", "--connections=64", "--duration=5s"],
+        metrics: &[
+            Metric { heading: "publishes/s", pointer: "/publish/per_second" },
+            Metric { heading: "CPU µs per publish", pointer: "/publish/cpu_us" },
+            Metric { heading: "CPU µs per probe", pointer: "/probe/cpu_us" },
         ],
     },
 ];

@@ -5,9 +5,9 @@
 
 use super::{
     background::BackgroundLoad,
-    mesh::Mesh,
     peers::{Deployment, Peer, Program, on_core},
     slices,
+    threads::Mesh,
     wire::Wire,
 };
 use crate::{run, server::Server};
@@ -124,6 +124,18 @@ pub(super) struct Measurement {
 }
 
 impl Measurement {
+    /// Takes the scenario's metrics from the `results` of an undisturbed run.
+    pub(super) fn of(scenario: &Scenario, peer: &Peer, results: &Value) -> Measurement {
+        Measurement {
+            peer: peer.name,
+            scenario: scenario.name,
+            values: scenario.metrics.iter().map(|metric| results.pointer(metric.pointer)?.as_f64()).collect(),
+            generator_late: false,
+            violates_guarantee: false,
+            background_cores: 0.0,
+        }
+    }
+
     /// The value of the metric at this index, if the report had one.
     pub(super) fn value(&self, index: usize) -> Option<f64> {
         *self.values.get(index)?
@@ -229,22 +241,15 @@ fn measure_peer(
         serde_json::from_slice(&std::fs::read(report)?).context("cannot read the generator's report")?;
     let steps = report["steps"].as_array().map_or(&[][..], Vec::as_slice);
     let step = steps.last().context("the report has no step")?;
-    let mesh = mesh.map(|mesh| mesh.results(servers, step["accepted"].as_f64().unwrap_or_default())).transpose()?;
+    let mesh = mesh.map(|mesh| mesh.results(servers, step)).transpose()?;
     let message = per_message(step, servers.link_bytes()?);
     let measured =
         json!({ "step": step, "first": steps[0], "found": report["found"], "mesh": mesh, "message": message });
     Ok(Measurement {
-        peer: peer.name,
-        scenario: scenario.name,
-        values: scenario
-            .metrics
-            .iter()
-            .map(|metric| measured.pointer(metric.pointer).and_then(Value::as_f64))
-            .collect(),
         generator_late: code == Some(EXIT_INVALID) || is_search_ended_by_generator(&report["found"], steps),
         // Rate searches are exempt: they fail by reaching the machine's limit, which violates no guarantee.
         violates_guarantee: peer.program.is_node() && code == Some(EXIT_EXPECTATION) && report["found"].is_null(),
-        background_cores: 0.0,
+        ..Measurement::of(scenario, peer, &measured)
     })
 }
 

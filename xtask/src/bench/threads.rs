@@ -1,5 +1,4 @@
-//! Measures the CPU time of the nodes' `mesh` threads, which handle node-to-node traffic. The kernel reports it in
-//! nanoseconds.
+//! Measures the CPU time of threads, above all of the nodes' `mesh` threads. The kernel reports it in nanoseconds.
 //!
 //! Invariant: the cost per message is the threads' CPU time under load minus their idle CPU time.
 
@@ -22,30 +21,38 @@ pub(super) struct Mesh {
 impl Mesh {
     /// Samples the idle nodes and starts the measurement.
     pub(super) fn watch(deployment: &Deployment) -> Result<Mesh> {
-        let (before, begin) = (used_ns(deployment)?, clock::now());
+        let (before, begin) = (used_ns(deployment, Some("mesh"))?, clock::now());
         std::thread::sleep(IDLE);
-        let (from_ns, from) = (used_ns(deployment)?, clock::now());
+        let (from_ns, from) = (used_ns(deployment, Some("mesh"))?, clock::now());
         Ok(Mesh { idle_ns_per_s: (from_ns - before) as f64 / (from - begin).as_secs_f64(), from_ns, from })
     }
 
-    /// Returns the CPU microseconds per message since the start, and per second of an idle node.
-    pub(super) fn results(&self, deployment: &Deployment, messages: f64) -> Result<Value> {
+    /// Returns the CPU microseconds per message of the generator's `step` and per second of an idle node, and the
+    /// share of the step's CPU time. The share is an upper bound, because it includes the joins before the step.
+    pub(super) fn results(&self, deployment: &Deployment, step: &Value) -> Result<Value> {
+        let messages = step["accepted"].as_f64().unwrap_or_default();
         let idle_ns = self.idle_ns_per_s * self.from.elapsed().as_secs_f64();
-        let busy_ns = ((used_ns(deployment)? - self.from_ns) as f64 - idle_ns).max(0.0);
+        let busy_ns = ((used_ns(deployment, Some("mesh"))? - self.from_ns) as f64 - idle_ns).max(0.0);
         let nodes = deployment.pids().count().max(1) as f64;
-        Ok(json!({ "message_us": busy_ns / 1e3 / messages.max(1.0), "idle_us": self.idle_ns_per_s / 1e3 / nodes }))
+        Ok(json!({
+            "message_us": busy_ns / 1e3 / messages.max(1.0),
+            "idle_us": self.idle_ns_per_s / 1e3 / nodes,
+            "percent": step["server"]["cpu_seconds"].as_f64().map(|seconds| (busy_ns + idle_ns) / 1e7 / seconds),
+        }))
     }
 }
 
-fn used_ns(deployment: &Deployment) -> Result<u64> {
-    deployment.pids().map(|pid| thread_ns(&pid, "mesh")).sum()
+/// The CPU time of the deployment's threads with this name, or of all its threads.
+pub(super) fn used_ns(deployment: &Deployment, name: Option<&str>) -> Result<u64> {
+    deployment.pids().map(|pid| thread_ns(&pid, name)).sum()
 }
 
-fn thread_ns(pid: &str, name: &str) -> Result<u64> {
+fn thread_ns(pid: &str, name: Option<&str>) -> Result<u64> {
     let mut sum = 0;
     for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
         let task = task?.path();
-        if std::fs::read_to_string(task.join("comm"))?.trim() == name {
+        let comm = std::fs::read_to_string(task.join("comm"))?;
+        if name.is_none_or(|name| comm.trim() == name) {
             let text = std::fs::read_to_string(task.join("schedstat"))?;
             let first = text.split_whitespace().next().context("/proc/…/schedstat is empty")?;
             sum += first.parse::<u64>().context("/proc/…/schedstat holds no number")?;
@@ -64,9 +71,9 @@ mod tests {
         let worker = std::thread::Builder::new().name("xtask-burns".to_owned());
         let worker = worker.spawn(move || {
             while begin.elapsed() < Duration::from_millis(50) {}
-            thread_ns("self", "xtask-burns").unwrap()
+            thread_ns("self", Some("xtask-burns")).unwrap()
         });
         assert!(worker.unwrap().join().unwrap() > 1_000_000);
-        assert_eq!(thread_ns("self", "no-such-thread").unwrap(), 0);
+        assert_eq!(thread_ns("self", Some("no-such-thread")).unwrap(), 0);
     }
 }
