@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     formats::envelope::{self, Name},
+    runtime::mailbox::send_with_others,
     shard::handler::{Args, Published},
 };
 
@@ -117,8 +118,12 @@ pub(super) async fn publish(caller: Caller, publish: Publish) -> Result<PublishA
     if let Some(id) = &id {
         emitter = emitter.id(id);
     }
-    let Some(rooms) = rooms else { return Ok(PublishAnswer::Room(emitter.publish(&event, &args).await?.into())) };
-    let outcomes = emitter.publish_each(&event, &args).await?;
+    let shards = &caller.state.node.context().shards;
+    let Some(rooms) = rooms else {
+        let reply = send_with_others(shards, || emitter.publish(&event, &args)).await;
+        return Ok(PublishAnswer::Room(reply.await?.into()));
+    };
+    let outcomes = send_with_others(shards, || emitter.publish_each(&event, &args)).await.await?;
     let result = |(room, outcome): (Name, Result<Published, _>)| {
         let outcome = match outcome {
             Ok(published) => Outcome::Published(published.into()),

@@ -8,6 +8,7 @@
 //! socket's event, a peer's lane) first checks `is_full` or awaits `ready`.
 
 use std::{
+    cell::Cell,
     collections::VecDeque,
     sync::{
         Arc, Mutex, PoisonError,
@@ -24,6 +25,31 @@ pub(crate) const MAILBOX_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub(crate) trait Weigh {
     /// The size in bytes, including payloads.
     fn weight(&self) -> usize;
+}
+
+thread_local! {
+    /// Whether this thread is inside [`send_with_others`], which wakes the receivers later.
+    static IS_BATCHING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Calls `send`, lets the thread's other ready tasks run, and only then wakes the receivers. Concurrent requests thus
+/// share one wake-up. `send` may use only these `mailboxes`. Cancelling the future also wakes them.
+pub(crate) async fn send_with_others<T: Weigh, R>(mailboxes: &[Sender<T>], send: impl FnOnce() -> R) -> R {
+    struct Wake<'a, T: Weigh>(&'a [Sender<T>]);
+
+    impl<T: Weigh> Drop for Wake<'_, T> {
+        fn drop(&mut self) {
+            IS_BATCHING.set(false);
+            self.0.iter().for_each(Sender::wake);
+        }
+    }
+
+    let _wake = Wake(mailboxes);
+    IS_BATCHING.set(true);
+    let result = send();
+    IS_BATCHING.set(false);
+    tokio::task::yield_now().await;
+    result
 }
 
 struct Shared<T> {
@@ -71,7 +97,9 @@ impl<T: Weigh> Sender<T> {
     /// Adds a batch, in order, with one wake-up.
     pub(crate) fn send_all(&self, messages: impl IntoIterator<Item = T>) {
         self.queue_all(messages);
-        self.0.filled.notify_one();
+        if !IS_BATCHING.get() {
+            self.0.filled.notify_one();
+        }
     }
 
     /// Wakes the receiver if messages are queued.
