@@ -19,7 +19,7 @@ use bytes::Bytes;
 use common::{
     Node, SetOnDrop, config, formed,
     proxy::{Faults, Proxy},
-    two, wait,
+    runtime, two, wait,
 };
 use mesh::{LANE_HARD_BYTES, LANES, LaneInfo, NodeId, SendError};
 
@@ -178,4 +178,48 @@ fn large_frames_and_replies_arrive_intact_and_in_order() {
     let runtime = common::runtime();
     let reply = runtime.block_on(first.mesh.request(NodeId(1), Bytes::from_static(b"huge"), Duration::from_secs(10)));
     assert_eq!(reply.map(|reply| reply.len()), Ok(3 * mesh::MAX_ANSWER));
+}
+
+#[test]
+fn other_threads_receive_frequent_frames_in_order_and_may_block() {
+    let [first, second] = two();
+    let (blocks, ends) = (AtomicBool::new(false), AtomicBool::new(false));
+    let receive = || {
+        let (mut receiver, runtime) = (second.mesh.receiver(), runtime());
+        runtime.block_on(async {
+            while !blocks.load(SeqCst) && !ends.load(SeqCst) {
+                receiver.volunteer();
+                let _ = tokio::time::timeout(Duration::from_millis(1), receiver.ready()).await;
+                receiver.receive(true);
+            }
+        });
+        // The last thread to volunteer still holds the socket.
+        while !ends.load(SeqCst) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    };
+    let mut sent = Vec::new();
+    let mut send = || {
+        let frame = Bytes::from(sent.len().to_string());
+        (0..LANES).for_each(|lane| first.mesh.send(NodeId(1), lane, frame.clone()).unwrap());
+        sent.push(frame);
+        std::thread::sleep(Duration::from_micros(100));
+        sent.len()
+    };
+    std::thread::scope(|scope| {
+        let _ends = SetOnDrop(&ends);
+        for _ in 0..3 {
+            std::thread::Builder::new().name("receiver".to_owned()).spawn_scoped(scope, receive).unwrap();
+        }
+        wait("frames on other threads", Duration::from_secs(60), || {
+            (0..20).for_each(|_| _ = send());
+            second.recorder.seen.lock().unwrap().on_receivers > 2_000
+        });
+        blocks.store(true, SeqCst);
+        let count = (0..200).map(|_| send()).max().unwrap();
+        let has_all = || (0..LANES).all(|lane| second.received(0, lane) == count);
+        wait("the mesh thread to take the socket back", Duration::from_secs(10), has_all);
+    });
+    let seen = second.recorder.seen.lock().unwrap();
+    assert!((0..LANES).all(|lane| seen.frames[&(0, lane)] == sent));
 }

@@ -42,6 +42,8 @@ pub(crate) struct Seen {
     pub(crate) frames: BTreeMap<(u16, u8), Vec<Bytes>>,
     /// Frames that came while no link to their sender was up.
     pub(crate) stray: usize,
+    /// Frames that came on a thread named `receiver`.
+    pub(crate) on_receivers: usize,
     /// Requests that are never answered.
     pub(crate) kept: Vec<Responder>,
     /// Pipes that peers opened, with their heads.
@@ -69,6 +71,7 @@ impl Handler for Recorder {
             Event::Frame { from, lane, frame } => {
                 let up = seen.links.iter().rev().find(|(node, ..)| *node == from.0).is_some_and(|(_, _, up)| *up);
                 seen.stray += usize::from(!up);
+                seen.on_receivers += usize::from(std::thread::current().name() == Some("receiver"));
                 seen.frames.entry((from.0, lane)).or_default().push(frame);
             }
             Event::Request { body, responder, .. } => {
