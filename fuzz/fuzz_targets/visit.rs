@@ -8,7 +8,6 @@ use harness::fuzz_target;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use starling::config::{self, Networks};
 
-#[expect(dead_code, reason = "only the parsers are fuzzed")]
 #[path = "../../node/src/server/remote_addr.rs"]
 mod remote_addr;
 
