@@ -205,7 +205,7 @@ impl ClusterReport {
     fn risk(&self) -> Option<String> {
         let alive = self.count(MemberState::Alive);
         if alive < 3 {
-            return Some(format!("it takes three nodes, and {alive} answer"));
+            return Some(format!("that needs three live nodes, and the cluster has {alive}"));
         }
         if let Some(suspect) = self.members.iter().find(|member| member.state == MemberState::Suspect) {
             return Some(format!("{} is suspect", suspect.node));
@@ -322,8 +322,11 @@ mod tests {
     fn missing_or_unknown_state_makes_a_cluster_unsafe_with_a_reason() {
         type Change = fn(&mut ClusterReport);
         let cases: [(Change, &str); 7] = [
-            (|report| report.members.truncate(2), "it takes three nodes, and 2 answer"),
-            (|report| report.members[1].state = MemberState::Draining, "it takes three nodes, and 2 answer"),
+            (|report| report.members.truncate(2), "that needs three live nodes, and the cluster has 2"),
+            (
+                |report| report.members[1].state = MemberState::Draining,
+                "that needs three live nodes, and the cluster has 2",
+            ),
             (|report| report.silent = vec!["gw-1".to_owned()], "gw-1 did not answer"),
             (|report| report.links[1].state = LinkState::Connecting, "the link to gw-2 is connecting"),
             (

@@ -205,7 +205,7 @@ async fn the_cluster_report_has_the_documented_fields() {
                      "open": {"owned": 2, "replica": 0, "syncing": 0, "witness": 0, "single_copy": 2}, "load": null}],
         "links": [{"node": "node-1", "rtt_us": 180, "state": "up"}],
         "view": 2, "single_copy_slots": 2, "safe_to_lose_one": false,
-        "unsafe_because": "it takes three nodes, and 1 answer", "copies": 0, "partial": false, "silent": [],
+        "unsafe_because": "that needs three live nodes, and the cluster has 1", "copies": 0, "partial": false, "silent": [],
         "zones": {}, "safe_to_lose_zone": false, "zone_unsafe_because": "node-0 has no zone",
     });
     assert_eq!((status, body), (StatusCode::OK, expected));

@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(problems(&Readiness::READY, &two), Vec::<String>::new());
         assert!(
             table(&two, &ZoneReport::default(), &[])
-                .contains("safe to lose a node: no: it takes three nodes, and 2 answer\n")
+                .contains("safe to lose a node: no: that needs three live nodes, and the cluster has 2\n")
         );
     }
 
@@ -220,7 +220,7 @@ mod tests {
             problems(&Readiness::READY, &ClusterReport { members, copies: 2, ..ClusterReport::default() }.summarize())
         };
         assert_eq!(of(3), Vec::<String>::new());
-        assert_eq!(of(2), ["not safe to lose a node: it takes three nodes, and 2 answer"]);
+        assert_eq!(of(2), ["not safe to lose a node: that needs three live nodes, and the cluster has 2"]);
     }
 
     #[test]
