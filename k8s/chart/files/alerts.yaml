@@ -269,7 +269,7 @@ spec:
 
         - alert: StarlingWorkerLinksFail
           # The other reasons occur in every deploy or restart.
-          expr: increase(starling_worker_links_ended_total{reason=~"timeout|overflow|malformed|refused"}[15m]) > 0
+          expr: increase(starling_worker_links_ended_total{reason=~"timeout|overflow|malformed"}[15m]) > 0
           labels: {severity: warning}
           annotations:
             summary: "{{ $labels.instance }} ended a worker link: {{ $labels.reason }}"

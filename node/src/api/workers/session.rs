@@ -96,7 +96,7 @@ async fn run(
     writer: &mut Writer<'_>,
 ) -> End {
     if let Some(Err(why)) = hello.profile.as_ref().map(|profile| Vetting(context).accept(&hello.id, profile)) {
-        return (WorkerLinkEnd::Refused, why);
+        return (WorkerLinkEnd::Malformed, why);
     }
     // Written directly, because other tasks can queue frames as soon as the link is registered.
     Event::Welcome(&welcome(context)).encode(&mut writer.buffer);
@@ -217,8 +217,7 @@ fn broken(error: &io::Error) -> End {
 
 impl From<ProtocolError> for End {
     fn from(error: ProtocolError) -> End {
-        let is_refused = matches!(error, ProtocolError::Refused(_));
-        (if is_refused { WorkerLinkEnd::Refused } else { WorkerLinkEnd::Malformed }, error.to_string())
+        (WorkerLinkEnd::Malformed, error.to_string())
     }
 }
 

@@ -55,7 +55,7 @@ impl Vetting<'_> {
             let checked = facts.check_path(&profile, &leading, path);
             link.set_serving(checked.is_ok() && facts.serves(&profile, beside_unknown));
             if let Err(why) = checked {
-                link.end(WorkerLinkEnd::Refused, why);
+                link.end(WorkerLinkEnd::Malformed, why);
             }
         }
         self.0.shards.iter().for_each(|shard| shard.send(Message::Worker(WorkerMessage::Reviewed)));

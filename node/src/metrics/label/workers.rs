@@ -7,10 +7,9 @@ label! {
     WorkerLinkEnd as "reason" {
         Closed = "closed", "The worker closed the link, or the connection broke.";
         Timeout = "timeout", "The worker was silent for `workers.timeout`.";
-        Malformed = "malformed", "The worker sent a frame that breaks the protocol.";
+        Malformed = "malformed", "The worker broke the protocol, or serves another Socket.IO path than the others.";
         Overflow = "overflow", "The worker read too slowly, and the link's queue overflowed.";
         Replaced = "replaced", "The same worker opened another link.";
-        Refused = "refused", "The worker serves another Socket.IO path than the cluster's application.";
         Shutdown = "shutdown", "The node shut down.";
     }
 }
