@@ -93,7 +93,7 @@ pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
     let send_buffer = socket.send_buffer_size().map_err(failed)?;
     let Crypto { server, client, trust } = tls::crypto(&config.keys, config.node).map_err(BindError::Certificate)?;
     let socket = Arc::new(udp::Socket::new(socket.into(), &runtime).map_err(failed)?);
-    let (reception, inline) = (socket.reception(), Arc::new(InlineRuntime(runtime.clone())));
+    let (reception, inline) = (socket.reception(), Arc::new(InlineRuntime(runtime)));
     let endpoint =
         Endpoint::new_with_abstract_socket(EndpointConfig::default(), None, socket, inline).map_err(failed)?;
     let address = endpoint.local_addr().map_err(failed)?;
