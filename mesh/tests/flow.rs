@@ -175,7 +175,7 @@ fn large_frames_and_replies_arrive_intact_and_in_order() {
     assert!(second.recorder.seen.lock().unwrap().frames[&(0, 0)] == frames);
     assert_eq!(second.mesh.received_bytes(NodeId(0), 0), frames.iter().map(|frame| frame.len() as u64).sum::<u64>());
 
-    let runtime = common::runtime();
+    let runtime = runtime();
     let reply = runtime.block_on(first.mesh.request(NodeId(1), Bytes::from_static(b"huge"), Duration::from_secs(10)));
     assert_eq!(reply.map(|reply| reply.len()), Ok(3 * mesh::MAX_ANSWER));
 }
