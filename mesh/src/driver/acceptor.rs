@@ -47,6 +47,8 @@ impl<H: Handler> Acceptor<H> {
                 attempt.await;
                 drop(permit);
             });
+            // A handshake signs and exchanges keys. The links get a turn after each one, not only after a burst.
+            tokio::task::yield_now().await;
         }
     }
 
