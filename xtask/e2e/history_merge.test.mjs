@@ -103,9 +103,10 @@ for (const size of [100, 3]) {
   test(`reads from a moved position report a gap after a restart, with a history of ${size}`, async (t) => {
     const { nodes } = await start(t, 3, { STARLING_STORE__HISTORY__SIZE: `${size}` });
     const [[first, ...late], rooms] = [nodes, range(0, 40).map(freshRoom)];
-    await publish(first, rooms, range(0, 4));
-    await replicated(first, rooms);
-    await all(nodes, "stop");
+    // The first node has none of the old messages, so the merge must move its message in every room.
+    await first.stop();
+    await publish(late[0], rooms, range(0, 4));
+    await all(late, "stop");
     await first.start();
     const positions = await publish(first, rooms, [4]);
     await all(late, "start");
@@ -113,17 +114,14 @@ for (const size of [100, 3]) {
     await replicated(first, rooms);
     await all(nodes, "stop");
     await all(nodes, "start");
-    let moved = 0;
     for (const [at, { epoch, offset }] of positions.entries()) {
       const read = (query) => call(first, `rooms/${rooms[at]}/history?${query}`);
-      if ((await read("limit=1")).items[0].offset === offset) continue;
-      moved += 1;
+      assert.notEqual((await read("limit=1")).items[0].offset, offset);
       // The four merged messages had the offsets that follow.
       for (const from of range(offset, offset + 5).map((since) => `epoch=${epoch}&since=${since}`)) {
         assert.deepEqual([(await read(from)).gap, (await read(`${from}&reverse=true`)).gap], [true, true], from);
       }
     }
-    assert.ok(moved > 0);
   });
 }
 
