@@ -6,18 +6,16 @@
 //! |---|---|
 //! | `transport` | TCP streams, compression and polling responses |
 //! | `room` | The local members of each room, and its logs of encoded frames |
+//! | `handler` | The API for application code. It reaches the gateway only through the traits in `handler::host` |
 //! | `recovery` | Sessions, their records, and the decision whether one can be recovered |
 //! | `connection` | The connections with their sockets, input limits and output |
 //! | `delivery` | Finds the recipients of a message, and writes it to them |
 //! | `workers` | Worker mode. It reaches the gateway only through the traits in `workers::host` |
 //! | `gateway` | The state machine that composes these: it takes client input and `message`s, and runs in turns |
-//! | `handler` | The API for application code |
-//!
-//! `gateway` and `handler` depend on each other: the gateway calls the handler, and the handler's `Socket` borrows the
-//! gateway. Lower modules only store the handler (`context`) and its callbacks (`message`, `recovery`).
 //!
 //! - Shared by the folders: `env`, `audience`, `socket_ref`, `disconnect`, `emit_error` and `counters`.
-//! - Between threads and nodes: `context`, `message`, `commands`, `export` and `stored_history`.
+//! - Between threads and nodes: `context`, `message`, `commands`, `cluster_commands`, `export`, `stored_history` and
+//!   `deletion`.
 //! - `worker_recovery` is a task that drives a recovery in `workers` through the [`Shard`].
 //!
 //! Invariants:
@@ -26,10 +24,12 @@
 //! - Every task that has work to finish is on one tracker, and ends with the shard.
 
 pub(crate) mod audience;
+pub(crate) mod cluster_commands;
 pub(crate) mod commands;
 pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod counters;
+mod deletion;
 pub(crate) mod delivery;
 pub(crate) mod disconnect;
 pub(crate) mod emit_error;

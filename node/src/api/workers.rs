@@ -61,11 +61,11 @@ pub(super) async fn link(Extract(state): Extract<Shared>, mut request: Request) 
         return refusal.into_response();
     }
     state.metrics.api_requests.of(ApiResult::Answered).inc();
-    let (context, upgrade) = (state.node.context().clone(), hyper::upgrade::on(&mut request));
+    let (node, upgrade) = (state.node.clone(), hyper::upgrade::on(&mut request));
     state.node.context().workers.spawn(async move {
         // An error means that the worker disconnected before the response.
         if let Some(socket) = upgrade.await.ok().and_then(LinkSocket::take) {
-            session::serve(&context, socket).await;
+            session::serve(node.context(), socket).await;
         }
     });
     let identity = [("starling-node", state.node.context().node.0), ("starling-revision", REVISION)];

@@ -31,11 +31,11 @@ use crate::{
     runtime::{self, clock, mailbox},
     server::{self, ClientPort, forward, transport::readers::Readers},
     shard::{
-        Shard, commands,
+        Shard, cluster_commands,
+        commands::Command,
         context::Context,
         counters::log_refusals,
-        gateway::{CommandTask, ReplyTo, Task},
-        handler::Awaited,
+        gateway::{Awaited, CommandTask, ReplyTo, Task},
         message::Message,
         worker_recovery,
     },
@@ -163,7 +163,7 @@ fn start(shard: &Rc<Shard>, readers: &mut Readers, task: Task) {
 /// Awaits a future that the handler returned, then resumes the gateway with its result.
 async fn resume(shard: Rc<Shard>, awaited: Awaited) {
     let resume = awaited.0.await;
-    shard.with(|gateway| resume(gateway, clock::now()));
+    shard.with(|gateway| gateway.resume(resume, clock::now()));
 }
 
 /// Executes a command and sends the result to its issuer.
@@ -172,20 +172,20 @@ async fn execute_command(shard: Rc<Shard>, CommandTask { command, reply_to }: Co
     match reply_to {
         // Without a result the responder is dropped, which the peer sees as a failed request.
         ReplyTo::Peer(responder) => {
-            if let Some(done) = commands::execute_for_peer(&context, command).await {
+            if let Some(done) = cluster_commands::execute_for_peer(&context, command).await {
                 responder.answer(done.encode());
             }
         }
         ReplyTo::Request { token, timeout } => {
-            let result = commands::execute(&context, command, timeout).await;
+            let result = cluster_commands::execute(&context, command, timeout).await;
             shard.with(|gateway| gateway.complete_command(token, result));
         }
     }
 }
 
 /// Makes a peer disconnect sockets. A failure is ignored, since a dead peer has no sockets.
-async fn evict(shard: Rc<Shard>, node: mesh::NodeId, command: commands::Command) {
-    commands::send_to_peer(shard.context(), node, &command).await;
+async fn evict(shard: Rc<Shard>, node: mesh::NodeId, command: Command) {
+    cluster_commands::send_to_peer(shard.context(), node, &command).await;
 }
 
 /// Sends a peer a request about a slot, and passes the reply to the gateway.

@@ -11,6 +11,10 @@ use smallvec::SmallVec;
 
 use crate::{formats::names::Names, shard::emit_error::EmitError};
 
+/// The name of the room that contains every socket of a namespace. Clients cannot use it: their room names are not
+/// empty.
+pub(crate) const EVERYONE: &str = "";
+
 /// Maximum names that one audience may exclude. A mesh message holds 255, and needs room for the sender's id and an
 /// `Overlap` digest.
 const EXCEPT_MAX: usize = 250;

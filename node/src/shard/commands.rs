@@ -6,30 +6,22 @@
 //! Invariants:
 //! - A command takes effect after the messages that were acknowledged before it, on any node. So a client receives a
 //!   last message before it is disconnected.
-//! - Time is bounded: a node that does not reply within the timeout is named in the result, and a node that is down is
-//!   skipped.
 //! - Size is bounded: a node returns at most `PAGE_BYTES_MAX` at once, and flags that there is more.
 //! - A page is a prefix of the remaining sockets in id order, so paging skips no socket that stays connected.
 
-use std::{sync::Arc, time::Duration};
-
 use bytestring::ByteString;
 use mesh::{
-    MemberState, NodeId,
+    NodeId,
     wire::{
         request::Request,
         sockets::{self, Done, ListEntry},
     },
 };
-use protocol::socket_id;
-use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     shard::{
         audience::{Audience, text},
-        context::Context,
         disconnect::DisconnectScope,
-        message::{HandlerMessage, Message},
     },
     worker::journal::{self, Effect, Entry, Journal},
 };
@@ -38,8 +30,6 @@ use crate::{
 pub(crate) const PAGE_MAX: u32 = 1_000;
 /// Maximum size of one page in bytes, both per node and after merging.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// How long a node works on a peer's command. The issuer has stopped waiting by then.
-const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Among the exceptions of a disconnect in the mesh protocol, marks [`DisconnectScope::Client`]. An older node finds no
 /// such room, and only closes the connection.
@@ -85,7 +75,7 @@ pub(crate) struct CommandResult {
 }
 
 impl Command {
-    fn encode(&self) -> bytes::Bytes {
+    pub(super) fn encode(&self) -> bytes::Bytes {
         let prefixed: Vec<ByteString>;
         let action = match &self.action {
             CommandAction::List { after, limit } => sockets::Deed::List { after: after.as_bytes(), limit: *limit },
@@ -138,7 +128,7 @@ impl Command {
     }
 
     /// Journals a command that also applies to the workers' disconnected sessions.
-    fn write_to(&self, journal: &Journal) {
+    pub(super) fn write_to(&self, journal: &Journal) {
         let effect = match &self.action {
             _ if !journal.is_enabled() => return,
             CommandAction::Join(rooms) => Effect::Join(journal::names(rooms)),
@@ -150,7 +140,7 @@ impl Command {
     }
 
     /// The page size of a listing, or 0 for other actions.
-    fn limit(&self) -> usize {
+    pub(super) fn limit(&self) -> usize {
         match &self.action {
             CommandAction::List { limit, .. } | CommandAction::Rooms { limit, .. } => {
                 usize::try_from(*limit).unwrap_or(usize::MAX)
@@ -161,90 +151,10 @@ impl Command {
             | CommandAction::Flush(_) => 0,
         }
     }
-
-    /// Whether `node` may have selected sockets. If all rooms are socket ids, only the nodes in those ids can.
-    fn concerns(&self, context: &Context, node: NodeId) -> bool {
-        if context.settings().sockets_may_move(&self.audience.namespace) {
-            // A recovered socket may be on another node than its id names.
-            return true;
-        }
-        let rooms = &self.audience.rooms;
-        let elsewhere = |room: &ByteString| {
-            let place = context.sid_keys.find(|key| socket_id::place(room, key));
-            place.is_some_and(|place| place.node != node.0)
-        };
-        rooms.is_empty() || !rooms.iter().all(elsewhere)
-    }
 }
 
 fn names(rooms: &[ByteString]) -> Vec<&[u8]> {
     rooms.iter().map(|room| &room.as_bytes()[..]).collect()
-}
-
-/// Executes a command on all nodes, waiting at most `reply_timeout`.
-pub(crate) async fn execute(context: &Context, command: Command, reply_timeout: Duration) -> CommandResult {
-    let command = Arc::new(command);
-    // Send to all nodes before awaiting any reply, so that the total time is that of the slowest node.
-    let requests = send_to_peers(context, &command, reply_timeout);
-    let mut result = CommandResult::default();
-    let mut parts = Vec::new();
-    match timeout(reply_timeout, execute_locally(context, &command)).await {
-        Ok(done) => parts.push(done),
-        Err(_) => result.unreachable_nodes.push(context.settings().config.cluster.node.clone()),
-    }
-    for (name, response) in requests {
-        match response.await.ok().and_then(|body| Done::decode(body).ok()) {
-            Some(done) => parts.push(done),
-            None => result.unreachable_nodes.push(name),
-        }
-    }
-    result.done = merged(parts, command.limit());
-    result
-}
-
-/// Executes a peer's command on this node. Returns `None` on timeout.
-pub(crate) async fn execute_for_peer(context: &Context, command: Command) -> Option<Done> {
-    timeout(PEER_TIMEOUT, execute_locally(context, &Arc::new(command))).await.ok()
-}
-
-/// Sends a command to the other nodes that it concerns. Returns each node's name and pending reply.
-fn send_to_peers(
-    context: &Context,
-    command: &Command,
-    reply_timeout: Duration,
-) -> Vec<(String, impl Future<Output = Result<bytes::Bytes, mesh::RequestError>> + use<>)> {
-    let Some(mesh) = &context.mesh else { return Vec::new() };
-    let view = mesh.view();
-    let alive = view.members.iter().chain(&view.outside).filter(|member| member.state != MemberState::Down);
-    let others = alive.filter(|member| member.node != context.node && command.concerns(context, member.node));
-    let body = command.encode();
-    others.map(|member| (member.name.clone(), mesh.request(member.node, body.clone(), reply_timeout))).collect()
-}
-
-/// Sends a command to one node and ignores the result.
-pub(crate) async fn send_to_peer(context: &Context, node: NodeId, command: &Command) {
-    if let Some(mesh) = &context.mesh
-        && let Err(error) = mesh.request(node, command.encode(), PEER_TIMEOUT).await
-    {
-        tracing::debug!(%node, %error, "failed to send a command to a peer");
-    }
-}
-
-/// Executes a command on every shard of this node.
-async fn execute_locally(context: &Context, command: &Arc<Command>) -> Done {
-    command.write_to(context.workers.journal());
-    let mut parts = Vec::with_capacity(context.shards.len());
-    for shard in &context.shards {
-        let (reply, done) = oneshot::channel();
-        shard.send(Message::Handler(HandlerMessage::Command { command: command.clone(), reply }));
-        parts.push(done);
-    }
-    let mut all = Vec::with_capacity(parts.len());
-    for part in parts {
-        // A shard that is shutting down has no sockets left.
-        all.extend(part.await.ok());
-    }
-    merged(all, command.limit())
 }
 
 /// Merges the results of several shards or nodes: sums the counts, and combines the listings into one page. The page

@@ -2,14 +2,18 @@
 //!
 //! It is built once, before the first thread starts, and shared by all shards.
 
-use std::{ops::Deref, sync::Arc};
+use std::{any::Any, ops::Deref, sync::Arc};
 
 use protocol::sid::Sid;
 
 use super::{
     export::{Export, WebhookSink},
-    handler::Handler,
-    message::Message,
+    handler::{
+        CallError, Emitter, Handler, Layer, Node,
+        host::{NodeHost, SocketTask},
+    },
+    message::{HandlerMessage, Message},
+    socket_ref::Requester,
 };
 use crate::{runtime::mailbox, state::NodeState};
 
@@ -51,20 +55,57 @@ impl Context {
         let shards = u16::try_from(self.shards.len()).unwrap_or(1).max(1);
         u8::try_from(slot % shards).unwrap_or(0)
     }
+
+    /// The mailbox of the shard that a slot belongs to.
+    pub(crate) fn mailbox_of_slot(&self, slot: u16) -> &mailbox::Sender<Message> {
+        &self.shards[usize::from(self.shard_of_slot(slot))]
+    }
+
+    /// Waits until the shard that will run an emitter's operation has room in its mailbox.
+    pub(crate) async fn ready_for(&self, emitter: &Emitter) {
+        self.mailbox_of_slot(emitter.first_slot()).ready().await;
+    }
+}
+
+impl NodeHost for Context {
+    fn state(&self) -> &NodeState {
+        &self.state
+    }
+
+    fn accepts(&self, namespace: &str) -> bool {
+        self.handler.accepts(namespace)
+    }
+
+    fn run_with_socket(&self, socket: &str, task: SocketTask) -> Result<(), CallError> {
+        let place = self.locate_socket(socket).filter(|place| place.node == self.node.0);
+        let shard = place.and_then(|place| self.shards.get(usize::from(place.shard))).ok_or(CallError::Elsewhere)?;
+        if shard.is_full() {
+            return Err(CallError::Overloaded);
+        }
+        shard.send(Message::Handler(HandlerMessage::SocketTask { socket: socket.into(), task }));
+        Ok(())
+    }
+
+    fn has_capacity(&self, slot: u16) -> bool {
+        !self.mailbox_of_slot(slot).is_full()
+    }
+
+    fn run_on_slot(&self, slot: u16, requester: Requester, task: SocketTask) {
+        self.mailbox_of_slot(slot).send(Message::Handler(HandlerMessage::SocketlessTask { requester, task }));
+    }
+}
+
+impl Node {
+    /// The context behind this handle. The admin port gets it this way, because the public `api::State` cannot gain a
+    /// field.
+    pub(crate) fn context(&self) -> &Context {
+        let host: &dyn Any = self.host();
+        host.downcast_ref().unwrap_or_else(|| unreachable!("`Context` is the only `NodeHost`"))
+    }
 }
 
 /// The low 24 bits of a node's generation (its run number), which is the part that a session id holds.
 pub(crate) fn low_generation(generation: u64) -> u32 {
     // The upper bits are dropped on purpose.
     u32::try_from(generation & 0xff_ffff).unwrap_or(0)
-}
-
-/// The protocol whose messages a handler gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layer {
-    /// Namespaces, events and acknowledgements. Every method except [`Handler::on_message`] is used.
-    SocketIo,
-    /// Raw text or binary messages, passed to [`Handler::on_message`] only. There are no sockets or rooms, and no
-    /// deadline for connecting to a namespace.
-    EngineIo,
 }

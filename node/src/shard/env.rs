@@ -3,16 +3,8 @@
 use std::{sync::Arc, time::Instant};
 
 use mesh::{MemberState, NodeId};
-use protocol::{
-    socket_id::{self, Place},
-    socketio::Args,
-};
 
-use crate::{
-    runtime::clock,
-    shard::{context::Context, emit_error::EmitError},
-    state::settings::Settings,
-};
+use crate::{runtime::clock, shard::context::Context, state::settings::Settings};
 
 /// The read-only context, settings and number of a shard, which the gateway's components share.
 pub(crate) struct Env {
@@ -60,22 +52,11 @@ impl Env {
         u32::try_from(now.saturating_duration_since(self.started).as_secs()).unwrap_or(u32::MAX)
     }
 
-    /// Applies the limits on a client's messages to arguments from any other source.
-    pub(crate) fn check_size(&self, args: &Args) -> Result<(), EmitError> {
-        if args.weight() > self.settings.session.max_payload {
-            return Err(EmitError::TooLarge);
-        }
-        args.check_depth(self.settings.decoder.json_depth).map_err(|_| EmitError::TooDeep)
-    }
-
-    /// Returns the node and shard that issued a socket id, or `None` if `name` is not a socket id.
-    pub(crate) fn locate_socket(&self, name: &str) -> Option<Place> {
-        self.context.sid_keys.find(|key| socket_id::place(name, key))
-    }
-
     /// Whether this shard issued the socket id. A recovered socket may have an id from elsewhere.
     pub(crate) fn issued(&self, id: &str) -> bool {
-        self.locate_socket(id).is_some_and(|place| place.node == self.context.node.0 && place.shard == self.shard)
+        self.context
+            .locate_socket(id)
+            .is_some_and(|place| place.node == self.context.node.0 && place.shard == self.shard)
     }
 
     /// Whether the node is in the cluster and not known to be down.

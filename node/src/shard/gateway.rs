@@ -18,6 +18,7 @@
 //! | `join` | A join, from request to reply, and a leave |
 //! | `presence_lists` | Starts the joins and reads that return a presence list |
 //! | `reconnect` | Connection state recovery |
+//! | `handler_host` | The operations that the handler API may use |
 //! | `worker_host` | The operations that worker mode may use |
 //!
 //! In worker mode, `shard::workers` takes the place of `calls`.
@@ -48,7 +49,7 @@ use self::{
     list_requests::ListRequests,
     outgoing::Outgoing,
     overload::Overload,
-    pending::{PendingRequest, Request},
+    pending::{PendingRequest, PendingRequests, Request},
     presence::Presence,
     records::{RecordSchedule, Records},
     slots::SlotDriver,
@@ -65,7 +66,7 @@ use crate::{
         delivery::{fanout::Fanout, members::Members, quota::Quota},
         disconnect::DisconnectScope,
         env::Env,
-        handler::Outcome,
+        handler::{AskError, Outcome},
         message::{SlotEvent, reply},
         room::Rooms,
         transport::deflate::Deflater,
@@ -74,10 +75,12 @@ use crate::{
 };
 
 mod acks;
+mod awaited;
 mod broadcast_acks;
 mod calls;
 mod commands;
 mod expiry;
+mod handler_host;
 mod handler_queues;
 mod history;
 mod inbox;
@@ -98,13 +101,9 @@ mod unicast;
 mod webhooks;
 mod worker_host;
 
-pub use acks::AskError;
-pub(crate) use acks::Waiter;
-pub use broadcast_acks::Answers;
-pub(crate) use broadcast_acks::{AckSink, Progress};
+pub(crate) use awaited::Awaited;
 pub(crate) use commands::{CommandTask, ReplyTo};
 pub(crate) use outgoing::Task;
-pub(crate) use pending::{JoinParams, PendingRequests};
 
 /// The maximum number of passes of polling slots, delivering and flushing in one turn. Each pass does the work that the
 /// previous one caused; the rest waits for the next turn.
@@ -333,7 +332,7 @@ impl Gateway {
     }
 }
 
-/// Accessors for the handler API and the transports, and constructors of the views that borrow several components.
+/// Accessors for the transports, and constructors of the views that borrow several components.
 impl Gateway {
     pub(crate) fn env(&self) -> &Env {
         &self.env
@@ -351,16 +350,8 @@ impl Gateway {
         self.rooms.deflater()
     }
 
-    pub(crate) fn pending(&self) -> &PendingRequests {
-        &self.pending
-    }
-
     pub(crate) fn pending_mut(&mut self) -> &mut PendingRequests {
         &mut self.pending
-    }
-
-    pub(crate) fn acks_mut(&mut self) -> &mut ClientAcks {
-        &mut self.acks
     }
 
     pub(crate) fn overload_mut(&mut self) -> &mut Overload {
@@ -371,11 +362,11 @@ impl Gateway {
         &mut self.workers
     }
 
-    pub(crate) fn members(&self) -> Members<'_> {
+    fn members(&self) -> Members<'_> {
         Members::new(&self.clients, &self.rooms)
     }
 
-    pub(crate) fn unicast(&mut self) -> Unicast<'_> {
+    fn unicast(&mut self) -> Unicast<'_> {
         let Gateway { env, clients, rooms, outgoing, tally, .. } = self;
         Unicast { env, clients, rooms, outgoing, tally }
     }
@@ -390,7 +381,7 @@ impl Gateway {
         Presence { env, rooms, outgoing, tally, slots }
     }
 
-    pub(crate) fn reader(&mut self) -> Reader<'_> {
+    fn reader(&mut self) -> Reader<'_> {
         let Gateway { env, pending, list_requests, slots, outgoing, .. } = self;
         Reader { env, pending, list_requests, slots, outgoing }
     }

@@ -12,13 +12,14 @@
 //! - An event is acknowledged at most once, because replying consumes its [`Ack`].
 //! - A panic in a handler is counted and closes the connection that it was called for. It has no other effect.
 
+mod acks;
 mod broadcast;
 mod deferred;
-mod deletion;
 mod deprecated;
 mod emitter;
 mod event;
 mod history;
+pub(super) mod host;
 mod listener;
 mod node;
 mod outcome;
@@ -32,7 +33,14 @@ pub use protocol::{
     socketio::Args,
 };
 
+pub(crate) use self::{
+    acks::Progress,
+    broadcast::ID_BYTES_MAX,
+    deferred::Completion,
+    outcome::{HistoryMode, Joined, Outcome},
+};
 pub use self::{
+    acks::{Answers, AskError},
     broadcast::Broadcast,
     deferred::Deferred,
     emitter::Emitter,
@@ -45,22 +53,12 @@ pub use self::{
     socket::Socket,
     sockets::{BulkResult, ConnectionInfo, Listing, RoomList, SocketInfo, Sockets},
 };
-pub(crate) use self::{
-    broadcast::ID_BYTES_MAX,
-    deferred::{Awaited, Completion, Resume},
-    outcome::{HistoryMode, Joined, Outcome, Then},
-};
 pub use crate::auth::{
     handshake::Handshake,
     identity::{INFO_BYTES_MAX, Identity},
 };
 pub use crate::policy::refusal::{Code, Refused};
-pub use crate::shard::{
-    context::Layer,
-    disconnect::DisconnectReason,
-    emit_error::EmitError,
-    gateway::{Answers, AskError},
-};
+pub use crate::shard::{disconnect::DisconnectReason, emit_error::EmitError};
 
 /// The callbacks of an application that embeds a node. Every method has a default. With all defaults, the node behaves
 /// as it does without an application: every namespace is accepted, and only the built-in events are handled.
@@ -137,6 +135,16 @@ pub trait Handler: Send + Sync + 'static {
     }
 }
 
+/// The protocol whose messages a handler gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layer {
+    /// Namespaces, events and acknowledgements. Every method except [`Handler::on_message`] is used.
+    SocketIo,
+    /// Raw text or binary messages, passed to [`Handler::on_message`] only. There are no sockets or rooms, and no
+    /// deadline for connecting to a namespace.
+    EngineIo,
+}
+
 /// The handler of a node without an embedded application.
 #[derive(Clone, Copy, Debug)]
 pub struct NoHandler;
@@ -199,6 +207,3 @@ impl Decision {
         matches!(self, Decision::Allow | Decision::Refuse(_))
     }
 }
-
-/// A closure that runs with a socket on that socket's shard.
-pub(crate) type SocketTask = Box<dyn FnOnce(&mut Socket<'_>) + Send>;

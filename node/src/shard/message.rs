@@ -30,7 +30,7 @@ use crate::{
     runtime::mailbox::Weigh,
     shard::{
         commands::Command,
-        handler::{Ack, SocketTask},
+        handler::{Ack, host::SocketTask},
         socket_ref::Requester,
         transport::{deflate::Window, forwarded::Forwarded, poll_reply::PollReply, tcp::Tcp},
     },

@@ -32,7 +32,7 @@ use crate::{
     shard::transport::deflate::{Deflater, Window},
 };
 pub(crate) use recoverable::{Batch, QueuedMessage, Recipient, RecoverableMembers};
-pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, Log, Skip, Stream, StreamId};
+pub(crate) use stream::{DeliveryOptions, Encoding, JoinOptions, JoinParams, Log, Skip, Stream, StreamId};
 
 /// The index of a room on this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

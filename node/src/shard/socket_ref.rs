@@ -1,8 +1,9 @@
 //! References to sockets, and the placeholders for senders that have none.
 
 use bytestring::ByteString;
+use protocol::socket_id::{self, Place};
 
-use crate::{formats::conn_key::ConnKey, metrics::Source};
+use crate::{formats::conn_key::ConnKey, metrics::Source, state::NodeState};
 
 /// Refers to a socket. The socket may be gone, or replaced by another in the same namespace, when the reference is
 /// used.
@@ -12,6 +13,19 @@ pub(crate) struct SocketRef {
     pub(crate) namespace: ByteString,
     /// The socket id that the client sees.
     pub(crate) socket: ByteString,
+}
+
+impl NodeState {
+    /// Returns the node and shard that issued a socket id, or `None` if `name` is not a socket id.
+    pub(crate) fn locate_socket(&self, name: &str) -> Option<Place> {
+        self.sid_keys.find(|key| socket_id::place(name, key))
+    }
+
+    /// Whether a name is a socket id of this cluster, connected or not, including the form that Engine.IO 3 clients
+    /// use.
+    pub(crate) fn is_socket_id(&self, name: &str) -> bool {
+        self.locate_socket(name).is_some() || self.resolve_legacy_name(name).is_some()
+    }
 }
 
 /// A sender that has no socket. The pending requests of each are bounded separately, like those of a connection.

@@ -101,9 +101,7 @@ impl<'a> StoredHistory<'a> {
 
     /// Like [`StoredHistory::send`], for an operation that has no substitute in earlier versions.
     async fn call(self, slot: u16, request: StoredRequest) -> Result<(StoredReply, usize), Refused> {
-        if self.0.shards[usize::from(self.0.shard_of_slot(slot))].is_full()
-            || self.0.pressure.level() >= Level::Publishes
-        {
+        if self.0.mailbox_of_slot(slot).is_full() || self.0.pressure.level() >= Level::Publishes {
             return Err(Refusal::BUSY.into());
         }
         let deadline = clock::now() + VERSION_TIMEOUT;
@@ -126,8 +124,7 @@ impl<'a> StoredHistory<'a> {
     async fn send(self, slot: u16, request: StoredRequest) -> Result<Option<(StoredReply, usize)>, Refusal> {
         let expected = if let StoredRequest::Restore(frames) = &request { frames.len().max(1) } else { 1 };
         let (replies, mut receiver) = mpsc::channel(expected);
-        self.0.shards[usize::from(self.0.shard_of_slot(slot))]
-            .send(Message::Admin(AdminMessage::Stored { request, replies }));
+        self.0.mailbox_of_slot(slot).send(Message::Admin(AdminMessage::Stored { request, replies }));
         let (mut last, mut count, mut refusal) = (None, 0, None);
         while let Some(reply) = receiver.recv().await {
             match reply {

@@ -14,13 +14,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// The longest chain of re-exports that is followed. `use anyhow::anyhow` reads like an endless one.
 const REEXPORTS_MAX: usize = 8;
 
-/// The one circle that is accepted, as long as no further folder joins it. The public `Socket` borrows the gateway,
-/// which calls the handler with it, and the folders below the gateway store the handler and its callbacks.
-const ACCEPTED: (&str, &str) = (
-    "node/src/shard",
-    "the folders connection, delivery, export, gateway, handler, message, recovery, workers import each other",
-);
-
 type Module<'a> = Vec<&'a str>;
 /// For each module of one parent, the modules that it imports, each with the place of the first such import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
@@ -38,9 +31,7 @@ pub(super) fn check(sources: &[File]) -> Vec<Finding> {
         for (parent, graph) in code.graphs() {
             let folder = [&[*package, "src"], &parent[..]].concat().join("/");
             let folders = graph.keys().copied().filter(|name| code.is_folder(&[&parent[..], &[*name]].concat()));
-            let mut circles = circles(&graph, folders.collect());
-            circles.retain(|what| folder != ACCEPTED.0 || !what.starts_with(ACCEPTED.1));
-            findings.extend(circles.into_iter().map(|what| Finding::of(&folder, what)));
+            findings.extend(circles(&graph, folders.collect()).into_iter().map(|what| Finding::of(&folder, what)));
         }
     }
     findings

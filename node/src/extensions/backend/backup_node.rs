@@ -27,7 +27,8 @@ use crate::{
     runtime::clock,
     shard::{
         audience::Audience,
-        commands::{self, Command, CommandAction},
+        cluster_commands,
+        commands::{Command, CommandAction},
         context::Context,
         export::WebhookSink,
     },
@@ -152,7 +153,7 @@ async fn recovered_ids(context: &Context, lost: &[SocketRecord]) -> Vec<String> 
     for audience in audiences.into_values() {
         let action = CommandAction::List { after: "".into(), limit: u32::try_from(LOOKUP_BATCH).unwrap_or(u32::MAX) };
         let order = Command { issuer: context.node, audience, action };
-        let outcome = commands::execute(context, order, LOOKUP_TIMEOUT).await;
+        let outcome = cluster_commands::execute(context, order, LOOKUP_TIMEOUT).await;
         recovered.extend(outcome.done.sockets.into_iter().map(|socket| socket.id.to_string()));
     }
     recovered

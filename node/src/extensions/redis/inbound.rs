@@ -141,7 +141,7 @@ impl<'b> Inbound<'b> {
             {
                 self.settle().await;
             }
-            emitter.ready(&self.bridge.context).await;
+            self.bridge.context.ready_for(&emitter).await;
             let emitter = if broadcast.volatile { emitter.volatile() } else { emitter };
             let outcome = emitter.numeric_event(event.has_numeric_name()).publish(&name, &args);
             self.open.push_back(Open { outcome, copies, bytes });

@@ -52,7 +52,7 @@ pub(super) async fn run(bridge: &Bridge, jobs: mailbox::Receiver<Job>) {
 async fn fetch(bridge: &Bridge, emitter: &Emitter) -> Result<Vec<SocketInfo>, Refused> {
     let (mut sockets, mut after) = (Vec::new(), String::new());
     loop {
-        emitter.ready(&bridge.context).await;
+        bridge.context.ready_for(emitter).await;
         let page = emitter.clone().fetch_sockets(Listing { after: &after, ..Listing::default() }, PAGE_TIMEOUT).await?;
         if !page.unheard.is_empty() {
             let nodes = page.unheard.join(", ");

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     logging::log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
-    shard::gateway::Progress,
+    shard::handler::Progress,
 };
 
 /// python-socketio keeps a callback forever. The Python package has the same limit.

@@ -21,10 +21,7 @@ use crate::{
     config::Commands,
     logging::log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
-    shard::{
-        gateway::Progress,
-        handler::{BulkResult, Code, Event, Refused},
-    },
+    shard::handler::{BulkResult, Code, Event, Progress, Refused},
 };
 
 /// How long nodes may take to run a socket command.
@@ -101,7 +98,7 @@ impl Inbound<'_> {
         let rooms: Vec<&str> = rooms.iter().map(|room| &**room).collect();
         self.settle_open().await;
         for (sockets, _) in recipients.parts(0) {
-            sockets.ready(&bridge.context).await;
+            bridge.context.ready_for(&sockets).await;
             let done = if let Command::Disconnect { close } = command {
                 sockets.disconnect_sockets(*close, COMMAND_TIMEOUT)
             } else if matches!(command, Command::Join(_)) {
@@ -151,7 +148,7 @@ impl Inbound<'_> {
         let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
         let clients = recipients.all().numeric_event(event.has_numeric_name());
         self.settle_open().await;
-        clients.ready(&bridge.context).await;
+        bridge.context.ready_for(&clients).await;
         bridge.count(clients.ask_streaming(&name, &event.args(), timeout, respond).await);
     }
 }

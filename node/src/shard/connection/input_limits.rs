@@ -15,7 +15,7 @@ use protocol::{
 use super::{Connection, client_limiter::Input};
 use crate::{
     metrics::{PacketType, RejectReason},
-    shard::{context::Layer, counters::Tally, env::Env},
+    shard::{counters::Tally, env::Env, handler::Layer},
 };
 
 /// How soon input that waits for the handler, or for replies to earlier reads, is tried again.

@@ -17,10 +17,7 @@ use super::{Connection, client_limiter::ClientLimiter, ws_writer::Wire};
 use crate::{
     metrics::{RejectReason, UpgradeResult},
     shard::{
-        context::{Layer, low_generation},
-        counters::Tally,
-        env::Env,
-        room::Rooms,
+        context::low_generation, counters::Tally, env::Env, handler::Layer, room::Rooms,
         transport::poll_reply::PollReply,
     },
     state::admission::NewSession,

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 
 use super::{
     epochs,
-    members::{EVERYONE, Members},
+    members::Members,
     quota::{Allowance, notice_weight},
 };
 use crate::{
@@ -30,6 +30,7 @@ use crate::{
     },
     metrics::{DropReason, Path},
     shard::{
+        audience::EVERYONE,
         connection::{
             Connection,
             clients::Clients,
@@ -91,7 +92,7 @@ impl Fanout<'_> {
         }
         // Messages to a namespace or a socket id are always flagged volatile between nodes, so their flag must not let
         // a slow client miss them.
-        let to_room = |name: &str| name != EVERYONE && self.env.locate_socket(name).is_none();
+        let to_room = |name: &str| name != EVERYONE && self.env.context.locate_socket(name).is_none();
         let volatile = frame.is_volatile() && to_room(frame.room.room());
         let except = Members::new(self.clients, self.rooms).expand_digests(id, &frame.except);
         self.append(id, &frame.payload, DeliveryOptions { at, source, except: &except, volatile });

@@ -9,7 +9,7 @@ use mesh::room::RoomKey;
 use crate::{
     formats::conn_key::ConnKey,
     shard::{
-        audience::Audience,
+        audience::{Audience, EVERYONE},
         connection::{Socket, clients::Clients},
         disconnect::DisconnectScope,
         room::{
@@ -19,10 +19,6 @@ use crate::{
         socket_ref::SocketRef,
     },
 };
-
-/// The name of the room that contains every socket of a namespace. Clients cannot use it: their room names are not
-/// empty.
-pub(crate) const EVERYONE: &str = "";
 
 /// Up to this many rooms of a socket, comparing their names is faster than building a key and looking it up.
 const FEW_ROOMS: usize = 4;

@@ -12,7 +12,6 @@ use std::{
 };
 
 use mesh::NodeId;
-use protocol::socketio::Args;
 
 use super::unicast::Unicast;
 use crate::{
@@ -22,7 +21,7 @@ use crate::{
     shard::{
         delivery::members::Members,
         env::Env,
-        handler::{EmitError, Socket},
+        handler::{EmitError, host::AckCallback},
         message::broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
         socket_ref::SocketRef,
     },
@@ -37,22 +36,8 @@ const BURST_OPEN_MAX: usize = 16_384;
 
 const SHARD_OPEN_MAX: usize = 262_144;
 
-/// Why a client did not acknowledge an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AskError {
-    /// The timeout elapsed. A later ack is ignored.
-    #[error("no answer in time")]
-    Timeout,
-    /// The socket disconnected.
-    #[error("the socket is gone")]
-    Gone,
-}
-
-/// A callback that receives a client's ack, or the reason why there is none.
-type AckCallback = Box<dyn FnOnce(&mut Socket<'_>, Result<Args, AskError>)>;
-
 /// The recipient of a client's ack.
-pub(crate) enum Waiter {
+pub(super) enum Waiter {
     /// A callback of the handler.
     Call(AckCallback),
     /// A broadcast ack; the result is reported to the shard that started it.
@@ -68,7 +53,7 @@ pub(super) struct ExpectedAck {
 }
 
 /// The expected acks of a shard, and the source of ack ids.
-pub(crate) struct ClientAcks {
+pub(super) struct ClientAcks {
     node: NodeId,
     shard: u8,
     shards: u64,
@@ -87,7 +72,7 @@ impl ClientAcks {
     }
 
     /// Returns an ack id that is unused on this node. The shards' ids interleave, so one id is valid on all shards.
-    pub(crate) fn next_id(&mut self) -> u64 {
+    pub(super) fn next_id(&mut self) -> u64 {
         let id = self.next * self.shards + u64::from(self.shard);
         // The counter wraps because JavaScript clients read the id as a double. By then the id's previous use has long
         // timed out.
@@ -108,7 +93,7 @@ impl ClientAcks {
     ///
     /// # Errors
     /// The socket's connection has too many unacknowledged events.
-    pub(crate) fn expect_ack(
+    pub(super) fn expect_ack(
         &mut self,
         socket_ref: &SocketRef,
         id: u64,

@@ -21,12 +21,15 @@ use bytes::Bytes;
 use mesh::{LANES, NodeId, wire::survey};
 use protocol::socketio::{Args, ROOT_NAMESPACE};
 
-use self::tally::{AckTally, Observer};
+use self::tally::AckTally;
 use super::outgoing::Outgoing;
 use crate::shard::{
     audience::Audience,
     env::Env,
-    handler::Socket,
+    handler::{
+        Answers,
+        host::{AckSink, Collector},
+    },
     message::{
         HandlerMessage, Message,
         broadcast_ack::{AckReport, BroadcastAck, ReturnAddress},
@@ -45,39 +48,6 @@ const EMPTY_ROOM: &str = "\0";
 
 /// Extra time after the timeout for other nodes to report which clients timed out.
 const GRACE: Duration = Duration::from_millis(250);
-
-/// The acks collected from the clients of a broadcast.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answers {
-    /// The arguments of each ack, in arrival order.
-    pub answers: Vec<Args>,
-    /// The number of clients that the event was sent to.
-    pub asked: usize,
-    /// The number of clients that timed out or disconnected without an ack.
-    pub silent: usize,
-    /// Names of the nodes whose reports are incomplete. They may have sent the event to more clients.
-    pub unheard: Vec<String>,
-}
-
-/// A progress update on a broadcast that expects acks.
-#[derive(Debug)]
-pub(crate) enum Progress {
-    /// The event went to this many clients. Reported once, and only if every node has reported its share.
-    Counted(usize),
-    /// The acknowledgement of one client. It may come before the count.
-    Reply(Args),
-}
-
-/// A callback that receives all acks of a broadcast.
-pub(crate) type Collector = Box<dyn FnOnce(&mut Socket<'_>, Answers)>;
-
-/// The receiver of a broadcast's acks.
-pub(crate) enum AckSink {
-    /// Is called with this socket and all acks when the broadcast ends.
-    Collect(SocketRef, Collector),
-    /// Receives the progress as it happens.
-    Stream(Observer),
-}
 
 impl ReturnAddress {
     /// Sends a report to the shard that started the broadcast.

@@ -1,7 +1,7 @@
 //! Calls into the handler: for events, for deferred results, and with the outcomes of requests.
 //!
 //! Invariants:
-//! - A call can reach the whole gateway, through the one `Socket` that it receives.
+//! - A call reaches the gateway only through the one `Socket` that it receives.
 //! - Calls never nest. Outcomes and disconnects that a call causes take effect after it has returned.
 //! - A panic in a call is caught here, and closes only the connection that the call was for.
 //! - While an event's result is deferred, its socket's later events wait. Other sockets continue, including those of
@@ -9,10 +9,7 @@
 //! - A deferred result that arrives after its socket is gone is still applied in that socket's name.
 
 use std::{
-    future::poll_fn,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    pin::Pin,
-    task::Poll,
+    panic::{AssertUnwindSafe, catch_unwind},
     time::Instant,
 };
 
@@ -20,19 +17,17 @@ use protocol::{engine::session::CloseReason, socketio::Args};
 
 use super::{
     Gateway,
-    acks::{AskError, ExpectedAck, Waiter},
-    broadcast_acks::{Answers, Purpose},
+    acks::{ExpectedAck, Waiter},
+    awaited::{Awaited, Resume},
+    broadcast_acks::Purpose,
     outgoing::Task,
-    pending::PendingRequest,
+    pending::{PendingRequest, Then},
 };
 use crate::{
     formats::conn_key::ConnKey,
     runtime::clock,
     shard::{
-        disconnect::DisconnectScope,
-        handler::{
-            Ack, Awaited, Code, Completion, Deferred, Event, Handled, Handler, Outcome, Refused, Resume, Socket, Then,
-        },
+        handler::{Ack, Answers, AskError, Code, Deferred, Event, Handled, Handler, Outcome, Refused, Socket},
         message::broadcast_ack::AckReport,
         socket_ref::SocketRef,
     },
@@ -61,44 +56,51 @@ impl Gateway {
         true
     }
 
-    /// Queues a socket's events until a deferred result has completed, then handles them up to the next deferred one.
-    pub(crate) fn await_handled(&mut self, socket_ref: SocketRef, event: String, deferred: Deferred<Handled>) {
+    /// Queues a socket's events until the deferred result of the event `name` has completed.
+    pub(super) fn await_handled(&mut self, socket_ref: SocketRef, name: String, deferred: Deferred<Handled>) {
         if self.clients.socket(&socket_ref).is_some() {
             self.queues.block(&socket_ref.socket);
         }
-        self.await_deferred(socket_ref, deferred, move |gateway, socket_ref, handled, now| {
-            match handled {
-                Handled::Yes => {}
-                Handled::No(ack) => gateway.unicast().refuse(ack, &unhandled(&event)),
-                Handled::Later(deferred) => return gateway.await_handled(socket_ref, event, deferred),
-            }
-            while let Some((args, ack)) = gateway.queues.pop_event(&socket_ref.socket) {
-                // The name was validated before the event was queued.
-                let Ok(name) = args.event_name() else { continue };
-                if gateway.call_on_event(socket_ref.clone(), &Event::new(name, &args), ack, now) {
-                    return;
-                }
-            }
-        });
+        self.outgoing.spawn(Task::Await(Awaited::new(deferred, |finish| Resume::Event { socket_ref, name, finish })));
     }
 
-    /// Spawns a future that the handler returned, and calls `then` with its result.
-    pub(super) fn await_deferred<T: 'static>(
-        &mut self,
-        socket_ref: SocketRef,
-        deferred: Deferred<T>,
-        then: impl FnOnce(&mut Gateway, SocketRef, T, Instant) + 'static,
-    ) {
-        let future = catch_future_panic(deferred.into_future());
-        self.outgoing.spawn(Task::Await(Awaited(Box::pin(async move {
-            let finish = future.await;
-            let resume: Resume = Box::new(move |gateway, now| {
-                if let Some(result) = gateway.call_handler(socket_ref.clone(), now, |_, socket| finish(socket)) {
-                    then(gateway, socket_ref, result, now);
+    /// Continues the operation whose deferred result has completed.
+    pub(crate) fn resume(&mut self, resume: Resume, now: Instant) {
+        match resume {
+            Resume::Event { socket_ref, name, finish } => {
+                if let Some(handled) = self.call_handler(socket_ref.clone(), now, |_, socket| finish(socket)) {
+                    self.resume_events(socket_ref, name, handled, now);
                 }
-            });
-            resume
-        }))));
+            }
+            Resume::Connect { socket_ref, auth, finish } => {
+                if let Some(admission) = self.call_handler(socket_ref.clone(), now, |_, socket| finish(socket))
+                    && self.queues.end_connect(&socket_ref)
+                {
+                    self.handle_admission(socket_ref, auth, admission, now);
+                }
+            }
+            Resume::Rejoin { socket_ref, plan, finish } => {
+                if let Some(decision) = self.call_handler(socket_ref.clone(), now, |_, socket| finish(socket)) {
+                    self.handle_rejoin_decision(&socket_ref, plan, decision, now);
+                }
+            }
+        }
+    }
+
+    /// Applies the deferred result of an event, then handles the socket's queued events up to the next deferred one.
+    fn resume_events(&mut self, socket_ref: SocketRef, event: String, handled: Handled, now: Instant) {
+        match handled {
+            Handled::Yes => {}
+            Handled::No(ack) => self.unicast().refuse(ack, &unhandled(&event)),
+            Handled::Later(deferred) => return self.await_handled(socket_ref, event, deferred),
+        }
+        while let Some((args, ack)) = self.queues.pop_event(&socket_ref.socket) {
+            // The name was validated before the event was queued.
+            let Ok(name) = args.event_name() else { continue };
+            if self.call_on_event(socket_ref.clone(), &Event::new(name, &args), ack, now) {
+                return;
+            }
+        }
     }
 
     /// Delivers the outcome of a request to the destination that its requester chose.
@@ -147,11 +149,6 @@ impl Gateway {
             Purpose::Stream => {}
             Purpose::Barrier(barrier) => self.arrive_at_barrier(barrier, now),
         }
-    }
-
-    /// Disconnects a socket when the current call has returned.
-    pub(crate) fn disconnect_after_call(&mut self, socket_ref: SocketRef, leaving: DisconnectScope) {
-        self.queues.push_disconnect(socket_ref, leaving);
     }
 
     /// Calls the handler with a socket. Returns `None` if it panicked.
@@ -203,19 +200,6 @@ impl Gateway {
 /// The refusal for an event that no handler processed.
 fn unhandled(event: &str) -> Refused {
     Refused::new(Code::UnhandledEvent, format!("no handler for the event {event:?}"))
-}
-
-/// Catches a panic in the future and raises it again in its callback, where it closes the connection like any other
-/// handler panic.
-async fn catch_future_panic<T: 'static>(mut future: Pin<Box<dyn Future<Output = Completion<T>>>>) -> Completion<T> {
-    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
-        Ok(polled) => polled,
-        Err(panic) => {
-            let callback: Completion<T> = Box::new(|_| resume_unwind(panic));
-            Poll::Ready(callback)
-        }
-    })
-    .await
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use crate::shard::{
 };
 
 /// Borrows the parts of the gateway that start history and presence reads.
-pub(crate) struct Reader<'a> {
+pub(super) struct Reader<'a> {
     pub(super) env: &'a Env,
     pub(super) pending: &'a mut PendingRequests,
     pub(super) list_requests: &'a mut ListRequests,
@@ -34,7 +34,7 @@ pub(crate) struct Reader<'a> {
 
 impl Reader<'_> {
     /// Starts a history read and returns the token of the request.
-    pub(crate) fn history(&mut self, socket_ref: &SocketRef, room: &RoomKey, want: Want) -> u64 {
+    pub(super) fn history(&mut self, socket_ref: &SocketRef, room: &RoomKey, want: Want) -> u64 {
         if let Err(why) = self.pending.admit(socket_ref.key, HISTORY_WEIGHT) {
             return self.pending.insert_ready(socket_ref, Err(why));
         }
@@ -45,7 +45,7 @@ impl Reader<'_> {
     }
 
     /// Starts a read of the presence list and returns the token of the request.
-    pub(crate) fn presence(&mut self, socket_ref: &SocketRef, room: &RoomKey) -> u64 {
+    pub(super) fn presence(&mut self, socket_ref: &SocketRef, room: &RoomKey) -> u64 {
         if let Err(why) = self.pending.admit(socket_ref.key, HISTORY_WEIGHT) {
             return self.pending.insert_ready(socket_ref, Err(why));
         }

@@ -2,10 +2,7 @@
 //!
 //! Invariant: messages take effect in arrival order. Only a command that waits at a barrier takes effect later.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use mesh::{NodeId, room::RoomKey, slot::Want, wire::sockets::Done};
@@ -17,16 +14,16 @@ use super::{
     commands::{CommandTask, LocalCommand, ReplyTo, listing},
     expiry,
     outgoing::Task,
-    pending::{JoinParams, JoinRequest, PendingRequest, Request},
+    pending::{JoinRequest, PendingRequest, Request, Then},
     unicast::Unicast,
 };
 use crate::shard::{
-    audience::Audience,
     commands::{Command, CommandAction, CommandResult},
     connection::input_limits,
-    handler::{Outcome, Then},
+    handler::Outcome,
     message::{AdminMessage, HandlerMessage, HttpMessage, Message, PeerMessage, reply},
-    socket_ref::{Requester, SocketRef},
+    room::JoinParams,
+    socket_ref::Requester,
     transport::poll_reply::PollReply,
     workers::driver::Driver,
 };
@@ -159,25 +156,6 @@ impl Gateway {
                 reply(to, self.overload.end_shedding(round, reason, &self.clients, &mut self.outgoing));
             }
         }
-    }
-
-    /// Starts a command on all nodes and returns the token of the request. It counts against the caller's budget.
-    pub(crate) fn submit_command(
-        &mut self,
-        socket_ref: &SocketRef,
-        audience: Audience,
-        action: CommandAction,
-        timeout: Duration,
-    ) -> u64 {
-        let is_listing = matches!(action, CommandAction::List { limit: 1.., .. } | CommandAction::Rooms { .. });
-        let request = if is_listing { Request::List } else { Request::Bulk };
-        if let Err(why) = self.pending.admit(socket_ref.key, request.weight()) {
-            return self.pending.insert_ready(socket_ref, Err(why));
-        }
-        let token = self.pending.insert(socket_ref, request).token;
-        let command = Command { issuer: self.env.context.node, audience, action };
-        self.outgoing.spawn(Task::Execute(CommandTask { command, reply_to: ReplyTo::Request { token, timeout } }));
-        token
     }
 
     /// Delivers the merged result of a command that `submit_command` started.

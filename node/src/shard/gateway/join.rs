@@ -21,25 +21,26 @@ use mesh::{
 use super::{
     Gateway,
     list_requests::ListRequest,
-    pending::{HISTORY_WEIGHT, JoinParams, JoinRequest, Request},
+    pending::{HISTORY_WEIGHT, JoinRequest, Request, Then},
     unicast::Unicast,
 };
 use crate::{
     metrics::{Replay, Webhook},
     runtime::clock,
     shard::{
-        delivery::{epochs, members::EVERYONE},
-        handler::{Code, HistoryMode, Identity, Joined, Outcome, Refused, Then},
+        audience::EVERYONE,
+        delivery::epochs,
+        handler::{Code, HistoryMode, Identity, Joined, Outcome, Refused},
         recovery::Fence,
-        room::{Encoding, JoinOptions, RoomId, listeners::ListenerTx},
-        socket_ref::{Requester, SocketRef},
+        room::{Encoding, JoinOptions, JoinParams, RoomId},
+        socket_ref::SocketRef,
         workers::tracker::Tracker,
     },
 };
 
 impl Gateway {
     /// Starts a join and returns the token of the request.
-    pub(crate) fn join(&mut self, socket_ref: &SocketRef, room: &RoomKey, params: JoinParams, now: Instant) -> u64 {
+    pub(super) fn join(&mut self, socket_ref: &SocketRef, room: &RoomKey, params: JoinParams, now: Instant) -> u64 {
         let JoinParams { want, replay, options } = params;
         let history = !matches!(want, Want::Nothing | Want::Settled);
         let params = JoinParams { want: epochs::internal_range(&self.env, room, want), ..params };
@@ -229,7 +230,7 @@ impl Gateway {
     }
 
     /// Removes a socket from a room, and cancels its pending joins of that room.
-    pub(crate) fn leave(&mut self, socket_ref: &SocketRef, room: &str, now: Instant) {
+    pub(super) fn leave(&mut self, socket_ref: &SocketRef, room: &str, now: Instant) {
         let Some(id) = self.rooms.find(&RoomKey::new(&socket_ref.namespace, room)) else { return };
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         let joining: Vec<u64> =
@@ -278,28 +279,6 @@ impl Gateway {
             self.slots.unsubscribe(&room.key, &mut self.outgoing, now);
             self.rooms.remove_if_unused(id);
         }
-    }
-
-    /// Subscribes this shard to a room for a listener, without adding a member. Returns the token of the request.
-    pub(crate) fn join_as_listener(&mut self, room: &RoomKey, now: Instant) -> u64 {
-        self.join(&Requester::Program.socket_ref(), room, JoinParams::PLAIN, now)
-    }
-
-    /// Adds a listener. Must be called from the reply to `join_as_listener`, while that still keeps the room alive.
-    pub(crate) fn add_listener(&mut self, room: &RoomKey, sender: ListenerTx) {
-        let id = self.rooms.find_or_create(room);
-        if let Some(room) = self.rooms.get_mut(id) {
-            room.listeners.push(sender);
-        }
-    }
-
-    /// Removes the listeners of a room whose receivers were closed.
-    pub(crate) fn remove_closed_listeners(&mut self, room: &RoomKey, now: Instant) {
-        let Some(id) = self.rooms.find(room) else { return };
-        if let Some(room) = self.rooms.get_mut(id) {
-            room.listeners.retain(|sender| !sender.is_closed());
-        }
-        self.release_room(id, now);
     }
 }
 

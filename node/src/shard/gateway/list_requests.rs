@@ -13,8 +13,7 @@ use std::collections::{HashMap, VecDeque};
 
 use mesh::{room::RoomKey, slot::RequestId};
 
-use super::pending::JoinParams;
-use crate::shard::socket_ref::SocketRef;
+use crate::shard::{room::JoinParams, socket_ref::SocketRef};
 
 const WINDOW: usize = 32;
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mesh::{NodeId, SendError};
 use protocol::sid::Sid;
 
-use super::commands::CommandTask;
+use super::{awaited::Awaited, commands::CommandTask};
 use crate::{
     formats::conn_key::ConnKey,
     metrics::DropReason,
@@ -18,7 +18,6 @@ use crate::{
         counters::Tally,
         env::Env,
         export::{self, Export, Outbound},
-        handler::Awaited,
         message::Message,
         transport::forwarded::Forwarded,
         workers::recovery::Claimant,

@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Answer, Position, RequestId, Want},
+    slot::{Answer, Position, RequestId},
     wire::message::Refusal,
 };
 use slab::Slab;
@@ -22,9 +22,10 @@ use crate::{
     formats::conn_key::{ConnKey, OwnMap},
     shard::{
         export::Outbound,
-        handler::{Code, Refused, Then},
+        handler::{Ack, Code, Refused, host::Call},
         room::{JoinOptions, RoomId, overlap::is_digest},
         socket_ref::{NO_CONNECTION, SocketRef},
+        workers::subscription::Subscription,
     },
 };
 
@@ -47,6 +48,26 @@ pub(super) struct PendingRequest {
     /// Where the reply goes.
     pub(super) then: Then,
     pub(super) request: Request,
+}
+
+/// The recipient of a request's outcome.
+pub(super) enum Then {
+    /// The outcome is ignored.
+    Nothing,
+    /// The client that waits for this ack.
+    Ack(Ack),
+    /// A closure of the handler.
+    Call(Call),
+    /// The group request with this token, which this request is part of.
+    Part(u64),
+    /// A subscription for the sockets of workers.
+    Worker(Box<Subscription>),
+    /// The bulk join with this index, of which this request is one join.
+    Command(usize),
+    /// The barrier with this id, at which a command waits for a room's earlier messages to be delivered.
+    Barrier(u64),
+    /// A session recovery, which is rejoining the room.
+    Rejoin,
 }
 
 /// The kind of a request, with the state that its reply needs.
@@ -93,24 +114,6 @@ pub(super) struct JoinRequest {
     pub(super) options: JoinOptions,
     /// The socket left the room or disconnected before the reply, and must not become a member.
     pub(super) cancelled: bool,
-}
-
-/// The parameters of a request to join a room.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct JoinParams {
-    pub(crate) want: Want,
-    /// The history is sent as events instead of in the reply.
-    pub(crate) replay: bool,
-    pub(crate) options: JoinOptions,
-}
-
-impl JoinParams {
-    /// A join that the server initiates, without history or presence.
-    pub(super) const PLAIN: JoinParams = JoinParams {
-        want: Want::Nothing,
-        replay: false,
-        options: JoinOptions { present: false, asked: false, positions: false },
-    };
 }
 
 /// An operation on the record of a recoverable session.
@@ -172,7 +175,7 @@ impl PendingRequests {
     }
 
     /// Fails if the current input has been queued for too long.
-    pub(crate) fn check_in_time(&self) -> Result<(), Refused> {
+    pub(super) fn check_in_time(&self) -> Result<(), Refused> {
         if self.late { Err(Refusal::BUSY.into()) } else { Ok(()) }
     }
 
@@ -206,14 +209,14 @@ impl PendingRequests {
     }
 
     /// Adds a request that completes when all `parts` have, and returns its token.
-    pub(crate) fn insert_union(&mut self, socket_ref: &SocketRef, parts: &[u64]) -> u64 {
+    pub(super) fn insert_union(&mut self, socket_ref: &SocketRef, parts: &[u64]) -> u64 {
         let union = self.insert(socket_ref, Request::Group { left: parts.len(), refused: None }).token;
         parts.iter().for_each(|part| self.set_then(*part, Then::Part(union)));
         union
     }
 
     /// Sets where a request's reply goes. Must be called in the turn in which the request was made.
-    pub(crate) fn set_then(&mut self, token: u64, then: Then) {
+    pub(super) fn set_then(&mut self, token: u64, then: Then) {
         if let Some(pending) = self.get_mut(token) {
             pending.then = then;
         }
@@ -279,7 +282,7 @@ impl PendingRequests {
 
     /// Makes the Redis bridge send one message to all `rooms` instead of one per part. The parts exclude each other's
     /// rooms by digests, which other servers cannot read.
-    pub(crate) fn merge_outbound(&mut self, parts: &[u64], rooms: &[ByteString]) {
+    pub(super) fn merge_outbound(&mut self, parts: &[u64], rooms: &[ByteString]) {
         let mut rooms = Some(rooms);
         for part in parts {
             let Some(PendingRequest { request: Request::Publish(publish), .. }) = self.get_mut(*part) else { continue };

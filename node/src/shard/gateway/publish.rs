@@ -12,9 +12,8 @@
 //! Invariants: only the shard that accepted a publish exports it, and only after it succeeded, so it is exported once;
 //! a message that came from the bridge is not sent back to it.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use bytes::Bytes;
 use bytestring::ByteString;
 use mesh::{
     LANES, NodeId,
@@ -28,18 +27,16 @@ use protocol::socket_id::Place;
 
 use super::{
     Gateway,
-    broadcast_acks::AckSink,
     pending::{NO_POSITION, PendingPublish, Request},
 };
 use crate::{
     runtime::{clock, pressure::Level},
     shard::{
-        audience::Audience,
         delivery::epochs,
         env::Env,
         export::Outbound,
         handler::{Outcome, Refused},
-        message::{HandlerMessage, Message, broadcast_ack::BroadcastAck},
+        message::{HandlerMessage, Message},
         socket_ref::{Requester, SocketRef},
     },
 };
@@ -49,11 +46,11 @@ const STORED_COPY: &str = "\u{1}stored";
 
 impl Gateway {
     /// Starts a publish and returns the token of the request.
-    pub(crate) fn publish(&mut self, socket_ref: &SocketRef, publish: Publish, now: Instant) -> u64 {
+    pub(super) fn publish(&mut self, socket_ref: &SocketRef, publish: Publish, now: Instant) -> u64 {
         if let Err(why) = self.pending.admit(socket_ref.key, 1).and_then(|()| check_capacity(&self.env, &publish)) {
             return self.pending.insert_ready(socket_ref, Err(why));
         }
-        if let Some(place) = self.env.locate_socket(publish.room.room()) {
+        if let Some(place) = self.env.context.locate_socket(publish.room.room()) {
             return self.publish_to_socket(socket_ref, place, publish, now);
         }
         self.start_waiting_joins(socket_ref, &publish.room, now);
@@ -137,20 +134,6 @@ impl Gateway {
         let publish = Publish { flags: FLAG_VOLATILE, id: none.clone(), from: none, except, payload, room };
         self.slots.publish(publish, ask, &mut self.outgoing, clock::now());
     }
-
-    /// Starts a broadcast that every recipient is to acknowledge. `encode` builds the event for a given ack id.
-    pub(crate) fn broadcast_with_ack(
-        &mut self,
-        audience: Audience,
-        encode: impl FnOnce(u64) -> Bytes,
-        sink: AckSink,
-        timeout: Duration,
-        now: Instant,
-    ) {
-        let (id, back) = (self.acks.next_cluster_id(), self.broadcasts.next_address(&self.env));
-        let survey = BroadcastAck { audience, id, payload: encode(id), due: now + timeout, reply_to: back };
-        self.broadcasts.start(&self.env, survey, sink, timeout, &mut self.outgoing);
-    }
 }
 
 fn has_stored_copy(direct: &Direct) -> bool {
@@ -164,7 +147,7 @@ fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
     if context.shutdown.last_call().is_cancelled() {
         return Err(Refusal::Draining.into());
     }
-    let is_full = context.shards[usize::from(context.shard_of_slot(publish.room.slot()))].is_full();
+    let is_full = context.mailbox_of_slot(publish.room.slot()).is_full();
     let (level, volatile) = (context.pressure.level(), publish.flags & FLAG_VOLATILE != 0);
     if is_full || level >= Level::Publishes || (volatile && level >= Level::Volatile) {
         return Err(Refusal::BUSY.into());

@@ -30,8 +30,9 @@ use tokio::sync::oneshot;
 use self::replay::replay;
 use super::{
     Gateway,
+    awaited::{Awaited, Resume},
     outgoing::Task,
-    pending::{JoinParams, JoinRequest, Step},
+    pending::{JoinRequest, Step, Then},
     records::{Operation, Timer},
 };
 use crate::{
@@ -41,9 +42,10 @@ use crate::{
         audience::Audience,
         commands::{Command, CommandAction},
         disconnect::DisconnectScope,
-        handler::{Decision, Outcome, Refused, Then},
+        handler::{Decision, Outcome, Refused},
         message::{HandlerMessage, Message},
         recovery::{self, Fence, JoinedRoom, PendingConnect, Phase, Record, RecoveryAttempt, RejoinPlan, StoredRecord},
+        room::JoinParams,
         socket_ref::SocketRef,
         workers::tracker::Tracker,
     },
@@ -220,7 +222,13 @@ impl Gateway {
         });
     }
 
-    fn handle_rejoin_decision(&mut self, socket_ref: &SocketRef, plan: RejoinPlan, decision: Decision, now: Instant) {
+    pub(super) fn handle_rejoin_decision(
+        &mut self,
+        socket_ref: &SocketRef,
+        plan: RejoinPlan,
+        decision: Decision,
+        now: Instant,
+    ) {
         let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
         match decision {
             Decision::Allow | Decision::Default => self.rejoin(socket_ref, plan, now),
@@ -229,9 +237,12 @@ impl Gateway {
                 self.count_room_done(socket_ref, now);
             }
             Decision::Later(later) => {
-                self.await_deferred(socket_ref.clone(), later, |gateway, socket_ref, decision, now| {
-                    gateway.handle_rejoin_decision(&socket_ref, plan, decision, now);
-                });
+                let socket_ref = socket_ref.clone();
+                self.outgoing.spawn(Task::Await(Awaited::new(later, |finish| Resume::Rejoin {
+                    socket_ref,
+                    plan,
+                    finish,
+                })));
             }
         }
     }

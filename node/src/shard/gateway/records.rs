@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use super::{
     outgoing::Outgoing,
-    pending::{JoinParams, PendingRequests, Request, Step},
+    pending::{PendingRequests, Request, Step},
     slots::SlotDriver,
 };
 use crate::{
@@ -35,7 +35,7 @@ use crate::{
             self, Fence, JoinedRoom, Kind, PendingConnect, Phase, RECORDS_KEPT, ROOMS_MAX, Record, RecoveryAttempt,
             Session,
         },
-        room::{RoomId, Rooms},
+        room::{JoinParams, RoomId, Rooms},
         socket_ref::SocketRef,
     },
 };
@@ -289,7 +289,7 @@ impl Records<'_> {
     }
 
     /// Returns the token of a request that completes when the socket's current record is written.
-    pub(crate) fn when_written(&mut self, socket_ref: &SocketRef) -> u64 {
+    pub(super) fn when_written(&mut self, socket_ref: &SocketRef) -> u64 {
         let token = self.pending.insert(socket_ref, Request::Decided).token;
         match self.clients.recovery_mut(socket_ref).filter(|session| session.is_unwritten()) {
             Some(session) => self.schedule.wait_for_record(socket_ref, session.version(), Operation::Resolve { token }),

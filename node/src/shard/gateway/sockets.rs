@@ -12,18 +12,24 @@ use protocol::{
     socketio::{Args, Packet, Parser},
 };
 
-use super::{Gateway, acks::AskError, expiry, pending::JoinParams};
+use super::{
+    Gateway,
+    awaited::{Awaited, Resume},
+    expiry,
+    outgoing::Task,
+};
 use crate::{
     config::Recovery,
     formats::conn_key::ConnKey,
     logging::log_limit::{excerpt, warn_limited},
     metrics::{PacketType, RejectReason},
     shard::{
+        audience::EVERYONE,
         connection::socket_id::{detach, new_socket_id},
-        delivery::members::EVERYONE,
         disconnect::DisconnectScope,
-        handler::{Ack, Admission, Code, DisconnectReason, Event, Handshake, Identity, Refused, Socket},
+        handler::{Ack, Admission, AskError, Code, DisconnectReason, Event, Handshake, Identity, Refused, Socket},
         recovery::{PendingConnect, RecoveryIntent},
+        room::JoinParams,
         socket_ref::SocketRef,
         workers::{tracker::Tracker, uplink::Uplink},
     },
@@ -134,7 +140,13 @@ impl Gateway {
     }
 
     /// Acts on the handler's decision about a CONNECT, and creates the socket if the client is admitted.
-    fn handle_admission(&mut self, socket_ref: SocketRef, auth: Option<String>, admission: Admission, now: Instant) {
+    pub(super) fn handle_admission(
+        &mut self,
+        socket_ref: SocketRef,
+        auth: Option<String>,
+        admission: Admission,
+        now: Instant,
+    ) {
         let (identity, greeting) = match admission {
             Admission::Admit(identity) => (identity, None),
             Admission::Welcome(identity, greeting) => (identity, Some(greeting)),
@@ -148,11 +160,8 @@ impl Gateway {
             }
             Admission::Later(deferred) => {
                 self.queues.begin_connect(&socket_ref);
-                return self.await_deferred(socket_ref, deferred, |gateway, socket_ref, admission, now| {
-                    if gateway.queues.end_connect(&socket_ref) {
-                        gateway.handle_admission(socket_ref, auth, admission, now);
-                    }
-                });
+                let resume = |finish| Resume::Connect { socket_ref, auth, finish };
+                return self.outgoing.spawn(Task::Await(Awaited::new(deferred, resume)));
             }
         };
         let policy = &self.env.settings.policy;
@@ -217,7 +226,7 @@ impl Gateway {
     }
 
     /// Sets a socket's identity, and moves the socket from its previous user's room to the new user's.
-    pub(crate) fn set_identity(&mut self, socket_ref: &SocketRef, identity: Identity, now: Instant) {
+    pub(super) fn set_identity(&mut self, socket_ref: &SocketRef, identity: Identity, now: Instant) {
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         let room = identity.room();
         let new = (!identity.is_anonymous()).then(|| Box::new(identity));

@@ -36,7 +36,7 @@ impl Sent {
 }
 
 /// Borrows the parts of the gateway that send packets to individual clients.
-pub(crate) struct Unicast<'a> {
+pub(super) struct Unicast<'a> {
     pub(super) env: &'a Env,
     pub(super) clients: &'a mut Clients,
     pub(super) rooms: &'a Rooms,
@@ -46,7 +46,7 @@ pub(crate) struct Unicast<'a> {
 
 impl Unicast<'_> {
     /// Sends a packet to a socket.
-    pub(crate) fn send(&mut self, socket_ref: &SocketRef, packet: &Packet) {
+    pub(super) fn send(&mut self, socket_ref: &SocketRef, packet: &Packet) {
         let Some(connection) = self.clients.get_mut(socket_ref.key) else { return };
         if connection.socket(&socket_ref.namespace).is_some_and(|socket| socket.id == socket_ref.socket) {
             if connection.send_packet_with_token(packet) {
@@ -57,7 +57,7 @@ impl Unicast<'_> {
     }
 
     /// Sends a packet to a socket unless its connection has queued output. Returns whether it was sent.
-    pub(crate) fn send_volatile(&mut self, socket_ref: &SocketRef, packet: &Packet) -> bool {
+    pub(super) fn send_volatile(&mut self, socket_ref: &SocketRef, packet: &Packet) -> bool {
         let busy = self.clients.get_mut(socket_ref.key).is_none_or(|connection| connection.is_busy());
         if busy {
             self.tally.missed += 1;
@@ -81,10 +81,10 @@ impl Unicast<'_> {
     }
 
     /// Acknowledges an event of any socket of this node.
-    pub(crate) fn ack(&mut self, ack: Ack, args: Args) {
+    pub(super) fn ack(&mut self, ack: Ack, args: Args) {
         if let Some(socket_ref) = self.clients.find_socket(&ack.of) {
             self.send(&socket_ref, &Packet::Ack { nsp: socket_ref.namespace.clone(), id: ack.id, args });
-        } else if let Some(place) = self.env.locate_socket(&ack.of)
+        } else if let Some(place) = self.env.context.locate_socket(&ack.of)
             && place.node == self.env.context.node.0
             && place.shard != self.env.shard
         {
@@ -105,7 +105,7 @@ impl Unicast<'_> {
     }
 
     /// Counts a refused event, and sends the reason if its client waits for an ack.
-    pub(crate) fn refuse(&mut self, ack: Option<Ack>, why: &Refused) {
+    pub(super) fn refuse(&mut self, ack: Option<Ack>, why: &Refused) {
         self.tally.rejected.push(why.code.reason());
         if let Some(ack) = ack {
             self.ack(ack, envelope::ack_args(&why.to_ack_json(), Vec::new()));

@@ -23,8 +23,8 @@ use crate::{
     formats::envelope,
     metrics::Webhook,
     shard::{
+        audience::EVERYONE,
         connection::clients::Clients,
-        delivery::members::EVERYONE,
         env::Env,
         export::{Call, Event, WebhookSink},
         handler::{self, DisconnectReason, Identity},
@@ -160,5 +160,5 @@ impl WebhookEvents {
 
 fn is_internal(env: &Env, room: &RoomKey) -> bool {
     let name = room.room();
-    name == EVERYONE || recovery::is_record(name) || env.locate_socket(name).is_some()
+    name == EVERYONE || recovery::is_record(name) || env.context.locate_socket(name).is_some()
 }

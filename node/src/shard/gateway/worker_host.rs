@@ -15,7 +15,7 @@ use protocol::{
 use super::{
     Gateway,
     outgoing::Task,
-    pending::{JoinParams, JoinRequest, NO_POSITION},
+    pending::{JoinRequest, NO_POSITION, Then},
     records::Timer,
 };
 use crate::{
@@ -27,9 +27,9 @@ use crate::{
         delivery::epochs,
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
-        handler::{Outcome, Then},
+        handler::Outcome,
         recovery::Record,
-        room::{JoinOptions, RoomId, Rooms},
+        room::{JoinOptions, JoinParams, RoomId, Rooms},
         socket_ref::{Requester, SocketRef},
         workers::{
             Workers,

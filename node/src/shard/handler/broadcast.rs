@@ -18,20 +18,19 @@ use protocol::socketio::Args;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    Answers, BulkResult, Code, EmitError, History, Listener, Listing, Page, Pending, Present, Published, Refused,
-    RoomList, Socket, Sockets,
-    socket::{check, check_event, owned},
+    Answers, BulkResult, Code, EmitError, History, Listener, Listing, Page, Pending, Present, Progress, Published,
+    Refused, RoomList, Socket, Sockets,
+    host::AckSink,
+    socket::{check, check_event, check_size, owned},
 };
 use crate::{
     config::Class,
     formats::envelope,
     shard::{
-        audience::Audience,
+        audience::{Audience, EVERYONE},
         commands::{CommandAction, PAGE_MAX},
-        delivery::members::EVERYONE,
         disconnect::DisconnectScope,
-        gateway::{AckSink, Progress},
-        room::{listeners::listener_channel, overlap::Overlap},
+        room::{JoinParams, listeners::listener_channel, overlap::Overlap},
         socket_ref::Requester,
     },
     worker::PUBLISH_ID_PREFIX,
@@ -54,6 +53,40 @@ pub struct Broadcast<'s, 'g> {
     id: ByteString,
     /// The event name is sent as a JSON number.
     numeric_event: bool,
+}
+
+impl<'a> Socket<'a> {
+    /// Reads the history of a room in the socket's namespace. The socket need not be a member.
+    ///
+    /// # Errors
+    /// See [`EmitError`]. No request was made.
+    pub fn history(&mut self, room: &str, page: Page<'_>) -> Result<Pending<'_, History>, EmitError> {
+        self.to(room).history(page)
+    }
+
+    /// Lists the present members of a room in the socket's namespace. The socket need not be a member.
+    ///
+    /// # Errors
+    /// See [`EmitError`]. No request was made.
+    pub fn presence(&mut self, room: &str) -> Result<Pending<'_, Present>, EmitError> {
+        self.to(room).presence()
+    }
+
+    /// Selects the other members of a room, or the socket with this id.
+    pub fn to(&mut self, room: &str) -> Broadcast<'_, 'a> {
+        self.broadcast().to(room)
+    }
+
+    /// Selects all other sockets in this socket's namespace.
+    pub fn broadcast(&mut self) -> Broadcast<'_, 'a> {
+        let (audience, own) = (Audience::new(self.socket_ref.namespace.clone()), self.socket_ref.socket.clone());
+        Broadcast::new(self, audience, Some(own))
+    }
+
+    /// Selects all sockets in a namespace, without excluding this socket.
+    pub fn of(&mut self, namespace: &str) -> Broadcast<'_, 'a> {
+        Broadcast::new(self, Audience::new(namespace.into()), None)
+    }
 }
 
 impl<'s, 'g> Broadcast<'s, 'g> {
@@ -122,7 +155,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let parts = self.publish_parts(event, args)?;
         let token = match parts.as_slice() {
             [part] => *part,
-            parts => self.socket.gateway.pending_mut().insert_union(&self.socket.socket_ref, parts),
+            parts => self.socket.gateway.await_all(&self.socket.socket_ref, parts),
         };
         Ok(Pending::new(self.socket.gateway, token))
     }
@@ -194,7 +227,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         audience.except.extend(own);
         let namespace = audience.namespace.clone();
         let encode = |id| envelope::payload(&namespace, event, Some(id), args);
-        socket.gateway.broadcast_with_ack(audience, encode, sink, timeout, socket.now);
+        socket.gateway.ask_all(audience, &encode, sink, timeout, socket.now);
         Ok(())
     }
 
@@ -206,7 +239,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let room = self.one_room()?;
         let since = page.since.map(|(offset, epoch)| (offset, envelope::lineage(epoch)));
         let want = Want::Page { limit: page.limit, since, reverse: page.reverse };
-        let token = self.socket.gateway.reader().history(&self.socket.socket_ref, &room, want);
+        let token = self.socket.gateway.read_history(&self.socket.socket_ref, &room, want);
         Ok(Pending::new(self.socket.gateway, token))
     }
 
@@ -216,7 +249,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     /// See [`EmitError`]. No request was made.
     pub fn presence(self) -> Result<Pending<'s, Present>, EmitError> {
         let room = self.one_room()?;
-        let token = self.socket.gateway.reader().presence(&self.socket.socket_ref, &room);
+        let token = self.socket.gateway.read_presence(&self.socket.socket_ref, &room);
         Ok(Pending::new(self.socket.gateway, token))
     }
 
@@ -225,7 +258,9 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let everyone = self.audience.rooms.is_empty();
         let room = if everyone { RoomKey::new(&self.audience.namespace, EVERYONE) } else { self.one_room()? };
         let Broadcast { socket, .. } = self;
-        let (node, token) = (socket.node(), socket.gateway.join_as_listener(&room, socket.now));
+        let node = socket.node();
+        // A join without a socket subscribes the shard to the room, and adds no member.
+        let token = socket.gateway.join(&Requester::Program.socket_ref(), &room, JoinParams::PLAIN, socket.now);
         Pending::<History>::new(socket.gateway, token).then(move |socket, outcome| {
             then(outcome.map(|_| {
                 let (tx, rx) = listener_channel();
@@ -294,7 +329,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     pub fn disconnect_sockets(self, close: bool, timeout: Duration) -> Result<Pending<'s, BulkResult>, EmitError> {
         // The clients of workers expect what a stock server does for this command from Redis.
         let is_stock =
-            Requester::Bridge.is(&self.socket.socket_ref) && self.socket.gateway.env().settings.config.workers.enabled;
+            Requester::Bridge.is(&self.socket.socket_ref) && self.socket.gateway.settings().config.workers.enabled;
         let closing = if is_stock { DisconnectScope::Client } else { DisconnectScope::Connection };
         self.command(CommandAction::Disconnect(if close { closing } else { DisconnectScope::Namespace }), timeout)
     }
@@ -351,7 +386,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         };
         let parts: SmallVec<[u64; 1]> = all.iter().zip(is_socket).map(publish).collect();
         if overlap.is_packed() {
-            self.socket.gateway.pending_mut().merge_outbound(&parts, &rooms);
+            self.socket.gateway.merge_outbound(&parts, &rooms);
         }
         parts
     }
@@ -372,14 +407,14 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     fn is_volatile(&self, room: &str) -> bool {
         self.volatile
             // The workers' sessions can recover only stored messages.
-            || (room == EVERYONE && !self.socket.gateway.env().context.workers.journal().is_enabled())
-            || self.socket.gateway.env().settings.policy.class(&self.audience.namespace) == Class::Ephemeral
+            || (room == EVERYONE && !self.socket.gateway.state().workers.journal().is_enabled())
+            || self.socket.gateway.settings().policy.class(&self.audience.namespace) == Class::Ephemeral
     }
 
     /// Checks that the stock client can parse these arguments, and that they are within the size limits.
     fn check_args(&self, args: &Args) -> Result<(), EmitError> {
         check(args)?;
-        self.socket.gateway.env().check_size(args)
+        check_size(args, self.socket.gateway.settings())
     }
 
     fn check(&self, event: &str) -> Result<(), EmitError> {
@@ -392,7 +427,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let rooms = &self.audience.rooms;
         let kept = !self.volatile && !rooms.is_empty() && !rooms.iter().any(|room| self.socket.is_socket_id(room));
         let is_reserved =
-            self.socket.gateway.env().settings.config.workers.enabled && self.id.starts_with(PUBLISH_ID_PREFIX);
+            self.socket.gateway.settings().config.workers.enabled && self.id.starts_with(PUBLISH_ID_PREFIX);
         if kept && !is_reserved && self.id.len() <= ID_BYTES_MAX { Ok(()) } else { Err(EmitError::Id) }
     }
 }

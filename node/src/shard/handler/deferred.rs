@@ -4,10 +4,9 @@
 //! - While a result is pending, later events of that socket wait. Other sockets continue.
 //! - The callback runs once, on the socket's thread. The socket may have disconnected by then.
 
-use std::{fmt, pin::Pin, time::Instant};
+use std::{fmt, pin::Pin};
 
 use super::Socket;
-use crate::shard::gateway::Gateway;
 
 /// The callback that produces the handler's result once the future has completed.
 pub(crate) type Completion<T> = Box<dyn FnOnce(&mut Socket<'_>) -> T>;
@@ -50,17 +49,5 @@ impl<T: 'static> Deferred<T> {
 impl<T> fmt::Debug for Deferred<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Later")
-    }
-}
-
-/// The continuation that runs on the gateway when a future has completed.
-pub(crate) type Resume = Box<dyn FnOnce(&mut Gateway, Instant)>;
-
-/// A future of the handler, which the shard's driver runs.
-pub(crate) struct Awaited(pub(crate) Pin<Box<dyn Future<Output = Resume>>>);
-
-impl fmt::Debug for Awaited {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Awaited")
     }
 }

@@ -13,11 +13,12 @@ use bytestring::ByteString;
 use mesh::room::RoomKey;
 
 use super::{
-    Answers, Args, Broadcast, BulkResult, Code, EmitError, History, Listener, Listing, Node, Page, Present, Published,
-    Refused, Reply, RoomList, Sockets, reply::ReplySender, socket::owned,
+    Answers, Args, Broadcast, BulkResult, Code, EmitError, History, Listener, Listing, Node, Page, Present, Progress,
+    Published, Refused, Reply, RoomList, Sockets, host::SocketTask, reply::ReplySender, socket::owned,
 };
 use crate::shard::{
-    audience::Audience, context::Context, delivery::members::EVERYONE, gateway::Progress, socket_ref::Requester,
+    audience::{Audience, EVERYONE},
+    socket_ref::Requester,
 };
 
 /// A builder for broadcasts and bulk operations without a socket. Nothing happens until a final method such as
@@ -36,11 +37,12 @@ pub struct Emitter {
     numeric_event: bool,
 }
 
-impl Emitter {
-    pub(super) fn new(node: Node, namespace: &str) -> Emitter {
+impl Node {
+    /// Returns an emitter for a namespace, which reaches its rooms and sockets on all nodes. No socket is the sender.
+    pub fn of(&self, namespace: &str) -> Emitter {
         let audience = Audience::new(owned(namespace));
         Emitter {
-            node,
+            node: self.clone(),
             audience,
             volatile: false,
             id: ByteString::new(),
@@ -48,7 +50,9 @@ impl Emitter {
             numeric_event: false,
         }
     }
+}
 
+impl Emitter {
     /// Marks the broadcast as received from the Redis bridge, so that it is not forwarded back.
     pub(crate) fn bridged(self) -> Self {
         Emitter { requester: Requester::Bridge, ..self }
@@ -227,12 +231,8 @@ impl Emitter {
         })
     }
 
-    /// Waits until the shard that will run this emitter's operation has room in its mailbox.
-    pub(crate) async fn ready(&self, context: &Context) {
-        context.shards[usize::from(context.shard_of_slot(self.first_slot()))].ready().await;
-    }
-
-    fn first_slot(&self) -> u16 {
+    /// The slot on whose shard the operation runs.
+    pub(crate) fn first_slot(&self) -> u16 {
         RoomKey::new(&self.audience.namespace, self.audience.rooms.first().map_or(EVERYONE, |room| room)).slot()
     }
 
@@ -245,14 +245,15 @@ impl Emitter {
         let (sender, reply) = Reply::new();
         let slot = self.first_slot();
         let Emitter { node, audience, volatile, id, requester, numeric_event } = self;
-        if !node.has_capacity(slot) {
+        if !node.host().has_capacity(slot) {
             let refused = Refused::new(Code::Overloaded, "the thread of this room is overloaded");
             sender.send(Err(Refused { retry_ms: Some(1_000), ..refused }));
             return reply;
         }
-        node.run_on_slot(slot, requester, move |socket| {
+        let task: SocketTask = Box::new(move |socket| {
             operation(Broadcast::new(socket, audience, None).with(volatile, id).numeric_event(numeric_event), sender);
         });
+        node.host().run_on_slot(slot, requester, task);
         reply
     }
 }

@@ -7,7 +7,7 @@
 
 use mesh::room::RoomKey;
 
-use super::{Item, Node};
+use super::{Item, Node, host::SocketTask};
 use crate::{
     formats::envelope,
     shard::{
@@ -66,8 +66,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         let room = self.room.clone();
-        self.node.run_on_slot(self.room.slot(), Requester::Program, move |socket| {
-            socket.gateway.remove_closed_listeners(&room, socket.now);
-        });
+        let task: SocketTask = Box::new(move |socket| socket.gateway.remove_closed_listeners(&room, socket.now));
+        self.node.host().run_on_slot(self.room.slot(), Requester::Program, task);
     }
 }

@@ -14,38 +14,35 @@ use mesh::{
 };
 use protocol::socketio::{Args, Parser};
 
-use super::{Ack, BulkResult, Code, Refused, RoomList, Socket, Sockets, sockets};
-use crate::{
-    formats::envelope,
-    shard::{
-        commands::CommandResult,
-        gateway::{Gateway, PendingRequests},
-        workers::subscription::Subscription,
-    },
+use super::{
+    Ack, BulkResult, Code, Refused, RoomList, Socket, Sockets,
+    host::{Call, SocketHost},
+    sockets,
 };
+use crate::{formats::envelope, shard::commands::CommandResult};
 
 /// A request whose outcome has not arrived yet. Dropping it ignores the outcome; the request still runs.
 pub struct Pending<'a, T> {
-    pending: &'a mut PendingRequests,
+    gateway: &'a mut (dyn SocketHost + 'static),
     token: u64,
     outcome: PhantomData<fn() -> T>,
 }
 
 impl<'a, T> Pending<'a, T> {
-    pub(crate) fn new(gateway: &'a mut Gateway, token: u64) -> Pending<'a, T> {
-        Pending { pending: gateway.pending_mut(), token, outcome: PhantomData }
+    pub(super) fn new(gateway: &'a mut (dyn SocketHost + 'static), token: u64) -> Pending<'a, T> {
+        Pending { gateway, token, outcome: PhantomData }
     }
 
     /// Sends the outcome as the reply to `ack`, in the format of the built-in events: `{ok: true, …}` or `{ok: false,
     /// code, …}`.
     pub fn answer(self, ack: impl Into<Option<Ack>>) {
         if let Some(ack) = ack.into() {
-            self.pending.set_then(self.token, Then::Ack(ack));
+            self.gateway.then_ack(self.token, ack);
         }
     }
 
     fn call(self, call: Call) {
-        self.pending.set_then(self.token, Then::Call(call));
+        self.gateway.then_call(self.token, call);
     }
 }
 
@@ -209,29 +206,6 @@ impl Present {
 /// The error for an outcome of the wrong kind, which is a bug and must not look like success.
 fn unexpected_outcome() -> Refused {
     Refused::new(Code::Internal, "internal error; the operation may or may not have taken effect")
-}
-
-/// A closure that receives an outcome.
-pub(crate) type Call = Box<dyn FnOnce(&mut Socket<'_>, Result<Outcome, Refused>)>;
-
-/// The recipient of a request's outcome.
-pub(crate) enum Then {
-    /// The outcome is ignored.
-    Nothing,
-    /// The client that waits for this ack.
-    Ack(Ack),
-    /// A closure of the handler.
-    Call(Call),
-    /// The group request with this token, which this request is part of.
-    Part(u64),
-    /// A subscription for the sockets of workers.
-    Worker(Box<Subscription>),
-    /// The bulk join with this index, of which this request is one join.
-    Command(usize),
-    /// The barrier with this id, at which a command waits for a room's earlier messages to be delivered.
-    Barrier(u64),
-    /// A session recovery, which is rejoining the room.
-    Rejoin,
 }
 
 /// The result of a successful request.

@@ -1,4 +1,4 @@
-//! The socket that a handler is called with, through which it uses the whole gateway.
+//! The socket that a handler is called with, through which it uses the gateway.
 //!
 //! Invariants:
 //! - Every method completes or starts its work immediately, and never waits.
@@ -15,22 +15,19 @@ use mesh::room::RoomKey;
 use protocol::socketio::{Args, Packet, RESERVED_EVENTS};
 use serde_json::value::RawValue;
 
-use super::{Ack, Broadcast, EmitError, History, Identity, Join, Node, Page, Pending, Present, Published, Refused};
+use super::{Ack, AskError, EmitError, History, Identity, Join, Node, Pending, Published, Refused, host::SocketHost};
 use crate::{
     auth::{Authenticator, identity::Grant},
     formats::{envelope, names::Names},
     runtime::clock,
-    shard::{
-        audience::Audience,
-        disconnect::DisconnectScope,
-        gateway::{AskError, Gateway, JoinParams, Waiter},
-        socket_ref::SocketRef,
-    },
+    shard::{disconnect::DisconnectScope, room::JoinParams, socket_ref::SocketRef},
+    state::settings::Settings,
 };
 
 /// A client's socket during a handler call. Use it to emit, acknowledge, join rooms and broadcast.
 pub struct Socket<'a> {
-    pub(super) gateway: &'a mut Gateway,
+    /// The bound `'static` keeps the socket covariant in `'a`.
+    pub(super) gateway: &'a mut (dyn SocketHost + 'static),
     pub(super) socket_ref: SocketRef,
     pub(super) now: Instant,
     /// Whether the socket is disconnecting: it still has its rooms, but receives nothing.
@@ -38,11 +35,15 @@ pub struct Socket<'a> {
 }
 
 impl<'a> Socket<'a> {
-    pub(crate) fn new(gateway: &'a mut Gateway, socket_ref: SocketRef, now: Instant) -> Socket<'a> {
+    pub(crate) fn new(gateway: &'a mut (impl SocketHost + 'static), socket_ref: SocketRef, now: Instant) -> Socket<'a> {
         Socket { gateway, socket_ref, now, disconnecting: false }
     }
 
-    pub(crate) fn disconnecting(gateway: &'a mut Gateway, socket_ref: SocketRef, now: Instant) -> Socket<'a> {
+    pub(crate) fn disconnecting(
+        gateway: &'a mut (impl SocketHost + 'static),
+        socket_ref: SocketRef,
+        now: Instant,
+    ) -> Socket<'a> {
         Socket { gateway, socket_ref, now, disconnecting: true }
     }
 
@@ -74,7 +75,7 @@ impl<'a> Socket<'a> {
     /// Stores application data for the lifetime of the socket. Recovery does not restore it: a recovered socket has the
     /// data that [`Handler::admit`](super::Handler::admit) returned on reconnect.
     pub fn set_data(&mut self, data: Option<Box<RawValue>>) {
-        self.gateway.clients_mut().set_data(&self.socket_ref, data);
+        self.gateway.set_data(&self.socket_ref, data);
     }
 
     /// Changes the client's identity, and moves the socket from the old user's room to the new user's. Messages already
@@ -105,7 +106,7 @@ impl<'a> Socket<'a> {
 
     /// The authenticator that checks clients' tokens.
     pub(crate) fn authenticator(&self) -> &Authenticator {
-        &self.gateway.env().context.authenticator
+        &self.gateway.state().authenticator
     }
 
     /// Whether token authentication is configured.
@@ -120,28 +121,28 @@ impl<'a> Socket<'a> {
 
     /// A handle to the socket's node, for reaching the socket later from any thread.
     pub fn node(&self) -> Node {
-        Node::new(self.gateway.env().context.clone())
+        self.gateway.node()
     }
 
     /// Whether the client recovered its session: its rooms were restored, and it was sent the events it missed.
     pub fn was_recovered(&self) -> bool {
-        self.gateway.clients().was_recovered(&self.socket_ref)
+        self.gateway.was_recovered(&self.socket_ref)
     }
 
     /// Whether the socket is still connected. It may not be when an outcome arrives, and is not in
     /// [`Handler::on_disconnect`](super::Handler::on_disconnect).
     pub fn is_connected(&self) -> bool {
-        !self.disconnecting && self.gateway.clients().socket(&self.socket_ref).is_some()
+        !self.disconnecting && self.gateway.has_socket(&self.socket_ref)
     }
 
     /// The rooms that the socket is in, excluding the room of its own id.
     pub fn rooms(&self) -> Vec<&str> {
-        self.gateway.members().room_names(&self.socket_ref)
+        self.gateway.room_names(&self.socket_ref)
     }
 
     /// Whether the socket is in a room.
     pub fn is_in(&self, room: &str) -> bool {
-        self.gateway.members().is_in(&self.socket_ref, room)
+        self.gateway.is_in(&self.socket_ref, room)
     }
 
     /// Sends an event to the client. `args` are the arguments after the event name.
@@ -150,7 +151,7 @@ impl<'a> Socket<'a> {
     /// The event is invalid or the socket has disconnected; see [`EmitError`]. Nothing was sent.
     pub fn emit(&mut self, event: &str, args: &Args) -> Result<(), EmitError> {
         let packet = self.packet(event, None, args)?;
-        self.gateway.unicast().send(&self.socket_ref, &packet);
+        self.gateway.send(&self.socket_ref, &packet);
         Ok(())
     }
 
@@ -160,7 +161,7 @@ impl<'a> Socket<'a> {
     /// As [`Socket::emit`].
     pub fn emit_volatile(&mut self, event: &str, args: &Args) -> Result<bool, EmitError> {
         let packet = self.packet(event, None, args)?;
-        Ok(self.gateway.unicast().send_volatile(&self.socket_ref, &packet))
+        Ok(self.gateway.send_volatile(&self.socket_ref, &packet))
     }
 
     /// Sends an event that expects an ack. `then` is called once, with the client's reply or the reason why there is
@@ -175,10 +176,10 @@ impl<'a> Socket<'a> {
         timeout: Duration,
         then: impl FnOnce(&mut Socket<'_>, Result<Args, AskError>) + 'static,
     ) -> Result<(), EmitError> {
-        let id = self.gateway.acks_mut().next_id();
+        let id = self.gateway.next_ack_id();
         let packet = self.packet(event, Some(id), args)?;
-        self.gateway.acks_mut().expect_ack(&self.socket_ref, id, self.now + timeout, Waiter::Call(Box::new(then)))?;
-        self.gateway.unicast().send(&self.socket_ref, &packet);
+        self.gateway.expect_ack(&self.socket_ref, id, self.now + timeout, Box::new(then))?;
+        self.gateway.send(&self.socket_ref, &packet);
         Ok(())
     }
 
@@ -188,13 +189,13 @@ impl<'a> Socket<'a> {
     /// The arguments are invalid; see [`EmitError`]. Nothing was sent, and the event stays unacknowledged.
     pub fn ack(&mut self, ack: Ack, args: &Args) -> Result<(), EmitError> {
         check(args)?;
-        self.gateway.unicast().ack(ack, args.clone());
+        self.gateway.ack(ack, args.clone());
         Ok(())
     }
 
     /// Counts a refusal, and replies with `{ok: false, code, message}` if the client expects an ack.
     pub fn refuse(&mut self, ack: impl Into<Option<Ack>>, why: &Refused) {
-        self.gateway.unicast().refuse(ack.into(), why);
+        self.gateway.refuse(ack.into(), why);
     }
 
     /// Joins the socket to a room, without a permission check. The socket receives every event published after the join
@@ -227,57 +228,25 @@ impl<'a> Socket<'a> {
         if let (Packet::Event { args: named, .. }, true) = (&mut packet, event.is_numeric()) {
             *named = envelope::named(envelope::EventName::new(event, true), args);
         }
-        self.gateway.unicast().send(&self.socket_ref, &packet);
+        self.gateway.send(&self.socket_ref, &packet);
         Ok(())
     }
 
     /// Delivers the messages that are pending in the socket's rooms, so that the next `emit` or `ack` cannot overtake
     /// them.
     pub(crate) fn flush_rooms(&mut self) {
-        self.gateway.fanout().deliver_socket(&self.socket_ref, DisconnectScope::Namespace);
+        self.gateway.flush_rooms(&self.socket_ref);
     }
 
     /// Queues the client's events until `later` has completed.
     pub(crate) fn hold_events(&mut self, later: super::Deferred<super::Handled>) {
-        self.gateway.await_handled(self.socket_ref.clone(), String::new(), later);
+        self.gateway.hold_events(self.socket_ref.clone(), later);
     }
 
     /// Completes when the socket's recovery record, if it has one, lists its current rooms.
     pub(crate) fn await_record(&mut self) -> Pending<'_, Published> {
-        let token = self.gateway.records().when_written(&self.socket_ref);
+        let token = self.gateway.await_record(&self.socket_ref);
         Pending::new(self.gateway, token)
-    }
-
-    /// Reads the history of a room in the socket's namespace. The socket need not be a member.
-    ///
-    /// # Errors
-    /// See [`EmitError`]. No request was made.
-    pub fn history(&mut self, room: &str, page: Page<'_>) -> Result<Pending<'_, History>, EmitError> {
-        self.to(room).history(page)
-    }
-
-    /// Lists the present members of a room in the socket's namespace. The socket need not be a member.
-    ///
-    /// # Errors
-    /// See [`EmitError`]. No request was made.
-    pub fn presence(&mut self, room: &str) -> Result<Pending<'_, Present>, EmitError> {
-        self.to(room).presence()
-    }
-
-    /// Selects the other members of a room, or the socket with this id.
-    pub fn to(&mut self, room: &str) -> Broadcast<'_, 'a> {
-        self.broadcast().to(room)
-    }
-
-    /// Selects all other sockets in this socket's namespace.
-    pub fn broadcast(&mut self) -> Broadcast<'_, 'a> {
-        let (audience, own) = (Audience::new(self.socket_ref.namespace.clone()), self.socket_ref.socket.clone());
-        Broadcast::new(self, audience, Some(own))
-    }
-
-    /// Selects all sockets in a namespace, without excluding this socket.
-    pub fn of(&mut self, namespace: &str) -> Broadcast<'_, 'a> {
-        Broadcast::new(self, Audience::new(namespace.into()), None)
     }
 
     /// Disconnects the socket from its namespace when the handler returns. The client library reports `io server
@@ -297,23 +266,22 @@ impl<'a> Socket<'a> {
     /// Whether a name is a socket id of this cluster, connected or not, including the form that Engine.IO 3 clients
     /// use.
     pub fn is_socket_id(&self, name: &str) -> bool {
-        self.gateway.env().locate_socket(name).is_some()
-            || self.gateway.env().context.resolve_legacy_name(name).is_some()
+        self.gateway.state().is_socket_id(name)
     }
 
     /// Fails with `overloaded` if the current event has waited too long behind the client's earlier input.
     pub(crate) fn check_in_time(&self) -> Result<(), Refused> {
-        self.gateway.pending().check_in_time()
+        self.gateway.check_in_time()
     }
 
     /// Normalizes a room name: an Engine.IO 3 client's name for its socket becomes the socket id.
     pub(super) fn room_named(&self, room: &str) -> ByteString {
-        self.gateway.env().context.resolve_legacy_name(room).unwrap_or_else(|| owned(room))
+        self.gateway.state().resolve_legacy_name(room).unwrap_or_else(|| owned(room))
     }
 
     /// The rules for room and event names.
     pub(crate) fn names(&self) -> &Names {
-        &self.gateway.env().context.names
+        &self.gateway.state().names
     }
 
     pub(crate) fn socket_ref(&self) -> &SocketRef {
@@ -321,7 +289,7 @@ impl<'a> Socket<'a> {
     }
 
     pub(crate) fn identity(&self) -> Option<&Identity> {
-        self.gateway.clients().identity(&self.socket_ref)
+        self.gateway.identity(&self.socket_ref)
     }
 
     fn packet(&self, event: &str, id: Option<u64>, args: &Args) -> Result<Packet, EmitError> {
@@ -341,6 +309,14 @@ pub(super) fn check(args: &Args) -> Result<(), EmitError> {
     }
     args.elements()?;
     Ok(())
+}
+
+/// Applies the limits on a client's messages to arguments from any other source.
+pub(super) fn check_size(args: &Args, settings: &Settings) -> Result<(), EmitError> {
+    if args.weight() > settings.session.max_payload {
+        return Err(EmitError::TooLarge);
+    }
+    args.check_depth(settings.decoder.json_depth).map_err(|_| EmitError::TooDeep)
 }
 
 /// Checks that a handler may use this event name.

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use bytestring::ByteString;
 use indexmap::{IndexMap, map::Entry};
-use mesh::slot::Position;
+use mesh::slot::{Position, Want};
 use protocol::{engine::burst_allowance, socketio::Parser};
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,24 @@ pub(crate) struct JoinOptions {
     pub(crate) asked: bool,
     /// Each event is preceded by a `room:position` notice.
     pub(crate) positions: bool,
+}
+
+/// The parameters of a request to join a room.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct JoinParams {
+    pub(crate) want: Want,
+    /// The history is sent as events instead of in the reply.
+    pub(crate) replay: bool,
+    pub(crate) options: JoinOptions,
+}
+
+impl JoinParams {
+    /// A join that the server initiates, without history or presence.
+    pub(crate) const PLAIN: JoinParams = JoinParams {
+        want: Want::Nothing,
+        replay: false,
+        options: JoinOptions { present: false, asked: false, positions: false },
+    };
 }
 
 /// The wire format of a member. Members with the same encoding receive identical bytes.

@@ -22,7 +22,7 @@ use crate::{
     metrics::RejectReason,
     runtime::clock,
     shard::{
-        delivery::members::EVERYONE,
+        audience::EVERYONE,
         disconnect::DisconnectReason,
         recovery::{Phase, RecoveryIntent, Session, Trail, is_workers_pid},
         socket_ref::SocketRef,

@@ -30,7 +30,8 @@ use crate::{
     logging::log_limit::warn_limited,
     policy::refusal::Refused,
     shard::{
-        delivery::{epochs, members::EVERYONE},
+        audience::EVERYONE,
+        delivery::epochs,
         recovery::MISSED_MAX,
         room::{JoinOptions, RoomId},
         socket_ref::SocketRef,

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     formats::conn_key::ConnKey,
-    shard::{delivery::members::EVERYONE, env::Env},
+    shard::{audience::EVERYONE, env::Env},
     worker::{
         batch::{Share, Shared},
         command::{Action, Admit, Broadcast, BulkAction, Publish, Target},

@@ -11,7 +11,7 @@ use super::connections::Connections;
 pub(super) use crate::worker::rooms::room_key;
 use crate::{
     formats::conn_key::ConnKey,
-    shard::{connection::clients::Clients, delivery::members::EVERYONE, room::Rooms},
+    shard::{audience::EVERYONE, connection::clients::Clients, room::Rooms},
     worker::{command::Target, link::LinkId},
 };
 

@@ -43,7 +43,7 @@ pub(crate) struct Request {
 
 /// Whether a message is submitted to its room's owner. If not, its markers deliver it without waiting.
 pub(super) fn is_stored(env: &Env, publish: &Publish) -> bool {
-    env.locate_socket(&publish.room).is_none() && check(env, publish).is_ok()
+    env.context.locate_socket(&publish.room).is_none() && check(env, publish).is_ok()
 }
 
 /// Fails if the cluster cannot store a message.
@@ -58,7 +58,7 @@ fn check(env: &Env, publish: &Publish) -> Result<(), Refused> {
 /// The message to publish through its room's owner, or `None` if there is nothing to store.
 pub(super) fn message(env: &Env, link: &Link, publish: &Publish) -> Result<Option<slot::Publish>, Refused> {
     // The room of a socket id has no history. The gateway would deliver the message in addition to its marker.
-    if env.locate_socket(&publish.room).is_some() {
+    if env.context.locate_socket(&publish.room).is_some() {
         return Ok(None);
     }
     check(env, publish)?;

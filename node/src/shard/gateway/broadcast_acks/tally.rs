@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use mesh::NodeId;
 
-use super::{Answers, Progress};
-use crate::{logging::log_limit::warn_limited, shard::message::broadcast_ack::AckReport};
+use crate::{
+    logging::log_limit::warn_limited,
+    shard::{
+        handler::{Answers, Progress, host::Observer},
+        message::broadcast_ack::AckReport,
+    },
+};
 
 /// Maximum bytes of collected replies. A client whose reply does not fit is counted as timed out.
 const ANSWERS_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// Receives replies as they arrive, instead of all at the end.
-pub(crate) type Observer = Box<dyn FnMut(Progress)>;
 
 /// The acks and reports collected so far for one broadcast.
 pub(super) struct AckTally {

@@ -3,6 +3,7 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex},
+    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -266,7 +267,7 @@ impl Fixture {
         for task in std::mem::take(&mut self.tasks) {
             let Task::Await(mut awaited) = task else { continue };
             match awaited.0.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop())) {
-                Poll::Ready(resume) => resume(&mut self.gateway, self.now),
+                Poll::Ready(resume) => self.gateway.resume(resume, self.now),
                 Poll::Pending => self.tasks.push(Task::Await(awaited)),
             }
         }

@@ -62,7 +62,8 @@ pub(in crate::shard::gateway) fn rooms(
             *members.entry(name).or_default() += 1;
         }
     }
-    let named = members.into_iter().filter(|(name, _)| env.locate_socket(name).is_none()).take(limit.saturating_add(1));
+    let named =
+        members.into_iter().filter(|(name, _)| env.context.locate_socket(name).is_none()).take(limit.saturating_add(1));
     named.map(|(name, members)| ListEntry { id: name.into(), body: members.to_string().into() }).collect()
 }
 

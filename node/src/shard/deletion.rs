@@ -4,8 +4,11 @@
 
 use mesh::room::RoomKey;
 
-use super::{Code, Node, Page, Refused};
-use crate::{runtime::clock, shard::stored_history::StoredHistory, state::anti_entropy};
+use super::{
+    handler::{Code, Node, Page, Refused},
+    stored_history::StoredHistory,
+};
+use crate::{runtime::clock, state::anti_entropy};
 
 impl Node {
     /// Deletes a room's history. Returns the names of the nodes that have not confirmed the room's new epoch.
