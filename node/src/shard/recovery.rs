@@ -9,9 +9,11 @@
 //! - A session is recovered only if every room is provably complete. Every other outcome has its own
 //!   [`RecoveryResult`](crate::metrics::RecoveryResult).
 
+mod attempt;
 mod decide;
 pub(crate) mod missed;
 mod record;
+mod schedule;
 mod session;
 mod trail;
 
@@ -19,9 +21,11 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mesh::room::RoomKey;
 use serde::Deserialize;
 
-pub(crate) use decide::{RejoinPlan, StoredRecord, choose, plan};
+pub(crate) use attempt::{Backlog, PendingConnect, RecoveryAttempt};
+pub(crate) use decide::{RejoinPlan, StoredRecord, choose};
 pub(crate) use record::{Fence, Kind, Record, RecordedRoom};
-pub(crate) use session::{JoinedRoom, PendingConnect, Phase, RecoveryAttempt, Session};
+pub(crate) use schedule::{Operation, RecordSchedule, Timer};
+pub(crate) use session::{JoinedRoom, Phase, Session};
 pub(crate) use trail::{Checkpoint, Departure, RoomMark, Trail, unordered_key};
 
 pub(crate) use crate::formats::positions::{Positions, room_hash};

@@ -113,10 +113,7 @@ impl Task<'_> {
                 _ => sleep(RETRY).await,
             }
         };
-        if history.lineage != claim.lineage {
-            return Err(RecoveryResult::Unknown);
-        }
-        let mut stored: Vec<StoredRecord> = history.frames.iter().filter_map(|frame| StoredRecord::of(frame)).collect();
+        let mut stored = StoredRecord::all(&history, claim)?;
         // The record that the evicted socket's node writes after the claim counts as one before it.
         stored.iter_mut().filter(|it| it.record.kind != Kind::Claim).for_each(|it| it.n = it.n.min(claim.n - 1));
         recovery::choose(&stored, claim.n, *window)

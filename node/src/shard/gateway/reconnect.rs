@@ -33,7 +33,6 @@ use super::{
     awaited::{Awaited, Resume},
     outgoing::Task,
     pending::{JoinRequest, Step, Then},
-    records::{Operation, Timer},
 };
 use crate::{
     metrics::{Label as _, RecoveryResult},
@@ -44,7 +43,7 @@ use crate::{
         disconnect::DisconnectScope,
         handler::{Decision, Outcome, Refused},
         message::{HandlerMessage, Message},
-        recovery::{self, Fence, JoinedRoom, PendingConnect, Phase, Record, RecoveryAttempt, RejoinPlan, StoredRecord},
+        recovery::{self, Operation, PendingConnect, Phase, Record, RecoveryAttempt, RejoinPlan, Session, Timer},
         room::JoinParams,
         socket_ref::SocketRef,
         workers::tracker::Tracker,
@@ -53,9 +52,7 @@ use crate::{
 
 mod replay;
 
-/// Maximum attempts to read a session's record during recovery. At intervals of `TRY_AGAIN`, they outlast a failover.
-const TRIES: u32 = 20;
-
+/// The delay before a failed read of a session's record is repeated. All attempts together outlast a failover.
 const TRY_AGAIN: Duration = Duration::from_millis(250);
 
 impl Gateway {
@@ -75,10 +72,10 @@ impl Gateway {
             (Step::Write, Answer::Published(result)) => self.handle_written(socket_ref, result, now),
             (Step::Claim, Answer::Published(result)) => {
                 let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
-                let Ok(Position { lineage, n }) = result else {
+                let Ok(claim) = result else {
                     return self.fail_recovery(socket_ref, RecoveryResult::Unreachable, now);
                 };
-                recovering.claim = Some(Fence { lineage, n });
+                recovering.set_claim(claim);
                 self.read_record(socket_ref, now);
             }
             (Step::Read, Answer::History(result)) => self.handle_records(socket_ref, result, now),
@@ -142,8 +139,7 @@ impl Gateway {
 
     fn read_record(&mut self, socket_ref: &SocketRef, now: Instant) {
         let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
-        recovering.tries += 1;
-        if recovering.tries > TRIES {
+        if !recovering.begin_read() {
             return self.fail_recovery(socket_ref, RecoveryResult::Unreachable, now);
         }
         self.records().read(socket_ref);
@@ -153,22 +149,9 @@ impl Gateway {
     fn handle_records(&mut self, socket_ref: &SocketRef, result: Result<History, Refusal>, now: Instant) {
         let window = self.env.settings.policy.recovery_window(&socket_ref.namespace);
         let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
-        let Some(claim) = recovering.claim else { return };
         let Ok(history) = result else { return self.schedule.set_timer(now + TRY_AGAIN, socket_ref, Timer::ReadAgain) };
-        if history.lineage != claim.lineage {
-            // The record's room changed epoch after the claim was published, so the claim's offset cannot be compared
-            // with those of the records.
-            return self.fail_recovery(socket_ref, RecoveryResult::Unknown, now);
-        }
-        let seen: Vec<StoredRecord> = history.frames.iter().filter_map(|frame| StoredRecord::of(frame)).collect();
-        let own = recovering.connect.identity.room();
-        let chosen = recovery::choose(&seen, claim.n, window).and_then(|record| {
-            let (user, token) = (recovering.connect.identity.name(), recovering.token.as_deref());
-            let plans = recovery::plan(&socket_ref.namespace, &record, user, own.as_deref(), token)?;
-            Ok((record, plans))
-        });
-        match chosen {
-            Ok((record, plans)) => self.take_over(socket_ref, claim.n, &record, plans, now),
+        match recovering.decide(&socket_ref.namespace, &history, window) {
+            Ok((claim, record, plans)) => self.take_over(socket_ref, claim, &record, plans, now),
             Err(why) => self.fail_recovery(socket_ref, why, now),
         }
     }
@@ -182,17 +165,14 @@ impl Gateway {
         };
         let Some(socket) = self.clients.socket_mut(&socket_ref) else { return };
         let Some(session) = socket.recovery.as_deref_mut() else { return };
-        let Phase::Recovering(recovering) = &mut session.phase else { return };
+        let Phase::Recovering(recovering) = &session.phase else { return };
         session.claim = claim;
-        let identity = recovering.connect.identity.clone();
+        let identity = recovering.identity().clone();
         socket.identity = (!identity.is_anonymous()).then(|| Box::new(identity));
-        // This loop holds one extra count, so that `left` cannot reach zero before every room's rejoin has been
-        // started.
-        recovering.left = plans.len() + 1;
         for plan in plans {
             // Only the rooms that the client joined itself are authorized again.
             if !plan.options.asked {
-                self.rejoin(&socket_ref, plan, now);
+                self.rejoin(&socket_ref, &plan, now);
             } else if let Some(decision) = self
                 .call_handler(socket_ref.clone(), now, |handler, socket| handler.on_rejoin(socket, plan.room.room()))
             {
@@ -231,9 +211,9 @@ impl Gateway {
     ) {
         let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
         match decision {
-            Decision::Allow | Decision::Default => self.rejoin(socket_ref, plan, now),
+            Decision::Allow | Decision::Default => self.rejoin(socket_ref, &plan, now),
             Decision::Refuse(why) => {
-                recovering.removed.push((plan.room.room().to_owned(), why));
+                recovering.remove_room(plan.room.room(), why);
                 self.count_room_done(socket_ref, now);
             }
             Decision::Later(later) => {
@@ -248,9 +228,9 @@ impl Gateway {
     }
 
     /// Joins one of the session's rooms, requesting the messages that the client has missed.
-    fn rejoin(&mut self, socket_ref: &SocketRef, plan: RejoinPlan, now: Instant) {
-        let RejoinPlan { room, lineage, fence, after, options } = plan;
-        let id = self.rooms.find_or_create(&room);
+    fn rejoin(&mut self, socket_ref: &SocketRef, plan: &RejoinPlan, now: Instant) {
+        let RejoinPlan { ref room, lineage, after, options, .. } = *plan;
+        let id = self.rooms.find_or_create(room);
         let ask = self.register_join(
             socket_ref,
             JoinRequest { room: id, history: true, replay: false, options, cancelled: false },
@@ -259,18 +239,10 @@ impl Gateway {
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         socket.joining.push((id, ask.token));
         if let Some(session) = socket.recovery.as_deref_mut() {
-            session.rooms.push(JoinedRoom { room: id, fence: Some(Fence { lineage, n: fence }), options });
-            if after > fence {
-                session.positions.advance(recovery::room_hash(&room, lineage), after);
-            }
+            session.rejoin(id, plan);
         }
-        self.send_join(
-            socket_ref,
-            &room,
-            JoinParams { want: Want::Missed { after, lineage }, replay: false, options },
-            ask,
-            now,
-        );
+        let params = JoinParams { want: Want::Missed { after, lineage }, replay: false, options };
+        self.send_join(socket_ref, room, params, ask, now);
     }
 
     /// Handles the outcome of `rejoin`.
@@ -283,25 +255,15 @@ impl Gateway {
         let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
         let fence = session.room_mut(id).and_then(|entered| entered.fence);
         let Phase::Recovering(recovering) = &mut session.phase else { return };
-        if joined.history.recovered != Some(true) {
-            let same = fence.is_some_and(|fence| fence.lineage == joined.history.lineage);
-            let why = if same { RecoveryResult::NotRetained } else { RecoveryResult::Lineage };
-            return self.fail_recovery(socket_ref, why, now);
+        match recovering.add_missed(id, fence, joined.history) {
+            Ok(()) => self.count_room_done(socket_ref, now),
+            Err(why) => self.fail_recovery(socket_ref, why, now),
         }
-        recovering.missed.push((id, joined.history.frames));
-        let missed = recovering.missed.iter().flat_map(|(_, frames)| frames);
-        let (count, bytes) = missed.fold((0, 0), |(count, bytes), frame| (count + 1, bytes + frame.payload.len()));
-        if count > recovery::MISSED_MAX || bytes > recovery::MISSED_BYTES_MAX {
-            return self.fail_recovery(socket_ref, RecoveryResult::TooMuch, now);
-        }
-        self.count_room_done(socket_ref, now);
     }
 
     /// Counts a room that was rejoined or refused. After the last, rewrites the record with this node as holder.
     fn count_room_done(&mut self, socket_ref: &SocketRef, now: Instant) {
-        let Some(recovering) = self.clients.recovering_mut(socket_ref) else { return };
-        recovering.left = recovering.left.saturating_sub(1);
-        if recovering.left == 0 {
+        if self.clients.recovering_mut(socket_ref).is_some_and(RecoveryAttempt::count_room) {
             self.records().rewrite(socket_ref, now);
         }
     }
@@ -309,27 +271,25 @@ impl Gateway {
     /// Replies to the CONNECT of a recovered session, and sends the messages that its client has missed.
     fn finish_recovery(&mut self, socket_ref: &SocketRef, now: Instant) {
         let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
-        if matches!(&session.phase, Phase::Recovering(recovering) if recovering.held_bytes > recovery::MISSED_BYTES_MAX)
-        {
+        if matches!(&session.phase, Phase::Recovering(recovering) if recovering.has_overflowed()) {
             return self.fail_recovery(socket_ref, RecoveryResult::TooMuch, now);
         }
-        let Phase::Recovering(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
-        let RecoveryAttempt { connect: entrance, missed, held, removed, .. } = *recovering;
+        let Some(attempt) = session.take_attempt() else { return };
         session.recovered = true;
         let pid = session.pid.clone();
         self.env.context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
-        tracing::debug!(socket = %socket_ref.socket, rooms = missed.len(), "session recovered");
+        tracing::debug!(socket = %socket_ref.socket, rooms = attempt.rejoined_rooms(), "session recovered");
+        let (connect, backlog) = attempt.finish();
         self.records().activate(socket_ref, now);
         self.unicast().accept_connect(socket_ref, Some(&pid));
-        replay(&mut self.unicast(), socket_ref, missed, held, removed);
-        self.activate_socket(socket_ref, entrance, now);
+        replay(&mut self.unicast(), socket_ref, backlog);
+        self.activate_socket(socket_ref, connect, now);
     }
 
     /// Undoes a recovery in progress, and gives the client a new session.
     fn fail_recovery(&mut self, socket_ref: &SocketRef, why: RecoveryResult, now: Instant) {
-        let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
-        let Phase::Recovering(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
-        let RecoveryAttempt { connect: entrance, fallback_id: fresh, .. } = *recovering;
+        let Some(attempt) = self.clients.recovery_mut(socket_ref).and_then(Session::take_attempt) else { return };
+        let (connect, fresh) = attempt.abandon();
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
         socket.recovery = None;
         let joining = socket.joining.iter().filter_map(|(id, _)| Some(self.rooms.get(*id)?.key.room().to_owned()));
@@ -346,6 +306,6 @@ impl Gateway {
             why,
             "recovery failed: the client could not come back to its session and gets a new one"
         );
-        self.begin_session(&socket_ref, entrance, now);
+        self.begin_session(&socket_ref, connect, now);
     }
 }

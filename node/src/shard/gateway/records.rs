@@ -6,10 +6,7 @@
 //! - A socket joins a room only after its record lists that room.
 //! - The last record of a socket states whether its client may recover the session.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
 use mesh::{
@@ -24,7 +21,6 @@ use super::{
     slots::SlotDriver,
 };
 use crate::{
-    formats::conn_key::ConnKey,
     policy::recovery::RENEW_INTERVAL,
     runtime::clock,
     shard::{
@@ -32,8 +28,8 @@ use crate::{
         env::Env,
         handler::{DisconnectReason, Identity},
         recovery::{
-            self, Fence, JoinedRoom, Kind, PendingConnect, Phase, RECORDS_KEPT, ROOMS_MAX, Record, RecoveryAttempt,
-            Session,
+            self, Fence, JoinedRoom, Kind, Operation, PendingConnect, Phase, RECORDS_KEPT, ROOMS_MAX, Record,
+            RecordSchedule, RecoveryAttempt, Session, Timer,
         },
         room::{JoinParams, RoomId, Rooms},
         socket_ref::SocketRef,
@@ -42,78 +38,6 @@ use crate::{
 
 /// The delay before a failed record write is retried.
 const RETRY: Duration = Duration::from_secs(1);
-
-/// The action of a session's timer.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Timer {
-    /// Rewrites the record before it expires.
-    Renew,
-    /// Rewrites the record of a worker's session once, with a new checkpoint.
-    Checkpoint,
-    /// Repeats a failed write.
-    Retry,
-    /// Repeats a failed read during recovery.
-    ReadAgain,
-}
-
-/// A request that waits until a version of its socket's record is written.
-struct Waiting {
-    version: u64,
-    socket: ByteString,
-    operation: Operation,
-}
-
-/// What a waiting request does once its session's record has been written.
-pub(super) enum Operation {
-    /// Sends a join to its slot.
-    Join { room: RoomKey, entry: JoinParams, ask: RequestId },
-    /// Completes the request `token`.
-    Resolve { token: u64 },
-}
-
-/// The timers of recoverable sessions, and the requests that wait for their records.
-#[derive(Default)]
-pub(super) struct RecordSchedule {
-    next: u64,
-    due: BTreeMap<(Instant, u64), (SocketRef, Timer)>,
-    waiting: HashMap<ConnKey, Vec<Waiting>>,
-}
-
-impl RecordSchedule {
-    pub(super) fn set_timer(&mut self, at: Instant, socket_ref: &SocketRef, due: Timer) {
-        self.next += 1;
-        self.due.insert((at, self.next), (socket_ref.clone(), due));
-    }
-
-    pub(super) fn pop_due(&mut self, now: Instant) -> Option<(SocketRef, Timer)> {
-        Some(self.due.first_entry().filter(|first| first.key().0 <= now)?.remove())
-    }
-
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.due.first_key_value().map(|((at, _), _)| *at)
-    }
-
-    fn wait_for_record(&mut self, socket_ref: &SocketRef, version: u64, operation: Operation) {
-        self.waiting.entry(socket_ref.key).or_default().push(Waiting {
-            version,
-            socket: socket_ref.socket.clone(),
-            operation,
-        });
-    }
-
-    /// Takes the operations that wait for versions of a socket's record up to `upto`.
-    pub(super) fn take_waiting(&mut self, socket_ref: &SocketRef, upto: u64) -> Vec<Operation> {
-        let Some(all) = self.waiting.get_mut(&socket_ref.key) else { return Vec::new() };
-        let is_ready = |waiting: &Waiting| waiting.socket == socket_ref.socket && waiting.version <= upto;
-        let (ready, later): (Vec<Waiting>, Vec<Waiting>) = std::mem::take(all).into_iter().partition(is_ready);
-        if later.is_empty() {
-            self.waiting.remove(&socket_ref.key);
-        } else {
-            *all = later;
-        }
-        ready.into_iter().map(|waiting| waiting.operation).collect()
-    }
-}
 
 /// Borrows the parts of the gateway that read and write the records of recoverable sessions. Its methods do nothing for
 /// a socket that is not recoverable.
@@ -144,20 +68,9 @@ impl Records<'_> {
         token: Option<String>,
         now: Instant,
     ) {
-        let recovering = RecoveryAttempt {
-            connect,
-            fallback_id: socket_ref.socket.clone(),
-            token,
-            claim: None,
-            tries: 0,
-            left: 0,
-            missed: Vec::new(),
-            held: Vec::new(),
-            held_bytes: 0,
-            removed: Vec::new(),
-        };
+        let attempt = RecoveryAttempt::new(connect, socket_ref.socket.clone(), token);
         let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
-        socket.recovery = Some(Box::new(Session::new(pid.into(), Phase::Recovering(Box::new(recovering)))));
+        socket.recovery = Some(Box::new(Session::new(pid.into(), Phase::Recovering(Box::new(attempt)))));
         self.publish(socket_ref, pid, &Record::claim(self.env.context.node.0), Request::Recovery(Step::Claim), now);
     }
 
@@ -236,10 +149,9 @@ impl Records<'_> {
         {
             return false;
         }
-        session.crowded |= session.rooms.len() >= ROOMS_MAX;
-        let (version, is_held) = (session.mark_changed(), !session.crowded);
+        let version = session.mark_changed();
+        let is_held = session.add_room(JoinedRoom { room: id, fence: None, options: entry.options }, ROOMS_MAX);
         if is_held {
-            session.rooms.push(JoinedRoom { room: id, fence: None, options: entry.options });
             self.schedule.wait_for_record(socket_ref, version, Operation::Join { room: room.clone(), entry, ask });
         }
         self.write(socket_ref, now);
@@ -248,27 +160,18 @@ impl Records<'_> {
 
     /// Records the position at which the socket joined a room, or with `None` that the join failed.
     pub(super) fn record_join(&mut self, socket_ref: &SocketRef, id: RoomId, fence: Option<Fence>, now: Instant) {
-        let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
-        let Some(entered) = session.room_mut(id).filter(|entered| entered.fence.is_none()) else { return };
-        entered.fence = fence;
-        if fence.is_none() {
-            session.remove_room(id);
+        if self.clients.recovery_mut(socket_ref).is_some_and(|session| session.complete_join(id, fence)) {
+            self.rewrite(socket_ref, now);
         }
-        self.rewrite(socket_ref, now);
     }
 
     /// Removes a room from the record.
     pub(super) fn record_leave(&mut self, socket_ref: &SocketRef, id: RoomId, now: Instant) {
         let (Some(room), Some(session)) = (self.rooms.get(id), self.clients.recovery_mut(socket_ref)) else { return };
         // A worker's session records a leave when the socket has received the room's last messages.
-        if session.trail.is_some() {
-            return;
+        if session.trail.is_none() && session.leave(id, &room.key) {
+            self.rewrite(socket_ref, now);
         }
-        let Some(entered) = session.remove_room(id) else { return };
-        if let Some(fence) = entered.fence {
-            session.positions.forget(recovery::room_hash(&room.key, fence.lineage));
-        }
-        self.rewrite(socket_ref, now);
     }
 
     /// After a gap in a room's history, moves the recovery position of its members to `stamp`, since nothing before it
@@ -277,14 +180,9 @@ impl Records<'_> {
         let Some(room) = self.rooms.get(id) else { return };
         for member in room.recoverable().copied() {
             let Some(socket_ref) = self.clients.socket_in(member, room.key.namespace()) else { continue };
-            let Some(session) = self.clients.recovery_mut(&socket_ref).filter(|session| session.is_live()) else {
-                continue;
-            };
-            let Some(entered) = session.room_mut(id) else { continue };
-            if let Some(before) = entered.fence.replace(Fence { lineage: stamp.lineage, n: stamp.n }) {
-                session.positions.forget(recovery::room_hash(&room.key, before.lineage));
+            if self.clients.recovery_mut(&socket_ref).is_some_and(|session| session.restart_at(id, &room.key, stamp)) {
+                self.rewrite(&socket_ref, clock::now());
             }
-            self.rewrite(&socket_ref, clock::now());
         }
     }
 

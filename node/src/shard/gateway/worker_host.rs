@@ -16,7 +16,6 @@ use super::{
     Gateway,
     outgoing::Task,
     pending::{JoinRequest, NO_POSITION, Then},
-    records::Timer,
 };
 use crate::{
     formats::conn_key::ConnKey,
@@ -28,7 +27,7 @@ use crate::{
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
         handler::Outcome,
-        recovery::Record,
+        recovery::{Record, Timer},
         room::{JoinOptions, JoinParams, RoomId, Rooms},
         socket_ref::{Requester, SocketRef},
         workers::{

@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use mesh::{room::RoomKey, wire::message::Frame};
+use mesh::{
+    room::RoomKey,
+    slot::{History, Position},
+};
 
 use super::{Kind, Positions, Record, room_hash};
 use crate::{metrics::RecoveryResult, shard::room::JoinOptions};
@@ -20,9 +23,16 @@ pub(crate) struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// Decodes a frame. Returns `None` if an incompatible version wrote it.
-    pub(crate) fn of(frame: &Frame) -> Option<StoredRecord> {
-        Some(StoredRecord { n: frame.n, time_ms: frame.time_ms, record: Record::decode(&frame.payload)? })
+    /// Decodes the history of a session's room, without the frames that an incompatible version wrote. Fails if the
+    /// room changed epoch after `claim`, whose offset then cannot be compared with those of the records.
+    pub(crate) fn all(history: &History, claim: Position) -> Result<Vec<StoredRecord>, RecoveryResult> {
+        if history.lineage != claim.lineage {
+            return Err(RecoveryResult::Unknown);
+        }
+        let stored = history.frames.iter().filter_map(|frame| {
+            Some(StoredRecord { n: frame.n, time_ms: frame.time_ms, record: Record::decode(&frame.payload)? })
+        });
+        Ok(stored.collect())
     }
 }
 

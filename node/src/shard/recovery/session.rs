@@ -5,20 +5,15 @@
 //! - At most one record write is in flight, and it carries the newest version at the time it is sent.
 //! - An operation waits for a version of the record that includes its own change.
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
 use bytestring::ByteString;
-use mesh::wire::message::Frame;
+use mesh::{room::RoomKey, slot::Position};
 
-use super::{Fence, Kind, MISSED_BYTES_MAX, Positions, Record, RecordedRoom, Trail};
-use crate::{
-    auth::identity::Identity,
-    policy::refusal::Refused,
-    shard::{
-        handler::OnConnect,
-        room::{JoinOptions, QueuedMessage, RoomId, Rooms},
-    },
+use super::{
+    Fence, Kind, PendingConnect, Positions, Record, RecordedRoom, RecoveryAttempt, RejoinPlan, Trail, room_hash,
 };
+use crate::shard::room::{JoinOptions, RoomId, Rooms};
 
 /// A room that the socket has joined or is joining.
 #[derive(Clone, Debug)]
@@ -26,44 +21,6 @@ pub(crate) struct JoinedRoom {
     pub(crate) room: RoomId,
     pub(crate) fence: Option<Fence>,
     pub(crate) options: JoinOptions,
-}
-
-/// The data of an admitted CONNECT, retained until the reply can be sent.
-pub(crate) struct PendingConnect {
-    pub(crate) identity: Identity,
-    pub(crate) auth: Option<String>,
-    pub(crate) on_connect: Option<OnConnect>,
-}
-
-/// The state of a recovery in progress.
-pub(crate) struct RecoveryAttempt {
-    pub(crate) connect: PendingConnect,
-    /// The socket id to use if the recovery fails.
-    pub(crate) fallback_id: ByteString,
-    pub(crate) token: Option<String>,
-    /// The position of this attempt's claim in the internal room that stores the session's records.
-    pub(crate) claim: Option<Fence>,
-    /// The number of attempts to read the record.
-    pub(crate) tries: u32,
-    /// The number of the session's rooms that have not yet been rejoined or refused.
-    pub(crate) left: usize,
-    pub(crate) missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
-    /// Messages that arrived in the session's rooms during the recovery.
-    pub(crate) held: Vec<(RoomId, QueuedMessage)>,
-    pub(crate) held_bytes: usize,
-    /// Rooms that the client may no longer join, each with the reason.
-    pub(crate) removed: Vec<(String, Refused)>,
-}
-
-impl RecoveryAttempt {
-    /// Buffers a message that arrived during the recovery. Beyond `MISSED_BYTES_MAX` the recovery will fail, so the
-    /// message is only counted.
-    pub(crate) fn hold(&mut self, room: RoomId, message: &QueuedMessage) {
-        self.held_bytes += message.payload.len();
-        if self.held_bytes <= MISSED_BYTES_MAX {
-            self.held.push((room, message.clone()));
-        }
-    }
 }
 
 /// The phase of a recoverable session.
@@ -87,7 +44,7 @@ pub(crate) struct Session {
     pub(crate) positions: Positions,
     pub(crate) rooms: Vec<JoinedRoom>,
     /// Whether the session has, or once had, too many rooms to be recovered.
-    pub(crate) crowded: bool,
+    crowded: bool,
     /// Present for a worker's socket.
     pub(crate) trail: Option<Box<Trail>>,
     /// The newest version of the record.
@@ -118,6 +75,14 @@ impl Session {
     /// Whether the client has received its CONNECT reply.
     pub(crate) fn is_live(&self) -> bool {
         matches!(self.phase, Phase::Live)
+    }
+
+    /// Makes the session live, and returns the recovery that was in progress.
+    pub(crate) fn take_attempt(&mut self) -> Option<RecoveryAttempt> {
+        match std::mem::replace(&mut self.phase, Phase::Live) {
+            Phase::Recovering(attempt) => Some(*attempt),
+            Phase::Opening(_) | Phase::Live => None,
+        }
     }
 
     /// Marks the record as changed, and returns the new version.
@@ -156,6 +121,53 @@ impl Session {
     /// The entry for a room that the socket has joined or is joining.
     pub(crate) fn room_mut(&mut self, room: RoomId) -> Option<&mut JoinedRoom> {
         self.rooms.iter_mut().find(|joined| joined.room == room)
+    }
+
+    /// Adds a room, unless the session has ever had more than `max`. Returns whether it was added.
+    pub(crate) fn add_room(&mut self, joined: JoinedRoom, max: usize) -> bool {
+        self.crowded |= self.rooms.len() >= max;
+        if !self.crowded {
+            self.rooms.push(joined);
+        }
+        !self.crowded
+    }
+
+    /// Adds a room that a recovery rejoins, at the client's position there.
+    pub(crate) fn rejoin(&mut self, id: RoomId, plan: &RejoinPlan) {
+        let RejoinPlan { ref room, lineage, fence, after, options } = *plan;
+        self.rooms.push(JoinedRoom { room: id, fence: Some(Fence { lineage, n: fence }), options });
+        if after > fence {
+            self.positions.advance(room_hash(room, lineage), after);
+        }
+    }
+
+    /// Sets the position of a pending join, or with `None` removes its room. Returns whether the record has changed.
+    pub(crate) fn complete_join(&mut self, id: RoomId, fence: Option<Fence>) -> bool {
+        let Some(joined) = self.room_mut(id).filter(|joined| joined.fence.is_none()) else { return false };
+        joined.fence = fence;
+        if fence.is_none() {
+            self.remove_room(id);
+        }
+        true
+    }
+
+    /// Removes a room and the client's position in it. Returns whether the record has changed.
+    pub(crate) fn leave(&mut self, id: RoomId, room: &RoomKey) -> bool {
+        let Some(joined) = self.remove_room(id) else { return false };
+        if let Some(fence) = joined.fence {
+            self.positions.forget(room_hash(room, fence.lineage));
+        }
+        true
+    }
+
+    /// Makes a live session continue in a room from `stamp`. Returns whether the record has changed.
+    pub(crate) fn restart_at(&mut self, id: RoomId, room: &RoomKey, stamp: Position) -> bool {
+        let is_live = self.is_live();
+        let Some(joined) = self.room_mut(id).filter(|_| is_live) else { return false };
+        if let Some(before) = joined.fence.replace(Fence { lineage: stamp.lineage, n: stamp.n }) {
+            self.positions.forget(room_hash(room, before.lineage));
+        }
+        true
     }
 
     /// Removes and returns the entry for a room.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh::room::RoomKey;
 
-use super::*;
+use super::{decide::plan, *};
 use crate::{metrics::RecoveryResult, shard::room::JoinOptions};
 
 const WINDOW: Duration = Duration::from_secs(120);

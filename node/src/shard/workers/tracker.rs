@@ -95,10 +95,7 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
             joined.fence = joined.fence.or(fence);
             return;
         }
-        session.crowded |= session.rooms.len() >= WORKER_ROOMS_MAX;
-        if !session.crowded {
-            session.rooms.push(JoinedRoom { room: id, fence, options: JoinOptions::default() });
-        }
+        session.add_room(JoinedRoom { room: id, fence, options: JoinOptions::default() }, WORKER_ROOMS_MAX);
         self.checkpoint(socket, Checkpoint { joined: name.into_iter().collect(), ..Checkpoint::default() });
     }
 

@@ -1,8 +1,5 @@
 //! Sends a recovered socket the messages that it has missed, each once and in its room's order.
 
-use std::sync::Arc;
-
-use mesh::{slot::Position, wire::message::Frame};
 use serde_json::json;
 
 use crate::{
@@ -10,22 +7,15 @@ use crate::{
     shard::{
         delivery::{epochs, members::Members},
         gateway::unicast::Unicast,
-        handler::Refused,
-        recovery,
+        recovery::{self, Backlog},
         room::{QueuedMessage, RoomId},
         socket_ref::SocketRef,
     },
 };
 
-/// Sends the `missed` history, then the messages `held` during the recovery, then a notice for each `removed` room.
-pub(super) fn replay(
-    unicast: &mut Unicast<'_>,
-    socket_ref: &SocketRef,
-    missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
-    held: Vec<(RoomId, QueuedMessage)>,
-    removed: Vec<(String, Refused)>,
-) {
-    for (id, message) in merged(missed).into_iter().chain(held) {
+/// Sends the messages, then a notice for each room that the client may no longer join.
+pub(super) fn replay(unicast: &mut Unicast<'_>, socket_ref: &SocketRef, Backlog { messages, removed }: Backlog) {
+    for (id, message) in messages {
         send_once(unicast, socket_ref, id, &message);
     }
     for (room, why) in removed {
@@ -54,28 +44,5 @@ fn send_once(unicast: &mut Unicast<'_>, socket_ref: &SocketRef, id: RoomId, mess
     }
     if !is_excluded {
         unicast.send_payload(socket_ref, &message.payload);
-    }
-}
-
-/// Merges the missed frames of several rooms by time, keeping each room's order. Broadcasts that expect an ack are not
-/// among them, since nothing waits for those acks any more.
-fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, QueuedMessage)> {
-    let mut rooms: Vec<(RoomId, std::iter::Peekable<std::vec::IntoIter<Arc<Frame>>>)> =
-        missed.into_iter().map(|(id, frames)| (id, frames.into_iter().peekable())).collect();
-    let mut all = Vec::new();
-    loop {
-        let heads = rooms.iter_mut().enumerate().filter_map(|(at, (_, frames))| Some((frames.peek()?.time_ms, at)));
-        let Some((_, at)) = heads.min() else { return all };
-        let (id, frames) = &mut rooms[at];
-        if let Some(frame) = frames.next().filter(|frame| !frame.is_removed()) {
-            let stamp = Position { lineage: frame.lineage, n: frame.n };
-            let message = QueuedMessage {
-                at: Some(stamp),
-                payload: frame.payload.clone(),
-                except: frame.except.clone(),
-                ..QueuedMessage::default()
-            };
-            all.push((*id, message));
-        }
     }
 }
