@@ -15,8 +15,7 @@ use protocol::{
 use super::{
     Gateway,
     outgoing::Task,
-    pending::{JoinParams, JoinRequest, NO_POSITION},
-    records::Timer,
+    pending::{JoinRequest, NO_POSITION, Then},
 };
 use crate::{
     formats::conn_key::ConnKey,
@@ -27,9 +26,9 @@ use crate::{
         delivery::epochs,
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
-        handler::{Outcome, Then},
-        recovery::Record,
-        room::{JoinOptions, RoomId, Rooms},
+        handler::Outcome,
+        recovery::{Record, Timer},
+        room::{JoinOptions, JoinParams, RoomId, Rooms},
         socket_ref::{Requester, SocketRef},
         workers::{
             Workers,
