@@ -1,4 +1,4 @@
-# Alerts. Each has a section in docs/how-to/runbook.md and two cases in alerts.test.yaml.
+# Alerts. Each has a section in docs/how-to/runbook.md and two cases in k8s/components/podmonitor/alerts.test.yaml.
 #
 # Sums are by namespace and starling_cluster, to keep clusters apart. Outside Kubernetes these labels are absent, and the
 # sums cover all nodes.

@@ -1,4 +1,3 @@
-{{- /* files/ holds copies of the alerts and the dashboard of k8s/components/podmonitor. */ -}}
 {{- if .Values.monitoring.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

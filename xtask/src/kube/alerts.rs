@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::path::Path;
 
-const RULES: &str = "k8s/components/podmonitor/alerts.yaml";
+const RULES: &str = "k8s/chart/files/alerts.yaml";
 const CASES: &str = "k8s/components/podmonitor/alerts.test.yaml";
 const RUNBOOK: &str = "docs/how-to/runbook.md";
 
