@@ -258,13 +258,6 @@ pub(crate) fn release_script(name: &str) -> Result<Command> {
     Ok(script)
 }
 
-/// Runs [`release_script`] with these options as `--NAME=VALUE`. Returns whether the script succeeded.
-pub(crate) fn run_release_script(name: &str, options: &[(&str, u32)]) -> Result<bool> {
-    let mut script = release_script(name)?;
-    script.args(options.iter().map(|(name, value)| format!("--{name}={value}")));
-    Ok(run::tee(&mut script)?.success)
-}
-
 /// The folder of the end-to-end tests.
 pub(crate) fn e2e() -> PathBuf {
     run::root().join("xtask/e2e")

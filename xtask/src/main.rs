@@ -4,7 +4,6 @@
 //! builds and runs without this crate.
 
 mod advisories;
-mod any_node;
 mod archive;
 mod autobahn;
 mod backend;
@@ -14,7 +13,6 @@ mod chaos;
 mod clock;
 mod compat;
 mod counts;
-mod default_limits;
 mod dist;
 mod docs;
 mod fuzz;
@@ -30,9 +28,9 @@ mod model;
 mod notices;
 mod released;
 mod run;
+mod scripts;
 mod server;
 mod sim;
-mod soak;
 mod steps;
 mod store;
 mod tidy;
@@ -79,16 +77,16 @@ enum Command {
     /// Time the hot functions in a release build.
     Micro,
     /// Load three nodes and check order, loss, duplicates, a late join and an idle node.
-    ClusterSoak(soak::Options),
+    ClusterSoak(scripts::Soak),
     /// Connect 45,000 clients in small rooms to three nodes and kill one; checks that all recover and nothing is lost.
     Crowd(bench::crowd::Options),
     /// Flood one room on three nodes, also over a slow link; checks that nothing is lost and quiet rooms stay
     /// responsive.
     HotRoom,
     /// Run clients of every transport behind load balancers without sticky sessions; checks that nothing is lost.
-    AnyNode(any_node::Options),
+    AnyNode(scripts::AnyNode),
     /// Check that the default limits admit 2,000 clients from ten addresses behind nginx, including a drain.
-    DefaultLimits(default_limits::Options),
+    DefaultLimits(scripts::DefaultLimits),
     /// Measure publishes over the HTTP API at rising rates, and the effect of a backend that stalls for 30 seconds.
     Backend(backend::Options),
     /// Kill, suspend, partition and scale real nodes under load, and check what clients saw.
@@ -108,14 +106,14 @@ enum Command {
     /// Inject the bugs of node/bugs into a copy of the tree, one at a time; the test that each names must fail.
     Plant(inject::Options),
     /// Kill a node during a burst of publishes and restart it; checks for lost acked messages and for gap reports.
-    KillStore(store::Kill),
+    KillStore(scripts::KillStore),
     /// Test bit flips, truncated and missing files, and full or failing disks; the node must recover and serve no wrong
     /// data.
-    DamageStore(store::Damage),
+    DamageStore(scripts::DamageStore),
     /// Write 10 GB into a store in unpaced bursts; checks max_bytes, and reports usable share, open time and memory.
     StoreBurst(store::Burst),
     /// Back up 2 GB from three nodes and restore it to five, under load; checks every message and the memory.
-    BackupRestore(store::Backup),
+    BackupRestore(scripts::BackupRestore),
     /// Measure the rate and the latency of publishes with and without a sync before the acknowledgement.
     SyncCost,
     /// Measure the server's memory per idle client.
@@ -147,11 +145,11 @@ fn main() -> ExitCode {
         Command::Bench(options) => bench::command(&options),
         Command::Instructions(options) => instructions::command(&options),
         Command::Micro => instructions::time(),
-        Command::ClusterSoak(options) => soak::command(&options),
+        Command::ClusterSoak(options) => scripts::run("soak.mjs", &options),
         Command::Crowd(options) => bench::crowd::command(&options),
-        Command::HotRoom => soak::hot_room(),
-        Command::AnyNode(options) => any_node::command(&options),
-        Command::DefaultLimits(options) => default_limits::command(&options),
+        Command::HotRoom => scripts::run("hot_room.mjs", &()),
+        Command::AnyNode(options) => scripts::run_with_balancers("any_node.mjs", &options),
+        Command::DefaultLimits(options) => scripts::run_with_balancers("default_limits.mjs", &options),
         Command::Backend(options) => backend::command(&options),
         Command::Chaos(options) => chaos::command(&options),
         Command::K8s(options) => k8s::command(&options),
@@ -159,11 +157,11 @@ fn main() -> ExitCode {
         Command::Model(options) => model::command(&options),
         Command::Sim(options) => sim::command(&options),
         Command::Plant(options) => inject::command(&options),
-        Command::KillStore(options) => store::kill(&options),
-        Command::DamageStore(options) => store::damage(&options),
-        Command::BackupRestore(options) => store::backup(&options),
+        Command::KillStore(options) => scripts::run("kill_store.mjs", &options),
+        Command::DamageStore(options) => scripts::run("damage_store.mjs", &options),
+        Command::BackupRestore(options) => scripts::run("backup_restore.mjs", &options),
         Command::StoreBurst(options) => store::burst(&options),
-        Command::SyncCost => install::run_release_script("sync_cost.mjs", &[]),
+        Command::SyncCost => scripts::run("sync_cost.mjs", &()),
         Command::Idle(options) => idle::command(&options),
         Command::Autobahn(options) => autobahn::command(&options),
         Command::Joins(options) => trials::joins(&options),

@@ -1,0 +1,117 @@
+//! The trials that are scripts in `xtask/e2e`. Each script begins with a description of what it checks.
+//!
+//! Invariants: a script gets every field of its options as `--NAME=VALUE`; it runs `dist` binaries, because the latency
+//! and the capacity of a debug build are not representative.
+
+use crate::{install, run};
+use anyhow::Result;
+use clap::Args;
+use serde::Serialize;
+
+/// Builds the binaries and runs a script. Returns whether it succeeded.
+pub(crate) fn run(name: &str, options: &impl Serialize) -> Result<bool> {
+    let mut script = install::release_script(name)?;
+    println!("{}, commit {}", run::machine()?, run::commit()?);
+    Ok(run::tee(script.args(arguments(options)?))?.success)
+}
+
+/// Like [`run()`], for a script that starts nginx or HAProxy.
+pub(crate) fn run_with_balancers(name: &str, options: &impl Serialize) -> Result<bool> {
+    install::balancers()?;
+    run(name, options)
+}
+
+fn arguments(options: &impl Serialize) -> Result<Vec<String>> {
+    let options = serde_json::to_value(options)?;
+    let argument = |(name, value): (&String, &serde_json::Value)| {
+        format!("--{}={}", name.replace('_', "-"), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    };
+    Ok(options.as_object().into_iter().flatten().map(argument).collect())
+}
+
+/// Options of `cargo xtask cluster-soak`.
+#[derive(Args, Serialize)]
+pub(crate) struct Soak {
+    /// Duration of the load in seconds.
+    #[arg(long, default_value_t = 60)]
+    seconds: u32,
+    /// Messages a second, over all publishers.
+    #[arg(long, default_value_t = 200)]
+    rate: u32,
+    /// Members, spread over the three nodes.
+    #[arg(long, default_value_t = 300)]
+    members: u32,
+}
+
+/// Options of `cargo xtask any-node`.
+#[derive(Args, Serialize)]
+pub(crate) struct AnyNode {
+    /// Clients: a third each with default settings, WebSocket only and long-polling only.
+    #[arg(long, default_value_t = 300)]
+    clients: u32,
+    /// Duration of the load behind each balancer, in seconds.
+    #[arg(long, default_value_t = 60)]
+    seconds: u32,
+    /// Milliseconds between two messages of a client.
+    #[arg(long, default_value_t = 1_000)]
+    every: u32,
+}
+
+/// Options of `cargo xtask default-limits`.
+#[derive(Args, Serialize)]
+pub(crate) struct DefaultLimits {
+    /// Clients, from ten addresses: a third each with default settings, WebSocket only and long-polling only.
+    #[arg(long, default_value_t = 2_000)]
+    clients: u32,
+    /// Duration of the load in seconds. One of the three nodes drains after a third of that time.
+    #[arg(long, default_value_t = 60)]
+    seconds: u32,
+    /// Milliseconds between two messages of a client.
+    #[arg(long, default_value_t = 5_000)]
+    every: u32,
+}
+
+/// Options of `cargo xtask kill-store`.
+#[derive(Args, Serialize)]
+pub(crate) struct KillStore {
+    /// Rounds of a burst, a kill and a restart.
+    #[arg(long, default_value_t = 20)]
+    rounds: u32,
+    /// Make each disk sync take at least this many milliseconds.
+    #[arg(long, default_value_t = 0)]
+    sync_ms: u32,
+}
+
+/// Options of `cargo xtask damage-store`.
+#[derive(Args, Serialize)]
+pub(crate) struct DamageStore {
+    /// Only cases whose name contains this.
+    #[arg(long, default_value = "")]
+    only: String,
+}
+
+/// Options of `cargo xtask backup-restore`.
+#[derive(Args, Serialize)]
+pub(crate) struct BackupRestore {
+    /// The size of the history. The trial needs five times as much disk space.
+    #[arg(long, default_value_t = 2_000)]
+    megabytes: u32,
+    /// The size of a message.
+    #[arg(long, default_value_t = 20_000)]
+    bytes: u32,
+    /// The number of rooms.
+    #[arg(long, default_value_t = 500)]
+    rooms: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_passed_under_their_flag_names() {
+        assert_eq!(arguments(&KillStore { rounds: 2, sync_ms: 5 }).unwrap(), ["--rounds=2", "--sync-ms=5"]);
+        assert_eq!(arguments(&DamageStore { only: "a b".to_owned() }).unwrap(), ["--only=a b"]);
+        assert!(arguments(&()).unwrap().is_empty());
+    }
+}
