@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use protocol::engine::frame::put_text;
 use serde_json::{Value, json};
+use tungstenite::{Error, Message, WebSocket, error::ProtocolError, protocol::Role};
 
 /// The fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,8 +84,9 @@ fn serve_one(mut stream: TcpStream, fault: Fault, room: &Mutex<Room>) -> Option<
     }
     stream.write_all(b"HTTP/1.1 101 Switching Protocols\r\n\r\n").ok()?;
     send(&mut stream, r#"0{"sid":"s"}"#)?;
+    let mut reader = WebSocket::from_raw_socket(stream.try_clone().ok()?, Role::Server, None);
     loop {
-        let packet = read_packet(&mut stream)?;
+        let packet = read_packet(&mut reader)?;
         if packet == "40" {
             send(&mut stream, r#"40{"sid":"s"}"#)?;
             // Send a ping immediately, to exercise the client's heartbeat handling.
@@ -190,22 +192,11 @@ fn read_head(stream: &mut TcpStream) -> Option<()> {
     Some(())
 }
 
-/// Reads one masked text frame.
-fn read_packet(stream: &mut TcpStream) -> Option<String> {
-    let mut head = [0; 2];
-    stream.read_exact(&mut head).ok()?;
-    assert!(head[0] == 0x81 && head[1] & 0x80 != 0, "clients send masked text");
-    let length = match head[1] & 0x7f {
-        126 => {
-            let mut length = [0; 2];
-            stream.read_exact(&mut length).ok()?;
-            usize::from(u16::from_be_bytes(length))
-        }
-        short => usize::from(short),
-    };
-    let (mut mask, mut payload) = ([0; 4], vec![0; length]);
-    stream.read_exact(&mut mask).ok()?;
-    stream.read_exact(&mut payload).ok()?;
-    payload.iter_mut().zip(mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
-    String::from_utf8(payload).ok()
+/// Reads one packet; `None` if the connection has ended. Any frame other than masked text fails the test.
+fn read_packet(socket: &mut WebSocket<TcpStream>) -> Option<String> {
+    match socket.read() {
+        Ok(Message::Text(packet)) => Some(packet.as_str().to_owned()),
+        Err(Error::Io(_) | Error::Protocol(ProtocolError::ResetWithoutClosingHandshake)) => None,
+        other => panic!("clients send masked text, not {other:?}"),
+    }
 }

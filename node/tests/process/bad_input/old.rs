@@ -1,6 +1,6 @@
 //! Bad input from Socket.IO 1 and 2 clients: Engine.IO v3 violations, and JSONP polling.
 
-use crate::{
+use super::{
     http::{Expected, UNKNOWN_SID, compare},
     node::Node,
     row::{Outcome, Row, unexpected},

@@ -1,6 +1,6 @@
 //! Bad HTTP input: malformed requests, invalid handshakes, invalid session requests, and the admin port.
 
-use crate::{
+use super::{
     node::Node,
     row::{Outcome, Row, unexpected},
     wire::{Connection, Response, exchange, get, polling, post, upgrade},

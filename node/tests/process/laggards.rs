@@ -3,11 +3,7 @@
 //! The slow member misses only volatile messages, and stays connected while the room's log still holds its position.
 //! Members that read miss nothing.
 
-#![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm, reason = "a test may panic")]
-
-mod support;
-
-use support::{
+use crate::support::{
     metric,
     node::Node,
     until,

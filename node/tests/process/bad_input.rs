@@ -4,33 +4,17 @@
 //! The test cases (`Row`) use raw sockets, so that no client library repairs the input. They are independent of each
 //! other, and each is followed by a liveness check.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that called them")]
-#![expect(clippy::wildcard_enum_match_arm, reason = "a case matches the frame it expects and reports any other")]
-
-#[path = "bad_input/canary.rs"]
 mod canary;
-#[path = "bad_input/configs.rs"]
 mod configs;
-#[path = "bad_input/engine.rs"]
 mod engine;
-#[path = "bad_input/http.rs"]
 mod http;
-#[path = "bad_input/immunity.rs"]
 mod immunity;
-#[path = "bad_input/leftovers.rs"]
 mod leftovers;
-#[path = "bad_input/msgpack.rs"]
 mod msgpack;
-#[path = "bad_input/old.rs"]
 mod old;
-#[path = "bad_input/packets.rs"]
 mod packets;
-#[path = "bad_input/permissions.rs"]
 mod permissions;
-#[path = "bad_input/rooms.rs"]
 mod rooms;
-mod support;
-#[path = "bad_input/websocket.rs"]
 mod websocket;
 
 use std::{
@@ -43,9 +27,13 @@ use std::{
 
 use canary::Canary;
 use leftovers::{LeakCheck, PER_IP};
-use node::Node;
-use row::Row;
-use support::{node, rejected, row, wire};
+
+use crate::support::{
+    node::{self, Node},
+    rejected,
+    row::{self, Row},
+    wire,
+};
 
 /// The number of test cases that run concurrently. Slow cases spend their time waiting for timeouts.
 const WORKERS: usize = 4;

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use crate::{
+use super::{
     canary::is_ok,
     http::{BAD_REQUEST, Expected, UNKNOWN_SID, compare},
     row::{Outcome, Row, unexpected},

@@ -3,21 +3,12 @@
 //! A client that exceeds a limit gets a refusal, which is counted under that limit's metric label. A client that stays
 //! within the limit, or returns to it, is unaffected.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and names only what it expects"
-)]
-
-mod support;
-
 use std::{
     thread::sleep,
     time::{Duration, Instant},
 };
 
-use support::{
+use crate::support::{
     metric,
     node::Node,
     rejected, until,

@@ -5,13 +5,13 @@
 
 use std::{thread, time::Duration};
 
-use crate::{
+use super::{
     node::Node,
     row::{Outcome, Row, unexpected},
     run_all,
-    support::{descriptors, metric, until},
     wire::{Connection, FRESH_WEBSOCKET, Response, WebSocket},
 };
+use crate::support::{descriptors, metric, until};
 
 /// How long a socket may stay open after its client has gone: `limits.body_timeout`, plus a margin for a loaded
 /// machine. The other timeouts (headers, handshake, linger after a close) are 5 s.

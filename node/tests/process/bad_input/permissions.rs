@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     canary::is_ok,
     http::{Expected, compare},
     rooms::{call_in, refused_in},

@@ -2,11 +2,6 @@
 //!
 //! No test needs a free port or a running node. `STARLING_` variables from the test environment are removed.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that called them")]
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "any other frame fails the test")]
-mod support;
-
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -16,7 +11,7 @@ use std::process::Output;
 use std::thread;
 
 fn starling(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    support::node::program().args(arguments).envs(environment.iter().copied()).current_dir(dir).output().unwrap()
+    crate::support::node::program().args(arguments).envs(environment.iter().copied()).current_dir(dir).output().unwrap()
 }
 
 fn run(arguments: &[&str]) -> (i32, String, String) {

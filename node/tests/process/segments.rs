@@ -2,16 +2,7 @@
 //!
 //! Every message must be processed once and in order.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and names only what it expects"
-)]
-
-mod support;
-
-use support::{
+use crate::support::{
     node::Node,
     wire::{Connection, FRESH_WEBSOCKET, Frame, WebSocket, frame, upgrade},
 };

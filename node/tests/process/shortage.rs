@@ -3,16 +3,7 @@
 //! The process must stay alive and keep serving the admin port and its existing clients. Refused clients get an
 //! explicit response. Load is shed in the documented order, and the node recovers when the shortage ends.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and names only what it expects"
-)]
-
-mod support;
-
-use support::{
+use crate::support::{
     metric,
     node::Node,
     rejected, until,

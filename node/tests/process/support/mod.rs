@@ -1,12 +1,5 @@
 //! Shared helpers for tests against a real node process: starting the process, raw clients, and reading its metrics.
 
-#![allow(
-    dead_code,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "each test uses its part; helpers fail the test that called them"
-)]
-
 pub(crate) mod node;
 pub(crate) mod row;
 pub(crate) mod wire;

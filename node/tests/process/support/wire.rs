@@ -9,6 +9,14 @@ use std::{
     time::Duration,
 };
 
+use tokio_tungstenite::tungstenite::{
+    self,
+    protocol::frame::{
+        self, FrameHeader, FrameSocket,
+        coding::{Control, Data, OpCode},
+    },
+};
+
 /// The read and write timeout. It is longer than every node timeout that a test waits for.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
 /// A test fails after this many consecutive heartbeats while it waits for a packet.
@@ -138,9 +146,9 @@ impl Frame {
     }
 }
 
-/// A WebSocket after its handshake.
+/// A WebSocket after its handshake. It works on single frames, so it never replies to a ping or a close by itself.
 pub(crate) struct WebSocket {
-    connection: Connection,
+    frames: FrameSocket<Box<dyn Duplex>>,
     /// The reason text of the last close frame.
     pub(crate) close_reason: String,
 }
@@ -160,7 +168,11 @@ impl WebSocket {
     /// Reads the response to an upgrade request that was already sent on `connection`.
     pub(crate) fn upgraded(mut connection: Connection) -> Result<WebSocket, Option<Response>> {
         match connection.response() {
-            Some(response) if response.status == 101 => Ok(WebSocket { connection, close_reason: String::new() }),
+            Some(response) if response.status == 101 => {
+                let unread = connection.reader.buffer().to_vec();
+                let frames = FrameSocket::from_partially_read(connection.reader.into_inner(), unread);
+                Ok(WebSocket { frames, close_reason: String::new() })
+            }
             other => Err(other),
         }
     }
@@ -202,12 +214,12 @@ impl WebSocket {
     }
 
     pub(crate) fn raw(&mut self, bytes: &[u8]) {
-        self.connection.send(bytes);
+        self.try_write(bytes);
     }
 
     /// Writes `bytes` and returns whether that succeeded. Writes fail once the node has closed the socket.
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> bool {
-        self.connection.reader.get_mut().write_all(bytes).is_ok()
+        self.frames.get_mut().write_all(bytes).is_ok()
     }
 
     /// The next frame.
@@ -239,54 +251,32 @@ impl WebSocket {
     }
 
     fn read(&mut self) -> Option<Frame> {
-        let reader = &mut self.connection.reader;
-        let mut head = [0; 2];
-        unless_closed(reader.read_exact(&mut head))?;
-        let length = match head[1] {
-            126 => {
-                let mut length = [0; 2];
-                unless_closed(reader.read_exact(&mut length))?;
-                usize::from(u16::from_be_bytes(length))
-            }
-            127 => {
-                let mut length = [0; 8];
-                unless_closed(reader.read_exact(&mut length))?;
-                usize::try_from(u64::from_be_bytes(length)).ok()?
-            }
-            short => usize::from(short),
+        let frame = match self.frames.read(None) {
+            Err(tungstenite::Error::Io(error)) => unless_closed(Err(error))?,
+            read => read.expect("a valid frame")?,
         };
-        let mut payload = vec![0; length];
-        unless_closed(reader.read_exact(&mut payload))?;
-        match head[0] {
-            0x81 => Some(Frame::Text(String::from_utf8(payload).expect("UTF-8 in a text frame"))),
-            0x82 => Some(Frame::Binary(payload)),
-            0x88 => {
+        let header = frame.header().clone();
+        assert_eq!(header, FrameHeader { opcode: header.opcode, ..FrameHeader::default() }, "not a plain server frame");
+        let payload = frame.payload().to_vec();
+        Some(match header.opcode {
+            OpCode::Data(Data::Text) => Frame::Text(String::from_utf8(payload).expect("UTF-8 in a text frame")),
+            OpCode::Data(Data::Binary) => Frame::Binary(payload),
+            OpCode::Control(Control::Close) => {
                 self.close_reason = String::from_utf8(payload.get(2..).unwrap_or_default().to_vec()).expect("UTF-8");
-                Some(Frame::Close(payload.first_chunk().map(|code| u16::from_be_bytes(*code))))
+                Frame::Close(payload.first_chunk().map(|code| u16::from_be_bytes(*code)))
             }
-            0x89 => Some(Frame::Ping(payload)),
-            0x8a => Some(Frame::Pong(payload)),
-            other => panic!("a server frame began with {other:#x}"),
-        }
+            OpCode::Control(Control::Ping) => Frame::Ping(payload),
+            OpCode::Control(Control::Pong) => Frame::Pong(payload),
+            other => panic!("a server frame has the opcode {other}"),
+        })
     }
 }
 
 /// A masked frame (RFC 6455, 5.2); `first` is its first byte: FIN, reserved bits, opcode.
 pub(crate) fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![first];
-    match payload.len() {
-        short @ 0..126 => bytes.push(0x80 | u8::try_from(short).unwrap()),
-        medium @ 126..65_536 => {
-            bytes.push(0x80 | 126);
-            bytes.extend(u16::try_from(medium).unwrap().to_be_bytes());
-        }
-        long => {
-            bytes.push(0x80 | 127);
-            bytes.extend(u64::try_from(long).unwrap().to_be_bytes());
-        }
-    }
-    bytes.extend(MASK);
-    bytes.extend(payload.iter().zip(MASK.iter().cycle()).map(|(byte, mask)| byte ^ mask));
+    let (header, mut bytes) = (FrameHeader { mask: Some(MASK), ..FrameHeader::default() }, Vec::new());
+    frame::Frame::from_payload(header, payload.to_vec().into()).format(&mut bytes).unwrap();
+    bytes[0] = first;
     bytes
 }
 

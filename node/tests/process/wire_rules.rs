@@ -1,26 +1,17 @@
 //! Tests of the Engine.IO and Socket.IO rules for timing, ordering and closing, on real sockets: handshake, heartbeat,
 //! upgrade, close, namespaces and legacy clients. Malformed input is tested in `bad_input`.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and names only what it expects"
-)]
-
-mod support;
-
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
     time::{Duration, SystemTime},
 };
 
-use serde_json::Value;
-use support::{
+use crate::support::{
     node::Node,
     wire::{Connection, FRESH_WEBSOCKET, Frame, Response, WebSocket, exchange, get, polling, post},
 };
+use serde_json::Value;
 
 /// A long connect timeout, so that it does not interfere with the tests.
 const RELAXED: [(&str, &str); 1] = [("STARLING_SOCKETIO__CONNECT_TIMEOUT", "60s")];

@@ -5,24 +5,15 @@
 //! - A member that never reads is disconnected and counted.
 //! - A volatile emit from the handler is dropped only for clients that have unsent data.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and names only what it expects"
-)]
-
-mod support;
-
-use protocol::{
-    engine::Message,
-    socketio::{Args, Decoder, DecoderLimits, Packet, Parser},
-};
-use support::{
+use crate::support::{
     metric,
     node::Node,
     until,
     wire::{FRESH_WEBSOCKET, Frame, WebSocket, exchange, frame, get, polling, post},
+};
+use protocol::{
+    engine::Message,
+    socketio::{Args, Decoder, DecoderLimits, Packet, Parser},
 };
 
 /// Enough messages to fill the kernel buffers of a loopback connection, but not a large send queue.

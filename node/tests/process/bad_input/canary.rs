@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{
+use super::{
     row::{Outcome, unexpected},
     wire::{Frame, WebSocket},
 };

@@ -2,18 +2,9 @@
 //!
 //! An unfinished operation must not hold its socket forever, and must not affect other clients or its own session.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and names only what it expects"
-)]
-
-mod support;
-
 use std::{thread::sleep, time::Duration};
 
-use support::{
+use crate::support::{
     descriptors,
     node::Node,
     wire::{Connection, Frame, WebSocket, exchange, get, polling, post},
@@ -77,8 +68,8 @@ fn a_polling_session_that_misses_a_deadline_between_two_polls_is_closed_once() {
     let query = polling(node.clients);
     let body = b"40\x1e451-[\"x\",{\"_placeholder\":true,\"num\":0}]";
     assert_eq!(exchange(node.clients, &post(&query, body)).unwrap().body, "ok");
-    support::until("the deadline", || support::rejected(&node, "assembly") > 0.0);
-    assert_eq!(support::rejected(&node, "assembly"), 1.0);
+    crate::support::until("the deadline", || crate::support::rejected(&node, "assembly") > 0.0);
+    assert_eq!(crate::support::rejected(&node, "assembly"), 1.0);
     assert!(exchange(node.clients, &get(&query)).unwrap().body.starts_with("40{"));
     assert_eq!(exchange(node.clients, &get(&query)).unwrap().body, "1");
     node.stop().unwrap();

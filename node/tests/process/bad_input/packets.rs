@@ -1,6 +1,6 @@
 //! Malformed or unexpected Socket.IO packets, which must close the whole connection.
 
-use crate::{
+use super::{
     row::{Row, unexpected},
     websocket::expect_close,
     wire::{Frame, WebSocket, frame},

@@ -3,15 +3,6 @@
 //! Plain-text clients are refused with an explanation. Reloading the certificate does not affect open connections, and
 //! an unusable certificate is ignored.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and names only what it expects"
-)]
-
-mod support;
-
 use std::{
     fs,
     io::{Read, Write},
@@ -21,16 +12,16 @@ use std::{
     sync::Arc,
 };
 
-use rustls::{
-    ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion, crypto::ring, version,
-};
-use rustls_pki_types::{CertificateDer, ServerName};
-use support::{
+use crate::support::{
     metric,
     node::Node,
     rejected, until,
     wire::{Connection, Frame, WebSocket, exchange, get, socket},
 };
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion, crypto::ring, version,
+};
+use rustls_pki_types::{CertificateDer, ServerName};
 use tempfile::TempDir;
 
 /// The number of clients that are connected while the certificate changes.
@@ -245,7 +236,7 @@ fn unusable_certificate_files_fail_the_start_with_78_and_one_line() {
     let (cert, key) = (write("cert", &made.cert.pem()), write("key", &made.signing_key.serialize_pem()));
     let (wrong, empty) = (write("other", &other.signing_key.serialize_pem()), write("empty", ""));
     let start = |cert: &Path, key: &Path| {
-        let mut command = support::node::program();
+        let mut command = crate::support::node::program();
         command.args(["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]).current_dir(dir.path());
         command.env("STARLING_SERVER__TLS__CERT", cert).env("STARLING_SERVER__TLS__KEY", key);
         let output = command.output().unwrap();

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::node::program;
+use super::node::program;
 
 /// A bad configuration (file, flags or environment variable), and the fragments expected in each error line.
 pub(crate) struct BadConfig {

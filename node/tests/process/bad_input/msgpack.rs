@@ -1,7 +1,7 @@
 //! Bad input in msgpack sessions, which start with a binary message. A malformed or unexpected packet must close the
 //! connection.
 
-use crate::{
+use super::{
     row::{Outcome, Row, unexpected},
     websocket::expect_close,
     wire::{Frame, WebSocket, frame},

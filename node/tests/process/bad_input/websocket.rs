@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::{
+use super::{
     canary::is_ok,
     node::CONNECT_TIMEOUT,
     row::{Outcome, Row, unexpected},

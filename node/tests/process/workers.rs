@@ -1,25 +1,17 @@
 //! Tests of the worker link against a real node process, with a worker that writes raw frames.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test may panic, and names only what it expects"
-)]
-
-mod support;
-
 use std::{
     io::{Read, Write},
     net::TcpStream,
 };
 
-use serde_json::{Value, json};
-use support::{
+use crate::support::{
     metric,
     node::Node,
     until,
     wire::{self, Connection, FRESH_WEBSOCKET, Frame, WebSocket},
 };
+use serde_json::{Value, json};
 
 const WELCOME: u8 = 1;
 const CLUSTER: u8 = 2;

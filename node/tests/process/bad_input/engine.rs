@@ -1,7 +1,7 @@
 //! Bad input on Engine.IO polling sessions: invalid bodies, overlapping requests, aborted requests and invalid
 //! upgrades.
 
-use crate::{
+use super::{
     http::{BAD_REQUEST, Expected, UNKNOWN_SID, compare},
     row::{Outcome, Row, unexpected},
     wire::{Connection, Frame, Response, WebSocket, exchange, get, polling, post},

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     row::{Outcome, Row, unexpected},
     websocket::expect_close,
     wire::{Frame, WebSocket},
