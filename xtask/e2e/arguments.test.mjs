@@ -7,8 +7,9 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
 import { join as path } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { PARSERS, ask, closeAll, connect, done, freshRoom, gets, join } from "./lib/client.mjs";
+import { PARSERS, ask, connect, done, freshRoom, gets, join } from "./lib/client.mjs";
 import { starling, startCluster } from "./lib/cluster.mjs";
+import { clusterFor, discard } from "./lib/configured.mjs";
 
 const PRETTY = '{"room": "pretty", "event": "news", "args": [{\r\n  "a": 1,\n\n  "b": 2\n}]}';
 
@@ -26,10 +27,7 @@ describe("arguments", () => {
     cluster = await startCluster(1, [], { STARLING_SOCKETIO__MAX_PAYLOAD: "8MiB" });
     [node] = cluster.nodes;
   });
-  after(async () => {
-    closeAll();
-    await cluster?.stop();
-  });
+  after(() => discard(cluster));
 
   for (const [index, [parser, options]] of Object.entries(PARSERS).entries()) {
     test(`numbers are rooms, and stay numbers as event names (${parser})`, async () => {
@@ -105,8 +103,7 @@ describe("arguments", () => {
 });
 
 test("an export is imported however it was saved", async (t) => {
-  const cluster = await startCluster(1);
-  t.after(() => cluster.stop());
+  const cluster = await clusterFor(t, 1);
   const [node] = cluster.nodes;
   await node.ask("/api/publish", PRETTY);
   await node.stop();
@@ -133,8 +130,7 @@ test("an export is imported however it was saved", async (t) => {
 });
 
 test("relayed numbers stay numbers, and a refusal names the missing permission", async (t) => {
-  const plain = await startCluster(1);
-  t.after(() => (closeAll(), plain.stop()));
+  const plain = await clusterFor(t, 1);
   const [node, file] = [plain.nodes[0], path(plain.folder, "rules.toml")];
   await node.stop();
   writeFileSync(file, '[[namespace]]\nname = "/"\nrelay = "sender_rooms"\nallow_join = "anonymous"\nallow_publish = "member"\n');

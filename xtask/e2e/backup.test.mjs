@@ -5,9 +5,11 @@ import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { backup, call, history, items, publish, remove, replace, restore, values, WAIT_MS } from "./lib/backup.mjs";
+import { call, forget, items, publish, remove, replace, values, WAIT_MS } from "./lib/api.mjs";
+import { backup, history, restore } from "./lib/backup.mjs";
 import { freshRoom, range } from "./lib/client.mjs";
 import { starling, startCluster } from "./lib/cluster.mjs";
+import { clusterFor } from "./lib/configured.mjs";
 import { until } from "./lib/wait.mjs";
 
 const [long, ...short] = range(0, 9).map(freshRoom);
@@ -17,15 +19,6 @@ let source, older, newer;
 
 const everything = (node) => Promise.all(rooms.map((room) => items(node, room)));
 const contents = async (node) => (await everything(node)).map((room) => room.map(({ args, time_ms }) => [args, time_ms]));
-
-async function start(t, size, environment) {
-  const cluster = await startCluster(size, [], environment);
-  t.after(async () => {
-    await Promise.all(cluster.nodes.map((node) => node.stop("SIGKILL")));
-    await cluster.stop();
-  });
-  return cluster.nodes;
-}
 
 before(async () => {
   source = await startCluster(3);
@@ -38,7 +31,7 @@ before(async () => {
   assert.equal((await backup(nodes[1], older)).messages, 625);
   await remove(nodes[0], positions[0]);
   await replace(nodes[0], positions[1], "two");
-  await call(nodes[0], `rooms/${deleted}/history`, undefined, "DELETE");
+  await forget(nodes[0], deleted);
   await Promise.all(short.map((room) => publish(nodes[0], room, [4])));
   writeFileSync(newer, execFileSync(starling(), ["history", "backup", "-", "--admin", nodes[2].admin], { maxBuffer: 1e8, stdio: "pipe" }));
 });
@@ -54,7 +47,7 @@ test("an old backup changes nothing in the cluster that it came from", async () 
 
 for (const size of [1, 2]) {
   test(`an old and a new backup go before the messages of a cluster of ${size}, with their order and times`, async (t) => {
-    const [node] = await start(t, size);
+    const { nodes: [node] } = await clusterFor(t, size);
     await Promise.all(rooms.map((room) => publish(node, room, ["own"])));
     const own = await contents(node);
     for (const file of [older, newer]) await restore(node, file);
@@ -66,7 +59,7 @@ for (const size of [1, 2]) {
 }
 
 test("a restore continues after it was killed together with a node", async (t) => {
-  const nodes = await start(t, 3);
+  const { nodes } = await clusterFor(t, 3);
   const first = restore(nodes[0], newer);
   const ended = first.catch(() => {});
   await until(async () => (await call(nodes[0], `rooms/${long}/history?limit=1`)).offset > 0, WAIT_MS, () => "the first batch");
@@ -83,7 +76,7 @@ test("a restore continues after it was killed together with a node", async (t) =
 });
 
 test("the target's history.size keeps the newest messages, also when a restore is repeated", async (t) => {
-  const [node] = await start(t, 1, { STARLING_STORE__HISTORY__SIZE: "3" });
+  const { nodes: [node] } = await clusterFor(t, 1, { STARLING_STORE__HISTORY__SIZE: "3" });
   await publish(node, long, ["own"]);
   await restore(node, newer);
   assert.equal((await restore(node, newer)).added, 0);
@@ -91,7 +84,7 @@ test("the target's history.size keeps the newest messages, also when a restore i
 });
 
 test("a truncated or damaged file restores nothing, and an intact one can also be imported", async (t) => {
-  const [[node], text, file] = [await start(t, 1), readFileSync(older, "utf8"), join(source.folder, "bad")];
+  const [{ nodes: [node] }, text, file] = [await clusterFor(t, 1), readFileSync(older, "utf8"), join(source.folder, "bad")];
   const at = text.lastIndexOf('"frame":"') + 20;
   for (const [content, stderr] of [
     [text.slice(0, at), /line 626 is cut short/],

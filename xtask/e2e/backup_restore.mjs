@@ -2,13 +2,15 @@
 // room then has its messages once, in order and with their times, and no process exceeded its memory limit.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { backup, items, publish, restore } from "./lib/backup.mjs";
+import { items, publish } from "./lib/api.mjs";
+import { backup, restore } from "./lib/backup.mjs";
 import { range } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
+import { discard } from "./lib/configured.mjs";
+import { folder } from "./lib/scratch.mjs";
 import { pause } from "./lib/wait.mjs";
 
 const option = (value) => ({ type: "string", default: value });
@@ -74,13 +76,10 @@ async function withCluster(size, use) {
   try {
     await use(cluster.nodes);
   } finally {
-    await Promise.all(cluster.nodes.map((node) => node.stop("SIGKILL")));
-    await cluster.stop();
+    await discard(cluster);
   }
 }
 
-const folder = mkdtempSync(join(tmpdir(), "starling-backup-"));
-process.once("exit", () => rmSync(folder, { recursive: true, force: true }));
 const [file, times] = [join(folder, "backup.jsonl"), new Map()];
 
 await withCluster(3, async (nodes) => {

@@ -7,9 +7,10 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { connect } from "node:tls";
-import { issue, openssl, saved, table } from "./lib/certificates.mjs";
+import { issue, openssl, table } from "./lib/certificates.mjs";
 import { starling } from "./lib/cluster.mjs";
 import { withNodes } from "./lib/configured.mjs";
+import { saved } from "./lib/scratch.mjs";
 import { until } from "./lib/wait.mjs";
 
 const root = issue("root");

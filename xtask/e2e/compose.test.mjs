@@ -12,9 +12,10 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { parse } from "yaml";
-import { issue, saved } from "./lib/certificates.mjs";
+import { issue } from "./lib/certificates.mjs";
 import { closeAll, MODES } from "./lib/client.mjs";
 import { freePorts, Node, starling } from "./lib/cluster.mjs";
+import { saved } from "./lib/scratch.mjs";
 import { talk } from "./lib/traffic.mjs";
 import { until } from "./lib/wait.mjs";
 

@@ -3,28 +3,19 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
-import { attempt, call, items, publish, remove, replace, settled, values, WAIT_MS } from "./lib/backup.mjs";
-import { closeAll, connect, freshRoom, gets, join, range, received } from "./lib/client.mjs";
-import { formed, startCluster } from "./lib/cluster.mjs";
+import { attempt, call, items, publish, remove, replace, settled, values, WAIT_MS } from "./lib/api.mjs";
+import { connect, freshRoom, gets, join, range, received } from "./lib/client.mjs";
+import { formed } from "./lib/cluster.mjs";
+import { clusterFor } from "./lib/configured.mjs";
 import { filesWith } from "./lib/stored_files.mjs";
 import { until } from "./lib/wait.mjs";
-
-async function start(t, size, environment) {
-  const cluster = await startCluster(size, [], environment);
-  t.after(async () => {
-    closeAll();
-    await Promise.all(cluster.nodes.map((node) => node.stop("SIGKILL")));
-    await cluster.stop();
-  });
-  return cluster.nodes;
-}
 
 const firstArguments = (list) => list.map(({ args }) => args[0]);
 const erased = (nodes) => until(() => nodes.every((node) => filesWith(node, "secret").length === 0), WAIT_MS, () => "the erasure");
 
 for (const size of [1, 3]) {
   test(`edits change no other position and leave no gap in a cluster of ${size}`, async (t) => {
-    const [nodes, room] = [await start(t, size, { STARLING_STORE__HISTORY__SIZE: "6" }), freshRoom()];
+    const [{ nodes }, room] = [await clusterFor(t, size, { STARLING_STORE__HISTORY__SIZE: "6" }), freshRoom()];
     const members = await Promise.all(nodes.map(({ url }) => connect(url)));
     const [live, gaps] = ["m", "room:gap"].map((event) => members.map((member) => received(member, event)));
     for (const member of members) await join(member, room);
@@ -53,7 +44,7 @@ for (const size of [1, 3]) {
 }
 
 test("edits reach a node that was absent, survive a failover, and erase the old bytes", async (t) => {
-  const [nodes, rooms] = [await start(t, 3), range(0, 12).map(freshRoom)];
+  const [{ nodes }, rooms] = [await clusterFor(t, 3), range(0, 12).map(freshRoom)];
   const positions = await Promise.all(rooms.map((room) => publish(nodes[0], room, ["secret 0", "secret 1", 2])));
   await Promise.all(positions.map((at) => replace(nodes[0], at[1], "secret again")));
   await settled(nodes[0], rooms);
@@ -71,7 +62,7 @@ test("edits reach a node that was absent, survive a failover, and erase the old 
 });
 
 test("edits stay in force when their disk merges with an older copy", async (t) => {
-  const [[old, current], rooms] = [await start(t, 2), range(0, 6).map(freshRoom)];
+  const [{ nodes: [old, current] }, rooms] = [await clusterFor(t, 2), range(0, 6).map(freshRoom)];
   const positions = await Promise.all(rooms.map((room) => publish(old, room, ["secret 0", "secret 1", 2])));
   await settled(old, rooms);
   await old.stop();

@@ -3,32 +3,14 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { cpSync, rmSync } from "node:fs";
-import { join } from "node:path";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
+import { call, forget, WAIT_MS } from "./lib/api.mjs";
 import { freshRoom, range } from "./lib/client.mjs";
-import { starling, startCluster } from "./lib/cluster.mjs";
+import { starling } from "./lib/cluster.mjs";
+import { clusterFor } from "./lib/configured.mjs";
+import { dataDir } from "./lib/stored_files.mjs";
 import { until } from "./lib/wait.mjs";
-
-const WAIT_MS = 60_000;
-
-async function start(t, size, environment = {}) {
-  const cluster = await startCluster(size, [], environment);
-  t.after(() => cluster.stop());
-  return { nodes: cluster.nodes, directory: (node) => join(cluster.folder, node.name) };
-}
-
-/** Calls the API. A slot that has no owner yet requests a retry. */
-async function call(node, path, body, method) {
-  let reply;
-  const attempt = async () => {
-    reply = await (await node.ask(`/api/${path}`, body && JSON.stringify(body), undefined, method)).json();
-    return !["overloaded", "timeout"].includes(reply.code);
-  };
-  await until(attempt, WAIT_MS, () => `a reply to ${path}`);
-  assert.equal(reply.code, undefined);
-  return reply;
-}
 
 async function publish(node, rooms, numbers) {
   const positions = [];
@@ -39,7 +21,7 @@ async function publish(node, rooms, numbers) {
   return positions;
 }
 
-const forget = (node, rooms) => Promise.all(rooms.map((room) => call(node, `rooms/${room}/history`, undefined, "DELETE")));
+const forgetAll = (node, rooms) => Promise.all(rooms.map((room) => forget(node, room)));
 const all = (nodes, method, ...args) => Promise.all(nodes.map((node) => node[method](...args)));
 const freshRooms = () => range(0, 12).map(freshRoom);
 
@@ -61,7 +43,7 @@ async function converges(node, rooms, expected) {
 }
 
 test("disks that return late add their messages once and in order, unless those were deleted", async (t) => {
-  const { nodes } = await start(t, 3, { STARLING_STORE__HISTORY__SIZE: "6" });
+  const { nodes } = await clusterFor(t, 3, { STARLING_STORE__HISTORY__SIZE: "6" });
   const [[stays, ...leave], kept, deleted] = [nodes, freshRooms(), freshRooms()];
   const rooms = [...kept, ...deleted];
   await publish(stays, rooms, range(0, 4));
@@ -70,7 +52,7 @@ test("disks that return late add their messages once and in order, unless those 
   await all(nodes, "start");
   await replicated(stays, rooms);
   await all(leave, "stop", "SIGKILL");
-  await forget(stays, deleted);
+  await forgetAll(stays, deleted);
   await publish(stays, rooms, range(4, 8));
   await all(leave, "start");
   await replicated(stays, rooms);
@@ -79,18 +61,18 @@ test("disks that return late add their messages once and in order, unless those 
 });
 
 test("a deletion holds when an older export is restored beside newer ones", async (t) => {
-  const { nodes, directory } = await start(t, 3);
+  const { nodes } = await clusterFor(t, 3);
   const [kept, deleted] = [freshRooms(), freshRooms()];
   const history = (verb, node) =>
-    execFileSync(starling(), ["history", verb, `${directory(node)}.jsonl`, "--data-dir", directory(node)], { stdio: "pipe" });
+    execFileSync(starling(), ["history", verb, `${dataDir(node)}.jsonl`, "--data-dir", dataDir(node)], { stdio: "pipe" });
   await publish(nodes[0], [...kept, ...deleted], [1, 2]);
   await nodes[2].stop();
-  await forget(nodes[0], deleted);
+  await forgetAll(nodes[0], deleted);
   await publish(nodes[0], [...kept, ...deleted], [3]);
   await all(nodes, "stop");
   for (const node of nodes) {
     history("export", node);
-    rmSync(directory(node), { recursive: true });
+    rmSync(dataDir(node), { recursive: true });
     history("import", node);
   }
   await all(nodes, "start");
@@ -101,7 +83,7 @@ test("a deletion holds when an older export is restored beside newer ones", asyn
 
 for (const size of [100, 3]) {
   test(`reads from a moved position report a gap after a restart, with a history of ${size}`, async (t) => {
-    const { nodes } = await start(t, 3, { STARLING_STORE__HISTORY__SIZE: `${size}` });
+    const { nodes } = await clusterFor(t, 3, { STARLING_STORE__HISTORY__SIZE: `${size}` });
     const [[first, ...late], rooms] = [nodes, range(0, 40).map(freshRoom)];
     await publish(first, rooms, range(0, 4));
     await replicated(first, rooms);
@@ -128,19 +110,19 @@ for (const size of [100, 3]) {
 }
 
 test("a newer disk is merged after the other data directories were copied back", async (t) => {
-  const { nodes, directory } = await start(t, 3);
+  const { nodes } = await clusterFor(t, 3);
   const [[newer, ...restored], rooms] = [nodes, range(0, 30).map(freshRoom)];
   await publish(newer, rooms, [1]);
   await replicated(newer, rooms);
   await all(nodes, "stop");
-  for (const path of restored.map(directory)) cpSync(path, `${path}-copy`, { recursive: true });
+  for (const path of restored.map(dataDir)) cpSync(path, `${path}-copy`, { recursive: true });
   await all(nodes, "start");
   await replicated(newer, rooms);
   await publish(newer, rooms, [2]);
   // After this handover, both remaining nodes hold every room.
   await restored[0].stop();
   await all([newer, restored[1]], "stop");
-  for (const path of restored.map(directory)) {
+  for (const path of restored.map(dataDir)) {
     rmSync(path, { recursive: true });
     cpSync(`${path}-copy`, path, { recursive: true });
   }
@@ -152,12 +134,12 @@ test("a newer disk is merged after the other data directories were copied back",
 
 for (const size of [1, 3]) {
   test(`data directories that are copied back repeat no position in a cluster of ${size}`, async (t) => {
-    const { nodes, directory } = await start(t, size);
+    const { nodes } = await clusterFor(t, size);
     const rooms = [freshRoom()];
     const restart = async (from, to) => {
       if (size > 1) await replicated(nodes[0], rooms);
       await all(nodes, "stop");
-      for (const path of nodes.map(directory)) {
+      for (const path of nodes.map(dataDir)) {
         rmSync(path + to, { recursive: true, force: true });
         cpSync(path + from, path + to, { recursive: true });
       }

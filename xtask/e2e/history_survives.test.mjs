@@ -5,20 +5,15 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { rmSync, writeFileSync } from "node:fs";
 import { join as joinPath } from "node:path";
-import { afterEach, test } from "node:test";
-import { closeAll, connect, done, freshRoom, range } from "./lib/client.mjs";
-import { startCluster } from "./lib/cluster.mjs";
+import { test } from "node:test";
+import { page } from "./lib/api.mjs";
+import { connect, done, freshRoom, range } from "./lib/client.mjs";
+import { clusterFor } from "./lib/configured.mjs";
 import { until } from "./lib/wait.mjs";
 
 const WEBSOCKET = { transports: ["websocket"] };
 /** Larger than what a room keeps in memory, so every read goes to the store. */
 const ON_DISK = "x".repeat(70_000);
-
-let cluster;
-afterEach(async () => {
-  closeAll();
-  await cluster?.stop();
-});
 
 async function publish(node, room, args, more = {}) {
   const reply = await node.ask("/api/publish", JSON.stringify({ room, event: "m", args, ...more }));
@@ -27,23 +22,12 @@ async function publish(node, room, args, more = {}) {
   return { epoch: body.epoch, offset: body.offset };
 }
 
-/** The room's history; a node may request a retry first. */
-async function history(node, room) {
-  let page;
-  const read = async () => {
-    page = await (await node.ask(`/api/rooms/${room}/history?limit=100`)).json();
-    return page.code !== "overloaded";
-  };
-  await until(read, 20_000, () => `the history of ${room}`);
-  return page;
-}
-
-const positions = (page) => page.items.map(({ epoch, offset }) => ({ epoch, offset }));
+const positions = ({ items }) => items.map(({ epoch, offset }) => ({ epoch, offset }));
 
 const safe = (node) => until(async () => (await node.cluster()).safe_to_lose_one, 30_000, () => "a safe cluster");
 
-test("one node keeps its epochs when it gets a cluster key, restarts with it, and loses it again", async () => {
-  cluster = await startCluster(1);
+test("one node keeps its epochs when it gets a cluster key, restarts with it, and loses it again", async (t) => {
+  const cluster = await clusterFor(t, 1);
   const [node] = cluster.nodes;
   const [room, alone] = [freshRoom(), node.flags];
   const clustered = [...alone, "--cluster-key-file", cluster.key];
@@ -52,15 +36,15 @@ test("one node keeps its epochs when it gets a cluster key, restarts with it, an
     assert.equal((await node.stop()).code, 0);
     node.flags = flags;
     await node.start();
-    assert.deepEqual(positions(await history(node, room)), acked);
+    assert.deepEqual(positions(await page(node, room)), acked);
     if (round === 1) assert.deepEqual(await publish(node, room, ["again"], { id: "id-0" }), acked[1]);
     acked.push(await publish(node, room, [round], { id: `id-${round}` }));
     assert.equal(acked.at(-1).epoch, acked[0].epoch, `round ${round}`);
   }
 });
 
-test("a draining node whose only peer has died exits with 1 and logs what is at risk", async () => {
-  cluster = await startCluster(2, [], { STARLING_DRAIN__DELAY: "1s" });
+test("a draining node whose only peer has died exits with 1 and logs what is at risk", async (t) => {
+  const cluster = await clusterFor(t, 2, { STARLING_DRAIN__DELAY: "1s" });
   const [leaver, peer] = cluster.nodes;
   for (const room of range(0, 10).map(freshRoom)) await publish(leaver, room, [1]);
   peer.child.kill("SIGKILL");
@@ -69,8 +53,8 @@ test("a draining node whose only peer has died exits with 1 and logs what is at 
   assert.match(leaver.log.join("\n"), /only complete copy of the history of \d+ slots/);
 });
 
-test("a node whose data directory is deleted while it runs gets its history back", async () => {
-  cluster = await startCluster(3);
+test("a node whose data directory is deleted while it runs gets its history back", async (t) => {
+  const cluster = await clusterFor(t, 3);
   const [first, victim, last] = cluster.nodes;
   const rooms = range(0, 20).map(freshRoom);
   const acked = [];
@@ -85,7 +69,7 @@ test("a node whose data directory is deleted while it runs gets its history back
   await until(refilled, 30_000, () => `its disk to be filled again\n${victim.log.join("\n")}`);
   await safe(first);
   await last.stop("SIGKILL");
-  for (const [at, room] of rooms.entries()) assert.deepEqual(positions(await history(victim, room)), acked[at]);
+  for (const [at, room] of rooms.entries()) assert.deepEqual(positions(await page(victim, room)), acked[at]);
 });
 
 /** A library that sets a process's wall clock an hour ahead. */
@@ -102,8 +86,8 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 }
 `;
 
-test("a node rejoins with an empty disk after its clock has run ahead", async () => {
-  cluster = await startCluster(3);
+test("a node rejoins with an empty disk after its clock has run ahead", async (t) => {
+  const cluster = await clusterFor(t, 3);
   const [first, , node] = cluster.nodes;
   const [source, library] = ["clock.c", "clock.so"].map((name) => joinPath(cluster.folder, name));
   writeFileSync(source, CLOCK_AHEAD);
@@ -124,8 +108,8 @@ test("a node rejoins with an empty disk after its clock has run ahead", async ()
   }
 });
 
-test("a join or a page that cannot hold all requested messages is marked as incomplete", async () => {
-  cluster = await startCluster(1);
+test("a join or a page that cannot hold all requested messages is marked as incomplete", async (t) => {
+  const cluster = await clusterFor(t, 1);
   const [node] = cluster.nodes;
   const room = freshRoom();
   for (const n of range(0, 5)) await publish(node, room, [n, "x".repeat(900_000)]);
@@ -134,11 +118,11 @@ test("a join or a page that cannot hold all requested messages is marked as inco
   assert.deepEqual([cut.history.map((item) => item.args[0]), cut.complete], [[3, 4], false]);
   assert.equal((await joined({ history: { last: 20 }, replay: "events" })).complete, false);
   assert.equal((await joined({ history: { last: 2 } })).complete, undefined);
-  assert.equal((await history(node, room)).complete, false);
+  assert.equal((await page(node, room)).complete, false);
 });
 
-test("no position precedes a notice of a gap", async () => {
-  cluster = await startCluster(2);
+test("no position precedes a notice of a gap", async (t) => {
+  const cluster = await clusterFor(t, 2);
   const [survivor, victim] = cluster.nodes;
   const [room, events] = [freshRoom(), []];
   const socket = await connect(survivor.url, WEBSOCKET);

@@ -1,20 +1,15 @@
 // The load generator against servers that are set up as in production: TLS, a path, compression, rules and limits.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:https";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { after, describe, test } from "node:test";
+import { describe, test } from "node:test";
 import { Server } from "socket.io";
+import { issue, table } from "./lib/certificates.mjs";
 import { startCluster } from "./lib/cluster.mjs";
 import { failedLoadtest } from "./lib/failed_loadtest.mjs";
 import { loadtest } from "./lib/loadtest.mjs";
-
-const folder = mkdtempSync(join(tmpdir(), "starling-loadtest-"));
-after(() => rmSync(folder, { recursive: true, force: true }));
+import { saved } from "./lib/scratch.mjs";
 
 const MIX = ["--transport", "websocket:1,upgrade:1,polling:1"];
 const SMALL = ["--members", "12", "--rate", "20", "--duration", "500ms"];
@@ -22,26 +17,15 @@ const SMALL = ["--members", "12", "--rate", "20", "--duration", "500ms"];
 const ENDLESS = ["--members", "4", "--duration", "1h"];
 const EMIT = ["--dialect", "emit:join,publish"];
 
-/** Creates a certificate for `names`, signed by `authority` or by itself. */
-function certificate(name, names, authority) {
-  const [cert, key] = [join(folder, `${name}.pem`), join(folder, `${name}.key`)];
-  const args = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"];
-  args.push("-subj", `/CN=${name}`, "-addext", `subjectAltName=${names}`, "-keyout", key, "-out", cert);
-  if (authority) args.push("-CA", authority.cert, "-CAkey", authority.key, "-addext", "basicConstraints=CA:FALSE");
-  execFileSync("openssl", args, { stdio: "ignore" });
-  return { cert, key };
-}
-
-const authority = certificate("authority", "DNS:authority.example");
-const signed = certificate("signed", "IP:127.0.0.1", authority);
-const selfSigned = certificate("self-signed", "IP:127.0.0.1");
-const TLS = `server.tls = { cert = "${signed.cert}", key = "${signed.key}" }`;
+const authority = issue("authority.example");
+const signed = issue("signed", { names: ["127.0.0.1"], issuer: authority, isLeaf: true });
+const selfSigned = issue("self-signed", { names: ["127.0.0.1"] });
+const TLS = `server.tls = ${table(signed)}`;
 
 /** Starts a node on which only members may publish. Returns its URL without the scheme. */
 async function startNode(t, settings, publish = "member") {
-  const file = join(mkdtempSync(join(folder, "node-")), "starling.toml");
   const namespace = `[[namespace]]\nname = "/"\nallow_join = "anonymous"\nallow_publish = "${publish}"`;
-  writeFileSync(file, `auth.anonymous = true\n${settings}\n${namespace}\n`);
+  const file = saved(`auth.anonymous = true\n${settings}\n${namespace}\n`);
   const { nodes, stop } = await startCluster(1, ["--config", file]);
   t.after(() => nodes[0].stop("SIGKILL").then(stop));
   return new URL(nodes[0].url).host;
@@ -49,7 +33,7 @@ async function startNode(t, settings, publish = "member") {
 
 /** Starts the Socket.IO server of npm with TLS. Returns it and its URL. */
 async function startSocketIo(t, options, { cert, key } = selfSigned) {
-  const https = createServer({ cert: readFileSync(cert), key: readFileSync(key) });
+  const https = createServer({ cert, key });
   const io = new Server(https, options);
   io.on("connection", (socket) => {
     socket.on("join", (room, ack) => {
@@ -83,7 +67,7 @@ async function assertFails(url, args, code, pattern) {
 describe("loadtest", { concurrency: 3 }, () => {
   test("uses TLS and a path on every transport, and its publishers join when only members may publish", async (t) => {
     const host = await startNode(t, `${TLS}\nsocketio.path = "/realtime/"`);
-    const trust = ["--ca", authority.cert];
+    const trust = ["--ca", authority.certFile];
     const step = await delivers(`https://${host}`, [...trust, "--path", "/realtime", "--publishers", "2", ...MIX, ...SMALL]);
     assert.deepEqual([step.sent, step.publishers_joined, step.ramp.connections], [10, true, 14]);
     const large = ["--members", "3", "--payload", "300000", "--rate", "4", "--duration", "500ms", "--publishers-join"];
@@ -94,10 +78,10 @@ describe("loadtest", { concurrency: 3 }, () => {
   });
 
   test("names the cause of a failed TLS handshake", async (t) => {
-    const other = certificate("other", "DNS:other.example");
+    const other = issue("other.example");
     const { url } = await startSocketIo(t, {}, other);
-    await assertFails(url, ["--ca", other.cert, ...ENDLESS], 3, /not valid for name.*other\.example/);
-    await assertFails(url, ["--ca", selfSigned.cert, ...ENDLESS], 3, /not signed by a trusted authority/);
+    await assertFails(url, ["--ca", other.certFile, ...ENDLESS], 3, /not valid for name.*other\.example/);
+    await assertFails(url, ["--ca", selfSigned.certFile, ...ENDLESS], 3, /not signed by a trusted authority/);
     await assertFails(url, ["--ca", other.key, ...ENDLESS], 2, /no certificate in PEM format/);
     await assertFails(`https://${await startNode(t, "")}`, ENDLESS, 3, /not TLS|port uses TLS/);
   });
@@ -116,7 +100,7 @@ describe("loadtest", { concurrency: 3 }, () => {
 
   test("ends a run in which the server ignores the publish event", async (t) => {
     const { url } = await startSocketIo(t);
-    const args = ["--ca", selfSigned.cert, "--dialect", "emit:join,typo", ...ENDLESS];
+    const args = ["--ca", selfSigned.certFile, "--dialect", "emit:join,typo", ...ENDLESS];
     await assertFails(url, args, 99, /warning: the server does not answer `typo`/);
   });
 
@@ -125,7 +109,7 @@ describe("loadtest", { concurrency: 3 }, () => {
       const { io, url } = await startSocketIo(t, { perMessageDeflate });
       const payloads = [];
       io.on("connection", (socket) => socket.on("publish", (_room, payload) => payloads.push(payload)));
-      const args = ["--ca", selfSigned.cert, ...EMIT, ...MIX, ...SMALL, "--payload", "8000", "--compression", mode];
+      const args = ["--ca", selfSigned.certFile, ...EMIT, ...MIX, ...SMALL, "--payload", "8000", "--compression", mode];
       const step = await delivers(url, args);
       // One uncompressed transport of the three would make it more than half.
       assert.ok(step.bytes_per_delivery < 3600, `${step.bytes_per_delivery} B per delivery`);
@@ -136,7 +120,7 @@ describe("loadtest", { concurrency: 3 }, () => {
   test("exchanges compressed messages with a node, as text, binary and msgpack", async (t) => {
     const host = await startNode(t, `${TLS}\ncompression.enabled = true`, "anonymous");
     for (const form of [[], ["--binary", "--transport", "websocket"], ["--msgpack", "--transport", "upgrade"]]) {
-      const args = ["--ca", authority.cert, ...SMALL, "--payload", "8000", "--compression", "on"];
+      const args = ["--ca", authority.certFile, ...SMALL, "--payload", "8000", "--compression", "on"];
       const step = await delivers(`wss://${host}`, [...args, ...(form.length > 0 ? form : MIX)]);
       assert.ok(step.bytes_per_delivery < 4000, `${form}: ${step.bytes_per_delivery} B per delivery`);
     }
@@ -144,7 +128,7 @@ describe("loadtest", { concurrency: 3 }, () => {
 
   test("warns if the server declines compression", async (t) => {
     const { url } = await startSocketIo(t);
-    const { output } = await failedLoadtest(url, ["--ca", selfSigned.cert, ...EMIT, ...SMALL, "--compression"]);
+    const { output } = await failedLoadtest(url, ["--ca", selfSigned.certFile, ...EMIT, ...SMALL, "--compression"]);
     assert.match(output, /warning: the server declined permessage-deflate/);
   });
 });

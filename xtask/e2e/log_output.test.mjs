@@ -2,22 +2,16 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { afterEach, test } from "node:test";
-import { closeAll, connect, freshRoom, publish } from "./lib/client.mjs";
-import { startCluster } from "./lib/cluster.mjs";
+import { test } from "node:test";
+import { connect, freshRoom, publish } from "./lib/client.mjs";
+import { clusterFor } from "./lib/configured.mjs";
 import { message, readiness, stored } from "./lib/store.mjs";
 import { until } from "./lib/wait.mjs";
 
 const DROPPED = "starling_log_lines_dropped_total";
 
-let cluster;
-afterEach(async () => {
-  closeAll();
-  await cluster?.stop();
-});
-
-test("a node whose log is closed recovers from a disk failure and keeps what it acknowledged", async () => {
-  cluster = await startCluster(1);
+test("a node whose log is closed recovers from a disk failure and keeps what it acknowledged", async (t) => {
+  const cluster = await clusterFor(t, 1);
   const [node] = cluster.nodes;
   const [room, socket] = [freshRoom(), await connect(node.url)];
   const limit = (bytes) => execFileSync("prlimit", [`--fsize=${bytes}:`, `--pid=${node.pid}`]);
@@ -35,8 +29,8 @@ test("a node whose log is closed recovers from a disk failure and keeps what it 
   assert.deepEqual((await stored(await connect(node.url), room)).map((item) => item.n), [1, 2]);
 });
 
-test("nodes whose log is not read go on serving, and report the dropped lines afterwards", async () => {
-  cluster = await startCluster(2, [], { STARLING_LOG__FILTER: "trace,sled=off" });
+test("nodes whose log is not read go on serving, and report the dropped lines afterwards", async (t) => {
+  const cluster = await clusterFor(t, 2, { STARLING_LOG__FILTER: "trace,sled=off" });
   const [node] = cluster.nodes;
   const [room, socket] = [freshRoom(), await connect(node.url)];
   node.child.stderr.pause();

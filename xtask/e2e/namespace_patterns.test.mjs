@@ -2,36 +2,29 @@
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join as path } from "node:path";
 import { after, afterEach, before, describe, test } from "node:test";
 import { io } from "socket.io-client";
 import { closeAll, closeLater, connect, gets, join, publish, received } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
+import { saved } from "./lib/scratch.mjs";
 import { until } from "./lib/wait.mjs";
 
 describe("namespaces that match a pattern", () => {
-  const folder = mkdtempSync(path(tmpdir(), "starling-patterns-"));
   const key = randomBytes(32).toString("hex");
   let cluster;
 
   before(async () => {
-    writeFileSync(path(folder, "api.key"), key, { mode: 0o600 });
-    writeFileSync(path(folder, "starling.toml"), `
+    const file = saved(`
       auth.anonymous = true
-      admin = {ui = true, keys = [{role = "admin", key_file = "${path(folder, "api.key")}"}]}
+      admin = {ui = true, keys = [{role = "admin", key_file = "${saved(key)}"}]}
       namespace = [
         {name = "/tenant-*", allow_join = "anonymous", allow_publish = "member"},
         {name = "/few-*", max_names = 2},
       ]`);
-    cluster = await startCluster(2, ["--config", path(folder, "starling.toml"), "--shards", "2"], {}, undefined, undefined, key);
+    cluster = await startCluster(2, ["--config", file, "--shards", "2"], {}, undefined, undefined, key);
   });
   afterEach(closeAll);
-  after(async () => {
-    await cluster?.stop();
-    rmSync(folder, { recursive: true, force: true });
-  });
+  after(() => cluster?.stop());
 
   test("each has its own rooms, for clients and for the HTTP API", async () => {
     const [first, second] = cluster.nodes;

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { PARSERS, TRANSPORTS, closeAll, connect, freshRoom, publish, range } from "./lib/client.mjs";
-import { startCluster } from "./lib/cluster.mjs";
+import { PARSERS, TRANSPORTS, connect, freshRoom, publish, range } from "./lib/client.mjs";
+import { clusterFor } from "./lib/configured.mjs";
 import { freeze } from "./lib/freeze.mjs";
 import { until } from "./lib/wait.mjs";
 
@@ -40,11 +40,7 @@ async function member(node, options) {
 }
 
 async function start(t, size, optionsOf) {
-  const cluster = await startCluster(size, ["--shards", size === 1 ? "1" : "2"], SETTINGS);
-  t.after(() => {
-    closeAll();
-    return cluster.stop();
-  });
+  const cluster = await clusterFor(t, size, SETTINGS, ["--shards", size === 1 ? "1" : "2"]);
   const crowd = [];
   for (const from of range(0, CROWD / 20)) {
     const connects = range(from * 20, from * 20 + 20).map((n) => member(cluster.nodes[n % size], optionsOf(n)));

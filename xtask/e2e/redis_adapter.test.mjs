@@ -2,14 +2,12 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { connect as dial, createServer } from "node:net";
-import { tmpdir } from "node:os";
-import { join as path } from "node:path";
 import { after, afterEach, before, describe, test } from "node:test";
 import { closeAll, connect, freshRoom, gets, join, publish, range, received } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
 import { Redis } from "./lib/redis.mjs";
+import { folder, saved } from "./lib/scratch.mjs";
 import { until } from "./lib/wait.mjs";
 
 const WAIT_MS = 15_000;
@@ -17,7 +15,6 @@ const PASSWORD = "not-the-default";
 const WEBSOCKET = { transports: ["websocket"] };
 
 describe("two nodes beside a Socket.IO server with the Redis adapter", () => {
-  const folder = mkdtempSync(path(tmpdir(), "starling-adapter-"));
   let redis, standby, cluster, server, emitter, proxy, primary;
 
   before(async () => {
@@ -29,14 +26,13 @@ describe("two nodes beside a Socket.IO server with the Redis adapter", () => {
       near.on("error", () => far.destroy()).pipe(far).on("error", () => near.destroy()).pipe(near);
     });
     await once(proxy.listen(0, "127.0.0.1"), "listening");
-    writeFileSync(path(folder, "password"), PASSWORD, { mode: 0o600 });
-    writeFileSync(path(folder, "starling.toml"), `
+    const file = saved(`
 auth.anonymous = true
 socketio.max_payload = "256KiB"
 limits = {per_ip_rate = 0, messages_per_second = 0}
 [bridge.redis]
 url = "redis://127.0.0.1:${proxy.address().port}"
-password_file = "${path(folder, "password")}"
+password_file = "${saved(PASSWORD)}"
 mode = "both"
 commands = ["join", "leave"]
 [[namespace]]
@@ -44,7 +40,7 @@ name = "/"
 allow_join = "anonymous"
 allow_publish = "anonymous"
 `);
-    cluster = await startCluster(2, ["--shards", "2", "--config", path(folder, "starling.toml")]);
+    cluster = await startCluster(2, ["--shards", "2", "--config", file]);
     [server, emitter] = [await redis.server(), await redis.emitter()];
     await subscribed(redis, 2);
   });
@@ -53,7 +49,6 @@ allow_publish = "anonymous"
     await cluster?.stop();
     proxy?.close();
     await Promise.all([redis?.stop(), standby?.stop()]);
-    rmSync(folder, { recursive: true, force: true });
   });
 
   /** Waits until one node leads and the request channel has `count` subscribers. */

@@ -1,12 +1,10 @@
 // What leaves the store's files: unreadable history when the store is full, and deleted history at once.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { afterEach, test } from "node:test";
+import { test } from "node:test";
 import { range } from "./lib/client.mjs";
-import { startCluster } from "./lib/cluster.mjs";
+import { clusterFor } from "./lib/configured.mjs";
+import { saved } from "./lib/scratch.mjs";
 import { filesWith, fill, history, label, replicated } from "./lib/stored_files.mjs";
 import { until } from "./lib/wait.mjs";
 
@@ -21,14 +19,8 @@ name = "/recovering"
 recovery = true
 `;
 
-let cluster;
-afterEach(() => cluster?.stop());
-
-test("a busy room evicts neither a quiet room nor what recovery needs", async (context) => {
-  const folder = mkdtempSync(join(tmpdir(), "starling-retention-"));
-  context.after(() => rmSync(folder, { recursive: true }));
-  writeFileSync(join(folder, "starling.toml"), CONFIG);
-  cluster = await startCluster(1, ["--config", join(folder, "starling.toml")]);
+test("a busy room evicts neither a quiet room nor what recovery needs", async (t) => {
+  const cluster = await clusterFor(t, 1, {}, ["--config", saved(CONFIG)]);
   const [node] = cluster.nodes;
   await fill(node, "quiet", 3);
   await fill(node, "missed", 10, { namespace: "/recovering" });
@@ -42,8 +34,8 @@ test("a busy room evicts neither a quiet room nor what recovery needs", async (c
   assert.equal(filesWith(node, label("missed", 0)).length, 1);
 });
 
-test("deleted history leaves the files of a running node and of one that returns", async () => {
-  cluster = await startCluster(2);
+test("deleted history leaves the files of a running node and of one that returns", async (t) => {
+  const cluster = await clusterFor(t, 2);
   const [running, absent] = cluster.nodes;
   await fill(running, "private", 3, { bytes: 0 });
   await fill(running, "other", 3);

@@ -2,12 +2,13 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { callOnce, WAIT_MS } from "./lib/api.mjs";
 import { ask, closeAll, connect, publish, range } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
 import { withNodes } from "./lib/configured.mjs";
 import { VolatileDisks } from "./lib/volatile_disk.mjs";
 import { until } from "./lib/wait.mjs";
-import { WAIT_MS, Writer, call, callUntilServed } from "./lib/writers.mjs";
+import { Writer, callUntilServed } from "./lib/writers.mjs";
 
 async function start(t, size) {
   const disks = new VolatileDisks();
@@ -60,7 +61,7 @@ for (const size of [1, 3]) {
     disks.set("fail");
     const message = { room, event: "n", args: [1], id: "1" };
     const replies = [await ask(client, "room:publish", message)];
-    replies.push(...(await Promise.all(nodes.map((node) => call(node, "publish", { namespace, ...message })))));
+    replies.push(...(await Promise.all(nodes.map((node) => callOnce(node, "publish", { namespace, ...message })))));
     for (const reply of replies) assert.match(`${reply.code}`, /^(timeout|storage_full)$/, JSON.stringify(reply));
     disks.repair();
     await writer.publish();

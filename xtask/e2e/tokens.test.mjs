@@ -4,28 +4,20 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { generateKeyPairSync, randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, readFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { tmpdir } from "node:os";
 import { join as path } from "node:path";
 import { after, before, describe, test } from "node:test";
 import jwt from "jsonwebtoken";
 import { closeAll, connect, gets, received } from "./lib/client.mjs";
 import { starling, startCluster } from "./lib/cluster.mjs";
+import { folder, saved } from "./lib/scratch.mjs";
 import { until } from "./lib/wait.mjs";
 
 const BOM = "\ufeff";
-const folder = mkdtempSync(path(tmpdir(), "starling-tokens-"));
-after(() => {
-  closeAll();
-  rmSync(folder, { recursive: true, force: true });
-});
+after(closeAll);
 
-function file(name, content) {
-  writeFileSync(path(folder, name), content, { mode: 0o600 });
-  return path(folder, name);
-}
-
+const file = (name, content) => saved(content, name);
 const config = (name, keys) => file(name, `${keys}\n[[namespace]]\nname = "/"\nallow_join = "authenticated"\n`);
 const outcome = (node, options) => connect(node.url, options).then((socket) => (socket.disconnect(), "admitted"), (error) => error.message);
 

@@ -3,17 +3,13 @@
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { after, test } from "node:test";
+import { test } from "node:test";
 import { starling } from "./lib/cluster.mjs";
+import { folder as cwd, saved } from "./lib/scratch.mjs";
 
 const WARNING = /warning\[C031\]: \.\/starling\.toml was not read/;
-const cwd = mkdtempSync(join(tmpdir(), "starling-unread-"));
-writeFileSync(join(cwd, "starling.toml"), '[[namespace]]\nname = "/"\n');
-after(() => rmSync(cwd, { recursive: true, force: true }));
+saved('[[namespace]]\nname = "/"\n', "starling.toml");
 
 const run = (...words) => spawnSync(starling(), words, { cwd, encoding: "utf8" });
 

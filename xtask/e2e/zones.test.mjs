@@ -4,15 +4,16 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
+import { callOnce, WAIT_MS } from "./lib/api.mjs";
 import { closeAll, connect, gets, join, range, received } from "./lib/client.mjs";
 import { formed, starling, startCluster } from "./lib/cluster.mjs";
 import { pause, until } from "./lib/wait.mjs";
-import { WAIT_MS, Writer, call } from "./lib/writers.mjs";
+import { Writer } from "./lib/writers.mjs";
 
 const ROOMS = range(0, 40).map((n) => `room-${n}`);
 const zoneOf = (name) => "abc"[name.at(-1) % 3];
 const status = (node) => spawnSync(starling(), ["status", "--admin", node.admin], { encoding: "utf8" }).stdout;
-const placements = (node) => Promise.all(ROOMS.map((room) => call(node, `rooms/${room}`)));
+const placements = (node) => Promise.all(ROOMS.map((room) => callOnce(node, `rooms/${room}`)));
 const rings = async (node) => (await placements(node)).map(({ ring }) => ring);
 
 async function reports(node, expected) {

@@ -1,10 +1,8 @@
-// Nodes with a configuration file, so that the production limits apply. Without a file, a node on loopback has no rate limits.
+// Clusters that last for one test.
 
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { closeAll } from "./client.mjs";
 import { startCluster } from "./cluster.mjs";
+import { saved } from "./scratch.mjs";
 
 const OPEN_NAMESPACE = `
 [[namespace]]
@@ -16,19 +14,30 @@ allow_broadcast = "anonymous"
 recovery = true
 `;
 
-/** Starts `size` nodes whose file holds `settings` and an open root namespace, runs `body` with them, and stops everything. */
+/** Closes all clients, and removes a cluster without waiting for its drain. */
+export async function discard(cluster) {
+  closeAll();
+  await Promise.all(cluster?.nodes.map((node) => node.stop("SIGKILL")) ?? []);
+  await cluster?.stop();
+}
+
+/** Starts `size` nodes, and discards them after the test `t`. */
+export async function clusterFor(t, size, environment = {}, flags = []) {
+  const cluster = await startCluster(size, flags, environment);
+  t.after(() => discard(cluster));
+  return cluster;
+}
+
+/**
+ * Starts `size` nodes whose file holds `settings` and an open root namespace, runs `body` with them, and stops everything.
+ * With a file the production limits apply. Without one, a node on loopback has no rate limits.
+ */
 export async function withNodes(size, settings, body) {
-  const folder = mkdtempSync(join(tmpdir(), "starling-configured-"));
-  const file = join(folder, "starling.toml");
-  writeFileSync(file, `auth.anonymous = true\ndrain.window = "5s"\n${settings}\n${OPEN_NAMESPACE}`);
-  let cluster;
+  const file = saved(`auth.anonymous = true\ndrain.window = "5s"\n${settings}\n${OPEN_NAMESPACE}`);
+  const cluster = await startCluster(size, ["--config", file]);
   try {
-    cluster = await startCluster(size, ["--config", file]);
     return await body(cluster.nodes);
   } finally {
-    closeAll();
-    await Promise.all(cluster?.nodes.map((node) => node.stop("SIGKILL")) ?? []);
-    await cluster?.stop();
-    rmSync(folder, { recursive: true, force: true });
+    await discard(cluster);
   }
 }

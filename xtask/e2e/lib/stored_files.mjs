@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import * as fs from "node:fs";
 import { join } from "node:path";
+import { page } from "./api.mjs";
 import { until } from "./wait.mjs";
 
 export const label = (room, n) => `<${room}#${n}>`;
@@ -32,16 +33,11 @@ export async function fill(node, room, count, { bytes = 70_000, namespace = "/" 
 export async function history(node, room) {
   const all = { numbers: [], gap: false };
   for (let from = ""; ; ) {
-    let page;
-    const read = async () => {
-      page = await (await node.ask(`/api/rooms/${room}/history?limit=100&reverse=true${from}`)).json();
-      return page.code !== "overloaded";
-    };
-    await until(read, 20_000, () => `the history of ${room}`);
-    all.numbers.unshift(...page.items.map((item) => item.args[0]).reverse());
-    all.gap ||= page.gap === true;
-    if (page.complete) return all;
-    from = `&since=${page.items.at(-1).offset}&epoch=${page.epoch}`;
+    const { items, gap, complete, epoch } = await page(node, room, `limit=100&reverse=true${from}`);
+    all.numbers.unshift(...items.map((item) => item.args[0]).reverse());
+    all.gap ||= gap === true;
+    if (complete) return all;
+    from = `&since=${items.at(-1).offset}&epoch=${epoch}`;
   }
 }
 

@@ -1,24 +1,9 @@
 // Publishers that record what was acknowledged, and compare it with the history afterwards.
 
-import assert from "node:assert/strict";
-import { until } from "./wait.mjs";
-
-export const WAIT_MS = 60_000;
-
-/** Calls the HTTP API once. */
-export const call = async (node, path, body) => (await node.ask(`/api/${path}`, body && JSON.stringify(body))).json();
+import { call } from "./api.mjs";
 
 /** Calls the HTTP API, and repeats the call for as long as the node requests that. */
-export async function callUntilServed(node, path, body) {
-  let reply;
-  const attempt = async () => {
-    reply = await call(node, path, body);
-    return !["overloaded", "timeout", "storage_full"].includes(reply.code);
-  };
-  await until(attempt, WAIT_MS, () => `a reply to ${path}, not ${JSON.stringify(reply)}`);
-  assert.equal(reply.code, undefined, reply.message);
-  return reply;
-}
+export const callUntilServed = (node, path, body) => call(node, path, body, { retry: ["overloaded", "timeout", "storage_full"] });
 
 /** Publishes 0, 1, 2 and so on to one room. */
 export class Writer {
