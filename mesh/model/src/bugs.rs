@@ -4,7 +4,7 @@
 //! Each bug changes exactly one rule.
 
 /// A bug injected into one rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Bug {
     /// The owner commits a frame before its replica holds it.
     CommitBeforeAck,
@@ -44,27 +44,6 @@ pub(crate) enum Bug {
 }
 
 impl Bug {
-    /// Every injected bug.
-    pub(crate) const ALL: [Bug; 17] = [
-        Bug::CommitBeforeAck,
-        Bug::OldAckCounts,
-        Bug::VotesTwice,
-        Bug::RestartedVotes,
-        Bug::TakeoverAlone,
-        Bug::SyncingTakesOver,
-        Bug::SyncingReplicaYields,
-        Bug::YieldedReplicaAcks,
-        Bug::FencedOwnerIsAcked,
-        Bug::SealedOwnerContinues,
-        Bug::CommitBeforeFirstAck,
-        Bug::InheritedCountsAsReplicated,
-        Bug::NewOwnerWithoutLog,
-        Bug::InheritanceForgotten,
-        Bug::SkippedTermCountsAsInSync,
-        Bug::TailDropped,
-        Bug::MergeDropsFrames,
-    ];
-
     /// Whether the bug makes nodes act on obsolete messages, which the correct rules ignore.
     pub(crate) fn uses_obsolete_messages(self) -> bool {
         match self {

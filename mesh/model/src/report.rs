@@ -6,6 +6,8 @@
 
 use std::{fmt::Debug, time::Duration};
 
+use clap::ValueEnum;
+
 use crate::{
     bounds::{Bounds, Changes},
     bugs::Bug,
@@ -60,18 +62,17 @@ pub(crate) fn run(budget: Budget, only_merge: bool) -> bool {
 fn run_terms(budget: Budget) -> bool {
     println!("TERM MODEL\n");
     let rules = SEARCHES.map(|bounds| Rules { bounds, bug: None });
-    check(&rules, &Bug::ALL.map(|bug| (bug, Rules { bounds: bounds_of(bug), bug: Some(bug) })), budget)
+    check(&rules, |bug| Rules { bounds: bounds_of(bug), bug: Some(bug) }, budget)
 }
 
 fn run_merge(budget: Budget) -> bool {
     println!("\nMERGE MODEL\n");
     let rules = merge::SEARCHES.map(|bounds| MergeRules { bounds, bug: None });
-    let buggy = |bug| (bug, MergeRules { bounds: merge::BUG_BOUNDS, bug: Some(bug) });
-    check(&rules, &merge::Bug::ALL.map(buggy), budget)
+    check(&rules, |bug: merge::Bug| MergeRules { bounds: merge::BUG_BOUNDS, bug: Some(bug) }, budget)
 }
 
 /// Searches the correct rules within each set of bounds, then the rules with one injected bug at a time.
-fn check<W: Model>(rules: &[W], buggy: &[(impl Debug, W)], budget: Budget) -> bool {
+fn check<W: Model, B: ValueEnum + Debug>(rules: &[W], with_bug: impl Fn(B) -> W, budget: Budget) -> bool {
     let mut goals = vec![None; W::GOALS.len()];
     let mut good = true;
     println!("Correct rules:");
@@ -92,8 +93,8 @@ fn check<W: Model>(rules: &[W], buggy: &[(impl Debug, W)], budget: Budget) -> bo
         println!("  {goal:?}: {}", reached.map_or_else(|| "NEVER".to_owned(), |depth: u32| depth.to_string()));
     }
     println!("\nRules with one injected bug:");
-    for (bug, world) in buggy {
-        let found = search(world, budget);
+    for bug in B::value_variants() {
+        let found = search(&with_bug(bug.clone()), budget);
         match &found.violation {
             Some((violation, trace)) => {
                 println!(

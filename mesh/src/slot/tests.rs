@@ -116,12 +116,7 @@ impl World {
     }
 
     fn view(&mut self, members: &[u16]) {
-        let ids: Vec<NodeId> = members.iter().map(|node| NodeId(*node)).collect();
-        let view = view_of(&ids);
-        for node in members {
-            let (now, now_ms) = (self.now, self.now_ms);
-            self.nodes[usize::from(*node)].slots.handle_view(&view, now, now_ms);
-        }
+        members.iter().for_each(|node| self.view_of(*node, members));
     }
 
     /// Gives a view to one node only.
@@ -177,10 +172,19 @@ impl World {
         }
     }
 
+    /// Breaks both links of one of three nodes. The views do not change.
+    fn cut_all(&mut self, node: u16) {
+        (0..3).filter(|other| *other != node).for_each(|other| self.cut(node, other));
+    }
+
+    /// Restores the links after `cut_all`.
+    fn connect_all(&mut self, node: u16) {
+        (0..3).filter(|other| *other != node).for_each(|other| self.connect(node, other));
+    }
+
     /// Partitions the first of three nodes from the others, and updates the views on both sides.
     fn isolate_first(&mut self) {
-        self.cut(0, 1);
-        self.cut(0, 2);
+        self.cut_all(0);
         for node in 0..3 {
             self.view_of(node, if node == 0 { &[0] } else { &[1, 2] });
         }
@@ -197,8 +201,7 @@ impl World {
         for node in 0..3 {
             self.view_of(node, &[0, 1, 2]);
         }
-        self.connect(0, 1);
-        self.connect(0, 2);
+        self.connect_all(0);
     }
 
     fn token(&mut self) -> u64 {
@@ -521,6 +524,24 @@ fn view_of(ids: &[NodeId]) -> View {
         outside: Vec::new(),
         table: Arc::new(Table::build(ids)),
     }
+}
+
+fn texts(range: std::ops::Range<u32>) -> Vec<String> {
+    range.map(|n| n.to_string()).collect()
+}
+
+fn payloads(history: &History) -> Vec<String> {
+    history.frames.iter().map(|frame| String::from_utf8_lossy(&frame.payload).into_owned()).collect()
+}
+
+/// A settled cluster of `nodes`, and a room of `owner` that has a member on each node in `members`.
+fn with_room(nodes: u16, owner: u16, members: &[u16]) -> (World, RoomKey) {
+    let (mut world, room) = (World::new(nodes), room_of(owner, nodes));
+    for node in members {
+        world.join(*node, &room, Want::Nothing);
+    }
+    world.settle();
+    (world, room)
 }
 
 /// A room whose slot belongs to `owner` in a cluster of `nodes`.

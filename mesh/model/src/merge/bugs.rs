@@ -3,7 +3,7 @@
 //! Each bug changes exactly one rule.
 
 /// A bug injected into one rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Bug {
     /// Messages merged from another epoch are always delivered live, even if clients may have received them already.
     HistoryDeliveredAsNew,
@@ -22,18 +22,4 @@ pub(crate) enum Bug {
     InheritedFramesNotMerged,
     /// A node discards the messages on its disk when it subscribes to an owner.
     DiskIsForgotten,
-}
-
-impl Bug {
-    /// Every injected bug.
-    pub(crate) const ALL: [Bug; 8] = [
-        Bug::HistoryDeliveredAsNew,
-        Bug::LeaversAreForgotten,
-        Bug::EarlierSendIsForgotten,
-        Bug::JoinBeforeMergedFrames,
-        Bug::PublishIdIsLost,
-        Bug::StepsDownEarly,
-        Bug::InheritedFramesNotMerged,
-        Bug::DiskIsForgotten,
-    ];
 }

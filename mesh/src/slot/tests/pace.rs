@@ -142,11 +142,9 @@ fn a_deposed_owner_reports_a_timeout_for_publishes_that_may_have_committed() {
     // The replica receives all frames, and its ack is lost with the links.
     scene.world.perform(0);
     while scene.world.carry((0, 1)) {}
-    scene.world.cut(0, 1);
-    scene.world.cut(0, 2);
+    scene.world.cut_all(0);
     scene.world.pass(Duration::from_secs(2));
-    scene.world.connect(0, 1);
-    scene.world.connect(0, 2);
+    scene.world.connect_all(0);
     scene.world.pass(Duration::from_secs(2));
     let answers: Vec<_> = tokens.iter().filter_map(|token| scene.world.published(0, *token)).collect();
     let refusals: Vec<Refusal> = answers.iter().filter_map(|answer| answer.err()).collect();

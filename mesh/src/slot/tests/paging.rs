@@ -3,14 +3,6 @@
 use super::*;
 use crate::{slot::log::HistoryReply, wire::request::Request};
 
-fn texts(range: std::ops::Range<u32>) -> Vec<String> {
-    range.map(|n| n.to_string()).collect()
-}
-
-fn payloads(history: &History) -> Vec<String> {
-    history.frames.iter().map(|frame| String::from_utf8_lossy(&frame.payload).into_owned()).collect()
-}
-
 /// A two-node cluster in which node 0 owns the room, has these `limits`, and reads at most `page_max` frames at a time.
 fn world_with(limits: Limits, page_max: usize) -> (World, RoomKey) {
     let mut world = World::new(2);

@@ -186,8 +186,7 @@ fn any_node_can_query_presence_and_reports_whether_it_is_partial() {
     for node in 0..3 {
         assert_eq!(world.roster(node, &room), (all.clone(), false), "node {node}");
     }
-    world.cut(0, 1);
-    world.cut(0, 2);
+    world.cut_all(0);
     assert_eq!(
         world.roster(1, &room),
         (all, true),
@@ -199,8 +198,7 @@ fn any_node_can_query_presence_and_reports_whether_it_is_partial() {
 #[test]
 fn members_of_a_node_that_is_gone_leave() {
     let (mut world, room) = with_members(&[(0, "a"), (1, "b"), (2, "c")]);
-    world.cut(0, 2);
-    world.cut(1, 2);
+    world.cut_all(2);
     world.pass(GRACE - Duration::from_millis(100));
     assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"], "the member is in its grace period");
     assert_eq!(world.roster(0, &room), (["a", "b", "c"].map(String::from).to_vec(), true), "some may be gone");
@@ -223,8 +221,7 @@ fn recovering_on_another_node_within_the_grace_period_causes_no_event() {
         }
         world.settle();
         (0..3).for_each(|node| drop(world.take_events(node)));
-        world.cut(0, 2);
-        world.cut(1, 2);
+        world.cut_all(2);
         world.pass(Duration::from_secs(2));
         world.join_present(1, &room, "c");
         world.pass(GRACE - Duration::from_secs(3));
@@ -292,12 +289,10 @@ fn a_node_that_reconnects_before_it_knows_the_owner_causes_no_leave() {
     // reconnects.
     world.view(&[0, 1]);
     world.settle();
-    world.cut(0, 2);
-    world.cut(1, 2);
+    world.cut_all(2);
     world.view_of(2, &[0, 1, 2]);
     world.pass(Duration::from_secs(3));
-    world.connect(0, 2);
-    world.connect(1, 2);
+    world.connect_all(2);
     for node in [0, 1] {
         world.pass(Duration::from_secs(2));
         world.view_of(u16::try_from(node).unwrap(), &[0, 1, 2]);
@@ -313,13 +308,11 @@ fn a_node_that_reconnects_before_it_knows_the_owner_causes_no_leave() {
 fn a_restart_removes_the_nodes_members() {
     let (mut world, room) = with_members(&[(0, "a"), (1, "b"), (2, "c")]);
     (0..2).for_each(|node| drop(world.take_events(node)));
-    world.cut(0, 2);
-    world.cut(1, 2);
+    world.cut_all(2);
     world.nodes[2] = Node::new(2, Limits::default(), BTreeMap::new());
     world.generation(2, 2);
     world.view(&[0, 1, 2]);
-    world.connect(0, 2);
-    world.connect(1, 2);
+    world.connect_all(2);
     world.settle();
     assert_eq!([world.take_events(0), world.take_events(1)], [["-c"], ["-c"]]);
     world.generation(2, 2);
@@ -344,8 +337,7 @@ fn a_dead_owners_members_get_a_grace_period_at_its_successor() {
         // The view changes before the links to the dead node go down.
         world.view(&[0, 1]);
         world.pass(Duration::from_secs(3));
-        world.cut(0, 2);
-        world.cut(1, 2);
+        world.cut_all(2);
         world.pass(Duration::from_secs(6));
         assert_eq!(world.take_events(watcher), Vec::<String>::new());
         assert_eq!(world.sees(watcher, &room, &watcher.to_string()).len(), members.len());
@@ -389,8 +381,7 @@ fn a_new_owner_collects_all_members_before_it_sends_the_list() {
     world.settle();
     world.take_events(0);
     world.take_events(1);
-    world.cut(0, 2);
-    world.cut(1, 2);
+    world.cut_all(2);
     world.view(&[0, 1]);
     world.pass(GRACE + Duration::from_secs(1));
     for (node, id) in [(0, "a"), (1, "b")] {

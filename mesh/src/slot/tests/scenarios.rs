@@ -7,21 +7,9 @@ use crate::wire::{
     term::{Incarnation, Known, ReplicaSet, Term, TermId},
 };
 
-fn texts(range: std::ops::Range<u32>) -> Vec<String> {
-    range.map(|n| n.to_string()).collect()
-}
-
-fn payloads(history: &History) -> Vec<String> {
-    history.frames.iter().map(|frame| String::from_utf8_lossy(&frame.payload).into_owned()).collect()
-}
-
 #[test]
 fn members_on_all_nodes_see_one_order() {
-    let (mut world, room) = (World::new(3), room_of(1, 3));
-    for node in 0..3 {
-        world.join(node, &room, Want::Nothing);
-    }
-    world.settle();
+    let (mut world, room) = with_room(3, 1, &[0, 1, 2]);
     for n in 0..30 {
         world.publish(n % 3, &room, &n.to_string());
     }
@@ -35,9 +23,7 @@ fn members_on_all_nodes_see_one_order() {
 
 #[test]
 fn a_node_without_members_receives_no_frame() {
-    let (mut world, room) = (World::new(3), room_of(0, 3));
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(3, 0, &[1]);
     world.publish(1, &room, "x");
     world.settle();
     assert_eq!((world.nodes[1].received_frames, world.nodes[2].received_frames), (1, 0));
@@ -45,9 +31,7 @@ fn a_node_without_members_receives_no_frame() {
 
 #[test]
 fn a_subscription_ends_after_the_last_member_and_the_linger_time() {
-    let (mut world, room) = (World::new(2), room_of(0, 2));
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(2, 0, &[1]);
     let now = world.now;
     world.nodes[1].slots.handle_leave(&room, 0, now);
     world.pass(Duration::from_secs(16));
@@ -86,9 +70,7 @@ fn a_late_join_gets_history_and_live_frames_without_a_gap() {
 
 #[test]
 fn a_broken_link_costs_no_message() {
-    let (mut world, room) = (World::new(2), room_of(0, 2));
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(2, 0, &[1]);
     for n in 0..100 {
         world.publish(0, &room, &n.to_string());
         if n == 50 {
@@ -134,9 +116,7 @@ fn a_publish_to_an_unreachable_owner_is_refused_after_the_timeout() {
 
 #[test]
 fn frames_dropped_for_a_full_lane_are_fetched_again() {
-    let (mut world, room) = (World::new(2), room_of(0, 2));
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(2, 0, &[1]);
     world.publish(0, &room, "0");
     world.settle();
     world.nodes[1].refuses = 1;
@@ -150,11 +130,7 @@ fn frames_dropped_for_a_full_lane_are_fetched_again() {
 
 /// Three nodes, each with a member of a room that `owner` owns. The replica is in sync.
 fn three(owner: u16) -> (World, RoomKey) {
-    let (mut world, room) = (World::new(3), room_of(owner, 3));
-    for node in 0..3 {
-        world.join(node, &room, Want::Nothing);
-    }
-    world.settle();
+    let (mut world, room) = with_room(3, owner, &[0, 1, 2]);
     world.publish(0, &room, "before");
     world.pass(Duration::from_secs(1));
     assert_eq!(world.nodes[usize::from(owner)].slots.census().single_copy, 0);
@@ -168,8 +144,7 @@ fn gaps(world: &World, node: u16, room: &RoomKey) -> usize {
 #[test]
 fn the_replica_takes_over_from_a_dead_owner_without_a_gap() {
     let (mut world, room) = three(2);
-    world.cut(2, 0);
-    world.cut(2, 1);
+    world.cut_all(2);
     let during = world.publish(1, &room, "during");
     world.pass(Duration::from_millis(1_500));
     world.publish(1, &room, "after");
@@ -243,8 +218,7 @@ fn a_draining_owner_hands_over_and_the_epoch_continues() {
 #[test]
 fn a_slot_moves_to_its_ring_owner_when_that_node_joins() {
     let (mut world, room) = (World::new(3), room_of(2, 3));
-    world.cut(2, 0);
-    world.cut(2, 1);
+    world.cut_all(2);
     world.view(&[0, 1]);
     world.pass(Duration::from_secs(3));
     world.join(0, &room, Want::Nothing);
@@ -254,8 +228,7 @@ fn a_slot_moves_to_its_ring_owner_when_that_node_joins() {
     }
     assert_ne!(world.owner(&room), 2);
     world.view(&[0, 1, 2]);
-    world.connect(2, 0);
-    world.connect(2, 1);
+    world.connect_all(2);
     for n in 20..60 {
         world.publish(1, &room, &n.to_string());
         world.pass(Duration::from_millis(50));
@@ -327,8 +300,7 @@ fn an_isolated_owners_frames_are_delivered_after_the_merge_even_if_its_links_fai
     world.pass(Duration::from_secs(4));
     let answer = world.published(0, token);
     assert!(matches!(answer, Some(Ok(_))), "the minority side must accept the publish: {answer:?}");
-    world.cut(0, 1);
-    world.cut(0, 2);
+    world.cut_all(0);
     world.pass(Duration::from_secs(8));
     world.heal();
     world.check();
@@ -420,9 +392,7 @@ fn a_repeated_id_gets_the_first_reply_and_delivers_nothing() {
 
 #[test]
 fn a_volatile_message_has_no_offset_and_is_in_no_history() {
-    let (mut world, room) = (World::new(2), room_of(0, 2));
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(2, 0, &[1]);
     let token = world.publish_with(0, &room, "v", FLAG_VOLATILE, "");
     world.settle();
     assert!(matches!(world.published(0, token), Some(Ok(Position { n: 0, .. }))));
@@ -527,9 +497,7 @@ fn a_join_times_out_if_the_owner_cannot_commit_its_inherited_frames() {
 
 #[test]
 fn a_peer_that_restarts_without_members_receives_no_frame() {
-    let (mut world, room) = (World::new(2), room_of(0, 2));
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(2, 0, &[1]);
     world.cut(0, 1);
     world.nodes[1] = Node::new(1, Limits::default(), BTreeMap::new());
     world.view(&[0, 1]);
@@ -541,9 +509,7 @@ fn a_peer_that_restarts_without_members_receives_no_frame() {
 
 #[test]
 fn a_frame_after_a_gap_is_delivered_after_the_missing_frames() {
-    let (mut world, room) = (World::new(2), room_of(0, 2));
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(2, 0, &[1]);
     for n in 0..3 {
         world.publish(0, &room, &n.to_string());
         world.perform(0);
@@ -559,9 +525,7 @@ fn a_frame_after_a_gap_is_delivered_after_the_missing_frames() {
 
 #[test]
 fn a_duplicate_frame_is_delivered_once() {
-    let (mut world, room) = (World::new(2), room_of(0, 2));
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(2, 0, &[1]);
     world.publish(0, &room, "0");
     world.perform(0);
     let wire = world.wires.get_mut(&(0, 1)).unwrap();
@@ -816,11 +780,7 @@ fn a_settled_join_times_out_before_the_command_that_caused_it() {
 #[test]
 fn only_a_settled_join_is_ordered_after_all_committed_frames() {
     for (want, later) in [(Want::Settled, vec![]), (Want::Nothing, vec!["x"])] {
-        let (mut world, room) = (World::new(3), room_of(0, 3));
-        for node in [1, 2] {
-            world.join(node, &room, Want::Nothing);
-        }
-        world.settle();
+        let (mut world, room) = with_room(3, 0, &[1, 2]);
         let replica = world.nodes[0].slots.terms.term(room.slot()).unwrap().triple.replica.unwrap().node.0;
         let far = 3 - replica;
         let token = world.publish(0, &room, "x");

@@ -26,9 +26,7 @@ fn populated(nodes: u16) -> (World, RoomKey) {
 
 #[test]
 fn the_first_message_goes_through_the_owner_and_later_ones_go_directly() {
-    let (mut world, room) = (World::new(3), room_of(1, 3));
-    world.join(2, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(3, 1, &[2]);
     let before = frames(&world, 1);
     for text in ["a", "b", "c"] {
         volatile(&mut world, 0, &room, text);
@@ -76,10 +74,7 @@ fn with_a_lease_the_owner_is_not_needed_and_without_one_it_is() {
 
 #[test]
 fn a_message_without_a_link_is_dropped_and_counted() {
-    let (mut world, room) = (World::new(2), room_of(1, 2));
-    world.join(0, &room, Want::Nothing);
-    world.join(1, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(2, 1, &[0, 1]);
     volatile(&mut world, 0, &room, "a");
     world.cut(0, 1);
     volatile(&mut world, 0, &room, "nobody is there");
@@ -96,9 +91,7 @@ fn a_message_without_a_link_is_dropped_and_counted() {
 
 #[test]
 fn lease_holders_are_updated_when_subscribers_change() {
-    let (mut world, room) = (World::new(4), room_of(1, 4));
-    world.join(2, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(4, 1, &[2]);
     volatile(&mut world, 0, &room, "a");
     world.join(3, &room, Want::Nothing);
     world.join(1, &room, Want::Nothing);
@@ -125,9 +118,7 @@ fn lease_holders_are_updated_when_subscribers_change() {
 
 #[test]
 fn a_lease_that_is_used_is_renewed_without_the_owner_carrying_anything() {
-    let (mut world, room) = (World::new(3), room_of(1, 3));
-    world.join(2, &room, Want::Nothing);
-    world.settle();
+    let (mut world, room) = with_room(3, 1, &[2]);
     volatile(&mut world, 0, &room, "0");
     let before = frames(&world, 1);
     for second in 1..60 {

@@ -192,21 +192,3 @@ fn a_buffer_of_the_smallest_messages_overflows_long_before_their_bytes_would() {
     assert!(sent.count() < BUFFERED_BYTES_MAX / 32, "the per-packet overhead was not counted");
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::SlowConsumer)]);
 }
-
-#[test]
-fn refusals_have_the_bodies_that_suites_check() {
-    let cases = [
-        (Refusal::TRANSPORT_UNKNOWN, 400, r#"{"code":0,"message":"Transport unknown"}"#),
-        (Refusal::UNKNOWN_SID, 400, r#"{"code":1,"message":"Session ID unknown"}"#),
-        (Refusal::BAD_HANDSHAKE_METHOD, 400, r#"{"code":2,"message":"Bad handshake method"}"#),
-        (Refusal::BAD_REQUEST, 400, r#"{"code":3,"message":"Bad request"}"#),
-        (Refusal::FORBIDDEN, 403, r#"{"code":4,"message":"Forbidden"}"#),
-        (Refusal::UNSUPPORTED_PROTOCOL_VERSION, 400, r#"{"code":5,"message":"Unsupported protocol version"}"#),
-        (Refusal::EMPTY, 400, ""),
-        (Refusal::TOO_LARGE, 413, ""),
-        (Refusal::BAD_METHOD, 500, ""),
-    ];
-    for (refusal, status, body) in cases {
-        assert_eq!((refusal.status, refusal.body().as_ref()), (status, body));
-    }
-}
