@@ -33,7 +33,6 @@ use crate::{
     BindError, Config, Handler, Mesh, RunError, clock,
     endpoint::{self, Bound},
     identity::Identity,
-    inline::InlineTask,
     input::Input,
     membership::Membership,
     rng::{SplitMix, random_seed},
@@ -117,10 +116,7 @@ impl Driver {
         let tracker = TaskTracker::new();
         let (inputs_of_tasks, shared) = (mesh.inputs.clone(), mesh.shared.clone());
         let handler = Arc::new(Delivery::new(handler));
-        let (flushed, stop_flushing) = (handler.clone(), CancellationToken::new());
-        let flushing = InlineTask::new(Box::pin(async move { flushed.flush_batches().await }));
-        tracker.spawn(stop_flushing.clone().run_until_cancelled_owned(flushing));
-        let stop_flushing = stop_flushing.drop_guard();
+        let flushing = handler.clone().flush_batches(&tracker);
         let context = Context { handler: handler.clone(), inputs: inputs_of_tasks, tracker: tracker.clone(), shared };
         let acceptor = Acceptor::new(context.clone(), config.timings.dial_timeout, bound.half_open_limit);
         let endpoint = bound.transport.endpoint().clone();
@@ -129,7 +125,7 @@ impl Driver {
         let result = event_loop(&mut state, &mut inputs, &stop).await;
         state.stop("stopping");
         handler.flush();
-        drop((inputs, stop_flushing));
+        drop((inputs, flushing));
         tracker.close();
         let stopped = async {
             endpoint.wait_idle().await;

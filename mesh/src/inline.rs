@@ -136,8 +136,8 @@ impl Wake for Shared {
     }
 }
 
-/// Locks even a poisoned mutex: a panic leaves the future absent, which counts as completed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+/// Locks even a poisoned mutex: each change is a single assignment, and a task that has panicked counts as completed.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -14,7 +14,7 @@ use std::{
     io,
     net::UdpSocket,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, Weak,
         atomic::{
             AtomicBool, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
@@ -30,7 +30,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock, inline};
+use crate::{
+    clock,
+    inline::{self, lock},
+};
 
 /// How often the mesh thread checks a socket that it has lent.
 const PERIOD: Duration = Duration::from_millis(10);
@@ -192,11 +195,6 @@ impl Reception {
         self.is_readable.store(true, SeqCst);
         lock(&self.endpoint).wake_by_ref();
     }
-}
-
-/// Locks even a poisoned mutex: each change is a single assignment.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Lets a thread with its own Tokio runtime receive packets in place of the mesh thread. The [`Handler`] then gets

@@ -1,8 +1,14 @@
 //! Passes events to the application's handler, and marks the end of each batch of them.
 
-use tokio::sync::Notify;
+use std::sync::Arc;
 
-use crate::{Event, Handler};
+use tokio::sync::Notify;
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
+
+use crate::{Event, Handler, inline::InlineTask};
 
 /// The handler, shared by the driver and its tasks.
 pub(super) struct Delivery<H> {
@@ -24,13 +30,18 @@ impl<H: Handler> Delivery<H> {
         self.handler.ready(lane)
     }
 
-    /// Calls [`Handler::flush`] after events. Never completes. As a task of its own, it runs after the tasks that are
-    /// already ready, so one call covers all frames of a packet, in whichever lanes.
-    pub(super) async fn flush_batches(&self) {
-        loop {
-            self.delivered.notified().await;
-            self.handler.flush();
-        }
+    /// Calls [`Handler::flush`] after events, until the guard is dropped. As a task of its own, it runs after the tasks
+    /// that are already ready, so one call covers all frames of a packet, in whichever lanes.
+    pub(super) fn flush_batches(self: Arc<Self>, tracker: &TaskTracker) -> DropGuard {
+        let flushing = InlineTask::new(Box::pin(async move {
+            loop {
+                self.delivered.notified().await;
+                self.handler.flush();
+            }
+        }));
+        let stop = CancellationToken::new();
+        tracker.spawn(stop.clone().run_until_cancelled_owned(flushing));
+        stop.drop_guard()
     }
 
     pub(super) fn flush(&self) {

@@ -23,7 +23,7 @@ pub(crate) const MAILBOX_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The size of a message, for a mailbox's byte count.
 pub(crate) trait Weigh {
-    /// The size in bytes, including payloads.
+    /// The size in bytes, including payloads. Never zero.
     fn weight(&self) -> usize;
 }
 
@@ -57,12 +57,6 @@ struct Shared<T> {
     bytes: AtomicUsize,
     filled: Notify,
     emptied: Notify,
-}
-
-impl<T> Shared<T> {
-    fn is_empty(&self) -> bool {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
-    }
 }
 
 /// The sending side; cheap to clone.
@@ -102,9 +96,9 @@ impl<T: Weigh> Sender<T> {
         }
     }
 
-    /// Wakes the receiver if messages are queued.
+    /// Wakes the receiver if messages are queued. Otherwise it takes no lock, so it is cheap to call for every mailbox.
     pub(crate) fn wake(&self) {
-        if !self.0.is_empty() {
+        if self.bytes() > 0 {
             self.0.filled.notify_one();
         }
     }
@@ -152,7 +146,7 @@ impl<T: Weigh> Receiver<T> {
 
     /// Whether no message is queued.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.queue.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     /// Waits until a message is queued. Cancel safe.
