@@ -79,13 +79,14 @@ use self::{
     operation::{Operation, Step},
     order::Scheduler,
     recovery::Sessions,
+    resume::Departures,
     sequencer::Sequencer,
     subscription::HistoryJoin,
 };
 use crate::{
     config::route_by::RouteBy,
     formats::{conn_key::ConnKey, positions::Positions},
-    runtime::{clock, pace::Pace},
+    runtime::clock,
     shard::{env::Env, room::Rooms},
     worker::{
         ConnId,
@@ -107,9 +108,7 @@ struct Peer {
     /// The number of the last broadcast that this shard has applied, for the sessions that workers hold themselves.
     seq: u64,
     /// The connections that remain to be moved or closed because the worker stops or is gone.
-    closing: Option<(Vec<ConnKey>, Pace)>,
-    /// How many more ticks may be skipped because the next workers are still busy with earlier moves.
-    slack: u8,
+    closing: Option<Departures<ConnKey>>,
     /// When the closing window ends.
     stop_by: Option<Instant>,
     unlinked_at: Option<Instant>,

@@ -43,10 +43,6 @@ const CLOSE_INTERVAL: Duration = Duration::from_micros(500);
 /// Closing them takes no longer than this, however many they are.
 const CLOSE_WINDOW_MAX: Duration = Duration::from_secs(10);
 
-/// A stopping worker keeps its connections for up to this many more ticks while their next workers are busy. A worker
-/// that has just started is slow, and a connection's input would wait for it.
-const SLACK_TICKS: u8 = 20;
-
 /// A view for running the workers' commands.
 pub(crate) struct Driver<'a, G> {
     gateway: &'a mut G,
@@ -101,10 +97,7 @@ impl<'a, G: Host> Driver<'a, G> {
         workers.sequencer.link(id, hello.id.clone(), hello.number);
         workers.interest.greet(&link);
         let (seq, scheduler) = (hello.seq, Scheduler::default());
-        workers.peers.insert(
-            id,
-            Peer { link, scheduler, seq, closing: None, slack: SLACK_TICKS, stop_by: None, unlinked_at: None },
-        );
+        workers.peers.insert(id, Peer { link, scheduler, seq, closing: None, stop_by: None, unlinked_at: None });
         Mover::new(self.gateway, self.now).note_workers_changed();
     }
 
@@ -256,12 +249,10 @@ impl<'a, G: Host> Driver<'a, G> {
         workers.acks.expire(now);
         let mut due = Vec::new();
         for peer in workers.peers.values_mut() {
-            if peer.closing.is_some() && peer.slack > 0 && workers.connections.moves().arriving() > 0 {
-                peer.slack -= 1;
-            } else if let Some((keys, pace)) = &mut peer.closing {
-                due.extend(keys.drain(keys.len().saturating_sub(pace.due(now))..));
+            if let Some(departures) = &mut peer.closing {
+                due.extend(departures.take_due(workers.connections.moves().busy(now), now));
             }
-            peer.closing.take_if(|(keys, _)| keys.is_empty());
+            peer.closing.take_if(|departures| departures.is_empty());
         }
         let is_over = |peer: &Peer| {
             peer.unlinked_at.is_some_and(|at| at + LATE_MAX <= now)

@@ -18,7 +18,7 @@ use super::{
     mover::Mover,
     operation::{self, Step},
     restorer::Restorer,
-    resume::Phase,
+    resume::{Departures, Phase},
     selection::{Selector, room_key},
     sequencer::Release,
     subscription::HistoryJoin,
@@ -28,7 +28,6 @@ use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::{WorkerMove, WorkerWait},
-    runtime::pace::Pace,
     shard::{
         disconnect::{DisconnectReason, DisconnectScope},
         socket_ref::SocketRef,
@@ -40,9 +39,6 @@ use crate::{
         packet::{Kind, Packet},
     },
 };
-
-/// A stopping worker's connections move at least this fast, so that a few need not take the whole window.
-const MOVE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A view for applying the operations of one link.
 pub(super) struct Executor<'a, G> {
@@ -264,7 +260,7 @@ impl<G: Host> Executor<'_, G> {
         self.gateway.disconnect(socket, DisconnectScope::Namespace, self.now);
     }
 
-    /// Schedules all connections of the link to be moved or closed, evenly over `window`.
+    /// Schedules all connections of the link to be moved or closed over `window`.
     fn begin_closing(&mut self, window: Duration) {
         let workers = self.gateway.parts().workers;
         let Some(peer) = workers.peers.get_mut(&self.link.id()) else { return };
@@ -275,9 +271,8 @@ impl<G: Host> Executor<'_, G> {
                 || workers.connections.get(*key).is_some_and(|owned| owned.route.is_some())
         };
         let (urgent, keys): (Vec<_>, Vec<_>) = workers.connections.of_link(self.link.id()).partition(is_urgent);
-        let needed = MOVE_INTERVAL.saturating_mul(u32::try_from(self.link.connections()).unwrap_or(u32::MAX));
-        let pace = Pace::new(keys.len(), if self.link.hello().resume { window.min(needed) } else { window }, self.now);
-        peer.closing = Some((keys, pace));
+        let start = if self.link.hello().resume { Departures::moving } else { Departures::closing };
+        peer.closing = Some(start(keys, window, self.now));
         urgent.into_iter().for_each(|key| Mover::new(self.gateway, self.now).evacuate(key));
     }
 }

@@ -1,10 +1,16 @@
 //! The connections of a shard that are between two workers, and the phase of each.
 
-use std::{collections::VecDeque, time::Instant};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
 use bytestring::ByteString;
 
 use crate::formats::conn_key::{ConnKey, OwnMap};
+
+/// A release that takes longer waits for a handler, not for the CPU.
+const QUICK_RELEASE: Duration = Duration::from_millis(150);
 
 /// The phases of a move, in order. It starts with `Held` if the old worker is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +56,12 @@ impl Moves {
     /// The number of connections that their new workers are busy with.
     pub(crate) fn arriving(&self) -> usize {
         self.count(Phase::Offered) + self.count(Phase::Restoring)
+    }
+
+    /// The number of connections that any worker, old or new, is busy with.
+    pub(crate) fn busy(&self, now: Instant) -> usize {
+        let is_recent = |it: &&Move| it.phase == Phase::Releasing && now < it.since + QUICK_RELEASE;
+        self.arriving() + self.moves.values().filter(is_recent).count()
     }
 
     pub(crate) fn phase(&self, key: ConnKey) -> Option<Phase> {

@@ -1,0 +1,101 @@
+//! The rate at which the connections of a worker that stops or is gone are moved or closed.
+//!
+//! A connection's input waits during its move, so it is best left with the old worker until the next one is free. Moves
+//! therefore start in batches, as fast as earlier ones complete.
+//!
+//! Invariant: however slow the workers are, every connection is due within the window plus [`OVERRUN_MAX`].
+
+use std::time::{Duration, Instant};
+
+use crate::runtime::pace::Pace;
+
+/// How long moves follow only the workers' speed. The rest is then spread over the window. A worker waits for 5 s
+/// beyond its window, of which the last handlers need one.
+const OVERRUN_MAX: Duration = Duration::from_secs(3);
+/// The bounds of the number of moves in progress.
+const BATCH_MIN: usize = 16;
+const BATCH_MAX: usize = 256;
+
+/// The connections that remain with one worker.
+pub(crate) struct Departures<K> {
+    keys: Vec<K>,
+    window: Duration,
+    /// The number of moves that may be in progress. Zero if the connections are closed instead.
+    batch: usize,
+    paced_from: Instant,
+    pace: Option<Pace>,
+}
+
+impl<K> Departures<K> {
+    /// Closes connections evenly over `window`.
+    pub(crate) fn closing(keys: Vec<K>, window: Duration, now: Instant) -> Departures<K> {
+        Departures { pace: Some(Pace::new(keys.len(), window, now)), keys, window, batch: 0, paced_from: now }
+    }
+
+    /// Moves connections as fast as the workers can take them.
+    pub(crate) fn moving(keys: Vec<K>, window: Duration, now: Instant) -> Departures<K> {
+        Departures { keys, window, batch: BATCH_MIN, paced_from: now + window.min(OVERRUN_MAX), pace: None }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// Takes the connections that are due in this tick, while the workers are `busy` with so many earlier moves.
+    pub(crate) fn take_due(&mut self, busy: usize, now: Instant) -> Vec<K> {
+        if self.pace.is_none() && self.paced_from <= now {
+            self.pace = Some(Pace::new(self.keys.len(), self.window, self.paced_from));
+        }
+        if busy == 0 {
+            self.batch = (self.batch * 2).min(BATCH_MAX);
+        } else if self.batch > BATCH_MIN && busy > self.batch / 2 {
+            self.batch /= 2;
+        }
+        let count = self.batch.saturating_sub(busy).max(self.pace.as_mut().map_or(0, |pace| pace.due(now)));
+        self.keys.split_off(self.keys.len().saturating_sub(count))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock;
+
+    const WINDOW: Duration = Duration::from_secs(5);
+    const TICK: Duration = Duration::from_millis(50);
+
+    type Start = fn(Vec<()>, Duration, Instant) -> Departures<()>;
+
+    /// The ticks that `count` departures take if the workers complete `speed` per tick, and the longest backlog.
+    fn run(start: Start, count: usize, speed: usize) -> (u32, usize) {
+        let begin = clock::now();
+        let (mut departures, mut ticks, mut busy, mut longest) = (start(vec![(); count], WINDOW, begin), 0, 0, 0);
+        while !departures.is_empty() {
+            ticks += 1;
+            busy += departures.take_due(busy, begin + TICK * ticks).len();
+            longest = longest.max(busy);
+            busy = busy.saturating_sub(speed);
+        }
+        (ticks, longest)
+    }
+
+    #[test]
+    fn moves_follow_the_speed_of_the_workers() {
+        assert_eq!(run(Departures::moving, 30, 1_000), (1, 30));
+        assert_eq!(run(Departures::moving, 10_000, 1_000), (42, BATCH_MAX));
+        // Spread evenly over the window, 33 moves a tick would leave these workers 800 behind.
+        assert!(run(Departures::moving, 3_300, 25).1 <= 64);
+    }
+
+    #[test]
+    fn workers_that_complete_no_move_get_every_connection_by_the_deadline() {
+        assert!(TICK * run(Departures::moving, 3_300, 0).0 <= WINDOW + OVERRUN_MAX + TICK);
+        let now = clock::now();
+        assert_eq!(Departures::moving(vec![(); 3_300], Duration::ZERO, now).take_due(500, now).len(), 3_300);
+    }
+
+    #[test]
+    fn closing_takes_the_whole_window() {
+        assert_eq!(run(Departures::closing, 1_000, 1_000), (100, 10));
+    }
+}
