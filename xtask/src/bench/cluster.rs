@@ -35,8 +35,10 @@ pub(super) static SUITE: Suite = Suite {
             it.",
     charts: &["Saturated", "Small rooms"],
     method: "Three servers, their Redis if they need one, and the load generator share one machine. The members of \
-            each room and the publishers are spread over the servers. `starling` stores and replicates every message. \
-            `orders` is the number of different message orders that members observed. CPU time includes Redis. The \
+            each room and the publishers are spread over the servers. `starling` stores and replicates every message, \
+            as does `JetStream` with a stream of three replicas. `workers` is the `socket.io` application with three \
+            worker processes behind the nodes, instead of Redis. `orders` is the number of different message orders \
+            that members observed. CPU time includes Redis and the workers. The \
             two `µs` columns are the CPU time of Starling's mesh threads per message, and of one idle node's mesh \
             thread.\n\n\
             [The notation](benchmarks.md#method) is that of the other benchmarks.",
