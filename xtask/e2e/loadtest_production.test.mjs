@@ -82,7 +82,7 @@ describe("loadtest", { concurrency: 3 }, () => {
     const { url } = await startSocketIo(t, {}, other);
     await assertFails(url, ["--ca", other.certFile, ...ENDLESS], 3, /not valid for name.*other\.example/);
     await assertFails(url, ["--ca", selfSigned.certFile, ...ENDLESS], 3, /not signed by a trusted authority/);
-    await assertFails(url, ["--ca", other.key, ...ENDLESS], 2, /no certificate in PEM format/);
+    await assertFails(url, ["--ca", other.keyFile, ...ENDLESS], 2, /no certificate in PEM format/);
     await assertFails(`https://${await startNode(t, "")}`, ENDLESS, 3, /not TLS|port uses TLS/);
   });
 
