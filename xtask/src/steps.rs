@@ -12,7 +12,7 @@ use crate::counts::{self, Count};
 use crate::run::Finished;
 use crate::{chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
 use anyhow::{Context, Result, bail};
-use lanes::Lane::{self, Binaries, Compute, Processes, Suites, Tools};
+use lanes::Lane::{self, Alone, Binaries, Compute, Processes, Suites, Tools};
 use std::path::PathBuf;
 
 /// A step of `cargo xtask test`.
@@ -43,17 +43,17 @@ const STEPS: [Step; 25] = [
     step("doctest", Compute, "examples in the documentation of the code", doctest),
     step("fuzz-check", Compute, "the fuzz targets compile, which no other step checks", fuzz::compiles),
     step("e2e-js", Suites, "the official JavaScript client on one and on three processes", e2e_js),
-    step("browser", Suites, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
     step("k8s", Suites, "the chart and the manifests render, validate and agree with each other", kube::run),
     step("compat", Suites, "no route, key, flag, metric, chart value or export of the release is gone", compat::quick),
-    step("chaos", Processes, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
     step("client", Processes, "the client package loses no room messages, also in React", client),
     step("e2e-python", Processes, "python-socketio on one and on three processes", e2e_python),
     step("worker-js", Processes, "socket.io applications run behind real nodes", workers::js),
     step("worker-py", Processes, "python-socketio applications run behind real nodes", workers::python),
-    step("worker-chaos", Processes, "workers deploy and crash; clients lose nothing", chaos::workers::short),
     step("docs", Processes, "the commands in README.md and docs/ succeed", docs::run),
     step("nextest", Processes, "the other unit and integration tests of all crates", nextest),
+    step("browser", Alone, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
+    step("chaos", Alone, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
+    step("worker-chaos", Alone, "workers deploy and crash; clients lose nothing", chaos::workers::short),
 ];
 
 /// Starts the last two lines of a run.

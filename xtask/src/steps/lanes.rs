@@ -25,10 +25,13 @@ pub(super) enum Lane {
     Suites,
     /// All other tests that depend on real time.
     Processes,
+    /// Trials that load the machine themselves, and check the product's own time limits. Nothing runs beside them.
+    Alone,
 }
 
 /// A stage starts when all lanes of the previous one have finished.
-const STAGES: [&[Lane]; 2] = [&[Lane::Tools, Lane::Binaries], &[Lane::Compute, Lane::Suites, Lane::Processes]];
+const STAGES: [&[Lane]; 3] =
+    [&[Lane::Tools, Lane::Binaries], &[Lane::Compute, Lane::Suites, Lane::Processes], &[Lane::Alone]];
 
 /// The result of one step.
 pub(super) struct Outcome {
