@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tokio::process::{Child, Command};
@@ -20,7 +20,7 @@ use crate::balancer::Backend;
 use crate::http;
 use crate::network::Network;
 use crate::ports::free_ports;
-use crate::round_state::Endpoint;
+use crate::round_state::Door;
 use crate::status::{Report, Status};
 
 /// How long a node may take to exit after SIGTERM.
@@ -173,8 +173,8 @@ impl Cluster {
     }
 
     /// The client endpoints of the running nodes.
-    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        let endpoint = |index: usize| Endpoint {
+    pub(crate) fn endpoints(&self) -> Vec<Door> {
+        let endpoint = |index: usize| Door {
             name: self.nodes[index].name.clone(),
             address: self.nodes[index].client,
             trust: None,
@@ -215,26 +215,28 @@ impl Cluster {
 
     /// Waits until the node's process has exited.
     pub(crate) async fn wait(&mut self, index: usize) -> Result<ExitStatus> {
-        Ok(self.take_child(index)?.wait().await?)
+        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
+        Ok(child.wait().await?)
     }
 
     /// Kills the node with SIGKILL.
     pub(crate) async fn kill(&mut self, index: usize) -> Result<()> {
-        Ok(self.take_child(index)?.kill().await?)
+        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
+        Ok(child.kill().await?)
     }
 
-    /// Sends SIGTERM and waits until the node has exited. Fails unless the exit code is 0.
-    pub(crate) async fn stop(&mut self, index: usize) -> Result<()> {
-        let ended = self.stop_within(index, STOP_TIMEOUT).await?;
-        let status = ended.with_context(|| format!("gw-{index} did not exit after SIGTERM"))?;
-        ensure!(status.success(), "gw-{index} ended with {status} on SIGTERM");
-        Ok(())
+    /// Sends SIGTERM and waits until the node has exited.
+    pub(crate) async fn stop(&mut self, index: usize) -> Result<ExitStatus> {
+        self.signal(index, Signal::TERM)?;
+        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
+        let ended = timeout(STOP_TIMEOUT, child.wait()).await;
+        Ok(ended.with_context(|| format!("gw-{index} did not exit after SIGTERM"))??)
     }
 
     /// Sends SIGTERM and waits at most `limit` for the exit. Returns `None` if the node had to be killed.
     pub(crate) async fn stop_within(&mut self, index: usize, limit: Duration) -> Result<Option<ExitStatus>> {
         self.signal(index, Signal::TERM)?;
-        let mut child = self.take_child(index)?;
+        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
         match timeout(limit, child.wait()).await {
             Ok(status) => Ok(Some(status?)),
             Err(_) => {
@@ -242,10 +244,6 @@ impl Cluster {
                 Ok(None)
             }
         }
-    }
-
-    fn take_child(&mut self, index: usize) -> Result<Child> {
-        self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))
     }
 
     /// All nodes as load balancer backends.

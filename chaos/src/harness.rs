@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 
 use crate::cluster::{Cluster, ReplicaSet};
@@ -15,7 +15,7 @@ use crate::network::Network;
 use crate::record::Entry;
 use crate::rng::Rng;
 use crate::round::{Fault, Round, Rounds};
-use crate::round_state::{Backoff, Endpoint};
+use crate::round_state::{Door, Manner};
 
 /// How long the cluster may take to become healthy, at the start and after a fault.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +45,7 @@ pub(crate) struct Options {
     pub(crate) drain: String,
     /// The reconnect policy of the clients.
     #[arg(skip)]
-    pub(crate) backoff: Backoff,
+    pub(crate) manner: Manner,
 }
 
 impl Options {
@@ -70,7 +70,7 @@ pub(crate) struct Harness {
     /// How often live nodes have been declared down so far.
     false_suspicions: usize,
     /// If set, the only endpoint that clients use, such as a load balancer.
-    endpoint: Option<Endpoint>,
+    endpoint: Option<Door>,
 }
 
 impl Harness {
@@ -94,17 +94,17 @@ impl Harness {
             );
         }
         let (rooms, rng) = (options.load.names(), Rng::new(options.seed));
-        let rounds = Rounds::new(options.load, options.backoff, options.pause_max, &record)?;
+        let rounds = Rounds::new(options.load, options.manner, options.pause_max, &record)?;
         let test = Harness { cluster, rng, rooms, rounds, false_suspicions: 0, endpoint: None };
         Ok((test, formed))
     }
 
     /// Makes clients connect only to this endpoint.
-    pub(crate) fn set_endpoint(&mut self, endpoint: Endpoint) {
+    pub(crate) fn set_endpoint(&mut self, endpoint: Door) {
         self.endpoint = Some(endpoint);
     }
 
-    fn endpoints(&self) -> Vec<Endpoint> {
+    fn endpoints(&self) -> Vec<Door> {
         self.endpoint.as_ref().map_or_else(|| self.cluster.endpoints(), |endpoint| vec![endpoint.clone()])
     }
 
@@ -129,9 +129,9 @@ impl Harness {
 
     /// Waits until the cluster is healthy, then ends and checks the round. Returns the recorded entries.
     pub(crate) async fn end(&mut self, round: Round, fault: Fault) -> Result<Vec<Entry>> {
-        round.state.set_endpoints(self.endpoints());
+        round.set_doors(self.endpoints());
         let healed = self.cluster.wait_healthy(HEALTH_TIMEOUT).await?;
-        let entries = self.rounds.end(round, fault, &self.cluster.endpoints(), healed).await?;
+        let seen = self.rounds.end(round, fault, &self.cluster.endpoints(), healed).await?;
         let false_suspicions = self.cluster.false_suspicions();
         if false_suspicions > self.false_suspicions {
             println!(
@@ -140,18 +140,21 @@ impl Harness {
             );
         }
         self.false_suspicions = false_suspicions;
-        Ok(entries)
+        Ok(seen.entries)
     }
 
     /// Records the result of an additional check.
     pub(crate) fn check(&mut self, what: &str, held: bool) {
-        self.rounds.add_check(what, held);
+        self.rounds.demand(what, held);
     }
 
     /// Stops the nodes and prints the totals. Returns true if every round was clean.
     pub(crate) async fn finish(mut self) -> Result<bool> {
         for index in self.cluster.running() {
-            self.cluster.stop(index).await?;
+            let status = self.cluster.stop(index).await?;
+            if !status.success() {
+                bail!("{} ended with {status} on SIGTERM", self.cluster.name(index));
+            }
         }
         Ok(self.rounds.finish())
     }

@@ -3,13 +3,14 @@
 //! Invariants: clients keep their connections. During a partition the minority side publishes to only half of the
 //! rooms: the other rooms must keep their epoch, and those written on both sides must get a second one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
+use crate::clock;
 use crate::harness::{Harness, Options};
 use crate::network::Network;
 use crate::round::Fault;
@@ -46,18 +47,23 @@ pub(crate) async fn run(args: PartitionArgs) -> Result<bool> {
     let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;
     for turn in 0..args.rounds {
         let isolated = turn % 3;
-        let name = harness.cluster.name(isolated).to_owned();
-        let split: BTreeSet<String> = harness.rooms.iter().step_by(2).cloned().collect();
-        let round = harness.begin(|node, room| node != isolated || split.contains(room)).await?;
+        let halves: BTreeMap<String, bool> =
+            harness.rooms.iter().enumerate().map(|(number, room)| (room.clone(), number % 2 == 0)).collect();
+        let round = harness.begin(|node, room| node != isolated || halves.get(room).copied().unwrap_or(false)).await?;
         sleep(Duration::from_secs(1)).await;
         harness.wait_healthy().await?;
-        let fault = Fault::now(&format!("{name} isolated for {} s", args.seconds), &harness.rooms);
-        round.state.mark(&format!("isolate {name}"));
+        let at = clock::now_ns();
+        round.state.mark(&format!("isolate {}", harness.cluster.name(isolated)));
         network_of(&harness)?.isolate(isolated)?;
         sleep(Duration::from_secs(args.seconds)).await;
         network_of(&harness)?.restore()?;
         round.state.mark("network restored");
-        harness.end(round, Fault { split, apart: Some(name), ..fault }).await?;
+        let what = format!("{} isolated for {} s", harness.cluster.name(isolated), args.seconds);
+        let split: BTreeSet<String> = halves.into_iter().filter(|(_, both)| *both).map(|(room, _)| room).collect();
+        let affected = harness.rooms.iter().cloned().collect();
+        harness
+            .end(round, Fault { what, at, affected, split, apart: Some(harness.cluster.name(isolated).to_owned()) })
+            .await?;
     }
     harness.finish().await
 }
@@ -67,7 +73,7 @@ pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
     let network = Network::create(3)?;
     let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;
     let round = harness.begin(|_, _| true).await?;
-    let fault = Fault::now(&format!("{} % of packets lost for {} s", args.percent, args.seconds), &harness.rooms);
+    let at = clock::now_ns();
     round.state.mark(&format!("{} % loss", args.percent));
     network_of(&harness)?.drop_packets(args.percent)?;
     let (begin, mut deaths) = (Instant::now(), BTreeSet::new());
@@ -85,7 +91,9 @@ pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
     }
     network_of(&harness)?.restore()?;
     round.state.mark("network restored");
-    harness.end(round, fault).await?;
+    let what = format!("{} % of packets lost for {} s", args.percent, args.seconds);
+    let affected = harness.rooms.iter().cloned().collect();
+    harness.end(round, Fault { what, at, affected, ..Fault::default() }).await?;
     harness.check(&format!("no node was declared down: {deaths:?}"), deaths.is_empty());
     harness.finish().await
 }

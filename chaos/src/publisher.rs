@@ -15,7 +15,7 @@ use crate::connection::{Connection, ConnectionError};
 use crate::packet::{Packet, Refusal, Reply, publish, request};
 use crate::record::Event;
 use crate::rng::Rng;
-use crate::round_state::{Endpoint, Phase, RoundState};
+use crate::round_state::{Phase, RoundState};
 
 /// The reply timeout. It exceeds the 5 s for which a node waits for a room's owner.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -79,7 +79,7 @@ pub(crate) async fn run(config: Publisher, round: Rc<RoundState>) {
         state.handle_disconnect(&error.to_string());
         attempt += 1;
         failed = if state.connected { 0 } else { failed + 1 };
-        sleep(state.round.backoff.reconnect_delay(RETRY, failed, &mut rng)).await;
+        sleep(state.round.manner.reconnect_delay(RETRY, failed, &mut rng)).await;
     }
 }
 
@@ -93,7 +93,10 @@ impl State {
     }
 
     /// Connects and publishes until the connection fails.
-    async fn serve(&mut self, endpoint: &Endpoint) -> Result<std::convert::Infallible, ConnectionError> {
+    async fn serve(
+        &mut self,
+        endpoint: &crate::round_state::Door,
+    ) -> Result<std::convert::Infallible, ConnectionError> {
         self.connected = false;
         let mut connection = Connection::connect(endpoint).await?;
         self.connected = true;

@@ -29,7 +29,7 @@ pub(crate) enum Phase {
 
 /// How long clients wait before they reconnect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Backoff {
+pub enum Manner {
     /// A short fixed delay, so that clients observe as much of the fault as possible.
     #[default]
     Quick,
@@ -37,12 +37,12 @@ pub(crate) enum Backoff {
     Official,
 }
 
-impl Backoff {
-    /// The delay after `failed` consecutive failed attempts. `quick` is the delay of [`Backoff::Quick`].
+impl Manner {
+    /// The delay after `failed` consecutive failed attempts. `quick` is the delay of [`Manner::Quick`].
     pub(crate) fn reconnect_delay(self, quick: Duration, failed: u32, rng: &mut Rng) -> Duration {
         match self {
-            Backoff::Quick => quick,
-            Backoff::Official => {
+            Manner::Quick => quick,
+            Manner::Official => {
                 let base = (1_000 << failed.min(3)).min(5_000);
                 Duration::from_millis(rng.between(base / 2, base * 3 / 2).min(5_000))
             }
@@ -52,16 +52,16 @@ impl Backoff {
 
 /// An endpoint to which clients connect: a node or a load balancer.
 #[derive(Clone, Debug)]
-pub(crate) struct Endpoint {
+pub struct Door {
     /// The endpoint's name in the record.
-    pub(crate) name: String,
+    pub name: String,
     /// The address of the client port.
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
     /// The certificate that clients trust; `None` if the endpoint does not use TLS.
-    pub(crate) trust: Option<Trust>,
+    pub trust: Option<Trust>,
 }
 
-impl Endpoint {
+impl Door {
     /// The URL for official clients.
     pub(crate) fn url(&self) -> String {
         let scheme = if self.trust.is_some() { "https" } else { "http" };
@@ -76,24 +76,19 @@ pub(crate) struct RoundState {
     /// The prefix of every message id in this round.
     pub(crate) prefix: String,
     /// The reconnect policy of the clients.
-    pub(crate) backoff: Backoff,
+    pub(crate) manner: Manner,
     /// Cancelled when the subscribers marked with `leaves_early` must leave.
     pub(crate) leave_signal: CancellationToken,
     /// Counts the clients that are still joining: each holds a clone until it has joined all of its rooms.
     joining: Rc<()>,
-    endpoints: RefCell<Vec<Endpoint>>,
+    endpoints: RefCell<Vec<Door>>,
     phase: watch::Sender<Phase>,
     pending: RefCell<Vec<Rc<Cell<usize>>>>,
 }
 
 impl RoundState {
     /// Creates the state of a round in phase [`Phase::Burst`].
-    pub(crate) fn new(
-        recorder: Rc<Recorder>,
-        prefix: String,
-        endpoints: Vec<Endpoint>,
-        backoff: Backoff,
-    ) -> Rc<RoundState> {
+    pub(crate) fn new(recorder: Rc<Recorder>, prefix: String, endpoints: Vec<Door>, manner: Manner) -> Rc<RoundState> {
         let (phase, _) = watch::channel(Phase::Burst);
         let (endpoints, pending) = (RefCell::new(endpoints), RefCell::default());
         let (leave_signal, joining) = (CancellationToken::new(), Rc::default());
@@ -101,7 +96,7 @@ impl RoundState {
             recorder,
             tasks: TaskTracker::new(),
             prefix,
-            backoff,
+            manner,
             leave_signal,
             joining,
             endpoints,
@@ -121,7 +116,7 @@ impl RoundState {
     }
 
     /// The endpoint for a client's connection attempt. Attempts cycle through the endpoints, starting at `home`.
-    pub(crate) fn endpoint(&self, home: usize, attempt: usize) -> Option<Endpoint> {
+    pub(crate) fn endpoint(&self, home: usize, attempt: usize) -> Option<Door> {
         let endpoints = self.endpoints.borrow();
         endpoints.get((home + attempt) % endpoints.len().max(1)).cloned()
     }
@@ -129,12 +124,12 @@ impl RoundState {
     /// All endpoints as `(name, URL)`, starting at `home`.
     pub(crate) fn endpoints_from(&self, home: usize) -> Vec<(String, String)> {
         let endpoints = self.endpoints.borrow();
-        let named = |endpoint: &Endpoint| (endpoint.name.clone(), endpoint.url());
+        let named = |endpoint: &Door| (endpoint.name.clone(), endpoint.url());
         endpoints.iter().cycle().skip(home % endpoints.len().max(1)).take(endpoints.len()).map(named).collect()
     }
 
     /// Replaces the endpoints after nodes were added or removed.
-    pub(crate) fn set_endpoints(&self, endpoints: Vec<Endpoint>) {
+    pub(crate) fn set_endpoints(&self, endpoints: Vec<Door>) {
         *self.endpoints.borrow_mut() = endpoints;
     }
 

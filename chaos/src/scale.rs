@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use tokio::time::sleep;
 
+use crate::clock;
 use crate::cluster::Cluster;
 use crate::harness::{Harness, Options};
 use crate::round::Fault;
@@ -42,9 +43,9 @@ pub(crate) async fn form(args: FormArgs) -> Result<bool> {
         let formed = formed.as_millis();
         harness.check(&format!("{nodes} nodes formed a cluster in {formed} ms, at most {max}"), formed <= max.into());
         let round = harness.begin(|_, _| true).await?;
-        let fault = Fault::now("no fault", &[]);
+        let at = clock::now_ns();
         sleep(Duration::from_secs(2)).await;
-        harness.end(round, fault).await?;
+        harness.end(round, Fault { what: "no fault".to_owned(), at, ..Fault::default() }).await?;
         held &= harness.finish().await?;
     }
     Ok(held)
@@ -54,7 +55,7 @@ pub(crate) async fn form(args: FormArgs) -> Result<bool> {
 pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
     let (mut harness, _) = Harness::start(args.options, 3, 5, None).await?;
     let round = harness.begin(|_, _| true).await?;
-    let fault = Fault::now("3 nodes, 5, 2", &harness.rooms);
+    let at = clock::now_ns();
     for more in [3, 4] {
         round.state.mark(&format!("start gw-{more}"));
         harness.cluster.start(more)?;
@@ -67,12 +68,16 @@ pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
     println!("{}", handovers(&harness.cluster).await?);
     for less in [4, 3, 2] {
         round.state.mark(&format!("SIGTERM gw-{less}"));
-        harness.cluster.stop(less).await?;
+        let status = harness.cluster.stop(less).await?;
+        if !status.success() {
+            bail!("gw-{less} ended with {status} on SIGTERM");
+        }
         round.state.set_endpoints(harness.cluster.endpoints());
         harness.cluster.wait_healthy(Duration::from_secs(60)).await?;
         sleep(Duration::from_secs(1)).await;
     }
-    harness.end(round, fault).await?;
+    let affected = harness.rooms.iter().cloned().collect();
+    harness.end(round, Fault { what: "3 nodes, 5, 2".to_owned(), at, affected, ..Fault::default() }).await?;
     harness.finish().await
 }
 

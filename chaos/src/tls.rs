@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// A TLS client configuration that trusts one certificate.
 #[derive(Clone, Debug)]
-pub(crate) struct Trust {
+pub struct Trust {
     file: PathBuf,
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
@@ -27,7 +27,7 @@ impl Trust {
     ///
     /// # Errors
     /// The file contains no certificate, or `name` is not a valid server name.
-    pub(crate) fn read(file: &Path, name: &str) -> Result<Trust> {
+    pub fn read(file: &Path, name: &str) -> Result<Trust> {
         let mut roots = RootCertStore::empty();
         let certificate = CertificateDer::from_pem_file(file);
         roots.add(certificate.with_context(|| format!("there is no certificate in {}", file.display()))?)?;
