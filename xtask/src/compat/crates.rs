@@ -12,8 +12,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The packages that other programs can depend on, and the names of their libraries.
-pub(super) const LIBRARIES: [(&str, &str); 4] =
-    [("protocol", "protocol"), ("mesh", "mesh"), ("persistence", "persistence"), ("node", "starling")];
+pub(super) const LIBRARIES: [(&str, &str); 5] = [
+    ("protocol", "protocol"),
+    ("mesh", "mesh"),
+    ("persistence", "persistence"),
+    ("node", "starling"),
+    ("chaos", "chaos"),
+];
 
 /// Fails if a crate, or `only` this one, has a change that needs a major version.
 pub(super) fn check(only: Option<&str>) -> Result<()> {
