@@ -32,7 +32,8 @@ pub(super) static SUITE: Suite = Suite {
     summary: "Three nodes with built-in rooms, against three servers with Redis or NATS. In a large room Starling \
             delivers the most, and is the only one whose members all see one order under load. In small rooms it \
             needs more CPU time than socketioxide and NATS, because it replicates each message before delivering \
-            it.",
+            it, but less than JetStream, which also replicates. Workers need less than the same application with \
+            Redis.",
     charts: &["Saturated", "Small rooms"],
     method: "Three servers, their Redis if they need one, and the load generator share one machine. The members of \
             each room and the publishers are spread over the servers. `starling` stores and replicates every message, \
