@@ -31,7 +31,9 @@ export function hookSockets(hooks: SocketHooks, tracksWork: boolean): (socket: S
       lifecycle(base, hooks),
       tracksWork ? tracking(base) : {},
     );
-    (Object.setPrototypeOf(socket, prototype) as Hooked)[WORK] = new Work();
+    // In the other order, V8's inline caches miss on every event.
+    (socket as unknown as Hooked)[WORK] = new Work();
+    Object.setPrototypeOf(socket, prototype);
   };
 }
 
