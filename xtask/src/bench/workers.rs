@@ -23,8 +23,8 @@ pub(super) static SUITE: Suite = Suite {
     summary: "What a Socket.IO application gains and loses behind a node. Broadcasts are much cheaper, because the \
             node does the fan-out. A single request is slower, because it takes an extra hop; under load the \
             link batches requests and acks. Memory falls only a little, because the worker still holds \
-            socket.io's objects for each client. Resume costs CPU time. With it a deploy disconnects no client, \
-            but pauses some for half a second on a busy core.",
+            socket.io's objects for each client. Resume costs little CPU time. With it a deploy disconnects no \
+            client, but pauses some for half a second on a busy core.",
     charts: &["Broadcast", "Ack latency"],
     method: "[One Socket.IO application](../worker/js/bench/server.mjs) runs as a stock server and as a \
             [worker](how-to/workers.md) behind one node. The stock server gets core 0, node and worker share that \

@@ -31,7 +31,7 @@ export function hookSockets(hooks: SocketHooks, tracksWork: boolean): (socket: S
       lifecycle(base, hooks),
       tracksWork ? tracking(base) : {},
     );
-    // In the other order, V8's inline caches miss on every event.
+    // In the other order, V8 reads the socket's properties more slowly.
     (socket as unknown as Hooked)[WORK] = new Work();
     Object.setPrototypeOf(socket, prototype);
   };
