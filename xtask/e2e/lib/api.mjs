@@ -7,13 +7,13 @@ import { until } from "./wait.mjs";
 export const WAIT_MS = 60_000;
 
 /** Calls the API, and repeats the call while the node refuses it with one of the codes in `retry`. Returns the last reply. */
-export async function attempt(node, path, body, { method, retry = ["overloaded", "timeout"] } = {}) {
+export async function attempt(node, path, body, { method, retry = ["overloaded", "timeout"], ms = WAIT_MS } = {}) {
   let reply;
   const isFinal = async () => {
     reply = await (await node.ask(`/api/${path}`, body && JSON.stringify(body), undefined, method)).json();
     return !retry.includes(reply.code);
   };
-  await until(isFinal, WAIT_MS, () => `a reply to ${path}, not ${JSON.stringify(reply)}`);
+  await until(isFinal, ms, () => `a reply to ${path}, not ${JSON.stringify(reply)}`);
   return reply;
 }
 
@@ -27,8 +27,8 @@ export async function call(...args) {
 /** Calls the API once, and returns the reply. */
 export const callOnce = (node, path, body) => attempt(node, path, body, { retry: [] });
 
-/** One page of a room's history. A read may be refused as overloaded, but must not time out. */
-export const page = (node, room, query = "limit=100") => call(node, `rooms/${room}/history?${query}`, undefined, { retry: ["overloaded"] });
+/** One page of a room's history. A read may be refused as overloaded for 20 s, but must not time out. */
+export const page = (node, room, query = "limit=100") => call(node, `rooms/${room}/history?${query}`, undefined, { retry: ["overloaded"], ms: 20_000 });
 
 export const forget = (node, room) => call(node, `rooms/${room}/history`, undefined, { method: "DELETE" });
 
