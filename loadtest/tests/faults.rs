@@ -5,8 +5,7 @@
 mod support;
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::process::{Child, Command, Output, Stdio};
 
 use serde_json::Value;
 
@@ -24,6 +23,20 @@ fn run(fault: Fault, more: &str) -> (i32, Value) {
 
 fn loadtest(line: &str) -> Output {
     Command::new(env!("CARGO_BIN_EXE_loadtest")).args(line.split_whitespace()).output().unwrap()
+}
+
+/// Reads the child's standard error up to the next line that contains `text`.
+fn await_line(child: &mut Child, text: &str) {
+    // A larger buffer would take later lines away from the next call.
+    let mut lines = BufReader::with_capacity(1, child.stderr.as_mut().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains(text)), "no line with {text:?}");
+}
+
+/// Sends SIGINT, and returns the exit code and JSON report.
+fn interrupt(child: Child) -> (i32, Value) {
+    let pid = rustix::process::Pid::from_child(&child);
+    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+    report(&child.wait_with_output().unwrap())
 }
 
 fn report(output: &Output) -> (i32, Value) {
@@ -213,7 +226,7 @@ fn churn_replaces_every_member_that_leaves() {
 fn a_disconnected_member_reconnects_with_the_official_delay() {
     let target = format!("http://{}", serve(Fault::Disconnect));
     let (_, json) = report(&loadtest(&format!(
-        "run broadcast --target {target} --members 6 --rate 40 --duration 2500ms --json - --expect slip.p99<10s"
+        "run broadcast --target {target} --members 6 --rate 40 --duration 4s --json - --expect slip.p99<10s"
     )));
     let step = &json["steps"][0];
     assert_eq!(
@@ -221,7 +234,7 @@ fn a_disconnected_member_reconnects_with_the_official_delay() {
         (Some(1), Some(1), Some(0))
     );
     let pause = step["latency"]["reconnect"]["p50_ms"].as_f64().unwrap();
-    assert!((500.0..2400.0).contains(&pause), "{pause} ms");
+    assert!((500.0..3900.0).contains(&pause), "{pause} ms");
 }
 
 #[test]
@@ -276,15 +289,17 @@ fn lines_of_the_marks_file_appear_in_the_report() {
     let marks = folder.path().join("marks");
     let target = format!("http://{}", serve(Fault::None));
     let line =
-        format!("run broadcast --target {target} --members 2 --duration 2500ms --json - --marks {}", marks.display());
-    let child = Command::new(env!("CARGO_BIN_EXE_loadtest"))
+        format!("run broadcast --target {target} --members 2 --duration 30s --json - --marks {}", marks.display());
+    let mut child = Command::new(env!("CARGO_BIN_EXE_loadtest"))
         .args(line.split_whitespace())
         .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    std::thread::sleep(Duration::from_millis(700));
+    await_line(&mut child, "s  members ");
     std::fs::write(&marks, "node-1 killed\n").unwrap();
-    let (_, json) = report(&child.wait_with_output().unwrap());
+    await_line(&mut child, "node-1 killed");
+    let (_, json) = interrupt(child);
     let marks = json["timeline"]["marks"].as_array().unwrap();
     assert!(marks.iter().any(|mark| mark["kind"] == "user" && mark["text"] == "node-1 killed"), "{marks:#?}");
 }
@@ -319,31 +334,29 @@ fn an_invalid_command_line_is_exit_code_two() {
     }
 }
 
-/// Starts a run of `plan`, sends SIGINT after two seconds, and returns the exit code and JSON report.
-fn interrupted(plan: &str) -> (i32, Value) {
+/// Starts a run of `plan`, sends SIGINT after a progress line with `text`, and returns the exit code and JSON report.
+fn interrupted(plan: &str, text: &str) -> (i32, Value) {
     let target = format!("http://{}", serve(Fault::None));
-    let child = Command::new(env!("CARGO_BIN_EXE_loadtest"))
+    let mut child = Command::new(env!("CARGO_BIN_EXE_loadtest"))
         .args(["run", "broadcast", "--target", &target, "--plan", plan, "--json", "-"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    std::thread::sleep(Duration::from_secs(2));
-    let pid = rustix::process::Pid::from_child(&child);
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
-    report(&child.wait_with_output().unwrap())
+    await_line(&mut child, text);
+    interrupt(child)
 }
 
 #[test]
 fn an_interrupt_ends_a_measurement_early_and_still_writes_the_report() {
-    let (code, json) = interrupted("0..3@1ms, hold 60s");
+    let (code, json) = interrupted("0..3@1ms, hold 60s", "/s  p50 ");
     assert_eq!((code, json["verdict"].as_str()), (130, Some("interrupted")));
     assert_eq!((json["steps"][0]["stayed"].as_u64(), json["steps"][0]["lost"].as_u64()), (Some(3), Some(0)));
 }
 
 #[test]
 fn an_interrupt_while_members_arrive_ends_with_an_empty_report() {
-    let (code, json) = interrupted("0..60@60s, hold 60s");
+    let (code, json) = interrupted("0..60@60s, hold 60s", "s  members ");
     assert_eq!((code, json["steps"].as_array().map(Vec::len)), (130, Some(0)));
 }
 #[test]

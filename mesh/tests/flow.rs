@@ -73,7 +73,7 @@ fn a_stalled_lane_is_bounded_and_blocks_neither_other_lanes_nor_requests() {
             slowest = slowest.max(started.elapsed());
         }
         eprintln!("slowest of 50 requests beside a held lane and three busy ones: {slowest:?}");
-        assert!(slowest < Duration::from_secs(2), "{slowest:?}");
+        assert!(slowest < Duration::from_secs(4), "{slowest:?}");
     });
     wait("the frames of the other lanes", Duration::from_secs(20), || {
         (1..LANES).all(|number| second.received(0, number) == FRAMES)

@@ -204,7 +204,7 @@ fn unauthenticated_and_incompatible_peers_are_refused_with_a_reason() {
         let connection = stranger.connect(addr);
         let error = stranger.run(connection.closed());
         assert!(error.to_string().contains("UnknownIssuer") || error.to_string().contains("unknown"), "{error}");
-        wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Key) == 1);
+        wait("the refusal to be counted", Duration::from_secs(10), || refused(&nodes[0], RefusalReason::Key) == 1);
 
         let peer = RawPeer::new(&key(), 9);
         let cases = [
@@ -222,11 +222,11 @@ fn unauthenticated_and_incompatible_peers_are_refused_with_a_reason() {
             let _stream = peer.send(&connection, &input);
             let (_, close_reason) = peer.closed(&connection);
             assert!(close_reason.contains(expected), "{close_reason}");
-            wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], reason) == before + 1);
+            wait("the refusal to be counted", Duration::from_secs(10), || refused(&nodes[0], reason) == before + 1);
         }
         let silent = peer.connect(addr);
         assert_eq!(peer.closed(&silent).1, "greeting took too long");
-        wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Timeout) == 1);
+        wait("the refusal to be counted", Duration::from_secs(10), || refused(&nodes[0], RefusalReason::Timeout) == 1);
     });
 }
 
@@ -250,10 +250,10 @@ fn a_member_that_sends_invalid_frames_loses_only_its_link() {
         for (generation, (what, input)) in (1..).zip(streams) {
             let before = refused(&nodes[0], RefusalReason::Malformed);
             let (connection, _control) = peer.handshake(nodes[0].addr, 9, generation);
-            wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, generation));
+            wait("the peer's link", Duration::from_secs(10), || nodes[0].linked(9, generation));
             let _stream = peer.send(&connection, &input);
             assert_eq!(peer.closed(&connection).0, MALFORMED, "{what}");
-            wait("the link to end", Duration::from_secs(2), || !nodes[0].linked(9, generation));
+            wait("the link to end", Duration::from_secs(10), || !nodes[0].linked(9, generation));
             assert_eq!(refused(&nodes[0], RefusalReason::Malformed), before + 1, "{what}");
         }
         assert_eq!(nodes[0].received(9, 0), 0);
@@ -266,7 +266,7 @@ fn skippable_and_undecodable_messages_are_counted_and_keep_the_link() {
     beside_canary(&nodes, || {
         let peer = RawPeer::new(&key(), 9);
         let (connection, mut control) = peer.handshake(nodes[0].addr, 9, 1);
-        wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
+        wait("the peer's link", Duration::from_secs(10), || nodes[0].linked(9, 1));
         // Skippable kinds and versions from a newer release: on the control stream, in a lane, and as a new stream.
         let later = |body: &[u8]| raw(u32::try_from(body.len()).unwrap(), 0x7f, 1, 1, body);
         peer.run(async { control.write_all(&later(b"news")).await.unwrap() });
@@ -274,15 +274,15 @@ fn skippable_and_undecodable_messages_are_counted_and_keep_the_link() {
         let lane = [&frame(LANE, &[0])[..], &later(b""), &frame(APPLICATION, b"known"), &newer].concat();
         let _lane = peer.send(&connection, &lane);
         let _stream = peer.send(&connection, &later(b"a stream of a later kind"));
-        wait("four skipped frames", Duration::from_secs(2), || nodes[0].mesh.stats().frames_skipped == 4);
-        wait("the known frame", Duration::from_secs(2), || nodes[0].received(9, 0) == 1);
+        wait("four skipped frames", Duration::from_secs(10), || nodes[0].mesh.stats().frames_skipped == 4);
+        wait("the known frame", Duration::from_secs(10), || nodes[0].received(9, 0) == 1);
 
         for packet in [&b"no gossip"[..], &noise(1, 1_100)] {
             connection.send_datagram(Bytes::copy_from_slice(packet)).unwrap();
             let mut stream = peer.send(&connection, &frame(GOSSIP, packet));
             let _ = stream.finish();
         }
-        wait("four malformed gossip packets", Duration::from_secs(2), || {
+        wait("four malformed gossip packets", Duration::from_secs(10), || {
             refused(&nodes[0], RefusalReason::Gossip) == 4
         });
         let request = |bytes: Vec<u8>| {
@@ -317,7 +317,7 @@ fn a_member_that_opens_all_streams_it_may_and_reads_none_holds_a_bounded_amount(
     beside_canary(&nodes, || {
         let peer = RawPeer::new(&key(), 9);
         let (connection, _control) = peer.handshake(nodes[0].addr, 9, 1);
-        wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
+        wait("the peer's link", Duration::from_secs(10), || nodes[0].linked(9, 1));
         let held = peer.run(async {
             let mut held = Vec::new();
             let timeout = Duration::from_millis(500);

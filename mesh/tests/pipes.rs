@@ -126,7 +126,7 @@ fn opening_fails_immediately_without_a_link_or_capacity() {
         }
     });
     assert_eq!((refusal, held.len()), (PipeError::Full, 1_024));
-    assert!(nodes[0].request(1, "echo", Duration::from_secs(1)).is_ok(), "a request still gets a stream");
+    assert!(nodes[0].request(1, "echo", Duration::from_secs(10)).is_ok(), "a request still gets a stream");
     held.pop();
     assert!(block(open()).is_ok());
 }
@@ -152,7 +152,7 @@ fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
         if sent() != last {
             (last, since) = (sent(), Instant::now());
         }
-        since.elapsed() > Duration::from_millis(500)
+        last > 1 << 20 && since.elapsed() > Duration::from_millis(500)
     });
     // The bound is a budget of 1 MiB for each `PipeUse`, plus the 1 KiB that each pipe may send outside the budget.
     let most = (2 << 20) + 2 * PIPES * 1_024;
@@ -168,7 +168,7 @@ fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
     }
     wait("16 MB of a room", Duration::from_secs(10), || nodes[1].received(0, 2) == 1_000);
     eprintln!("{last} bytes were stalled in pipes, 16 MB of a room took {:?}", start.elapsed());
-    assert!(nodes[0].request(1, "echo", Duration::from_secs(1)).is_ok());
+    assert!(nodes[0].request(1, "echo", Duration::from_secs(10)).is_ok());
     // Dropped pipes release their budget.
     drop(runtime);
     nodes[1].recorder.seen.lock().unwrap().pipes.clear();
@@ -182,7 +182,7 @@ fn a_protocol_violation_closes_the_pipe_but_not_the_link() {
     let nodes = two();
     let peer = RawPeer::new(&key(), 9);
     let (connection, _control) = peer.handshake(nodes[0].addr, 9, 1);
-    wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
+    wait("the peer's link", Duration::from_secs(10), || nodes[0].linked(9, 1));
     let open_with = |bytes: &[u8]| {
         peer.run(async {
             let (mut send, recv) = connection.open_bi().await.unwrap();
@@ -198,7 +198,7 @@ fn a_protocol_violation_closes_the_pipe_but_not_the_link() {
     ];
     for (number, (what, bytes)) in (1..).zip(heads) {
         let _stream = open_with(&bytes);
-        wait(what, Duration::from_secs(2), || counted() == number);
+        wait(what, Duration::from_secs(10), || counted() == number);
     }
     assert!(nodes[0].recorder.seen.lock().unwrap().pipes.is_empty());
 

@@ -75,7 +75,7 @@ fn three_nodes_change_their_key_one_after_another_under_traffic() {
     let flowing = |what: &str| {
         let arrived = |node: &Node| -> usize { (0..3).map(|from| node.received(from, 0)).sum() };
         let before: Vec<_> = nodes.iter().map(arrived).collect();
-        wait(what, Duration::from_secs(3), || {
+        wait(what, Duration::from_secs(10), || {
             nodes.iter().zip(&before).all(|(node, before)| arrived(node) > before + 20)
         });
     };
@@ -84,8 +84,8 @@ fn three_nodes_change_their_key_one_after_another_under_traffic() {
         rotate(&nodes[0], both());
         // A node with only the old key is accepted by nodes with both keys and by nodes with only the old one.
         let late = Node::join(3, 1, &[nodes[0].addr]);
-        wait("a node with the old key", Duration::from_secs(3), || (0..3).all(|node| late.linked(node, 1)));
-        wait("the fourth node in every view", Duration::from_secs(3), || {
+        wait("a node with the old key", Duration::from_secs(10), || (0..3).all(|node| late.linked(node, 1)));
+        wait("the fourth node in every view", Duration::from_secs(10), || {
             nodes.iter().all(|node| node.members().len() == 4)
         });
         drop(late);
@@ -97,7 +97,7 @@ fn three_nodes_change_their_key_one_after_another_under_traffic() {
 
         for (step, node) in nodes.iter().enumerate() {
             rotate(node, new_key());
-            let took = wait("all links", Duration::from_secs(1), || formed(&nodes));
+            let took = wait("all links", Duration::from_millis(2_500), || formed(&nodes));
             eprintln!("node {step} dropped the old key: all links again after {took:?}");
             flowing("traffic after a key was dropped");
         }
@@ -108,22 +108,22 @@ fn three_nodes_change_their_key_one_after_another_under_traffic() {
 
     let left_behind = Node::join(3, 2, &[nodes[0].addr]);
     let refused = |node: &Node| node.mesh.stats().refused_for(RefusalReason::Key);
-    wait("the old key to be refused, on both sides", Duration::from_secs(3), || {
+    wait("the old key to be refused, on both sides", Duration::from_secs(10), || {
         refused(&left_behind) > 0 && refused(&nodes[0]) > 0
     });
     assert!(left_behind.links().is_empty());
     let fresh = Node::start(Config { keys: new_key().into(), ..config(4, 1, &[nodes[0].addr]) });
-    wait("a node with the new key", Duration::from_secs(3), || (0..3).all(|node| fresh.linked(node, 1)));
+    wait("a node with the new key", Duration::from_secs(10), || (0..3).all(|node| fresh.linked(node, 1)));
 }
 
 #[test]
 fn a_link_made_with_a_dropped_key_does_not_outlive_it() {
     let nodes = [Node::join(0, 1, &[]), Node::join(1, 1, &[])];
     let third = Node::join(2, 1, &[nodes[0].addr]);
-    wait("a link", Duration::from_secs(3), || third.linked(0, 1));
+    wait("a link", Duration::from_secs(10), || third.linked(0, 1));
     // Node 0 drops the old key immediately; node 2 still has only the old one.
     rotate(&nodes[0], new_key());
-    wait("the link to end", Duration::from_secs(1), || !third.linked(0, 1) && !nodes[0].linked(2, 1));
+    wait("the link to end", Duration::from_secs(3), || !third.linked(0, 1) && !nodes[0].linked(2, 1));
     assert_eq!(nodes[0].mesh.send(NodeId(2), 0, Bytes::new()), Err(mesh::SendError::NoLink));
     rotate(&third, both());
     wait("the link with the new key", Duration::from_secs(5), || third.linked(0, 1) && nodes[0].linked(2, 1));

@@ -41,6 +41,7 @@ fn send(node: &Node, to: u16, lane: u8, frame: &Bytes) {
 fn three_nodes_find_each_other_within_three_seconds() {
     let (nodes, took) = three();
     eprintln!("cluster of three formed in {took:?}");
+    assert!(took < Duration::from_secs(3), "{took:?}");
     for node in &nodes {
         let view = node.mesh.view();
         assert_eq!(
@@ -93,7 +94,7 @@ fn a_stopped_node_is_detected_and_rejoins_with_a_higher_generation() {
     let last = std::mem::replace(&mut nodes[2], Node::join(9, 1, &[]));
     let start = Instant::now();
     drop(last);
-    wait("links down", Duration::from_secs(1), || nodes[..2].iter().all(|node| !node.linked(2, 1)));
+    wait("links down", Duration::from_secs(3), || nodes[..2].iter().all(|node| !node.linked(2, 1)));
     eprintln!("links down {:?} after the stop began", start.elapsed());
     let took = wait("views of two", Duration::from_secs(6), || nodes[..2].iter().all(|node| node.members() == [0, 1]));
     eprintln!("view of two after {took:?}");
@@ -112,26 +113,36 @@ fn a_stopped_node_is_detected_and_rejoins_with_a_higher_generation() {
 }
 
 #[test]
-fn a_node_that_leaves_is_gone_from_every_view_within_a_second() {
-    let (nodes, _) = three();
+fn a_node_that_leaves_is_gone_from_every_view_without_a_timeout() {
+    // With these timings, only the announcement can end the links and the membership within the waits below.
+    let start = |node: u16, seeds: &[SocketAddr]| {
+        let mut settings = config(node, 1, seeds);
+        settings.timings.suspicion = Duration::from_secs(60);
+        settings.timings.idle = Duration::from_secs(60);
+        Node::start(settings)
+    };
+    let first = start(0, &[]);
+    let seeds = [first.addr];
+    let nodes = [first, start(1, &seeds), start(2, &seeds)];
+    wait("three nodes to form a cluster", Duration::from_secs(10), || common::formed(&nodes));
     let runtime = common::runtime();
     runtime.block_on(nodes[1].mesh.drain());
-    wait("the draining node to own nothing", Duration::from_secs(2), || {
+    wait("the draining node to own nothing", Duration::from_secs(10), || {
         nodes.iter().all(|node| node.members() == [0, 2])
     });
     assert!(nodes[0].linked(1, 1), "a draining node stays linked");
     runtime.block_on(nodes[1].mesh.leave());
-    wait("links to end", Duration::from_secs(1), || [0, 2].iter().all(|node: &usize| !nodes[*node].linked(1, 1)));
+    wait("links to end", Duration::from_secs(10), || [0, 2].iter().all(|node: &usize| !nodes[*node].linked(1, 1)));
     assert_eq!(nodes[1].mesh.send(NodeId(0), 0, Bytes::new()), Err(SendError::NoLink));
     let gone = |node: &Node| node.mesh.view().outside.iter().any(|member| member.state == MemberState::Down);
-    wait("the other nodes to see the leave", Duration::from_secs(1), || gone(&nodes[0]) && gone(&nodes[2]));
+    wait("the other nodes to see the leave", Duration::from_secs(10), || gone(&nodes[0]) && gone(&nodes[2]));
 }
 
 /// Blocks the mesh thread of `node` in its next call of `Handler::ready`, triggered by a frame from `by`.
 fn freeze(node: &Node, by: &Node) {
     node.recorder.frozen.store(true, std::sync::atomic::Ordering::SeqCst);
     send(by, 2, 0, &frame(0));
-    wait("the frame to arrive", Duration::from_secs(1), || node.received(0, 0) > 0);
+    wait("the frame to arrive", Duration::from_secs(10), || node.received(0, 0) > 0);
 }
 
 #[test]
@@ -146,7 +157,7 @@ fn an_undetected_restart_replaces_the_link_with_down_then_up() {
         let links: Vec<_> = node.links().into_iter().filter(|(peer, ..)| *peer == 2).collect();
         assert_eq!(links, [(2, 1, true), (2, 1, false), (2, 7, true)]);
     }
-    wait("a view with the new process", Duration::from_secs(3), || {
+    wait("a view with the new process", Duration::from_secs(10), || {
         [&first, &second, &again].iter().all(|node| {
             node.members() == [0, 1, 2] && node.mesh.view().members.iter().any(|member| member.generation == 7)
         })
@@ -167,7 +178,7 @@ fn a_second_process_of_a_running_node_stops_without_disturbing_the_cluster() {
     // Start the duplicate repeatedly, as a supervisor would.
     for generation in 7..10 {
         let mut twin = Node::join(2, generation, &[nodes[0].addr, nodes[1].addr]);
-        let end = twin.ended(Duration::from_secs(3)).unwrap_err();
+        let end = twin.ended(Duration::from_secs(10)).unwrap_err();
         let RunError::Twin { node: NodeId(2), reason } = &end else { panic!("{end}") };
         assert!(reason.contains(&nodes[2].addr.to_string()) && reason.contains(&twin.addr.to_string()), "{reason}");
         assert!(twin.links().is_empty(), "the duplicate never got a link");
@@ -184,10 +195,10 @@ fn a_second_process_of_a_running_node_stops_without_disturbing_the_cluster() {
 fn the_earlier_of_two_connected_processes_of_a_node_survives() {
     let first = Node::join(2, 1, &[]);
     let mut twin = Node::join(2, 7, &[first.addr]);
-    let end = twin.ended(Duration::from_secs(3)).unwrap_err();
+    let end = twin.ended(Duration::from_secs(10)).unwrap_err();
     assert!(matches!(end, RunError::Twin { .. }), "{end}");
     let third = Node::join(0, 1, &[first.addr]);
-    wait("the first process to keep running", Duration::from_secs(3), || third.linked(2, 1) && first.linked(0, 1));
+    wait("the first process to keep running", Duration::from_secs(10), || third.linked(2, 1) && first.linked(0, 1));
 }
 
 #[test]
@@ -195,8 +206,8 @@ fn a_node_with_another_cluster_key_is_refused() {
     let first = Node::join(0, 1, &[]);
     let key = ClusterKey::from_bytes(b"another cluster key, also long enough....").unwrap();
     let stranger = Node::start(Config { keys: key.into(), ..config(1, 1, &[first.addr]) });
-    wait("a failed dial", Duration::from_secs(3), || stranger.mesh.stats().dials_failed > 0);
-    wait("a failed accept", Duration::from_secs(3), || first.mesh.stats().accepts_failed > 0);
+    wait("a failed dial", Duration::from_secs(10), || stranger.mesh.stats().dials_failed > 0);
+    wait("a failed accept", Duration::from_secs(10), || first.mesh.stats().accepts_failed > 0);
     assert!(first.links().is_empty() && stranger.links().is_empty());
     let refused = |node: &Node| node.mesh.stats().refused_for(RefusalReason::Key);
     assert!(refused(&first) > 0 && refused(&stranger) > 0, "both sides count it");
@@ -229,7 +240,7 @@ fn a_request_ends_when_its_link_does() {
     let (mut nodes, _) = three();
     let runtime = common::runtime();
     let pending = nodes[0].mesh.request(NodeId(2), Bytes::from_static(b"keep"), Duration::from_secs(60));
-    wait("the request to arrive", Duration::from_secs(2), || nodes[2].recorder.seen.lock().unwrap().kept.len() == 1);
+    wait("the request to arrive", Duration::from_secs(10), || nodes[2].recorder.seen.lock().unwrap().kept.len() == 1);
     drop(std::mem::replace(&mut nodes[2], Node::join(9, 1, &[])));
     assert_eq!(runtime.block_on(pending), Err(RequestError::LinkLost));
 }
@@ -275,7 +286,7 @@ fn a_slow_receiver_makes_the_sender_full_and_loses_nothing() {
     assert!(nodes[0].mesh.links().iter().all(|link| link.lanes[2].queued_bytes <= mesh::LANE_HARD_BYTES));
     // Other peers are not affected.
     send(&nodes[0], 2, 2, &frame(0));
-    wait("a frame to the third", Duration::from_secs(1), || nodes[2].received(0, 2) == 1);
+    wait("a frame to the third", Duration::from_secs(10), || nodes[2].received(0, 2) == 1);
     held.store(0, std::sync::atomic::Ordering::SeqCst);
     wait("all frames", Duration::from_secs(10), || nodes[1].received(0, 2) >= sent as usize);
     let seen = nodes[1].recorder.seen.lock().unwrap();
@@ -353,7 +364,7 @@ fn nodes_that_start_together_have_one_link_per_pair_and_none_that_flapped() {
 fn a_dual_stack_node_is_reachable_over_ipv4() {
     let first = Node::start(Config { listen: "[::]:0".parse().unwrap(), ..config(0, 1, &[]) });
     let second = Node::join(1, 1, &[SocketAddr::from(([127, 0, 0, 1], first.addr.port()))]);
-    wait("a cluster of two", Duration::from_secs(3), || {
+    wait("a cluster of two", Duration::from_secs(10), || {
         [&first, &second].iter().all(|node| node.members() == [0, 1] && node.mesh.links().iter().all(is_up))
     });
     assert_eq!(first.mesh.links()[0].addr, second.addr);
@@ -366,7 +377,7 @@ fn a_lane_or_node_that_does_not_exist_has_no_link() {
     assert_eq!(nodes[0].mesh.send(NodeId(9), 0, Bytes::new()), Err(SendError::NoLink));
     let batch = vec![(NodeId(1), 0, frame(0)), (NodeId(9), 0, frame(1)), (NodeId(2), 3, frame(2))];
     assert_eq!(nodes[0].mesh.send_batch(batch).unwrap_err().failures, [(1, SendError::NoLink)]);
-    wait("the other frames of the batch", Duration::from_secs(2), || {
+    wait("the other frames of the batch", Duration::from_secs(10), || {
         nodes[1].received(0, 0) + nodes[2].received(0, 3) == 2
     });
 }

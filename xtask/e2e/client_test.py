@@ -63,15 +63,17 @@ class Cluster:
         try:
             for admin in admins:
                 wait(lambda: fetch_json(f"{admin}/readyz"), READY_SECONDS, f"{admin} to be ready")
-                wait(lambda: self.alive(admin) == size, READY_SECONDS, f"{admin} to see {size} members")
+                wait(lambda: self.sees(admin, size), READY_SECONDS, f"{admin} to see {size} members")
         except Exception:
             self.stop()
             raise
 
     @staticmethod
-    def alive(admin: str) -> int:
-        report = fetch_json(f"{admin}/api/cluster") or {"members": []}
-        return sum(member["state"] == "alive" for member in report["members"])
+    def sees(admin: str, size: int) -> bool:
+        """Whether the node is linked to all others and has assigned slots to all. A member is alive before that."""
+        report = fetch_json(f"{admin}/api/cluster") or {"members": [], "links": []}
+        owners = sum(member["state"] == "alive" and member["slots"] > 0 for member in report["members"])
+        return owners == size and sum(link["state"] == "up" for link in report["links"]) == size - 1
 
     def stop(self) -> list[int]:
         for process in self.processes:
@@ -392,7 +394,7 @@ class ThroughTls(unittest.TestCase):
         client.on("disconnect", lambda reason: lost.set())
         try:
             client.connect(url, transports=transports, wait_timeout=ANSWER_SECONDS)
-            return client.call("room:join", {"room": "r"}, timeout=ANSWER_SECONDS / 4)
+            return client.call("room:join", {"room": "r"}, timeout=ANSWER_SECONDS)
         except socketio.exceptions.ConnectionError:
             return None
         except socketio.exceptions.TimeoutError:

@@ -228,9 +228,12 @@ impl Drop for Node {
 /// Waits until `done`, and returns how long it took.
 pub(crate) fn wait(what: &str, within: Duration, mut done: impl FnMut() -> bool) -> Duration {
     let start = Instant::now();
+    // The time is read before each check, so that a pause of this thread after a check cannot fail the wait.
+    let mut waited = Duration::ZERO;
     while !done() {
-        assert!(start.elapsed() < within, "waited {within:?} for {what}");
+        assert!(waited < within, "waited {within:?} for {what}");
         std::thread::sleep(Duration::from_millis(2));
+        waited = start.elapsed();
     }
     start.elapsed()
 }
@@ -240,7 +243,7 @@ pub(crate) fn two() -> [Node; 2] {
     let first = Node::join(0, 1, &[]);
     let second = Node::join(1, 1, &[first.addr]);
     let nodes = [first, second];
-    wait("two nodes to form a cluster", Duration::from_secs(3), || formed(&nodes));
+    wait("two nodes to form a cluster", Duration::from_secs(10), || formed(&nodes));
     nodes
 }
 
@@ -256,7 +259,7 @@ pub(crate) fn three() -> ([Node; 3], Duration) {
     let first = Node::join(0, 1, &[]);
     let seeds = [first.addr];
     let nodes = [first, Node::join(1, 1, &seeds), Node::join(2, 1, &seeds)];
-    wait("three nodes to form a cluster", Duration::from_secs(3), || formed(&nodes));
+    wait("three nodes to form a cluster", Duration::from_secs(10), || formed(&nodes));
     (nodes, start.elapsed())
 }
 

@@ -315,7 +315,7 @@ fn each_size_limit_is_counted_under_its_own_reason() {
 
 #[test]
 fn a_full_node_refuses_connections_until_a_connect_timeout_frees_one() {
-    let node = Node::start_with(&[("STARLING_LIMITS__CONNECTIONS", "2"), ("STARLING_SOCKETIO__CONNECT_TIMEOUT", "2s")]);
+    let node = Node::start_with(&[("STARLING_LIMITS__CONNECTIONS", "2"), ("STARLING_SOCKETIO__CONNECT_TIMEOUT", "3s")]);
     let (_member, _silent) = (WebSocket::connected(node.clients), WebSocket::session(node.clients));
     let (response, _) = send_request(&node, &upgrade(FRESH_WEBSOCKET, &[]));
     assert_eq!((response.status, response.header("retry-after")), (503, Some("5")));
@@ -326,24 +326,26 @@ fn a_full_node_refuses_connections_until_a_connect_timeout_frees_one() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test measures a delay")]
 fn missing_attachments_time_out() {
-    let node = Node::start_with(&[("STARLING_LIMITS__ASSEMBLY_TIMEOUT", "1s")]);
+    let node = Node::start_with(&[("STARLING_LIMITS__ASSEMBLY_TIMEOUT", "3s")]);
     let mut socket = WebSocket::connected(node.clients);
     socket.text(r#"451-["x",{"_placeholder":true,"num":0}]"#);
     socket.raw(&frame(0x82, b"in time"));
     socket.text(r#"452-["x",{"_placeholder":true,"num":0},{"_placeholder":true,"num":1}]"#);
     sleep(Duration::from_millis(600));
+    let progress = Instant::now();
     socket.raw(&frame(0x82, b"gets on"));
-    sleep(Duration::from_millis(600));
     assert_eq!(rejected(&node, "assembly"), 0.0);
     assert_closed(&mut socket, 1002, "parse_error");
+    assert!(progress.elapsed() > Duration::from_millis(2_800), "an attachment did not restart the timeout");
     assert_rejected(&node, "assembly", 1.0);
     node.stop().unwrap();
 }
 
 #[test]
 fn fragmented_messages_are_limited_in_count_and_time() {
-    let node = Node::start_with(&[("STARLING_LIMITS__ASSEMBLY_TIMEOUT", "1s"), ("STARLING_LIMITS__FRAGMENTS", "8")]);
+    let node = Node::start_with(&[("STARLING_LIMITS__ASSEMBLY_TIMEOUT", "3s"), ("STARLING_LIMITS__FRAGMENTS", "8")]);
     let text = r#"420["room:leave",{"room":"r"}]"#;
     // A fragmented, slow message followed by an idle period is within the limits.
     let mut socket = WebSocket::connected(node.clients);
@@ -351,10 +353,10 @@ fn fragmented_messages_are_limited_in_count_and_time() {
     sleep(Duration::from_millis(600));
     socket.raw(&frame(0x80, &text.as_bytes()[5..]));
     assert!(matches!(socket.packet(), Frame::Text(ack) if ack.contains("\"ok\":true")));
-    sleep(Duration::from_millis(1_500));
-    assert!(socket.call("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
     let mut slow = WebSocket::connected(node.clients);
     slow.raw(&frame(0x81, text.as_bytes())[..10]);
+    sleep(Duration::from_millis(3_500));
+    assert!(socket.call("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
     for n in 0..9 {
         socket.raw(&frame(if n == 0 { 0x01 } else { 0x00 }, b"4"));
     }
@@ -376,7 +378,7 @@ fn fragmented_messages_are_limited_in_count_and_time() {
 #[test]
 fn headers_and_bodies_have_deadlines_and_bounds() {
     let node = Node::start_with(&[
-        ("STARLING_LIMITS__HEADER_TIMEOUT", "500ms"),
+        ("STARLING_LIMITS__HEADER_TIMEOUT", "2s"),
         ("STARLING_LIMITS__BODY_TIMEOUT", "500ms"),
         ("STARLING_LIMITS__HEADERS", "16"),
     ]);

@@ -15,11 +15,11 @@ use serde_json::Value;
 
 /// A long connect timeout, so that it does not interfere with the tests.
 const RELAXED: [(&str, &str); 1] = [("STARLING_SOCKETIO__CONNECT_TIMEOUT", "60s")];
-/// The heartbeat settings of the official test suites.
+/// A short ping interval, with a timeout that a client on a loaded machine can meet.
 const FAST_HEARTBEAT: [(&str, &str); 3] =
-    [RELAXED[0], ("STARLING_SOCKETIO__PING_INTERVAL", "300ms"), ("STARLING_SOCKETIO__PING_TIMEOUT", "200ms")];
+    [RELAXED[0], ("STARLING_SOCKETIO__PING_INTERVAL", "300ms"), ("STARLING_SOCKETIO__PING_TIMEOUT", "2s")];
 /// The margin added to each expected deadline, to allow for a loaded machine.
-const SLACK: Duration = Duration::from_millis(1_500);
+const SLACK: Duration = Duration::from_secs(3);
 
 fn poll(to: SocketAddr, query: &str) -> Response {
     exchange(to, &get(query)).expect("an answer to a poll")
@@ -89,29 +89,36 @@ fn the_open_packet_has_five_keys_and_responses_have_the_reference_headers() {
 // Tests of the heartbeat.
 
 #[test]
-fn pings_come_300_ms_after_each_pong_and_time_out_after_200_ms() {
+fn pings_come_300_ms_after_each_pong_and_time_out_after_two_seconds() {
     let node = Node::start_with(&FAST_HEARTBEAT);
-    let (mut socket, _) = WebSocket::session(node.clients);
-    socket.text("40");
-    assert!(socket.next().into_text().starts_with("40{"));
-    for _ in 0..3 {
-        let (ping, waited) = timed(|| socket.next().into_text());
+    let mut socket = WebSocket::connected(node.clients);
+    assert_eq!(socket.next().into_text(), "2");
+    // Each measurement starts before the pong, so that a pause of this thread cannot shorten it.
+    let next_ping = |socket: &mut WebSocket| {
+        let (ping, waited) = timed(|| {
+            socket.text("3");
+            socket.next().into_text()
+        });
         assert_eq!(ping, "2");
+        assert!(waited > Duration::from_millis(250), "a pong did not restart the interval: {waited:?}");
         assert!(waited < Duration::from_millis(300) + SLACK, "{waited:?}");
-        socket.text("3");
-    }
-    let (ping, waited) = timed(|| socket.next().into_text());
-    assert_eq!(ping, "2");
-    assert!(waited > Duration::from_millis(250), "a pong did not restart the interval: {waited:?}");
-    let (end, waited) = timed(|| socket.next());
+        waited
+    };
+    let fastest = (0..3).map(|_| next_ping(&mut socket)).min().unwrap();
+    assert!(fastest < Duration::from_millis(1_800), "{fastest:?}");
+    let (end, waited) = timed(|| {
+        next_ping(&mut socket);
+        socket.next()
+    });
     assert!(matches!(end, Frame::Close(None)), "{end:?}");
-    assert!(waited > Duration::from_millis(150) && waited < Duration::from_millis(200) + SLACK, "{waited:?}");
+    assert!(waited > Duration::from_millis(2_200) && waited < Duration::from_millis(2_300) + SLACK, "{waited:?}");
     node.stop().unwrap();
 }
 
 #[test]
 fn a_poll_returns_the_ping_and_an_unresponsive_session_is_closed() {
     let node = Node::start_with(&FAST_HEARTBEAT);
+    let silent = polling(node.clients);
     let query = polling(node.clients);
     for _ in 0..3 {
         assert_eq!(poll(node.clients, &query).body, "2");
@@ -120,8 +127,8 @@ fn a_poll_returns_the_ping_and_an_unresponsive_session_is_closed() {
     assert_eq!(poll(node.clients, &query).body, "2");
     assert_eq!(poll(node.clients, &query).body, "1", "the pending poll receives the close packet");
     assert!(is_unknown(&poll(node.clients, &query)));
-    let silent = polling(node.clients);
-    std::thread::sleep(Duration::from_millis(500) + SLACK);
+    // The silent session was due 900 ms before the other one. A poll would return its ping if it were still open.
+    std::thread::sleep(Duration::from_millis(1_500));
     assert!(is_unknown(&poll(node.clients, &silent)));
     node.stop().unwrap();
 }

@@ -66,6 +66,7 @@ describe("emitter", () => {
     shop.serverSideEmit("notice", 2);
     shop.to(7).emit("n", large);
     await expectAll(shop, [ann], [1, large]);
+    await eventually(() => notices.length >= 2);
     assert.deepEqual(notices, [2, 2]);
     shop.in(ann.id).disconnectSockets(true);
     assert.equal((await next(ann, "disconnect"))[0], "io server disconnect");

@@ -92,6 +92,7 @@ describe("failures", () => {
           async () => (await node.cluster()).members.filter(({ state }) => state === "alive").length === 3,
         );
       }
+      await harness.healed(nodes);
       const room = `chat:${how}`;
       const setUp = (io) => io.on("connection", (socket) => socket.join([room, "plain"]));
       const workers = await startTwoWorkers(nodes, setUp, { server: { connectionStateRecovery: {} } });

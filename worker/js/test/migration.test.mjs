@@ -81,6 +81,9 @@ describe("migration", () => {
       const [namespace, notices] = ["/jobs", []];
       const [{ io }] = await harness.startTwoWorkers(nodes, application(namespace, notices));
       const clients = await Promise.all(nodes.map((node) => connect(node, { namespace })));
+      // The bridge misses what is published before it has subscribed.
+      const leaders = () => Promise.all(nodes.map((node) => node.metric("starling_bridge_leads")));
+      await eventually(async () => (await leaders()).includes(1));
       const emitter = new RedisEmitter(await redis.connect()).of(namespace);
       emitter.serverSideEmit("connection", "not a socket");
       emitter.serverSideEmit("notice", { a: 1 });
@@ -90,6 +93,7 @@ describe("migration", () => {
       emitter.in("banned").disconnectSockets(close);
       const reasons = await Promise.all(clients.map((client) => next(client, "disconnect")));
       for (const [reason] of reasons) assert.equal(reason, "io server disconnect");
+      await eventually(() => notices.length >= 2);
       assert.deepEqual(notices, [{ a: 1 }, { a: 1 }]);
     });
   }

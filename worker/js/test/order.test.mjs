@@ -6,8 +6,9 @@ import { createServer } from "node:http";
 import { describe, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Server } from "socket.io";
-import { connect, defer, eventually, range, seeEachOther, sharedNodes, startWorker } from "./lib/harness.mjs";
+import * as harness from "./lib/harness.mjs";
 
+const { connect, defer, eventually, range, readyOnAllNodes, seeEachOther, sharedNodes, startWorker } = harness;
 const CLIENTS = 9;
 const OPERATIONS = 400;
 const SEEDS = process.env.SEED ? [Number(process.env.SEED)] : range(4, 1);
@@ -121,7 +122,8 @@ describe("the order of a stock server", () => {
     test(`some clients on a second worker, seed ${seed}`, async () => {
       const first = await startWorker(nodes, application, { standby: true });
       const own = await connectClients(range(5), nodes);
-      await seeEachOther([first, await startWorker(nodes, application)]);
+      const second = await startWorker(nodes, application);
+      await Promise.all([seeEachOther([first, second]), readyOnAllNodes(second)]);
       const others = await connectClients(range(CLIENTS - 5, 5), nodes);
       assert.equal(first.io.sockets.sockets.size, 5);
       const actual = await transcript(seed + 1000, first.io, [...own, ...others], 5);

@@ -17,6 +17,7 @@ describe("a server without handlers", () => {
     const job = await start(nodes);
     const stranger = await connect(nodes[0]);
     const application = await start(nodes, named("application"));
+    await harness.readyOnAllNodes(application);
     await eventually(() => !stranger.connected);
     for (const n of range(9)) assert.equal(await whoServes(nodes[n % 3]), "application");
     const member = await connect(nodes[1]);

@@ -187,6 +187,7 @@ describe("resume", () => {
     const old = await serve((socket) => socket.on("slow", (reply) => (finish = reply)));
     const clients = await Promise.all(range(12).map(() => connect(nodes[0])));
     const slow = clients[0].emitWithAck("slow");
+    await eventually(() => finish);
     const before = await old.io.fetchSockets();
     const { io } = await start();
     await eventually(() => io.sockets.sockets.size >= 6);
@@ -208,6 +209,8 @@ describe("resume without a successor", () => {
     await harness.startWorker(nodes, (io) => io.on("connection", assert.fail));
     const [[reason]] = await Promise.all([next(ann, "disconnect"), old.starling.close()]);
     assert.equal(reason, "transport close");
-    assert.equal(await nodes[0].metric("starling_worker_moves_total", { result: "timeout" }), 1);
+    const timeouts = () => nodes[0].metric("starling_worker_moves_total", { result: "timeout" });
+    await eventually(timeouts);
+    assert.equal(await timeouts(), 1);
   });
 });

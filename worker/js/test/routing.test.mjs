@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { describe, test } from "node:test";
 import { setInterval as every } from "node:timers";
-import { setImmediate as nextTurn } from "node:timers/promises";
 import * as harness from "./lib/harness.mjs";
 
 const { connect, eventually, next, range } = harness;
@@ -25,9 +24,7 @@ async function start(nodes, resume) {
   const track = (socket) => ids.add(socket.id) && socket.on("disconnect", () => ids.delete(socket.id));
   const setUp = (io) => [io, io.of(/^\/doc-/)].forEach((namespace) => namespace.on("connection", track));
   const { io, starling } = await harness.startWorker(nodes, setUp, { resume });
-  // The worker reports in its next turn that it is ready, and the nodes reply to this broadcast after that.
-  await nextTurn();
-  await io.to("nobody").timeout(20_000).emitWithAck("barrier");
+  await harness.readyOnAllNodes({ io });
   return { ids, starling };
 }
 

@@ -92,7 +92,11 @@ class Node:
 
     def sees(self, count):
         cluster = self.get("/readyz") and self.get("/api/cluster")
-        return cluster and sum(member["state"] == "alive" for member in cluster["members"]) == count
+        return (
+            cluster
+            and sum(member["state"] == "alive" and member["slots"] > 0 for member in cluster["members"]) == count
+            and sum(link["state"] == "up" for link in cluster["links"]) == count - 1
+        )
 
 
 class Cluster:
@@ -106,6 +110,10 @@ class Cluster:
 
     async def ready(self):
         await until(lambda: all(node.sees(len(self.nodes)) for node in self.nodes))
+
+    async def healed(self):
+        """Waits until the cluster can lose a node, as after an earlier test that stopped one."""
+        await until(lambda: all((node.get("/api/cluster") or {}).get("safe_to_lose_one") for node in self.nodes))
 
 
 @contextlib.contextmanager

@@ -44,6 +44,7 @@ async def test_close_moves_clients_and_runs_disconnect_handlers(cluster, urls, c
 async def test_killed_node(cluster, urls, clients):
     """The node is the workers' seed, and the one that submits their history events."""
     node, room = cluster.nodes[0], "chat:failover"
+    await cluster.healed()
     with start(cluster, "asyncio", "threading"):
         lost = [await clients.connect(urls[0], worker, reconnection=True) for worker in "ab"]
         survivors = [await clients.connect(urls[1], worker) for worker in "ab"]
@@ -116,6 +117,7 @@ async def test_output_to_a_stalled_node_is_bounded(cluster, urls, clients, caplo
 async def test_frozen_node_fails_no_call(cluster, urls, clients):
     """The node is the one through which the worker submits and reads, and it owns some of the rooms."""
     sio, node, rooms = socketio.AsyncServer(), cluster.nodes[0], [f"chat:frozen-{n}" for n in range(6)]
+    await cluster.healed()
     starling = await use_starling(sio, url=node.admin, key=WORKER_KEY, serve_clients=True)
     frozen, healthy = await clients.connect(urls[0]), await clients.connect(urls[1])
     for room in rooms:

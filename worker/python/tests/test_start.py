@@ -93,7 +93,9 @@ async def test_async_server_accepts_a_connect_handler_until_the_next_await(clust
         await starling.close(window=0)
 
 
-def test_differing_settings_are_logged_once(cluster, caplog):
+def test_differing_settings_are_logged_once(cluster, caplog, monkeypatch):
+    # A slow start would log a reminder.
+    monkeypatch.setattr("starling_worker._worker._FIRST_REMINDER_SECONDS", 60)
     use_starling(server(ping_interval=7), url=cluster.nodes[0].admin, key=WORKER_KEY).close(window=0)
     (message,) = caplog.messages
     assert "ping_interval is 7 here and 25.0 on the node" in message

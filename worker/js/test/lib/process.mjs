@@ -1,10 +1,11 @@
-// A worker in a process of its own, so that a test can kill or suspend it. Arguments: the admin URL, the name, options
-// as JSON.
+// A worker in a process of its own, so that a test can kill or suspend it. Arguments: the admin URL, the name, the
+// number of nodes, options as JSON.
 
 import { Server } from "socket.io";
+import { until } from "../../../../xtask/e2e/lib/wait.mjs";
 import { useStarling } from "../../dist/index.js";
 
-const [url, name, options = "{}"] = process.argv.slice(2);
+const [url, name, size, options = "{}"] = process.argv.slice(2);
 const io = new Server(JSON.parse(options).server);
 io.on("connection", (socket) => {
   socket.on("worker", (reply) => reply(name));
@@ -22,6 +23,13 @@ io.on("connection", (socket) => {
   });
   socket.on("disconnect", (reason) => console.log(`disconnect: ${reason}`));
 });
+const begun = performance.now();
 const starling = await useStarling(io, { url, name, ...JSON.parse(options) });
+// The start waits only two seconds for a node that does not respond.
+if (performance.now() - begun > 1900) await until(() => starling.nodes.length === Number(size), 20_000, () => "links");
+const linked = starling.nodes.length;
 process.once("SIGTERM", () => starling.close({ window: 300 }));
-console.log(`linked to ${starling.nodes.length}`);
+// The worker reports in its next turn that it is ready, and the nodes reply to this broadcast after that.
+await new Promise(setImmediate);
+await io.to("nobody").timeout(20_000).emitWithAck("barrier");
+console.log(`linked to ${linked}`);
