@@ -42,7 +42,7 @@ use scans::Scans;
 use stats::Stats;
 use stores::Stores;
 use timers::Timers;
-pub(crate) use timers::{RETRY, Sweep};
+pub(crate) use timers::{RETRY, Sweep, ticks_in};
 
 /// The services that all protocol components of one shard share, such as timers, failure detection and the output
 /// queue.

@@ -58,6 +58,7 @@ struct Node {
     joining: BTreeMap<u64, RoomKey>,
     observers: presence::Observers,
     received_frames: usize,
+    received_bytes: usize,
     scans: usize,
     /// The most frames that the store returns per page, to simulate large frames.
     page_max: usize,
@@ -304,6 +305,7 @@ impl World {
         let (now, now_ms) = (self.now, self.now_ms);
         let node = &mut self.nodes[usize::from(to)];
         node.received_frames += usize::from(frame[0] == 0x20);
+        node.received_bytes += frame.len();
         node.slots.handle_frame(NodeId(from), &frame, now, now_ms).unwrap();
         true
     }
@@ -414,6 +416,7 @@ impl Node {
             joining: BTreeMap::new(),
             observers: presence::Observers::default(),
             received_frames: 0,
+            received_bytes: 0,
             scans: 0,
             page_max: usize::MAX,
             refuses: 0,

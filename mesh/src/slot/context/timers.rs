@@ -27,6 +27,11 @@ const SWEEP_TURNS: u16 = 16;
 /// Each slot is audited in one of this many sweeps. A multiple of `SWEEP_TURNS`.
 const AUDIT_TURNS: u16 = 64;
 
+/// The number of whole ticks in `time`.
+pub(crate) fn ticks_in(time: Duration) -> u32 {
+    u32::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX)
+}
+
 /// The periodic deadlines of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use super::moves::REPLICA_SILENT;
 use crate::{
     slot::{
-        context::{Context, Due},
+        context::{Context, Due, ticks_in},
+        log::resend_delay,
         open_slots::OpenSlots,
         replication::{Backfill, Owner, accept_store_loss},
         terms::{ACK_TICKS, BackfillStep, Role, Source, Terms, Transition},
@@ -42,7 +43,8 @@ pub(crate) fn check_owner(
     // Do not resend while the lane to the replica is full: the unacknowledged frames may still be queued in it.
     let has_room = term.triple.replica.is_some_and(|replica| cx.pace.has_room(replica.node, number));
     let progress = owner_state.progress_mut();
-    let resends = has_room && progress.is_resend_due();
+    let largest = slots.log(number).and_then(|log| log.tail.iter().map(|entry| entry.frame.payload.len()).max());
+    let resends = has_room && progress.is_resend_due(ticks_in(resend_delay(largest.unwrap_or(0))));
     let confirmed = progress.confirmed(term.triple);
     let unconfirmed_since = progress.await_replica(term.triple, now);
 

@@ -11,6 +11,12 @@ use super::{
 };
 use crate::room::RoomKey;
 
+/// How much longer a large frame waits for its reply before it is resent: half of what [`Limits::publish_timeout`] adds.
+/// An earlier copy would compete with the first for the link.
+pub(crate) fn resend_delay(payload_bytes: usize) -> Duration {
+    Duration::from_millis(500 * (payload_bytes as u64 >> 20))
+}
+
 /// Size limits and timeouts of a shard's slots.
 #[derive(Clone, Debug)]
 pub struct Limits {

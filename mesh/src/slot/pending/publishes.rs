@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::{
     slot::{
         api::Answer,
-        log::{RECENT_MAX, RequestId, UNREACHABLE},
+        log::{RECENT_MAX, RequestId, UNREACHABLE, resend_delay},
     },
     wire::message::{FLAG_MAYBE_DUPLICATE, Frame, Refusal},
 };
@@ -118,7 +118,8 @@ impl PublishQueue {
     pub(crate) fn due_to_send(&mut self, all: bool, mut space: usize, epoch: u64, now: Instant) -> (Vec<Bytes>, bool) {
         let (mut before, mut due, mut more) = (0, Vec::new(), false);
         for pending in &mut self.publishes {
-            pending.is_due |= all || is_overdue(pending.sent_at, now);
+            let delay = resend_delay(pending.frame.payload.len());
+            pending.is_due |= all || is_overdue(pending.sent_at.map(|at| at + delay), now);
             if pending.is_due && space > 0 {
                 let bytes = pending.send(before, epoch, now);
                 space = space.saturating_sub(bytes.len());

@@ -120,14 +120,15 @@ impl Progress {
         self.frames_lost = true;
     }
 
-    /// Advances by one tick, and returns whether to send the unacknowledged frames again.
-    pub(crate) fn is_resend_due(&mut self) -> bool {
+    /// Advances by one tick, and returns whether to send the unacknowledged frames again. Unless a loss is known, each
+    /// resend waits for `delay_ticks` more.
+    pub(crate) fn is_resend_due(&mut self, delay_ticks: u32) -> bool {
         let waits = self.sent > self.acked.unwrap_or(0);
         let is_stalled = std::mem::replace(&mut self.acked_at_last_tick, self.acked) == self.acked;
         // A replica ignores frames until it has received the start of the term.
         let lost = std::mem::take(&mut self.frames_lost) || self.acked.is_none();
         self.stalled_ticks = if waits && is_stalled { self.stalled_ticks.wrapping_add(1) } else { 0 };
-        waits && (lost || self.stalled_ticks % RESEND_TICKS == 1)
+        waits && (lost || self.stalled_ticks % (RESEND_TICKS + delay_ticks) == 1 + delay_ticks)
     }
 
     /// Called at each tick. While the replica has not confirmed the term, returns the time of the first such tick.

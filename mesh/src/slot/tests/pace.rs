@@ -118,6 +118,19 @@ fn a_slow_subscriber_delays_a_hot_room_for_three_seconds() {
 }
 
 #[test]
+fn a_large_message_crosses_each_link_once_although_its_replies_are_late() {
+    const BYTES: usize = 4 << 20;
+    let mut scene = Scene::of(1);
+    let token = scene.world.publish(scene.far, &scene.rooms[0], &"x".repeat(BYTES));
+    (0..600).for_each(|_| _ = scene.step((1, 0), 0));
+    (0..1_400).for_each(|_| _ = scene.step((0, scene.far), 0));
+    scene.world.settle();
+    assert!(matches!(scene.world.published(scene.far, token), Some(Ok(_))));
+    let copies: Vec<usize> = scene.world.nodes.iter().map(|node| node.received_bytes / BYTES).collect();
+    assert_eq!(copies, [1, 1, 1]);
+}
+
+#[test]
 fn a_room_that_never_pauses_is_handed_over_all_the_same() {
     let mut scene = Scene::of(1);
     let (room, before) = (scene.rooms[0].clone(), scene.got(0));
