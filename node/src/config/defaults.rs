@@ -88,7 +88,8 @@ pub(super) fn apply_dependent_defaults(config: &mut NodeConfig, has_file: bool) 
     config.development = !has_file && unset("namespace") && config.server.listen.ip().is_loopback();
     if config.development {
         if unset("server.demo") {
-            config.server.demo = config.socketio.serve_client && upstream.is_none();
+            // The page needs the built-in events, which workers replace.
+            config.server.demo = config.socketio.serve_client && upstream.is_none() && !workers.enabled;
         }
         // A browser sends cookies with requests from any page, so cookie authentication must not allow every origin.
         if unset("server.allowed_origins") && config.auth.cookie.is_none() {

@@ -155,7 +155,7 @@ keys! {
         server.listen: "Address of the client port. A non-loopback address requires an explicit [auth].";
         server.admin_listen: "Address of the admin port: probes, metrics and the HTTP API. On a non-loopback address the API requires \
              a key\n(admin.keys).";
-        server.demo: "Serve the demo chat page at `/`. Default: true only without a configuration file, on loopback.";
+        server.demo: "Serve the demo chat page at `/`. Default: true only on loopback, without a configuration file or workers.";
         server.health_path: "Path on the client port that responds like /readyz, such as \"/healthz\", for platforms that probe only that port.";
         server.allowed_origins: "Origins of other sites and apps that may connect: \"https://chat.example.com\", \"https://*.example.com\",\n\"capacitor://localhost\", or \"*\" for all. Pages of the same host and clients without Origin may always connect.";
         server.trusted_proxies: "Networks of proxies whose X-Forwarded-For, -Proto and -Host headers are trusted, such as \

@@ -505,6 +505,14 @@ fn without_a_file_a_node_uses_development_defaults_on_loopback() {
 }
 
 #[test]
+fn a_development_node_with_workers_serves_no_demo() {
+    let mut sources = sources(None);
+    sources.environment.push(("STARLING_WORKERS__ENABLED".to_owned(), "true".to_owned()));
+    let config = load(&sources).unwrap().config;
+    assert!(config.development && !config.server.demo);
+}
+
+#[test]
 fn a_public_address_with_token_keys_requires_a_token() {
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("jwt.key");
