@@ -20,8 +20,8 @@ const BATCH_MAX: usize = 256;
 pub(crate) struct Departures<K> {
     keys: Vec<K>,
     window: Duration,
-    /// The number of moves that may be in progress. Zero if the connections are closed instead.
-    batch: usize,
+    /// The number of moves that may be in progress; `None` if the connections are closed instead.
+    batch: Option<usize>,
     paced_from: Instant,
     pace: Option<Pace>,
 }
@@ -29,12 +29,12 @@ pub(crate) struct Departures<K> {
 impl<K> Departures<K> {
     /// Closes connections evenly over `window`.
     pub(crate) fn closing(keys: Vec<K>, window: Duration, now: Instant) -> Departures<K> {
-        Departures { pace: Some(Pace::new(keys.len(), window, now)), keys, window, batch: 0, paced_from: now }
+        Departures { keys, window, batch: None, paced_from: now, pace: None }
     }
 
     /// Moves connections as fast as the workers can take them.
     pub(crate) fn moving(keys: Vec<K>, window: Duration, now: Instant) -> Departures<K> {
-        Departures { keys, window, batch: BATCH_MIN, paced_from: now + window.min(OVERRUN_MAX), pace: None }
+        Departures { keys, window, batch: Some(BATCH_MIN), paced_from: now + window.min(OVERRUN_MAX), pace: None }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -46,12 +46,13 @@ impl<K> Departures<K> {
         if self.pace.is_none() && self.paced_from <= now {
             self.pace = Some(Pace::new(self.keys.len(), self.window, self.paced_from));
         }
-        if busy == 0 {
-            self.batch = (self.batch * 2).min(BATCH_MAX);
-        } else if self.batch > BATCH_MIN && busy > self.batch / 2 {
-            self.batch /= 2;
+        match &mut self.batch {
+            Some(batch) if busy == 0 => *batch = (*batch * 2).min(BATCH_MAX),
+            Some(batch) if *batch > BATCH_MIN && busy > *batch / 2 => *batch /= 2,
+            Some(_) | None => {}
         }
-        let count = self.batch.saturating_sub(busy).max(self.pace.as_mut().map_or(0, |pace| pace.due(now)));
+        let free = self.batch.map_or(0, |batch| batch.saturating_sub(busy));
+        let count = free.max(self.pace.as_mut().map_or(0, |pace| pace.due(now)));
         self.keys.split_off(self.keys.len().saturating_sub(count))
     }
 }
