@@ -1,5 +1,9 @@
 """Servers that must not get the application's clients."""
 
+import asyncio
+import sys
+import types
+
 import pytest
 import socketio
 from aiohttp import web
@@ -61,7 +65,17 @@ async def test_a_path_that_the_nodes_do_not_serve_is_reported(new_cluster, caplo
         await starling.close(window=0)
 
 
-async def test_a_path_that_cannot_be_detected_is_reported(new_cluster, caplog):
+async def test_a_server_without_a_web_framework_needs_no_path(new_cluster, caplog):
+    sio = application()
+    starling = await use_starling(sio, url=new_cluster.nodes[0].admin, key=WORKER_KEY)
+    sio.async_mode = "sanic"
+    await asyncio.sleep(2.5)
+    await starling.close(window=0)
+    assert "Pass path to use_starling" not in caplog.text
+
+
+async def test_a_path_that_cannot_be_detected_is_reported(new_cluster, caplog, monkeypatch):
+    monkeypatch.setitem(sys.modules, "tornado", types.ModuleType("tornado"))
     sio = application()
     starling = await use_starling(sio, url=new_cluster.nodes[0].admin, key=WORKER_KEY)
     sio.async_mode = "tornado"

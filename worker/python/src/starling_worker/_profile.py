@@ -1,5 +1,6 @@
 """Describes the application to the nodes, which keep clients away from jobs and refuse a server on another path."""
 
+import sys
 import time
 from collections.abc import Iterable
 from weakref import WeakKeyDictionary
@@ -56,7 +57,8 @@ class Profiler:
             self._is_set_up = True
             self._path = self._path or mounted_path(self._server)
             self._compare_paths()
-            if self._path is None and self._server.async_mode in ("sanic", "tornado"):
+            # Without any web framework, python-socketio still selects one of these modes.
+            if self._path is None and self._server.async_mode in sys.modules.keys() & {"sanic", "tornado"}:
                 self._notices.once(_UNKNOWN_PATH)
         profile = self.profile()
         for link in links:
