@@ -14,6 +14,8 @@ from harness import PACKAGE, TIMEOUT, WORKER_KEY, free_ports, until
 from starling_worker import use_starling
 
 UVICORN = "uvicorn --factory supervised:asgi --port {port}"
+# By default Uvicorn abandons a reload if a new process needs more than 5 s to start.
+UVICORN_WORKERS = f"{UVICORN} --workers 2 --timeout-worker-healthcheck {TIMEOUT}"
 GUNICORN = "gunicorn -c supervised.py --no-control-socket --bind 127.0.0.1:{port}"
 THREADS = f"{GUNICORN} --threads 2 supervised:wsgi('threading')"
 GEVENT = f"{GUNICORN} -k gevent supervised:wsgi('gevent')"
@@ -51,7 +53,7 @@ def supervised(command, url, stderr=None):
 
 @pytest.mark.parametrize(
     ("command", "reloads"),
-    [(UVICORN, False), (f"{UVICORN} --workers 2", True), (THREADS, True), (GEVENT, True)],
+    [(UVICORN, False), (UVICORN_WORKERS, True), (THREADS, True), (GEVENT, True)],
     ids=["uvicorn", "uvicorn-workers", "gunicorn-threads", "gunicorn-gevent"],
 )
 async def test_signals_lose_no_client_and_no_event(cluster, urls, clients, command, reloads):

@@ -1,6 +1,7 @@
 """Jobs and servers that use Redis, beside workers."""
 
 import asyncio
+import collections
 import datetime
 import json
 import os
@@ -53,6 +54,17 @@ async def wait_for_route(client, emit):
     arrived = []
     client.on("probe", lambda: arrived.append(True))
     await until(lambda: arrived or emit("probe", None, to="lobby"))
+
+
+def wait_until_every_node_has_polled(cluster, queue):
+    """A server misses an operation if the node that sends the first copy has not found that server yet."""
+    polls = collections.Counter()
+    with redis.Redis.from_url(queue, socket_timeout=TIMEOUT) as connection, connection.monitor() as monitor:
+        # A node polls again only after it has applied the previous reply.
+        while sum(count > 1 for count in polls.values()) < len(cluster.nodes):
+            command = monitor.next_command()
+            if command["command"] == "PUBSUB NUMSUB socketio":
+                polls[command["client_port"]] += 1
 
 
 async def member(urls, clients, queue):
@@ -113,12 +125,13 @@ async def test_jobs_of_every_version_emit_and_objects_are_refused(urls, clients,
     assert list(client.events[1][1]) == ["z", "a"]
 
 
-async def test_a_server_with_the_redis_manager_runs_beside_a_worker(site, urls, clients, queue):
+async def test_a_server_with_the_redis_manager_runs_beside_a_worker(cluster, site, urls, clients, queue):
     old = socketio.AsyncServer(async_mode="aiohttp", client_manager=socketio.AsyncRedisManager(queue), namespaces="*")
     async with served(old, clients) as url:
         stayed, moved = await clients.connect(url, namespaces=["/", "/other"]), await member(urls, clients, queue)
         await old.enter_room(stayed.id, "lobby")
         await wait_for_route(stayed, site.emit)
+        await asyncio.wait_for(asyncio.to_thread(wait_until_every_node_has_polled, cluster, queue), TIMEOUT)
         await old.enter_room(moved.id, 5)
         site.server.enter_room(stayed.id, 5)
         await until(lambda: 5 in old.rooms(stayed.id) and 5 in site.server.rooms(moved.id))
