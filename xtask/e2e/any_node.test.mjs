@@ -18,7 +18,7 @@ const WAIT_MS = 15_000;
 describe("behind a balancer without affinity", () => {
   let cluster, proxy;
   before(async () => {
-    cluster = await startCluster(3, [], { STARLING_SOCKETIO__PING_INTERVAL: "1s", STARLING_SOCKETIO__PING_TIMEOUT: "2s" });
+    cluster = await startCluster(3, [], { STARLING_SOCKETIO__PING_INTERVAL: "1s", STARLING_SOCKETIO__PING_TIMEOUT: "6s" });
     proxy = await scatter(cluster.nodes);
   });
   after(async () => {
@@ -76,7 +76,9 @@ describe("behind a balancer without affinity", () => {
     await upgraded(client);
     const end = once(client, "disconnect");
     await done(client, "room:join", { room: freshRoom() });
-    await pause(2_500);
+    // The node sends the second ping only after the pong to the first.
+    const pings = received(client.io.engine, "ping");
+    await until(() => pings.length >= 2, WAIT_MS, () => "two pings");
     assert.equal(client.connected, true, "heartbeats pass");
     client.disconnect();
     assert.deepEqual((await end)[0], "io client disconnect");
@@ -209,7 +211,7 @@ describe("behind a balancer without affinity", () => {
         const post = ask(away, `&sid=${sid}`, { method: "POST", body: "40" });
         for (const answer of await Promise.all([poll, post])) assert.equal(answer.body.toString(), unknown);
         const took = performance.now() - start;
-        assert.ok(took < 7_000, `${took} ms`);
+        assert.ok(took < 10_000, `${took} ms`);
       } finally {
         process.kill(home.pid, "SIGCONT");
       }

@@ -13,8 +13,8 @@ import { until } from "./lib/wait.mjs";
 
 const FOLDER = new URL("../../k8s/components/podmonitor/", import.meta.url);
 const READY_MS = 40_000;
-/** What Grafana would write for its own variables, at one scrape a second. */
-const VARIABLES = { "$__rate_interval": "5s", $namespace: ".*" };
+/** Values for Grafana's variables. The interval covers the whole run, so every rate includes the traffic. */
+const VARIABLES = { "$__rate_interval": "10m", $namespace: ".*" };
 
 describe("a Prometheus that reads three nodes", () => {
   let cluster, prometheus, url;
@@ -70,11 +70,19 @@ describe("a Prometheus that reads three nodes", () => {
 
   test("every query of the dashboard has an answer in numbers", async () => {
     const { panels } = JSON.parse(readFileSync(new URL("dashboard.json", FOLDER), "utf8"));
+    // A scrape that times out hides its node until the next one, so all queries use one instant with complete scrapes.
+    let time;
+    const isComplete = async () => {
+      time = Date.now() / 1_000 - 2;
+      const query = "sum(up) == 3 and sum(starling_connections) == 6 and sum(rate(starling_deliveries_total[10m])) > 0";
+      return (await ask("query", { query, time })).length > 0;
+    };
+    await until(isComplete, READY_MS, () => "Prometheus to see three nodes, six connections and their traffic");
     const figures = {};
     for (const { title, targets } of panels) {
       for (const { expr } of targets) {
         const query = Object.entries(VARIABLES).reduce((text, [name, value]) => text.replaceAll(name, value), expr);
-        const values = (await ask("query", { query })).map(({ value }) => Number(value[1]));
+        const values = (await ask("query", { query, time })).map(({ value }) => Number(value[1]));
         assert.ok(values.length > 0 && values.every(Number.isFinite), `${title}: ${query} has ${JSON.stringify(values)}`);
         figures[title] = values.reduce((sum, value) => sum + value, 0);
       }

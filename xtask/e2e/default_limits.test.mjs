@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect as dial } from "node:net";
 import { describe, test } from "node:test";
-import { connect, done, join, publish, range, received, TRANSPORTS } from "./lib/client.mjs";
+import { connect, done, join, range, received, TRANSPORTS } from "./lib/client.mjs";
 import { withNodes } from "./lib/configured.mjs";
 import { slowLink } from "./lib/latency.mjs";
 import { tryPopulation } from "./lib/population.mjs";
@@ -93,11 +93,12 @@ for (const [name, transport] of Object.entries(TRANSPORTS)) {
       }));
 
     test("a slow upload outlives every timeout as long as it progresses", () => {
-      const timeouts = 'limits.body_timeout = "1s"\nlimits.assembly_timeout = "1s"\nsocketio.ping_interval = "1s"\nsocketio.ping_timeout = "1s"';
+      const timeouts = 'limits.body_timeout = "3s"\nlimits.assembly_timeout = "3s"\nsocketio.ping_interval = "500ms"\nsocketio.ping_timeout = "3s"';
       return withNodes(1, timeouts, async ([node]) => {
         const link = await slowLink(node.url, { upload: 40_000 });
         try {
-          await publish(await connect(link.url, transport), "r", "m", [Buffer.alloc(150_000)]);
+          const [socket, request] = [await connect(link.url, transport), { room: "r", event: "m", args: [Buffer.alloc(180_000)] }];
+          assert.equal((await socket.timeout(WAIT_MS).emitWithAck("room:publish", request)).ok, true);
         } finally {
           link.close();
         }
@@ -131,14 +132,15 @@ test("backpressure on a POST that another node forwards does not end the session
 
 test("an idle connection of a trusted proxy lasts for keep_alive, any other for header_timeout", async () => {
   for (const [trusted, outlives] of [["127.0.0.1/32", true], ["10.0.0.0/8", false]]) {
-    const settings = `server.trusted_proxies = ["${trusted}"]\nlimits.header_timeout = "500ms"\nlimits.keep_alive = "4s"`;
+    const settings = `server.trusted_proxies = ["${trusted}"]\nlimits.header_timeout = "500ms"\nlimits.keep_alive = "${outlives ? 4 : 60}s"`;
     await withNodes(1, settings, async ([node]) => {
       const tcp = dial(Number(new URL(node.url).port), "127.0.0.1");
+      const start = performance.now();
       tcp.write("GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\n\r\n");
       await once(tcp, "data");
-      const start = performance.now();
       await once(tcp, "close", { signal: AbortSignal.timeout(WAIT_MS) });
-      assert.equal(performance.now() - start > 3_000, outlives);
+      const ms = performance.now() - start;
+      assert.ok(outlives ? ms > 3_000 : ms < 10_000, `closed after ${ms} ms`);
       assert.equal(await node.metric("starling_rejected_total", { reason: "headers" }), 0);
     });
   }

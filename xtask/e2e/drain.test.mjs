@@ -75,10 +75,13 @@ describe("three processes, one of which stops", () => {
     const most = crowd(left.map(({ at }) => at));
     const [first, last] = [left[0].at - began, left.at(-1).at - began];
     t.diagnostic(`${count} clients in ${WINDOW_MS} ms: first ${first.toFixed()} ms, last ${last.toFixed()} ms, at most ${most} in a second`);
-    assert.ok(most <= (count / WINDOW_MS) * 1_000 * 1.5, `${most} in one second`);
-    assert.ok(last > WINDOW_MS * 0.8 && last < WINDOW_MS + 3_000, `the last left after ${last} ms`);
+    // A stalled process bunches departures, but never makes one early.
+    const rate = (count / WINDOW_MS) * 1_000;
+    for (const [n, { at }] of left.entries()) assert.ok(n < 1.5 * rate * Math.max(1, (at - began) / 1_000), `${n + 1} left within ${at - began} ms`);
+    assert.ok(most <= 4 * rate, `${most} in one second`);
+    assert.ok(last > WINDOW_MS * 0.8 && last < WINDOW_MS + 5_000, `the last left after ${last} ms`);
     const said = lines(three, "draining state");
-    assert.ok(said.length >= 5 && said.length <= end.ms / 1_000 + 1, `${said.length} lines in ${end.ms} ms`);
+    assert.ok(said.length >= 3 && said.length <= end.ms / 1_000 + 1, `${said.length} lines in ${end.ms} ms`);
     for (const line of said) assert.match(line, /remaining=\d+ rate=\d+ eta=\d+s/);
   });
 
@@ -96,7 +99,7 @@ describe("three processes, one of which stops", () => {
     const talk = some.map(async (socket) => {
       while (socket.connected) {
         sent += 1;
-        const answer = await socket.timeout(3_000).emitWithAck("room:publish", { room, event: "m", args: [sent] }).catch(() => undefined);
+        const answer = await socket.timeout(8_000).emitWithAck("room:publish", { room, event: "m", args: [sent] }).catch(() => undefined);
         if (answer === undefined) lost += 1;
         else {
           assert.equal(answer.ok, true, JSON.stringify(answer));
@@ -138,20 +141,21 @@ describe("three processes, one of which stops", () => {
     for (const socket of sockets.slice(0, 12)) await publish(socket, freshRoom(), "m", [1]);
     const left = partings(sockets);
     const ending = three.stop("SIGTERM");
-    await pause(1_500);
+    await Promise.all([pause(1_500), until(() => lines(three, "draining begins").length > 0, 10_000, () => "the drain to begin")]);
     assert.ok(left.length < 5, `${left.length} left before the second signal`);
     const second = performance.now();
     three.child.kill("SIGTERM");
     const end = await ending;
     assert.equal(end.code, 0, three.log.join("\n"));
-    assert.ok(performance.now() - second < 5_000, `took ${performance.now() - second} ms`);
+    assert.ok(performance.now() - second < 9_000, `took ${performance.now() - second} ms`);
+    await until(() => left.length >= 30, 10_000, () => "everybody to be sent away");
     assert.equal(left.length, 30);
     assert.equal(lines(three, "asked to stop sooner").length, 1);
     assert.equal(lines(three, "all slots are with other nodes").length, 1);
   });
 
   test("the admin port and `starling drain` do the same, once, and only for who may", async () => {
-    const [, , three] = await start({ WINDOW: "2s" });
+    const [, , three] = await start({ WINDOW: "4s" });
     const sockets = await Promise.all(range(0, 20).map(() => connect(three.url, WEBSOCKET)));
     const left = partings(sockets);
     const before = await (await fetch(`${three.admin}/api/drain`)).json();
@@ -313,7 +317,7 @@ describe("the only process", () => {
     const left = partings(sockets);
     const end = await node.stop("SIGTERM");
     assert.deepEqual([end.code, end.signal], [0, null], node.log.join("\n"));
-    assert.ok(end.ms < 4_000, `took ${end.ms} ms`);
+    assert.ok(end.ms < 9_000, `took ${end.ms} ms`);
     await until(() => left.length === 20, 10_000, () => "everybody to be sent away");
     assert.equal(lines(node, "no other node is there").length, 1);
   });

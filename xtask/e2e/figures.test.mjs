@@ -52,7 +52,7 @@ describe("the figures of three processes", () => {
     assert.equal(await sum("starling_events_published_total", { source: "api" }), 1);
     await reaches("starling_packets_sent_total", { type: "ack" }, 6);
     await reaches("starling_history_append_duration_seconds_count", {}, 1);
-    assert.ok((await sum("starling_history_replication_lag_seconds")) < 1);
+    await until(async () => (await sum("starling_history_replication_lag_seconds")) < 1, SOON_MS, () => "a replication lag below a second");
   });
 
   test("threads, buffers and disks are measured", async () => {

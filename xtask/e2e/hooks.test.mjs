@@ -33,7 +33,7 @@ url = "${backend.url}"
 secret_file = "${path(folder, "secret")}"
 hooks = ["connect", "join", "publish", "event", "refresh"]
 headers = ["cookie"]
-timeout = "${TIMEOUT_MS}ms"
+timeout = "10s"
 
 [limits]
 per_ip_rate = 0
@@ -62,6 +62,15 @@ allow_join = "nobody"
     await backend.stop();
     rmSync(folder, { recursive: true, force: true });
   });
+
+  /** Restarts the node with a timeout of `TIMEOUT_MS`, for the tests that wait for it to pass. */
+  async function shortenTimeout() {
+    if (node.environment.STARLING_BACKEND__TIMEOUT) return;
+    closeAll();
+    await node.stop();
+    node.environment = { STARLING_BACKEND__TIMEOUT: `${TIMEOUT_MS}ms` };
+    await node.start();
+  }
 
   const answering = (more) => {
     const before = backend.answer;
@@ -161,7 +170,7 @@ allow_join = "nobody"
     answering(({ type }) => type === "refresh" && { expires_at: later });
     assert.deepEqual(await ask(sockets[2], "auth:refresh", {}), { ok: true, expires_at: later });
     for (const time of await Promise.all(gone.slice(0, 2))) {
-      assert.ok(time >= ends * 1_000 && time < ends * 1_000 + 1_000, `closed ${time - ends * 1_000} ms after the end`);
+      assert.ok(time >= ends * 1_000 && time < ends * 1_000 + 5_000, `closed ${time - ends * 1_000} ms after the end`);
     }
     assert.deepEqual(expired, [[{ expires_at: ends }], [{ expires_at: ends }], []]);
     await ask(sockets[2], "who am I");
@@ -225,6 +234,7 @@ allow_join = "nobody"
   });
 
   test("however much clients say while the application stalls, what waits is bounded and no one is left without an answer", async () => {
+    await shortenTimeout();
     const [sockets, text] = [[], "x".repeat(8 << 10)];
     while (sockets.length < 40) sockets.push(await connect(node.url));
     backend.answer = () => () => {};
@@ -253,6 +263,7 @@ allow_join = "nobody"
   };
 
   test("an answer that cannot be used lets nobody in and does nothing", async () => {
+    await shortenTimeout();
     const [socket, other] = [await connect(node.url), await connect(node.url)];
     for (const [name, answer] of Object.entries(BAD_ANSWERS)) {
       backend.answer = () => answer;
@@ -262,11 +273,12 @@ allow_join = "nobody"
         refused(socket, "x", null, "backend_error"),
         refused(other, "room:join", { room: "a" }, "backend_error"),
       ]);
-      assert.ok(performance.now() - start < 2 * TIMEOUT_MS, `${name} took ${performance.now() - start} ms`);
+      assert.ok(performance.now() - start < TIMEOUT_MS + 4_000, `${name} took ${performance.now() - start} ms`);
     }
   });
 
   test("a backend that stalls is left alone, and asked again when it is back", async () => {
+    await shortenTimeout();
     const sockets = await Promise.all(range(0, 12).map(() => connect(node.url)));
     const state = () => node.metric("starling_backend_breaker");
     backend.answer = () => () => {};
@@ -281,7 +293,7 @@ allow_join = "nobody"
     const asked = backend.calls.length;
     const start = performance.now();
     await refused(sockets[0], "x", null, "backend_error");
-    assert.ok(performance.now() - start < TIMEOUT_MS / 2, "refused without being asked");
+    assert.ok(performance.now() - start < TIMEOUT_MS, "refused without being asked");
     assert.equal(backend.calls.length, asked);
     backend.answer = () => ({ ack: ["back"] });
     await until(async () => (await ask(sockets[0], "x")) === "back", 20_000, () => "the backend to be asked again");

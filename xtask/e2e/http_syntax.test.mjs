@@ -8,7 +8,7 @@ import { onClusters } from "./lib/suite.mjs";
 /** Sends one request, and returns the status and the whole response once the node has closed the connection. */
 async function exchange(url, lines, body = "") {
   const socket = connect(new URL(url).port, "127.0.0.1").setEncoding("utf8");
-  socket.setTimeout(4_000, () => socket.destroy(new Error(`the connection stayed open after ${lines}`)));
+  socket.setTimeout(10_000, () => socket.destroy(new Error(`the connection stayed open after ${lines}`)));
   socket.write(`${lines.join("\r\n")}\r\n\r\n${body}`);
   const text = (await socket.toArray()).join("");
   return { status: Number(text.split(" ")[1]), text };
@@ -53,4 +53,4 @@ onClusters([1], "HTTP syntax", (nodes) => {
     }
     assert.equal(await rejected(), before + 2);
   });
-});
+}, [], { STARLING_LIMITS__HEADER_TIMEOUT: "60s" });

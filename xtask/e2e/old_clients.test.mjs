@@ -10,13 +10,13 @@ import { startCluster } from "./lib/cluster.mjs";
 import { CLIENTS, closeOld, connectOld, doneOld } from "./lib/old_client.mjs";
 import { fetchRaw } from "./lib/raw.mjs";
 import { scatter } from "./lib/scatter.mjs";
-import { pause, until } from "./lib/wait.mjs";
+import { until } from "./lib/wait.mjs";
 
-/** A client that says nothing for 1.5 seconds is given up. */
+/** A client that says nothing for 4 seconds is given up. */
 const ENVIRONMENT = {
   STARLING_SOCKETIO__ALLOW_EIO3: "true",
   STARLING_SOCKETIO__PING_INTERVAL: "300ms",
-  STARLING_SOCKETIO__PING_TIMEOUT: "1200ms",
+  STARLING_SOCKETIO__PING_TIMEOUT: "3700ms",
 };
 const TEXT = "é ✓ \u{1f426} \u2028 \\n \n \"\\";
 
@@ -90,18 +90,18 @@ describe("old clients, over three nodes without affinity", () => {
     const pongs = sockets.map((socket) => received(socket, "pong"));
     const ended = sockets.map((socket) => received(socket, "disconnect"));
     const before = await count();
-    // Longer than the server waits for a client that says nothing.
-    await pause(2_000);
-    for (const [n, list] of pongs.entries()) assert.ok(list.length >= 3, `${Object.keys(WAYS)[n]}: ${list.length} pongs`);
+    for (const [n, list] of pongs.entries()) await until(() => list.length >= 3, 15_000, () => `3 pongs, ${Object.keys(WAYS)[n]}: ${list.length}`);
     assert.deepEqual(ended, sockets.map(() => []));
     const [, silent] = sockets;
     silent.io.engine.ping = () => {};
-    await until(() => ended[1].length > 0, 5_000, () => "the silent one to be given up");
+    await until(() => ended[1].length > 0, 15_000, () => "the silent one to be given up");
     // The client's own timer may expire before the node's.
-    await until(async () => (await count()) < before, 5_000, () => "the node to close the silent connection");
+    await until(async () => (await count()) < before, 15_000, () => "the node to close the silent connection");
     assert.equal(await count(), before - 1);
+    // By now the others have outlived the time that the node waits for a silent client.
+    assert.deepEqual(ended.map(({ length }) => length), sockets.map((socket) => (socket === silent ? 1 : 0)));
     closeOld();
-    await until(async () => (await count()) === 0, 5_000, () => "the others to be gone");
+    await until(async () => (await count()) === 0, 15_000, () => "the others to be gone");
   });
 
   const count = async () => {

@@ -9,7 +9,8 @@ import { join as path } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { ask, closeAll, connect, freshRoom, join, publish, range } from "./lib/client.mjs";
 import { freePorts, startCluster, starling } from "./lib/cluster.mjs";
-import { pause } from "./lib/wait.mjs";
+import { filesWith } from "./lib/stored_files.mjs";
+import { pause, until } from "./lib/wait.mjs";
 
 const EXIT_OK = 0;
 const EXIT_FAILED = 1;
@@ -159,7 +160,7 @@ describe("history is carried from a node that stopped to one that starts", () =>
     await node.start();
     const writer = await connect(node.url);
     const last = await publish(writer, lobby, "m", ["before the kill"]);
-    await pause(1_500);
+    await Promise.all([pause(1_500), until(() => filesWith(node, "before the kill").length > 0, 20_000, () => "the message to be written")]);
     await node.stop("SIGKILL");
     const [killed, target] = [path(cluster.folder, "killed.jsonl"), path(cluster.folder, "killed")];
     const exported = run(["history", "export", killed, "--data-dir", dataOf(node)]);

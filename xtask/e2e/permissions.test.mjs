@@ -122,7 +122,7 @@ for (const size of [1, 3]) {
       const before = await node(0).metric("starling_rejected_total", { reason: "not_member" });
       await refused(await on(0), "room:publish", { room: freshRoom(), event: "m", args: [] }, "not_member");
       const count = async () => (await node(0).metric("starling_rejected_total", { reason: "not_member" })) > before;
-      await until(count, 3_000, () => "the refusal to be counted");
+      await until(count, 10_000, () => "the refusal to be counted");
     });
 
     test("rooms keep what their own rule says", async () => {

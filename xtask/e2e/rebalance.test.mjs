@@ -100,9 +100,10 @@ describe("three processes, the last of which is new", () => {
     assert.ok(end.every((count) => count <= target + 1), `${end} with a target of ${target}`);
     assert.ok(partings.length <= needed + 3, `${partings.length} moved where ${needed} were too many`);
     assert.deepEqual(new Set(partings.map(({ reason }) => reason)), new Set(["transport close"]));
-    const within = (from) => partings.filter(({ at }) => at >= from && at < from + 1_000).length;
-    const most = Math.max(...partings.map(({ at }) => within(at)));
-    assert.ok(most <= (36 / 3) * 1.5, `${most} in a second`);
+    // A stalled process bunches departures, but never makes one early.
+    for (const [index, { at }] of partings.entries()) {
+      assert.ok(index < (36 / 3) * 1.5 * Math.max(1, (at - began) / 1_000), `${index + 1} moved within ${at - began} ms`);
+    }
     over = true;
     await talk;
     await until(() => seen.every(({ list }) => list.includes(n)), 15_000, () => "the last message to be everywhere");

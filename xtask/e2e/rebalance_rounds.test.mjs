@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { connect as dial, createServer } from "node:net";
 import { describe, test } from "node:test";
 import { connect, range } from "./lib/client.mjs";
+import { formed } from "./lib/cluster.mjs";
 import { fleet } from "./lib/fleet.mjs";
 
 const CLIENTS = Number(process.env.REBALANCE_CLIENTS ?? 60);
@@ -29,7 +30,7 @@ async function rebalance(t, size, before, after) {
   const nodes = await Promise.all(range(0, size).map((n) => start(n, [0], { "store.kind": "memory" })));
   const [first, last] = [nodes[0], nodes.at(-1)];
   await Promise.all(nodes.map((node) => node.ready()));
-  await Promise.all(nodes.map((node) => node.until(async () => (await node.cluster()).members.length === size, "to see all")));
+  await formed(nodes);
   let [used, disconnects] = [before, 0];
   const url = await roundRobin(t, () => nodes.slice(0, used));
   const sockets = [];

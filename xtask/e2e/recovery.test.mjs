@@ -12,7 +12,7 @@ import { Guest, Way, whyAnew } from "./lib/returning.mjs";
 import { onClusters } from "./lib/suite.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
-/** Everybody may, and sessions last two seconds; in `/off` there are none. */
+/** Everybody may. In `/brief` sessions last a second, and in `/off` there are none. */
 const RULES = `
 [limits]
 messages_per_second = 0
@@ -24,7 +24,14 @@ per_ip_rate = 0
 [[namespace]]
 name = "/"
 recovery = "always"
-recovery_window = "2s"
+history = {size = 0}
+allow_join = "anonymous"
+allow_publish = "anonymous"
+
+[[namespace]]
+name = "/brief"
+recovery = "always"
+recovery_window = "1s"
 history = {size = 0}
 allow_join = "anonymous"
 allow_publish = "anonymous"
@@ -306,8 +313,8 @@ describe("recovery by configuration", () => {
   });
 
   test("who is away longer than the window begins anew, and is not given half of it", async () => {
-    const speaker = await connect(cluster.nodes[0].url);
-    const guest = await Guest.at(way.url, { ...MODES.websocket, reconnectionDelay: 3_000, reconnectionDelayMax: 3_000 });
+    const speaker = await connect(cluster.nodes[0].url, {}, "/brief");
+    const guest = await Guest.at(`${way.url}/brief`, { ...MODES.websocket, reconnectionDelay: 3_500, reconnectionDelayMax: 3_500 });
     const room = freshRoom();
     await join(guest.socket, room);
     await publish(speaker, room, "m", [0]);

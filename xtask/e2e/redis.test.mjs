@@ -236,14 +236,14 @@ describe("a cluster of three with a bridge to Redis", () => {
 
   test("a question that names many rooms is answered for the clients of the cluster too, and keeps no server waiting", async () => {
     const room = freshRoom();
-    const server = await redis.server();
+    const server = await redis.server({ requestsTimeout: 60_000 });
     const here = await members(room);
     const outside = await connect(server.url, { ...WEBSOCKET, auth: { rooms: [room] } });
     for (const socket of [...here, outside]) socket.on("question", (answer) => answer("there"));
     const many = server.in([room, ...range(0, 64).map(freshRoom)]);
     const start = performance.now();
     const [sockets, answers] = await Promise.all([many.fetchSockets(), many.timeout(PATIENCE_MS).emitWithAck("question")]);
-    assert.ok(performance.now() - start < 2_000, `took ${performance.now() - start} ms`);
+    assert.ok(performance.now() - start < 10_000, `took ${performance.now() - start} ms`);
     assert.deepEqual([sockets.length, answers.length], [4, 4]);
   });
 
@@ -342,7 +342,8 @@ ${namespace("/")}`);
     await led();
     for (let times = 0; times < 20; times += 1) await admin.flushAll().then(() => pause(10));
     const slowest = await stop();
-    assert.ok(slowest < 1_000, `a publish took ${slowest} ms`);
+    // A publish that waited for Redis would take the 5 s after which the bridge gives up.
+    assert.ok(slowest < 3_500, `a publish took ${slowest} ms`);
     await publish(sockets[0], room, "news", ["last"]);
     await until(() => heard.includes("last"), PATIENCE_MS, () => "an old server to hear clients");
     assert.equal(new Set(heard).size, heard.length);

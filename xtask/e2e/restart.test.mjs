@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { ask, closeAll, connect, done, freshRoom, join, publish, range, received } from "./lib/client.mjs";
-import { startCluster } from "./lib/cluster.mjs";
+import { formed, startCluster } from "./lib/cluster.mjs";
 import { partsOf } from "./lib/frames.mjs";
+import { filesWith } from "./lib/stored_files.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
 describe("one process, stopped and started again", () => {
@@ -50,12 +51,12 @@ describe("one process, stopped and started again", () => {
     assert.deepEqual(joined.history.map((item) => item.args), [["missed"]]);
   });
 
-  test("SIGKILL keeps what was acknowledged a second ago and starts a new epoch", async () => {
+  test("SIGKILL keeps what has been written and starts a new epoch", async () => {
     const [node] = cluster.nodes;
     const room = freshRoom();
     const sender = await connect(node.url);
     const last = await publish(sender, room, "m", ["old"]);
-    await pause(1_000);
+    await Promise.all([pause(1_000), until(() => filesWith(node, '["m","old"]').length > 0, 20_000, () => "the message to be written")]);
     await node.stop("SIGKILL");
     await node.start();
     const back = await connect(node.url);
@@ -110,8 +111,7 @@ describe("three processes, one of them stopped", () => {
       await publish(sender, room, room, ["still here"]);
     }
     await three.start();
-    const seesAll = async (node) => (await node.cluster()).members.filter(({ state }) => state === "alive").length === 3;
-    for (const node of cluster.nodes) await until(() => seesAll(node), 20_000, () => `${node.name} to see all nodes`);
+    await formed(cluster.nodes);
     await join(await connect(three.url), freshRoom());
   });
 

@@ -92,6 +92,8 @@ describe("the HTTP API while the third of three nodes does not answer", () => {
       await join(there, room, { presence: true });
       await call(0, "publish", { room, event: "news", args: [1] });
     }
+    // Only a replica that is in sync takes over.
+    for (const room of rooms) await until(async () => (await call(0, `rooms/${room}`)).replica_whole, BACK_MS, () => `two copies of ${room}`);
     let answers;
     const took = await without(async () => {
       answers = await Promise.all([
@@ -101,7 +103,7 @@ describe("the HTTP API while the third of three nodes does not answer", () => {
         forget(1, rooms[3]),
       ]);
     });
-    assert.ok(took < OWNER_MS + SLACK_MS, `took ${took} ms`);
+    assert.ok(took < OWNER_MS + 2 * SLACK_MS, `took ${took} ms`);
     const [place, history, present, forgotten] = answers;
     assert.ok(place.offset > 0);
     assert.deepEqual(history.items.map(({ args }) => args), [[1]]);

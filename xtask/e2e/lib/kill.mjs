@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { connect, done, freshRoom, join, publish, range } from "./client.mjs";
 import { message, stored } from "./store.mjs";
-import { pause } from "./wait.mjs";
+import { pause, until } from "./wait.mjs";
 
 const SOCKETS = 6;
 const ROOMS = 3;
@@ -21,6 +21,8 @@ export async function killRound(node, afterMs) {
   const burst = new Burst(rooms);
   for (const socket of sockets) burst.from(socket);
   await pause(afterMs);
+  const isUnderWay = () => [...burst.acks.values()].every((acks) => acks.length >= 40);
+  await until(isUnderWay, 20_000, () => "40 acks in every room");
   const killedAt = performance.now();
   await node.stop("SIGKILL");
   burst.end();
