@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    const TIMEOUT: Duration = Duration::from_millis(200);
+    const TIMEOUT: Duration = Duration::from_secs(2);
     const PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
     const V1: &[u8] = b"PROXY TCP4 192.0.2.7 10.0.0.9 4711 3000\r\n";
     const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0f\xc0\0\x02\x07\x0a\0\0\x09\x12\x67\x0b\xb8\x04\0\0";

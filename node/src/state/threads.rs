@@ -97,14 +97,19 @@ mod tests {
         let (metrics, mut sampler) =
             (Metrics::new(&["works".to_owned(), "does not run".to_owned()]), BusySampler::default());
         tokio::task::yield_now().await;
-        sampler.sample(&threads, &metrics.runtime_busy_ratio, clock::now());
+        let (begun, mut worked) = (clock::now(), Duration::ZERO);
+        sampler.sample(&threads, &metrics.runtime_busy_ratio, begun);
         for _ in 0..3 {
+            let start = clock::now();
             std::thread::sleep(WORK);
+            worked += start.elapsed();
             tokio::time::sleep(WORK).await;
         }
         sampler.sample(&threads, &metrics.runtime_busy_ratio, clock::now());
         let ratio = |thread| metrics.runtime_busy_ratio.of(thread).unwrap().get();
-        assert!((0.3..0.7).contains(&ratio(0)), "{}", ratio(0));
+        // A half, unless a busy machine has lengthened one of the sleeps.
+        let expected = worked.div_duration_f64(begun.elapsed());
+        assert!((ratio(0) - expected).abs() < 0.2, "{} instead of {expected}", ratio(0));
         assert_eq!(ratio(1).to_bits(), 0);
     }
 }

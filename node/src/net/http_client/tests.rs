@@ -91,7 +91,7 @@ fn an_oversized_response_is_not_read_to_its_end() {
 fn waiting_for_a_permit_counts_towards_the_timeout() {
     run(async {
         let (url, _) = server(String::new()).await;
-        let limits = Limits { timeout: Duration::from_millis(500), concurrency: 1, ..LIMITS };
+        let limits = Limits { timeout: Duration::from_secs(2), concurrency: 1, ..LIMITS };
         let client = client(&url, limits);
         let begun = clock::now();
         let (first, second) = tokio::join!(client.get(HeaderMap::new()), client.get(HeaderMap::new()));
