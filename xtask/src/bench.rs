@@ -8,6 +8,7 @@
 //! the page is generated from the measurements and states the method.
 
 mod background;
+mod before;
 mod chart;
 mod cluster;
 pub(crate) mod crowd;
@@ -68,6 +69,10 @@ pub(crate) struct Options {
     /// `socketioxide-peer` if they are there.
     #[arg(long, value_name = "FOLDER")]
     binaries: Option<PathBuf>,
+    /// Also measure the earlier `starling` in this folder, and print what has changed. Its worker is
+    /// `worker/js/bench/server.mjs` in that folder, if that exists.
+    #[arg(long, value_name = "FOLDER")]
+    before: Option<PathBuf>,
 }
 
 /// Builds the servers, runs the suite, and prints and writes the results. Returns true if Starling violated no delivery
@@ -90,10 +95,14 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     }
     let rounds = if options.smoke { 1 } else { options.rounds };
     let binaries = peers::prepare(&peers, options.binaries.as_deref())?;
+    let earlier_build = options.before.as_deref().map(Path::canonicalize).transpose()?.map(|it| &*Box::leak(it.into()));
     let mut measurements = Vec::new();
     for round in 1..=rounds {
         for scenario in scenarios.iter().filter(|scenario| round == 1 || scenario.sharing != Sharing::Together) {
-            let peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
+            let mut peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
+            if let Some(folder) = earlier_build {
+                peers = before::with_earlier(scenario, peers, folder);
+            }
             for group in peers.chunks(if scenario.sharing == Sharing::Alone { 1 } else { peers.len().max(1) }) {
                 let names: Vec<&str> = group.iter().map(|peer| peer.name).collect();
                 println!("--- round {round} of {rounds}: {}, {}", scenario.name, names.join(" and "));
@@ -101,6 +110,8 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
             }
         }
     }
+    before::comparison(&scenarios, &measurements).iter().for_each(|line| println!("{line}"));
+    measurements.retain(|measurement| !before::is_earlier(measurement));
     let file = run::root().join(suite.file);
     let old = std::fs::read_to_string(&file).unwrap_or_default();
     let results = report::results(suite, &measurements, &old)?;

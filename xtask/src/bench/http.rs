@@ -36,7 +36,7 @@ pub(super) fn measure(scenario: &Scenario, peer: &Peer, binaries: &Path, smoke: 
     let script = folder.join("publish.lua");
     std::fs::write(&script, PUBLISH)?;
     let background = BackgroundLoad::now()?;
-    let node = peers::start(peer, scenario.wire, binaries, &folder.join("data"))?;
+    let node = peers::start(peer, scenario.wire, peer.earlier_build.unwrap_or(binaries), &folder.join("data"))?;
     let admin = node.admin_port.context("the peer has no HTTP API")?;
     let load = |path: &str, script: Option<&Path>| {
         let mut wrk = on_core(Some("1"), WRK);

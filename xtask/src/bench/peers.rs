@@ -49,12 +49,14 @@ pub(super) struct Peer {
     pub(super) options: &'static [&'static str],
     /// The number of servers, in the cluster suite.
     pub(super) servers: usize,
+    /// The folder of an earlier build of Starling, which runs instead of the present one.
+    pub(super) earlier_build: Option<&'static Path>,
 }
 
 impl Peer {
     /// A program with default settings, whose cluster has three servers.
     pub(super) const fn new(name: &'static str, program: Program, generator_options: &'static [&'static str]) -> Peer {
-        Peer { name, program, generator_options, options: &[], servers: 3 }
+        Peer { name, program, generator_options, options: &[], servers: 3, earlier_build: None }
     }
 }
 
@@ -129,7 +131,7 @@ impl Program {
         match self {
             Program::Starling | Program::Rust(_) => {}
             Program::SocketIo => drop(command.arg(install::e2e().join("socketio_peer.mjs"))),
-            Program::Application => drop(command.arg("worker/js/bench/server.mjs")),
+            Program::Application => drop(command.arg(application(binaries))),
             Program::Worker { .. } => drop(command.env("STARLING_WORKERS__ENABLED", "true")),
             Program::UWebSockets => drop(command.arg(uwebsockets_folder().join("server.py"))),
             Program::Nats | Program::JetStream => {
@@ -201,6 +203,12 @@ pub(super) fn on_core(core: Option<&str>, program: impl AsRef<OsStr>) -> Command
     let mut command = run::command("taskset");
     command.args(["-c", core]).arg(program);
     command
+}
+
+/// The workers' application: that of an earlier build in `binaries`, or else that of this tree.
+fn application(binaries: &Path) -> PathBuf {
+    let script = Path::new("worker/js/bench/server.mjs");
+    if binaries.join(script).is_file() { binaries.join(script) } else { script.to_owned() }
 }
 
 /// The version that follows `words` in a file.

@@ -151,7 +151,7 @@ fn spread(measurements: &[&Measurement], index: usize) -> Option<[f64; 3]> {
 }
 
 /// The median.
-fn median(mut values: Vec<f64>) -> Option<f64> {
+pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let half = values.len() / 2;
     let upper = *values.get(half)?;
@@ -159,7 +159,7 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
 }
 
 /// Formats a value with about three significant digits, using the suffixes k and M.
-fn short(value: f64) -> String {
+pub(super) fn short(value: f64) -> String {
     match value {
         v if v >= 999_500.0 => format!("{:.2}M", v / 1e6),
         v if v >= 9_995.0 => format!("{:.0}k", v / 1e3),

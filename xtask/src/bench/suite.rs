@@ -189,7 +189,7 @@ pub(super) fn measure(
     for (number, peer) in peers.iter().enumerate() {
         let folder = folder.join(number.to_string());
         std::fs::create_dir_all(&folder)?;
-        let servers = (suite.start)(peer, scenario.wire, binaries, &folder)
+        let servers = (suite.start)(peer, scenario.wire, peer.earlier_build.unwrap_or(binaries), &folder)
             .with_context(|| format!("cannot start {}", peer.name))?;
         deployments.push((*peer, servers, folder));
     }
