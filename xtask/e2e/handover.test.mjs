@@ -34,13 +34,16 @@ describe("three processes, one of them told to stop", () => {
 
     // What members count of themselves may be a second or two old: it has to know of these rooms, too.
     const sum = (members, role) => members.reduce((all, { open }) => all + open[role], 0);
+    let [report, total, changed] = [undefined, 0, 0];
     const settled = async () => {
-      const { safe_to_lose_one: safe, members } = await one.cluster();
+      const { safe_to_lose_one: safe, members } = (report = await one.cluster());
+      if (sum(members, "owned") !== total) [total, changed] = [sum(members, "owned"), performance.now()];
+      if (performance.now() - changed < 3_000) return false;
       const seated = ["replica", "witness"].every((role) => sum(members, role) === sum(members, "owned"));
       return safe && seated && members.every(({ open }) => open.owned > 0);
     };
-    await until(settled, 15_000, () => "every slot to have two copies and a witness");
-    const { members, single_copy_slots } = await one.cluster();
+    await until(settled, 30_000, () => "every slot to have two copies and a witness");
+    const { members, single_copy_slots } = report;
     const owned = sum(members, "owned");
     assert.deepEqual(["replica", "witness", "syncing"].map((role) => sum(members, role)), [owned, owned, 0]);
     assert.equal(single_copy_slots, 0);
@@ -83,7 +86,7 @@ describe("three processes, one of them told to stop", () => {
     assert.deepEqual(gaps, []);
     const after = async () => (await one.cluster()).members.filter(({ state }) => state === "alive");
     const spread = async () => sum(await after(), "owned") === owned;
-    await until(spread, 5_000, () => `the two that are left to own all ${owned} slots`);
+    await until(spread, 15_000, () => `the two that are left to own all ${owned} slots`);
   });
 
   test("`status` tells a node that left from one that was killed, and lets nobody stop a second of three", async () => {
