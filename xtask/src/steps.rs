@@ -12,7 +12,7 @@ use crate::counts::{self, Count};
 use crate::run::Finished;
 use crate::{chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
 use anyhow::{Context, Result, bail};
-use lanes::Lane::{self, Alone, Binaries, Compute, Processes, Suites, Tools};
+use lanes::Lane::{self, Binaries, Checks, Compute, Processes, Suites, Tools, Trials};
 use std::path::PathBuf;
 
 /// A step of `cargo xtask test`.
@@ -38,10 +38,10 @@ const STEPS: [Step; 25] = [
     step("packages", Tools, "the npm packages type-check and build", packages),
     step("build", Binaries, "the binaries that the tests start", || binaries::build().map(|()| Count::ONE)),
     step("simulation", Compute, "the Rust tests that use no real time: codecs and simulators", simulation),
-    step("clippy", Compute, "no lint warns", clippy),
+    step("clippy", Checks, "no lint warns", clippy),
     step("instructions", Compute, "no hot function is 10 % above its instruction baseline", instructions::check),
     step("doctest", Compute, "examples in the documentation of the code", doctest),
-    step("fuzz-check", Compute, "the fuzz targets compile, which no other step checks", fuzz::compiles),
+    step("fuzz-check", Checks, "the fuzz targets compile, which no other step checks", fuzz::compiles),
     step("e2e-js", Suites, "the official JavaScript client on one and on three processes", e2e_js),
     step("k8s", Suites, "the chart and the manifests render, validate and agree with each other", kube::run),
     step("compat", Suites, "no route, key, flag, metric, chart value or export of the release is gone", compat::quick),
@@ -51,9 +51,9 @@ const STEPS: [Step; 25] = [
     step("worker-py", Processes, "python-socketio applications run behind real nodes", workers::python),
     step("docs", Processes, "the commands in README.md and docs/ succeed", docs::run),
     step("nextest", Processes, "the other unit and integration tests of all crates", nextest),
-    step("browser", Alone, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
-    step("chaos", Alone, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
-    step("worker-chaos", Alone, "workers deploy and crash; clients lose nothing", chaos::workers::short),
+    step("browser", Trials, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
+    step("chaos", Trials, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
+    step("worker-chaos", Trials, "workers deploy and crash; clients lose nothing", chaos::workers::short),
 ];
 
 /// Starts the last two lines of a run.

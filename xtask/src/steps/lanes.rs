@@ -25,13 +25,15 @@ pub(super) enum Lane {
     Suites,
     /// All other tests that depend on real time.
     Processes,
-    /// Trials that load the machine themselves, and check the product's own time limits. Nothing runs beside them.
-    Alone,
+    /// Trials that load the machine themselves, and check the product's own time limits. No other test runs beside them.
+    Trials,
+    /// The compiler's checks. They run at the lowest priority, in the time that the trials leave idle.
+    Checks,
 }
 
 /// A stage starts when all lanes of the previous one have finished.
 const STAGES: [&[Lane]; 3] =
-    [&[Lane::Tools, Lane::Binaries], &[Lane::Compute, Lane::Suites, Lane::Processes], &[Lane::Alone]];
+    [&[Lane::Tools, Lane::Binaries], &[Lane::Compute, Lane::Suites, Lane::Processes], &[Lane::Trials, Lane::Checks]];
 
 /// The result of one step.
 pub(super) struct Outcome {
@@ -101,7 +103,7 @@ impl Children {
         let path = self.folder.join(step).with_extension("log");
         let log = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
         let mut child = run::command("nice");
-        child.args(["-n", if lane == Lane::Compute { "19" } else { "0" }]).arg(&self.program);
+        child.args(["-n", if matches!(lane, Lane::Compute | Lane::Checks) { "19" } else { "0" }]).arg(&self.program);
         child.args(["test", "--only", step]).stdout(log.try_clone()?).stderr(log);
         if !STAGES[0].contains(&lane) {
             child.env(binaries::BUILT, "1");
