@@ -11,10 +11,15 @@ use super::{
 };
 use crate::room::RoomKey;
 
-/// How much longer a large frame waits for its reply before it is resent: half of what [`Limits::publish_timeout`] adds.
-/// An earlier copy would compete with the first for the link.
+/// The time that a payload gets to reach the owner and the replica: a second per MiB.
+fn transfer_time(payload_bytes: usize) -> Duration {
+    Duration::from_secs(payload_bytes as u64 >> 20)
+}
+
+/// How much longer a large frame waits for its reply before it is resent. An earlier copy would compete with the first
+/// for the link, and a later one could not arrive before the publish times out.
 pub(crate) fn resend_delay(payload_bytes: usize) -> Duration {
-    Duration::from_millis(500 * (payload_bytes as u64 >> 20))
+    transfer_time(payload_bytes) / 2
 }
 
 /// Size limits and timeouts of a shard's slots.
@@ -80,10 +85,9 @@ impl Limits {
         self.retention.as_ref().is_some_and(|retention| retention.syncs(room) && retention.keep(room).size > 0)
     }
 
-    /// How long a publish waits for its acknowledgement. A large one gets a second more per MiB, to reach the owner and
-    /// the replica.
+    /// How long a publish waits for its acknowledgement.
     pub(crate) fn publish_timeout(&self, payload_bytes: usize) -> Duration {
-        self.patience + Duration::from_secs(payload_bytes as u64 >> 20)
+        self.patience + transfer_time(payload_bytes)
     }
 
     /// How long a join waits for an owner.
