@@ -97,9 +97,9 @@ impl Plan {
 
     /// The environment variables that a node gets in addition. A value that the user has set stays.
     pub(super) fn environment(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let defaults = [("STARLING_WORKERS__HISTORY", "chat:*")];
-        let unset = defaults.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
-        let workers = unset.chain([("STARLING_WORKERS__ENABLED", "true")]).filter(|_| self.workers);
+        let history =
+            Some(("STARLING_WORKERS__HISTORY", "chat:*")).filter(|(name, _)| std::env::var_os(name).is_none());
+        let workers = history.into_iter().chain([("STARLING_WORKERS__ENABLED", "true")]).filter(|_| self.workers);
         let upstream = self.upstream.as_ref().map(|url| ("STARLING_SERVER__UPSTREAM", url.uri().to_string()));
         workers.map(|(name, value)| (name, value.to_owned())).chain(upstream)
     }
