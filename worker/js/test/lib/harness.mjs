@@ -7,7 +7,6 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, afterEach, before } from "node:test";
-import { setImmediate as nextTurn } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Server } from "socket.io";
 import { io as ioClient } from "socket.io-client";
@@ -89,12 +88,7 @@ export async function startWorker(nodes, setUp = () => {}, { server = {}, io = n
   return { io, starling, warnings };
 }
 
-/** Waits until every node knows that the worker is ready for clients. */
-export async function readyOnAllNodes({ io }) {
-  // The worker reports in its next turn that it is ready, and the nodes reply to this broadcast after that.
-  await nextTurn();
-  await io.to("nobody").timeout(WAIT_MS).emitWithAck("barrier");
-}
+export { readyOnAllNodes } from "./barrier.mjs";
 
 /** Starts `process.mjs`. Its `output` collects what it prints. */
 export async function startProcess(nodes, name, options = {}) {

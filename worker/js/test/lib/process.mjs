@@ -4,6 +4,7 @@
 import { Server } from "socket.io";
 import { until } from "../../../../xtask/e2e/lib/wait.mjs";
 import { useStarling } from "../../dist/index.js";
+import { readyOnAllNodes } from "./barrier.mjs";
 
 const [url, name, size, options = "{}"] = process.argv.slice(2);
 const io = new Server(JSON.parse(options).server);
@@ -29,7 +30,5 @@ const starling = await useStarling(io, { url, name, ...JSON.parse(options) });
 if (performance.now() - begun > 1900) await until(() => starling.nodes.length === Number(size), 20_000, () => "links");
 const linked = starling.nodes.length;
 process.once("SIGTERM", () => starling.close({ window: 300 }));
-// The worker reports in its next turn that it is ready, and the nodes reply to this broadcast after that.
-await new Promise(setImmediate);
-await io.to("nobody").timeout(20_000).emitWithAck("barrier");
+await readyOnAllNodes({ io });
 console.log(`linked to ${linked}`);
