@@ -22,13 +22,6 @@ pub(super) enum Heartbeat {
     AwaitingPing(Instant),
 }
 
-/// The action that the heartbeat timer requires.
-enum Action {
-    Nothing,
-    Ping,
-    Expired,
-}
-
 impl Heartbeat {
     pub(super) fn new(revision: Revision, now: Instant, config: &SessionConfig) -> Heartbeat {
         match revision {
@@ -55,19 +48,6 @@ impl Heartbeat {
         }
     }
 
-    /// Returns the action that is due. The pong deadline counts from when the ping is actually sent, so a late timer
-    /// does not shorten it.
-    fn handle_timeout(&mut self, now: Instant, timeout: Duration) -> Action {
-        match self {
-            Heartbeat::Idle(due) if *due <= now => {
-                *self = Heartbeat::AwaitingPong(now + timeout);
-                Action::Ping
-            }
-            Heartbeat::AwaitingPong(due) | Heartbeat::AwaitingPing(due) if *due <= now => Action::Expired,
-            Heartbeat::Idle(_) | Heartbeat::AwaitingPong(_) | Heartbeat::AwaitingPing(_) => Action::Nothing,
-        }
-    }
-
     pub(super) fn poll_timeout(&self) -> Instant {
         match self {
             Heartbeat::Idle(due) | Heartbeat::AwaitingPong(due) | Heartbeat::AwaitingPing(due) => *due,
@@ -85,17 +65,22 @@ impl Session {
         }
     }
 
-    /// Sends a ping or closes the session, if either is due.
+    /// Sends a ping or closes the session, if either is due. The pong deadline counts from when the ping is actually
+    /// sent, so a late timer does not shorten it.
     pub(super) fn run_heartbeat(&mut self, now: Instant) {
-        let timeout = self.config.ping_timeout;
-        match self.heartbeat.handle_timeout(now, timeout) {
-            Action::Nothing => return,
-            Action::Expired if !self.uploading => return self.finish(CloseReason::PingTimeout),
-            Action::Expired if self.revision == Revision::V3 => self.heartbeat = Heartbeat::AwaitingPing(now + timeout),
+        if now < self.heartbeat.poll_timeout() {
+            return;
+        }
+        let deadline = now + self.config.ping_timeout;
+        match self.heartbeat {
+            Heartbeat::AwaitingPong(_) | Heartbeat::AwaitingPing(_) if !self.uploading => {
+                return self.finish(CloseReason::PingTimeout);
+            }
+            Heartbeat::AwaitingPing(_) => self.heartbeat = Heartbeat::AwaitingPing(deadline),
             // Send the ping that is due, or repeat it if an upload is delaying the pong. Repeating it also keeps the
             // client's own ping timeout from expiring.
-            Action::Ping | Action::Expired => {
-                self.heartbeat = Heartbeat::AwaitingPong(now + timeout);
+            Heartbeat::Idle(_) | Heartbeat::AwaitingPong(_) => {
+                self.heartbeat = Heartbeat::AwaitingPong(deadline);
                 self.emit(Packet::Ping(ByteString::new()));
             }
         }
