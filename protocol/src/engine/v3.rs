@@ -71,22 +71,14 @@ fn decode_packets(
 }
 
 fn next_in_text_body(rest: &mut Bytes) -> Result<Option<Message>, PayloadError> {
-    let digits = rest.iter().take(DIGITS_MAX + 1).position(|byte| *byte == b':').ok_or(PayloadError::Length)?;
-    let digits = rest.split_to(digits + 1);
-    let units = length(digits[..digits.len() - 1].iter().map(|digit| digit.wrapping_sub(b'0')))?;
+    let units = take_length(rest, b'0', b':').ok_or(PayloadError::Length)?;
     let bytes = utf16_prefix_len(rest, units).ok_or(PayloadError::Length)?;
     text(rest.split_to(bytes))
 }
 
 fn next_in_binary_body(rest: &mut Bytes) -> Result<Option<Message>, PayloadError> {
     let kind = rest.split_to(1)[0];
-    let digits =
-        rest.iter().take(DIGITS_MAX + 1).position(|byte| *byte == END_OF_LENGTH).ok_or(PayloadError::Length)?;
-    let digits = rest.split_to(digits + 1);
-    let bytes = length(digits[..digits.len() - 1].iter().copied())?;
-    if bytes > rest.len() {
-        return Err(PayloadError::Length);
-    }
+    let bytes = take_length(rest, 0, END_OF_LENGTH).filter(|bytes| *bytes <= rest.len()).ok_or(PayloadError::Length)?;
     let packet = rest.split_to(bytes);
     match kind {
         TEXT => text(packet),
@@ -100,15 +92,12 @@ fn text(packet: Bytes) -> Result<Option<Message>, PayloadError> {
     Ok((!text.is_empty()).then_some(Message::Text(text)))
 }
 
-/// Parses a length from its decimal digit values. There must be at least one digit.
-fn length(digits: impl ExactSizeIterator<Item = u8>) -> Result<usize, PayloadError> {
-    if digits.len() == 0 {
-        return Err(PayloadError::Length);
-    }
-    let mut digits = digits;
-    digits
-        .try_fold(0, |length: usize, digit| (digit <= 9).then(|| length * 10 + usize::from(digit)))
-        .ok_or(PayloadError::Length)
+/// Consumes a length prefix: one or more decimal digits, counted from the byte `zero`, and the byte `end`.
+fn take_length(rest: &mut Bytes, zero: u8, end: u8) -> Option<usize> {
+    let count = rest.iter().take(DIGITS_MAX + 1).position(|byte| *byte == end).filter(|count| *count > 0)?;
+    let prefix = rest.split_to(count + 1);
+    let mut digits = prefix[..count].iter().map(|byte| byte.wrapping_sub(zero));
+    digits.try_fold(0, |length: usize, digit| (digit <= 9).then(|| length * 10 + usize::from(digit)))
 }
 
 /// The byte length of the first `units` UTF-16 code units of UTF-8 `text`. A four-byte sequence is two units; any other
