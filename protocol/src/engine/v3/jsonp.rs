@@ -3,8 +3,6 @@
 //! Invariants: the script is always one call with one string argument, whatever the response contains. Reading a form
 //! never fails.
 
-use std::fmt::Write as _;
-
 use bytestring::ByteString;
 
 /// The form field that holds the body.
@@ -12,25 +10,12 @@ const FIELD: &str = "d";
 
 /// Wraps a poll response in a script that calls the page's numbered callback. Non-digits in `callback` are dropped.
 pub fn script(callback: &str, answer: &str) -> String {
-    let mut out = String::with_capacity(answer.len() + answer.len() / 4 + 32);
-    out.push_str("___eio[");
-    out.extend(callback.chars().filter(char::is_ascii_digit));
-    out.push_str("](");
+    let callback: String = callback.chars().filter(char::is_ascii_digit).collect();
     // Serializing a string cannot fail. U+2028 and U+2029 are valid in JSON strings but end a line in older JavaScript,
     // so they are escaped.
     let text = serde_json::to_string(answer).unwrap_or_default();
-    for part in text.split_inclusive(['\u{2028}', '\u{2029}']) {
-        match part.char_indices().next_back() {
-            Some((at, end @ ('\u{2028}' | '\u{2029}'))) => {
-                out.push_str(&part[..at]);
-                // Writing to a string cannot fail.
-                let _ = write!(out, "\\u{:x}", u32::from(end));
-            }
-            Some(_) | None => out.push_str(part),
-        }
-    }
-    out.push_str(");");
-    out
+    let text = text.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029");
+    format!("___eio[{callback}]({text});")
 }
 
 /// Extracts the body from a form; empty if the field is missing.
