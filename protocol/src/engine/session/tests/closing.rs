@@ -72,8 +72,7 @@ fn the_close_packet_never_shares_a_response_with_messages() {
     rig.session.send(text("a"));
     rig.session.close(CloseReason::ServerClose, rig.now);
     assert_eq!(rig.outputs(), [body("4a")]);
-    rig.get();
-    assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
+    assert_eq!(rig.poll(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
     rig.assert_closed();
 }
 
@@ -85,10 +84,8 @@ fn without_an_open_poll_the_close_waits_for_one() {
     assert_eq!(rig.outputs(), []);
     rig.advance(29_999);
     assert!(!rig.session.is_closed());
-    rig.get();
-    assert_eq!(rig.outputs(), [body("4a")]);
-    rig.get();
-    assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
+    assert_eq!(rig.poll(), [body("4a")]);
+    assert_eq!(rig.poll(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
     rig.assert_closed();
 }
 
@@ -96,8 +93,7 @@ fn without_an_open_poll_the_close_waits_for_one() {
 fn a_close_that_no_poll_fetches_ends_after_the_wait() {
     let mut rig = Rig::polling();
     rig.session.close(CloseReason::ServerClose, rig.now);
-    rig.advance(30_000);
-    assert_eq!(rig.outputs(), [Output::Closed(CloseReason::ServerClose)]);
+    assert_eq!(rig.wait(30_000), [Output::Closed(CloseReason::ServerClose)]);
     rig.assert_closed();
 }
 
@@ -106,12 +102,9 @@ fn a_long_queue_takes_several_polls_before_the_close() {
     let mut rig = Rig::polling();
     (0..20).for_each(|n| rig.session.send(text(&n.to_string())));
     rig.session.close(CloseReason::ServerClose, rig.now);
-    rig.get();
-    assert_eq!(rig.outputs().len(), 1);
-    rig.get();
-    assert_eq!(rig.outputs(), [body("416\x1e417\x1e418\x1e419")]);
-    rig.get();
-    assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
+    assert_eq!(rig.poll().len(), 1);
+    assert_eq!(rig.poll(), [body("416\x1e417\x1e418\x1e419")]);
+    assert_eq!(rig.poll(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
 }
 
 #[test]
@@ -121,8 +114,7 @@ fn a_closing_session_takes_no_more_messages_in_either_direction() {
     assert_eq!(rig.post("4a"), Ok(()));
     rig.session.send(text("b"));
     assert_eq!(rig.session.handle_websocket_opened(rig.now), Err(UpgradeRefused::Closed));
-    rig.get();
-    assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
+    assert_eq!(rig.poll(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
 }
 
 #[test]
@@ -130,8 +122,7 @@ fn a_closing_session_ends_with_the_reason_it_was_closed_for() {
     let mut rig = Rig::polling();
     (0..20).for_each(|n| rig.session.send(text(&n.to_string())));
     rig.session.close(CloseReason::Draining, rig.now);
-    rig.get();
-    rig.outputs();
+    rig.poll();
     rig.get();
     rig.session.handle_get_aborted(rig.now);
     assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::Draining)));

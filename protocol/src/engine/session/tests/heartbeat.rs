@@ -7,10 +7,8 @@ const PING: Output = Output::WebSocket(Packet::Ping(ByteString::new()));
 #[test]
 fn the_server_pings_after_the_interval() {
     let mut rig = Rig::websocket();
-    rig.advance(299);
-    assert_eq!(rig.outputs(), []);
-    rig.advance(1);
-    assert_eq!(rig.outputs(), [PING]);
+    assert_eq!(rig.wait(299), []);
+    assert_eq!(rig.wait(1), [PING]);
 }
 
 #[test]
@@ -28,22 +26,18 @@ fn pinged_at_reports_the_outstanding_ping() {
 #[test]
 fn the_next_ping_comes_an_interval_after_the_pong() {
     let mut rig = Rig::websocket();
-    rig.advance(300);
-    assert_eq!(rig.outputs(), [PING]);
+    assert_eq!(rig.wait(300), [PING]);
     rig.advance(150);
     rig.ws("3");
-    rig.advance(299);
-    assert_eq!(rig.outputs(), []);
-    rig.advance(1);
-    assert_eq!(rig.outputs(), [PING]);
+    assert_eq!(rig.wait(299), []);
+    assert_eq!(rig.wait(1), [PING]);
 }
 
 #[test]
 fn a_client_that_replies_to_pings_stays_connected() {
     for mut rig in [Rig::websocket(), Rig::upgraded()] {
         for _ in 0..1000 {
-            rig.advance(300);
-            assert_eq!(rig.outputs(), [PING]);
+            assert_eq!(rig.wait(300), [PING]);
             rig.advance(199);
             rig.ws("3");
         }
@@ -54,10 +48,8 @@ fn a_client_that_replies_to_pings_stays_connected() {
 #[test]
 fn an_unanswered_ping_closes_the_websocket() {
     let mut rig = Rig::websocket();
-    rig.advance(499);
-    assert_eq!(rig.outputs(), [PING]);
-    rig.advance(1);
-    assert_eq!(rig.outputs(), [Output::CloseWebSocket(None), Output::Closed(CloseReason::PingTimeout)]);
+    assert_eq!(rig.wait(499), [PING]);
+    assert_eq!(rig.wait(1), [Output::CloseWebSocket(None), Output::Closed(CloseReason::PingTimeout)]);
     rig.assert_closed();
 }
 
@@ -65,42 +57,34 @@ fn an_unanswered_ping_closes_the_websocket() {
 fn the_ping_travels_in_the_open_poll() {
     let mut rig = Rig::polling();
     rig.get();
-    rig.advance(300);
-    assert_eq!(rig.outputs(), [body("2")]);
+    assert_eq!(rig.wait(300), [body("2")]);
     assert_eq!(rig.post("3"), Ok(()));
     rig.get();
-    rig.advance(299);
-    assert_eq!(rig.outputs(), []);
-    rig.advance(1);
-    assert_eq!(rig.outputs(), [body("2")]);
+    assert_eq!(rig.wait(299), []);
+    assert_eq!(rig.wait(1), [body("2")]);
 }
 
 #[test]
 fn without_an_open_poll_the_ping_waits_for_the_next_one() {
     let mut rig = Rig::polling();
-    rig.advance(400);
-    assert_eq!(rig.outputs(), []);
-    rig.get();
-    assert_eq!(rig.outputs(), [body("2")]);
+    assert_eq!(rig.wait(400), []);
+    assert_eq!(rig.poll(), [body("2")]);
 }
 
 #[test]
 fn a_polling_client_that_does_not_answer_is_closed_and_its_poll_released() {
     let mut rig = Rig::polling();
     rig.get();
-    rig.advance(300);
-    assert_eq!(rig.outputs(), [body("2")]);
+    assert_eq!(rig.wait(300), [body("2")]);
     rig.get();
-    rig.advance(200);
-    assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::PingTimeout)]);
+    assert_eq!(rig.wait(200), [body("1"), Output::Closed(CloseReason::PingTimeout)]);
     rig.assert_closed();
 }
 
 #[test]
 fn a_client_that_went_silent_without_a_poll_is_closed() {
     let mut rig = Rig::polling();
-    rig.advance(500);
-    assert_eq!(rig.outputs(), [Output::Closed(CloseReason::PingTimeout)]);
+    assert_eq!(rig.wait(500), [Output::Closed(CloseReason::PingTimeout)]);
 }
 
 #[test]
@@ -123,8 +107,7 @@ fn an_unsolicited_pong_does_not_delay_the_ping() {
     let mut rig = Rig::websocket();
     rig.advance(200);
     rig.ws("3");
-    rig.advance(100);
-    assert_eq!(rig.outputs(), [PING]);
+    assert_eq!(rig.wait(100), [PING]);
 }
 
 #[test]
@@ -161,12 +144,11 @@ fn the_ping_is_repeated_while_an_upload_progresses() {
     let mut rig = Rig::websocket();
     rig.advance(300);
     for _ in 0..5 {
-        assert_eq!(rig.outputs(), [Output::WebSocket(Packet::Ping(ByteString::new()))]);
+        assert_eq!(rig.outputs(), [PING]);
         rig.session.handle_upload_progress(rig.now);
         rig.advance(200);
     }
-    rig.advance(200);
-    assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::PingTimeout)));
+    assert_eq!(rig.wait(200).last(), Some(&Output::Closed(CloseReason::PingTimeout)));
 }
 
 #[test]

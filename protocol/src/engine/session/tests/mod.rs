@@ -54,8 +54,7 @@ impl Rig {
     /// A polling session whose handshake has been answered.
     fn polling() -> Rig {
         let mut rig = Rig::with(Transport::Polling, config());
-        rig.get();
-        assert_eq!(rig.outputs().len(), 1, "the handshake is answered");
+        assert_eq!(rig.poll().len(), 1, "the handshake is answered");
         rig
     }
 
@@ -108,6 +107,18 @@ impl Rig {
 
     fn outputs(&mut self) -> Vec<Output> {
         std::iter::from_fn(|| self.session.poll_output()).collect()
+    }
+
+    /// Sends a poll and returns the outputs that follow at once.
+    fn poll(&mut self) -> Vec<Output> {
+        self.get();
+        self.outputs()
+    }
+
+    /// Advances the clock and returns the outputs until then.
+    fn wait(&mut self, milliseconds: u64) -> Vec<Output> {
+        self.advance(milliseconds);
+        self.outputs()
     }
 
     /// Asserts that the session has ended and ignores all further input.

@@ -24,8 +24,7 @@ fn a_websocket_handshake_offers_no_upgrade() {
 #[test]
 fn without_upgrades_polling_offers_none_and_takes_none() {
     let mut rig = Rig::with(Transport::Polling, SessionConfig { websocket_upgrade: false, ..config() });
-    rig.get();
-    let [Output::PollAnswer(open)] = &rig.outputs()[..] else { panic!("no open packet") };
+    let [Output::PollAnswer(open)] = &rig.poll()[..] else { panic!("no open packet") };
     assert!(open.contains(r#""upgrades":[],"#));
     assert_eq!(rig.session.handle_websocket_opened(rig.now), Err(UpgradeRefused::Disabled));
 }
@@ -33,8 +32,7 @@ fn without_upgrades_polling_offers_none_and_takes_none() {
 #[test]
 fn a_poll_waits_for_a_packet() {
     let mut rig = Rig::polling();
-    rig.get();
-    assert_eq!(rig.outputs(), []);
+    assert_eq!(rig.poll(), []);
     rig.session.send(text("hello"));
     assert_eq!(rig.outputs(), [body("4hello")]);
 }
@@ -56,8 +54,7 @@ fn a_poll_returns_buffered_packets_immediately() {
     let mut rig = Rig::polling();
     rig.session.send(text("a"));
     assert_eq!(rig.outputs(), []);
-    rig.get();
-    assert_eq!(rig.outputs(), [body("4a")]);
+    assert_eq!(rig.poll(), [body("4a")]);
 }
 
 #[test]
@@ -66,8 +63,7 @@ fn a_response_holds_no_more_packets_than_python_clients_accept() {
     (0..40).for_each(|n| rig.session.send(text(&n.to_string())));
     let mut seen = Vec::new();
     for expected in [16, 16, 8] {
-        rig.get();
-        let [Output::PollAnswer(body)] = &rig.outputs()[..] else { panic!("expected one response per poll") };
+        let [Output::PollAnswer(body)] = &rig.poll()[..] else { panic!("expected one response per poll") };
         assert_eq!(body.split('\x1e').count(), expected);
         seen.extend(body.split('\x1e').map(|packet| packet[1..].parse::<u32>().unwrap()));
     }
@@ -81,8 +77,7 @@ fn long_responses_are_bounded_by_bytes() {
     rig.session.allow_long_responses();
     (0..150).for_each(|_| rig.session.send(text("12345678")));
     for expected in [100, 50] {
-        rig.get();
-        let [Output::PollAnswer(body)] = &rig.outputs()[..] else { panic!("expected one response per poll") };
+        let [Output::PollAnswer(body)] = &rig.poll()[..] else { panic!("expected one response per poll") };
         assert_eq!(body.split('\x1e').count(), expected);
     }
 }

@@ -44,31 +44,25 @@ fn the_probe_releases_a_waiting_poll_at_once() {
 #[test]
 fn a_poll_after_the_probe_is_released_within_100_ms() {
     let mut rig = Rig::probing();
+    assert_eq!(rig.poll(), [body("6")]);
     rig.get();
-    assert_eq!(rig.outputs(), [body("6")]);
-    rig.get();
-    rig.advance(99);
-    assert_eq!(rig.outputs(), [], "a client that keeps polling must not spin");
-    rig.advance(1);
-    assert_eq!(rig.outputs(), [body("6")]);
+    assert_eq!(rig.wait(99), [], "a client that keeps polling must not spin");
+    assert_eq!(rig.wait(1), [body("6")]);
 }
 
 #[test]
 fn the_release_timer_is_off_while_a_poll_has_packets_to_return() {
     let mut rig = Rig::probing();
-    rig.get();
-    assert_eq!(rig.outputs(), [body("6")]);
+    assert_eq!(rig.poll(), [body("6")]);
     rig.get();
     rig.session.send(text("a"));
-    rig.advance(250);
-    assert_eq!(rig.outputs(), [body("4a")], "the poll returns the message, not a noop");
+    assert_eq!(rig.wait(250), [body("4a")], "the poll returns the message, not a noop");
 }
 
 #[test]
 fn the_switch_releases_a_poll_that_still_waits() {
     let mut rig = Rig::probing();
-    rig.get();
-    assert_eq!(rig.outputs(), [body("6")]);
+    assert_eq!(rig.poll(), [body("6")]);
     rig.get();
     rig.ws("5");
     assert_eq!(rig.outputs(), [body("6"), Output::Upgraded]);
@@ -78,8 +72,7 @@ fn the_switch_releases_a_poll_that_still_waits() {
 fn messages_leave_by_the_poll_while_probing() {
     let mut rig = Rig::probing();
     rig.session.send(text("a"));
-    rig.get();
-    assert_eq!(rig.outputs(), [body("4a")]);
+    assert_eq!(rig.poll(), [body("4a")]);
 }
 
 #[test]
@@ -104,8 +97,7 @@ fn a_post_that_began_before_the_switch_still_counts() {
 fn the_switch_loses_and_reorders_nothing() {
     let mut rig = Rig::probing();
     rig.session.send(text("1"));
-    rig.get();
-    assert_eq!(rig.outputs(), [body("41")]);
+    assert_eq!(rig.poll(), [body("41")]);
     rig.session.send(text("2"));
     rig.session.send(text("3"));
     rig.ws("5");
@@ -159,10 +151,8 @@ fn a_candidate_that_times_out_is_closed_and_another_may_try() {
     rig.session.handle_websocket_opened(rig.now).unwrap();
     rig.ws("2probe");
     rig.outputs();
-    rig.advance(9_999);
-    assert_eq!(rig.outputs(), []);
-    rig.advance(1);
-    assert_eq!(rig.outputs(), [Output::CloseWebSocket(None)]);
+    assert_eq!(rig.wait(9_999), []);
+    assert_eq!(rig.wait(1), [Output::CloseWebSocket(None)]);
     assert_eq!(rig.session.handle_websocket_opened(rig.now), Ok(()));
     rig.ws("2probe");
     rig.ws("5");

@@ -33,12 +33,10 @@ fn a_client_that_pings_gets_pongs_and_stays_connected() {
 fn a_client_that_does_not_ping_times_out_and_is_never_pinged() {
     for transport in [Transport::WebSocket, Transport::Polling] {
         let mut rig = Rig::v3(transport);
-        rig.advance(499);
-        assert_eq!(rig.outputs(), []);
+        assert_eq!(rig.wait(499), []);
         rig.ws("3");
         rig.session.send(text("a client that reads is no client that pings"));
-        rig.advance(1);
-        assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::PingTimeout)));
+        assert_eq!(rig.wait(1).last(), Some(&Output::Closed(CloseReason::PingTimeout)));
         rig.assert_closed();
     }
 }
