@@ -1,4 +1,4 @@
-//! Tests of single packets: golden vectors from the specification, and round trips.
+//! Tests of single packets: invalid input and round trips. The vectors of the specification are in `tests/golden`.
 
 use proptest::prelude::*;
 
@@ -29,33 +29,6 @@ fn encoded(packet: &Packet) -> String {
     packet.encode(&mut out);
     assert_eq!(out.len(), packet.encoded_len());
     String::from_utf8(out).unwrap()
-}
-
-#[test]
-fn packets_match_the_specification() {
-    let text = |text: &str| Packet::Message(Message::Text(text.into()));
-    let binary = |data: &'static [u8]| Packet::Message(Message::Binary(data.into()));
-    let cases = [
-        ("0{}", Packet::Open("{}".into())),
-        ("1", Packet::Close),
-        ("2", Packet::Ping("".into())),
-        ("2probe", Packet::Ping("probe".into())),
-        ("3", Packet::Pong("".into())),
-        ("3probe", Packet::Pong("probe".into())),
-        ("4", text("")),
-        ("4hello", text("hello")),
-        ("4€", text("€")),
-        ("4b", text("b")),
-        ("5", Packet::Upgrade),
-        ("6", Packet::Noop),
-        ("b", binary(&[])),
-        ("bAQIDBA==", binary(&[1, 2, 3, 4])),
-        ("b+/+/", binary(&[0xFB, 0xFF, 0xBF])),
-    ];
-    for (wire, packet) in cases {
-        assert_eq!(Packet::decode_text(&wire.into()), Ok(packet.clone()), "{wire}");
-        assert_eq!(encoded(&packet), wire);
-    }
 }
 
 #[test]

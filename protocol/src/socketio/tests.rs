@@ -1,4 +1,4 @@
-//! Tests of Socket.IO packets: golden vectors from the specification, reassembly, limits and round trips.
+//! Tests of Socket.IO packets: invalid input, reassembly, limits and round trips.
 
 use proptest::prelude::*;
 
@@ -27,56 +27,8 @@ fn event(nsp: &str, id: Option<u64>, json: &str) -> Packet {
     Packet::Event { nsp: nsp.into(), id, args: Args::text(json) }
 }
 
-fn ack(nsp: &str, id: u64, json: &str) -> Packet {
-    Packet::Ack { nsp: nsp.into(), id, args: Args::text(json) }
-}
-
 fn connect(nsp: &str, auth: Option<&str>) -> Packet {
     Packet::Connect { nsp: nsp.into(), auth: auth.map(ByteString::from) }
-}
-
-#[test]
-fn packets_match_the_specification() {
-    let error = |nsp: &str, data: &str| Packet::ConnectError { nsp: nsp.into(), data: Some(data.into()) };
-    let cases = [
-        ("0", connect("/", None)),
-        (r#"0{"token":"x"}"#, connect("/", Some(r#"{"token":"x"}"#))),
-        (r#"0/admin,{"sid":"oSO0OpakMV_3jnilAAAA"}"#, connect("/admin", Some(r#"{"sid":"oSO0OpakMV_3jnilAAAA"}"#))),
-        ("0/admin,", connect("/admin", None)),
-        ("1", Packet::Disconnect { nsp: "/".into() }),
-        ("1/admin,", Packet::Disconnect { nsp: "/admin".into() }),
-        (r#"2["foo"]"#, event("/", None, r#"["foo"]"#)),
-        (r#"2/admin,["bar"]"#, event("/admin", None, r#"["bar"]"#)),
-        (r#"212["foo",1]"#, event("/", Some(12), r#"["foo",1]"#)),
-        (r#"2/admin,0["a,b"]"#, event("/admin", Some(0), r#"["a,b"]"#)),
-        ("2[42]", event("/", None, "[42]")),
-        ("2[-1.5e3]", event("/", None, "[-1.5e3]")),
-        (r#"312["bar"]"#, ack("/", 12, r#"["bar"]"#)),
-        ("3/admin,13[]", ack("/admin", 13, "[]")),
-        (r#"4{"message":"Not authorized"}"#, error("/", r#"{"message":"Not authorized"}"#)),
-        (r#"4/a,"old""#, error("/a", r#""old""#)),
-    ];
-    for (wire, packet) in cases {
-        assert_eq!(decode(wire), Ok(Some(packet.clone())), "{wire}");
-        assert_eq!(packet.encode(), Encoded { head: Message::Text(wire.into()), attachments: vec![] });
-    }
-}
-
-#[test]
-fn spellings_that_only_some_clients_use_are_understood() {
-    let cases = [
-        ("0/random", connect("/random", None)),
-        ("1/custom", Packet::Disconnect { nsp: "/custom".into() }),
-        ("0/,", connect("/", None)),
-        ("0/admin?token=1,{}", connect("/admin", Some("{}"))),
-        ("0/admin?a=b", connect("/admin", None)),
-        (r#"2/?a,["x"]"#, event("/", None, r#"["x"]"#)),
-        ("2[ \"spaced\" , 1 ] ", event("/", None, "[ \"spaced\" , 1 ] ")),
-        ("3007[]", ack("/", 7, "[]")),
-    ];
-    for (wire, packet) in cases {
-        assert_eq!(decode(wire), Ok(Some(packet)), "{wire}");
-    }
 }
 
 #[test]

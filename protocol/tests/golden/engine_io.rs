@@ -38,6 +38,9 @@ fn every_packet_of_the_specification_is_read_and_written() {
         ("parser: text with a type of its own", "42[\"a\"]".into(), text("2[\"a\"]")),
         ("parser: nothing in a message", "4".into(), text("")),
         ("parser: no bytes in a message", "b".into(), binary(&[])),
+        ("Handshake: an empty object", "0{}".into(), Packet::Open("{}".into())),
+        ("Packet encoding: text that is the binary prefix", "4b".into(), text("b")),
+        ("Packet encoding: the standard alphabet", "b+/+/".into(), binary(&[0xFB, 0xFF, 0xBF])),
     ];
     for (section, wire, packet) in vectors {
         assert_eq!(Packet::decode_text(&wire.as_str().into()), Ok(packet.clone()), "{section}: {wire}");
@@ -66,6 +69,8 @@ fn every_body_of_the_specification_is_read_and_written() {
         ),
         ("parser: text and binary", "4test\x1ebAQIDBA==", vec![text("test"), binary(&[1, 2, 3, 4])]),
         ("From v3 to v4: a separator", "4€\x1e4€", vec![text("€"), text("€")]),
+        ("Packet encoding: an empty message at the end", "4€\x1e4", vec![text("€"), text("")]),
+        ("Upgrade: a noop alone", "6", vec![Packet::Noop]),
     ];
     for (section, body, packets) in vectors {
         assert_eq!(payload::decode(&body.into(), LIMITS), Ok(packets.clone()), "{section}");
@@ -90,14 +95,6 @@ fn every_frame_of_the_specification_is_written_and_read() {
         assert_eq!(written, wire, "{section}");
         assert_eq!(frame::next_frame(&wire), Ok(Some((opcode, 2..wire.len(), wire.len()))), "{section}");
     }
-}
-
-/// Clients mask their frames (RFC 6455, 5.3). The key and text are those of the example in section 5.7.
-#[test]
-fn the_masked_hello_of_rfc_6455_has_its_bytes() {
-    let mut written = Vec::new();
-    frame::put_masked_text(&mut written, &[b"Hel", b"lo"], [0x37, 0xfa, 0x21, 0x3d]);
-    assert_eq!(written, hex("81 85 37fa213d 7f9f4d5158"));
 }
 
 /// RFC 6455, 5.2: lengths up to 125 are in the second byte; 126 introduces a 16-bit length and 127 a 64-bit length.

@@ -1,4 +1,4 @@
-//! Polling body tests: golden vectors, limits and round trips.
+//! Polling body tests: invalid input, limits and round trips.
 
 use proptest::prelude::*;
 
@@ -6,25 +6,6 @@ use super::*;
 use crate::engine::{Message, tests::any_packet};
 
 const LIMITS: Limits = Limits { bytes: 1 << 20, packets: 64 };
-
-fn text(text: &str) -> Packet {
-    Packet::Message(Message::Text(text.into()))
-}
-
-#[test]
-fn bodies_are_those_of_the_specification() {
-    let binary = Packet::Message(Message::Binary(vec![1, 2, 3, 4].into()));
-    let cases = [
-        ("6", vec![Packet::Noop]),
-        ("4hello\x1e2\x1e4world", vec![text("hello"), Packet::Ping("".into()), text("world")]),
-        ("4hello\x1ebAQIDBA==", vec![text("hello"), binary]),
-        ("4€\x1e4", vec![text("€"), text("")]),
-    ];
-    for (body, packets) in cases {
-        assert_eq!(decode(&body.into(), LIMITS), Ok(packets.clone()), "{body:?}");
-        assert_eq!(encode(&packets), body);
-    }
-}
 
 #[test]
 fn a_separator_without_a_packet_is_refused() {
