@@ -297,6 +297,9 @@ mod tests {
     /// The input bytes were produced by `@socket.io/redis-emitter` 5.1.0.
     #[test]
     fn broadcasts_from_emitters_are_decoded() {
+        let nested = r#"["hi",{"a":[1.5,null,"é"]},{"_placeholder":true,"num":0}]"#;
+        let dates = r#"["d","2023-11-14T22:13:20.123Z","2023-11-14T22:13:20.000Z",null,-5]"#;
+        let far_dates = r#"["d2","1969-12-31T23:59:59.999Z","+033658-09-27T01:46:40.000Z"]"#;
         let cases = [
             (
                 "93a7656d697474657283a47479706502a46461746192a2686901a36e7370a12f83a5726f6f6d7390a5666c61677380a665786365707490",
@@ -308,37 +311,16 @@ mod tests {
                     rooms: names(&["red"]),
                     except: names(&["blue"]),
                     volatile: true,
-                    ..broadcast_of(
-                        "emitter",
-                        "/",
-                        r#"["hi",{"a":[1.5,null,"é"]},{"_placeholder":true,"num":0}]"#,
-                        &[b"\x01\x02\x03"],
-                    )
+                    ..broadcast_of("emitter", "/", nested, &[b"\x01\x02\x03"])
                 },
             ),
             (
                 "93a7656d697474657283a47479706502a46461746195a164d7ff1d5353006553f100d6ff6553f100c0fba36e7370a52f6368617483a5726f6f6d7392a161a162a5666c61677380a665786365707490",
-                Broadcast {
-                    rooms: names(&["a", "b"]),
-                    ..broadcast_of(
-                        "emitter",
-                        "/chat",
-                        r#"["d","2023-11-14T22:13:20.123Z","2023-11-14T22:13:20.000Z",null,-5]"#,
-                        &[],
-                    )
-                },
+                Broadcast { rooms: names(&["a", "b"]), ..broadcast_of("emitter", "/chat", dates, &[]) },
             ),
             (
                 "93a7656d697474657283a47479706502a46461746193a26432c70cff3b8b87c0ffffffffffffffffc70cff00000000000000e8d4a51000a36e7370a12f83a5726f6f6d739107a5666c61677380a665786365707490",
-                Broadcast {
-                    rooms: names(&["7"]),
-                    ..broadcast_of(
-                        "emitter",
-                        "/",
-                        r#"["d2","1969-12-31T23:59:59.999Z","+033658-09-27T01:46:40.000Z"]"#,
-                        &[],
-                    )
-                },
+                Broadcast { rooms: names(&["7"]), ..broadcast_of("emitter", "/", far_dates, &[]) },
             ),
         ];
         for (wire, broadcast) in cases {
