@@ -142,6 +142,13 @@ impl Rig {
         Rig { dir: tempfile::tempdir().unwrap(), faults: Arc::default(), settings }
     }
 
+    /// A new rig and its open store.
+    fn started() -> (Rig, Store) {
+        let rig = Rig::new();
+        let store = rig.open().store;
+        (rig, store)
+    }
+
     fn with(change: impl FnOnce(&mut Settings)) -> Rig {
         let mut rig = Rig::new();
         change(&mut rig.settings);

@@ -85,14 +85,8 @@ impl Setup {
         let setup = Setup(tempfile::tempdir().unwrap());
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system_calls.c");
         let mut compiler = Command::new("cc");
-        assert!(
-            compiler
-                .args(["-shared", "-fPIC", source, "-ldl", "-o"])
-                .arg(setup.path("faults.so"))
-                .status()
-                .unwrap()
-                .success()
-        );
+        compiler.args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(setup.path("faults.so"));
+        assert!(compiler.status().unwrap().success());
         let store = persistence::open(Kind::Sled(Config::new(setup.path("original"))), NOW).unwrap().store;
         store.append((1..=records).map(record).collect()).unwrap();
         // The superseded body exceeds the `max_bytes` of later opens, so they compact the segment before they write.

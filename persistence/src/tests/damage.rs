@@ -87,8 +87,7 @@ fn damage_after_the_last_checkpoint_does_not_end_the_log() {
 #[test]
 fn a_lost_or_outdated_catalog_is_rebuilt_without_markers_and_without_deleted_records() {
     for is_outdated in [false, true] {
-        let rig = Rig::new();
-        let store = rig.open().store;
+        let (rig, store) = Rig::started();
         let earlier = rig.killed();
         store.append(vec![record(20), Record { slot: 2, ..record(1) }]).unwrap();
         store.forget(1, record(0).room).unwrap();

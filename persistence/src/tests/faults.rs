@@ -56,8 +56,7 @@ fn a_stall_is_detected_with_the_real_interval_and_ends_when_the_call_returns() {
 
 #[test]
 fn a_kill_during_a_slow_sync_keeps_what_was_accepted_and_any_cut_keeps_a_prefix() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     let _stuck = rig.block("sync");
     for n in 1..=6 {
         let before = store.stats().live_bytes;
@@ -178,8 +177,7 @@ fn overdue_reads_make_way_for_later_ones() {
 
 #[test]
 fn a_disk_that_fails_is_reopened_and_gets_what_was_accepted_meanwhile() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     store.append(vec![record(1)]).unwrap();
     assert!(confirm(&store));
     let stuck = rig.block("sync");
@@ -205,8 +203,7 @@ fn a_disk_that_fails_is_reopened_and_gets_what_was_accepted_meanwhile() {
 
 #[test]
 fn a_full_disk_serves_reads_and_recovers_when_there_is_space() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     store.append(vec![record(1)]).unwrap();
     assert!(confirm(&store));
     rig.faults.full.store(true, SeqCst);
@@ -223,8 +220,7 @@ fn a_full_disk_serves_reads_and_recovers_when_there_is_space() {
 
 #[test]
 fn a_store_starts_without_its_disk_and_opens_it_later() {
-    let rig = Rig::new();
-    let first = rig.open().store;
+    let (rig, first) = Rig::started();
     first.append(vec![record(1)]).unwrap();
     first.put_meta(1, marker(1)).unwrap();
     first.close().unwrap();
@@ -268,8 +264,7 @@ fn files_that_are_deleted_at_runtime_count_as_a_loss_and_take_the_markers_along(
 
 #[test]
 fn a_damaged_body_is_never_returned_and_stays_known_after_a_restart() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     store.append((1..=5).map(record).collect()).unwrap();
     assert!(confirm(&store));
     flip(&rig.files("bodies")[0], 2 * 14 + 7);
@@ -290,8 +285,7 @@ fn a_damaged_body_is_never_returned_and_stays_known_after_a_restart() {
 
 #[test]
 fn close_waits_longer_than_ten_seconds_while_the_disk_makes_progress() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     let mut stuck = rig.block("write");
     store.append_unbounded((1..=20).map(|n| Record { body: vec![0; 200_000].into(), ..record(n) }).collect()).unwrap();
     let closing = thread::spawn(move || store.close());
@@ -322,8 +316,7 @@ fn a_read_that_blocks_or_panics_gets_a_failure_as_its_reply() {
 
 #[test]
 fn a_catalog_that_cannot_be_examined_is_not_taken_to_be_missing() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     store.append(vec![record(1)]).unwrap();
     store.close().unwrap();
     let catalog = rig.catalog();
@@ -340,8 +333,7 @@ fn a_catalog_that_cannot_be_examined_is_not_taken_to_be_missing() {
 
 #[test]
 fn a_thread_that_panics_is_restarted_or_reported() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     // A blocked call panics when it receives a message.
     rig.block("write").send(()).unwrap();
     store.append(vec![record(1)]).unwrap();

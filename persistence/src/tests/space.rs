@@ -36,8 +36,7 @@ fn by_slot(store: &Store) -> BTreeMap<u16, Vec<u64>> {
 
 #[test]
 fn forgotten_and_superseded_records_make_room_before_any_live_one_is_evicted() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     write(&rig, &store, (1..=110).flat_map(|n| (0..12).map(move |slot| large(slot, n, NOW + n))));
     let live = store.stats().live_bytes;
     for slot in 0..12 {
@@ -54,8 +53,7 @@ fn forgotten_and_superseded_records_make_room_before_any_live_one_is_evicted() {
 
 #[test]
 fn eviction_takes_the_oldest_by_time_whatever_the_order_of_arrival() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     // The clock of every third message is two seconds behind.
     let time = |n: u64| NOW + n * 1000 - if n.is_multiple_of(3) { 2000 } else { 0 };
     write(&rig, &store, (101..=130).flat_map(|n| (0..10).map(move |slot| large(slot, n, time(n)))));
@@ -77,8 +75,7 @@ fn eviction_takes_the_oldest_by_time_whatever_the_order_of_arrival() {
 
 #[test]
 fn records_with_one_time_are_evicted_by_offset() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     write(&rig, &store, (1..=1800).map(|n| large(1, n, NOW)));
     let kept = offsets(&store);
     assert!(kept.len() > 1250 && kept.iter().copied().eq(kept[0]..=1800));
@@ -86,8 +83,7 @@ fn records_with_one_time_are_evicted_by_offset() {
 
 #[test]
 fn a_batch_with_one_time_and_one_offset_is_not_evicted_whole() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     write(&rig, &store, (0..20).map(|slot| Record { body: vec![7; 900_000].into(), ..large(slot, 1, NOW) }));
     assert!(by_slot(&store).len() >= 14);
 }
@@ -110,8 +106,7 @@ fn expired_records_return_their_space_although_live_ones_share_their_segments() 
 
 #[test]
 fn expiry_leaves_no_gap_and_is_not_held_up_by_a_wrong_clock() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     let (old, young, future) = (NOW - 1000, NOW + 1000, NOW + 999 * DAY_MS);
     let other = |n, time_ms| Record { room: Bytes::from_static(b"/\0b"), ..large(1, n, time_ms) };
     write(&rig, &store, [large(1, 1, old), large(1, 2, young), large(1, 3, old), other(4, future), other(5, old)]);
@@ -121,8 +116,7 @@ fn expiry_leaves_no_gap_and_is_not_held_up_by_a_wrong_clock() {
 
 #[test]
 fn metas_and_markers_fit_into_a_full_store() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     write(&rig, &store, (1..=1650).map(|n| large(1, n, NOW + n)));
     for slot in 0..4096 {
         store.put_marker(slot, vec![1; 64].into()).unwrap();
@@ -157,8 +151,7 @@ fn a_record_of_128_mib_is_stored_if_it_fits_and_evicts_only_its_room_if_not() {
 
 #[test]
 fn a_quarantined_store_gives_way_to_history() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     write(&rig, &store, (1..=1000).map(|n| large(1, n, NOW)));
     store.close().unwrap();
     for name in ["history/db", "history/schema"] {
@@ -185,8 +178,7 @@ fn a_scan_reads_only_what_it_returns_and_an_open_reads_few_bodies() {
 
 #[test]
 fn records_that_a_wrong_clock_expired_can_be_stored_again() {
-    let rig = Rig::new();
-    let store = rig.open().store;
+    let (rig, store) = Rig::started();
     write(&rig, &store, (1..=3).map(record));
     store.close().unwrap();
     let store = rig.open_on(NOW + DAY_MS).store;
