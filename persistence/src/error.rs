@@ -122,12 +122,7 @@ pub(crate) enum Fault {
     Gone,
     /// A newer version wrote the files.
     #[error("schema {found} is newer than {supported}")]
-    Schema {
-        /// The schema on disk.
-        found: u64,
-        /// The schema of this version.
-        supported: u64,
-    },
+    Schema { found: u64, supported: u64 },
 }
 
 impl Fault {

@@ -32,7 +32,7 @@ use crate::{
     repair::{self, Damage},
     session::CurrentSession,
     signal::lock,
-    supervisor::{self, Supervisor},
+    supervisor::{self, Settings, Supervisor},
     volume::Location,
     write::Write,
 };
@@ -41,16 +41,6 @@ use crate::{
 const CLOSE_TIMEOUT_SECONDS: u32 = 10;
 /// The maximum size of a record body or `put_meta` value. It keeps every length on disk within 32 bits.
 const BODY_BYTES_MAX: usize = 1024 * 1024 * 1024;
-
-/// The settings of a store that do not depend on where it is.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Settings {
-    pub(crate) budget: Budget,
-    pub(crate) commit_interval: Duration,
-    pub(crate) queue_bytes: usize,
-    /// The interval of the watchdog.
-    pub(crate) tick: Duration,
-}
 
 /// Opens the store of `kind` and starts its threads. `now_ms` is the present time in Unix milliseconds: the generation
 /// is at least that, and the clock by which records expire starts there.
@@ -131,7 +121,7 @@ pub(crate) fn open_at(
         progress,
         stopped,
     }));
-    Supervisor::new(queue, current, opener, clock, settings.commit_interval, settings.tick)
+    Supervisor::new(queue, current, opener, clock, settings)
         .and_then(|supervisor| supervisor.spawn(disk, done))
         .map_err(OpenError::Thread)?;
     let heads = has_disk.then_some(found.heads);

@@ -15,6 +15,7 @@ use std::{
 
 use crate::{
     CloseError,
+    budget::Budget,
     clock::{self, WallClock},
     disk::Disk,
     error::Fault,
@@ -36,6 +37,16 @@ const ABANDON_TICKS_MAX: u32 = 600;
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
+/// The settings of a store that do not depend on where it is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    pub(crate) budget: Budget,
+    pub(crate) commit_interval: Duration,
+    pub(crate) queue_bytes: usize,
+    /// The interval of the watchdog.
+    pub(crate) tick: Duration,
+}
+
 /// The state of the supervisor thread.
 pub(crate) struct Supervisor {
     queue: Arc<Queue>,
@@ -45,8 +56,7 @@ pub(crate) struct Supervisor {
     /// Serves reads until the first open succeeds, if the store started on a full disk.
     read_only: Option<Arc<Session>>,
     clock: WallClock,
-    commit_interval: Duration,
-    tick: Duration,
+    settings: Settings,
     abandon_ticks: u32,
     backoff: Duration,
 }
@@ -57,23 +67,11 @@ impl Supervisor {
         current: CurrentSession,
         opener: Opener,
         clock: WallClock,
-        commit_interval: Duration,
-        tick: Duration,
+        settings: Settings,
     ) -> io::Result<Supervisor> {
         let reader = Reader::spawn(Arc::clone(&queue), current.clone())?;
         let (abandon_ticks, backoff) = (ABANDON_TICKS, BACKOFF_MIN);
-        Ok(Supervisor {
-            queue,
-            opener,
-            reader,
-            current,
-            read_only: None,
-            clock,
-            commit_interval,
-            tick,
-            abandon_ticks,
-            backoff,
-        })
+        Ok(Supervisor { queue, opener, reader, current, read_only: None, clock, settings, abandon_ticks, backoff })
     }
 
     /// Starts a session on the disk of the first open, or goes on without one, and then starts the thread. `done`
@@ -127,7 +125,7 @@ impl Supervisor {
 
     /// Returns when the session has ended or has stalled for too long.
     fn watch(&mut self, session: &Session) -> Result<(), Fault> {
-        let (queue, mut next_tick) = (Arc::clone(&self.queue), clock::now() + self.tick);
+        let (queue, mut next_tick) = (Arc::clone(&self.queue), clock::now() + self.settings.tick);
         loop {
             let seen = queue.signals.supervisor.count();
             if let Some(outcome) = session.take_outcome() {
@@ -138,7 +136,7 @@ impl Supervisor {
                 queue.signals.supervisor.wait(seen, next_tick - now);
                 continue;
             }
-            next_tick = now + self.tick;
+            next_tick = now + self.settings.tick;
             match session.disk().watchdog().tick().filter(|(age, _)| *age >= STALL_TICKS) {
                 Some((age, call)) if age >= self.abandon_ticks => {
                     self.abandon_ticks = (self.abandon_ticks * 2).min(ABANDON_TICKS_MAX);
@@ -171,7 +169,7 @@ impl Supervisor {
         let session = Arc::new(Session::begin(disk, Arc::clone(&self.queue), generation, self.clock)?);
         self.current.set(Arc::downgrade(&session));
         session.report_damage(damaged);
-        let commit_interval = self.commit_interval;
+        let commit_interval = self.settings.commit_interval;
         let started = session
             .update_gauges()
             .and_then(|()| session.check_free_space())

@@ -32,7 +32,8 @@ use crate::{
     error::Fault,
     frame::FileId,
     generation::GenerationFile,
-    store::{Settings, open_at},
+    store::open_at,
+    supervisor::Settings,
     volume::{Location, Overhead, Progress, Volume},
 };
 
