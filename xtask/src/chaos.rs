@@ -83,53 +83,38 @@ pub(crate) fn short() -> Result<Count> {
     install::npm()?;
     binaries::build()?;
     let mut sum = Count::default();
-    for arguments in SHORT {
-        sum += rounds(run::command(binaries::folder().join("chaos")).args(arguments.iter()), arguments[0])?;
+    for (kind, arguments) in SHORT {
+        let mut chaos = run::command(binaries::folder().join("chaos"));
+        chaos.arg(kind).args(arguments.split(' ')).arg("--binary").arg(binaries::folder().join("starling"));
+        chaos.arg("--dir").arg(run::target().join("chaos").join(kind)).env("STARLING_E2E", install::e2e());
+        sum += count_rounds(&mut chaos, kind)?;
     }
     Ok(sum)
 }
 
-/// The `--kinds` argument of `chaos operations` that lists every single operation. The rolling restart comes while there
-/// are three nodes instead of five, which keeps it short.
-const EVERY_OPERATION: &str = "restart,crash,full-stop,new-disk,rolling-restart,full-stop-grow,scale-down,scale-up";
-
 /// The arguments of the short scenarios. The time limits are relaxed for debug builds on a busy machine. The kill
 /// scenario is skipped unless the nodes replicate.
-const SHORT: [&[&str]; 7] = [
-    &["form", "--three-max", "6000", "--five-max", "10000"],
-    &["kill", "--rounds", "3", "--copies", "2", "--pause-max", "6000", "--rate", "150"],
-    &["scale", "--pause-max", "6000", "--rate", "100"],
-    // The rolling restart needs enough clients for the peak reconnect rate to be close to the mean.
-    &[
+const SHORT: [(&str, &str); 7] = [
+    ("form", "--three-max 6000 --five-max 10000"),
+    ("kill", "--rounds 3 --copies 2 --pause-max 6000 --rate 150"),
+    ("scale", "--pause-max 6000 --rate 100"),
+    // The rolling restart needs enough clients for the peak reconnect rate to be close to the mean. If all clients
+    // reconnected at once, the peak would be four times the mean.
+    (
         "roll",
-        "--rooms",
-        "10",
-        "--rooms-per-subscriber",
-        "1",
-        "--crowd",
-        "40",
-        "--sessions",
-        "20",
-        "--rate",
-        "100",
-        "--window",
-        "4000",
-        "--outage-max",
-        "6000",
-        // If all clients reconnected at once, the peak would be four times the mean.
-        "--haste-max",
-        "2.5",
-    ],
-    &["sessions", "--rounds", "1", "--clients", "60", "--rooms", "10", "--official", "0", "--back-max", "6000"],
-    &["operations", "--history", "2MB", "--rooms", "20", "--patience", "60", "--kinds", EVERY_OPERATION],
-    &["operations", "--history", "2MB", "--rooms", "20", "--kinds", "double-crash,full-disk,flip-index,delete"],
+        "--rooms 10 --rooms-per-subscriber 1 --crowd 40 --sessions 20 --rate 100 --window 4000 --outage-max 6000 \
+         --haste-max 2.5",
+    ),
+    ("sessions", "--rounds 1 --clients 60 --rooms 10 --official 0 --back-max 6000"),
+    // Every single operation. The rolling restart comes while there are three nodes instead of five, which keeps it
+    // short.
+    (
+        "operations",
+        "--history 2MB --rooms 20 --patience 60 \
+         --kinds restart,crash,full-stop,new-disk,rolling-restart,full-stop-grow,scale-down,scale-up",
+    ),
+    ("operations", "--history 2MB --rooms 20 --kinds double-crash,full-disk,flip-index,delete"),
 ];
-
-fn rounds(chaos: &mut Command, kind: &str) -> Result<Count> {
-    chaos.arg("--binary").arg(binaries::folder().join("starling"));
-    chaos.arg("--dir").arg(run::target().join("chaos").join(kind)).env("STARLING_E2E", install::e2e());
-    count_rounds(chaos, kind)
-}
 
 fn count_rounds(chaos: &mut Command, kind: &str) -> Result<Count> {
     let finished = run::tee(chaos)?;

@@ -30,56 +30,24 @@ struct Case {
     calls: u64,
 }
 
+const fn case(what: &'static str, package: &'static str, kind: &'static str, test: &'static str, calls: u64) -> Case {
+    Case { what, package, kind, test, calls }
+}
+
 const CASES: [Case; 7] = [
-    Case {
-        what: "codec: frame to event",
-        package: "protocol",
-        kind: "test",
-        test: "a_frame_becomes_an_event",
-        calls: 300,
-    },
-    Case {
-        what: "codec: event to frame",
-        package: "protocol",
-        kind: "test",
-        test: "an_event_becomes_the_frame_that_all_members_get",
-        calls: 300,
-    },
-    Case {
-        what: "fan-out: one frame to 100 outboxes",
-        package: "node",
-        kind: "lib",
-        test: "benches::one_frame_goes_to_a_hundred_outboxes",
-        calls: 30,
-    },
-    Case {
-        what: "slot: stamp a message",
-        package: "mesh",
-        kind: "lib",
-        test: "counted::a_message_gets_its_place_in_a_slot",
-        calls: 300,
-    },
-    Case {
-        what: "mesh: write and read a frame",
-        package: "mesh",
-        kind: "lib",
-        test: "counted::a_frame_crosses_between_two_nodes",
-        calls: 300,
-    },
-    Case {
-        what: "mesh: ring of 10 nodes",
-        package: "mesh",
-        kind: "lib",
-        test: "counted::a_ring_of_ten_nodes_is_built",
-        calls: 5,
-    },
-    Case {
-        what: "store: append and commit 100 records",
-        package: "persistence",
-        kind: "lib",
-        test: "counted::a_hundred_records_are_appended_and_committed",
-        calls: 5,
-    },
+    case("codec: frame to event", "protocol", "test", "a_frame_becomes_an_event", 300),
+    case("codec: event to frame", "protocol", "test", "an_event_becomes_the_frame_that_all_members_get", 300),
+    case("fan-out: one frame to 100 outboxes", "node", "lib", "benches::one_frame_goes_to_a_hundred_outboxes", 30),
+    case("slot: stamp a message", "mesh", "lib", "counted::a_message_gets_its_place_in_a_slot", 300),
+    case("mesh: write and read a frame", "mesh", "lib", "counted::a_frame_crosses_between_two_nodes", 300),
+    case("mesh: ring of 10 nodes", "mesh", "lib", "counted::a_ring_of_ten_nodes_is_built", 5),
+    case(
+        "store: append and commit 100 records",
+        "persistence",
+        "lib",
+        "counted::a_hundred_records_are_appended_and_committed",
+        5,
+    ),
 ];
 
 /// Options of `cargo xtask instructions`.
