@@ -34,7 +34,7 @@ pub(crate) fn run() -> Result<Count> {
     let packages = folder().join("node_modules");
     std::fs::create_dir_all(&packages)?;
     link(&install::client()?, &packages.join("starling-client"))?;
-    binaries::with_binaries(&mut run::command("true"))?;
+    binaries::build()?;
     let mut blocks = 0;
     for page in pages()? {
         let text = std::fs::read_to_string(&page).with_context(|| format!("cannot read {}", page.display()))?;

@@ -35,13 +35,6 @@ pub(crate) struct Options {
     binary: Option<PathBuf>,
 }
 
-/// The resident memory measured in one run, in KiB.
-struct Run {
-    before: u64,
-    after: u64,
-    per_connection: f64,
-}
-
 /// Builds the server, measures it and prints the results.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     if options.connections == 0 || options.runs == 0 {
@@ -53,12 +46,10 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     };
     let mut runs = Vec::new();
     for number in 1..=options.runs {
-        let run = measure(&binary, options.connections)?;
-        println!(
-            "run {number}: {} KiB before, {} KiB after: {:.2} KiB each",
-            run.before, run.after, run.per_connection
-        );
-        runs.push(run.per_connection);
+        let (before, after) = measure(&binary, options.connections)?;
+        let each = after.saturating_sub(before) as f64 / f64::from(options.connections);
+        println!("run {number}: {before} KiB before, {after} KiB after: {each:.2} KiB each");
+        runs.push(each);
     }
     runs.sort_by(f64::total_cmp);
     let (low, high) = (runs[0], runs[runs.len() - 1]);
@@ -73,7 +64,8 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(true)
 }
 
-fn measure(binary: &Path, connections: u32) -> Result<Run> {
+/// The resident memory of a new server before and after the clients have joined, in KiB.
+fn measure(binary: &Path, connections: u32) -> Result<(u64, u64)> {
     let data = run::target().join("idle-data");
     if data.exists() {
         std::fs::remove_dir_all(&data)?;
@@ -86,9 +78,7 @@ fn measure(binary: &Path, connections: u32) -> Result<Run> {
     drop(clients);
     drop(server);
     std::fs::remove_dir_all(&data)?;
-    #[expect(clippy::cast_precision_loss, reason = "KiB stay far below 2^53")]
-    let per_connection = after.saturating_sub(before) as f64 / f64::from(connections);
-    Ok(Run { before, after, per_connection })
+    Ok((before, after))
 }
 
 /// Starts a node with the default configuration on free ports. Returns it with its client address.

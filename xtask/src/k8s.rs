@@ -14,9 +14,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
-/// The image name in the manifests.
-const IMAGE: &str = concat!("starling:", env!("CARGO_PKG_VERSION"));
-/// A second name of that image, to which a rolling update can change.
+/// A second name of the image, to which a rolling update can change.
 const NEXT_IMAGE: &str = "starling:next";
 const RELEASED_IMAGE: &str = "starling:released";
 
@@ -122,7 +120,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let mut program = match &options.by_hand {
         Some(ByHand::Up(cluster)) => {
             by_hand.prepare()?;
-            by_hand.add_image(&server(cluster, false)?, &[IMAGE, NEXT_IMAGE])?;
+            by_hand.add_image(&server(cluster, false)?, &[image::NAME, NEXT_IMAGE])?;
             by_hand.script("up", cluster.ipv6)?
         }
         Some(ByHand::Exec { command }) => {
@@ -167,7 +165,7 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
         let own = OwnCluster::at(folder().join("trial-cluster"));
         own.prepare()?;
         install::redis()?;
-        own.add_image(&server(cluster, trials.debug)?, &[IMAGE, NEXT_IMAGE])?;
+        own.add_image(&server(cluster, trials.debug)?, &[image::NAME, NEXT_IMAGE])?;
         if selected.contains("upgrade") {
             let given = trials.released_binary.as_deref().map(existing_file);
             own.add_image(&given.unwrap_or_else(|| chaos::build_released(trials.debug))?, &[RELEASED_IMAGE])?;
@@ -176,7 +174,7 @@ fn trials(Options { trials, cluster, existing, .. }: &Options) -> Result<Command
             "own": true,
             "kubectl": "kubectl",
             "kubeconfig": own::KUBECONFIG,
-            "images": { "current": IMAGE, "next": NEXT_IMAGE, "released": RELEASED_IMAGE },
+            "images": { "current": image::NAME, "next": NEXT_IMAGE, "released": RELEASED_IMAGE },
         });
         let mut script = own.script("run", cluster.ipv6)?;
         script.arg("node").arg(&main);

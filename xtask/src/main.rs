@@ -164,10 +164,10 @@ fn main() -> ExitCode {
         Command::SyncCost => scripts::run("sync_cost.mjs", &()),
         Command::Idle(options) => idle::command(&options),
         Command::Autobahn(options) => autobahn::command(&options),
-        Command::Joins(options) => trials::joins(&options),
-        Command::Stalled(options) => trials::stalled(&options),
-        Command::Waiting(options) => trials::waiting(&options),
-        Command::Overload(options) => trials::overload(&options),
+        Command::Joins(options) => trials::command("joins", &trials::JOINS, &options),
+        Command::Stalled(options) => trials::command("stalled", &trials::STALLED, &options),
+        Command::Waiting(options) => trials::command("waiting", &trials::WAITING, &options),
+        Command::Overload(options) => trials::command("overload", &trials::OVERLOAD, &options),
         Command::Fuzz(options) => fuzz::command(&options),
     };
     match outcome {

@@ -30,14 +30,16 @@ const fn step(name: &'static str, lane: Lane, description: &'static str, run: fn
 
 const STEPS: [Step; 25] = [
     step("fmt", Tools, "the sources are formatted", fmt),
-    step("install", Tools, "what is missing is installed", installed),
+    step("install", Tools, "what is missing is installed", || install::everything().map(|()| Count::ONE)),
     step("tidy", Tools, "the repository conventions hold", tidied),
     step("eslint", Tools, "JavaScript and TypeScript pass ESLint", lint::eslint),
     step("ruff", Tools, "Python passes Ruff's default rules", lint::ruff),
     step("deny", Tools, "licences, sources and bans of the dependency tree", deny),
     step("packages", Tools, "the npm packages type-check and build", packages),
     step("build", Binaries, "the binaries that the tests start", || binaries::build().map(|()| Count::ONE)),
-    step("simulation", Compute, "the Rust tests that use no real time: codecs and simulators", simulation),
+    step("simulation", Compute, "the Rust tests that use no real time: codecs and simulators", || {
+        rust_tests("simulation")
+    }),
     step("clippy", Checks, "no lint warns", clippy),
     step("instructions", Compute, "no hot function is 10 % above its instruction baseline", instructions::check),
     step("doctest", Compute, "examples in the documentation of the code", doctest),
@@ -50,7 +52,7 @@ const STEPS: [Step; 25] = [
     step("worker-js", Processes, "socket.io applications run behind real nodes", workers::js),
     step("worker-py", Processes, "python-socketio applications run behind real nodes", workers::python),
     step("docs", Processes, "the commands in README.md and docs/ succeed", docs::run),
-    step("nextest", Processes, "the other unit and integration tests of all crates", nextest),
+    step("nextest", Processes, "the other unit and integration tests of all crates", || rust_tests("ci")),
     step("browser", Trials, "the chat page, the demo, the Admin UI and a report in a headless browser", browser),
     step("chaos", Trials, "real nodes scale and are killed; clients see one order and lose nothing", chaos::short),
     step("worker-chaos", Trials, "workers deploy and crash; clients lose nothing", chaos::workers::short),
@@ -128,11 +130,6 @@ fn run_all<'a>(steps: impl Iterator<Item = &'a Step>) -> (Count, Option<(&'a str
     (total, None)
 }
 
-fn installed() -> Result<Count> {
-    install::everything()?;
-    Ok(Count::ONE)
-}
-
 fn packages() -> Result<Count> {
     install::client()?;
     install::worker_js()?;
@@ -163,14 +160,6 @@ fn deny() -> Result<Count> {
     let mut deny = run::command(install::python()?.with_file_name("cargo-deny"));
     run::check(deny.args(["--locked", "check", "bans", "licenses", "sources"]))?;
     Ok(Count::ONE)
-}
-
-fn simulation() -> Result<Count> {
-    rust_tests("simulation")
-}
-
-fn nextest() -> Result<Count> {
-    rust_tests("ci")
 }
 
 /// Runs the tests that a profile of `.config/nextest.toml` selects.

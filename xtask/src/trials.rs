@@ -15,7 +15,7 @@ const SERVER_CORE: &str = "0";
 const GENERATOR_CORE: &str = "1";
 
 /// The printed results of `loadtest joins`: a label and a JSON pointer into its report.
-const JOINS: [(&str, &str); 5] = [
+pub(crate) const JOINS: [(&str, &str); 5] = [
     ("clients that saw everything", "/whole"),
     ("messages a second", "/acked_per_second"),
     ("join p50 ms", "/join/p50_ms"),
@@ -23,7 +23,7 @@ const JOINS: [(&str, &str); 5] = [
     ("join max ms", "/join/max_ms"),
 ];
 /// The printed results of `loadtest stalled`.
-const STALLED: [(&str, &str); 8] = [
+pub(crate) const STALLED: [(&str, &str); 8] = [
     ("stalled members still connected", "/kept"),
     ("MiB before", "/before_mib"),
     ("MiB at most", "/peak_mib"),
@@ -35,7 +35,7 @@ const STALLED: [(&str, &str); 8] = [
 ];
 
 /// The printed results of `loadtest waiting`.
-const WAITING: [(&str, &str); 6] = [
+pub(crate) const WAITING: [(&str, &str); 6] = [
     ("sessions recovered", "/back"),
     ("MiB before", "/before_mib"),
     ("MiB with all waiting", "/after_mib"),
@@ -45,7 +45,7 @@ const WAITING: [(&str, &str); 6] = [
 ];
 
 /// The printed results of `loadtest overload`.
-const OVERLOAD: [(&str, &str); 9] = [
+pub(crate) const OVERLOAD: [(&str, &str); 9] = [
     ("capacity, messages a second", "/capacity"),
     ("offered in the overload", "/offered"),
     ("taken", "/taken"),
@@ -73,27 +73,8 @@ pub(crate) struct Options {
     load: Vec<String>,
 }
 
-/// Runs `loadtest joins`. Returns true if every round passed.
-pub(crate) fn joins(options: &Options) -> Result<bool> {
-    command("joins", &JOINS, options)
-}
-
-/// Runs `loadtest stalled`. Returns true if every round passed.
-pub(crate) fn stalled(options: &Options) -> Result<bool> {
-    command("stalled", &STALLED, options)
-}
-
-/// Runs `loadtest waiting`. Returns true if every round passed.
-pub(crate) fn waiting(options: &Options) -> Result<bool> {
-    command("waiting", &WAITING, options)
-}
-
-/// Runs `loadtest overload`. Returns true if every round passed.
-pub(crate) fn overload(options: &Options) -> Result<bool> {
-    command("overload", &OVERLOAD, options)
-}
-
-fn command(trial: &str, results: &[(&str, &str)], options: &Options) -> Result<bool> {
+/// Runs `loadtest TRIAL` and prints these of its results. Returns true if every round passed.
+pub(crate) fn command(trial: &str, results: &[(&str, &str)], options: &Options) -> Result<bool> {
     if run::which(&["taskset"]).is_none() {
         bail!("`taskset` is needed to give server and generator a core each (Debian: util-linux)");
     }

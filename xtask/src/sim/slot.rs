@@ -42,12 +42,8 @@ pub(crate) fn command(options: &Runs) -> Result<bool> {
     if options.bugs {
         return inject::check_bugs("mesh/slot-bugs", &options.only, |copy, run| explore(copy, run, options.seeds));
     }
-    let mut arguments = vec!["test", "--locked", "-p", "mesh", "--lib", EXPLORE];
-    if options.release {
-        arguments.push("--release");
-    }
-    arguments.extend(["--", "--ignored", "--nocapture", "--exact"]);
-    let mut cargo = run::cargo(&arguments);
+    let mut cargo = run::cargo(&["test", "--locked", "-p", "mesh", "--lib", EXPLORE]);
+    cargo.args(options.release.then_some("--release")).args(["--", "--ignored", "--nocapture", "--exact"]);
     cargo.env("SIM_RUN", &options.run);
     for (name, value) in [("SIM_FIRST", options.first), ("SIM_SEEDS", options.seeds), ("SIM_LINES", options.lines)] {
         cargo.env(name, value.to_string());
