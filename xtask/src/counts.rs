@@ -39,16 +39,7 @@ impl AddAssign for Count {
 pub(crate) fn nextest(output: &str) -> Result<Count> {
     let line = output.lines().rev().find(|line| line.trim_start().starts_with("Summary ["));
     let (_, tail) = line.and_then(|line| line.split_once("run:")).context("nextest printed no summary")?;
-    let (mut count, mut previous) = (Count::default(), "");
-    for word in tail.split([' ', ',', '(', ')']).filter(|word| !word.is_empty()) {
-        match word {
-            "passed" => count.passed += number(previous)?,
-            "failed" | "timed" => count.failed += number(previous)?,
-            _ => {}
-        }
-        previous = word;
-    }
-    something_ran(count, "nextest")
+    something_ran(tally(tail, &["failed", "timed"])?, "nextest")
 }
 
 /// Parses the last line of `cargo xtask test`: `12 passed, 1 failed`.
@@ -109,16 +100,21 @@ pub(crate) fn unittest(output: &str) -> Result<Count> {
 pub(crate) fn pytest(output: &str) -> Result<Count> {
     let is_summary = |line: &&str| line.starts_with(|first: char| first.is_ascii_digit()) && line.contains(" in ");
     let line = output.lines().rev().find(is_summary).context("pytest printed no summary")?;
+    something_ran(tally(line, &["failed", "error", "errors"])?, "pytest")
+}
+
+/// Adds up the numbers that precede the word `passed`, and those that precede one of `failures`.
+fn tally(summary: &str, failures: &[&str]) -> Result<Count> {
     let (mut count, mut previous) = (Count::default(), "");
-    for word in line.split([' ', ',']).filter(|word| !word.is_empty()) {
-        match word {
-            "passed" => count.passed += number(previous)?,
-            "failed" | "error" | "errors" => count.failed += number(previous)?,
-            _ => {}
+    for word in summary.split([' ', ',', '(', ')']).filter(|word| !word.is_empty()) {
+        if word == "passed" {
+            count.passed += number(previous)?;
+        } else if failures.contains(&word) {
+            count.failed += number(previous)?;
         }
         previous = word;
     }
-    something_ran(count, "pytest")
+    Ok(count)
 }
 
 fn number(text: &str) -> Result<u64> {

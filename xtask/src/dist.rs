@@ -117,10 +117,8 @@ fn compress(parent: &Path, name: &str, file: &Path) -> Result<()> {
 
 /// Writes `SHA256SUMS` for the files of `out`, and prints their sizes.
 fn write_checksums(out: &Path) -> Result<()> {
-    let mut files = std::fs::read_dir(out)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
-    files.sort();
     let mut sums = String::new();
-    for file in files {
+    for file in run::list(out)? {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         println!("{:>6.2} MiB  {name}", mib(file.metadata()?.len()));
         sums += &format!("{}  {name}\n", archive::sha256(&file)?);

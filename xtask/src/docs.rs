@@ -58,8 +58,7 @@ fn pages() -> Result<Vec<PathBuf>> {
     let mut pages = vec![run::root().join("README.md")];
     let mut folders = vec![run::root().join("docs")];
     while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).with_context(|| format!("cannot list {}", folder.display()))? {
-            let path = entry?.path();
+        for path in run::list(&folder)? {
             if path.is_dir() {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "md") {

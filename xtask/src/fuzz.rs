@@ -72,13 +72,8 @@ pub(crate) fn compiles() -> Result<Count> {
 
 /// The names of the targets, taken from the files in their folder.
 fn targets(folder: &Path) -> Result<Vec<String>> {
-    let entries = std::fs::read_dir(folder).with_context(|| format!("cannot list {}", folder.display()))?;
-    let mut names = Vec::new();
-    for entry in entries {
-        names.extend(entry?.file_name().to_string_lossy().strip_suffix(".rs").map(str::to_owned));
-    }
-    names.sort();
-    Ok(names)
+    let name = |file: &PathBuf| Some(file.file_name()?.to_str()?.strip_suffix(".rs")?.to_owned());
+    Ok(run::list(folder)?.iter().filter_map(name).collect())
 }
 
 fn choose(all: Vec<String>, only: Option<&str>) -> Result<Vec<String>> {

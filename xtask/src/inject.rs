@@ -86,8 +86,7 @@ pub(crate) fn check_bugs(
 /// Reads the bugs of a folder, sorted by name.
 fn read(folder: &str, only: &str) -> Result<Vec<Bug>> {
     let mut bugs = Vec::new();
-    for entry in fs::read_dir(run::root().join(folder))? {
-        let patch = entry?.path();
+    for patch in run::list(&run::root().join(folder))? {
         let Some(name) = patch.file_name().and_then(|name| name.to_str()?.strip_suffix(".patch")) else { continue };
         if name.contains(only) {
             let text = fs::read_to_string(&patch)?;

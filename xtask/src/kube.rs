@@ -47,7 +47,7 @@ struct Report {
 }
 
 impl Report {
-    fn add(&mut self, subject: &str, checks: usize, findings: Vec<String>) {
+    fn add(&mut self, subject: &str, checks: usize, findings: impl IntoIterator<Item = String>) {
         self.checks += checks;
         self.findings.extend(findings.into_iter().map(|finding| format!("{subject}: {finding}")));
     }

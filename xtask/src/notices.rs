@@ -71,8 +71,7 @@ fn linked(packages: &[&str]) -> Result<Vec<Package>> {
 
 fn licence_files(folder: &Path, depth: u8) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
+    for path in run::list(folder)? {
         let name = path.file_name().unwrap_or_default().to_string_lossy().to_uppercase();
         if path.is_file() && ["LICEN", "COPYING", "NOTICE"].iter().any(|start| name.starts_with(start)) {
             files.push(path);

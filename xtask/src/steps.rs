@@ -13,7 +13,6 @@ use crate::run::Finished;
 use crate::{chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
 use anyhow::{Context, Result, bail};
 use lanes::Lane::{self, Binaries, Checks, Compute, Processes, Suites, Tools, Trials};
-use std::path::PathBuf;
 
 /// A step of `cargo xtask test`.
 struct Step {
@@ -198,21 +197,13 @@ fn browser() -> Result<Count> {
 /// server processes.
 fn node_tests(wanted: impl Fn(&str) -> bool) -> Result<Count> {
     let folder = install::e2e();
-    let mut files: Vec<PathBuf> = std::fs::read_dir(&folder)?
-        .map(|entry| Ok(entry?.path()))
-        .collect::<Result<Vec<PathBuf>>>()?
-        .into_iter()
-        .filter(|path| path.file_name().is_some_and(|name| wanted(&name.to_string_lossy())))
-        .collect();
-    files.sort();
+    let mut files = run::list(&folder)?;
+    files.retain(|path| path.file_name().is_some_and(|name| wanted(&name.to_string_lossy())));
     let chromium = install::chromium()?;
     let mut node = run::command("node");
     node.args(["--test", "--test-concurrency=2", "--test-reporter=spec"]).args(&files);
-    node.current_dir(&folder).env("CHROMIUM", &chromium);
-    counted(
-        &run::tee(with_binaries(node.env("STARLING_SCREENSHOTS", run::target().join("screenshots")))?)?,
-        counts::node,
-    )
+    node.current_dir(&folder).env("CHROMIUM", &chromium).env("STARLING_SCREENSHOTS", run::target().join("screenshots"));
+    counted(&run::tee(with_binaries(&mut node)?)?, counts::node)
 }
 
 fn e2e_python() -> Result<Count> {

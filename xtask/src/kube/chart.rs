@@ -41,7 +41,7 @@ pub(super) fn check(report: &mut Report) -> Result<()> {
         let error = String::from_utf8_lossy(&output.stderr);
         let refused = !output.status.success() && error.contains(expected);
         let finding = (!refused).then(|| format!("expected an error with `{expected}`, got `{}`", error.trim()));
-        report.add(&format!("--set {values}"), 1, Vec::from_iter(finding));
+        report.add(&format!("--set {values}"), 1, finding);
     }
     let read = |file: &str| std::fs::read_to_string(run::root().join(file));
     report.add(KEYS, 1, key_differences(&read(KEYS)?, &read(REFERENCE)?));

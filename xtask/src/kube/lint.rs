@@ -130,15 +130,13 @@ fn governing_service(set: &Set<'_>) -> Vec<String> {
 
 fn selectors(set: &Set<'_>) -> Vec<String> {
     let mut wanted: Vec<(String, &Value)> = Vec::new();
-    set.of("Service").for_each(|service| wanted.push((name(service).to_owned(), &service["spec"]["selector"])));
-    for budget in set.of("PodDisruptionBudget") {
-        wanted.push((name(budget).to_owned(), &budget["spec"]["selector"]["matchLabels"]));
-    }
-    for policy in set.of("NetworkPolicy") {
-        wanted.push((name(policy).to_owned(), &policy["spec"]["podSelector"]["matchLabels"]));
-    }
-    for monitor in set.of("PodMonitor") {
-        wanted.push((name(monitor).to_owned(), &monitor["spec"]["selector"]["matchLabels"]));
+    for (kind, place) in [
+        ("Service", "/spec/selector"),
+        ("PodDisruptionBudget", "/spec/selector/matchLabels"),
+        ("NetworkPolicy", "/spec/podSelector/matchLabels"),
+        ("PodMonitor", "/spec/selector/matchLabels"),
+    ] {
+        wanted.extend(set.of(kind).map(|it| (name(it).to_owned(), it.pointer(place).unwrap_or(&Value::Null))));
     }
     for workload in set.workloads() {
         wanted.push((name(workload).to_owned(), &workload["spec"]["selector"]["matchLabels"]));

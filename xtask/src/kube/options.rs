@@ -9,11 +9,8 @@ pub(super) fn check(renderer: &Renderer, all: &Installations, report: &mut Repor
     let values = "--set workers.enabled=true,workers.image=application,workers.readyPort=3003";
     let [kustomized, chart] = [renderer.kustomization("overlays/workers")?, renderer.release("starling", values)?]
         .map(|objects| Vec::from_iter(objects.into_iter().filter(|object| name(object) == "starling-worker")));
-    report.add(
-        "the workers and the chart's",
-        1,
-        compare::differences([&kustomized, &chart], &[Value::Null, Value::Null]),
-    );
+    let differences = compare::differences([&kustomized, &chart], &[Value::Null, Value::Null]);
+    report.add("the workers and the chart's", 1, differences);
 
     let variables = pod::environment(&field(&all["c-workers"], "Deployment", ""), "10.0.0.1");
     let url = variables.into_iter().find(|(name, _)| name == "STARLING_URL").map(|(_, url)| url);
@@ -30,11 +27,7 @@ pub(super) fn check(renderer: &Renderer, all: &Installations, report: &mut Repor
         ("autoscaling.omitReplicas", autoscaled("autoscaling.omitReplicas=true")?, Value::Null),
         ("components/omit-replicas", replicas(renderer.overlay("omitted", "overlays/complete", omitted)?), Value::Null),
     ] {
-        report.add(
-            subject,
-            1,
-            Vec::from_iter((found != expected).then(|| format!("expected {expected}, got {found}"))),
-        );
+        report.add(subject, 1, (found != expected).then(|| format!("expected {expected}, got {found}")));
     }
     Ok(())
 }

@@ -72,8 +72,7 @@ impl Renderer {
 
 /// The objects of the sample ingress manifests.
 pub(super) fn samples() -> Result<Vec<Value>> {
-    let files = std::fs::read_dir(run::root().join("k8s/samples"))?;
-    objects(&files.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?)
+    objects(&run::list(&run::root().join("k8s/samples"))?)
 }
 
 /// The documents of YAML files, parsed by the same Python library that the schema validator uses.

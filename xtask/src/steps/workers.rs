@@ -7,19 +7,14 @@ use crate::binaries::with_binaries;
 use crate::counts::{self, Count};
 use crate::{install, run};
 use anyhow::Result;
-use std::path::PathBuf;
 
 /// Builds `worker/js`, which type-checks it, and runs its tests. Two files run at a time, because each mostly waits for
 /// its own nodes.
 pub(super) fn js() -> Result<Count> {
     install::redis()?;
     let folder = install::worker_js()?;
-    let mut files: Vec<PathBuf> = Vec::new();
-    for entry in std::fs::read_dir(folder.join("test"))? {
-        files.push(entry?.path());
-    }
+    let mut files = run::list(&folder.join("test"))?;
     files.retain(|path| path.to_string_lossy().ends_with(".test.mjs"));
-    files.sort();
     let mut node = run::command("node");
     node.args(["--test", "--test-concurrency=2", "--test-reporter=spec", "--test-timeout=300000"]);
     node.args(&files).current_dir(&folder);

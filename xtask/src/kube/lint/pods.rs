@@ -2,7 +2,7 @@
 //!
 //! Invariant: the valid probe paths are determined by querying a real node, not by a list in this file.
 
-use super::{Set, array, name};
+use super::{Set, name};
 use serde_json::Value;
 
 /// The kinds of probe that a container can have.
@@ -70,25 +70,18 @@ pub(super) fn labels(set: &Set<'_>) -> Vec<String> {
         }
     };
     for object in set.objects {
-        require(
-            format!("{} `{}`", object["kind"].as_str().unwrap_or_default(), name(object)),
-            &object["metadata"]["labels"],
-            &LABELS,
-        );
+        let kind = object["kind"].as_str().unwrap_or_default();
+        require(format!("{kind} `{}`", name(object)), &object["metadata"]["labels"], &LABELS);
     }
     for workload in set.workloads() {
         // Pods need only the name label: it is in the immutable selector, while `part-of` may change.
-        require(
-            format!("a pod of `{}`", name(workload)),
-            &workload["spec"]["template"]["metadata"]["labels"],
-            &LABELS[..1],
-        );
+        let labels = &workload["spec"]["template"]["metadata"]["labels"];
+        require(format!("a pod of `{}`", name(workload)), labels, &LABELS[..1]);
     }
     findings
 }
 
 /// The paths of all HTTP probes in these objects.
 pub(in super::super) fn probe_paths(objects: &[Value]) -> impl Iterator<Item = &str> {
-    let containers = super::pods(objects).flat_map(|pod| array(&pod["containers"]));
-    containers.flat_map(|container| PROBES.map(|probe| &container[probe])).filter_map(path)
+    super::containers(objects).flat_map(|container| PROBES.map(|probe| &container[probe])).filter_map(path)
 }
