@@ -5,7 +5,7 @@
 pub(crate) mod workers;
 
 use crate::{binaries, counts::Count, install, released, run};
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use std::path::PathBuf;
 use std::process::Command;
@@ -122,9 +122,7 @@ fn count_rounds(chaos: &mut Command, kind: &str) -> Result<Count> {
         return Ok(Count::default());
     }
     let count = counted(&finished.output)?;
-    if !finished.success && count.failed == 0 {
-        bail!("chaos {kind} did not finish");
-    }
+    ensure!(finished.success || count.failed > 0, "chaos {kind} did not finish");
     Ok(count)
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: a missing summary is an error. So is a run without tests, except for doc tests, which a workspace need
 //! not have.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use std::ops::AddAssign;
 
 /// The numbers of tests that passed and failed.
@@ -62,9 +62,7 @@ pub(crate) fn libtest(output: &str) -> Result<Count> {
             }
         }
     }
-    if crates == 0 {
-        bail!("no crate's doc tests were run");
-    }
+    ensure!(crates > 0, "no crate's doc tests were run");
     Ok(count)
 }
 
@@ -122,9 +120,7 @@ fn number(text: &str) -> Result<u64> {
 }
 
 fn something_ran(count: Count, runner: &str) -> Result<Count> {
-    if count == Count::default() {
-        bail!("{runner} ran no test");
-    }
+    ensure!(count != Count::default(), "{runner} ran no test");
     Ok(count)
 }
 

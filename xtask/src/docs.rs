@@ -8,7 +8,7 @@
 
 use crate::counts::Count;
 use crate::{binaries, install, run};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
 
 /// The time limit for all commands of one page, in seconds.
@@ -47,9 +47,7 @@ pub(crate) fn run() -> Result<Count> {
             blocks += commands;
         }
     }
-    if blocks == 0 {
-        bail!("no page has a command to run");
-    }
+    ensure!(blocks > 0, "no page has a command to run");
     Ok(Count::passed(blocks))
 }
 
@@ -147,9 +145,7 @@ pub(crate) fn write_files(page: &str, folder: &Path) -> Result<()> {
 }
 
 fn write_inside(folder: &Path, name: &str, text: &str) -> Result<()> {
-    if Path::new(name).components().count() != 1 {
-        bail!("`file={name}` must be a plain file name");
-    }
+    ensure!(Path::new(name).components().count() == 1, "`file={name}` must be a plain file name");
     std::fs::write(folder.join(name), text).with_context(|| format!("cannot write {name}"))
 }
 

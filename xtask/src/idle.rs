@@ -10,7 +10,7 @@ mod clients;
 
 use crate::run;
 use crate::server::{Server, free_port};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use clients::Clients;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -37,9 +37,7 @@ pub(crate) struct Options {
 
 /// Builds the server, measures it and prints the results.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    if options.connections == 0 || options.runs == 0 {
-        bail!("nothing to measure");
-    }
+    ensure!(options.connections > 0 && options.runs > 0, "nothing to measure");
     let binary = match &options.binary {
         Some(binary) => binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?,
         None => run::build_dist()?.join("starling"),

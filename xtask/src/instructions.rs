@@ -9,7 +9,7 @@
 
 use crate::counts::Count;
 use crate::{install, run};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -81,9 +81,7 @@ pub(crate) fn check() -> Result<Count> {
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::valgrind()?;
     let cases: Vec<&Case> = CASES.iter().filter(|case| case.what.contains(&options.only)).collect();
-    if cases.is_empty() {
-        bail!("no case matches; the cases are: {}", CASES.map(|case| case.what).join(", "));
-    }
+    ensure!(!cases.is_empty(), "no case matches; the cases are: {}", CASES.map(|case| case.what).join(", "));
     let path = run::root().join(FILE);
     let mut known: Baseline = match std::fs::read_to_string(&path) {
         Ok(text) => toml::from_str(&text).with_context(|| format!("cannot parse {FILE}"))?,

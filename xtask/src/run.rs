@@ -3,7 +3,7 @@
 //! Invariants: a child starts in the root of the tree unless the caller sets another directory; captured output is also
 //! shown as it arrives.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -63,9 +63,7 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
 /// Runs a child to completion with inherited output. If it fails, the error names the command.
 pub(crate) fn check(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot start {}", command_line(command)))?;
-    if !status.success() {
-        bail!("{} ended with {status}", command_line(command));
-    }
+    ensure!(status.success(), "{} ended with {status}", command_line(command));
     Ok(())
 }
 
@@ -99,9 +97,7 @@ pub(crate) fn tee(command: &mut Command) -> Result<Finished> {
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output =
         command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot start {}", command_line(command)))?;
-    if !output.status.success() {
-        bail!("{} ended with {}", command_line(command), output.status);
-    }
+    ensure!(output.status.success(), "{} ended with {}", command_line(command), output.status);
     String::from_utf8(output.stdout)
         .with_context(|| format!("{} printed bytes that are not UTF-8", command_line(command)))
 }

@@ -3,7 +3,7 @@
 //! Invariants: dropping the value kills the process; its standard error goes to the terminal.
 
 use crate::{clock, run};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -30,9 +30,7 @@ impl Server {
             if let Some(status) = server.child.try_wait()? {
                 bail!("the server exited during startup: {status}");
             }
-            if start.elapsed() > START_LIMIT {
-                bail!("the server does not listen after {} s", START_LIMIT.as_secs());
-            }
+            ensure!(start.elapsed() <= START_LIMIT, "the server does not listen after {} s", START_LIMIT.as_secs());
             std::thread::sleep(Duration::from_millis(50));
         }
         Ok(server)

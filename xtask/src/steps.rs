@@ -11,7 +11,7 @@ use crate::binaries::{self, with_binaries};
 use crate::counts::{self, Count};
 use crate::run::Finished;
 use crate::{chaos, clock, compat, docs, fuzz, install, instructions, kube, run, tidy};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use lanes::Lane::{self, Binaries, Checks, Compute, Processes, Suites, Tools, Trials};
 
 /// A step of `cargo xtask test`.
@@ -147,9 +147,7 @@ fn clippy() -> Result<Count> {
 }
 
 fn tidied() -> Result<Count> {
-    if !tidy::command()? {
-        bail!("the findings are above");
-    }
+    ensure!(tidy::command()?, "the findings are above");
     Ok(Count::ONE)
 }
 

@@ -49,9 +49,7 @@ impl Clients {
             if waiting == 0 {
                 return Ok(());
             }
-            if start.elapsed() > limit {
-                bail!("{waiting} clients had no heartbeat within {} s", limit.as_secs());
-            }
+            ensure!(start.elapsed() <= limit, "{waiting} clients had no heartbeat within {} s", limit.as_secs());
             std::thread::sleep(SWEEP);
         }
     }

@@ -6,7 +6,7 @@
 use super::array;
 use super::render::objects;
 use crate::{install, run};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::path::Path;
 
@@ -27,9 +27,7 @@ pub(super) fn check(folder: &Path, metrics: &str) -> Result<usize> {
     let cases = array(&cases.first().context("no cases")?["tests"]);
     let findings = lint(rules, cases, &std::fs::read_to_string(run::root().join(RUNBOOK))?, metrics);
     findings.iter().for_each(|finding| println!("{RULES}: {finding}"));
-    if !findings.is_empty() {
-        bail!("{} findings in the alerts", findings.len());
-    }
+    ensure!(findings.is_empty(), "{} findings in the alerts", findings.len());
     Ok(cases.len())
 }
 
