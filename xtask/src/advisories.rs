@@ -15,7 +15,6 @@ const NPM: [&str; 4] = ["client", "worker/js", "xtask/e2e", "xtask/lint"];
 /// The pins of the worker package's tests include everything that it needs at run time.
 const PYTHON: [&str; 2] = ["worker/python/requirements-dev.txt", "xtask/e2e/requirements.txt"];
 
-/// Options of `cargo xtask advisories`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Seconds that each check may take, including the download of its database.

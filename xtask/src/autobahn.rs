@@ -8,7 +8,6 @@ use crate::{binaries, install, run};
 use anyhow::Result;
 use clap::Args;
 
-/// Options of `cargo xtask autobahn`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Cases such as `6.4.1` or `9.*` [default: all].

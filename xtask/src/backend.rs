@@ -9,7 +9,6 @@ use crate::{install, run};
 use anyhow::Result;
 use clap::Args;
 
-/// Options of `cargo xtask backend`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Duration of each publish rate, in seconds.

@@ -13,7 +13,6 @@ use std::process::Command;
 /// The git commit of the released version, from which `upgrade` starts unless `--from` names a binary.
 pub(crate) const RELEASED: &str = "439ba1d";
 
-/// Options of `cargo xtask chaos`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Test this server instead of building one.

@@ -23,7 +23,6 @@ use surface::Surface;
 
 const RECORD: &str = "xtask/released.txt";
 
-/// Options of `cargo xtask compat`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Compare only the Rust API of this package.

@@ -27,7 +27,6 @@ const MANUAL: [&str; 8] = [
     "compose",
 ];
 
-/// The options of `cargo xtask dist`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Take `starling` and `loadtest` from this folder instead of building them.

@@ -17,7 +17,6 @@ const FOLDER: &str = "fuzz";
 /// The memory and time limits for one input.
 const LIMITS: [&str; 3] = ["-rss_limit_mb=256", "-malloc_limit_mb=64", "-timeout=2"];
 
-/// Options of `cargo xtask fuzz`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Seconds for each target.

@@ -21,7 +21,6 @@ use std::time::Duration;
 /// The time limit for the first heartbeat. It exceeds the server's ping interval.
 const HEARTBEAT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Options of `cargo xtask idle`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Number of clients; each needs a file descriptor here and one in the server.

@@ -20,7 +20,6 @@ pub(crate) const NAME: &str = concat!("starling:", env!("CARGO_PKG_VERSION"));
 /// The folder of the build context from which the Dockerfile copies.
 const FOLDER: &str = "target/image";
 
-/// The options of `cargo xtask image`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Use this `starling` instead of building one.

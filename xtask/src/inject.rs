@@ -16,7 +16,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Options of `cargo xtask plant`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Only bugs whose name contains this.

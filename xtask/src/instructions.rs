@@ -50,7 +50,6 @@ const CASES: [Case; 7] = [
     ),
 ];
 
-/// Options of `cargo xtask instructions`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Store the counts as the new baseline.

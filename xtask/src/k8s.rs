@@ -18,7 +18,6 @@ use std::process::Command;
 const NEXT_IMAGE: &str = "starling:next";
 const RELEASED_IMAGE: &str = "starling:released";
 
-/// Options of `cargo xtask k8s`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Options {
