@@ -90,7 +90,7 @@ enum Command {
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Show the cluster's health; exits 0 if healthy, 4 if not, 3 if the node is unreachable.
-    Status(StatusArgs),
+    Status(AdminArgs),
     /// Watch the cluster: nodes, rates, links, the largest rooms and problems. Press q to quit.
     Top(top::TopArgs),
     /// Show a room's owner, replica and witness, or whether a client may use the room and which rule decides.
@@ -266,12 +266,6 @@ struct HistoryArgs {
 }
 
 #[derive(Debug, Args)]
-struct StatusArgs {
-    #[command(flatten)]
-    ask: AdminArgs,
-}
-
-#[derive(Debug, Args)]
 struct DrainArgs {
     /// Close the remaining connections immediately.
     #[arg(long)]
@@ -331,18 +325,18 @@ pub fn run_with(overrides: &str, serve: impl FnOnce(NodeConfig) -> anyhow::Resul
     let cli = Cli::parse();
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
         Command::Serve(arguments) => run_serve(&arguments, overrides, serve),
-        Command::Dev(arguments) => dev::run(arguments),
+        Command::Dev(arguments) => dev::run(arguments).unwrap_or_else(|error| fail(format_args!("{error:#}"))),
         Command::Config(command) => config::run(&command, overrides),
-        Command::Status(arguments) => status::run(&arguments),
-        Command::Top(arguments) => top::run(&arguments),
-        Command::Explain(arguments) => explain::run(&arguments),
-        Command::Publish(arguments) => publish::run(&arguments),
-        Command::Tap(arguments) => tap::run(&arguments),
-        Command::Rooms(arguments) => rooms::run(&arguments),
-        Command::Sockets(arguments) => sockets::run(&arguments),
-        Command::Drain(arguments) => drain::run(&arguments),
-        Command::Bootstrap(arguments) => bootstrap::run(&arguments),
-        Command::Rebalance(arguments) => rebalance::run(&arguments),
+        Command::Status(node) => node.exit_code(status::run(&node)),
+        Command::Top(arguments) => arguments.ask.exit_code(top::run(&arguments)),
+        Command::Explain(arguments) => arguments.ask.exit_code(explain::run(&arguments)),
+        Command::Publish(arguments) => arguments.ask.exit_code(publish::run(&arguments)),
+        Command::Tap(arguments) => arguments.ask.exit_code(tap::run(&arguments)),
+        Command::Rooms(arguments) => arguments.ask.exit_code(rooms::run(&arguments)),
+        Command::Sockets(arguments) => arguments.ask.exit_code(sockets::run(&arguments)),
+        Command::Drain(arguments) => arguments.ask.exit_code(drain::run(&arguments)),
+        Command::Bootstrap(node) => node.exit_code(bootstrap::run(&node)),
+        Command::Rebalance(arguments) => arguments.ask.exit_code(rebalance::run(&arguments)),
         Command::Doctor(arguments) => doctor::run(&arguments, overrides),
         Command::History(command) => history::run(&command),
         Command::Token(command) => token::run(&command, overrides),
@@ -394,6 +388,12 @@ fn report(problems: &[Problem]) -> Exit {
         print_error(problem);
     }
     Exit::BadConfig
+}
+
+/// Prints why a command failed.
+fn fail(why: impl Display) -> Exit {
+    print_error(format_args!("error: {why}"));
+    Exit::Failed
 }
 
 /// Writes a line to standard output. A closed pipe is ignored.

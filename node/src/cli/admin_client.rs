@@ -167,6 +167,11 @@ impl Read for BodyReader {
 }
 
 impl AdminArgs {
+    /// The exit code of a command that has called this node. A failed request is printed.
+    pub(super) fn exit_code(&self, result: Result<Exit, AdminError>) -> Exit {
+        result.unwrap_or_else(|error| report_error(self, &error))
+    }
+
     fn headers(&self) -> Result<HeaderMap, AdminError> {
         let mut headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("application/json"))]);
         if let Some(file) = &self.key_file {
@@ -207,15 +212,12 @@ pub(super) fn print_pages(
     path: &str,
     filters: &[(&str, Option<&String>)],
     show: impl Fn(&Value),
-) -> Exit {
+) -> Result<Exit, AdminError> {
     let query = filters.iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(value.as_ref()?))));
     let query = format!("{path}?limit=1000&{}", query.collect::<Vec<_>>().join("&"));
     let (mut cursor, mut exit) = (String::new(), Exit::Ok);
     loop {
-        let page: Value = match get(node, &format!("{query}{cursor}")) {
-            Ok(page) => page,
-            Err(error) => return report_error(node, &error),
-        };
+        let page: Value = get(node, &format!("{query}{cursor}"))?;
         if node.json {
             super::print_line(printable_json(&page));
         } else {
@@ -225,7 +227,7 @@ pub(super) fn print_pages(
             super::print_error(format_args!("{silent} did not answer"));
             exit = Exit::Unhealthy;
         }
-        let Some(next) = page["next"].as_str() else { return exit };
+        let Some(next) = page["next"].as_str() else { return Ok(exit) };
         cursor = format!("&cursor={}", encoded(next));
     }
 }

@@ -2,22 +2,19 @@
 
 use super::{
     Exit,
-    admin_client::{self, AdminArgs},
+    admin_client::{self, AdminArgs, AdminError},
     print_line,
 };
 use crate::api::BootstrapReport;
 
-/// Sends the request and prints its effect.
-pub(super) fn run(node: &AdminArgs) -> Exit {
-    match admin_client::post::<BootstrapReport>(node, "/api/cluster/bootstrap", &serde_json::json!({})) {
-        Ok(report) if node.json => print_line(serde_json::json!(report)),
-        Ok(BootstrapReport { was_waiting: true }) => {
-            print_line("the node starts serving; nodes that reach it will join");
-        }
-        Ok(BootstrapReport { was_waiting: false }) => {
-            print_line("the node has already joined a cluster: nothing changed");
-        }
-        Err(error) => return admin_client::report_error(node, &error),
+pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
+    let report: BootstrapReport = admin_client::post(node, "/api/cluster/bootstrap", &serde_json::json!({}))?;
+    if node.json {
+        print_line(serde_json::json!(report));
+    } else if report.was_waiting {
+        print_line("the node starts serving; nodes that reach it will join");
+    } else {
+        print_line("the node has already joined a cluster: nothing changed");
     }
-    Exit::Ok
+    Ok(Exit::Ok)
 }

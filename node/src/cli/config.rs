@@ -6,7 +6,7 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::Path;
 
-use super::{ConfigCommand, Exit, ServeArgs, print_error, print_line, report, sources};
+use super::{ConfigCommand, Exit, ServeArgs, fail, print_error, print_line, report, sources};
 use crate::config::{self, Problem};
 
 pub(super) fn run(command: &ConfigCommand, overrides: &str) -> Exit {
@@ -67,9 +67,6 @@ fn create(path: &Path) -> Exit {
             print_line(format_args!("wrote {}", path.display()));
             Exit::Ok
         }
-        Err(error) => {
-            print_error(format_args!("error: cannot create {}: {error}", path.display()));
-            Exit::Failed
-        }
+        Err(error) => fail(format_args!("cannot create {}: {error}", path.display())),
     }
 }

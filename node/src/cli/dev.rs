@@ -29,17 +29,7 @@ use process::{NodeExit, Phase};
 /// How long nodes may take to stop before they are killed. This is longer than a drain.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) fn run(arguments: DevArgs) -> Exit {
-    match run_nodes(arguments) {
-        Ok(exit) => exit,
-        Err(error) => {
-            print_error(format_args!("error: {error:#}"));
-            Exit::Failed
-        }
-    }
-}
-
-fn run_nodes(arguments: DevArgs) -> anyhow::Result<Exit> {
+pub(super) fn run(arguments: DevArgs) -> anyhow::Result<Exit> {
     let plan = Plan::new(arguments)?;
     plan.prepare()?;
     let runtime = runtime::single_threaded()?;

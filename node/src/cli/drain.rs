@@ -5,7 +5,8 @@
 
 use std::{thread::sleep, time::Duration};
 
-use super::{DrainArgs, Exit, admin_client, print_line};
+use super::admin_client::{self, AdminError};
+use super::{DrainArgs, Exit, fail, print_line};
 use crate::api::{DrainReport, DrainState};
 
 /// Interval between progress requests.
@@ -14,27 +15,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// store.
 const FAILURES_MAX: u32 = 3;
 
-/// Requests the drain and prints its progress.
-pub(super) fn run(arguments: &DrainArgs) -> Exit {
+pub(super) fn run(arguments: &DrainArgs) -> Result<Exit, AdminError> {
     let DrainArgs { ask: node, now, wait } = arguments;
-    let request = serde_json::json!({ "now": now });
-    let mut report: DrainReport = match admin_client::post(node, "/api/drain", &request) {
-        Ok(report) => report,
-        Err(error) => return admin_client::report_error(node, &error),
-    };
-    show(&report, node.json);
+    show(&admin_client::post(node, "/api/drain", &serde_json::json!({ "now": now }))?, node.json);
     let mut failures = 0;
     while *wait && failures < FAILURES_MAX {
         sleep(POLL_INTERVAL);
-        match admin_client::get(node, "/api/drain") {
-            Ok(next) => {
-                (report, failures) = (next, 0);
-                if report.state == DrainState::Serving {
-                    super::print_error(
-                        "error: another process serves at that address now: the node has ended and was started again",
-                    );
-                    return Exit::Failed;
-                }
+        match admin_client::get::<DrainReport>(node, "/api/drain") {
+            Ok(report) if report.state == DrainState::Serving => {
+                let why = "another process serves at that address now: the node has ended and was started again";
+                return Ok(fail(why));
+            }
+            Ok(report) => {
+                failures = 0;
                 show(&report, node.json);
             }
             Err(_) => failures += 1,
@@ -43,7 +36,7 @@ pub(super) fn run(arguments: &DrainArgs) -> Exit {
     if *wait && !node.json {
         print_line("the node has ended");
     }
-    Exit::Ok
+    Ok(Exit::Ok)
 }
 
 fn show(report: &DrainReport, json: bool) {

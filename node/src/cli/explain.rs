@@ -5,8 +5,8 @@
 
 use clap::Args;
 
-use super::admin_client::encoded;
-use super::{Exit, ExplainArgs, admin_client, print_line};
+use super::admin_client::{self, AdminError, encoded};
+use super::{Exit, ExplainArgs, print_line};
 use crate::{
     api::{PlacementReport, RightsReport, RightsRequest, SeatsReport},
     logging::terminal::{printable, printable_json},
@@ -34,7 +34,7 @@ fn action(text: &str) -> Result<Action, String> {
     serde_json::from_value(text.into()).map_err(|error: serde_json::Error| error.to_string())
 }
 
-fn rights(arguments: &ExplainArgs, action: Action) -> Exit {
+fn rights(arguments: &ExplainArgs, action: Action) -> Result<Exit, AdminError> {
     let RightsArgs { user, token, member, .. } = &arguments.rights;
     let request = RightsRequest {
         namespace: Some(arguments.namespace.clone()),
@@ -44,10 +44,7 @@ fn rights(arguments: &ExplainArgs, action: Action) -> Exit {
         token: token.clone(),
         member: *member,
     };
-    let report: RightsReport = match admin_client::post(&arguments.ask, "/api/explain", &request) {
-        Ok(report) => report,
-        Err(error) => return admin_client::report_error(&arguments.ask, &error),
-    };
+    let report: RightsReport = admin_client::post(&arguments.ask, "/api/explain", &request)?;
     if arguments.ask.json {
         print_line(printable_json(serde_json::json!(report)));
     } else {
@@ -56,26 +53,18 @@ fn rights(arguments: &ExplainArgs, action: Action) -> Exit {
         let may = code.map_or("allowed".to_owned(), |code| format!("refused as {code}"));
         print_line(printable(format_args!("{may} for {who}: {because}")));
     }
-    Exit::Ok
+    Ok(Exit::Ok)
 }
 
-pub(super) fn run(arguments: &ExplainArgs) -> Exit {
+pub(super) fn run(arguments: &ExplainArgs) -> Result<Exit, AdminError> {
     if let Some(action) = arguments.rights.action {
         return rights(arguments, action);
     }
     let (room, namespace) = (encoded(&arguments.room), encoded(&arguments.namespace));
     let path = format!("/api/rooms/{room}?namespace={namespace}");
-    match admin_client::get::<PlacementReport>(&arguments.ask, &path) {
-        Ok(placement) if arguments.ask.json => {
-            print_line(serde_json::json!(placement));
-            Exit::Ok
-        }
-        Ok(placement) => {
-            print_line(text(&placement));
-            Exit::Ok
-        }
-        Err(error) => admin_client::report_error(&arguments.ask, &error),
-    }
+    let placement: PlacementReport = admin_client::get(&arguments.ask, &path)?;
+    print_line(if arguments.ask.json { serde_json::json!(placement).to_string() } else { text(&placement) });
+    Ok(Exit::Ok)
 }
 
 fn text(placement: &PlacementReport) -> String {

@@ -25,7 +25,7 @@ use serde_json::json;
 use super::{
     Exit, HistoryArgs, HistoryCommand,
     admin_client::{AdminArgs, AdminError, report_error},
-    print_error, print_line,
+    fail, print_error, print_line,
 };
 use crate::cli::archive::Totals;
 
@@ -56,29 +56,21 @@ pub(super) fn run(command: &HistoryCommand) -> Exit {
         }
         HistoryCommand::Import { file, dir } => ("imported", false, dir, import::run(&dir.data_dir, file)),
     };
-    match summary {
-        Ok(summary) => {
-            let text = format_summary(verb, dir, &summary);
-            // If the export went to standard output, print the summary to standard error.
-            if to_stdout {
-                print_error(text);
-            } else {
-                print_line(text);
-            }
-            if summary.damaged > 0 {
-                print_error(format_args!(
-                    "error: the export is usable, but lacks {} damaged messages",
-                    summary.damaged
-                ));
-                return Exit::Failed;
-            }
-            Exit::Ok
-        }
-        Err(error) => {
-            print_error(format_args!("error: {error:#}"));
-            Exit::Failed
-        }
+    let summary = match summary {
+        Ok(summary) => summary,
+        Err(error) => return fail(format_args!("{error:#}")),
+    };
+    let text = format_summary(verb, dir, &summary);
+    // If the export went to standard output, print the summary to standard error.
+    if to_stdout {
+        print_error(text);
+    } else {
+        print_line(text);
     }
+    if summary.damaged > 0 {
+        return fail(format_args!("the export is usable, but lacks {} damaged messages", summary.damaged));
+    }
+    Exit::Ok
 }
 
 fn report(args: &FileArgs, error: &anyhow::Error) -> Exit {

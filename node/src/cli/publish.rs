@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{
     Exit,
-    admin_client::{self, AdminArgs},
+    admin_client::{self, AdminArgs, AdminError},
     print_error, print_line,
 };
 
@@ -25,10 +25,10 @@ pub(super) struct PublishArgs {
     #[arg(long)]
     id: Option<String>,
     #[command(flatten)]
-    ask: AdminArgs,
+    pub(super) ask: AdminArgs,
 }
 
-pub(super) fn run(arguments: &PublishArgs) -> Exit {
+pub(super) fn run(arguments: &PublishArgs) -> Result<Exit, AdminError> {
     let PublishArgs { room, event, args, namespace, id, ask: node } = arguments;
     let mut values: Vec<Value> = Vec::with_capacity(args.len());
     for text in args {
@@ -38,20 +38,18 @@ pub(super) fn run(arguments: &PublishArgs) -> Exit {
                 print_error(format_args!(
                     "error: {text:?} is not JSON: {error}; text needs its own quotes: '\"{text}\"'"
                 ));
-                return Exit::Usage;
+                return Ok(Exit::Usage);
             }
         }
     }
     let request = json!({"namespace": namespace, "room": room, "event": event, "args": values, "id": id});
-    match admin_client::post::<Value>(node, "/api/publish", &request) {
-        Ok(position) if node.json => print_line(position),
-        Ok(position) => match (position["epoch"].as_str(), position["offset"].as_u64()) {
-            (Some(epoch), Some(offset)) => {
-                print_line(format_args!("published to {room} at offset {offset} of epoch {epoch}"));
-            }
-            _ => print_line(format_args!("published to {room}, which keeps no history")),
-        },
-        Err(error) => return admin_client::report_error(node, &error),
+    let position: Value = admin_client::post(node, "/api/publish", &request)?;
+    if node.json {
+        print_line(position);
+    } else if let (Some(epoch), Some(offset)) = (position["epoch"].as_str(), position["offset"].as_u64()) {
+        print_line(format_args!("published to {room} at offset {offset} of epoch {epoch}"));
+    } else {
+        print_line(format_args!("published to {room}, which keeps no history"));
     }
-    Exit::Ok
+    Ok(Exit::Ok)
 }

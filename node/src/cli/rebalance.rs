@@ -4,28 +4,25 @@
 
 use std::{thread::sleep, time::Duration};
 
-use super::{Exit, RebalanceArgs, admin_client, print_line};
+use super::admin_client::{self, AdminError};
+use super::{Exit, RebalanceArgs, print_line};
 use crate::api::{NodeMoves, RebalanceReport, RebalanceRequest};
 
 /// Interval between progress requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PATH: &str = "/api/rebalance";
 
-/// Sends the request and prints the progress.
-pub(super) fn run(arguments: &RebalanceArgs) -> Exit {
+pub(super) fn run(arguments: &RebalanceArgs) -> Result<Exit, AdminError> {
     let RebalanceArgs { ask: node, limit, over, dry_run, stop, status, wait } = arguments;
     let over_ms = over.map(|seconds| seconds.saturating_mul(1_000));
     let request = RebalanceRequest { limit: *limit, over_ms, dry_run: *dry_run, stop: *stop };
     let mut response = if *status { admin_client::get(node, PATH) } else { admin_client::post(node, PATH, &request) };
     loop {
-        let report: RebalanceReport = match response {
-            Ok(report) => report,
-            Err(error) => return admin_client::report_error(node, &error),
-        };
+        let report: RebalanceReport = response?;
         show(&report, node.json, *dry_run);
         // A busy node may miss one request for its progress. If it has failed, the rebalance ends by itself.
         if !(*wait && report.moving) {
-            return if report.silent.is_empty() { Exit::Ok } else { Exit::Failed };
+            return Ok(if report.silent.is_empty() { Exit::Ok } else { Exit::Failed });
         }
         sleep(POLL_INTERVAL);
         response = admin_client::get(node, PATH);

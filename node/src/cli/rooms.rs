@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{
     Exit,
-    admin_client::{self, AdminArgs},
+    admin_client::{self, AdminArgs, AdminError},
     print_line,
 };
 use crate::logging::terminal::printable;
@@ -16,10 +16,10 @@ pub(super) struct RoomsArgs {
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
-    ask: AdminArgs,
+    pub(super) ask: AdminArgs,
 }
 
-pub(super) fn run(arguments: &RoomsArgs) -> Exit {
+pub(super) fn run(arguments: &RoomsArgs) -> Result<Exit, AdminError> {
     let RoomsArgs { namespace, ask: node } = arguments;
     admin_client::print_pages(node, "/api/rooms", &[("namespace", Some(namespace))], |page| {
         for room in page["rooms"].as_array().into_iter().flatten() {

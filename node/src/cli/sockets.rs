@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::{
     Exit,
-    admin_client::{self, AdminArgs},
+    admin_client::{self, AdminArgs, AdminError},
     print_line,
     rooms::names,
 };
@@ -22,10 +22,10 @@ pub(super) struct SocketsArgs {
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
-    ask: AdminArgs,
+    pub(super) ask: AdminArgs,
 }
 
-pub(super) fn run(arguments: &SocketsArgs) -> Exit {
+pub(super) fn run(arguments: &SocketsArgs) -> Result<Exit, AdminError> {
     let SocketsArgs { room, user, namespace, ask: node } = arguments;
     let filters = [("namespace", Some(namespace)), ("room", room.as_ref()), ("user", user.as_ref())];
     admin_client::print_pages(node, "/api/sockets", &filters, |page| {

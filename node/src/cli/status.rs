@@ -7,31 +7,28 @@
 use std::fmt::Write;
 
 use super::admin_client::{self, AdminArgs, AdminError};
-use super::{Exit, StatusArgs, print_line, workers};
+use super::{Exit, print_line, workers};
 use crate::api::{ClusterReport, ClusterStatus, LinkState, MemberReport, OpenReport, zones::ZoneReport};
 
-pub(super) fn run(arguments: &StatusArgs) -> Exit {
-    match fetch(&arguments.ask) {
-        Ok((ready, status)) => {
-            let workers = workers::fetch(&arguments.ask);
-            let mut complaints = problems(&ready, &status.report);
-            complaints.extend(workers.iter().flat_map(workers::Summary::problems));
-            if arguments.ask.json {
-                let mut json = json(&status, &complaints);
-                if let Some(workers) = workers {
-                    json["workers"] = serde_json::json!(workers);
-                }
-                print_line(json);
-            } else {
-                if let Some(workers) = workers {
-                    print_line(format_args!("{}\n", workers.lines().join("\n")));
-                }
-                print_line(table(&status.report, &status.zones, &complaints).trim_end());
-            }
-            if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy }
+pub(super) fn run(node: &AdminArgs) -> Result<Exit, AdminError> {
+    let (ready, status) = fetch(node)?;
+    let workers = workers::fetch(node);
+    let mut complaints = problems(&ready, &status.report);
+    complaints.extend(workers.iter().flat_map(workers::Summary::problems));
+    if node.json {
+        let healthy = complaints.is_empty();
+        let mut json = serde_json::json!({ "healthy": healthy, "complaints": complaints, "cluster": status });
+        if let Some(workers) = workers {
+            json["workers"] = serde_json::json!(workers);
         }
-        Err(error) => admin_client::report_error(&arguments.ask, &error),
+        print_line(json);
+    } else {
+        if let Some(workers) = workers {
+            print_line(format_args!("{}\n", workers.lines().join("\n")));
+        }
+        print_line(table(&status.report, &status.zones, &complaints).trim_end());
     }
+    Ok(if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy })
 }
 
 /// The result of a node's readiness probe.
@@ -134,10 +131,6 @@ fn table(report: &ClusterReport, zones: &ZoneReport, problems: &[String]) -> Str
 
 fn address(member: &MemberReport) -> &str {
     member.address.as_deref().unwrap_or("-")
-}
-
-fn json(status: &ClusterStatus, problems: &[String]) -> serde_json::Value {
-    serde_json::json!({ "healthy": problems.is_empty(), "complaints": problems, "cluster": status })
 }
 
 #[cfg(test)]
@@ -245,8 +238,8 @@ mod tests {
     #[test]
     fn a_stopped_node_is_unreachable_and_a_bad_address_is_a_usage_error() {
         let admin_args = |admin: &str| AdminArgs { admin: admin.to_owned(), key_file: None, json: false };
-        let status = |admin: &str| run(&StatusArgs { ask: admin_args(admin) });
-        assert_eq!(status("http://127.0.0.1:1"), Exit::Unreachable);
-        assert_eq!(status("nonsense"), Exit::Usage);
+        let status = |node: AdminArgs| node.exit_code(run(&node));
+        assert_eq!(status(admin_args("http://127.0.0.1:1")), Exit::Unreachable);
+        assert_eq!(status(admin_args("nonsense")), Exit::Usage);
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{
     Exit,
-    admin_client::{self, AdminArgs, encoded},
+    admin_client::{self, AdminArgs, AdminError, encoded},
     print_error,
 };
 use crate::logging::terminal::{printable, printable_json};
@@ -26,17 +26,13 @@ pub(super) struct TapArgs {
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
-    ask: AdminArgs,
+    pub(super) ask: AdminArgs,
 }
 
-pub(super) fn run(arguments: &TapArgs) -> Exit {
+pub(super) fn run(arguments: &TapArgs) -> Result<Exit, AdminError> {
     let TapArgs { room, count, namespace, ask: node } = arguments;
     let path = format!("/api/rooms/{}/tap?namespace={}", encoded(room), encoded(namespace));
-    let lines = match admin_client::lines(node, &path) {
-        Ok(lines) => lines,
-        Err(error) => return admin_client::report_error(node, &error),
-    };
-    for (number, line) in (1..).zip(lines) {
+    for (number, line) in (1..).zip(admin_client::lines(node, &path)?) {
         let Ok(line) = line else { break };
         let text = if node.json {
             printable_json(line)
@@ -44,11 +40,11 @@ pub(super) fn run(arguments: &TapArgs) -> Exit {
             printable(format_line(&serde_json::from_str(&line).unwrap_or_default()))
         };
         if writeln!(std::io::stdout().lock(), "{text}").is_err() || Some(number) == *count {
-            return Exit::Ok;
+            return Ok(Exit::Ok);
         }
     }
     print_error(format_args!("error: {}: the node ended", node.admin));
-    Exit::Unreachable
+    Ok(Exit::Unreachable)
 }
 
 fn format_line(line: &Value) -> String {

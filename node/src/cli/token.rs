@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::{
     Exit, ServeArgs,
     admin_client::{self, AdminArgs},
-    print_error, print_line, report, sources,
+    fail, print_error, print_line, report, sources,
 };
 use crate::{
     api::{RevokeReport, RevokeRequest},
@@ -97,14 +97,15 @@ struct KeyArgs {
 }
 
 pub(super) fn run(command: &TokenCommand, overrides: &str) -> Exit {
-    match command {
+    let result = match command {
         TokenCommand::Mint(arguments) => mint(arguments, overrides),
         TokenCommand::Inspect(arguments) => inspect(arguments, overrides),
         TokenCommand::Revoke(arguments) => revoke(arguments),
-    }
+    };
+    result.err().unwrap_or(Exit::Ok)
 }
 
-fn revoke(arguments: &Revoke) -> Exit {
+fn revoke(arguments: &Revoke) -> Result<(), Exit> {
     let Revoke { user, id, everybody, issued_before, ask: node } = arguments;
     let request = RevokeRequest {
         user: user.clone(),
@@ -113,10 +114,8 @@ fn revoke(arguments: &Revoke) -> Exit {
         issued_before: *issued_before,
         expires_at: None,
     };
-    let report: RevokeReport = match admin_client::post(node, "/api/revoke", &request) {
-        Ok(report) => report,
-        Err(error) => return admin_client::report_error(node, &error),
-    };
+    let response = admin_client::post(node, "/api/revoke", &request);
+    let report: RevokeReport = response.map_err(|error| admin_client::report_error(node, &error))?;
     if node.json {
         print_line(json!(report));
     } else {
@@ -125,28 +124,21 @@ fn revoke(arguments: &Revoke) -> Exit {
             print_line(format_args!("{node} did not answer; it will get the revocation from the other nodes"));
         });
     }
-    Exit::Ok
+    Ok(())
 }
 
-fn mint(arguments: &Mint, overrides: &str) -> Exit {
-    let (config, keys) = match load(&arguments.keys, overrides) {
-        Ok(loaded) => loaded,
-        Err(exit) => return exit,
-    };
+fn mint(arguments: &Mint, overrides: &str) -> Result<(), Exit> {
+    let (config, keys) = load(&arguments.keys, overrides)?;
     let now_ms = clock::wall_ms();
     let mut random = [0; 12];
     let claims = getrandom::fill(&mut random).map(|()| claims(arguments, &config, now_ms / 1_000, random));
     let made = claims.ok().and_then(|claims| auth::sign_token(&claims, &keys));
     let Some(token) = made else {
-        return fail("only who has a secret can make tokens: with public keys, their issuer makes them");
+        return Err(fail("only who has a secret can make tokens: with public keys, their issuer makes them"));
     };
-    match check(&token, &keys, &config, now_ms) {
-        Ok(()) => {
-            print_line(token);
-            Exit::Ok
-        }
-        Err(why) => fail(&why.to_string()),
-    }
+    check(&token, &keys, &config, now_ms).map_err(fail)?;
+    print_line(token);
+    Ok(())
 }
 
 /// Checks a token as a node with this configuration would, except for revocations.
@@ -179,25 +171,20 @@ fn claims(arguments: &Mint, config: &Config, now: u64, random: [u8; 12]) -> Valu
     Value::Object(claims)
 }
 
-fn inspect(arguments: &Inspect, overrides: &str) -> Exit {
-    let (config, keys) = match load(&arguments.keys, overrides) {
-        Ok(loaded) => loaded,
-        Err(exit) => return exit,
-    };
+fn inspect(arguments: &Inspect, overrides: &str) -> Result<(), Exit> {
+    let (config, keys) = load(&arguments.keys, overrides)?;
     let mut token = arguments.token.clone().unwrap_or_default();
     if arguments.token.is_none()
         && let Err(error) = std::io::stdin().take(16 << 20).read_to_string(&mut token)
     {
-        return fail(&format!("standard input: {error}"));
+        return Err(fail(format_args!("standard input: {error}")));
     }
     let (token, now_ms) = (auth::trim_token(&token), clock::wall_ms());
     let refused = check(token, &keys, &config, now_ms).err().map(|why| why.to_string());
-    let decoded = auth::decode_unverified(token);
+    let (header, claims) = auth::decode_unverified(token).unwrap_or_default();
     if arguments.json {
-        let (header, claims) = decoded.unwrap_or_default();
         print_line(printable_json(json!({"header": header, "claims": claims, "refused": refused})));
     } else {
-        let (header, claims) = decoded.unwrap_or_default();
         for (name, value) in header.as_object().into_iter().chain(claims.as_object()).flatten() {
             print_line(printable(format_args!("{name:<8} {}", format_claim(name, value, now_ms))));
         }
@@ -205,7 +192,7 @@ fn inspect(arguments: &Inspect, overrides: &str) -> Exit {
             format!("refused: {}", printable(why))
         }));
     }
-    if refused.is_none() { Exit::Ok } else { Exit::Failed }
+    if refused.is_none() { Ok(()) } else { Err(Exit::Failed) }
 }
 
 /// Formats a claim for people. Times are shown as a date and relative to now.
@@ -241,7 +228,7 @@ fn load(arguments: &KeyArgs, overrides: &str) -> Result<(NodeConfig, Keys), Exit
     if !config.auth.jwt.is_on() {
         return Err(fail("no token key is configured: give --key-file, or a --config with auth.jwt"));
     }
-    let keys = keys(&config.auth.jwt).map_err(|why| fail(&why))?;
+    let keys = keys(&config.auth.jwt).map_err(fail)?;
     Ok((config, keys))
 }
 
@@ -257,9 +244,4 @@ fn capability(text: &str) -> Result<Value, String> {
     let (actions, rooms) = text.split_once('=').ok_or("needs ACTIONS=PATTERN, such as join,publish=chat:*")?;
     let actions: Vec<&str> = actions.split(',').collect();
     Ok(json!({"rooms": rooms, "allow": actions}))
-}
-
-fn fail(why: &str) -> Exit {
-    print_error(format_args!("error: {why}"));
-    Exit::Failed
 }

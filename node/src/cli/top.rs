@@ -30,7 +30,7 @@ use self::{
 use super::{
     Exit,
     admin_client::{self, AdminArgs, AdminError},
-    print_line, status,
+    fail, print_line, status,
 };
 use crate::runtime::clock;
 
@@ -47,7 +47,7 @@ pub(super) struct TopArgs {
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
-    ask: AdminArgs,
+    pub(super) ask: AdminArgs,
 }
 
 /// The view state that the keyboard controls.
@@ -59,54 +59,39 @@ struct Controls {
     quit: bool,
 }
 
-pub(super) fn run(arguments: &TopArgs) -> Exit {
-    let first = match fetch_sample(arguments, None) {
-        Ok(first) => first,
-        Err(error) => return admin_client::report_error(&arguments.ask, &error),
-    };
+pub(super) fn run(arguments: &TopArgs) -> Result<Exit, AdminError> {
+    let first = fetch_sample(arguments, None)?;
     if arguments.ask.json || !stdout().is_terminal() || !stdin().is_terminal() {
         return print(arguments, &first);
     }
     let (sender, samples) = mpsc::channel();
     let mut terminal = match ratatui::try_init() {
         Ok(terminal) => terminal,
-        Err(error) => {
-            super::print_error(format_args!("error: cannot initialize the terminal: {error}"));
-            return Exit::Failed;
-        }
+        Err(error) => return Ok(fail(format_args!("cannot initialize the terminal: {error}"))),
     };
     let poll_arguments = arguments.clone();
     // The thread is not joined at exit, because it may be blocked on an unresponsive node.
     thread::spawn(move || poll_node(&poll_arguments, first, &sender));
     let watched = watch(&mut terminal, &samples, &arguments.ask.admin);
     ratatui::restore();
-    match watched {
-        Ok(()) => Exit::Ok,
-        Err(error) => {
-            super::print_error(format_args!("error: {error}"));
-            Exit::Failed
-        }
-    }
+    Ok(watched.map_or_else(fail, |()| Exit::Ok))
 }
 
 /// Takes a second sample after one second, so that rates are known, and prints the result once.
-fn print(arguments: &TopArgs, first: &Sample) -> Exit {
+fn print(arguments: &TopArgs, first: &Sample) -> Result<Exit, AdminError> {
     thread::sleep(POLL_INTERVAL);
-    let now = match fetch_sample(arguments, Some(first)) {
-        Ok(now) => now,
-        Err(error) => return admin_client::report_error(&arguments.ask, &error),
-    };
+    let now = fetch_sample(arguments, Some(first))?;
     let dashboard = Dashboard::new(Some(first), &now, SortOrder::default());
     if arguments.ask.json {
         print_line(serde_json::json!(dashboard));
-        return Exit::Ok;
+        return Ok(Exit::Ok);
     }
     let rows = dashboard.nodes.len() + dashboard.worker_lines().len();
     let height = PRINTED.1.max(u16::try_from(rows).unwrap_or(u16::MAX).saturating_add(12));
     let mut buffer = Buffer::empty(Rect::new(0, 0, PRINTED.0, height));
     Screen { dashboard: &dashboard, keys: None }.render(buffer.area, &mut buffer);
     print_line(render::text(&buffer).trim_end());
-    Exit::Ok
+    Ok(Exit::Ok)
 }
 
 /// Polls the node and sends each sample, until the receiver is dropped.
