@@ -55,7 +55,7 @@ use crate::{
     },
     state::{anti_entropy, memory, repair, shutdown::Urgency},
 };
-use start::{Node, Services, Serving, Started, StopTokens};
+use start::{Node, Services, Serving, Started};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
 
@@ -163,12 +163,12 @@ async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
     key::retired::fetch(&context).await;
     context.handler.on_start(&handler::Node::new(context.clone()));
     auth::issuer::wait_for_first_keys(&context.authenticator).await;
-    let Serving { shards, mesh, bridge, end, ended } = start::serve_clients(node)?;
+    let serving = start::serve_clients(node)?;
     tokio::select! {
         () = context.shutdown.reaches(Urgency::Paced) => {}
-        () = ended.cancelled() => tracing::error!("a thread exited unexpectedly; stopping"),
+        () = serving.ended.cancelled() => tracing::error!("a thread exited unexpectedly; stopping"),
     }
-    stop(&context, webhooks.as_deref(), &end, shards, mesh, bridge).await
+    stop(&context, webhooks.as_deref(), serving).await
 }
 
 /// Shuts down a node that has not joined its cluster. Its shards never start, so its slots keep their epochs.
@@ -259,14 +259,8 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: toki
 }
 
 /// Shuts the node down, in the reverse order of startup.
-async fn stop(
-    context: &Arc<Context>,
-    webhooks: Option<&Webhooks>,
-    end: &StopTokens,
-    shards: Vec<JoinHandle<std::io::Result<SavedSlots>>>,
-    mesh: Option<JoinHandle<anyhow::Result<()>>>,
-    bridge: Option<JoinHandle<()>>,
-) -> anyhow::Result<()> {
+async fn stop(context: &Arc<Context>, webhooks: Option<&Webhooks>, serving: Serving) -> anyhow::Result<()> {
+    let Serving { shards, mesh, bridge, end, .. } = serving;
     let handed_over = drain::leave(context).await;
     context.workers.close().await;
     end.shards.cancel();

@@ -17,7 +17,6 @@ use mesh::{
         address::{Address, Purpose},
         direct::Direct,
         forward::{CompressedUpgrade, Errand, What},
-        message::DecodeError,
         request::Request,
         survey::{self, Said},
     },
@@ -76,8 +75,7 @@ impl Peers {
     }
 
     fn to_slot(&self, slot: u16, message: Message) {
-        let shard = self.context.shard_of_slot(slot);
-        self.context.shards[usize::from(shard)].queue_all([message]);
+        self.context.mailbox_of_slot(slot).queue_all([message]);
     }
 
     /// Routes an event for one socket of this node.
@@ -88,7 +86,7 @@ impl Peers {
                     shard.send(Message::Handler(HandlerMessage::Direct(direct)));
                 }
             }
-            Err(error) => self.drop(from, &error),
+            Err(error) => note_dropped(&self.context.metrics, from, &error),
         }
     }
 
@@ -111,12 +109,8 @@ impl Peers {
                     shard.send(Message::Handler(HandlerMessage::AckReport { from, broadcast: survey, report }));
                 }
             }
-            Err(error) => self.drop(from, &error),
+            Err(error) => note_dropped(&self.context.metrics, from, &error),
         }
-    }
-
-    fn drop(&self, from: mesh::NodeId, error: &DecodeError) {
-        note_dropped(&self.context.metrics, from, error);
     }
 
     fn frame(&self, from: mesh::NodeId, frame: Bytes) {
@@ -139,7 +133,7 @@ impl Peers {
             Ok(Address::Everybody) => {
                 self.to_all_shards(|| Message::Peer(PeerMessage::Frame { from, frame: frame.clone() }));
             }
-            Err(error) => self.drop(from, &error),
+            Err(error) => note_dropped(&self.context.metrics, from, &error),
         }
     }
 

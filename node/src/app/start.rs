@@ -136,22 +136,14 @@ pub(super) fn begin(config: NodeConfig, handler: Arc<dyn Handler>, earlier: u64)
 pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
     let Node { context, services, opened, inboxes, outward, listeners, mesh, end, ended } = node;
     let mut shards = Vec::with_capacity(inboxes.len());
-    let missing = Arc::new(AtomicUsize::new(inboxes.len()));
+    let starting = Arc::new(AtomicUsize::new(inboxes.len()));
     for (number, (inbox, listener)) in inboxes.into_iter().zip(listeners).enumerate() {
         // `server.shards` is at most 64.
         let number = u8::try_from(number).unwrap_or(u8::MAX);
         let slots = slots::restore(&context, &opened, number)?;
-        let (context, end, missing) = (context.clone(), end.shards.clone(), missing.clone());
-        let start = shard_thread::Start {
-            number,
-            context,
-            port: services.port.clone(),
-            slots,
-            inbox,
-            listener,
-            end,
-            starting: missing,
-        };
+        let (context, port, end) = (context.clone(), services.port.clone(), end.shards.clone());
+        let starting = starting.clone();
+        let start = shard_thread::Start { number, context, port, slots, inbox, listener, end, starting };
         let ended = ended.clone().drop_guard();
         shards.push(thread::Builder::new().name(format!("shard-{number}")).spawn(move || {
             let _ended = ended;

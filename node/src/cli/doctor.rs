@@ -17,10 +17,7 @@ use clap::Parser as _;
 use serde_json::json;
 
 use super::{Cli, Command, DoctorArgs, Exit, ServeArgs, print_line, sources};
-use crate::{
-    config::{NodeConfig, Problem},
-    platform,
-};
+use crate::{config::Problem, platform};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,13 +87,21 @@ fn serve_flags(command_line: Vec<OsString>) -> Option<ServeArgs> {
 }
 
 fn examine(arguments: &ServeArgs, overrides: &str) -> Vec<Finding> {
-    let (mut findings, loaded) = match sources::load(arguments, overrides) {
-        Ok(loaded) => (configuration(&loaded.warnings), Some(loaded)),
-        Err(problems) => (configuration(&problems), None),
+    let config = match sources::load(arguments, overrides) {
+        Ok(config) => config,
+        Err(problems) => return configuration(&problems),
     };
-    if let Some(loaded) = loaded {
-        check_environment(&loaded, &mut findings);
-    }
+    let mut findings = configuration(&config.warnings);
+    let running = network::is_running(&config);
+    findings.extend(network::ports(&config, running));
+    findings.extend(network::certificates(&config));
+    findings.extend(network::seeds(&config));
+    findings.extend(network::redis(&config));
+    findings.extend(storage::directory(&config));
+    findings.extend(machine::descriptors(&config, &config.origins, running));
+    findings.extend(machine::kernel(&config));
+    findings.push(machine::clock(&config));
+    findings.extend(machine::resources(&config, platform::resource_limits(), platform::total_memory()));
     findings
 }
 
@@ -111,19 +116,6 @@ fn configuration(problems: &[Problem]) -> Vec<Finding> {
         if problem.code.is_warning() { Finding::warn(ABOUT, found, to_do) } else { Finding::fail(ABOUT, found, to_do) }
     };
     problems.iter().map(finding).collect()
-}
-
-fn check_environment(config: &NodeConfig, findings: &mut Vec<Finding>) {
-    let running = network::is_running(config);
-    findings.extend(network::ports(config, running));
-    findings.extend(network::certificates(config));
-    findings.extend(network::seeds(config));
-    findings.extend(network::redis(config));
-    findings.extend(storage::directory(config));
-    findings.extend(machine::descriptors(config, &config.origins, running));
-    findings.extend(machine::kernel(config));
-    findings.push(machine::clock(config));
-    findings.extend(machine::resources(config, platform::resource_limits(), platform::total_memory()));
 }
 
 fn line(finding: &Finding) -> String {

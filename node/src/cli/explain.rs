@@ -68,27 +68,25 @@ pub(super) fn run(arguments: &ExplainArgs) -> Result<Exit, AdminError> {
 }
 
 fn text(placement: &PlacementReport) -> String {
-    let PlacementReport { namespace, room, slot, owner, ring, .. } = placement;
+    let PlacementReport { namespace, room, slot, owner, replica, witness, ring, .. } = placement;
     let (is_in, ring) = (format!("{room} of {namespace} is in slot {slot}"), describe_replica_set(ring));
     let mut lines = match owner {
         None => vec![format!("{is_in}, which has no owner yet"), format!("by the ring: {ring}")],
         Some(_) => vec![is_in, current_roles(placement)],
     };
-    let PlacementReport { owner: Some(owner), .. } = placement else { return with_unreachable_nodes(lines, placement) };
-    if !placement.leads {
-        lines.push(format!("{owner} has not confirmed this: it is the last state that other nodes know"));
+    if let Some(owner) = owner {
+        if !placement.leads {
+            lines.push(format!("{owner} has not confirmed this: it is the last state that other nodes know"));
+        }
+        let now = SeatsReport { owner: Some(owner.clone()), replica: replica.clone(), witness: witness.clone() };
+        if now == placement.ring {
+            lines.push("this matches the ring".to_owned());
+        } else {
+            lines.push(format!("the ring assigns {ring}"));
+        }
     }
-    let now = SeatsReport {
-        owner: Some(owner.clone()),
-        replica: placement.replica.clone(),
-        witness: placement.witness.clone(),
-    };
-    if now == placement.ring {
-        lines.push("this matches the ring".to_owned());
-    } else {
-        lines.push(format!("the ring assigns {ring}"));
-    }
-    with_unreachable_nodes(lines, placement)
+    lines.extend(placement.silent.iter().map(|node| format!("{node} did not answer")));
+    lines.join("\n")
 }
 
 /// Describes the slot's current replica set, sync state, term and epoch.
@@ -109,18 +107,8 @@ fn current_roles(placement: &PlacementReport) -> String {
     )
 }
 
-fn with_unreachable_nodes(mut lines: Vec<String>, placement: &PlacementReport) -> String {
-    lines.extend(placement.silent.iter().map(|node| format!("{node} did not answer")));
-    lines.join("\n")
-}
-
-fn describe_replica_set(replica_set: &SeatsReport) -> String {
-    format!(
-        "owner {}, replica {}, witness {}",
-        name(&replica_set.owner),
-        name(&replica_set.replica),
-        name(&replica_set.witness)
-    )
+fn describe_replica_set(SeatsReport { owner, replica, witness }: &SeatsReport) -> String {
+    format!("owner {}, replica {}, witness {}", name(owner), name(replica), name(witness))
 }
 
 fn name(node: &Option<String>) -> &str {

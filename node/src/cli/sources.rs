@@ -30,11 +30,12 @@ pub(super) fn load(arguments: &ServeArgs, overrides: &str) -> Result<NodeConfig,
 
 /// Gathers all sources, without parsing them.
 pub(super) fn gather(arguments: &ServeArgs) -> Sources {
+    let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     Sources {
         file: arguments.config.as_ref().map(|path| File::read(path.display().to_string())),
         environment: environment(),
         flags: flags(arguments),
-        facts: host_info(),
+        facts: HostInfo { host_name, cores: platform::cores() },
     }
 }
 
@@ -45,10 +46,6 @@ fn environment() -> Vec<(String, String)> {
         .collect();
     variables.sort();
     variables
-}
-
-fn host_info() -> HostInfo {
-    HostInfo { host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(), cores: platform::cores() }
 }
 
 /// The flags that were given, each with the key that it sets.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::defaults::defaults;
 use super::key::{Line, Rendered, lines};
-use super::{ApiKey, Channel, HostInfo, KEYS, Loaded, Namespace, NodeConfig, Origin, Role, RoomRule, TlsFiles};
+use super::{ApiKey, Channel, HostInfo, KEYS, Key, Loaded, Namespace, NodeConfig, Origin, Role, RoomRule, TlsFiles};
 
 /// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
 pub fn show(loaded: &Loaded, origin: bool) -> String {
@@ -68,33 +68,25 @@ pub fn example() -> String {
 
 /// Every configuration environment variable, with its description and default.
 pub fn environment() -> String {
-    let row = |variable: Variable| {
-        let doc: String = variable.doc.lines().map(|line| format!("# {line}\n")).collect();
-        format!("{doc}{}={}\n", variable.name, word(&variable.literal))
+    let row = |(key, literal): (&Key, String)| {
+        let doc: String = key.doc.lines().map(|line| format!("# {line}\n")).collect();
+        format!("{doc}{}={}\n", key.variable(), word(&literal))
     };
     variables().map(row).collect::<Vec<_>>().join("\n")
 }
 
 /// Every configuration environment variable, as a JSON list of `{variable, key, default, meaning}`.
 pub fn environment_json() -> Value {
-    let row = |variable: Variable| {
-        let Variable { name, path, doc, literal } = variable;
-        json!({ "variable": name, "key": path, "default": json_of(&literal), "meaning": doc })
-    };
-    variables().map(row).collect()
+    variables().map(|(key, literal)| {
+json!({ "variable": key.variable(), "key": key.path, "default": json_of(&literal), "meaning": key.doc })
+}).collect()
 }
 
-struct Variable {
-    name: String,
-    path: &'static str,
-    doc: &'static str,
-    literal: String,
-}
-
-fn variables() -> impl Iterator<Item = Variable> {
-    let shown = lines(KEYS, &typical());
-    KEYS.iter().zip(shown).filter_map(|(key, line)| match line.shown {
-        Rendered::Value(literal) => Some(Variable { name: key.variable(), path: key.path, doc: key.doc, literal }),
+/// The keys that a variable can set, each with its default as a TOML literal.
+fn variables() -> impl Iterator<Item = (&'static Key, String)> {
+    let config = typical();
+    KEYS.iter().filter_map(move |key| match (key.show)(&config) {
+        Rendered::Value(literal) => Some((key, literal)),
         Rendered::Rows(_) => None,
     })
 }

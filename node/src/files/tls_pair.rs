@@ -45,7 +45,7 @@ impl CertificatePair {
     /// As [`CertificatePair::read`].
     pub(crate) fn reread(&self, cert: &Path, key: &Path) -> Result<Option<CertificatePair>, String> {
         let (chain, secret) = (read_pem(cert)?, read_pem(key)?);
-        if self.content == (digest(&chain), digest(&secret)) {
+        if self.content == (xxh3_128(&chain), xxh3_128(&secret)) {
             return Ok(None);
         }
         CertificatePair::new(&chain, &secret, cert, key).map(Some)
@@ -78,7 +78,7 @@ impl CertificatePair {
             names: certificates.first().map(dns_names).unwrap_or_default(),
             key: Arc::new(CertifiedKey::new(certificates, signer)),
             expires: leaf.expires(),
-            content: (digest(chain), digest(secret)),
+            content: (xxh3_128(chain), xxh3_128(secret)),
         })
     }
 }
@@ -126,10 +126,6 @@ fn in_order(mut rest: Chain, public_key: &[u8]) -> Option<(Chain, Certificate)> 
 fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let parsed = webpki::EndEntityCert::try_from(certificate);
     parsed.map(|parsed| parsed.valid_dns_names().map(str::to_ascii_lowercase).collect()).unwrap_or_default()
-}
-
-fn digest(content: &[u8]) -> u128 {
-    xxh3_128(content)
 }
 
 /// The cryptography that TLS uses.

@@ -98,9 +98,7 @@ async fn poll_all(plan: &Plan, processes: &[Process], room: &str) -> Reports {
     let mut placement = None;
     for index in serving {
         let url = plan.admin_url(index);
-        if placement.is_none() {
-            placement = Some((url.clone(), format!("/api/rooms/{room}")));
-        }
+        placement.get_or_insert_with(|| (url.clone(), format!("/api/rooms/{room}")));
         requests.spawn_blocking(move || (usize::from(index), get_json(&url, "/api/cluster")));
     }
     // Any node can report the placement, because it queries all the others.

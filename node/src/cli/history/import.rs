@@ -31,10 +31,7 @@ pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Summary> {
         Ok(())
     })?;
     let mut offline = OfflineStore::open(dir)?;
-    let filled = match ensure_slots_unused(&offline, &slots) {
-        Ok(()) => fill(&mut offline, file),
-        Err(error) => Err(error),
-    };
+    let filled = ensure_slots_unused(&offline, &slots).and_then(|()| fill(&mut offline, file));
     offline.close()?;
     filled.map(|clean| Summary { rooms, totals, clean, damaged: 0 })
 }

@@ -51,19 +51,14 @@ impl Input {
         mut visit: impl FnMut(Line) -> anyhow::Result<()>,
     ) -> anyhow::Result<(usize, Totals)> {
         let in_file = |error| anyhow::anyhow!("{}, {error}", self.name);
-        let mut records = Records::new(self.read()?).map_err(|error| anyhow::anyhow!("{} {error}", self.name))?;
+        let mut reader = BufReader::new(&self.file);
+        reader.rewind().with_context(|| format!("cannot read {}", self.name))?;
+        let mut records = Records::new(reader).map_err(|error| anyhow::anyhow!("{} {error}", self.name))?;
         let mut validator = FileValidator::default();
         while let Some((number, text)) = records.read().map_err(in_file)? {
             let line = validator.handle_line(&text);
             visit(line.map_err(|reason| anyhow::anyhow!("{}, line {number} {}", self.name, printable(reason)))?)?;
         }
         validator.finish().map_err(|reason| anyhow::anyhow!("{}: {reason}", self.name))
-    }
-
-    /// Returns a reader at the first line.
-    fn read(&self) -> anyhow::Result<BufReader<&File>> {
-        let mut reader = BufReader::new(&self.file);
-        reader.rewind().with_context(|| format!("cannot read {}", self.name))?;
-        Ok(reader)
     }
 }

@@ -82,11 +82,7 @@ impl Diagnostics {
     }
 
     fn refuse(&mut self, entry: &Entry, message: String, hint: Option<String>) {
-        let problem = Problem::new(Code::Value, message).at(Some(&entry.origin));
-        self.problems.push(match hint {
-            Some(hint) => problem.hint(hint),
-            None => problem,
-        });
+        self.problems.push(Problem { hint, ..Problem::new(Code::Value, message).at(Some(&entry.origin)) });
     }
 }
 
