@@ -293,20 +293,29 @@ impl LinkState {
 mod tests {
     use super::*;
 
+    impl MemberReport {
+        /// A live member of a cluster of three, with no optional values.
+        pub(crate) fn alive(node: &str, ordinal: u16) -> MemberReport {
+            MemberReport {
+                node: node.to_owned(),
+                ordinal,
+                generation: 1,
+                state: MemberState::Alive,
+                left: false,
+                connections: None,
+                slots: 1365,
+                address: None,
+                version: None,
+                open: None,
+                load: None,
+            }
+        }
+    }
+
     fn three() -> ClusterReport {
-        let member = |ordinal: u16| MemberReport {
-            node: format!("gw-{ordinal}"),
-            ordinal,
-            generation: 1,
-            state: MemberState::Alive,
-            left: false,
-            connections: Some(0),
-            slots: 1365,
-            address: None,
-            version: None,
-            open: Some(OpenReport::default()),
-            load: None,
-        };
+        let (connections, open) = (Some(0), Some(OpenReport::default()));
+        let member =
+            |ordinal| MemberReport { connections, open, ..MemberReport::alive(&format!("gw-{ordinal}"), ordinal) };
         let link = |ordinal: u16| LinkReport { node: format!("gw-{ordinal}"), rtt_us: 200, state: LinkState::Up };
         let (members, links) = ((0..3).map(member).collect(), vec![link(1), link(2)]);
         ClusterReport { members, links, copies: 2, ..ClusterReport::default() }

@@ -17,17 +17,13 @@ struct SingleNode;
 impl ClusterInfo for SingleNode {
     fn cluster(&self) -> BoxFuture<'_, ClusterReport> {
         let member = MemberReport {
-            node: "node-0".to_owned(),
-            ordinal: 0,
             generation: 9,
-            state: MemberState::Alive,
-            left: false,
             connections: Some(3),
             slots: 4096,
             address: Some("127.0.0.1:3002".to_owned()),
             version: Some("0.1.0".to_owned()),
             open: Some(OpenReport { owned: 2, single_copy: 2, ..OpenReport::default() }),
-            load: None,
+            ..MemberReport::alive("node-0", 0)
         };
         let link = LinkReport { node: "node-1".to_owned(), rtt_us: 180, state: LinkState::Up };
         let report = ClusterReport { members: vec![member], links: vec![link], view: 2, ..ClusterReport::default() };

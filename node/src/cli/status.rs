@@ -140,17 +140,12 @@ mod tests {
 
     fn member(node: &str, ordinal: u16, state: MemberState) -> MemberReport {
         MemberReport {
-            node: node.to_owned(),
-            ordinal,
-            generation: 1,
             state,
-            left: false,
             connections: Some(7),
-            slots: 1365,
             address: Some(format!("10.0.0.{ordinal}:3002")),
             version: Some("0.1.0".to_owned()),
             open: Some(OpenReport { owned: 3, replica: 2, syncing: 1, witness: 4, single_copy: 0 }),
-            load: None,
+            ..MemberReport::alive(node, ordinal)
         }
     }
 

@@ -506,19 +506,15 @@ fn without_a_file_a_node_uses_development_defaults_on_loopback() {
 
 #[test]
 fn a_development_node_with_workers_serves_no_demo() {
-    let mut sources = sources(None);
-    sources.environment.push(("STARLING_WORKERS__ENABLED".to_owned(), "true".to_owned()));
-    let config = load(&sources).unwrap().config;
+    let config = from_environment("STARLING_WORKERS__ENABLED", "true").unwrap().config;
     assert!(config.development && !config.server.demo);
 }
 
 #[test]
 fn a_public_address_with_token_keys_requires_a_token() {
-    let folder = tempfile::tempdir().unwrap();
-    let key = folder.path().join("jwt.key");
-    fs::write(&key, "a secret of tests, 32 bytes or longer").unwrap();
+    let key = key_file(b"a secret of tests, 32 bytes or longer");
     let text = |more: &str| {
-        let key = key.display();
+        let key = key.path().display();
         format!("[server]\nlisten = \"0.0.0.0:3000\"\n[auth]\njwt = {{key_file = \"{key}\"}}\n{more}")
     };
     let [strict, open] = ["", "anonymous = true"].map(|more| from_file(&text(more)).unwrap().config.auth);
@@ -667,10 +663,8 @@ fn the_example_file_is_current_and_every_line_of_it_is_the_default() {
 
 #[test]
 fn the_admin_ui_namespace_is_reserved() {
-    let dir = tempfile::tempdir().unwrap();
-    let key_file = dir.path().join("api.key");
-    fs::write(&key_file, "0123456789abcdefghijklmnopqrstuvwxyz").unwrap();
-    let keys = format!("[admin]\nui = true\nkeys = [{{key_file = {key_file:?}}}]\n");
+    let key = key_file(b"0123456789abcdefghijklmnopqrstuvwxyz");
+    let keys = format!("[admin]\nui = true\nkeys = [{{key_file = {:?}}}]\n", key.path());
     assert!(from_file(&keys).unwrap().config.admin.ui);
     let problems = from_file(&format!("{keys}[[namespace]]\nname = \"/admin\"")).unwrap_err();
     let reported = problems.iter().any(|problem| problem.to_string().contains("takes the namespace \"/admin\""));

@@ -1,7 +1,7 @@
 //! Tests of the history file format: round trips, and the error for each kind of invalid file.
 
 use bytestring::ByteString;
-use mesh::{NodeId, room::RoomKey, wire::message::Origin};
+use mesh::room::RoomKey;
 use proptest::prelude::*;
 use protocol::socketio::Args;
 
@@ -13,16 +13,9 @@ fn frame(room: &RoomKey, n: u64, args: &str, attachments: &[Bytes]) -> Frame {
         slot: room.slot(),
         room: room.clone(),
         lineage: 7,
-        term: 1,
-        n,
-        prev: n - 1,
-        origin: Origin { node: NodeId(0), generation: 1, shard: 0, oseq: n },
         time_ms: 1_790_000_000_000,
-        flags: 0,
-        id: ByteString::new(),
         from: ByteString::from_static("ann}"),
-        except: vec![],
-        payload: envelope::payload(room.namespace(), "chat", None, &args),
+        ..envelope::tests::frame_of(room.namespace(), n, envelope::payload(room.namespace(), "chat", None, &args))
     }
 }
 

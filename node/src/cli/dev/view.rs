@@ -205,17 +205,8 @@ mod tests {
 
     fn report(own: u16) -> ClusterReport {
         let member = |index: u16| MemberReport {
-            node: Plan::name(index),
-            ordinal: index,
-            generation: 1,
-            state: MemberState::Alive,
-            left: false,
             connections: Some(u64::from(index) + 10),
-            slots: 1365,
-            address: None,
-            version: None,
-            open: None,
-            load: None,
+            ..MemberReport::alive(&Plan::name(index), index)
         };
         let link = |index: u16| LinkReport { node: Plan::name(index), rtt_us: 250, state: LinkState::Up };
         let links = (0..3).filter(|index| *index != own).map(link).collect();

@@ -231,10 +231,7 @@ pub(super) mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{
-        api::{LinkReport, MemberState},
-        runtime::clock,
-    };
+    use crate::{api::LinkReport, runtime::clock};
 
     /// A sample of three nodes, taken `seconds` after `start`.
     pub(in crate::cli::top) fn sample(start: Instant, seconds: u64) -> Sample {
@@ -253,17 +250,10 @@ pub(super) mod tests {
                 files_max: 20_000,
             };
             MemberReport {
-                node: format!("starling-{ordinal}"),
-                ordinal,
-                generation: 1,
-                state: MemberState::Alive,
-                left: false,
                 connections: Some(6_412 * (number + 1)),
-                slots: 1_365,
-                address: None,
-                version: None,
                 open: Some(OpenReport { owned: 12, replica: 10, syncing: 0, witness: 11, single_copy: 0 }),
                 load: Some(load),
+                ..MemberReport::alive(&format!("starling-{ordinal}"), ordinal)
             }
         };
         let link = |ordinal: u16| LinkReport { node: format!("starling-{ordinal}"), rtt_us: 420, state: LinkState::Up };
