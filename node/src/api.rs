@@ -110,7 +110,6 @@ pub struct State {
 
 type Shared = Arc<State>;
 
-/// Builds the router of the admin port.
 fn router(state: State) -> Router {
     let state = Arc::new(state);
     let guarded = Router::new()

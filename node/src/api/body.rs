@@ -29,7 +29,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// cannot hold a connection or a permit forever.
 const BYTES_PER_SECOND_MIN: usize = 64 * 1024;
 
-/// The body reader of one admin port.
 #[derive(Clone)]
 pub(super) struct BodyReader {
     large: Arc<Semaphore>,

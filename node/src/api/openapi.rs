@@ -12,7 +12,6 @@ use super::{
     workers,
 };
 
-/// Builds the OpenAPI document.
 pub(super) fn document() -> Value {
     let mut schemas = Schemas::new();
     let refusal = schemas.response::<RefusalBody>();

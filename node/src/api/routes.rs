@@ -143,7 +143,6 @@ where
 }
 
 impl Call {
-    /// Finds a call by name.
     pub(super) fn named(name: &str) -> Option<&'static Call> {
         CALLS.iter().find(|call| call.name == name)
     }

@@ -63,7 +63,6 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Creates a router for the shards of `context`.
     pub(crate) fn new(context: Arc<Context>, rebalancer: Arc<Rebalancer>, webhooks: Option<Arc<Webhooks>>) -> Peers {
         Peers { context, rebalancer, webhooks, view: ArcSwapOption::empty() }
     }

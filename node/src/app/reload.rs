@@ -38,7 +38,6 @@ pub(crate) struct ConfigReloader {
     store_retention: Duration,
 }
 
-/// The result of a successful reload.
 #[derive(Debug, PartialEq)]
 struct Reloaded {
     changed: Vec<String>,

@@ -53,7 +53,6 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long tasks have to finish at shutdown. Those still running are dropped with the thread.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The arguments for starting a shard's thread.
 pub(crate) struct Start {
     pub(crate) number: u8,
     pub(crate) context: Arc<Context>,

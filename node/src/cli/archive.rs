@@ -72,9 +72,7 @@ impl Header {
 /// How many lines of each kind a file has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
-    /// Number of slot state lines.
     pub(crate) slots: u64,
-    /// Number of message lines.
     pub(crate) messages: u64,
 }
 

@@ -37,7 +37,6 @@ pub(super) struct FileArgs {
     node: AdminArgs,
 }
 
-/// The summary of an export or import.
 struct Summary {
     rooms: usize,
     totals: Totals,

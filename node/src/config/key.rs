@@ -105,7 +105,6 @@ fn show_rows<R: Row>(rows: &[R]) -> Rendered {
     Rendered::Rows(rows.iter().map(|row| lines(R::KEYS, row)).collect())
 }
 
-/// Finds a key by its path.
 pub(super) fn find<T>(keys: &'static [KeyOf<T>], path: &str) -> Option<&'static KeyOf<T>> {
     keys.iter().find(|key| key.path == path)
 }

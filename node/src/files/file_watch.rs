@@ -13,7 +13,6 @@ use tokio::time::sleep;
 
 use crate::metrics::{By, ReloadResult};
 
-/// Interval between polls.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum bytes read from a file. Certificate chains and key sets are small, so a longer file is the wrong file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

@@ -88,7 +88,6 @@ pub(crate) fn is_der(content: &[u8]) -> bool {
         && yasna::parse_der(content, |reader| reader.read_der()).is_ok()
 }
 
-/// Whether `content` contains `text`.
 pub(crate) fn contains(content: &[u8], text: &str) -> bool {
     content.windows(text.len()).any(|window| window == text.as_bytes())
 }

@@ -45,7 +45,6 @@ impl Names {
         format!("{}{name}", self.builtin_prefix)
     }
 
-    /// Validates a room name.
     pub(crate) fn room(&self, name: &str) -> Result<(), NameError> {
         self.check("room", name)
     }

@@ -50,7 +50,6 @@ const FILES: [(&str, &str, &[u8]); 12] = [
     ("/socket.io.esm.min.js", SCRIPT, include_bytes!("../../../assets/client/socket.io.esm.min.js")),
 ];
 
-/// The shared state of the request handlers.
 struct Demo {
     plan: Arc<Plan>,
     nodes: Arc<Nodes>,

@@ -30,7 +30,6 @@ pub(super) enum State {
     Ended,
 }
 
-/// The state of one node's process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
     pub(super) state: State,

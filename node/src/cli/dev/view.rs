@@ -66,7 +66,6 @@ struct NodeView {
     clients: Option<u64>,
 }
 
-/// A link between two nodes.
 #[derive(Debug, PartialEq, Serialize)]
 struct LinkView {
     from: String,

@@ -28,7 +28,6 @@ pub(super) struct Sample {
     pub(super) workers: Option<Summary>,
 }
 
-/// The sort order of the nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum SortOrder {

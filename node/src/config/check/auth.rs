@@ -15,7 +15,6 @@ const LIFETIME_MIN: Duration = Duration::from_secs(60);
 const LIFETIME_MAX: Duration = Duration::from_secs(400 * 24 * 3600);
 const SET_KEYS_HINT: &str = "set auth.jwt.key_file or auth.jwt.jwks";
 
-/// Appends every rule that `[auth]` breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
     let (auth, listen) = (&checker.config.auth, checker.config.server.listen);
     checker.within("auth.jwt.max_lifetime", &auth.jwt.max_lifetime, &LIFETIME_MIN, &LIFETIME_MAX);

@@ -12,7 +12,6 @@ use crate::{
 /// Maximum length of the channel prefix in bytes.
 const PREFIX_BYTES_MAX: usize = 64;
 
-/// Appends a problem for every rule that the bridge settings break.
 pub(super) fn check(checker: &mut Checker<'_>) {
     let config = checker.config;
     let redis = &config.bridge.redis;

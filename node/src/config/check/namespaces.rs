@@ -11,7 +11,6 @@ const RECOVERY_WINDOW_MIN: Duration = Duration::from_secs(1);
 /// The longest recovery window. Recovery records are retained for twice this time.
 const RECOVERY_WINDOW_MAX: Duration = Duration::from_secs(300);
 
-/// Appends every rule that a namespace breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
     let config = checker.config;
     if !config.development && !checker.config.workers.enabled && !checker.origins.contains_key("namespace") {

@@ -6,7 +6,6 @@ use crate::{
     files::tls_pair::CertificatePair,
 };
 
-/// Appends every rule that these keys break.
 pub(super) fn check(checker: &mut Checker<'_>) {
     certificates(checker);
     let (config, server) = (checker.config, &checker.config.server);

@@ -7,7 +7,6 @@ use crate::config::{Class, Code, Namespace, StoreKind};
 
 const KEY: &str = "store.sync_namespaces";
 
-/// Appends every rule that the key breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
     let config = checker.config;
     if config.store.kind == StoreKind::Memory && !config.sync_namespaces.is_empty() {

@@ -10,7 +10,6 @@ use crate::config::{Code, Size};
 /// A worker pings every two seconds.
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
-/// Appends every rule that `[workers]` breaks.
 pub(super) fn check(checker: &mut Checker<'_>) {
     let (config, workers) = (checker.config, &checker.config.workers);
     checker.within("workers.timeout", &workers.timeout, &TIMEOUT_MIN, &HOUR);
