@@ -17,7 +17,7 @@ mod term_starts;
 
 pub(crate) use dedupe::{ID_WINDOW, RECENT_MAX};
 pub use history::{Found, History, Scanned, Want};
-pub(crate) use history::{HistoryReply, Range, RoomState, UNREACHABLE, assemble, put_frame, short, split_frame};
+pub(crate) use history::{HistoryReply, Range, RoomState, UNREACHABLE, assemble, put_frame, split_frame};
 pub use limits::Limits;
 pub(crate) use limits::resend_delay;
 pub(crate) use merged::{MERGE_BITS, MERGED, mergeable, to_merged_frame};

@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use foca::{Member, State};
 
 use crate::{LANES, NodeId, SLOTS, config::MAX_NAME, identity::Identity, wire::header::FrameError};
@@ -76,14 +76,12 @@ impl Hello {
 
     /// Reads a hello; bytes after it belong to later versions and are ignored.
     pub(crate) fn decode(mut body: Bytes) -> Result<Hello, FrameError> {
-        let malformed = |_| FrameError::Malformed("hello");
-        let buf = &mut body;
-        let protocol = (get_u16(buf).map_err(malformed)?, get_u16(buf).map_err(malformed)?);
-        let slots = get_u16(buf).map_err(malformed)?;
-        let lanes = get_u8(buf).map_err(malformed)?;
-        let observed = get_addr(buf).map_err(malformed)?;
-        let identity = get_identity(buf).map_err(malformed)?;
-        Ok(Hello { protocol, slots, lanes, observed, identity })
+        Hello::read(&mut body).map_err(|_| FrameError::Malformed("hello"))
+    }
+
+    fn read(buf: &mut Bytes) -> Result<Hello, CodecError> {
+        let (protocol, slots, lanes) = ((get_u16(buf)?, get_u16(buf)?), get_u16(buf)?, get_u8(buf)?);
+        Ok(Hello { protocol, slots, lanes, observed: get_addr(buf)?, identity: get_identity(buf)? })
     }
 }
 
@@ -99,6 +97,12 @@ pub(crate) enum CodecError {
     /// The packet is full.
     #[error("packet is full")]
     Full,
+}
+
+impl From<TryGetError> for CodecError {
+    fn from(_: TryGetError) -> CodecError {
+        CodecError::Truncated
+    }
 }
 
 /// The maximum size of an encoded identity.
@@ -118,7 +122,7 @@ pub(crate) fn put_identity(buf: &mut impl BufMut, identity: &Identity) {
 
 pub(crate) fn get_identity(buf: &mut impl Buf) -> Result<Identity, CodecError> {
     let node = NodeId(get_u16(buf)?);
-    let generation = get_u64(buf)?;
+    let generation = buf.try_get_u64()?;
     let edition = get_u16(buf)?;
     let draining = get_u8(buf)? & DRAINING != 0;
     let addr = get_addr(buf)?;
@@ -126,8 +130,9 @@ pub(crate) fn get_identity(buf: &mut impl Buf) -> Result<Identity, CodecError> {
     if name_len > MAX_NAME {
         return Err(CodecError::Invalid);
     }
-    need(buf, name_len)?;
-    let name: Arc<str> = String::from_utf8_lossy(&buf.copy_to_bytes(name_len)).into();
+    let name = &mut [0; MAX_NAME][..name_len];
+    buf.try_copy_to_slice(name)?;
+    let name: Arc<str> = String::from_utf8_lossy(name).into();
     Ok(Identity { node, generation, edition, draining, addr, name })
 }
 
@@ -193,33 +198,19 @@ fn get_addr(buf: &mut impl Buf) -> Result<SocketAddr, CodecError> {
     let family = get_u8(buf)?;
     let port = get_u16(buf)?;
     let ip = match family {
-        4 => {
-            need(buf, 4)?;
-            IpAddr::V4(Ipv4Addr::from_bits(buf.get_u32()))
-        }
-        6 => {
-            need(buf, 16)?;
-            IpAddr::V6(Ipv6Addr::from_bits(buf.get_u128()))
-        }
+        4 => IpAddr::V4(Ipv4Addr::from_bits(buf.try_get_u32()?)),
+        6 => IpAddr::V6(Ipv6Addr::from_bits(buf.try_get_u128()?)),
         _ => return Err(CodecError::Invalid),
     };
     Ok(SocketAddr::new(ip, port))
 }
 
-fn need(buf: &impl Buf, bytes: usize) -> Result<(), CodecError> {
-    if buf.remaining() < bytes { Err(CodecError::Truncated) } else { Ok(()) }
-}
-
 pub(crate) fn get_u8(buf: &mut impl Buf) -> Result<u8, CodecError> {
-    buf.try_get_u8().map_err(|_| CodecError::Truncated)
+    Ok(buf.try_get_u8()?)
 }
 
 pub(crate) fn get_u16(buf: &mut impl Buf) -> Result<u16, CodecError> {
-    buf.try_get_u16().map_err(|_| CodecError::Truncated)
-}
-
-fn get_u64(buf: &mut impl Buf) -> Result<u64, CodecError> {
-    buf.try_get_u64().map_err(|_| CodecError::Truncated)
+    Ok(buf.try_get_u16()?)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
 use super::{
-    fields::{put_name, take_name},
+    fields::{begin_header, put_name, take_name},
     message::DecodeError,
 };
 use crate::room::RoomKey;
@@ -62,20 +62,10 @@ impl Direct {
     /// # Errors
     /// The bytes are truncated or malformed, or have another kind or version.
     pub fn decode(mut bytes: Bytes) -> Result<Direct, DecodeError> {
-        if bytes.len() < HEADER {
-            return Err(DecodeError::Truncated);
-        }
-        match (bytes.get_u8(), bytes.get_u8()) {
-            (KIND, VERSION) => {}
-            (KIND, version) => return Err(DecodeError::UnknownVersion(version)),
-            (kind, _) => return Err(DecodeError::UnknownKind(kind)),
-        }
+        begin_header(&mut bytes, HEADER, KIND, VERSION)?;
         let (shard, count) = (bytes.get_u8(), bytes.get_u8());
         let room = RoomKey::from_bytes(take_name(&mut bytes)?.into_bytes()).ok_or(DecodeError::MalformedName)?;
-        let mut except = Vec::new();
-        for _ in 0..count {
-            except.push(take_name(&mut bytes)?);
-        }
+        let except = (0..count).map(|_| take_name(&mut bytes)).collect::<Result<_, _>>()?;
         Ok(Direct { shard, room, except, payload: bytes })
     }
 }

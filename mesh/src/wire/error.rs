@@ -25,6 +25,12 @@ pub enum DecodeError {
     MalformedControl,
 }
 
+impl From<bytes::TryGetError> for DecodeError {
+    fn from(_: bytes::TryGetError) -> DecodeError {
+        DecodeError::Truncated
+    }
+}
+
 impl DecodeError {
     /// Whether the message may be valid in a newer version. Such a message is skipped and does not indicate a bug.
     pub fn is_newer(&self) -> bool {

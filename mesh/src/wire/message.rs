@@ -26,7 +26,7 @@ use bytestring::ByteString;
 
 pub use super::error::DecodeError;
 use super::{
-    fields::{put_name, take, take_name, take_text},
+    fields::{begin_header, put_name, take, take_name, take_text},
     presence::PresenceMessage,
     term::{TermId, TermMessage},
 };
@@ -149,8 +149,7 @@ impl Frame {
         for word in [self.lineage, self.n, self.prev, self.origin.generation, self.origin.oseq, self.time_ms] {
             out.put_u64(word);
         }
-        out.put_u16(u16::try_from(room.len()).unwrap_or(u16::MAX));
-        out.put_slice(&room[..room.len().min(usize::from(u16::MAX))]);
+        put_name(out, room);
         out.put_slice(id);
         out.put_slice(from);
         for name in except {
@@ -161,14 +160,7 @@ impl Frame {
 
     /// Decodes a frame. Its names and payload are slices of `bytes`.
     pub fn decode(mut bytes: Bytes) -> Result<Frame, DecodeError> {
-        if bytes.len() < FRAME_HEADER {
-            return Err(DecodeError::Truncated);
-        }
-        match (bytes.get_u8(), bytes.get_u8()) {
-            (KIND_FRAME, FRAME_VERSION) => {}
-            (KIND_FRAME, version) => return Err(DecodeError::UnknownVersion(version)),
-            (kind, _) => return Err(DecodeError::UnknownKind(kind)),
-        }
+        begin_header(&mut bytes, FRAME_HEADER, KIND_FRAME, FRAME_VERSION)?;
         let flags = bytes.get_u16();
         let slot = bytes.get_u16();
         let node = NodeId(bytes.get_u16());
@@ -395,14 +387,7 @@ pub(crate) fn plain(encoded: &Bytes) -> Bytes {
 
 /// Decodes a frame for the replica, with the term that it was sent in.
 pub(crate) fn decode_replicate(mut bytes: Bytes) -> Result<(TermId, Frame), DecodeError> {
-    if bytes.len() < REPLICATE_HEADER {
-        return Err(DecodeError::Truncated);
-    }
-    match (bytes.get_u8(), bytes.get_u8()) {
-        (KIND_REPLICATE, REPLICATE_VERSION) => {}
-        (KIND_REPLICATE, version) => return Err(DecodeError::UnknownVersion(version)),
-        (kind, _) => return Err(DecodeError::UnknownKind(kind)),
-    }
+    begin_header(&mut bytes, REPLICATE_HEADER, KIND_REPLICATE, REPLICATE_VERSION)?;
     let term = TermId { number: bytes.get_u32(), lineage: bytes.get_u64() };
     let frame = Frame::decode(bytes)?;
     if frame.slot != frame.room.slot() || frame.n == 0 { Err(DecodeError::MalformedName) } else { Ok((term, frame)) }

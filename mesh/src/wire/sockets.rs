@@ -10,10 +10,7 @@ use bincode::{BorrowDecode, Encode};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-use super::{
-    fields::{take_text, truncated},
-    message::DecodeError,
-};
+use super::{fields::take_text, message::DecodeError};
 
 /// The version of the reply layout.
 const VERSION: u8 = 1;
@@ -108,16 +105,16 @@ impl Done {
 
     /// Decodes a reply.
     pub fn decode(mut bytes: Bytes) -> Result<Done, DecodeError> {
-        let version = bytes.try_get_u8().map_err(truncated)?;
+        let version = bytes.try_get_u8()?;
         if version != VERSION {
             return Err(DecodeError::UnknownVersion(version));
         }
-        let more = bytes.try_get_u8().map_err(truncated)? != 0;
-        let (count, refused) = (bytes.try_get_u64().map_err(truncated)?, bytes.try_get_u64().map_err(truncated)?);
+        let more = bytes.try_get_u8()? != 0;
+        let (count, refused) = (bytes.try_get_u64()?, bytes.try_get_u64()?);
         let mut sockets = Vec::new();
         while bytes.has_remaining() {
-            let id_len = usize::from(bytes.try_get_u16().map_err(truncated)?);
-            let body_len = bytes.try_get_u32().map_err(truncated)? as usize;
+            let id_len = usize::from(bytes.try_get_u16()?);
+            let body_len = bytes.try_get_u32()? as usize;
             let (id, body) = (take_text(&mut bytes, id_len)?, take_text(&mut bytes, body_len)?);
             sockets.push(ListEntry { id, body });
         }

@@ -17,7 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
 use super::{
-    fields::{put_name, take, take_name, truncated},
+    fields::{put_name, take, take_name},
     message::DecodeError,
 };
 
@@ -114,10 +114,10 @@ impl Survey {
     }
 
     fn decode(mut bytes: Bytes) -> Result<Survey, DecodeError> {
-        let shard = bytes.try_get_u8().map_err(truncated)?;
-        let (rooms, except) = (bytes.try_get_u8().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
-        let (survey, id) = (bytes.try_get_u64().map_err(truncated)?, bytes.try_get_u64().map_err(truncated)?);
-        let timeout_ms = bytes.try_get_u32().map_err(truncated)?;
+        let shard = bytes.try_get_u8()?;
+        let (rooms, except) = (bytes.try_get_u8()?, bytes.try_get_u8()?);
+        let (survey, id) = (bytes.try_get_u64()?, bytes.try_get_u64()?);
+        let timeout_ms = bytes.try_get_u32()?;
         let namespace = take_name(&mut bytes)?;
         let rooms = (0..rooms).map(|_| take_name(&mut bytes)).collect::<Result<_, _>>()?;
         let except = (0..except).map(|_| take_name(&mut bytes)).collect::<Result<_, _>>()?;
@@ -157,16 +157,15 @@ impl Report {
     }
 
     fn decode(mut bytes: Bytes) -> Result<Report, DecodeError> {
-        let (shard, what) = (bytes.try_get_u8().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
-        let survey = bytes.try_get_u64().map_err(truncated)?;
+        let (shard, what) = (bytes.try_get_u8()?, bytes.try_get_u8()?);
+        let survey = bytes.try_get_u64()?;
         let what = match what {
             SENT => {
-                let (clients, shards) =
-                    (bytes.try_get_u32().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
+                let (clients, shards) = (bytes.try_get_u32()?, bytes.try_get_u8()?);
                 What::Asked { clients, shards }
             }
             ANSWER => {
-                let count = bytes.try_get_u8().map_err(truncated)?;
+                let count = bytes.try_get_u8()?;
                 let attachments = (0..count).map(|_| attachment(&mut bytes)).collect::<Result<_, _>>()?;
                 let json = ByteString::try_from(bytes).map_err(|_| DecodeError::MalformedName)?;
                 What::Answer { json, attachments }
@@ -186,7 +185,7 @@ impl SurveyMessage {
 
     /// Reads what `Survey::encode` or `Report::encode` made. Names, payload and attachments are slices of `bytes`.
     pub fn decode(mut bytes: Bytes) -> Result<SurveyMessage, DecodeError> {
-        let (kind, version) = (bytes.try_get_u8().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
+        let (kind, version) = (bytes.try_get_u8()?, bytes.try_get_u8()?);
         match (kind, version) {
             (KIND_SURVEY, VERSION) => Survey::decode(bytes).map(SurveyMessage::Survey),
             (KIND_REPORT, VERSION) => Report::decode(bytes).map(SurveyMessage::Report),
@@ -197,7 +196,7 @@ impl SurveyMessage {
 }
 
 fn attachment(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
-    let len = bytes.try_get_u32().map_err(truncated)? as usize;
+    let len = bytes.try_get_u32()? as usize;
     take(bytes, len)
 }
 

@@ -14,7 +14,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
 use super::retention::RetentionLimits;
-use crate::wire::message::{DecodeError, Frame, Refusal};
+use crate::wire::{
+    fields::take,
+    message::{DecodeError, Frame, Refusal},
+};
 
 /// The history that a join or a history request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -292,14 +295,14 @@ impl HistoryReply {
     }
 
     pub(crate) fn decode(mut bytes: Bytes) -> Result<HistoryReply, DecodeError> {
-        let status = bytes.try_get_u8().map_err(short)?;
+        let status = bytes.try_get_u8()?;
         if status == 0 {
             return Ok(HistoryReply::Unavailable);
         }
-        let epoch = bytes.try_get_u64().map_err(short)?;
-        let head = bytes.try_get_u64().map_err(short)?;
-        let last = bytes.try_get_u64().map_err(short)?;
-        let more = bytes.try_get_u8().map_err(short)? != 0;
+        let epoch = bytes.try_get_u64()?;
+        let head = bytes.try_get_u64()?;
+        let last = bytes.try_get_u64()?;
+        let more = bytes.try_get_u8()? != 0;
         let mut frames = Vec::new();
         while bytes.has_remaining() {
             frames.push(Arc::new(Frame::decode(split_frame(&mut bytes)?)?));
@@ -317,12 +320,8 @@ pub(crate) fn put_frame(out: &mut BytesMut, frame: &Frame) {
 
 /// Splits off the encoding of a frame that [`put_frame`] appended.
 pub(crate) fn split_frame(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
-    let len = bytes.try_get_u32().map_err(short)? as usize;
-    if bytes.len() < len { Err(DecodeError::Truncated) } else { Ok(bytes.split_to(len)) }
-}
-
-pub(crate) fn short(_: bytes::TryGetError) -> DecodeError {
-    DecodeError::Truncated
+    let len = bytes.try_get_u32()? as usize;
+    take(bytes, len)
 }
 
 /// The refusal for a request whose owner could not be reached.

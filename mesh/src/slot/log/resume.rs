@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::room::RoomKey;
+use crate::{room::RoomKey, wire::fields::take};
 
 /// The state that lets a standalone node continue a slot's epoch after a graceful shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,10 +48,7 @@ impl Resume {
         let mut rooms = BTreeMap::new();
         while bytes.has_remaining() {
             let len = usize::from(bytes.try_get_u16().ok()?);
-            if bytes.len() < len {
-                return None;
-            }
-            let room = RoomKey::from_bytes(bytes.split_to(len))?;
+            let room = RoomKey::from_bytes(take(&mut bytes, len).ok()?)?;
             rooms.insert(room, bytes.try_get_u64().ok()?);
         }
         Some(Resume { lineage: epoch, n, rooms, watermark })

@@ -10,13 +10,12 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
-use bytestring::ByteString;
 
 use super::member_list;
 use crate::{
     NodeId,
     slot::api::Member,
-    wire::{message::DecodeError, presence::Part},
+    wire::{fields::take_text, message::DecodeError, presence::Part},
 };
 
 /// The size limit of one part, well below that of a control message.
@@ -36,10 +35,10 @@ impl DecodedPart {
         let mut bytes = Bytes::copy_from_slice(members);
         let mut members = Vec::new();
         while bytes.has_remaining() {
-            let node = NodeId(bytes.try_get_u16().map_err(short)?);
-            let id_len = usize::from(bytes.try_get_u16().map_err(short)?);
-            let body_len = usize::from(bytes.try_get_u16().map_err(short)?);
-            let (id, body) = (take(&mut bytes, id_len)?, take(&mut bytes, body_len)?);
+            let node = NodeId(bytes.try_get_u16()?);
+            let id_len = usize::from(bytes.try_get_u16()?);
+            let body_len = usize::from(bytes.try_get_u16()?);
+            let (id, body) = (take_text(&mut bytes, id_len)?, take_text(&mut bytes, body_len)?);
             members.push((node, Member { id, body }));
         }
         Ok(DecodedPart { first, last, members })
@@ -105,17 +104,6 @@ impl Incoming {
     }
 }
 
-fn take(bytes: &mut Bytes, len: usize) -> Result<ByteString, DecodeError> {
-    if bytes.len() < len {
-        return Err(DecodeError::Truncated);
-    }
-    ByteString::try_from(bytes.split_to(len)).map_err(|_| DecodeError::MalformedName)
-}
-
-fn short(_: bytes::TryGetError) -> DecodeError {
-    DecodeError::Truncated
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,13 +111,10 @@ mod tests {
     #[test]
     fn the_encoding_of_a_part_is_stable_and_truncation_is_rejected() {
         let member = Member { id: "ab".into(), body: "{}".into() };
-        let mut parts = Vec::new();
-        in_parts([(NodeId(258), member)].into_iter(), |part| {
+        let parts = in_parts([(NodeId(258), member)].into_iter(), |part| {
             assert!(part.first && part.last);
             Bytes::copy_from_slice(part.members)
-        })
-        .into_iter()
-        .for_each(|part| parts.push(part));
+        });
         assert_eq!(parts, [&[1, 2, 0, 2, 0, 2, b'a', b'b', b'{', b'}'][..]]);
         for end in 1..parts[0].len() {
             let part = Part { first: true, last: true, members: &parts[0][..end] };

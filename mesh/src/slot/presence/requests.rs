@@ -25,6 +25,7 @@ use crate::{
         pending::PendingJoin,
     },
     wire::{
+        fields::take_text,
         message::{Control, DecodeError},
         presence::PresenceMessage,
         request::Request,
@@ -52,10 +53,7 @@ impl Roster {
         let mut roster = Roster { members: Vec::new(), partial: bytes.try_get_u8().ok()? != 0 };
         while bytes.has_remaining() {
             let len = bytes.try_get_u32().ok()? as usize;
-            if bytes.len() < len {
-                return None;
-            }
-            roster.members.push(ByteString::try_from(bytes.split_to(len)).ok()?);
+            roster.members.push(take_text(&mut bytes, len).ok()?);
         }
         Some(roster)
     }

@@ -13,10 +13,11 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        log::{Limits, Position, Resume, Scanned, SlotLog, SlotRoom, TermStarts, put_frame, short, split_frame},
+        log::{Limits, Position, Resume, Scanned, SlotLog, SlotRoom, TermStarts, put_frame, split_frame},
         terms::BackfillStep,
     },
     wire::{
+        fields::{put_name, take},
         message::{DecodeError, Frame, Origin},
         term::TermId,
     },
@@ -109,10 +110,10 @@ impl PageRequest {
 
 impl Page {
     pub(super) fn decode(mut bytes: Bytes, slot: u16) -> Result<Page, DecodeError> {
-        match bytes.try_get_u8().map_err(short)? {
+        match bytes.try_get_u8()? {
             1 => RoomsPage::decode(bytes).map(Page::Rooms),
             2 => {
-                let next = bytes.try_get_u64().map_err(short)?;
+                let next = bytes.try_get_u64()?;
                 let mut frames = Vec::new();
                 while bytes.has_remaining() {
                     let frame = take_frame(&mut bytes)?;
@@ -271,7 +272,7 @@ impl RoomsPage {
         let mut out = BytesMut::new();
         out.put_u8(1);
         out.put_u64(self.watermark);
-        put_key(&mut out, &self.more);
+        put_name(&mut out, &self.more);
         out.put_u32(u32::try_from(self.starts.len()).unwrap_or(u32::MAX));
         for (n, term) in &self.starts {
             out.put_u64(*n);
@@ -282,13 +283,13 @@ impl RoomsPage {
         put_published(&mut out, &self.resent);
         out.put_u32(u32::try_from(self.ids.len()).unwrap_or(u32::MAX));
         for (room, id, position) in &self.ids {
-            put_key(&mut out, room.as_bytes());
-            put_key(&mut out, id.as_bytes());
+            put_name(&mut out, room.as_bytes());
+            put_name(&mut out, id.as_bytes());
             out.put_u64(position.lineage);
             out.put_u64(position.n);
         }
         for room in &self.rooms {
-            put_key(&mut out, room.key.as_bytes());
+            put_name(&mut out, room.key.as_bytes());
             out.put_u64(room.last);
             out.put_u64(room.newest_ms);
             out.put_u32(u32::try_from(room.frames.len()).unwrap_or(u32::MAX));
@@ -306,25 +307,25 @@ impl RoomsPage {
     }
 
     fn decode(mut bytes: Bytes) -> Result<RoomsPage, DecodeError> {
-        let mut page = RoomsPage { watermark: word(&mut bytes)?, ..RoomsPage::default() };
+        let mut page = RoomsPage { watermark: bytes.try_get_u64()?, ..RoomsPage::default() };
         page.more = take_key(&mut bytes)?;
-        for _ in 0..bytes.try_get_u32().map_err(short)? {
-            let n = word(&mut bytes)?;
-            let number = bytes.try_get_u32().map_err(short)?;
-            page.starts.push((n, TermId { number, lineage: word(&mut bytes)? }));
+        for _ in 0..bytes.try_get_u32()? {
+            let n = bytes.try_get_u64()?;
+            let number = bytes.try_get_u32()?;
+            page.starts.push((n, TermId { number, lineage: bytes.try_get_u64()? }));
         }
         page.published = take_published(&mut bytes)?;
         page.resent = take_published(&mut bytes)?;
-        for _ in 0..bytes.try_get_u32().map_err(short)? {
+        for _ in 0..bytes.try_get_u32()? {
             let room = RoomKey::from_bytes(take_key(&mut bytes)?).ok_or(DecodeError::MalformedName)?;
             let id = ByteString::try_from(take_key(&mut bytes)?).map_err(|_| DecodeError::MalformedName)?;
-            page.ids.push((room, id, Position { lineage: word(&mut bytes)?, n: word(&mut bytes)? }));
+            page.ids.push((room, id, Position { lineage: bytes.try_get_u64()?, n: bytes.try_get_u64()? }));
         }
         while bytes.has_remaining() {
             let key = RoomKey::from_bytes(take_key(&mut bytes)?).ok_or(DecodeError::MalformedName)?;
-            let (last, newest_ms) = (word(&mut bytes)?, word(&mut bytes)?);
+            let (last, newest_ms) = (bytes.try_get_u64()?, bytes.try_get_u64()?);
             let mut frames = Vec::new();
-            for _ in 0..bytes.try_get_u32().map_err(short)? {
+            for _ in 0..bytes.try_get_u32()? {
                 frames.push(take_frame(&mut bytes)?);
             }
             page.rooms.push(RoomPart { key, last, newest_ms, frames });
@@ -344,20 +345,14 @@ fn put_published(out: &mut BytesMut, published: &[(Origin, Position)]) {
 
 fn take_published(bytes: &mut Bytes) -> Result<Vec<(Origin, Position)>, DecodeError> {
     let mut published = Vec::new();
-    for _ in 0..bytes.try_get_u32().map_err(short)? {
-        let node = NodeId(bytes.try_get_u16().map_err(short)?);
-        let shard = bytes.try_get_u8().map_err(short)?;
-        let (generation, oseq) = (word(bytes)?, word(bytes)?);
-        let position = Position { lineage: word(bytes)?, n: word(bytes)? };
+    for _ in 0..bytes.try_get_u32()? {
+        let node = NodeId(bytes.try_get_u16()?);
+        let shard = bytes.try_get_u8()?;
+        let (generation, oseq) = (bytes.try_get_u64()?, bytes.try_get_u64()?);
+        let position = Position { lineage: bytes.try_get_u64()?, n: bytes.try_get_u64()? };
         published.push((Origin { node, generation, shard, oseq }, position));
     }
     Ok(published)
-}
-
-fn put_key(out: &mut BytesMut, key: &[u8]) {
-    let key = &key[..key.len().min(usize::from(u16::MAX))];
-    out.put_u16(u16::try_from(key.len()).unwrap_or(u16::MAX));
-    out.put_slice(key);
 }
 
 pub(crate) fn take_frame(bytes: &mut Bytes) -> Result<Arc<Frame>, DecodeError> {
@@ -366,10 +361,6 @@ pub(crate) fn take_frame(bytes: &mut Bytes) -> Result<Arc<Frame>, DecodeError> {
 }
 
 fn take_key(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
-    let len = usize::from(bytes.try_get_u16().map_err(short)?);
-    if bytes.len() < len { Err(DecodeError::Truncated) } else { Ok(Bytes::copy_from_slice(&bytes.split_to(len))) }
-}
-
-fn word(bytes: &mut Bytes) -> Result<u64, DecodeError> {
-    bytes.try_get_u64().map_err(short)
+    let len = usize::from(bytes.try_get_u16()?);
+    Ok(Bytes::copy_from_slice(&take(bytes, len)?))
 }
