@@ -28,7 +28,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::{acceptor::Acceptor, context::Context, delivery::Delivery, state::State};
+use self::{context::Context, delivery::Delivery, state::State};
 use crate::{
     BindError, Config, Handler, Mesh, RunError, clock,
     endpoint::{self, Bound},
@@ -118,9 +118,8 @@ impl Driver {
         let handler = Arc::new(Delivery::new(handler));
         let flushing = handler.clone().flush_batches(&tracker);
         let context = Context { handler: handler.clone(), inputs: inputs_of_tasks, tracker: tracker.clone(), shared };
-        let acceptor = Acceptor::new(context.clone(), config.timings.dial_timeout, bound.half_open_limit);
         let endpoint = bound.transport.endpoint().clone();
-        tracker.spawn(acceptor.run(endpoint.clone()));
+        tracker.spawn(acceptor::run(context.clone(), endpoint.clone(), config.timings.dial_timeout));
         let mut state = State::new(config, bound.transport, context, membership, rng);
         let result = event_loop(&mut state, &mut inputs, &stop).await;
         state.stop("stopping");

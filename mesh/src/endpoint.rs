@@ -58,7 +58,7 @@ const INITIAL_WINDOW: u64 = 96 << 10;
 /// many packets waits for delayed ACKs, so the number stays small.
 const UNACKED_PACKETS: u32 = 3;
 /// The number of pending handshakes above which clients must validate their address.
-const HALF_OPEN: usize = 100;
+pub(crate) const HALF_OPEN: usize = 100;
 
 const _: () = assert!(
     CONNECTION_WINDOW >= 2 * LANE_WINDOWS + PIPE_WINDOWS
@@ -81,7 +81,6 @@ pub(crate) struct Bound {
     pub(crate) address: SocketAddr,
     pub(crate) receive_buffer: usize,
     pub(crate) send_buffer: usize,
-    pub(crate) half_open_limit: usize,
 }
 
 /// Binds the socket and starts the endpoint on the current runtime.
@@ -91,7 +90,8 @@ pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
     let socket = socket(config.listen).map_err(failed)?;
     let receive_buffer = socket.recv_buffer_size().map_err(failed)?;
     let send_buffer = socket.send_buffer_size().map_err(failed)?;
-    let Crypto { server, client, trust } = tls::crypto(&config.keys, config.node).map_err(BindError::Certificate)?;
+    let Crypto { server, client, trust } =
+        tls::crypto(&config.keys, config.node).map_err(|error| BindError::Certificate(error.to_string()))?;
     let socket = Arc::new(udp::Socket::new(socket.into(), &runtime).map_err(failed)?);
     let (reception, inline) = (socket.reception(), Arc::new(InlineRuntime(runtime)));
     let endpoint =
@@ -100,7 +100,7 @@ pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
     let (timings, segmentation_offload) = (config.timings.clone(), config.segmentation_offload);
     let mut transport = Transport { endpoint, trust, node: config.node, timings, segmentation_offload };
     transport.configure(server, client);
-    Ok(Bound { transport, reception, address, receive_buffer, send_buffer, half_open_limit: HALF_OPEN })
+    Ok(Bound { transport, reception, address, receive_buffer, send_buffer })
 }
 
 impl Transport {
@@ -116,7 +116,7 @@ impl Transport {
 
     /// Uses `keys` for all future handshakes. On error nothing changes.
     pub(crate) fn rotate(&mut self, keys: &ClusterKeys) -> Result<(), String> {
-        let Crypto { server, client, trust } = tls::crypto(keys, self.node)?;
+        let Crypto { server, client, trust } = tls::crypto(keys, self.node).map_err(|error| error.to_string())?;
         self.trust = trust;
         self.configure(server, client);
         Ok(())

@@ -38,3 +38,13 @@ pub(crate) enum Input {
     /// Use these keys from now on.
     Rotate { keys: Box<ClusterKeys>, done: oneshot::Sender<Result<(), RotateError>> },
 }
+
+impl Input {
+    /// The report of a handshake that has ended.
+    pub(crate) fn from_handshake(result: Result<Authenticated, Failure>, direction: Direction) -> Input {
+        match result {
+            Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
+            Err(failure) => Input::Failed { failure, direction },
+        }
+    }
+}

@@ -36,9 +36,7 @@ impl ClusterKey {
         debug_assert!(expanded.is_ok());
         secret
     }
-}
 
-impl ClusterKey {
     /// A fingerprint that identifies the key without revealing it: 16 hexadecimal digits, the same on every node.
     pub fn name(&self) -> String {
         let secret = self.derive("mesh key name");

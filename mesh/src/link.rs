@@ -99,18 +99,12 @@ impl Link {
 
     /// Queues a frame.
     pub(crate) fn send(&self, number: u8, frame: Bytes) -> Result<(), SendError> {
-        if !self.is_up() {
-            return Err(SendError::NoLink);
-        }
-        self.lane(number).ok_or(SendError::NoLink)?.push(frame)
+        self.lane(number).filter(|_| self.is_up()).ok_or(SendError::NoLink)?.push(frame)
     }
 
     /// Like `send`, with the lower limit for best-effort frames.
     pub(crate) fn send_spare(&self, number: u8, frame: Bytes) -> Result<(), SendError> {
-        if !self.is_up() {
-            return Err(SendError::NoLink);
-        }
-        self.lane(number).ok_or(SendError::NoLink)?.push_spare(frame)
+        self.lane(number).filter(|_| self.is_up()).ok_or(SendError::NoLink)?.push_spare(frame)
     }
 
     /// Queues a request.
@@ -144,9 +138,15 @@ impl Link {
         self.ended.cancel();
     }
 
-    /// Completes once [`Link::end`] has been called.
-    pub(crate) fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.ended.clone().cancelled_owned()
+    /// Runs a task until it is done or the link ends. Dropping a task drops its streams, which resets them.
+    pub(crate) fn spawn(&self, tracker: &TaskTracker, task: impl Future<Output = ()> + Send + 'static) {
+        let ended = self.ended.clone().cancelled_owned();
+        tracker.spawn(async move {
+            tokio::select! {
+                () = task => {}
+                () = ended => {}
+            }
+        });
     }
 
     /// Whether the link may still deliver events to the handler.

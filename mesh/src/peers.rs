@@ -84,17 +84,12 @@ impl Peers {
 
     /// Schedules a retry after a failed dial.
     pub(crate) fn handle_dial_failed(&mut self, node: NodeId, now: Instant) {
-        let delay =
-            self.peers.get(&node).map(|peer| self.timings.backoff_min * 2_u32.saturating_pow(peer.failures.min(16)));
-        let Some(ceiling) = delay else { return };
-        let wait = self
-            .rng
-            .between(self.timings.backoff_min, ceiling.clamp(self.timings.backoff_min, self.timings.backoff_max));
-        if let Some(peer) = self.peers.get_mut(&node) {
-            peer.dialling = false;
-            peer.failures = peer.failures.saturating_add(1);
-            peer.next_dial = now + wait;
-        }
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let Timings { backoff_min, backoff_max, .. } = self.timings;
+        let ceiling = backoff_min * 2_u32.saturating_pow(peer.failures.min(16));
+        peer.dialling = false;
+        peer.failures = peer.failures.saturating_add(1);
+        peer.next_dial = now + self.rng.between(backoff_min, ceiling.clamp(backoff_min, backoff_max));
     }
 
     /// Records that the link to `node` is established.

@@ -95,12 +95,8 @@ pub(crate) async fn send(connection: Connection, request: PendingRequest) {
     let PendingRequest { body, timeout, mut reply, _share } = request;
     let received = AtomicUsize::new(0);
     let exchange = async {
-        match exchange(&connection, Kind::Request, &body, MAX_MESSAGE, &received).await {
-            Ok((Kind::Reply, body)) => Ok(body),
-            Ok(_) => Err(RequestError::Refused),
-            Err(ExchangeError::Lost) => Err(RequestError::LinkLost),
-            Err(ExchangeError::TooLarge) => Err(RequestError::Refused),
-        }
+        let (kind, reply) = exchange(&connection, Kind::Request, &body, MAX_MESSAGE, &received).await?;
+        if kind == Kind::Reply { Ok(reply) } else { Err(RequestError::Refused) }
     };
     let in_time = async {
         let mut exchange = pin!(exchange);
@@ -131,11 +127,6 @@ pub(crate) async fn push_pull(connection: Connection, roster: Bytes, limit: Dura
     }
 }
 
-enum ExchangeError {
-    Lost,
-    TooLarge,
-}
-
 /// Sends a request and reads its reply, adding the bytes to `received` as they arrive.
 async fn exchange(
     connection: &Connection,
@@ -143,11 +134,11 @@ async fn exchange(
     body: &Bytes,
     limit: usize,
     received: &AtomicUsize,
-) -> Result<(Kind, Bytes), ExchangeError> {
-    let (mut send, recv) = connection.open_bi().await.map_err(|_| ExchangeError::Lost)?;
+) -> Result<(Kind, Bytes), RequestError> {
+    let (mut send, recv) = connection.open_bi().await.map_err(|_| RequestError::LinkLost)?;
     set_priority(&send, kind, body.len());
-    send.write_chunk(frame(kind, body)).await.map_err(|_| ExchangeError::Lost)?;
-    send.finish().map_err(|_| ExchangeError::Lost)?;
+    send.write_chunk(frame(kind, body)).await.map_err(|_| RequestError::LinkLost)?;
+    send.finish().map_err(|_| RequestError::LinkLost)?;
     read_message(recv, limit, received).await
 }
 
@@ -198,18 +189,18 @@ async fn read_message(
     mut recv: RecvStream,
     limit: usize,
     received: &AtomicUsize,
-) -> Result<(Kind, Bytes), ExchangeError> {
+) -> Result<(Kind, Bytes), RequestError> {
     let (mut decoder, mut total) = (Decoder::new(limit), 0);
-    while let Some(chunk) = recv.read_chunk(PROGRESS_BYTES, true).await.map_err(|_| ExchangeError::Lost)? {
+    while let Some(chunk) = recv.read_chunk(PROGRESS_BYTES, true).await.map_err(|_| RequestError::LinkLost)? {
         total += chunk.bytes.len();
         if total > HEADER + limit {
             let _ = recv.stop(VarInt::from_u32(0));
-            return Err(ExchangeError::TooLarge);
+            return Err(RequestError::Refused);
         }
         received.fetch_add(chunk.bytes.len(), Relaxed);
         decoder.buffer(0, 0).extend_from_slice(&chunk.bytes);
     }
-    decoder.poll_frame().ok().flatten().ok_or(ExchangeError::Lost)
+    decoder.poll_frame().ok().flatten().ok_or(RequestError::LinkLost)
 }
 
 #[cfg(test)]

@@ -74,38 +74,31 @@ impl Trust {
 }
 
 /// Builds the certificates and TLS configurations of `node`. An error indicates a bug.
-pub(crate) fn crypto(keys: &ClusterKeys, node: NodeId) -> Result<Crypto, String> {
-    let defect = |error: &dyn std::fmt::Display| error.to_string();
+pub(crate) fn crypto(keys: &ClusterKeys, node: NodeId) -> Result<Crypto, Box<dyn std::error::Error>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let (mut roots, mut leaves) = (RootCertStore::empty(), Vec::new());
     for key in keys.iter() {
-        let (authority, chain, leaf_key) = certificates(key, node).map_err(|error| defect(&error))?;
-        roots.add(authority).map_err(|error| defect(&error))?;
-        let leaf = CertifiedKey::from_der(chain, leaf_key, &provider).map_err(|error| defect(&error))?;
+        let (authority, chain, leaf_key) = certificates(key, node)?;
+        roots.add(authority)?;
+        let leaf = CertifiedKey::from_der(chain, leaf_key, &provider)?;
         leaves.push(Arc::new(leaf));
     }
     let (roots, names) = (Arc::new(roots.clone()), roots.subjects());
     let leaves = Arc::new(Leaves(names.iter().cloned().zip(leaves).collect()));
 
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-        .build()
-        .map_err(|error| defect(&error))?;
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
     let mut server = rustls::ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13])
-        .map_err(|error| defect(&error))?
+        .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(leaves.clone());
     server.alpn_protocols = vec![ALPN.to_vec()];
     server.max_early_data_size = 0;
     server.send_tls13_tickets = 0;
 
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
-        .build()
-        .map_err(|error| defect(&error))?;
+    let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
     let algorithms = provider.signature_verification_algorithms;
     let mut client = rustls::ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])
-        .map_err(|error| defect(&error))?
+        .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(HintingVerifier { verifier, names }))
         .with_client_cert_resolver(leaves);
@@ -113,8 +106,8 @@ pub(crate) fn crypto(keys: &ClusterKeys, node: NodeId) -> Result<Crypto, String>
     client.enable_early_data = false;
 
     Ok(Crypto {
-        server: Arc::new(QuicServerConfig::try_from(server).map_err(|error| defect(&error))?),
-        client: Arc::new(QuicClientConfig::try_from(client).map_err(|error| defect(&error))?),
+        server: Arc::new(QuicServerConfig::try_from(server)?),
+        client: Arc::new(QuicClientConfig::try_from(client)?),
         trust: Trust { roots, algorithms },
     })
 }

@@ -9,7 +9,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quinn::Endpoint;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
@@ -17,7 +16,7 @@ use super::{context::Context, links::Links};
 use crate::{
     Config, Handler, NodeId, clock,
     endpoint::Transport,
-    handshake::{self, Direction, LocalNode, Target},
+    handshake::{self, Direction, Target},
     input::Input,
     peers::Peers,
     rng::SplitMix,
@@ -131,26 +130,16 @@ impl Dialler {
         }
     }
 
+    /// Dials `addr`, runs the handshake and reports the result to the event loop.
     fn dial(&self, node: Option<NodeId>, addr: SocketAddr) {
         count(&self.shared.counters.dials);
-        let dial = dial(
-            self.transport.endpoint().clone(),
-            Target { node, addr },
-            self.shared.local_node(),
-            self.timeout,
-            self.inputs.clone(),
-        );
-        self.tracker.spawn(dial);
+        let endpoint = self.transport.endpoint().clone();
+        let dial = handshake::dial(endpoint, addr, node, self.shared.local_node(), self.timeout);
+        let (inputs, direction) = (self.inputs.clone(), Direction::Dialled(Target { node, addr }));
+        self.tracker.spawn(async move {
+            let input = Input::from_handshake(dial.await, direction);
+            // The event loop may already have ended.
+            let _ = inputs.send(input).await;
+        });
     }
-}
-
-/// Dials `target`, runs the handshake and reports the result to the event loop.
-async fn dial(endpoint: Endpoint, target: Target, local: LocalNode, limit: Duration, inputs: mpsc::Sender<Input>) {
-    let direction = Direction::Dialled(target);
-    let input = match handshake::dial(endpoint, target.addr, target.node, local, limit).await {
-        Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
-        Err(failure) => Input::Failed { failure, direction },
-    };
-    // The event loop may already have ended.
-    let _ = inputs.send(input).await;
 }

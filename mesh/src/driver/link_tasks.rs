@@ -39,34 +39,15 @@ pub(super) fn start<H: Handler>(
     open: bool,
     waiting: mpsc::UnboundedReceiver<PendingRequest>,
 ) {
-    let spawn = Spawn { link: link.clone(), tracker: context.tracker.clone() };
-    spawn.task(serve_control(context.shared.clone(), link.clone(), control, open));
+    link.spawn(&context.tracker, serve_control(context.shared.clone(), link.clone(), control, open));
     for number in 0..LANES {
-        spawn.task(InlineTask::new(Box::pin(serve_lane(link.clone(), number))));
+        link.spawn(&context.tracker, InlineTask::new(Box::pin(serve_lane(link.clone(), number))));
     }
-    spawn.task(accept_streams(context.clone(), link.clone()));
-    spawn.task(accept_requests(context.clone(), link.clone()));
-    spawn.task(send_requests(context.tracker.clone(), link.clone(), waiting));
-    spawn.task(read_datagrams(context.inputs.clone(), link.clone()));
+    link.spawn(&context.tracker, accept_streams(context.clone(), link.clone()));
+    link.spawn(&context.tracker, accept_requests(context.clone(), link.clone()));
+    link.spawn(&context.tracker, send_requests(context.tracker.clone(), link.clone(), waiting));
+    link.spawn(&context.tracker, read_datagrams(context.inputs.clone(), link.clone()));
     context.tracker.spawn(watch(context.inputs.clone(), link.clone()));
-}
-
-struct Spawn {
-    link: Arc<Link>,
-    tracker: TaskTracker,
-}
-
-impl Spawn {
-    /// Runs a task until it is done or the link ends. Dropping a task drops its streams, which resets them.
-    fn task(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let ended = self.link.ended();
-        self.tracker.spawn(async move {
-            tokio::select! {
-                () = task => {}
-                () = ended => {}
-            }
-        });
-    }
 }
 
 async fn watch(inputs: mpsc::Sender<Input>, link: Arc<Link>) {
@@ -105,9 +86,8 @@ async fn serve_lane(link: Arc<Link>, number: u8) {
 }
 
 async fn accept_streams<H: Handler>(context: Context<H>, link: Arc<Link>) {
-    let spawn = Spawn { link: link.clone(), tracker: context.tracker.clone() };
     while let Ok(stream) = link.connection.accept_uni().await {
-        spawn.task(InlineTask::new(Box::pin(serve_stream(context.clone(), link.clone(), stream))));
+        link.spawn(&context.tracker, InlineTask::new(Box::pin(serve_stream(context.clone(), link.clone(), stream))));
     }
 }
 
@@ -153,9 +133,8 @@ async fn read_lane<H: Handler>(context: &Context<H>, link: &Link, number: u8, st
 }
 
 async fn accept_requests<H: Handler>(context: Context<H>, link: Arc<Link>) {
-    let spawn = Spawn { link: link.clone(), tracker: context.tracker.clone() };
     while let Ok((send, recv)) = link.connection.accept_bi().await {
-        spawn.task(serve_request(context.clone(), link.clone(), send, recv));
+        link.spawn(&context.tracker, serve_request(context.clone(), link.clone(), send, recv));
     }
 }
 

@@ -75,11 +75,14 @@ impl Case {
         if let ConnectionError::ApplicationClosed(close) = error { Some(close.error_code.into_inner()) } else { None }
     }
 
-    /// Waits until the driver has a link to `node`.
-    async fn linked(&self, node: u16) {
-        while !self.mesh.shared.links.load().contains_key(&NodeId(node)) {
+    /// A case in which the driver has a link to node 9, and the control stream of that link.
+    async fn linked() -> (Case, SendStream) {
+        let case = Case::new().await;
+        let control = case.send_hello(9).await;
+        while !case.mesh.shared.links.load().contains_key(&NodeId(9)) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+        (case, control)
     }
 }
 
@@ -137,7 +140,7 @@ async fn another_number_of_slots_is_refused_with_a_code_of_its_own() {
 async fn invalid_frames_close_the_link() {
     let lane = |body: &[u8]| [&frame(Kind::Lane, &[0])[..], body].concat();
     for bytes in [
-        frame(Kind::Lane, &[LANES_BEYOND]).to_vec(),
+        frame(Kind::Lane, &[crate::LANES]).to_vec(),
         frame(Kind::Lane, &[]).to_vec(),
         frame(Kind::Hello, &[]).to_vec(),
         lane(&claim(Kind::Application, 0xffff_ffff)),
@@ -145,21 +148,15 @@ async fn invalid_frames_close_the_link() {
         lane(b"\0\0\0\0\x7f\x01\0\0"),
         lane(b"\0\0\0\0\x10\x09\0\0"),
     ] {
-        let case = Case::new().await;
-        let _control = case.send_hello(9).await;
-        case.linked(9).await;
+        let (case, _control) = Case::linked().await;
         let _stream = case.send(&bytes).await;
         assert_eq!(case.closed().await, code(CloseCode::Malformed), "{bytes:?}");
     }
 }
 
-const LANES_BEYOND: u8 = crate::LANES;
-
 #[tokio::test]
 async fn a_lane_opened_twice_closes_the_link() {
-    let case = Case::new().await;
-    let _control = case.send_hello(9).await;
-    case.linked(9).await;
+    let (case, _control) = Case::linked().await;
     let _first = case.send(&frame(Kind::Lane, &[1])).await;
     let _second = case.send(&frame(Kind::Lane, &[1])).await;
     assert_eq!(case.closed().await, code(CloseCode::Malformed));
@@ -167,9 +164,7 @@ async fn a_lane_opened_twice_closes_the_link() {
 
 #[tokio::test]
 async fn malformed_gossip_is_counted_and_keeps_the_link() {
-    let case = Case::new().await;
-    let _control = case.send_hello(9).await;
-    case.linked(9).await;
+    let (case, _control) = Case::linked().await;
     case.connection.send_datagram(Bytes::from_static(b"no gossip")).unwrap();
     let mut stream = case.send(&frame(Kind::Gossip, b"no gossip either")).await;
     stream.finish().unwrap();
@@ -186,9 +181,7 @@ async fn malformed_gossip_is_counted_and_keeps_the_link() {
 
 #[tokio::test]
 async fn an_oversized_request_is_refused() {
-    let case = Case::new().await;
-    let _control = case.send_hello(9).await;
-    case.linked(9).await;
+    let (case, _control) = Case::linked().await;
     let (mut send, mut recv) = case.connection.open_bi().await.unwrap();
     let request = frame(Kind::Request, &vec![0; crate::MAX_REQUEST + 100]);
     // The write may fail, because the driver stops reading once it sees that the request is too large.
@@ -199,9 +192,7 @@ async fn an_oversized_request_is_refused() {
 
 #[tokio::test]
 async fn an_earlier_incarnation_of_a_linked_node_is_closed_as_superseded() {
-    let case = Case::new().await;
-    let _control = case.send_hello(9).await;
-    case.linked(9).await;
+    let (case, _control) = Case::linked().await;
     let earlier = Identity { generation: 0, ..identity(9) };
     let connection = case._endpoint.connect(case.mesh.address(), "5.starling").unwrap().await.unwrap();
     let mut stream = connection.open_uni().await.unwrap();
