@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::{
     context::{Context, Due, Sweep, lane_of},
-    log::{Position, RoomLog, RoomState, Shards, SlotLog, SlotMap},
+    log::{Position, RoomLog, RoomState, SlotLog, SlotMap},
     subscriber::{Subscriber, Subscription},
 };
 use crate::{
@@ -124,19 +124,18 @@ impl OpenSlots {
 
     /// Starts delivering the frames of `room` to `shard`.
     pub(crate) fn add_member_shard(&mut self, room: &RoomKey, shard: u8, cx: &mut Context) {
-        let shards: Option<&mut Shards> = match self.get_mut(room.slot()) {
+        match self.get_mut(room.slot()) {
             Some(Slot::Owner(owner)) => {
                 cx.outputs.schedule(Due::Leases, room.slot());
-                Some(&mut owner.room(room).shards)
+                owner.room(room).shards.insert(shard);
             }
-            Some(Slot::Subscriber(subscriber)) => subscriber.room_mut(room).map(|room| {
-                room.linger_until = None;
-                &mut room.shards
-            }),
-            None => None,
-        };
-        if let Some(shards) = shards {
-            shards.insert(shard);
+            Some(Slot::Subscriber(subscriber)) => {
+                if let Some(room) = subscriber.room_mut(room) {
+                    room.linger_until = None;
+                    room.shards.insert(shard);
+                }
+            }
+            None => {}
         }
     }
 

@@ -22,7 +22,7 @@ use super::{
     Slots,
     api::{Answer, Output},
     context::Context,
-    log::{Found, HistoryReply, Range, RequestId, RoomState, SlotLog, Want, assemble, from_memory},
+    log::{Found, HistoryReply, Range, RequestId, RoomState, Want, assemble, from_memory},
     open_slots::{OpenSlots, Slot},
     pending::{DeferredRequest, PendingJoin, PendingPage, Requester},
     presence::Presence,
@@ -231,7 +231,7 @@ impl Reader<'_> {
         let output = match self.slots.get(room.slot()) {
             Some(Slot::Owner(owner)) => {
                 let Range { after, upto, count, .. } = pending.top_up.rest(pending.range);
-                let after = after.max(floor(owner, &room, size));
+                let after = after.max(owner.rooms.get(&room).map_or(0, |room| room.log.floor(size)));
                 Output::Read { read, room, after, upto, count, newest, size }
             }
             Some(Slot::Subscriber(subscriber)) => {
@@ -413,9 +413,4 @@ impl Reader<'_> {
             subscriber.mark_for_resubscribe(room);
         }
     }
-}
-
-/// The offset before the room's newest `size` frames, or 0 if the owner's memory holds fewer.
-fn floor(owner: &SlotLog, room: &RoomKey, size: u32) -> u64 {
-    owner.rooms.get(room).map_or(0, |room| room.log.floor(size))
 }

@@ -36,7 +36,7 @@ pub(crate) use state::{Role, TermState};
 pub(crate) use votes::Previous;
 
 /// The election state of one shard's slots.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Terms {
     /// Per slot: the newest known term, and this node's vote and role in it.
     states: SlotMap<TermState>,
@@ -76,16 +76,7 @@ pub(crate) enum Transition {
 
 impl Terms {
     pub(crate) fn new(seed: u64) -> Terms {
-        Terms {
-            states: SlotMap::default(),
-            left_epochs: BTreeMap::new(),
-            rivals: BTreeMap::new(),
-            handover_started: BTreeMap::new(),
-            owners_changed: false,
-            owners_unsettled: false,
-            active: ActiveSlots::none(),
-            epoch_counter: seed,
-        }
+        Terms { epoch_counter: seed, ..Terms::default() }
     }
 
     pub(crate) fn get(&self, number: u16) -> Option<&TermState> {
@@ -185,17 +176,10 @@ impl Terms {
 
     /// Whether this node owns the slot and has a live, in-sync replica with a working store.
     pub(crate) fn has_replica_in_sync(&self, number: u16, cx: &Context) -> bool {
-        let Some(state) = self
-            .get(number)
-            .filter(|state| state.as_owner().is_some_and(|owner_state| owner_state.progress().is_replica_in_sync()))
-        else {
-            return false;
-        };
-        state
-            .term
-            .triple
-            .replica
-            .is_some_and(|replica| !cx.liveness.is_gone(replica) && !cx.stores.peer_has_failed(replica.node))
+        let is_in_sync = |owner_state: &OwnerState| owner_state.progress().is_replica_in_sync();
+        let state = self.get(number).filter(|state| state.as_owner().is_some_and(is_in_sync));
+        let replica = state.and_then(|state| state.term.triple.replica);
+        replica.is_some_and(|replica| !cx.liveness.is_gone(replica) && !cx.stores.peer_has_failed(replica.node))
     }
 
     /// Whether this node owns the slot, and both its own store and its replica have all of it.

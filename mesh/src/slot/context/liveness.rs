@@ -75,10 +75,7 @@ impl Liveness {
     pub(crate) fn note_view(&mut self, view: &View, now: Instant) {
         self.table = Some(view.table.clone());
         self.members = view.members.iter().map(|member| (member.node, member.generation)).collect();
-        let draining = view.outside.iter().filter(|member| match member.state {
-            MemberState::Draining | MemberState::Alive | MemberState::Suspect => true,
-            MemberState::Down => false,
-        });
+        let draining = view.outside.iter().filter(|member| member.state != MemberState::Down);
         self.leaving = draining.map(|member| (member.node, member.generation)).collect();
         self.update_settled(now);
     }
@@ -230,12 +227,10 @@ impl Liveness {
                 nodes.push(node);
             }
         }
-        let incarnations = nodes.into_iter().filter_map(|node| {
-            let incarnation = self.linked_incarnation(node)?;
-            let reachable = self.members.contains_key(&node) && !self.is_silent(incarnation, REACHABLE_WITHIN, now);
-            reachable.then_some(incarnation)
-        });
-        incarnations.collect()
+        let is_reachable = |incarnation: &Incarnation| {
+            self.members.contains_key(&incarnation.node) && !self.is_silent(*incarnation, REACHABLE_WITHIN, now)
+        };
+        nodes.into_iter().filter_map(|node| self.linked_incarnation(node)).filter(is_reachable).collect()
     }
 
     /// Whether this node is draining and no other member is reachable, as when the whole cluster shuts down. Then no

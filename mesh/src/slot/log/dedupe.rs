@@ -125,9 +125,7 @@ impl Origins {
             mark.recent.pop_front();
         }
     }
-}
 
-impl Origins {
     /// Exports the publishes up to the commit offset `shown`, for a backfill. Each origin's entries start with one that
     /// has a zero position and holds the origin's high-water mark from before those publishes.
     pub(crate) fn published(&self, committed: u64) -> Vec<(Origin, Position)> {
@@ -251,6 +249,7 @@ impl<K: Clone + Eq + Hash> Window<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock;
 
     const POSITION: Position = Position { lineage: 1, n: 1 };
 
@@ -258,17 +257,9 @@ mod tests {
         Origin { node: NodeId(1), generation, shard: 0, oseq }
     }
 
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "an Instant can only come from the clock; the test advances it manually from here"
-    )]
-    fn clock() -> Instant {
-        Instant::now()
-    }
-
     #[test]
     fn a_publish_is_new_once_and_only_after_the_one_before_it() {
-        let (mut origins, now) = (Origins::default(), clock());
+        let (mut origins, now) = (Origins::default(), clock::now());
         assert_eq!(origins.check(origin(1, 5), 0), DedupeCheck::New);
         assert_eq!(origins.check(origin(1, 6), 5), DedupeCheck::OutOfOrder);
         origins.record(origin(1, 5), Ok(POSITION), now);
@@ -280,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_restarted_origin_starts_a_new_sequence_and_its_old_publishes_are_remembered() {
-        let (mut origins, now) = (Origins::default(), clock());
+        let (mut origins, now) = (Origins::default(), clock::now());
         origins.record(origin(1, 5), Ok(POSITION), now);
         assert_eq!(origins.check(origin(2, 1), 0), DedupeCheck::New);
         assert_eq!(origins.check(origin(2, 2), 1), DedupeCheck::OutOfOrder);
@@ -293,7 +284,7 @@ mod tests {
 
     #[test]
     fn an_id_is_remembered_for_its_window_and_takes_no_memory_after_it() {
-        let (mut ids, room, now) = (Ids::default(), RoomKey::new("/", "a"), clock());
+        let (mut ids, room, now) = (Ids::default(), RoomKey::new("/", "a"), clock::now());
         ids.record(&room, &"k".into(), POSITION, now);
         ids.expire(now + ID_WINDOW - Duration::from_millis(1));
         assert_eq!(ids.position_of(&room, &"k".into(), now), Some(POSITION));
@@ -305,9 +296,9 @@ mod tests {
     fn a_remembered_id_does_not_keep_the_buffer_of_its_frame() {
         let (mut ids, buffer) = (Ids::default(), bytes::Bytes::from(b"/\0akey and a large payload".to_vec()));
         let room = RoomKey::from_bytes(buffer.slice(..3)).unwrap();
-        ids.record(&room, &ByteString::try_from(buffer.slice(3..6)).unwrap(), POSITION, clock());
+        ids.record(&room, &ByteString::try_from(buffer.slice(3..6)).unwrap(), POSITION, clock::now());
         drop(room);
-        assert_eq!(ids.position_of(&RoomKey::new("/", "a"), &"key".into(), clock()), Some(POSITION));
+        assert_eq!(ids.position_of(&RoomKey::new("/", "a"), &"key".into(), clock::now()), Some(POSITION));
         assert!(buffer.is_unique());
     }
 }

@@ -97,13 +97,10 @@ impl Limits {
 
     /// The part of a room's history that the request `want` may read.
     pub(crate) fn readable_by(&self, want: Want, room: &RoomKey) -> RetentionLimits {
-        match (&self.retention, want) {
-            (None, _) => self.default_retention(),
-            (Some(retention), Want::Missed { .. }) => retention.keep(room),
-            (
-                Some(retention),
-                Want::Nothing | Want::Settled | Want::Last(_) | Want::Since { .. } | Want::Page { .. },
-            ) => retention.show(room),
+        match &self.retention {
+            None => self.default_retention(),
+            Some(retention) if matches!(want, Want::Missed { .. }) => retention.keep(room),
+            Some(retention) => retention.show(room),
         }
     }
 

@@ -430,7 +430,7 @@ impl SlotLog {
     pub(crate) fn sweep(&mut self, limits: &Limits, now: Instant, now_ms: u64) {
         self.ids.expire(now);
         self.origins.expire(now);
-        self.expire_leases(now);
+        self.retain_lease_holders(|_, until| now < until);
         let mut watermark = self.watermark;
         let mut namespaces = 0;
         self.rooms.retain(|key, room| {

@@ -31,10 +31,8 @@ fn digest<'a>(rooms: impl Iterator<Item = &'a RoomKey>) -> Digest {
 
 /// Sends a digest for each slot of the sweep's share that another node owns.
 pub(crate) fn send_digests(sweep: Sweep, slots: &OpenSlots, cx: &mut Context) {
-    for (number, slot) in slots.iter().filter(|(number, _)| sweep.includes(**number)) {
-        if let Slot::Subscriber(subscriber) = slot {
-            send_digest(*number, subscriber, cx);
-        }
+    for (number, subscriber) in slots.subscribers().filter(|(number, _)| sweep.includes(*number)) {
+        send_digest(number, subscriber, cx);
     }
 }
 

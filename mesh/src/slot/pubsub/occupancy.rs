@@ -2,7 +2,7 @@
 //! last.
 //!
 //! Invariants:
-//! - Nothing is tracked unless `keep_news` was called.
+//! - Nothing is tracked unless `track_occupancy` was called.
 //! - The slot's current owner reports each change once. A new owner does not know what its predecessor reported: it may
 //!   report an occupied room again, and it misses a room that emptied while the slot was moving.
 //! - A node's subscription outlives its last member by `Limits::linger`, and ends when its link goes down. A consumer

@@ -140,10 +140,7 @@ impl Subscriber {
             }
             Stream::Live | Stream::Subscribing { contiguous: true, .. } => {
                 match subscription.accept(frame, &cx.config.limits) {
-                    Accepted::Next => {
-                        let shards = subscription.shards;
-                        cx.outputs.deliver(shards, frame);
-                    }
+                    Accepted::Next => cx.outputs.deliver(subscription.shards, frame),
                     Accepted::Duplicate => {}
                     Accepted::Gap => self.resubscribe_now(&frame.room, now, cx),
                 }

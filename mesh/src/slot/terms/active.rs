@@ -19,11 +19,13 @@ pub(crate) struct ActiveSlots {
     held_ticks: u16,
 }
 
-impl ActiveSlots {
-    pub(super) fn none() -> ActiveSlots {
+impl Default for ActiveSlots {
+    fn default() -> ActiveSlots {
         ActiveSlots { words: [0; _], held_ticks: 0 }
     }
+}
 
+impl ActiveSlots {
     pub(crate) fn activate(&mut self, number: u16) {
         if let Some(word) = self.words.get_mut(usize::from(number / WORD_BITS)) {
             *word |= 1 << (number % WORD_BITS);
@@ -63,7 +65,7 @@ mod tests {
 
     #[test]
     fn slots_are_listed_in_order_until_they_are_deactivated() {
-        let mut active = ActiveSlots::none();
+        let mut active = ActiveSlots::default();
         [SLOTS - 1, 64, 0, 63, 64, 7].into_iter().for_each(|number| active.activate(number));
         active.deactivate(7);
         assert_eq!(active.numbers(), [0, 63, 64, SLOTS - 1]);
@@ -71,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_change_in_the_cluster_keeps_every_slot_active_until_each_replica_has_acknowledged() {
-        let mut active = ActiveSlots::none();
+        let mut active = ActiveSlots::default();
         active.activate_all();
         assert_eq!(active.numbers().len(), usize::from(SLOTS));
         assert_eq!((1..=SLOTS).find(|_| active.end_tick()), Some(ACK_TICKS));

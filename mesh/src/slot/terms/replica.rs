@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The replica's state for one term: its copy of the log and the progress of its backfill.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ReplicaState {
     /// The replica's log. `None` if it has no usable one and the owner has not contacted it yet.
     pub(crate) slot_log: Option<SlotLog>,
@@ -40,9 +40,10 @@ pub(crate) struct ReplicaState {
 }
 
 /// Whether a replica's store has confirmed all that the replica had when its backfill ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Durability {
     /// No confirmation was requested, or the last one failed.
+    #[default]
     Unknown,
     /// The confirmation with this id is pending.
     Requested(u64),
@@ -51,9 +52,10 @@ pub(crate) enum Durability {
 }
 
 /// The node from which a replica fetches its backfill pages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
     /// The owner.
+    #[default]
     Owner,
     /// The witness, which may be the previous replica. Used when the owner is silent or cannot read its store.
     Witness,
@@ -62,7 +64,7 @@ pub(crate) enum Source {
 }
 
 /// The current step of a backfill, or of reconciling a disk with the owner's log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum BackfillStep {
     /// On a node that has old frames but is not the replica: request the owner's term history, to learn which frames
     /// the owner has of each epoch.
@@ -79,29 +81,14 @@ pub(crate) enum BackfillStep {
     /// Fetch the stored frames from this cursor.
     Disk(u64),
     /// No frame is missing.
+    #[default]
     Done,
 }
 
 impl ReplicaState {
     /// The state of a replica that the owner has not contacted yet, with the log that it held before, if any.
     pub(crate) fn new(slot_log: Option<SlotLog>, complete: bool, (step, fence): (BackfillStep, u64)) -> ReplicaState {
-        let (durability, source, origins) = (Durability::Unknown, Source::Owner, HashSet::new());
-        let (contacted, ack_lost, witness_notified) = (false, false, false);
-        ReplicaState {
-            slot_log,
-            contacted,
-            base: 0,
-            step,
-            fence,
-            fetched_after: None,
-            complete,
-            durability,
-            source,
-            ack_lost,
-            witness_notified,
-            origins,
-            merge: None,
-        }
+        ReplicaState { slot_log, complete, step, fence, ..ReplicaState::default() }
     }
 
     /// Whether the copy has the whole log and the store has confirmed it. A copy that is complete but unconfirmed can

@@ -47,18 +47,10 @@ impl SlotLog {
         changed
     }
 
-    /// Removes `node` from all leases.
-    pub(super) fn end_leases_of(&mut self, node: NodeId) {
+    /// Keeps the lease holders that `keeps` accepts, given each node and the end of its lease.
+    pub(super) fn retain_lease_holders(&mut self, keeps: impl Fn(NodeId, Instant) -> bool) {
         self.leases.retain(|_, granted| {
-            granted.holders.retain(|(holder, _)| *holder != node);
-            !granted.holders.is_empty()
-        });
-    }
-
-    /// Removes the lease holders whose lease has expired.
-    pub(super) fn expire_leases(&mut self, now: Instant) {
-        self.leases.retain(|_, granted| {
-            granted.holders.retain(|(_, until)| now < *until);
+            granted.holders.retain(|(holder, until)| keeps(*holder, *until));
             !granted.holders.is_empty()
         });
     }

@@ -22,7 +22,7 @@ impl SlotLog {
     /// Removes the subscriptions and leases of `node`.
     pub(crate) fn drop_node(&mut self, node: NodeId) {
         self.drop_nodes(|have| have == node);
-        self.end_leases_of(node);
+        self.retain_lease_holders(|holder, _| holder != node);
     }
 
     /// Removes the subscriptions of the matching nodes. They receive only volatile messages until they resubscribe.

@@ -147,9 +147,7 @@ impl Backfill {
         let (known, origins) = (offer.known, std::mem::take(&mut offer.origins));
         let base = cx.scans.merge_base(number);
         let Some(into) = terms.term(number) else { return };
-        if let Some(offer) = self.offers.get_mut(&number) {
-            offer.merge = Some(Merge::new(into, known, origins, base).including(std::mem::take(&mut offer.skipped)));
-        }
+        offer.merge = Some(Merge::new(into, known, origins, base).including(std::mem::take(&mut offer.skipped)));
         self.continue_merge(number, terms, cx);
     }
 }

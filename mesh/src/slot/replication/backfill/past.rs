@@ -32,14 +32,7 @@ const HELD_BYTES_MAX: usize = 1024 * 1024;
 impl BackfillStep {
     /// Whether this step sends a request.
     pub(super) fn sends_request(&self) -> bool {
-        match self {
-            BackfillStep::Starts
-            | BackfillStep::CheckReplica
-            | BackfillStep::Rooms(_)
-            | BackfillStep::Compare(_)
-            | BackfillStep::Disk(_) => true,
-            BackfillStep::Merge | BackfillStep::Done => false,
-        }
+        !matches!(self, BackfillStep::Merge | BackfillStep::Done)
     }
 }
 
