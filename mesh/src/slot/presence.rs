@@ -122,6 +122,12 @@ impl Presence {
         self.lists.entry(room.clone()).or_insert_with(|| MemberList::new(owner))
     }
 
+    /// The selected rooms among those whose list `owner` owns.
+    fn rooms_of(&self, owner: NodeId, selects: impl Fn(&RoomKey, &MemberList) -> bool) -> Vec<RoomKey> {
+        let selected = self.lists.iter().filter(|(room, list)| list.owner == Some(owner) && selects(room, list));
+        selected.map(|(room, _)| room.clone()).collect()
+    }
+
     /// Records that this node took the slot over from another owner.
     pub(super) fn note_takeover(&mut self, slot: u16, now: Instant) {
         self.taken_over.insert(slot, now + self.grace_period);
@@ -243,13 +249,9 @@ impl Presence {
     /// Handles a lost link. The node's members enter their grace period in the lists owned here, and the lists that it
     /// owns wait for a resync.
     pub(super) fn handle_link_down(&mut self, node: NodeId, now: Instant) {
-        let me = self.me;
-        let owned = self.lists.iter_mut().filter(|(_, list)| list.owner == Some(me));
-        let rooms: Vec<RoomKey> = owned.map(|(room, _)| room.clone()).collect();
-        for room in rooms {
+        for room in self.rooms_of(self.me, |_, _| true) {
             let Some(list) = self.lists.get_mut(&room) else { continue };
-            list.nodes.remove(&node);
-            list.awaiting_list.remove(&node);
+            list.unsubscribe(node);
             list.incoming.forget(node);
             self.forget_if_unused(&room);
         }
@@ -305,16 +307,14 @@ impl Presence {
 
     /// Schedules a retry if a join or the subscription of the room is waiting.
     fn wait(&mut self, room: &RoomKey, now: Instant) {
-        let me = self.me;
-        if self.lists.get(room).is_some_and(|list| list.is_waiting(me)) {
+        if self.lists.get(room).is_some_and(|list| list.is_waiting(self.me)) {
             self.waiting.insert(room.clone());
             self.wake_at.get_or_insert(now + RETRY);
         }
     }
 
     fn forget_if_unused(&mut self, room: &RoomKey) {
-        let me = self.me;
-        if self.lists.get(room).is_some_and(|list| list.is_unused(me)) {
+        if self.lists.get(room).is_some_and(|list| list.is_unused(self.me)) {
             self.lists.remove(room);
             self.waiting.remove(room);
         }

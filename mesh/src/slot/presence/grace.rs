@@ -56,10 +56,8 @@ impl Presence {
     /// Handles a node's notice that it now reports to another owner. Its members enter their grace period here until it
     /// resends them.
     pub(super) fn handle_elsewhere(&mut self, node: NodeId, room: &RoomKey, now: Instant) {
-        let me = self.me;
-        let Some(list) = self.lists.get_mut(room).filter(|list| list.owner == Some(me)) else { return };
-        list.nodes.remove(&node);
-        list.awaiting_list.remove(&node);
+        let Some(list) = self.lists.get_mut(room).filter(|list| list.owner == Some(self.me)) else { return };
+        list.unsubscribe(node);
         list.incoming.forget(node);
         if list.has_members_of(node) {
             self.start_grace(node, now);
@@ -104,16 +102,10 @@ impl Presence {
 
     /// Removes the members of `node` from the rooms in which it has not confirmed them, or from every room if `all`.
     fn remove_members_of(&mut self, node: NodeId, all: bool) {
-        let me = self.me;
-        let owned = self.lists.iter().filter(|(_, list)| list.owner == Some(me));
-        let selects = owned.filter(|(_, list)| all || !list.nodes.contains(&node));
-        let rooms: Vec<RoomKey> = selects.map(|(room, _)| room.clone()).collect();
-        for room in rooms {
-            if let Some(list) = self.lists.get_mut(&room) {
-                list.nodes.remove(&node);
-                list.awaiting_list.remove(&node);
-            }
-            for id in self.lists.get(&room).map(|list| list.ids_of(node)).unwrap_or_default() {
+        for room in self.rooms_of(self.me, |_, list| all || !list.nodes.contains(&node)) {
+            let Some(list) = self.lists.get_mut(&room) else { continue };
+            list.unsubscribe(node);
+            for id in list.ids_of(node) {
                 self.remove_member(&room, &id);
             }
             self.forget_if_unused(&room);

@@ -212,6 +212,12 @@ impl MemberList {
         self.incoming = Incoming::default();
     }
 
+    /// On the owner: stops sending changes to `node` until it resends its members.
+    pub(super) fn unsubscribe(&mut self, node: NodeId) {
+        self.nodes.remove(&node);
+        self.awaiting_list.remove(&node);
+    }
+
     /// Removes and returns the waiting joins of this member.
     pub(super) fn take_waiting(&mut self, id: &ByteString) -> Vec<PendingJoin> {
         self.take_joins(|_, waiting, _| waiting == id)

@@ -28,10 +28,7 @@ impl Presence {
         if !self.is_synced_with(from, room) {
             return false;
         }
-        let id = member.id.clone();
-        if self.add_member(room, from, member) == Err(ListFull) {
-            self.refuse_member(from, room, &id);
-        }
+        self.add_or_refuse(room, from, member);
         true
     }
 
@@ -52,8 +49,7 @@ impl Presence {
         if let Some(list) = self.lists.get_mut(room)
             && !list.has_members_of(node)
         {
-            list.nodes.remove(&node);
-            list.awaiting_list.remove(&node);
+            list.unsubscribe(node);
         }
         self.forget_if_unused(room);
     }
@@ -66,8 +62,7 @@ impl Presence {
         part: DecodedPart,
         now: Instant,
     ) -> bool {
-        let me = self.me;
-        let Some(list) = self.lists.get_mut(room).filter(|list| list.owner == Some(me)) else { return false };
+        let Some(list) = self.lists.get_mut(room).filter(|list| list.owner == Some(self.me)) else { return false };
         let Some(members) = list.incoming.add(from, part) else { return true };
         let (members, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|(node, _)| *node == from);
         let members: Vec<Member> = members.into_iter().map(|(_, member)| member).collect();
@@ -81,10 +76,7 @@ impl Presence {
             return true;
         }
         for member in members {
-            let id = member.id.clone();
-            if self.add_member(room, from, member) == Err(ListFull) {
-                self.refuse_member(from, room, &id);
-            }
+            self.add_or_refuse(room, from, member);
         }
         self.adopt_unreachable_members(room, others);
         self.send_full_list(room);
@@ -125,9 +117,7 @@ impl Presence {
     /// period, because their node may only be slow to learn of the new owner.
     pub(super) fn settle(&mut self, now: Instant) {
         let me = self.me;
-        let owned = self.lists.iter().filter(|(_, list)| list.owner == Some(me));
-        let rooms: Vec<RoomKey> = owned.map(|(room, _)| room.clone()).collect();
-        for room in rooms {
+        for room in self.rooms_of(me, |_, _| true) {
             for (node, member) in self.lists.get(&room).map(|list| list.unconfirmed(me)).unwrap_or_default() {
                 self.prompt_resend(node, &room, &member);
                 self.ensure_grace(node, now);
@@ -192,17 +182,17 @@ impl Presence {
         }
     }
 
-    fn refuse_member(&mut self, to: NodeId, room: &RoomKey, id: &ByteString) {
-        let bytes = PresenceMessage::Crowded { id: id.as_bytes() }.encode(room);
-        self.effects.push_back(Effect::Send { to, room: room.clone(), bytes });
-    }
-
-    fn is_owner(&self, room: &RoomKey) -> bool {
-        self.lists.get(room).is_some_and(|list| list.owner == Some(self.me))
+    /// Lists a member of the node `from`, or notifies that node that the list is full.
+    fn add_or_refuse(&mut self, room: &RoomKey, from: NodeId, member: Member) {
+        let id = member.id.clone();
+        if self.add_member(room, from, member) == Err(ListFull) {
+            let bytes = PresenceMessage::Crowded { id: id.as_bytes() }.encode(room);
+            self.effects.push_back(Effect::Send { to: from, room: room.clone(), bytes });
+        }
     }
 
     /// Whether this node owns the room and `node` has sent all its members of it.
     pub(super) fn is_synced_with(&self, node: NodeId, room: &RoomKey) -> bool {
-        self.is_owner(room) && self.lists.get(room).is_some_and(|list| list.nodes.contains(&node))
+        self.lists.get(room).is_some_and(|list| list.owner == Some(self.me) && list.nodes.contains(&node))
     }
 }

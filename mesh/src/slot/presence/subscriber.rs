@@ -54,10 +54,7 @@ impl Presence {
 
     /// Refuses the joins of a local member that the owner rejected because the list is full.
     pub(super) fn handle_list_full(&mut self, from: NodeId, room: &RoomKey, id: &ByteString) {
-        let Some(list) = self.lists.get_mut(room) else { return };
-        if list.owner != Some(from) {
-            return;
-        }
+        let Some(list) = self.lists.get_mut(room).filter(|list| list.owner == Some(from)) else { return };
         for join in list.take_waiting(id) {
             self.effects.push_back(Effect::Refuse { request_id: join.request_id, why: Refusal::LimitReached });
         }
@@ -89,9 +86,7 @@ impl Presence {
 
     /// Resends the local members of all rooms in the selected slots that `owner` owns.
     pub(super) fn resend_members(&mut self, owner: NodeId, selects: impl Fn(u16) -> bool, now: Instant) {
-        let of_owner = self.lists.iter().filter(|(room, list)| list.owner == Some(owner) && selects(room.slot()));
-        let rooms: Vec<RoomKey> = of_owner.map(|(room, _)| room.clone()).collect();
-        for room in rooms {
+        for room in self.rooms_of(owner, |room, _| selects(room.slot())) {
             self.send_members(&room, now);
         }
     }
