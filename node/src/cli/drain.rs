@@ -17,7 +17,8 @@ const FAILURES_MAX: u32 = 3;
 
 pub(super) fn run(arguments: &DrainArgs) -> Result<Exit, AdminError> {
     let DrainArgs { ask: node, now, wait } = arguments;
-    show(&admin_client::post(node, "/api/drain", &serde_json::json!({ "now": now }))?, node.json);
+    let report: DrainReport = admin_client::post(node, "/api/drain", &serde_json::json!({ "now": now }))?;
+    show(&report, node.json);
     let mut failures = 0;
     while *wait && failures < FAILURES_MAX {
         sleep(POLL_INTERVAL);

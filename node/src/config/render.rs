@@ -77,9 +77,11 @@ pub fn environment() -> String {
 
 /// Every configuration environment variable, as a JSON list of `{variable, key, default, meaning}`.
 pub fn environment_json() -> Value {
-    variables().map(|(key, literal)| {
-json!({ "variable": key.variable(), "key": key.path, "default": json_of(&literal), "meaning": key.doc })
-}).collect()
+    let row = |(key, literal): (&Key, String)| {
+        let default = json_of(&literal);
+        json!({ "variable": key.variable(), "key": key.path, "default": default, "meaning": key.doc })
+    };
+    variables().map(row).collect()
 }
 
 /// The keys that a variable can set, each with its default as a TOML literal.
