@@ -18,9 +18,10 @@ use protocol::socketio::Args;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    Answers, BulkResult, Code, EmitError, History, Listener, Listing, Page, Pending, Present, Progress, Published,
-    Refused, RoomList, Socket, Sockets,
+    Answers, BulkResult, Code, EmitError, History, Listener, Listing, Page, Pending, Present, Published, Refused,
+    RoomList, Socket, Sockets,
     host::AckSink,
+    outcome::FromOutcome,
     socket::{check, check_event, check_size, owned},
 };
 use crate::{
@@ -208,18 +209,13 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         self.send_with_ack(event, args, timeout, sink)
     }
 
-    /// As `ask`, but `observer` gets the number of clients and each reply as soon as they are known.
-    pub(super) fn ask_streaming(
+    pub(super) fn send_with_ack(
         self,
         event: &str,
         args: &Args,
         timeout: Duration,
-        observer: impl FnMut(Progress) + 'static,
+        sink: AckSink,
     ) -> Result<(), EmitError> {
-        self.send_with_ack(event, args, timeout, AckSink::Stream(Box::new(observer)))
-    }
-
-    fn send_with_ack(self, event: &str, args: &Args, timeout: Duration, sink: AckSink) -> Result<(), EmitError> {
         self.check_args(args)?;
         self.check(event)?;
         let event = envelope::EventName::new(event, self.numeric_event);
@@ -339,7 +335,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         self.command(CommandAction::Flush(rooms.to_vec()), timeout)
     }
 
-    fn command<T>(self, action: CommandAction, timeout: Duration) -> Result<Pending<'s, T>, EmitError> {
+    fn command<T: FromOutcome>(self, action: CommandAction, timeout: Duration) -> Result<Pending<'s, T>, EmitError> {
         self.audience.check(self.socket.names())?;
         let Broadcast { socket, mut audience, own, .. } = self;
         audience.except.extend(own);

@@ -13,13 +13,18 @@ use bytestring::ByteString;
 use mesh::room::RoomKey;
 
 use super::{
-    Answers, Args, Broadcast, BulkResult, Code, EmitError, History, Listener, Listing, Node, Page, Present, Progress,
-    Published, Refused, Reply, RoomList, Sockets, host::SocketTask, reply::ReplySender, socket::owned,
+    Answers, Args, Broadcast, BulkResult, Code, EmitError, History, Listener, Listing, Node, Page, Pending, Present,
+    Progress, Published, Refused, Reply, RoomList, Sockets,
+    host::{AckSink, SocketTask},
+    reply::ReplySender,
+    socket::owned,
 };
 use crate::shard::{
     audience::{Audience, EVERYONE},
     socket_ref::Requester,
 };
+
+type SharedSender<T> = Rc<Cell<Option<ReplySender<T>>>>;
 
 /// A builder for broadcasts and bulk operations without a socket. Nothing happens until a final method such as
 /// [`Emitter::publish`] is called.
@@ -96,23 +101,14 @@ impl Emitter {
     /// Publishes an event, as [`Broadcast::publish`].
     pub fn publish(self, event: &str, args: &Args) -> Reply<Published> {
         let (event, args) = (event.to_owned(), args.clone());
-        self.run(move |broadcast, sender| match broadcast.publish(&event, &args) {
-            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
-            Err(error) => sender.send(Err(error.into())),
-        })
+        self.run_request(move |broadcast| broadcast.publish(&event, &args))
     }
 
     /// As `publish`, but returns one outcome per room, in the order in which the rooms were added.
     pub fn publish_each(self, event: &str, args: &Args) -> Reply<Vec<Result<Published, Refused>>> {
         let (event, args) = (event.to_owned(), args.clone());
-        self.run(move |broadcast, sender| {
-            let sender = Rc::new(Cell::new(Some(sender)));
-            let on_success = sender.clone();
-            let pending =
-                broadcast.publish_each(&event, &args, move |_, outcomes| send_once(&on_success, Ok(outcomes)));
-            if let Err(error) = pending {
-                send_once(&sender, Err(error.into()));
-            }
+        self.run_with_callback(move |broadcast, sender| {
+            broadcast.publish_each(&event, &args, move |_, outcomes| send_once(&sender, Ok(outcomes)))
         })
     }
 
@@ -120,46 +116,28 @@ impl Emitter {
     pub fn history(self, page: Page<'_>) -> Reply<History> {
         let Page { limit, since, reverse } = page;
         let since = since.map(|(offset, epoch)| (offset, epoch.to_owned()));
-        self.run(move |broadcast, sender| {
+        self.run_request(move |broadcast| {
             let since = since.as_ref().map(|(offset, epoch)| (*offset, &**epoch));
-            match broadcast.history(Page { limit, since, reverse }) {
-                Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
-                Err(error) => sender.send(Err(error.into())),
-            }
+            broadcast.history(Page { limit, since, reverse })
         })
     }
 
     /// Lists a room's present members, as [`Broadcast::presence`].
     pub fn presence(self) -> Reply<Present> {
-        self.run(move |broadcast, sender| match broadcast.presence() {
-            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
-            Err(error) => sender.send(Err(error.into())),
-        })
+        self.run_request(move |broadcast| broadcast.presence())
     }
 
     /// Subscribes to a room's events or, without a room, to broadcasts to the whole namespace. The listener is not
     /// visible as a member.
     pub fn listen(self) -> Reply<Listener> {
-        self.run(move |broadcast, sender| {
-            let sender = Rc::new(Cell::new(Some(sender)));
-            let listening = sender.clone();
-            if let Err(error) = broadcast.listen(move |outcome| send_once(&listening, outcome)) {
-                send_once(&sender, Err(error.into()));
-            }
-        })
+        self.run_with_callback(|broadcast, sender| broadcast.listen(move |outcome| send_once(&sender, outcome)))
     }
 
     /// Sends an event to the selected clients and collects their acks, as [`Broadcast::ask`].
     pub fn ask(self, event: &str, args: &Args, timeout: Duration) -> Reply<Answers> {
         let (event, args) = (event.to_owned(), args.clone());
-        self.run(move |broadcast, sender| {
-            // Either the callback or the error branch uses the sender, never both.
-            let sender = Rc::new(Cell::new(Some(sender)));
-            let on_success = sender.clone();
-            let pending = broadcast.ask(&event, &args, timeout, move |_, answers| send_once(&on_success, Ok(answers)));
-            if let Err(error) = pending {
-                send_once(&sender, Err(error.into()));
-            }
+        self.run_with_callback(move |broadcast, sender| {
+            broadcast.ask(&event, &args, timeout, move |_, answers| send_once(&sender, Ok(answers)))
         })
     }
 
@@ -174,60 +152,67 @@ impl Emitter {
     ) -> Reply<()> {
         let (event, args) = (event.to_owned(), args.clone());
         self.run(move |broadcast, sender| {
-            sender.send(broadcast.ask_streaming(&event, &args, timeout, observer).map_err(Refused::from));
+            let sink = AckSink::Stream(Box::new(observer));
+            sender.send(broadcast.send_with_ack(&event, &args, timeout, sink).map_err(Refused::from));
         })
     }
 
     /// Lists the selected sockets, as [`Broadcast::fetch_sockets`].
     pub fn fetch_sockets(self, page: Listing<'_>, timeout: Duration) -> Reply<Sockets> {
         let (limit, after) = (page.limit, page.after.to_owned());
-        self.run(move |broadcast, sender| match broadcast.fetch_sockets(Listing { limit, after: &after }, timeout) {
-            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
-            Err(error) => sender.send(Err(error.into())),
-        })
+        self.run_request(move |broadcast| broadcast.fetch_sockets(Listing { limit, after: &after }, timeout))
     }
 
     /// Counts the selected sockets, as [`Broadcast::count_sockets`].
     pub fn count_sockets(self, timeout: Duration) -> Reply<BulkResult> {
-        self.run_bulk(move |broadcast| broadcast.count_sockets(timeout))
+        self.run_request(move |broadcast| broadcast.count_sockets(timeout))
     }
 
     /// Lists the rooms of the selected sockets, each with the number of those sockets in it. Empty rooms are never
     /// listed.
     pub fn fetch_rooms(self, page: Listing<'_>, timeout: Duration) -> Reply<RoomList> {
         let (limit, after) = (page.limit, page.after.to_owned());
-        self.run(move |broadcast, sender| match broadcast.fetch_rooms(Listing { limit, after: &after }, timeout) {
-            Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
-            Err(error) => sender.send(Err(error.into())),
-        })
+        self.run_request(move |broadcast| broadcast.fetch_rooms(Listing { limit, after: &after }, timeout))
     }
 
     /// Joins the selected sockets to these rooms, as [`Broadcast::sockets_join`].
     pub fn sockets_join(self, rooms: &[&str], timeout: Duration) -> Reply<BulkResult> {
         let rooms: Vec<ByteString> = rooms.iter().map(|room| owned(room)).collect();
-        self.run_bulk(move |broadcast| broadcast.sockets_join(&names(&rooms), timeout))
+        self.run_request(move |broadcast| broadcast.sockets_join(&names(&rooms), timeout))
     }
 
     /// Removes the selected sockets from these rooms, as [`Broadcast::sockets_leave`].
     pub fn sockets_leave(self, rooms: &[&str], timeout: Duration) -> Reply<BulkResult> {
         let rooms: Vec<ByteString> = rooms.iter().map(|room| owned(room)).collect();
-        self.run_bulk(move |broadcast| broadcast.sockets_leave(&names(&rooms), timeout))
+        self.run_request(move |broadcast| broadcast.sockets_leave(&names(&rooms), timeout))
     }
 
     /// Disconnects the selected sockets, as [`Broadcast::disconnect_sockets`].
     pub fn disconnect_sockets(self, close: bool, timeout: Duration) -> Reply<BulkResult> {
-        self.run_bulk(move |broadcast| broadcast.disconnect_sockets(close, timeout))
+        self.run_request(move |broadcast| broadcast.disconnect_sockets(close, timeout))
     }
 
-    fn run_bulk(
+    /// As `run`, and replies with the outcome of the request that `start` makes.
+    fn run_request<T: Send + 'static>(
         self,
-        command: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>) -> Result<super::Pending<'s, BulkResult>, EmitError>
-        + Send
-        + 'static,
-    ) -> Reply<BulkResult> {
-        self.run(move |broadcast, sender| match command(broadcast) {
+        start: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>) -> Result<Pending<'s, T>, EmitError> + Send + 'static,
+    ) -> Reply<T> {
+        self.run(move |broadcast, sender| match start(broadcast) {
             Ok(pending) => pending.then(|_, outcome| sender.send(outcome)),
             Err(error) => sender.send(Err(error.into())),
+        })
+    }
+
+    /// As `run`, for an operation that either fails or uses the sender in a callback, never both.
+    fn run_with_callback<T: Send + 'static>(
+        self,
+        start: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>, SharedSender<T>) -> Result<(), EmitError> + Send + 'static,
+    ) -> Reply<T> {
+        self.run(move |broadcast, sender| {
+            let sender = Rc::new(Cell::new(Some(sender)));
+            if let Err(error) = start(broadcast, sender.clone()) {
+                send_once(&sender, Err(error.into()));
+            }
         })
     }
 

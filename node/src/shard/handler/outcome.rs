@@ -4,7 +4,7 @@
 //! - An outcome is delivered once, after the call that made the request has returned.
 //! - An outcome sent as an ack has the same format as the replies of the built-in events, and allocates only its text.
 
-use std::{fmt, fmt::Write as _, marker::PhantomData, sync::Arc};
+use std::{fmt, fmt::Write as _, sync::Arc};
 
 use bytestring::ByteString;
 use mesh::{
@@ -14,23 +14,22 @@ use mesh::{
 };
 use protocol::socketio::{Args, Parser};
 
-use super::{
-    Ack, BulkResult, Code, Refused, RoomList, Socket, Sockets,
-    host::{Call, SocketHost},
-    sockets,
-};
+use super::{Ack, BulkResult, Code, Refused, RoomList, Socket, Sockets, host::SocketHost, sockets};
 use crate::{formats::envelope, shard::commands::CommandResult};
 
 /// A request whose outcome has not arrived yet. Dropping it ignores the outcome; the request still runs.
 pub struct Pending<'a, T> {
     gateway: &'a mut (dyn SocketHost + 'static),
     token: u64,
-    outcome: PhantomData<fn() -> T>,
+    convert: fn(Outcome) -> Result<T, Refused>,
 }
 
 impl<'a, T> Pending<'a, T> {
-    pub(super) fn new(gateway: &'a mut (dyn SocketHost + 'static), token: u64) -> Pending<'a, T> {
-        Pending { gateway, token, outcome: PhantomData }
+    pub(super) fn new(gateway: &'a mut (dyn SocketHost + 'static), token: u64) -> Pending<'a, T>
+    where
+        T: FromOutcome,
+    {
+        Pending { gateway, token, convert: T::from_outcome }
     }
 
     /// Sends the outcome as the reply to `ack`, in the format of the built-in events: `{ok: true, …}` or `{ok: false,
@@ -41,55 +40,13 @@ impl<'a, T> Pending<'a, T> {
         }
     }
 
-    fn call(self, call: Call) {
-        self.gateway.then_call(self.token, call);
-    }
-}
-
-impl Pending<'_, Published> {
     /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
-    pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<Published, Refused>) + 'static) {
-        self.call(Box::new(|socket, outcome| then(socket, outcome.and_then(|outcome| Published::of(&outcome)))));
-    }
-}
-
-impl Pending<'_, History> {
-    /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
-    pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<History, Refused>) + 'static) {
-        self.call(Box::new(|socket, outcome| then(socket, outcome.and_then(History::of))));
-    }
-}
-
-impl Pending<'_, Present> {
-    /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
-    pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<Present, Refused>) + 'static) {
-        self.call(Box::new(|socket, outcome| then(socket, outcome.and_then(Present::of))));
-    }
-}
-
-impl Pending<'_, Sockets> {
-    /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
-    pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<Sockets, Refused>) + 'static) {
-        self.call(Box::new(|socket, outcome| {
-            then(socket, outcome.and_then(|outcome| Ok(Sockets::of(&outcome.command_result()?))));
-        }));
-    }
-}
-
-impl Pending<'_, RoomList> {
-    pub(super) fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<RoomList, Refused>) + 'static) {
-        self.call(Box::new(|socket, outcome| {
-            then(socket, outcome.and_then(|outcome| Ok(RoomList::of(&outcome.command_result()?))));
-        }));
-    }
-}
-
-impl Pending<'_, BulkResult> {
-    /// Calls `then` with the outcome, on this thread. The socket may be gone by then ([`Socket::is_connected`]).
-    pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<BulkResult, Refused>) + 'static) {
-        self.call(Box::new(|socket, outcome| {
-            then(socket, outcome.and_then(|outcome| Ok(BulkResult::of(&outcome.command_result()?))));
-        }));
+    pub fn then(self, then: impl FnOnce(&mut Socket<'_>, Result<T, Refused>) + 'static)
+    where
+        T: 'static,
+    {
+        let convert = self.convert;
+        self.gateway.then_call(self.token, Box::new(move |socket, outcome| then(socket, outcome.and_then(convert))));
     }
 }
 
@@ -97,6 +54,11 @@ impl<T> fmt::Debug for Pending<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Asked").field("question", &self.token).finish_non_exhaustive()
     }
+}
+
+/// The public form of an [`Outcome`].
+pub(super) trait FromOutcome: Sized {
+    fn from_outcome(outcome: Outcome) -> Result<Self, Refused>;
 }
 
 /// The position of a published message in its room.
@@ -108,17 +70,10 @@ pub struct Published {
     pub offset: Option<u64>,
 }
 
-impl Published {
-    fn of(outcome: &Outcome) -> Result<Published, Refused> {
-        match outcome {
-            Outcome::Published(stamp) => Ok(Published {
-                epoch: envelope::epoch(stamp.lineage),
-                offset: Some(stamp.n).filter(|offset| *offset > 0),
-            }),
-            Outcome::Joined(_) | Outcome::History(_) | Outcome::Presence(_) | Outcome::Listed(_) | Outcome::Bulk(_) => {
-                Err(unexpected_outcome())
-            }
-        }
+impl FromOutcome for Published {
+    fn from_outcome(outcome: Outcome) -> Result<Published, Refused> {
+        let Outcome::Published(Position { lineage, n }) = outcome else { return Err(unexpected_outcome()) };
+        Ok(Published { epoch: envelope::epoch(lineage), offset: (n > 0).then_some(n) })
     }
 }
 
@@ -154,14 +109,10 @@ pub struct Item {
     pub from: Option<String>,
 }
 
-impl History {
-    fn of(outcome: Outcome) -> Result<History, Refused> {
-        let history = match outcome {
-            Outcome::History(history) => history,
-            Outcome::Joined(joined) => joined.history,
-            Outcome::Published(_) | Outcome::Presence(_) | Outcome::Listed(_) | Outcome::Bulk(_) => {
-                return Err(unexpected_outcome());
-            }
+impl FromOutcome for History {
+    fn from_outcome(outcome: Outcome) -> Result<History, Refused> {
+        let (Outcome::History(history) | Outcome::Joined(Joined { history, .. })) = outcome else {
+            return Err(unexpected_outcome());
         };
         let items = history.frames.iter().filter_map(|frame| Item::of(frame)).collect();
         let (epoch, offset) = (envelope::epoch(history.lineage), history.head);
@@ -188,18 +139,28 @@ pub struct Present {
     pub partial: bool,
 }
 
-impl Present {
-    fn of(outcome: Outcome) -> Result<Present, Refused> {
-        match outcome {
-            Outcome::Presence(Roster { members, partial }) => {
-                Ok(Present { members: members.iter().map(ToString::to_string).collect(), partial })
-            }
-            Outcome::Published(_)
-            | Outcome::Joined(_)
-            | Outcome::History(_)
-            | Outcome::Listed(_)
-            | Outcome::Bulk(_) => Err(unexpected_outcome()),
-        }
+impl FromOutcome for Present {
+    fn from_outcome(outcome: Outcome) -> Result<Present, Refused> {
+        let Outcome::Presence(Roster { members, partial }) = outcome else { return Err(unexpected_outcome()) };
+        Ok(Present { members: members.iter().map(ToString::to_string).collect(), partial })
+    }
+}
+
+impl FromOutcome for Sockets {
+    fn from_outcome(outcome: Outcome) -> Result<Sockets, Refused> {
+        Ok(Sockets::of(&outcome.command_result()?))
+    }
+}
+
+impl FromOutcome for RoomList {
+    fn from_outcome(outcome: Outcome) -> Result<RoomList, Refused> {
+        Ok(RoomList::of(&outcome.command_result()?))
+    }
+}
+
+impl FromOutcome for BulkResult {
+    fn from_outcome(outcome: Outcome) -> Result<BulkResult, Refused> {
+        Ok(BulkResult::of(&outcome.command_result()?))
     }
 }
 
@@ -240,12 +201,8 @@ pub(crate) enum HistoryMode {
 
 impl Outcome {
     fn command_result(self) -> Result<CommandResult, Refused> {
-        match self {
-            Outcome::Listed(result) | Outcome::Bulk(result) => Ok(result),
-            Outcome::Published(_) | Outcome::Joined(_) | Outcome::History(_) | Outcome::Presence(_) => {
-                Err(unexpected_outcome())
-            }
-        }
+        let (Outcome::Listed(result) | Outcome::Bulk(result)) = self else { return Err(unexpected_outcome()) };
+        Ok(result)
     }
 
     /// Formats the outcome as the ack of a built-in event, for a client with this parser.
