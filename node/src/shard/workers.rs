@@ -121,6 +121,7 @@ impl Peer {
 }
 
 /// The state of worker mode on one shard. It stays empty while `workers.enabled` is off.
+#[derive(Default)]
 pub(crate) struct Workers {
     enabled: bool,
     /// Makes nodes prefer different workers among equally loaded ones.
@@ -156,21 +157,8 @@ impl Workers {
             enabled: env.settings.config.workers.enabled,
             rotation: usize::from(env.context.node.0),
             routes_by_namespace: env.settings.config.workers.route_by == Some(RouteBy::Namespace),
-            peers: BTreeMap::new(),
             connections: Connections::new(env.shard),
-            sequencer: Sequencer::default(),
-            output: Output::default(),
-            acks: GroupAcks::default(),
-            interest: Interest::default(),
-            sessions: Sessions::default(),
-            rebalance_at: None,
-            reported_held: 0,
-            unsettled: HashSet::new(),
-            stale: false,
-            unsubscribed: HashSet::new(),
-            postponed: Vec::new(),
-            turn_shares: Vec::new(),
-            next_tick: None,
+            ..Workers::default()
         }
     }
 

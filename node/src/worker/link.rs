@@ -23,11 +23,11 @@ const CREDIT_MAX: i64 = 16 << 20;
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// Identifies a link on this node. A worker that links again gets a new one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LinkId(pub(crate) u64);
 
 /// One worker's link.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Link {
     id: LinkId,
     hello: Hello,
@@ -55,22 +55,12 @@ impl Link {
     pub(crate) fn new(id: LinkId, hello: Hello, max_payload: usize) -> Link {
         Link {
             id,
-            output: Mutex::default(),
             output_bytes_max: OUTPUT_BYTES_MAX + 2 * max_payload,
-            flushed: Notify::new(),
             credit: AtomicI64::new(i64::try_from(hello.window).unwrap_or(CREDIT_MAX).min(CREDIT_MAX)),
-            connections: AtomicUsize::new(0),
-            silent: AtomicBool::new(false),
-            stopping: AtomicBool::new(false),
-            ready: AtomicBool::new(false),
             profile: Mutex::new(hello.profile.clone()),
             serving: AtomicBool::new(hello.profile.is_none()),
-            unconfirmed: AtomicU64::new(0),
-            evict: AtomicU32::new(0),
-            evicted: watch::Sender::new(0),
-            end: OnceLock::new(),
-            ended: CancellationToken::new(),
             hello,
+            ..Link::default()
         }
     }
 

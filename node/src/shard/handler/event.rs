@@ -4,7 +4,7 @@
 //! - Arguments remain the received JSON text, and attachments are shared rather than copied.
 //! - An ack names its own socket, so the reply reaches that socket even if it is sent through another.
 
-use std::{borrow::Cow, fmt, marker::PhantomData};
+use std::{borrow::Cow, marker::PhantomData};
 
 use crate::formats::envelope;
 use bytes::Bytes;
@@ -91,24 +91,15 @@ impl OwnedEvent {
 }
 
 /// Why an argument could not be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// There is no argument.
+    #[error("the event needs one object as its argument")]
     Missing,
     /// The argument does not have the expected type.
+    #[error("{0}")]
     Json(serde_json::Error),
 }
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReadError::Missing => f.write_str("the event needs one object as its argument"),
-            ReadError::Json(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ReadError {}
 
 /// A publish that a client requested and that has not been authorized yet.
 #[derive(Clone, Copy, Debug)]

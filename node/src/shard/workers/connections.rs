@@ -80,6 +80,7 @@ impl Owned {
 }
 
 /// The workers' connections on one shard.
+#[derive(Default)]
 pub(crate) struct Connections {
     shard: u8,
     next_serial: u64,
@@ -92,8 +93,7 @@ pub(crate) struct Connections {
 /// Handshakes.
 impl Connections {
     pub(super) fn new(shard: u8) -> Connections {
-        let (handshakes, keys, owned, moves) = Default::default();
-        Connections { shard, next_serial: 0, handshakes, keys, owned, moves }
+        Connections { shard, ..Connections::default() }
     }
 
     pub(super) fn offer(
