@@ -4,6 +4,7 @@
 
 use std::{any::Any, ops::Deref, sync::Arc};
 
+use mesh::{MemberState, NodeId};
 use protocol::sid::Sid;
 
 use super::{
@@ -59,6 +60,14 @@ impl Context {
     /// The mailbox of the shard that a slot belongs to.
     pub(crate) fn mailbox_of_slot(&self, slot: u16) -> &mailbox::Sender<Message> {
         &self.shards[usize::from(self.shard_of_slot(slot))]
+    }
+
+    /// The other nodes that are not known to be down.
+    pub(crate) fn live_peers(&self) -> Vec<NodeId> {
+        let Some(mesh) = &self.mesh else { return Vec::new() };
+        let view = mesh.view();
+        let alive = view.members.iter().chain(&view.outside).filter(|member| member.state != MemberState::Down);
+        alive.map(|member| member.node).filter(|node| *node != self.node).collect()
     }
 
     /// Waits until the shard that will run an emitter's operation has room in its mailbox.

@@ -66,14 +66,6 @@ impl Env {
         view.members.iter().chain(&view.outside).any(|member| member.node == node && member.state != MemberState::Down)
     }
 
-    /// The other nodes that are not known to be down.
-    pub(crate) fn live_peers(&self) -> Vec<NodeId> {
-        let Some(mesh) = &self.context.mesh else { return Vec::new() };
-        let view = mesh.view();
-        let alive = view.members.iter().chain(&view.outside).filter(|member| member.state != MemberState::Down);
-        alive.map(|member| member.node).filter(|node| *node != self.context.node).collect()
-    }
-
     /// The name of a node. Falls back to this node's name if the mesh does not list it.
     pub(crate) fn node_name(&self, node: NodeId) -> String {
         let view = self.context.mesh.as_ref().map(mesh::Mesh::view);

@@ -63,10 +63,10 @@ use crate::{
         connection::{clients::Clients, outbox::behind_max},
         context::Context,
         counters::Tally,
-        delivery::{fanout::Fanout, members::Members, quota::Quota},
+        delivery::{epochs, fanout::Fanout, members::Members, quota::Quota},
         disconnect::DisconnectScope,
         env::Env,
-        handler::{AskError, Outcome},
+        handler::{AskError, Outcome, Refused},
         message::{SlotEvent, reply},
         recovery::RecordSchedule,
         room::Rooms,
@@ -294,7 +294,10 @@ impl Gateway {
             (Request::Publish(publish), Answer::Published(result)) => {
                 self.complete_publish(&socket_ref, publish, result)
             }
-            (Request::History(room), Answer::History(result)) => history::complete(&self.env, &room, result),
+            (Request::History(room), Answer::History(result)) => {
+                let history = result.map(|history| epochs::public_history(&self.env, &room, history));
+                history.map(Outcome::History).map_err(Refused::from)
+            }
             (Request::Presence, Answer::Presence(roster)) => {
                 // The list already reflects the queued notices, so they must precede it.
                 self.fanout().deliver_socket(&socket_ref, DisconnectScope::Namespace);

@@ -112,7 +112,7 @@ impl BroadcastAcks {
             AckSink::Collect(socket_ref, collector) => (Purpose::Collect(socket_ref, collector), None),
             AckSink::Stream(observer) => (Purpose::Stream, Some(observer)),
         };
-        let (reply_to, deadline, peers) = (broadcast.reply_to, broadcast.due + GRACE, env.live_peers());
+        let (reply_to, deadline, peers) = (broadcast.reply_to, broadcast.due + GRACE, env.context.live_peers());
         let parts = split(broadcast);
         let nodes = peers.iter().copied().chain([reply_to.node]);
         let tally = AckTally::new(nodes, parts.len(), env.settings.session.max_payload).observed_by(observer);

@@ -1,14 +1,9 @@
 //! Reads of a room's history and presence list, from request to reply.
 //!
 //! [`Reader`] admits a request and sends it to the room's slot, which serves it from memory, the store or the owner.
-//! [`complete`] turns the slot's reply into the outcome. A presence list needs no conversion. The socket need not be a
-//! member of the room; for history that comes with a join, see `join`.
+//! The socket need not be a member of the room; for history that comes with a join, see `join`.
 
-use mesh::{
-    room::RoomKey,
-    slot::{History, Want},
-    wire::message::Refusal,
-};
+use mesh::{room::RoomKey, slot::Want};
 
 use super::{
     list_requests::{ListRequest, ListRequests},
@@ -16,12 +11,7 @@ use super::{
     pending::{HISTORY_WEIGHT, PendingRequests, Request},
     slots::SlotDriver,
 };
-use crate::shard::{
-    delivery::epochs,
-    env::Env,
-    handler::{Outcome, Refused},
-    socket_ref::SocketRef,
-};
+use crate::shard::{delivery::epochs, env::Env, socket_ref::SocketRef};
 
 /// Borrows the parts of the gateway that start history and presence reads.
 pub(super) struct Reader<'a> {
@@ -55,9 +45,4 @@ impl Reader<'_> {
         }
         ask.token
     }
-}
-
-/// Turns the slot's reply to a history read into the outcome for the reader.
-pub(super) fn complete(env: &Env, room: &RoomKey, result: Result<History, Refusal>) -> Result<Outcome, Refused> {
-    Ok(Outcome::History(epochs::public_history(env, room, result?)))
 }

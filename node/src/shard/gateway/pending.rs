@@ -132,11 +132,8 @@ pub(super) enum Step {
 impl Request {
     pub(super) fn weight(&self) -> usize {
         match self {
-            Request::Publish(_) => 1,
-            Request::Join(
-                JoinRequest { history: true, .. } | JoinRequest { options: JoinOptions { present: true, .. }, .. },
-            ) => HISTORY_WEIGHT,
-            Request::Join(JoinRequest { .. }) => 1,
+            Request::Join(join) if join.history || join.options.present => HISTORY_WEIGHT,
+            Request::Publish(_) | Request::Join(_) => 1,
             Request::History(_) | Request::Presence | Request::List => HISTORY_WEIGHT,
             Request::Bulk => BULK_WEIGHT,
             Request::Group { .. } | Request::Recovery(_) | Request::Task(_) | Request::Decided => 0,

@@ -74,13 +74,11 @@ impl RecordSchedule {
     /// Takes the operations that wait for versions of a socket's record up to `upto`.
     pub(crate) fn take_waiting(&mut self, socket_ref: &SocketRef, upto: u64) -> Vec<Operation> {
         let Some(all) = self.waiting.get_mut(&socket_ref.key) else { return Vec::new() };
-        let is_ready = |waiting: &Waiting| waiting.socket == socket_ref.socket && waiting.version <= upto;
-        let (ready, later): (Vec<Waiting>, Vec<Waiting>) = std::mem::take(all).into_iter().partition(is_ready);
-        if later.is_empty() {
+        let is_ready = |waiting: &mut Waiting| waiting.socket == socket_ref.socket && waiting.version <= upto;
+        let ready = all.extract_if(.., is_ready).map(|waiting| waiting.operation).collect();
+        if all.is_empty() {
             self.waiting.remove(&socket_ref.key);
-        } else {
-            *all = later;
         }
-        ready.into_iter().map(|waiting| waiting.operation).collect()
+        ready
     }
 }

@@ -194,11 +194,8 @@ impl<'a> Delivery<'a> {
     /// The notice that precedes a stored message, if the member has requested positions.
     fn position_notice(&self, key: ConnKey, message: Message<'_>) -> Option<Bytes> {
         let ((room, at), rooms) = (message.stored?, &self.fanout.rooms);
-        rooms
-            .get(rooms.find(room)?)?
-            .encoding_of(&key)?
-            .positions
-            .then(|| epochs::position_notice(self.fanout.env, room, Some(at)))
+        let encoding = rooms.get(rooms.find(room)?)?.encoding_of(&key)?;
+        encoding.positions.then(|| epochs::position_notice(self.fanout.env, room, Some(at)))
     }
 
     /// If the cluster holds the socket's session, advances it and returns the event with its token.

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::{
     runtime::clock,
     shard::{context::Context, message::Message},
-    state::node::others,
     worker::{
         batch::WorkerMessage,
         journal::{Excerpt, Query},
@@ -47,7 +46,7 @@ pub(crate) fn excerpts<'a>(
     query: &Query,
 ) -> FuturesUnordered<impl Future<Output = Option<Excerpt>> + use<'a>> {
     let body = encode(&Request::Excerpt(Box::new(query.clone())));
-    let replies = peers(context).into_iter().map(|node| send(context, node, body.clone()));
+    let replies = context.live_peers().into_iter().map(|node| send(context, node, body.clone()));
     replies.map(|reply| async { serde_json::from_slice(&reply.await?).ok() }).collect()
 }
 
@@ -62,7 +61,7 @@ pub(crate) async fn evict(context: &Context, node: NodeId, socket: String, claim
 
 /// Notifies the other nodes that this node's journal has begun.
 pub(crate) async fn announce_start(context: &Context) {
-    let requests = peers(context).into_iter().map(|node| send(context, node, encode(&Request::Started)));
+    let requests = context.live_peers().into_iter().map(|node| send(context, node, encode(&Request::Started)));
     requests.collect::<FuturesUnordered<_>>().count().await;
 }
 
@@ -82,11 +81,6 @@ fn evict_here(context: &Context, socket: &str, claim: u64) {
 
 fn to_shards(context: &Context, message: impl Fn() -> WorkerMessage) {
     context.shards.iter().for_each(|shard| shard.send(Message::Worker(message())));
-}
-
-fn peers(context: &Context) -> Vec<NodeId> {
-    let view = context.mesh.as_ref().map(mesh::Mesh::view);
-    view.iter().flat_map(|view| others(view, context.node)).map(|(node, _)| node).collect()
 }
 
 fn encode(request: &Request) -> Bytes {

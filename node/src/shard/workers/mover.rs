@@ -85,11 +85,8 @@ impl<'a, G: Host> Mover<'a, G> {
         let workers = self.gateway.workers();
         workers.routes_by_namespace
             && workers.worker_for(route).is_some_and(|link| {
-                self.gateway
-                    .clients()
-                    .sockets_of(key)
-                    .iter()
-                    .any(|it| workers.is_elsewhere(RouteKey::of(it.namespace.as_bytes()), link))
+                let sockets = self.gateway.clients().sockets_of(key);
+                sockets.iter().any(|it| workers.is_elsewhere(RouteKey::of(it.namespace.as_bytes()), link))
             })
     }
 
@@ -143,11 +140,9 @@ impl<'a, G: Host> Mover<'a, G> {
         warn_limited!(reason = result.description(), "closing a connection that could not be resumed");
         if result == WorkerMove::Refused {
             // A recovered socket skips the middleware by default, so the client would be let in again.
-            self.gateway
-                .clients()
-                .sockets_of(key)
-                .iter()
-                .for_each(|socket| Tracker::new(self.gateway, self.now).void(socket));
+            for socket in self.gateway.clients().sockets_of(key) {
+                Tracker::new(self.gateway, self.now).void(&socket);
+            }
         }
         close(self.gateway, key, CloseReason::Rebalanced, self.now);
     }

@@ -266,15 +266,8 @@ impl<'a, G: RoomHost> Tracker<'a, G> {
     fn fence(&self, id: RoomId) -> Option<Fence> {
         let room = self.gateway.rooms().get(id)?;
         let Position { lineage, n } = room.position?;
-        Some(Fence {
-            lineage,
-            n: self
-                .gateway
-                .workers()
-                .sequencer
-                .oldest_offset(&room.key)
-                .map_or(n, |oldest| n.min(oldest.saturating_sub(1))),
-        })
+        let oldest = self.gateway.workers().sequencer.oldest_offset(&room.key);
+        Some(Fence { lineage, n: oldest.map_or(n, |oldest| n.min(oldest.saturating_sub(1))) })
     }
 
     /// The position of the last stored message of a room that the client was sent.

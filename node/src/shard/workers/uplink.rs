@@ -50,13 +50,8 @@ impl<'a, G: Host> Uplink<'a, G> {
             self.release_unused();
             return Some(packet);
         }
-        if self
-            .gateway
-            .workers()
-            .connections
-            .get(self.key)
-            .is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended())
-        {
+        let owned = self.gateway.workers().connections.get(self.key);
+        if owned.is_some_and(|owned| owned.saved.is_some() || !owned.link.has_ended()) {
             self.forward(packet);
         } else {
             // The client must reconnect before any worker can handle its packets.
