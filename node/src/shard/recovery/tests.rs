@@ -21,16 +21,7 @@ fn fenced(name: &str, n: u64) -> RecordedRoom {
 }
 
 fn record(kind: Kind, claim: u64, rooms: Vec<RecordedRoom>) -> Record {
-    Record {
-        kind,
-        claim,
-        socket: "s".to_owned(),
-        node: 1,
-        user: Some("ada".to_owned()),
-        rooms,
-        crowded: false,
-        trail: None,
-    }
+    Record { kind, claim, socket: "s".to_owned(), user: Some("ada".to_owned()), rooms, ..Record::claim(1) }
 }
 
 fn stored(n: u64, record: Record) -> StoredRecord {

@@ -13,13 +13,14 @@ const fn member(index: u32) -> ConnKey {
     ConnKey { index, serial: 0 }
 }
 
-/// The room `a` with a member for each of `parsers`.
-fn room(rooms: &mut Rooms, parsers: &[Parser]) -> RoomId {
+/// The room `a` with a member for each of `parsers`, as the only one of its shard.
+fn room(log_bytes_max: usize, parsers: &[Parser]) -> (Rooms, RoomId) {
+    let mut rooms = Rooms::new(log_bytes_max);
     let id = rooms.find_or_create(&RoomKey::new("/", "a"));
     for (index, parser) in (0..).zip(parsers) {
         assert!(rooms.get_mut(id).unwrap().insert(member(index), (*parser).into()));
     }
-    id
+    (rooms, id)
 }
 
 fn json(room: RoomId) -> StreamId {
@@ -34,8 +35,8 @@ fn excluding(except: &[ByteString]) -> DeliveryOptions<'_> {
     DeliveryOptions { except, ..DeliveryOptions::default() }
 }
 
-fn append(rooms: &mut Rooms, id: RoomId, payload: &'static [u8], except: &[ByteString]) {
-    rooms.append(id, &Bytes::from_static(payload), excluding(except), position_notice).unwrap();
+fn append(rooms: &mut Rooms, id: RoomId, payload: &[u8], except: &[ByteString]) {
+    rooms.append(id, &Bytes::copy_from_slice(payload), excluding(except), position_notice).unwrap();
 }
 
 /// Serves up to `limit` members, and returns each with the bytes that it gets.
@@ -92,8 +93,7 @@ fn frames(packets: &[Packet], parser: Parser) -> Vec<u8> {
 
 #[test]
 fn a_log_is_kept_only_while_a_cursor_needs_it() {
-    let mut rooms = Rooms::new(1024);
-    let id = room(&mut rooms, &[Parser::Json]);
+    let (mut rooms, id) = room(1024, &[Parser::Json]);
     append(&mut rooms, id, b"one", &[]);
     end(&mut rooms, json(id), 1);
     assert_eq!(rooms.log(json(id), 1, 3), Some(&b"ne"[..]));
@@ -104,8 +104,7 @@ fn a_log_is_kept_only_while_a_cursor_needs_it() {
 
 #[test]
 fn a_cursor_behind_the_start_of_the_log_reads_nothing() {
-    let mut rooms = Rooms::new(8);
-    let id = room(&mut rooms, &[Parser::Json]);
+    let (mut rooms, id) = room(8, &[Parser::Json]);
     for _ in 0..10 {
         append(&mut rooms, id, b"12345678", &[]);
         end(&mut rooms, json(id), 1);
@@ -116,8 +115,7 @@ fn a_cursor_behind_the_start_of_the_log_reads_nothing() {
 
 #[test]
 fn a_frame_is_stored_once_and_keeps_its_exclusions_until_delivered() {
-    let mut rooms = Rooms::new(8);
-    let id = room(&mut rooms, &[Parser::Json, Parser::Json]);
+    let (mut rooms, id) = room(8, &[Parser::Json, Parser::Json]);
     append(&mut rooms, id, b"a", &[]);
     append(&mut rooms, id, b"bc", &["me".into()]);
     assert_eq!(pending(&mut rooms, json(id)), Some((b"abc".to_vec(), 4)));
@@ -128,8 +126,7 @@ fn a_frame_is_stored_once_and_keeps_its_exclusions_until_delivered() {
 
 #[test]
 fn a_frame_appended_during_a_round_reaches_served_members_in_the_next() {
-    let mut rooms = Rooms::new(8);
-    let id = room(&mut rooms, &[Parser::Json; 4]);
+    let (mut rooms, id) = room(8, &[Parser::Json; 4]);
     let served = |all: &[(u32, &str)]| all.iter().map(|(n, text)| (*n, (*text).to_owned())).collect::<Vec<_>>();
     append(&mut rooms, id, b"a", &[]);
     assert_eq!(rooms.next_behind(), Some(json(id)));
@@ -156,8 +153,7 @@ fn a_frame_appended_during_a_round_reaches_served_members_in_the_next() {
 
 #[test]
 fn rounds_reverse_direction_unless_a_member_is_behind() {
-    let mut rooms = Rooms::new(8);
-    let id = room(&mut rooms, &[Parser::Json; 4]);
+    let (mut rooms, id) = room(8, &[Parser::Json; 4]);
     let publish = |rooms: &mut Rooms, limit| {
         append(rooms, id, b"a", &[]);
         serve(rooms, json(id), limit).into_iter().map(|(member, _)| member).collect::<Vec<_>>()
@@ -174,8 +170,7 @@ fn rounds_reverse_direction_unless_a_member_is_behind() {
 
 #[test]
 fn one_member_can_be_served_early_and_gets_nothing_twice() {
-    let mut rooms = Rooms::new(8);
-    let id = room(&mut rooms, &[Parser::Json; 2]);
+    let (mut rooms, id) = room(8, &[Parser::Json; 2]);
     append(&mut rooms, id, b"a", &[]);
     let (log, _) = rooms.lend(json(id)).unwrap();
     assert_eq!(rooms.take_member(json(id), &member(1), log.end()), Some(0));
@@ -187,13 +182,10 @@ fn one_member_can_be_served_early_and_gets_nothing_twice() {
 
 #[test]
 fn every_parser_in_use_has_its_own_stream() {
-    let mut rooms = Rooms::new(1024);
-    let id = room(&mut rooms, &[Parser::MsgPack, Parser::Json, Parser::MsgPack]);
+    let (mut rooms, id) = room(1024, &[Parser::MsgPack, Parser::Json, Parser::MsgPack]);
     let packets = [event(r#"["first",1]"#), event(r#"["second",{"x":[null,"é"]}]"#)];
     for (packet, except) in packets.iter().zip([vec![], vec!["me".into()]]) {
-        rooms
-            .append(id, &frames(std::slice::from_ref(packet), Parser::Json).into(), excluding(&except), position_notice)
-            .unwrap();
+        append(&mut rooms, id, &frames(std::slice::from_ref(packet), Parser::Json), &except);
     }
     assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), Some(msgpack(id))));
     for stream in [json(id), msgpack(id)] {
@@ -207,8 +199,7 @@ fn every_parser_in_use_has_its_own_stream() {
 
 #[test]
 fn a_stream_without_members_costs_nothing() {
-    let mut rooms = Rooms::new(1024);
-    let id = room(&mut rooms, &[Parser::MsgPack]);
+    let (mut rooms, id) = room(1024, &[Parser::MsgPack]);
     let payload: Bytes = frames(&[event(r#"["e"]"#)], Parser::Json).into();
     rooms.append(id, &payload, DeliveryOptions::default(), position_notice).unwrap();
     assert!(pending(&mut rooms, json(id)).is_none(), "no member uses JSON");
@@ -225,39 +216,28 @@ fn a_stream_without_members_costs_nothing() {
 
 #[test]
 fn a_malformed_payload_is_skipped_only_for_msgpack() {
-    let mut rooms = Rooms::new(1024);
-    let id = room(&mut rooms, &[Parser::Json, Parser::MsgPack]);
+    let (mut rooms, id) = room(1024, &[Parser::Json, Parser::MsgPack]);
     rooms.append(id, &Bytes::from_static(b"\x81\x024?"), DeliveryOptions::default(), position_notice).unwrap_err();
-    rooms
-        .append(id, &frames(&[event(r#"["e"]"#)], Parser::Json).into(), DeliveryOptions::default(), position_notice)
-        .unwrap();
+    append(&mut rooms, id, &frames(&[event(r#"["e"]"#)], Parser::Json), &[]);
     assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), Some(msgpack(id))));
     assert_eq!(pending(&mut rooms, msgpack(id)).unwrap().0, frames(&[event(r#"["e"]"#)], Parser::MsgPack));
 }
 
 #[test]
 fn members_that_requested_positions_get_them_until_they_leave() {
-    let mut rooms = Rooms::new(1_000);
-    let id = rooms.find_or_create(&RoomKey::new("/", "a"));
+    let (mut rooms, id) = room(1_000, &[]);
     let positions = Encoding { positions: true, ..Encoding::default() };
     let room = rooms.get_mut(id).unwrap();
     assert!(room.insert(member(1), Encoding::default()) && room.insert(member(2), Encoding::default()));
     assert!(!room.insert(member(2), positions), "it was already a member");
     assert!(!room.insert(member(2), Encoding::default()), "a second join keeps the positions");
     assert_eq!((room.members().count(), room.encodings().len()), (2, 2));
-    let payload = frames(&[event(r#"["e",1]"#)], Parser::Json).into();
-    rooms
-        .append(
-            id,
-            &payload,
-            DeliveryOptions { at: Some(Position { lineage: 10, n: 7 }), ..DeliveryOptions::default() },
-            position_notice,
-        )
-        .unwrap();
-    rooms
-        .append(id, &payload, DeliveryOptions { volatile: true, ..excluding(&["me".into()]) }, position_notice)
-        .unwrap();
-    rooms.append(id, &payload, DeliveryOptions::default(), position_notice).unwrap();
+    let payload: Bytes = frames(&[event(r#"["e",1]"#)], Parser::Json).into();
+    let (plain, at) = (DeliveryOptions::default(), Some(Position { lineage: 10, n: 7 }));
+    let except = ["me".into()];
+    for options in [DeliveryOptions { at, ..plain }, DeliveryOptions { volatile: true, ..excluding(&except) }, plain] {
+        rooms.append(id, &payload, options, position_notice).unwrap();
+    }
     let positioned = StreamId { room: id, encoding: positions };
     assert_eq!(pending(&mut rooms, json(id)).unwrap().0, payload.repeat(3));
     let placed = [position_notice(&RoomKey::new("/", "a")), payload.clone()].concat();
@@ -279,8 +259,7 @@ fn members_that_requested_positions_get_them_until_they_leave() {
 
 #[test]
 fn a_member_that_starts_to_compress_is_in_exactly_one_stream() {
-    let mut rooms = Rooms::default();
-    let id = room(&mut rooms, &[Parser::Json]);
+    let (mut rooms, id) = room(0, &[Parser::Json]);
     let room = rooms.get_mut(id).unwrap();
     room.set_window(member(0), Window::Full);
     // A join that is processed after the WebSocket has closed.
@@ -290,16 +269,15 @@ fn a_member_that_starts_to_compress_is_in_exactly_one_stream() {
 }
 
 /// The room `a` with `count` members that receive presence notices, and their stream.
-fn present(rooms: &mut Rooms, count: u32) -> StreamId {
-    let (id, encoding) = (room(rooms, &[]), Encoding { presence: true, ..Encoding::default() });
+fn present(count: u32) -> (Rooms, StreamId) {
+    let ((mut rooms, id), encoding) = (room(1_000, &[]), Encoding { presence: true, ..Encoding::default() });
     (0..count).for_each(|index| assert!(rooms.get_mut(id).unwrap().insert(member(index), encoding)));
-    StreamId { room: id, encoding }
+    (rooms, StreamId { room: id, encoding })
 }
 
 #[test]
 fn notices_stand_between_the_messages_of_members_with_presence_only() {
-    let (mut rooms, now) = (Rooms::new(1_000), crate::runtime::clock::now());
-    let stream = present(&mut rooms, 1);
+    let ((mut rooms, stream), now) = (present(1), crate::runtime::clock::now());
     assert!(rooms.get_mut(stream.room).unwrap().insert(member(1), Encoding::default()));
     rooms.append_notice(stream.room, &Bytes::from_static(b"+"), now).unwrap();
     assert!(rooms.has_pending() && rooms.poll_timeout().is_none(), "a small room holds nothing back");
@@ -311,8 +289,7 @@ fn notices_stand_between_the_messages_of_members_with_presence_only() {
 
 #[test]
 fn a_steady_stream_of_notices_costs_a_large_room_few_writes() {
-    let (mut rooms, start) = (Rooms::new(1_000), crate::runtime::clock::now());
-    let stream = present(&mut rooms, 2_000);
+    let ((mut rooms, stream), start) = (present(2_000), crate::runtime::clock::now());
     let (mut writes, mut notices) = (0, 0);
     for ms in 0..1_200 {
         let now = start + std::time::Duration::from_millis(ms);
@@ -333,8 +310,7 @@ fn a_steady_stream_of_notices_costs_a_large_room_few_writes() {
 
 #[test]
 fn a_message_takes_the_held_notices_along() {
-    let mut rooms = Rooms::new(1_000);
-    let stream = present(&mut rooms, 100);
+    let (mut rooms, stream) = present(100);
     rooms.append_notice(stream.room, &Bytes::from_static(b"+"), crate::runtime::clock::now()).unwrap();
     assert!(!rooms.has_pending());
     append(&mut rooms, stream.room, b"a", &[]);

@@ -19,8 +19,7 @@ fn a_deferred_result_delays_only_its_own_socket() {
 
 #[test]
 fn another_namespace_of_the_same_connection_is_not_delayed() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "40/chat\x1e42[\"later\"]\x1e42[\"echo\",1]\x1e42/chat,[\"echo\",2]");
     let body = fixture.poll(&sid).unwrap();
     assert!(body.ends_with("42/chat,[\"back\",2]") && !body.contains("42[\"back\",1]"), "{body}");
@@ -28,8 +27,7 @@ fn another_namespace_of_the_same_connection_is_not_delayed() {
 
 #[test]
 fn a_dropped_deferred_result_leaves_the_event_unhandled() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "421[\"later\"]\x1e42[\"echo\"]");
     fixture.complete_deferred(None);
     let body = fixture.poll(&sid).unwrap();
@@ -38,8 +36,7 @@ fn a_dropped_deferred_result_leaves_the_event_unhandled() {
 
 #[test]
 fn a_disconnect_discards_queued_events_and_the_late_reply() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"later\"]\x1e42[\"echo\",1]\x1e41");
     assert_eq!(fixture.gateway.queues.bytes(), 0);
     fixture.complete_deferred(Some("late"));
@@ -89,8 +86,7 @@ fn a_newer_connect_supersedes_a_pending_one() {
 
 #[test]
 fn queued_events_are_bounded_per_socket() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     let long = format!("42[\"echo\",\"{}\"]", "x".repeat(200 * 1024));
     fixture.post(&sid, &format!("42[\"later\"]\x1e{long}\x1e{long}\x1e421[\"echo\"]"));
     assert!(fixture.gateway.queues.bytes() < 450 * 1024);

@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use http_body_util::BodyExt;
 use protocol::{engine::Message, sid::Sid};
 use tokio::sync::oneshot;
 
@@ -206,6 +205,13 @@ impl Fixture {
         Fixture { gateway, handler, now: clock::now(), tasks: Vec::new() }
     }
 
+    /// A gateway with one session that is connected to `/`.
+    pub(super) fn connected() -> (Fixture, Sid) {
+        let mut fixture = Fixture::new(false);
+        let sid = fixture.connect();
+        (fixture, sid)
+    }
+
     /// Opens a session that has not connected to a namespace.
     pub(super) fn open(&mut self) -> Sid {
         let known: Vec<Sid> = self.gateway.clients.iter().map(|(_, connection)| connection.sid).collect();
@@ -247,10 +253,7 @@ impl Fixture {
 
     fn body(&mut self, mut answer: oneshot::Receiver<PollReply>) -> Option<String> {
         self.turn();
-        let body = answer.try_recv().ok()?.into_response().into_body();
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let bytes = runtime.block_on(body.collect()).unwrap().to_bytes();
-        Some(String::from_utf8(bytes.to_vec()).unwrap())
+        Some(String::from_utf8(answer.try_recv().ok()?.body().to_vec()).unwrap())
     }
 
     pub(super) fn turn(&mut self) {
@@ -308,8 +311,7 @@ fn a_namespace_that_is_not_accepted_is_refused_and_others_still_open() {
 
 #[test]
 fn events_are_handled_and_acked_in_order() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"echo\",1]\x1e427[\"echo\", {\"b\" : []}]\x1e42[\"echo\"]");
     assert_eq!(fixture.poll(&sid).unwrap(), "42[\"back\",1]\x1e437[{\"b\" : []}]\x1e42[\"back\"]");
     assert_eq!(fixture.handler.calls(), ["echo [1]", "echo [{\"b\" : []}]", "echo []"]);
@@ -317,8 +319,7 @@ fn events_are_handled_and_acked_in_order() {
 
 #[test]
 fn attachments_are_received_and_sent_with_their_event() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     let place = "{\"_placeholder\":true,\"num\":0}";
     fixture.post(&sid, &format!("451-[\"echo\",{place}]\x1ebAQID\x1e451-9[\"echo\",{place}]\x1ebBAUG"));
     assert_eq!(fixture.poll(&sid).unwrap(), format!("451-[\"back\",{place}]\x1ebAQID\x1e461-9[{place}]\x1ebBAUG"));
@@ -326,8 +327,7 @@ fn attachments_are_received_and_sent_with_their_event() {
 
 #[test]
 fn an_unknown_event_is_refused_as_unhandled() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "421[\"what\"]\x1e42[\"what\"]\x1e42[\"echo\"]");
     let body = fixture.poll(&sid).unwrap();
     let (answer, rest) = body.split_once('\x1e').unwrap();
@@ -339,8 +339,7 @@ fn an_unknown_event_is_refused_as_unhandled() {
 
 #[test]
 fn built_in_events_never_reach_the_handler() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "421[\"room:leave\",{\"room\":\"a\"}]");
     assert_eq!(fixture.poll(&sid).unwrap(), "431[{\"ok\":true}]");
     assert!(fixture.handler.calls().is_empty());
@@ -358,8 +357,7 @@ fn an_ack_reaches_its_own_socket_when_sent_through_another() {
 
 #[test]
 fn an_invalid_event_is_not_sent() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"mistakes\"]");
     assert!(fixture.is_open(&sid));
     assert_eq!(fixture.poll(&sid), None);
@@ -367,8 +365,7 @@ fn an_invalid_event_is_not_sent() {
 
 #[test]
 fn the_handler_gets_the_disconnect_reason() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "40/chat\x1e41/chat");
     assert_eq!(fixture.handler.calls(), ["connect /chat -", "disconnect /chat Left"]);
     fixture.post(&sid, "1");
@@ -416,8 +413,7 @@ fn a_connection_that_joins_no_namespace_in_time_is_closed() {
 
 #[test]
 fn nothing_is_handled_after_a_protocol_violation() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"echo\",1]\x1e4abc\x1e42[\"echo\",2]");
     assert_eq!(fixture.poll(&sid).unwrap(), "42[\"back\",1]");
     assert_eq!(fixture.poll(&sid).unwrap(), "1");
@@ -426,8 +422,7 @@ fn nothing_is_handled_after_a_protocol_violation() {
 
 #[test]
 fn a_pending_ack_completes_once_or_times_out() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"ask\",1]");
     assert_eq!(fixture.poll(&sid).unwrap(), "420[\"q\",1]");
     fixture.handler.calls();
@@ -446,8 +441,7 @@ fn a_pending_ack_completes_once_or_times_out() {
 
 #[test]
 fn a_disconnect_fails_the_pending_acks() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"join\"]");
     fixture.gateway.turn(fixture.now);
     fixture.post(&sid, "42[\"ask\"]\x1e1");
@@ -457,8 +451,7 @@ fn a_disconnect_fails_the_pending_acks() {
 
 #[test]
 fn pending_acks_are_limited_per_connection() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"ask much\"]");
     fixture.handler.calls();
     assert!(fixture.poll(&sid).unwrap().starts_with("420[\"q\"]\x1e421[\"q\"]\x1e"));
@@ -468,8 +461,7 @@ fn pending_acks_are_limited_per_connection() {
 
 #[test]
 fn pending_requests_are_limited_including_repeated_joins() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"join\"]");
     fixture.gateway.turn(fixture.now);
     fixture.handler.calls();
@@ -486,8 +478,7 @@ fn pending_requests_are_limited_including_repeated_joins() {
 
 #[test]
 fn late_input_is_refused_with_a_retry_delay_and_has_no_effect() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     let publish = r#"421["room:publish",{"room":"a","event":"x"}]"#;
     fixture.gateway.pending.set_late(true);
     fixture.post(&sid, publish);
@@ -501,8 +492,7 @@ fn late_input_is_refused_with_a_retry_delay_and_has_no_effect() {
 
 #[test]
 fn a_publish_to_several_rooms_has_one_outcome() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"publish to two\",1]");
     fixture.gateway.turn(fixture.now);
     assert_eq!(fixture.handler.calls(), ["publish to two [1]", "None"]);
@@ -511,16 +501,14 @@ fn a_publish_to_several_rooms_has_one_outcome() {
 
 #[test]
 fn invalid_rooms_are_reported_to_the_handler() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"wrong rooms\"]");
     assert!(fixture.is_open(&sid), "no assertion of the handler failed");
 }
 
 #[test]
 fn emitted_events_arrive_before_a_server_side_disconnect() {
-    let mut fixture = Fixture::new(false);
-    let sid = fixture.connect();
+    let (mut fixture, sid) = Fixture::connected();
     fixture.post(&sid, "42[\"leave and speak\",1]");
     assert_eq!(fixture.poll(&sid).unwrap(), "42[\"last\",1]\x1e41");
     assert_eq!(fixture.handler.calls()[1..], ["disconnect / Dismissed"]);

@@ -42,27 +42,25 @@ struct Fixture {
 
 impl Fixture {
     fn polling() -> Fixture {
-        let mut gateway = gateway_alone("", NoHandler).unwrap();
-        let now = clock::now();
-        let new_session = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
-        let (reply, opened) = oneshot::channel();
-        gateway.open_polling(new_session, reply, now);
-        drop(opened);
-        Fixture::of(gateway, now)
+        let (reply, _opened) = oneshot::channel();
+        Fixture::new(|gateway, new_session, now| gateway.open_polling(new_session, reply, now))
     }
 
     fn websocket() -> (Fixture, StdStream) {
-        let mut gateway = gateway_alone("", NoHandler).unwrap();
-        let now = clock::now();
-        let new_session = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
         let (server, client) = pair();
-        gateway.open_websocket(new_session, server, None, Bytes::new(), now);
-        (Fixture::of(gateway, now), client)
+        (Fixture::new(|gateway, session, now| gateway.open_websocket(session, server, None, Bytes::new(), now)), client)
     }
 
-    fn of(gateway: Gateway, now: Instant) -> Fixture {
+    fn new(open: impl FnOnce(&mut Gateway, NewSession, Instant)) -> Fixture {
+        let (mut gateway, now) = (gateway_alone("", NoHandler).unwrap(), clock::now());
+        let new_session = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
+        open(&mut gateway, new_session, now);
         let (sid, key) = gateway.clients.iter().map(|(key, connection)| (connection.sid, key)).next().unwrap();
         Fixture { gateway, key, sid, now }
+    }
+
+    fn metrics(&self) -> &metrics::Metrics {
+        &self.gateway.env.context.metrics
     }
 
     /// Opens a WebSocket as the candidate for an upgrade.
@@ -99,19 +97,11 @@ impl Fixture {
         connection.wire.as_mut().unwrap().own().resize(6 << 20, b'x');
         self.gateway.clients.mark_dirty(self.key);
         self.gateway.turn(self.now);
-        assert_eq!(
-            self.gateway.env.context.metrics.lagging_members.get(),
-            1,
-            "the connection does not lag, so the test proves nothing"
-        );
+        assert_eq!(self.metrics().lagging_members.get(), 1, "the connection does not lag, so the test proves nothing");
     }
 
     fn is_open(&self) -> bool {
         self.gateway.clients.find_session(&self.sid).is_some()
-    }
-
-    fn upgrades(&self, result: UpgradeResult) -> u64 {
-        self.gateway.env.context.metrics.upgrades.of(result).get()
     }
 }
 
@@ -167,7 +157,7 @@ fn a_blocked_candidates_output_is_not_sent_to_the_next() {
     read(&mut client, b"\x81\x063probe");
     fixture.gateway.fanout().handle_writable(fixture.key, &first);
     fixture.gateway.turn(fixture.now);
-    assert_eq!(fixture.gateway.env.context.metrics.lagging_members.get(), 0);
+    assert_eq!(fixture.metrics().lagging_members.get(), 0);
 }
 
 #[tokio::test]
@@ -180,7 +170,7 @@ async fn a_reset_candidate_does_not_close_the_session() {
     fixture.receive(&handle, "2probe");
     fixture.gateway.turn(fixture.now);
     assert!(fixture.is_open(), "the session was closed together with its upgrade candidate");
-    assert_eq!(fixture.upgrades(UpgradeResult::Abandoned), 1);
+    assert_eq!(fixture.metrics().upgrades.of(UpgradeResult::Abandoned).get(), 1);
 }
 
 #[test]
@@ -198,12 +188,12 @@ fn every_upgrade_is_counted_once_by_how_it_ended() {
     fixture.receive(&handle, "2probe");
     fixture.receive(&handle, "5");
     fixture.gateway.turn(fixture.now);
-    let count = |result| fixture.upgrades(result);
+    let count = |result| fixture.metrics().upgrades.of(result).get();
     assert_eq!(count(UpgradeResult::Abandoned), 2);
     assert_eq!(count(UpgradeResult::TimedOut), 1);
     assert_eq!(count(UpgradeResult::Refused), 1);
     assert_eq!(count(UpgradeResult::Upgraded), 1);
-    let connections = &fixture.gateway.env.context.metrics.connections;
+    let connections = &fixture.metrics().connections;
     assert_eq!(connections.of(metrics::Transport::Polling).get(), 0);
     assert_eq!(connections.of(metrics::Transport::WebSocket).get(), 1);
 }
@@ -215,14 +205,14 @@ fn closed_connections_are_not_counted_as_lagging() {
         fixture.flood();
         fixture.gateway.close(fixture.key, ends, fixture.now);
         fixture.gateway.turn(fixture.now);
-        assert_eq!(fixture.gateway.env.context.metrics.lagging_members.get(), 0);
+        assert_eq!(fixture.metrics().lagging_members.get(), 0);
     }
     let (mut fixture, _client) = Fixture::websocket();
     fixture.flood();
     let handle = fixture.handle();
     fixture.gateway.handle_websocket_closed(fixture.key, &handle, false, Some(1002), fixture.now);
     fixture.gateway.turn(fixture.now);
-    assert_eq!(fixture.gateway.env.context.metrics.lagging_members.get(), 0);
+    assert_eq!(fixture.metrics().lagging_members.get(), 0);
 }
 
 #[tokio::test]
@@ -236,7 +226,7 @@ async fn a_lagging_client_that_disconnects_is_not_counted_as_slow() {
         fixture.gateway.fanout().handle_writable(fixture.key, &handle);
         fixture.gateway.turn(fixture.now);
     }
-    let metrics = &fixture.gateway.env.context.metrics;
+    let metrics = fixture.metrics();
     assert_eq!(metrics.connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
     assert_eq!(metrics.slow_consumers_closed.get(), 0);
 }
@@ -249,7 +239,7 @@ fn bytes_count_as_sent_only_once_written() {
     fixture.gateway.turn(fixture.now);
     let read = read_all(&mut client).len() as u64;
     assert!(read < 6 << 20, "the kernel accepted everything, so the test proves nothing");
-    assert_eq!(fixture.gateway.env.context.metrics.bytes_sent.get(), read);
+    assert_eq!(fixture.metrics().bytes_sent.get(), read);
 }
 
 #[test]
@@ -258,10 +248,7 @@ fn a_lost_poll_response_closes_the_session() {
     drop(fixture.poll());
     fixture.send("a");
     assert!(!fixture.is_open(), "the session stayed open after losing packets");
-    assert_eq!(
-        fixture.gateway.env.context.metrics.connections_closed.of(metrics::CloseReason::TransportError).get(),
-        1
-    );
+    assert_eq!(fixture.metrics().connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
 
     let mut fixture = Fixture::polling();
     let answer = fixture.poll();

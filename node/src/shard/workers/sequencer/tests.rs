@@ -1,10 +1,7 @@
 //! Tests of the ways in which markers and frames meet, or fail to.
 
-use bytestring::ByteString;
-use mesh::{NodeId, wire::message::Origin};
-
 use super::*;
-use crate::worker::publish_id;
+use crate::{formats::envelope::tests::frame_of, worker::publish_id};
 
 const A: LinkId = LinkId(0);
 const B: LinkId = LinkId(1);
@@ -15,21 +12,8 @@ fn room(name: &str) -> RoomKey {
 }
 
 fn frame(name: &str, offset: u64, worker: &str, number: u64) -> Arc<Frame> {
-    Arc::new(Frame {
-        room: room(name),
-        slot: 0,
-        lineage: 1,
-        term: 1,
-        n: offset,
-        prev: 0,
-        origin: Origin { node: NodeId(0), generation: 0, shard: 0, oseq: 0 },
-        time_ms: 0,
-        flags: 0,
-        id: publish_id(worker, number).into(),
-        from: ByteString::new(),
-        except: Vec::new(),
-        payload: bytes::Bytes::new(),
-    })
+    let id = publish_id(worker, number).into();
+    Arc::new(Frame { room: room(name), id, ..frame_of("/", offset, bytes::Bytes::new()) })
 }
 
 /// The workers `a` and `b`, whose markers start at 1 and 11.

@@ -1,14 +1,9 @@
 //! Tests of the order in which a shard's operations reach the store, using an in-memory store.
 
-use mesh::{
-    NodeId,
-    room::RoomKey,
-    slot::Scanned,
-    wire::message::{Frame, Origin},
-};
+use mesh::{room::RoomKey, slot::Scanned};
 
 use super::{reads::SCAN_BYTES_MAX, *};
-use crate::{app::gateway_with_inbox, runtime::clock, shard::handler::NoHandler};
+use crate::{app::gateway_with_inbox, formats::envelope::tests::frame_of, runtime::clock, shard::handler::NoHandler};
 
 #[tokio::test]
 async fn forgetting_a_slot_deletes_earlier_appends_and_keeps_later_ones() {
@@ -78,19 +73,5 @@ async fn scan_reply(inbox: &mut mailbox::Receiver<Message>, expected: u64) -> Op
 
 fn frame(room: &str, n: u64) -> Frame {
     let room = RoomKey::new("/", room);
-    Frame {
-        slot: room.slot(),
-        room,
-        lineage: 1,
-        term: 1,
-        n,
-        prev: n - 1,
-        origin: Origin { node: NodeId(0), generation: 1, shard: 0, oseq: n },
-        time_ms: clock::wall_ms(),
-        flags: 0,
-        id: "".into(),
-        from: "".into(),
-        except: Vec::new(),
-        payload: "x".into(),
-    }
+    Frame { slot: room.slot(), room, time_ms: clock::wall_ms(), ..frame_of("/", n, "x".into()) }
 }
