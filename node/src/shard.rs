@@ -113,7 +113,6 @@ impl Shard {
         })
     }
 
-    /// This shard's number.
     pub(crate) fn number(&self) -> u8 {
         self.number
     }
@@ -236,12 +235,10 @@ impl Shard {
         self.end.cancelled().await;
     }
 
-    /// Whether the shard has to end.
     pub(crate) fn is_ending(&self) -> bool {
         self.end.is_cancelled()
     }
 
-    /// Waits until every task has ended.
     pub(crate) async fn tasks_ended(&self) {
         self.tasks.close();
         self.tasks.wait().await;

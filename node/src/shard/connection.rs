@@ -254,12 +254,10 @@ impl Connection {
         Ok(())
     }
 
-    /// The socket in `namespace`.
     pub(crate) fn socket(&self, namespace: &str) -> Option<&Socket> {
         self.sockets.iter().find(|socket| socket.namespace == namespace)
     }
 
-    /// The socket in `namespace`.
     pub(crate) fn socket_mut(&mut self, namespace: &str) -> Option<&mut Socket> {
         self.sockets.iter_mut().find(|socket| socket.namespace == namespace)
     }

@@ -57,7 +57,6 @@ impl Tally {
         *earliest = Some(earliest.map_or(published_ms, |earliest| earliest.min(published_ms)));
     }
 
-    /// Counts accepted publishes from one source.
     pub(crate) fn note_published(&mut self, source: Source, events: u64) {
         self.published[source.index()] += events;
     }

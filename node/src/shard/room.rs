@@ -95,7 +95,6 @@ impl Room {
         std::iter::once(&self.plain).chain(self.others.iter().map(|(_, stream)| stream))
     }
 
-    /// The encodings of the room's streams.
     pub(crate) fn encodings(&self) -> SmallVec<[Encoding; 4]> {
         std::iter::once(Encoding::default()).chain(self.others.iter().map(|(encoding, _)| *encoding)).collect()
     }
@@ -105,12 +104,10 @@ impl Room {
         self.listeners.is_empty() && self.members().next().is_none()
     }
 
-    /// Whether a connection is a member.
     pub(crate) fn contains(&self, member: &ConnKey) -> bool {
         self.is_recoverable(member) || self.streams().any(|stream| stream.contains(member))
     }
 
-    /// The encoding of a member.
     pub(crate) fn encoding_of(&self, member: &ConnKey) -> Option<Encoding> {
         let other = self.others.iter().find(|(_, stream)| stream.contains(member)).map(|(encoding, _)| *encoding);
         let recoverable = || self.recoverable.as_ref()?.encoding_of(member);
@@ -143,12 +140,10 @@ impl Room {
         self.recoverable.get_or_insert_default().insert(member, encoding)
     }
 
-    /// The recoverable members.
     pub(crate) fn recoverable(&self) -> impl Iterator<Item = &ConnKey> {
         self.recoverable.iter().flat_map(|recoverable| recoverable.keys())
     }
 
-    /// Whether a connection is a recoverable member.
     pub(crate) fn is_recoverable(&self, member: &ConnKey) -> bool {
         self.recoverable.as_ref().is_some_and(|recoverable| recoverable.encoding_of(member).is_some())
     }
@@ -215,7 +210,6 @@ impl Rooms {
         self.log_bytes_max = log_bytes_max;
     }
 
-    /// The shard's compressor.
     pub(crate) fn deflater(&self) -> &Rc<Deflater> {
         &self.deflater
     }
@@ -225,12 +219,10 @@ impl Rooms {
         self.named
     }
 
-    /// Finds a room that exists on this shard.
     pub(crate) fn find(&self, key: &RoomKey) -> Option<RoomId> {
         self.by_key.get(key).copied()
     }
 
-    /// Finds a room, creating it if necessary.
     pub(crate) fn find_or_create(&mut self, key: &RoomKey) -> RoomId {
         if let Some(room) = self.find(key) {
             return room;
@@ -242,17 +234,14 @@ impl Rooms {
         id
     }
 
-    /// The room with this id.
     pub(crate) fn get(&self, id: RoomId) -> Option<&Room> {
         self.rooms.get(id.index())
     }
 
-    /// The room with this id.
     pub(crate) fn get_mut(&mut self, id: RoomId) -> Option<&mut Room> {
         self.rooms.get_mut(id.index())
     }
 
-    /// The stream with this id.
     pub(crate) fn stream(&self, id: StreamId) -> Option<&Stream> {
         self.get(id.room)?.stream(id.encoding)
     }
@@ -315,7 +304,6 @@ impl Rooms {
         std::mem::take(&mut self.dirty_recoverable)
     }
 
-    /// The recoverable members of a room, if there are any.
     pub(crate) fn recoverable_mut(&mut self, id: RoomId) -> Option<&mut RecoverableMembers> {
         self.get_mut(id)?.recoverable.as_deref_mut()
     }
@@ -403,7 +391,6 @@ impl Rooms {
         self.remove_if_unused(id.room);
     }
 
-    /// Removes a room if it is no longer in use.
     pub(crate) fn remove_if_unused(&mut self, id: RoomId) {
         if self.get(id).is_some_and(Room::is_unused) {
             let room = self.rooms.remove(id.index());

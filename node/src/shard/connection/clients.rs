@@ -161,7 +161,6 @@ impl Clients {
         Some(SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() })
     }
 
-    /// The sockets of a connection.
     pub(crate) fn sockets_of(&self, key: ConnKey) -> Vec<SocketRef> {
         let sockets = self.get(key).into_iter().flat_map(|connection| &connection.sockets);
         sockets
@@ -169,7 +168,6 @@ impl Clients {
             .collect()
     }
 
-    /// Finds a socket by its id.
     pub(crate) fn find_socket(&self, id: &str) -> Option<SocketRef> {
         let key = self.connection_of_socket(id)?;
         let socket = self.get(key)?.sockets.iter().find(|socket| socket.id == id)?;

@@ -64,7 +64,6 @@ impl Outbox {
         self.lag.as_mut().is_some_and(|lag| lag.stays_behind(queue_bytes, reading_suffices))
     }
 
-    /// The size of the backlog in bytes.
     pub(crate) fn backlog_bytes(&self) -> usize {
         self.lag.as_ref().map_or(0, |lag| lag.bytes())
     }

@@ -74,7 +74,6 @@ impl WireHandle {
         }
     }
 
-    /// Whether reading is paused.
     pub(crate) fn is_paused(&self) -> bool {
         self.paused.get()
     }
@@ -103,7 +102,6 @@ impl WireHandle {
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub(crate) enum Next {
-    /// No action is needed.
     Nothing,
     /// Close the connection, because the client lags too far.
     Behind,
@@ -135,12 +133,10 @@ impl Wire {
         Wire { handle, outbox: Outbox::default() }
     }
 
-    /// Makes this WebSocket the connection's transport.
     pub(crate) fn become_transport(&mut self) {
         self.handle.is_transport.set(true);
     }
 
-    /// Whether this WebSocket is the connection's transport.
     pub(crate) fn is_transport(&self) -> bool {
         self.handle.is_transport.get()
     }
@@ -218,7 +214,6 @@ impl Wire {
         self.finish_write(progress, queue_bytes, tally)
     }
 
-    /// The size of the backlog in bytes.
     pub(crate) fn backlog_bytes(&self) -> usize {
         self.outbox.backlog_bytes()
     }

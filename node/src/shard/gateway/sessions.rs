@@ -148,7 +148,6 @@ impl Gateway {
         Some(result)
     }
 
-    /// Handles one message from a WebSocket.
     pub(crate) fn handle_websocket_message(
         &mut self,
         key: ConnKey,

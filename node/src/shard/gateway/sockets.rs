@@ -37,7 +37,6 @@ use crate::{
 };
 
 impl Gateway {
-    /// Handles one decoded packet.
     pub(super) fn handle_packet(&mut self, key: ConnKey, packet: Packet, now: Instant) {
         let packet = if self.workers.is_enabled() { Uplink::new(self, key, now).handle(packet) } else { Some(packet) };
         let Some(packet) = packet else { return };
@@ -265,7 +264,6 @@ impl Gateway {
         }
     }
 
-    /// Removes all sockets of a connection.
     pub(super) fn remove_sockets(&mut self, key: ConnKey, why: DisconnectReason, now: Instant) {
         while let Some(socket) = self.clients.get(key).and_then(|connection| connection.sockets.first()) {
             let socket_ref = SocketRef { key, namespace: socket.namespace.clone(), socket: socket.id.clone() };

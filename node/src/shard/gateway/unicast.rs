@@ -45,7 +45,6 @@ pub(super) struct Unicast<'a> {
 }
 
 impl Unicast<'_> {
-    /// Sends a packet to a socket.
     pub(super) fn send(&mut self, socket_ref: &SocketRef, packet: &Packet) {
         let Some(connection) = self.clients.get_mut(socket_ref.key) else { return };
         if connection.socket(&socket_ref.namespace).is_some_and(|socket| socket.id == socket_ref.socket) {

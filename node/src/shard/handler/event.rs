@@ -84,7 +84,6 @@ pub(crate) struct OwnedEvent {
 }
 
 impl OwnedEvent {
-    /// Borrows the copy as an `Event`.
     pub(crate) fn as_event(&self) -> Event<'_> {
         Event { name: Cow::Borrowed(&self.name), all: &self.all }
     }

@@ -170,7 +170,6 @@ impl Session {
         true
     }
 
-    /// Removes and returns the entry for a room.
     pub(crate) fn remove_room(&mut self, room: RoomId) -> Option<JoinedRoom> {
         let at = self.rooms.iter().position(|joined| joined.room == room)?;
         Some(self.rooms.swap_remove(at))

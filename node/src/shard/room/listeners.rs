@@ -50,7 +50,6 @@ pub(crate) struct ListenerRx {
     backlog: Arc<Backlog>,
 }
 
-/// Creates a listener's channel.
 pub(crate) fn listener_channel() -> (ListenerTx, ListenerRx) {
     let (to, from) = unbounded_channel();
     let backlog = Arc::new(Backlog::default());

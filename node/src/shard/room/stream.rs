@@ -173,12 +173,10 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// The stream's members.
     pub(super) fn members(&self) -> impl ExactSizeIterator<Item = &ConnKey> {
         self.members.keys()
     }
 
-    /// Whether a connection is a member.
     pub(crate) fn contains(&self, member: &ConnKey) -> bool {
         if self.members.len() <= FEW_MEMBERS {
             return self.members().any(|other| other == member);

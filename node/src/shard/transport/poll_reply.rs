@@ -103,12 +103,10 @@ impl PollReply {
         }
     }
 
-    /// The response body.
     pub(crate) fn body(&self) -> &[u8] {
         &self.body
     }
 
-    /// Converts the reply to an HTTP response.
     pub(crate) fn into_response(self) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::new(self.body));
         *response.status_mut() = self.status;

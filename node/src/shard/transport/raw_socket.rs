@@ -40,7 +40,6 @@ pub(crate) struct ReaderWaker {
 }
 
 impl ReaderWaker {
-    /// Creates a waker that sends `token` to `woken`.
     pub(crate) fn new(token: Token, woken: UnboundedSender<Token>) -> ReaderWaker {
         ReaderWaker { token, woken }
     }

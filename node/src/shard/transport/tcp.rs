@@ -42,12 +42,10 @@ pub(crate) struct Tcp {
 }
 
 impl Tcp {
-    /// Wraps a socket without TLS.
     pub(crate) fn plain(socket: TcpStream) -> Tcp {
         Tcp { socket: Socket::Kernel(socket), tls: None }
     }
 
-    /// Wraps an in-memory stream.
     #[cfg(test)]
     pub(crate) fn in_memory(stream: std::sync::Arc<dyn super::raw_socket::Stream>) -> Tcp {
         Tcp { socket: Socket::Memory(stream), tls: None }
@@ -240,12 +238,10 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Waits until the socket is readable.
     pub(crate) async fn readable(tcp: &Tcp) {
         ready(tcp, PollFlags::IN).await;
     }
 
-    /// Waits until the socket is writable.
     pub(crate) async fn writable(tcp: &Tcp) {
         ready(tcp, PollFlags::OUT).await;
     }

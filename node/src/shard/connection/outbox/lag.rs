@@ -76,12 +76,10 @@ impl Lag {
         Lag { open: boundary(frames, 0, written) - written, ..Lag::default() }
     }
 
-    /// The size of the backlog in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.room_bytes + self.own_bytes
     }
 
-    /// Whether the backlog is empty.
     pub(super) fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }

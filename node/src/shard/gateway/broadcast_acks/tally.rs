@@ -104,12 +104,10 @@ impl AckTally {
         self.waiting.keys().copied()
     }
 
-    /// Whether no report is outstanding.
     pub(super) fn is_complete(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Returns the collected replies.
     pub(super) fn into_answers(self) -> Answers {
         self.collected
     }
