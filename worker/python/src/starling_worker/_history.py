@@ -5,7 +5,7 @@ from typing import Any
 
 from socketio.packet import EVENT
 
-from ._convert import arguments, encode
+from ._convert import arguments, encode, payload_of
 from ._errors import StarlingError
 from ._incoming import Reply
 from ._wire import Json, Packet
@@ -82,8 +82,7 @@ def check_position(namespace: str, epoch: str, offset: int) -> None:
 
 
 def replacement(packet_class: Any, namespace: str, event: str, data: object) -> Packet:
-    args = data if isinstance(data, tuple) else () if data is None else (data,)
-    return encode(packet_class(EVENT, namespace=namespace, data=[event, *args]))
+    return encode(packet_class(EVENT, namespace=namespace, data=payload_of(event, data)))
 
 
 def parse_joined(reply: Reply) -> Joined:
