@@ -17,6 +17,7 @@ from pathlib import Path
 import socketio
 from aiohttp import web
 from ports import free_ports
+from starling_worker import use_starling
 
 TIMEOUT = 30
 PACKAGE = Path(__file__).parent.parent
@@ -161,6 +162,22 @@ def running(*workers):
         yield workers
 
 
+@contextlib.asynccontextmanager
+async def linked(cluster, sio, **options):
+    """Runs a worker in this process. An async server starts in this task, so it serves from the block's first await."""
+    is_async = isinstance(sio, socketio.AsyncServer)
+
+    async def call(function, *args, **options):
+        async with asyncio.timeout(TIMEOUT):
+            return await (function(*args, **options) if is_async else asyncio.to_thread(function, *args, **options))
+
+    starling = await call(use_starling, sio, cluster.nodes[0].admin, key=WORKER_KEY, **options)
+    try:
+        yield starling
+    finally:
+        await call(starling.close, 0)
+
+
 @contextlib.contextmanager
 def redis_server():
     """Yields its URL."""
@@ -235,6 +252,12 @@ class Clients:
             if worker is None or (await client.describe())["worker"] == worker:
                 return client
         raise AssertionError(f"no connection was assigned to worker {worker}")
+
+    async def attempt(self, url, **options):
+        """Returns a client without waiting for the server's verdict."""
+        client = self.create()
+        await client.connect(url, transports=["websocket"], namespaces=["/"], wait=False, **options)
+        return client
 
     async def close(self):
         for client in self._all:

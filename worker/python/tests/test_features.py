@@ -66,8 +66,7 @@ async def test_allowed_origins_of_the_application_apply(urls):
     ],
 )
 async def test_connect_refusal(urls, clients, auth, refusal):
-    client = clients.create()
-    await client.connect(urls[0], auth=auth, transports=["websocket"], namespaces=["/"], wait=False)
+    client = await clients.attempt(urls[0], auth=auth)
     assert await until(lambda: client.refusals) == [refusal]
 
 
@@ -233,9 +232,8 @@ async def test_history_errors(urls, clients, chat):
     results = await client.do(op("join", sid=client.id, room="red", last=1), op("join", sid="gone", room=chat, last=1))
     assert results == ["no_history", "not_connected"]
 
-    refused = clients.create()
     auth = {"do": [op("join", sid="self", room=chat, last=1)], "accept": False}
-    await refused.connect(urls[0], auth=auth, transports=["websocket"], namespaces=["/"], wait=False)
+    refused = await clients.attempt(urls[0], auth=auth)
     assert await until(lambda: refused.disconnects) == [socketio.AsyncClient.reason.SERVER_DISCONNECT]
 
 

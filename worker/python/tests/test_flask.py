@@ -78,8 +78,7 @@ async def test_session_and_request_context(app, urls, clients):
 
 
 async def test_client_without_a_session_is_refused(app, urls, clients):
-    client = clients.create()
-    await client.connect(urls[2], transports=["websocket"], namespaces=["/"], wait=False)
+    client = await clients.attempt(urls[2])
     assert await until(lambda: client.refusals) == [{"message": "log in first"}]
 
 

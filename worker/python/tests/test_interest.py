@@ -4,33 +4,29 @@ from functools import partial
 
 import pytest
 import socketio
-from harness import SERVERS, WORKER_KEY, run, until
-from starling_worker import use_starling
+from harness import SERVERS, linked, run, until
 from starling_worker._interest import Interest
 
 
 async def test_a_broadcast_is_urgent_only_for_the_node_of_its_members(cluster, urls, clients):
     sio = socketio.AsyncServer()
-    starling = await use_starling(sio, cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
-    links = list(starling._worker._links)
+    async with linked(cluster, sio, serve_clients=True) as starling:
+        links = list(starling._worker._links)
 
-    async def woken(room):
-        await until(lambda: not any(link.urgent for link in links))
-        sio.manager._emit("probe", None, "/", room)
-        return {f"http://{link.address}" for link in links if link.urgent}
+        async def woken(room):
+            await until(lambda: not any(link.urgent for link in links))
+            sio.manager._emit("probe", None, "/", room)
+            return {f"http://{link.address}" for link in links if link.urgent}
 
-    async def wakes_only(room, nodes):
-        return await woken(room) == {node.admin for node in nodes}
+        async def wakes_only(room, nodes):
+            return await woken(room) == {node.admin for node in nodes}
 
-    try:
         client = await clients.connect(urls[1])
         await sio.enter_room(client.id, "parrots \U0001f99c")
         for room in ("parrots \U0001f99c", client.id, ["nobody", client.id]):
             await until(partial(wakes_only, room, cluster.nodes[1:2]))
         await until(partial(wakes_only, "nobody", []))
         assert await wakes_only(None, cluster.nodes)
-    finally:
-        await starling.close(0)
 
 
 @pytest.mark.parametrize("server", SERVERS)
@@ -39,12 +35,9 @@ async def test_a_wrong_hint_loses_and_reorders_nothing(cluster, urls, clients, s
     # A ping would flush the link.
     monkeypatch.setattr("starling_worker._link._PING_TICKS", 1 << 30)
     sio = server()
-    starling = await run(use_starling, sio, cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
-    try:
+    async with linked(cluster, sio, serve_clients=True):
         client = await clients.connect(urls[0])
         await run(sio.enter_room, client.id, "lobby")
         for n in range(30):
             await run(sio.emit, "n", n, to="lobby" if n % 3 else client.id)
         assert await client.received(30) == [("n", n) for n in range(30)]
-    finally:
-        await run(starling.close, 0)

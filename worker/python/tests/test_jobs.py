@@ -7,7 +7,7 @@ import sys
 
 import pytest
 import socketio
-from harness import PACKAGE, TIMEOUT, WORKER_KEY, Worker, free_ports, op, running, until
+from harness import PACKAGE, TIMEOUT, WORKER_KEY, Worker, free_ports, linked, op, running, until
 from starling_worker import Emitter, StarlingError, use_starling
 
 
@@ -125,15 +125,12 @@ async def test_emitter_goes_on_when_its_node_is_killed(cluster, urls, clients):
 
 async def test_an_async_server_emits_from_another_thread(cluster, urls, clients):
     client, sio = await clients.connect(urls[1]), socketio.AsyncServer()
-    starling = await use_starling(sio, cluster.nodes[0].admin, key=WORKER_KEY)
-    # In debug mode the loop raises an error if another thread schedules a callback without waking it.
-    asyncio.get_running_loop().set_debug(True)
-    try:
+    async with linked(cluster, sio):
+        # In debug mode the loop raises an error if another thread schedules a callback without waking it.
+        asyncio.get_running_loop().set_debug(True)
         for n in range(20):
             await asyncio.to_thread(asyncio.run, sio.emit("n", n))
         assert await client.received(20) == [("n", n) for n in range(20)]
-    finally:
-        await starling.close(0)
 
 
 def test_an_emit_after_the_end_of_the_event_loop_is_reported_once(cluster, caplog):

@@ -11,7 +11,7 @@ import engineio
 import pytest
 import redis
 import socketio
-from harness import SERVERS, WORKER_KEY, redis_server, run, served, until
+from harness import SERVERS, WORKER_KEY, linked, redis_server, run, served, until
 from starling_worker import StarlingError, use_starling
 
 
@@ -102,11 +102,8 @@ async def test_the_members_work_as_with_the_redis_manager(cluster, urls, clients
         async with served(stock, clients) as url:
             expected = await observe(stock, await clients.connect(url))
     sio = server()
-    starling = await run(use_starling, sio, cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
-    try:
+    async with linked(cluster, sio, serve_clients=True):
         assert await observe(sio, await clients.connect(urls[1])) == expected
-    finally:
-        await run(starling.close, 0)
 
 
 # The first calls reach the client through the other server. The later ones know only a server's own clients.
@@ -186,13 +183,10 @@ async def test_what_cannot_work_names_the_remedy(cluster, urls, clients, caplog)
         pass
 
     sio = socketio.AsyncServer(client_manager=Custom(), **WARNED_OPTIONS)
-    starling = await use_starling(sio, cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
-    try:
+    async with linked(cluster, sio, serve_clients=True):
         sio.instrument(auth=False)
         client = await clients.connect(urls[0])
         with pytest.raises(StarlingError, match="use emit"):
             await sio.eio.send(sio.manager.eio_sid_from_sid(client.id, "/"), "text")
-    finally:
-        await starling.close(0)
     for text in [*WARNED_OPTIONS, "Admin UI", "starling_worker.Emitter"]:
         assert text in caplog.text

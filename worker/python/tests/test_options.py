@@ -5,25 +5,20 @@ import contextlib
 
 import pytest
 import socketio
-from harness import TIMEOUT, WORKER_KEY, until
+from harness import TIMEOUT, WORKER_KEY, linked, until
 from starling_worker import use_starling
 from starling_worker._incoming import Data
 
 
 @contextlib.asynccontextmanager
-async def linked(cluster, **options):
+async def asgi_server(cluster, **options):
     sio = socketio.AsyncServer(async_mode="asgi", **options)
-    starling = await use_starling(
-        sio, url=cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True, environ={"extra": 1}
-    )
-    try:
+    async with linked(cluster, sio, serve_clients=True, environ={"extra": 1}):
         yield sio
-    finally:
-        await starling.close(window=0)
 
 
 async def test_msgpack_serializer_and_asgi_scope(cluster, urls):
-    async with linked(cluster, serializer="msgpack") as sio:
+    async with asgi_server(cluster, serializer="msgpack") as sio:
 
         @sio.event
         def echo(sid, data):
@@ -39,13 +34,13 @@ async def test_msgpack_serializer_and_asgi_scope(cluster, urls):
 
 
 async def test_asgi_scope_has_the_bytes_of_a_header(cluster, urls, clients):
-    async with linked(cluster) as sio:
+    async with asgi_server(cluster) as sio:
         client = await clients.connect(urls[0], headers={"X-City": "Zürich"})
         assert dict(sio.get_environ(client.id)["asgi.scope"]["headers"])[b"x-city"] == "Zürich".encode()
 
 
 async def test_always_connect(cluster, urls, clients):
-    async with linked(cluster, always_connect=True) as sio:
+    async with asgi_server(cluster, always_connect=True) as sio:
 
         @sio.event
         async def connect(sid, environ):
@@ -53,14 +48,13 @@ async def test_always_connect(cluster, urls, clients):
             await sio.emit("rules", to="lobby")
             return False
 
-        client = clients.create()
-        await client.connect(urls[0], transports=["websocket"], namespaces=["/"], wait=False)
+        client = await clients.attempt(urls[0])
         assert await until(lambda: client.disconnects) == ["server disconnect"]
         assert client.events == [("rules",)]
 
 
 async def test_blocked_handler_delays_only_its_own_connection(cluster, urls, clients):
-    async with linked(cluster, async_handlers=False) as sio:
+    async with asgi_server(cluster, async_handlers=False) as sio:
         release, handled = asyncio.Event(), []
         sio.on("release", lambda sid: release.set())
 
@@ -80,7 +74,7 @@ async def test_blocked_handler_delays_only_its_own_connection(cluster, urls, cli
 
 
 async def test_disconnect_handler_keeps_its_session_after_the_client_has_gone(cluster, urls, clients):
-    async with linked(cluster) as sio:
+    async with asgi_server(cluster) as sio:
         client, seen = await clients.connect(urls[0]), []
         connection = sio.eio.sockets[sio.manager.eio_sid_from_sid(client.id, "/")]._connection
 
@@ -130,7 +124,7 @@ async def test_input_of_a_slow_worker_stays_within_its_credit(cluster, urls, cli
 
 async def test_request_to_the_applications_own_port_does_not_block_the_event_loop(cluster, urls, clients):
     """The request starts Engine.IO's service task, which retries without a pause after an exception."""
-    async with linked(cluster) as sio:
+    async with asgi_server(cluster) as sio:
         await clients.connect(urls[0])
         sent = []
 
@@ -154,7 +148,7 @@ async def test_request_to_the_applications_own_port_does_not_block_the_event_loo
 
 
 async def test_callback_that_raises_cancelled_error_does_not_stall_its_connection(cluster, urls, clients):
-    async with linked(cluster) as sio:
+    async with asgi_server(cluster) as sio:
         sio.on("echo", lambda sid, value: value)
         client, called = await clients.connect(urls[0]), []
 
@@ -168,7 +162,7 @@ async def test_callback_that_raises_cancelled_error_does_not_stall_its_connectio
 
 
 async def test_room_name_is_not_taken_for_a_socket_id(cluster, urls, clients):
-    async with linked(cluster) as sio:
+    async with asgi_server(cluster) as sio:
         client = await clients.connect(urls[0])
         await sio.enter_room(client.id, "lobby")
         await sio.enter_room("lobby", "admins")

@@ -7,7 +7,7 @@ import types
 import pytest
 import socketio
 from aiohttp import web
-from harness import WORKER_KEY, running_cluster, until
+from harness import WORKER_KEY, linked, running_cluster, until
 from starling_worker import StarlingError, use_starling
 
 
@@ -57,29 +57,22 @@ def new_cluster(tmp_path):
 
 async def test_a_path_that_the_nodes_do_not_serve_is_reported(new_cluster, caplog):
     sio = application()
-    starling = await use_starling(sio, url=new_cluster.nodes[0].admin, key=WORKER_KEY)
-    mounted = socketio.ASGIApp(sio, socketio_path="ws")
-    try:
+    async with linked(new_cluster, sio):
+        mounted = socketio.ASGIApp(sio, socketio_path="ws")
         await until(lambda: f"path is {mounted.engineio_path.strip('/')!r} here and 'socket.io'" in caplog.text)
-    finally:
-        await starling.close(window=0)
 
 
 async def test_a_server_without_a_web_framework_needs_no_path(new_cluster, caplog):
     sio = application()
-    starling = await use_starling(sio, url=new_cluster.nodes[0].admin, key=WORKER_KEY)
-    sio.async_mode = "sanic"
-    await asyncio.sleep(2.5)
-    await starling.close(window=0)
+    async with linked(new_cluster, sio):
+        sio.async_mode = "sanic"
+        await asyncio.sleep(2.5)
     assert "Pass path to use_starling" not in caplog.text
 
 
 async def test_a_path_that_cannot_be_detected_is_reported(new_cluster, caplog, monkeypatch):
     monkeypatch.setitem(sys.modules, "tornado", types.ModuleType("tornado"))
     sio = application()
-    starling = await use_starling(sio, url=new_cluster.nodes[0].admin, key=WORKER_KEY)
-    sio.async_mode = "tornado"
-    try:
+    async with linked(new_cluster, sio):
+        sio.async_mode = "tornado"
         await until(lambda: "Pass path to use_starling" in caplog.text)
-    finally:
-        await starling.close(window=0)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import socketio
-from harness import PACKAGE, WORKER_KEY, Worker, free_ports, running, until
+from harness import PACKAGE, WORKER_KEY, Worker, free_ports, linked, running, until
 from starling_worker import StarlingError, use_starling
 
 
@@ -80,17 +80,13 @@ def test_late_connect_handler_is_an_error(cluster):
 
 async def test_async_server_accepts_a_connect_handler_until_the_next_await(cluster, urls, clients):
     sio = socketio.AsyncServer()
-    starling = await use_starling(sio, url=cluster.nodes[0].admin, key=WORKER_KEY, serve_clients=True)
-    try:
+    async with linked(cluster, sio, serve_clients=True):
         sio.on("connect", lambda *_: False)
         for url in urls:
-            client = clients.create()
-            await client.connect(url, transports=["websocket"], namespaces=["/"], wait=False)
+            client = await clients.attempt(url)
             assert await until(lambda client=client: client.refusals) == [{"message": "Connection rejected by server"}]
         with pytest.raises(StarlingError, match="register it before use_starling"):
             sio.on("connect", lambda *_: True)
-    finally:
-        await starling.close(window=0)
 
 
 def test_differing_settings_are_logged_once(cluster, caplog, monkeypatch):

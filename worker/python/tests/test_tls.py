@@ -6,11 +6,10 @@ import inspect
 import os
 import ssl
 import subprocess
-from functools import partial
 
 import pytest
 import socketio
-from harness import TIMEOUT, WORKER_KEY, Worker, running, running_cluster, until
+from harness import SERVERS, TIMEOUT, WORKER_KEY, Worker, running, running_cluster, until
 from starling_worker import Emitter, StarlingError, use_starling
 
 
@@ -43,7 +42,7 @@ async def test_large_events_cross_in_both_directions_on_every_node(secure, pem, 
             assert await asyncio.gather(*(client.call("echo", data, timeout=TIMEOUT) for data in sent)) == sent
 
 
-@pytest.mark.parametrize("server", [socketio.AsyncServer, partial(socketio.Server, async_mode="threading")])
+@pytest.mark.parametrize("server", SERVERS)
 async def test_a_failed_handshake_ends_the_start_with_its_remedy(secure, cluster, pem, server):
     trusting = ssl.create_default_context(cafile=pem)
     for url, tls, remedy in [
