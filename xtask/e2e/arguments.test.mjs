@@ -10,6 +10,7 @@ import { after, before, describe, test } from "node:test";
 import { PARSERS, ask, connect, done, freshRoom, gets, join } from "./lib/client.mjs";
 import { starling, startCluster } from "./lib/cluster.mjs";
 import { clusterFor, discard } from "./lib/configured.mjs";
+import { saved } from "./lib/scratch.mjs";
 
 const PRETTY = '{"room": "pretty", "event": "news", "args": [{\r\n  "a": 1,\n\n  "b": 2\n}]}';
 
@@ -110,7 +111,7 @@ test("an export is imported however it was saved", async (t) => {
   const history = (...args) => spawnSync(starling(), ["history", ...args], { cwd: cluster.folder, encoding: "utf8" });
   const text = history("export", "--data-dir", node.name).stdout;
   assert.equal(text.trim().split("\n").map((line) => JSON.parse(line)).length, 4);
-  const saved = path(cluster.folder, "saved.jsonl");
+  const file = path(cluster.folder, "saved.jsonl");
   const variants = {
     bom: `\ufeff${text}`,
     crlf: text.replaceAll("\n", "\r\n"),
@@ -120,20 +121,19 @@ test("an export is imported however it was saved", async (t) => {
     "line breaks in arguments": text.replace('"a": 1,', '\n"a": 1,\n\n'),
   };
   for (const [name, content] of Object.entries(variants)) {
-    writeFileSync(saved, content);
-    const { status, stderr } = history("import", saved, "--data-dir", name);
+    writeFileSync(file, content);
+    const { status, stderr } = history("import", file, "--data-dir", name);
     assert.equal(status, 0, `${name}: ${stderr}`);
     assert.equal(history("export", "--data-dir", name).stdout.split("\n")[2], text.split("\n")[2], name);
   }
-  writeFileSync(saved, Buffer.from(`\ufeff${readFileSync(saved, "utf8")}`, "utf16le"));
-  assert.match(history("import", saved, "--data-dir", "wide").stderr, /UTF-16/);
+  writeFileSync(file, Buffer.from(`\ufeff${readFileSync(file, "utf8")}`, "utf16le"));
+  assert.match(history("import", file, "--data-dir", "wide").stderr, /UTF-16/);
 });
 
 test("relayed numbers stay numbers, and a refusal names the missing permission", async (t) => {
-  const plain = await clusterFor(t, 1);
-  const [node, file] = [plain.nodes[0], path(plain.folder, "rules.toml")];
+  const { nodes: [node] } = await clusterFor(t, 1);
   await node.stop();
-  writeFileSync(file, '[[namespace]]\nname = "/"\nrelay = "sender_rooms"\nallow_join = "anonymous"\nallow_publish = "member"\n');
+  const file = saved('[[namespace]]\nname = "/"\nrelay = "sender_rooms"\nallow_join = "anonymous"\nallow_publish = "member"\n');
   node.flags.push("--config", file);
   await node.start();
   const [sender, member] = await Promise.all([connect(node.url), connect(node.url)]);

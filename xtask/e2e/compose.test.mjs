@@ -3,10 +3,9 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { createServer, get } from "node:http";
 import https from "node:https";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -15,7 +14,8 @@ import { parse } from "yaml";
 import { issue } from "./lib/certificates.mjs";
 import { closeAll, MODES } from "./lib/client.mjs";
 import { freePorts, Node, starling } from "./lib/cluster.mjs";
-import { saved } from "./lib/scratch.mjs";
+import { listen } from "./lib/ports.mjs";
+import { freshFolder, saved } from "./lib/scratch.mjs";
 import { talk } from "./lib/traffic.mjs";
 import { until } from "./lib/wait.mjs";
 
@@ -98,12 +98,11 @@ test("the services use this version, wait for a whole drain and publish ports on
 });
 
 test("three nodes become healthy and serve clients and the API through the proxy", async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), "starling-compose-"));
+  const folder = freshFolder();
   const nodes = [];
   t.after(async () => {
     closeAll();
     await Promise.all(nodes.map((each) => each.child && each.stop("SIGKILL")));
-    rmSync(folder, { recursive: true, force: true });
   });
   const keys = await generateKeys(folder);
   assert.notEqual(keys[0], keys[1]);
@@ -136,19 +135,15 @@ test("three nodes become healthy and serve clients and the API through the proxy
 });
 
 test("with compose.workers.yaml, the worker's key opens a link, and the application gets its pages' requests", async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), "starling-compose-"));
-  const app = createServer(({ headers }, response) => response.end(headers["x-forwarded-proto"])).listen(0, "127.0.0.1").unref();
-  await once(app, "listening");
-  const variables = { WORKER_KEY: "0123456789abcdef".repeat(4), UPSTREAM: `http://127.0.0.1:${app.address().port}` };
+  const folder = freshFolder();
+  const app = createServer(({ headers }, response) => response.end(headers["x-forwarded-proto"])).unref();
+  const variables = { WORKER_KEY: "0123456789abcdef".repeat(4), UPSTREAM: await listen(app) };
   const added = parse(readFileSync(source("compose.workers.yaml"), "utf8").replace(/\$\{(\w+).*\}/g, (_, name) => variables[name])).services;
   await generateKeys(folder, added.keys.environment);
   const free = await freePorts(names.length + 1);
   const ports = Object.fromEntries([...names, "proxy"].map((name, index) => [name, free[index]]));
   const nodes = names.map((name) => node(name, folder, ports, added[name]));
-  t.after(async () => {
-    await Promise.all(nodes.map((each) => each.stop("SIGKILL")));
-    rmSync(folder, { recursive: true, force: true });
-  });
+  t.after(() => Promise.all(nodes.map((each) => each.stop("SIGKILL"))));
   await Promise.all(nodes.map((each) => each.start()));
   const { cert, key } = issue("localhost");
   const proxy = startProxy(folder, ports, `ssl crt ${saved(cert + key)}`);

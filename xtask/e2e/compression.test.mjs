@@ -7,9 +7,9 @@ import { after, before, describe, test } from "node:test";
 import { constants, deflateRawSync, gunzipSync } from "node:zlib";
 import { chromium } from "playwright-core";
 import WebSocket from "ws";
-import { MODES, PARSERS, closeAll, connect, done, freshRoom, gets, join, publish, range, received } from "./lib/client.mjs";
+import { MODES, PARSERS, connect, done, freshRoom, gets, join, publish, range, received } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
-import { withNodes } from "./lib/configured.mjs";
+import { discard, withNodes } from "./lib/configured.mjs";
 import { closeOld, connectOld, doneOld } from "./lib/old_client.mjs";
 import { fetchRaw } from "./lib/raw.mjs";
 import { until } from "./lib/wait.mjs";
@@ -77,11 +77,9 @@ describe("compression", () => {
     const isComplete = async (each) => (await each.metric("starling_mesh_links", { state: "up" })) === 2;
     for (const each of cluster.nodes) await until(() => isComplete(each), WAIT_MS, () => `the links of ${each.name}`);
   });
-  after(async () => {
-    closeAll();
+  after(() => {
     closeOld();
-    await Promise.all(cluster?.nodes.map((each) => each.stop("SIGKILL")) ?? []);
-    await cluster?.stop();
+    return discard(cluster);
   });
 
   test("is off by default", async () => {

@@ -44,8 +44,7 @@ test("one node keeps its epochs when it gets a cluster key, restarts with it, an
 });
 
 test("a draining node whose only peer has died exits with 1 and logs what is at risk", async (t) => {
-  const cluster = await clusterFor(t, 2, { STARLING_DRAIN__DELAY: "1s" });
-  const [leaver, peer] = cluster.nodes;
+  const { nodes: [leaver, peer] } = await clusterFor(t, 2, { STARLING_DRAIN__DELAY: "1s" });
   for (const room of range(0, 10).map(freshRoom)) await publish(leaver, room, [1]);
   peer.child.kill("SIGKILL");
   const end = await leaver.stop();
@@ -109,8 +108,7 @@ test("a node rejoins with an empty disk after its clock has run ahead", async (t
 });
 
 test("a join or a page that cannot hold all requested messages is marked as incomplete", async (t) => {
-  const cluster = await clusterFor(t, 1);
-  const [node] = cluster.nodes;
+  const { nodes: [node] } = await clusterFor(t, 1);
   const room = freshRoom();
   for (const n of range(0, 5)) await publish(node, room, [n, "x".repeat(900_000)]);
   const joined = async (request) => done(await connect(node.url, WEBSOCKET), "room:join", { room, ...request });
@@ -122,8 +120,7 @@ test("a join or a page that cannot hold all requested messages is marked as inco
 });
 
 test("no position precedes a notice of a gap", async (t) => {
-  const cluster = await clusterFor(t, 2);
-  const [survivor, victim] = cluster.nodes;
+  const { nodes: [survivor, victim] } = await clusterFor(t, 2);
   const [room, events] = [freshRoom(), []];
   const socket = await connect(survivor.url, WEBSOCKET);
   socket.onAny((event) => events.push(event));

@@ -2,14 +2,12 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join as path } from "node:path";
 import { after, afterEach, before, beforeEach, describe, test } from "node:test";
 import { io } from "socket.io-client";
 import { Backend } from "./lib/backend.mjs";
 import { MODES, ask, closeAll, closeLater, connect, freshRoom, gets, join, range, received } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
+import { saved } from "./lib/scratch.mjs";
 import { until } from "./lib/wait.mjs";
 
 const WAIT_MS = 20_000;
@@ -19,17 +17,16 @@ const logs = (node, pattern) =>
 
 /** A backend and a cluster for the tests of one `describe`; `settings` gets the backend's URL. */
 function withCluster(size, settings) {
-  const folder = mkdtempSync(path(tmpdir(), "starling-replies-"));
-  const world = { backend: new Backend(path(folder, "secret")) };
+  const secretFile = saved("");
+  const world = { backend: new Backend(secretFile) };
   before(async () => {
     await world.backend.start();
-    const file = path(folder, "starling.toml");
-    writeFileSync(file, `
+    const file = saved(`
 auth.anonymous = true
 socketio.max_payload = "8MiB"
 limits = {per_ip_rate = 0, messages_per_second = 0, bytes_per_second = "0B", rooms_per_socket = 20}
 [backend]
-secret_file = "${path(folder, "secret")}"
+secret_file = "${secretFile}"
 ${settings(world.backend.url)}
 [[namespace]]
 name = "/"
@@ -48,7 +45,6 @@ recovery = "always"
   after(async () => {
     await world.cluster?.stop();
     await world.backend.stop();
-    rmSync(folder, { recursive: true, force: true });
   });
   return world;
 }

@@ -2,21 +2,21 @@
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { writeFileSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { test } from "node:test";
 import { connect, join, publish, received } from "./lib/client.mjs";
 import { fleet } from "./lib/fleet.mjs";
+import { saved } from "./lib/scratch.mjs";
 
 /** On a host without IPv6 the same listeners must work with IPv4 alone. */
 const IP = Object.values(networkInterfaces()).flat().some(({ address }) => address === "::1") ? "::1" : "127.0.0.1";
 const HOST = IP === "::1" ? "[::1]" : IP;
 
 test("dual-stack nodes form a cluster and serve clients of both versions", async (t) => {
-  const { start, ports, folder } = await fleet(t, 3);
-  const [config, keyFile, key] = [`${folder}/starling.toml`, `${folder}/admin.key`, randomBytes(32).toString("hex")];
-  writeFileSync(keyFile, key, { mode: 0o600 });
-  writeFileSync(config, `
+  const { start, ports } = await fleet(t, 3);
+  const key = randomBytes(32).toString("hex");
+  const keyFile = saved(key);
+  const config = saved(`
     auth.anonymous = true
     cluster.expected_nodes = 3
     server.trusted_proxies = ["127.0.0.1"]

@@ -1,7 +1,6 @@
 // The load generator against servers that are set up as in production: TLS, a path, compression, rules and limits.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { createServer } from "node:https";
 import { describe, test } from "node:test";
 import { Server } from "socket.io";
@@ -9,6 +8,7 @@ import { issue, table } from "./lib/certificates.mjs";
 import { startCluster } from "./lib/cluster.mjs";
 import { failedLoadtest } from "./lib/failed_loadtest.mjs";
 import { loadtest } from "./lib/loadtest.mjs";
+import { listen } from "./lib/ports.mjs";
 import { saved } from "./lib/scratch.mjs";
 
 const MIX = ["--transport", "websocket:1,upgrade:1,polling:1"];
@@ -42,12 +42,11 @@ async function startSocketIo(t, options, { cert, key } = selfSigned) {
     });
     socket.on("publish", (room, payload) => io.to(room).emit("m", payload));
   });
-  await once(https.listen(0, "127.0.0.1"), "listening");
   t.after(() => {
     https.closeAllConnections();
     return io.close();
   });
-  return { io, url: `https://127.0.0.1:${https.address().port}` };
+  return { io, url: await listen(https, "https") };
 }
 
 /** Runs a broadcast, asserts that all members received all messages, and returns the step. */

@@ -11,8 +11,7 @@ import { until } from "./lib/wait.mjs";
 const DROPPED = "starling_log_lines_dropped_total";
 
 test("a node whose log is closed recovers from a disk failure and keeps what it acknowledged", async (t) => {
-  const cluster = await clusterFor(t, 1);
-  const [node] = cluster.nodes;
+  const { nodes: [node] } = await clusterFor(t, 1);
   const [room, socket] = [freshRoom(), await connect(node.url)];
   const limit = (bytes) => execFileSync("prlimit", [`--fsize=${bytes}:`, `--pid=${node.pid}`]);
   const isOpen = async () => (await readiness(node)).store_open === "ok";
@@ -30,8 +29,7 @@ test("a node whose log is closed recovers from a disk failure and keeps what it 
 });
 
 test("nodes whose log is not read go on serving, and report the dropped lines afterwards", async (t) => {
-  const cluster = await clusterFor(t, 2, { STARLING_LOG__FILTER: "trace,sled=off" });
-  const [node] = cluster.nodes;
+  const { nodes: [node] } = await clusterFor(t, 2, { STARLING_LOG__FILTER: "trace,sled=off" });
   const [room, socket] = [freshRoom(), await connect(node.url)];
   node.child.stderr.pause();
   let reported = false;

@@ -1,12 +1,12 @@
 // One rebalance evens out a scale-up from three to five nodes, although the balancer ignores their load.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { connect as dial, createServer } from "node:net";
 import { describe, test } from "node:test";
 import { connect, range } from "./lib/client.mjs";
 import { formed } from "./lib/cluster.mjs";
 import { fleet } from "./lib/fleet.mjs";
+import { listen } from "./lib/ports.mjs";
 
 const CLIENTS = Number(process.env.REBALANCE_CLIENTS ?? 60);
 const OPTIONS = { transports: ["websocket"], reconnection: true, reconnectionDelay: 100, reconnectionDelayMax: 200 };
@@ -19,9 +19,8 @@ async function roundRobin(t, targets) {
     const onward = dial(Number(new URL(nodes[(turn += 1) % nodes.length].url).port), "127.0.0.1");
     for (const [from, to] of [[client, onward], [onward, client]]) from.on("error", () => to.destroy()).pipe(to);
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close());
-  return `http://127.0.0.1:${server.address().port}`;
+  return listen(server);
 }
 
 /** Fills the first `before` of `size` nodes, lets the balancer use the first `after`, and runs one rebalance. */

@@ -1,11 +1,11 @@
 // The bridge delivers what the Redis adapter delivers: odd and long lists of rooms, many open requests, a full or demoted Redis.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { connect as dial, createServer } from "node:net";
 import { after, afterEach, before, describe, test } from "node:test";
 import { closeAll, connect, freshRoom, gets, join, publish, range, received } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
+import { listen } from "./lib/ports.mjs";
 import { Redis } from "./lib/redis.mjs";
 import { folder, saved } from "./lib/scratch.mjs";
 import { until } from "./lib/wait.mjs";
@@ -25,13 +25,12 @@ describe("two nodes beside a Socket.IO server with the Redis adapter", () => {
       const far = dial(primary.port, "127.0.0.1");
       near.on("error", () => far.destroy()).pipe(far).on("error", () => near.destroy()).pipe(near);
     });
-    await once(proxy.listen(0, "127.0.0.1"), "listening");
     const file = saved(`
 auth.anonymous = true
 socketio.max_payload = "256KiB"
 limits = {per_ip_rate = 0, messages_per_second = 0}
 [bridge.redis]
-url = "redis://127.0.0.1:${proxy.address().port}"
+url = "${await listen(proxy, "redis")}"
 password_file = "${saved(PASSWORD)}"
 mode = "both"
 commands = ["join", "leave"]

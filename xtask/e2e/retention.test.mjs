@@ -20,8 +20,7 @@ recovery = true
 `;
 
 test("a busy room evicts neither a quiet room nor what recovery needs", async (t) => {
-  const cluster = await clusterFor(t, 1, {}, ["--config", saved(CONFIG)]);
-  const [node] = cluster.nodes;
+  const { nodes: [node] } = await clusterFor(t, 1, {}, ["--config", saved(CONFIG)]);
   await fill(node, "quiet", 3);
   await fill(node, "missed", 10, { namespace: "/recovering" });
   for (let round = 0; round < 5; round += 1) {

@@ -3,7 +3,6 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { generateKeyPairSync, randomBytes } from "node:crypto";
-import { once } from "node:events";
 import { chmodSync, readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join as path } from "node:path";
@@ -11,6 +10,7 @@ import { after, before, describe, test } from "node:test";
 import jwt from "jsonwebtoken";
 import { closeAll, connect, gets, received } from "./lib/client.mjs";
 import { starling, startCluster } from "./lib/cluster.mjs";
+import { listen } from "./lib/ports.mjs";
 import { folder, saved } from "./lib/scratch.mjs";
 import { until } from "./lib/wait.mjs";
 
@@ -141,10 +141,9 @@ describe("an issuer that changes its keys", { concurrency: true }, () => {
     const server = createServer((_, response) => {
       issuer.requests += 1;
       response.writeHead(issuer.status).end(JSON.stringify({ keys: issuer.keys }));
-    }).listen(0, "127.0.0.1");
-    await once(server, "listening");
+    });
     t.after(() => server.close());
-    const node = await withNode(t, `http://127.0.0.1:${server.address().port}/jwks.json`);
+    const node = await withNode(t, `${await listen(server)}/jwks.json`);
     await until(() => issuer.requests > 0, 8_000, () => "the first fetch");
     return { issuer, node };
   }

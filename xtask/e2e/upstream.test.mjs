@@ -14,7 +14,7 @@ import { issue, table } from "./lib/certificates.mjs";
 import { connect } from "./lib/client.mjs";
 import { starling, startCluster } from "./lib/cluster.mjs";
 import { withNodes } from "./lib/configured.mjs";
-import { freePort } from "./lib/ports.mjs";
+import { freePort, listen } from "./lib/ports.mjs";
 import { fetchRaw } from "./lib/raw.mjs";
 import { until } from "./lib/wait.mjs";
 
@@ -27,12 +27,11 @@ function application(request, response) {
   else text(request).then((body) => response.end(JSON.stringify({ method, url, headers, body })), () => {});
 }
 
-const app = http.createServer(application).listen(0, "127.0.0.1").unref();
+const app = http.createServer(application).unref();
 new WebSocketServer({ server: app, path: "/live" }).on("connection", (ws, { headers }) => {
   ws.on("message", (data) => ws.send(data)).send(headers["x-forwarded-proto"]);
 });
-await once(app, "listening");
-const upstream = `http://127.0.0.1:${app.address().port}`;
+const upstream = await listen(app);
 const withUpstream = (settings, body) => withNodes(1, `server.upstream = "${upstream}"\n${settings}`, ([node]) => body(node));
 const seen = async (url, options) => JSON.parse((await fetchRaw(url, options)).body);
 

@@ -5,6 +5,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { history, restore } from "../../../xtask/e2e/lib/backup.mjs";
+import { freshFolder } from "../../../xtask/e2e/lib/scratch.mjs";
 import { dataDir } from "../../../xtask/e2e/lib/stored_files.mjs";
 import * as harness from "./lib/harness.mjs";
 
@@ -47,7 +48,7 @@ describe("stored events", () => {
   });
 
   test("events for a namespace or a socket id are exported and imported, but not backed up or restored", async () => {
-    const [[node], worker, folder] = [nodes, await start(), harness.temporaryFolder()];
+    const [[node], worker, folder] = [nodes, await start(), freshFolder()];
     const [{ id }] = await connectTo(worker, node);
     for (const room of ["chat:kept", id, undefined]) await post(node, "publish", { room, event: "mark" });
     const [backup, exported] = [join(folder, "backup"), join(folder, "export")];

@@ -2,13 +2,12 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { once } from "node:events";
 import { createServer } from "node:http";
 import { buffer } from "node:stream/consumers";
 import { describe, test } from "node:test";
 import { promisify } from "node:util";
 import { Emitter } from "starling-worker/emitter";
-import { freePort } from "../../../xtask/e2e/lib/ports.mjs";
+import { freePort, listen } from "../../../xtask/e2e/lib/ports.mjs";
 import { frames } from "../dist/wire/outbound.js";
 import * as harness from "./lib/harness.mjs";
 
@@ -35,8 +34,11 @@ async function expectAll(emitter, clients, expected) {
 describe("emitter", () => {
   const nodes = harness.sharedNodes(3, "store.history.size = 1000");
   const members = (...rooms) => Promise.all(nodes.map((node) => member(node, ...rooms)));
-  const stored = async ({ starling }, room) =>
-    (await starling.history(room, { last: 1000 })).events.map(({ args }) => args[0]);
+
+  async function expectStored({ starling }, room, expected) {
+    const stored = (await starling.history(room, { last: 1000 })).events.map(({ args }) => args[0]);
+    assert.deepEqual(stored, expected);
+  }
 
   test("its operations keep their order across rooms, history rooms, sockets and nodes", async () => {
     const worker = await startWorker(nodes, application);
@@ -50,10 +52,7 @@ describe("emitter", () => {
       emitter.to("joined").emit("n", "left");
     }
     await expectAll(emitter, clients, range(600));
-    assert.deepEqual(
-      await stored(worker, "chat:order"),
-      range(100).map((n) => 6 * n),
-    );
+    await expectStored(worker, "chat:order", range(100).map((n) => 6 * n));
     assert.equal(await worker.io.sockets.adapter.serverCount(), 1);
   });
 
@@ -107,19 +106,16 @@ describe("emitter", () => {
       if (count % 4 === 0) response.destroy();
       else response.writeHead(reply.status).end(JSON.stringify({ problems }));
     });
-    await once(balancer.listen(0, "127.0.0.1"), "listening");
+    const url = await listen(balancer);
     defer(() => balancer.close());
     const worker = await startWorker(nodes, application);
-    const [clients, emitter] = [await members("chat:twice"), emitterAt(`http://127.0.0.1:${balancer.address().port}`)];
+    const [clients, emitter] = [await members("chat:twice"), emitterAt(url)];
     for (const n of range(60)) {
       emitter.to(n % 2 ? "chat:twice" : []).emit("n", n);
       if (n % 2) await emitter.flush();
     }
     await expectAll(emitter, clients, range(60));
-    assert.deepEqual(
-      await stored(worker, "chat:twice"),
-      range(30).map((n) => 2 * n + 1),
-    );
+    await expectStored(worker, "chat:twice", range(30).map((n) => 2 * n + 1));
   });
 
   test("a script that emits and ends loses nothing, as an emitter or as a worker", async () => {
@@ -188,10 +184,7 @@ describe("emitter", () => {
       if (n % 10 === 9) await emitter.flush();
     }
     await expectAll(emitter, clients, range(100));
-    assert.deepEqual(
-      await stored(worker, "chat:kill"),
-      range(50).map((n) => 2 * n + 1),
-    );
+    await expectStored(worker, "chat:kill", range(50).map((n) => 2 * n + 1));
     await killed;
     await nodes[2].start();
     await harness.healed(nodes);

@@ -6,7 +6,7 @@ import { describe, test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import * as harness from "./lib/harness.mjs";
 
-const { client, connect, connectTo, defer, eventually, next, range, received, startTwoWorkers, startWorker } = harness;
+const { client, connect, connectTo, eventually, next, range, received, startTwoWorkers, startWorker } = harness;
 
 describe("failures", () => {
   const nodes = harness.sharedNodes(3, 'limits.bytes_per_second = "1GB"');
@@ -63,20 +63,18 @@ describe("failures", () => {
   test("a suspended node costs volatile events first and then its link, and its clients reconnect", async () => {
     const worker = await startWorker(nodes.slice(2).concat(nodes.slice(0, 2)), undefined, { maxBufferSize: 8 << 20 });
     const [ann] = await connectTo(worker, nodes[2], { reconnection: true });
-    const codes = () => worker.warnings.map(({ code }) => code);
     const bulk = Buffer.alloc(256 * 1024);
     const send = async (target) => {
       target.emit("bulk", bulk);
       await nextTurn();
     };
     const socket = worker.io.sockets.sockets.get(ann.id);
-    nodes[2].child.kill("SIGSTOP");
-    defer(() => nodes[2].child.kill("SIGCONT"));
+    const thaw = harness.freeze(nodes[2]);
     for (let n = 0; n < 200; n++) await send(socket.volatile);
     assert.ok(socket.connected);
     for (let n = 0; n < 200 && socket.connected; n++) await send(socket);
-    assert.deepEqual(codes().slice(-2), ["volatile_dropped", "overflow"]);
-    nodes[2].child.kill("SIGCONT");
+    assert.deepEqual(harness.codes(worker).slice(-2), ["volatile_dropped", "overflow"]);
+    thaw();
     await next(ann, "connect");
     assert.equal(worker.io.sockets.sockets.size, 1);
   });

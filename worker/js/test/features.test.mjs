@@ -4,23 +4,14 @@ import assert from "node:assert/strict";
 import { IncomingMessage } from "node:http";
 import { describe, test } from "node:test";
 import session from "express-session";
-import {
-  client,
-  connect,
-  connectTo,
-  eventually,
-  next,
-  range,
-  received,
-  sharedNodes,
-  startTwoWorkers,
-  startWorker,
-} from "./lib/harness.mjs";
+import * as harness from "./lib/harness.mjs";
 
+const { client, connect, connectTo, eventually, next, range, received, startTwoWorkers, startWorker } = harness;
+const idsIn = async (target) => (await target.fetchSockets()).map(({ id }) => id);
 const handshake = (node, headers) => fetch(`${node.url}/socket.io/?EIO=4&transport=polling`, { headers });
 
 describe("socket.io behind Starling", () => {
-  const nodes = sharedNodes(3);
+  const nodes = harness.sharedNodes(3);
 
   /** Two workers, each with one client on a node of its own. */
   async function pair(setUp, options) {
@@ -167,10 +158,7 @@ describe("socket.io behind Starling", () => {
     const workers = await startTwoWorkers(nodes, (io) => io.of(/^\/team-\d+$/));
     const ann = await connect(nodes[0], { namespace: "/team-1" });
     const [home, other] = workers[0].io._nsps.has("/team-1") ? workers : workers.reverse();
-    assert.deepEqual(
-      (await home.io.of("/team-1").fetchSockets()).map(({ id }) => id),
-      [ann.id],
-    );
+    assert.deepEqual(await idsIn(home.io.of("/team-1")), [ann.id]);
     other.io.of("/team-1").emit("hello");
     await next(ann, "hello");
     assert.equal(
@@ -182,10 +170,7 @@ describe("socket.io behind Starling", () => {
   test("fetchSockets returns remote sockets that can be used", async () => {
     const { a, ann, bob, bobSocket } = await pair();
     bobSocket.data = { name: "bob", avatar: Buffer.from([1]) };
-    assert.deepEqual(
-      (await a.io.fetchSockets()).map(({ id }) => id),
-      [ann.id, bob.id],
-    );
+    assert.deepEqual(await idsIn(a.io), [ann.id, bob.id]);
     assert.deepEqual(await a.io.allSockets(), new Set([ann.id, bob.id]));
     assert.equal((await a.io.local.fetchSockets()).length, 1);
     const [remote] = await a.io.in(bob.id).fetchSockets();

@@ -5,10 +5,11 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { test } from "node:test";
 import { Server } from "socket.io";
+import { listen } from "../../../xtask/e2e/lib/ports.mjs";
 import { useStarling } from "../dist/index.js";
 import { Splitter } from "../dist/wire/reader.js";
 import { Writer } from "../dist/wire/writer.js";
-import { eventually } from "./lib/harness.mjs";
+import { codes, eventually } from "./lib/harness.mjs";
 
 const [HELLO, ACCEPT, REFUSE, ADMIT, PUBLISH, READ, SYNC] = [65, 66, 67, 69, 78, 80, 82];
 const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, parser: "default", history: ["chat"] };
@@ -38,9 +39,8 @@ async function scripted(t, script = () => {}) {
       }
     });
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
   const [io, warnings] = [new Server(), []];
-  const url = `http://127.0.0.1:${server.address().port}`;
+  const url = await listen(server);
   const starling = await useStarling(io, { url, onWarning: (warning) => warnings.push(warning) });
   t.after(async () => {
     await starling.close({ window: 0 });
@@ -53,10 +53,7 @@ test("a malformed frame ends the link with a reason, and the worker links again"
   const { links, warnings } = await scripted(t);
   links[0].write(w.begin(99).finish());
   await eventually(() => links.length === 2);
-  assert.deepEqual(
-    warnings.map(({ code }) => code),
-    ["protocol_error"],
-  );
+  assert.deepEqual(codes({ warnings }), ["protocol_error"]);
   assert.match(warnings[0].message, /the link to mock ended: unknown frame kind 99/);
 });
 
@@ -127,8 +124,7 @@ test("a history range that a node could not decode is refused", async (t) => {
 
 test("a port without a node, a wrong URL and an object that is no server are refused", async () => {
   const server = createServer((_request, response) => response.writeHead(404).end());
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  const url = `http://127.0.0.1:${server.address().port}`;
+  const url = await listen(server);
   await assert.rejects(useStarling(new Server(), { url }), { code: "link_refused", message: /404: is this the admin/ });
   await once(server.close(), "close");
   await assert.rejects(useStarling(new Server(), { url, connectTimeout: 0 }), { code: "node_unreachable" });

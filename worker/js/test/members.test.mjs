@@ -4,12 +4,12 @@
 // warns or throws with the remedy, or is listed with the reason. The names come from the packages' declarations.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { describe, test } from "node:test";
 import session from "express-session";
 import { Server } from "socket.io";
+import { listen } from "../../../xtask/e2e/lib/ports.mjs";
 import { useStarling } from "../dist/index.js";
 import * as harness from "./lib/harness.mjs";
 import { startRedis } from "./lib/redis.mjs";
@@ -343,16 +343,13 @@ describe("members", () => {
     for (const call of [() => io.adapter({}), () => io.attachApp({}), () => io.engine.attach({})])
       assert.throws(call, /remove/);
     const http = createServer(io.engine.handleRequest).on("upgrade", io.engine.handleUpgrade);
-    await once(http.listen(0, "127.0.0.1"), "listening");
+    const url = await listen(http);
     harness.defer(() => http.close());
     for (const transport of ["polling", "websocket"]) {
-      await assert.rejects(connect({ url: `http://127.0.0.1:${http.address().port}` }, { transports: [transport] }));
+      await assert.rejects(connect({ url }, { transports: [transport] }));
     }
     await new Promise((close) => io.engine.onWebTransportSession({ close }));
     assert.equal(io.sockets.adapter.pubClient ?? io.sockets.adapter.subClient, undefined);
-    assert.deepEqual(
-      warnings.map(({ code }) => code),
-      [...Array(3).fill("direct_connection"), "unsupported", "unsupported"],
-    );
+    assert.deepEqual(harness.codes({ warnings }), [...Array(3).fill("direct_connection"), "unsupported", "unsupported"]);
   });
 });

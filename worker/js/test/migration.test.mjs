@@ -1,11 +1,10 @@
 // Workers beside servers and emitters that use Redis.
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { describe, test } from "node:test";
 import { Emitter as RedisEmitter } from "@socket.io/redis-emitter";
 import { Emitter } from "starling-worker/emitter";
+import { saved } from "../../../xtask/e2e/lib/scratch.mjs";
 import * as harness from "./lib/harness.mjs";
 import { startRedis } from "./lib/redis.mjs";
 
@@ -14,15 +13,13 @@ const { connect, eventually, next, range, received } = harness;
 const ACL = `starling on >secret resetchannels &socket.io#* &socket.io-request#* &socket.io-response#*
   &socket.io-starling# resetkeys ~socket.io-starling#* +@pubsub +@connection +set +eval`;
 const redis = await startRedis("--user", ...ACL.split(/\s+/));
-const password = join(harness.temporaryFolder(), "password");
-writeFileSync(password, "secret", { mode: 0o600 });
 
 describe("migration", () => {
   const nodes = harness.sharedNodes(
     3,
     `[bridge.redis]
     url = "redis://starling@127.0.0.1:${redis.port}"
-    password_file = "${password}"
+    password_file = "${saved("secret")}"
     mode = "both"
     commands = ["join", "leave", "disconnect"]`,
   );

@@ -1,11 +1,11 @@
 // Seeded random sequences of operations give every client exactly what a stock server gives, on three nodes.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { createServer } from "node:http";
 import { describe, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Server } from "socket.io";
+import { listen } from "../../../xtask/e2e/lib/ports.mjs";
 import * as harness from "./lib/harness.mjs";
 
 const { connect, defer, eventually, range, readyOnAllNodes, seeEachOther, sharedNodes, startWorker } = harness;
@@ -102,9 +102,9 @@ async function stockTranscript(seed, requesters) {
   const server = createServer();
   const io = new Server(server);
   application(io);
-  await once(server.listen(0, "127.0.0.1"), "listening");
+  const url = await listen(server);
   defer(() => io.close());
-  const clients = await connectClients(range(CLIENTS), [{ url: `http://127.0.0.1:${server.address().port}` }]);
+  const clients = await connectClients(range(CLIENTS), [{ url }]);
   return transcript(seed, io, clients, requesters);
 }
 

@@ -9,7 +9,8 @@ import { before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { freePorts } from "../../../xtask/e2e/lib/cluster.mjs";
-import { connect, defer, eventually, next, received, sharedNodes, temporaryFolder } from "./lib/harness.mjs";
+import { freshFolder } from "../../../xtask/e2e/lib/scratch.mjs";
+import { connect, defer, eventually, next, received, sharedNodes } from "./lib/harness.mjs";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const run = promisify(execFile);
@@ -35,7 +36,7 @@ const IMPORTS = 'import { Server } from "socket.io";\nimport { type Starling, us
 
 describe("the installed package", () => {
   const nodes = sharedNodes(1);
-  const folder = temporaryFolder();
+  const folder = freshFolder();
   const project = (version) => join(folder, version);
   const versions = { "4.6.0": "app.cjs", "4.7.5": "app.mjs", "4.8.4": "app.mjs" };
 

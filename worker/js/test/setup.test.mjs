@@ -3,10 +3,7 @@
 import "reflect-metadata";
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
-import { writeFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { join } from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Module, UseGuards } from "@nestjs/common";
@@ -16,19 +13,28 @@ import { Server } from "socket.io";
 import { Adapter } from "socket.io-adapter";
 import msgpack from "socket.io-msgpack-parser";
 import { Decoder, Encoder } from "socket.io-parser";
+import { listen } from "../../../xtask/e2e/lib/ports.mjs";
+import { saved } from "../../../xtask/e2e/lib/scratch.mjs";
 import { Emitter } from "../dist/emitter.js";
 import { useStarling } from "../dist/index.js";
 import { StarlingIoAdapter } from "../dist/nest.js";
-import { client, connect, defer, eventually, next, sharedNodes, startWorker, temporaryFolder } from "./lib/harness.mjs";
+import { client, codes, connect, defer, eventually, next, sharedNodes, startWorker } from "./lib/harness.mjs";
 
 const echo = (namespace) => namespace.on("connection", (socket) => socket.on("echo", (value, reply) => reply(value)));
-const codes = ({ warnings }) => warnings.map(({ code }) => code);
 
 async function listening() {
   const server = createServer((_request, response) => response.end("page"));
-  await once(server.listen(0, "127.0.0.1"), "listening");
   defer(() => server.close().closeAllConnections());
-  return { server, url: `http://127.0.0.1:${server.address().port}` };
+  return { server, url: await listen(server) };
+}
+
+/** The arguments of a method's decorator. */
+const methodOf = ({ prototype }, name) => [prototype, name, Object.getOwnPropertyDescriptor(prototype, name)];
+
+function nestApplication(Gateway) {
+  class Application {}
+  Module({ providers: [Gateway] })(Application);
+  return NestFactory.create(Application, { logger: false });
 }
 
 describe("setting up a server", () => {
@@ -118,15 +124,9 @@ describe("setting up a server", () => {
         return 2 * n;
       }
     }
-    class Application {}
-    SubscribeMessage("double")(
-      Gateway.prototype,
-      "double",
-      Object.getOwnPropertyDescriptor(Gateway.prototype, "double"),
-    );
+    SubscribeMessage("double")(...methodOf(Gateway, "double"));
     WebSocketGateway({ namespace: "/math" })(Gateway);
-    Module({ providers: [Gateway] })(Application);
-    const app = await NestFactory.create(Application, { logger: false });
+    const app = await nestApplication(Gateway);
     const adapter = new StarlingIoAdapter(app, { url: nodes[0].admin, closeWindow: 100 });
     await app.useWebSocketAdapter(adapter).init();
     defer(() => app.close());
@@ -151,14 +151,12 @@ describe("setting up a server", () => {
           counts.handled++;
         }
       }
-      class Application {}
-      const write = [Gateway.prototype, "write", Object.getOwnPropertyDescriptor(Gateway.prototype, "write")];
+      const write = methodOf(Gateway, "write");
       SubscribeMessage("write")(...write);
       // The guard delays each handler beyond the closing window.
       UseGuards({ canActivate: () => sleep(400, ++counts.guarded) })(...write);
       WebSocketGateway()(Gateway);
-      Module({ providers: [Gateway] })(Application);
-      const app = await NestFactory.create(Application, { logger: false });
+      const app = await nestApplication(Gateway);
       const adapter = new StarlingIoAdapter(app, { url: nodes[0].admin, closeWindow: 100, resume });
       await app.useWebSocketAdapter(adapter).init();
       defer(() => app.close());
@@ -176,12 +174,8 @@ describe("setting up a server", () => {
 
 describe("a node with keys", () => {
   const [key, readKey] = [randomBytes(32).toString("hex"), randomBytes(32).toString("hex")];
-  const rows = Object.entries({ worker: key, read: readKey }).map(([role, secret]) => {
-    const file = join(temporaryFolder(), "key");
-    writeFileSync(file, secret, { mode: 0o600 });
-    return `[[admin.keys]]\nrole = "${role}"\nkey_file = ${JSON.stringify(file)}\n`;
-  });
-  const nodes = sharedNodes(1, rows.join(""), readKey);
+  const row = (role, secret) => `[[admin.keys]]\nrole = "${role}"\nkey_file = ${JSON.stringify(saved(secret))}\n`;
+  const nodes = sharedNodes(1, row("worker", key) + row("read", readKey), readKey);
 
   test("a missing key and a key with another role are refused at once", async () => {
     const url = nodes[0].admin;

@@ -9,7 +9,7 @@ import { closeAll } from "./client.mjs";
 import { freePorts, Node, starling } from "./cluster.mjs";
 import { until } from "./wait.mjs";
 
-export const DEADLINE_MS = 60_000;
+const DEADLINE_MS = 60_000;
 
 /** A node whose `start` returns as soon as its admin port responds, whether or not it is ready. */
 class FleetNode extends Node {
@@ -57,7 +57,7 @@ export async function fleet(t, size) {
     rmSync(folder, { recursive: true, force: true });
   });
   /** Starts the node with this ordinal. A seed is an ordinal or HOST:PORT, and `settings` maps keys to values. */
-  const start = async (ordinal, seeds, settings = {}, binary = starling()) => {
+  const start = async (ordinal, seeds, settings = {}) => {
     const [name, own] = [`gw-${ordinal}`, ports[ordinal]];
     const all = {
       "cluster.node": name,
@@ -73,7 +73,7 @@ export async function fleet(t, size) {
     const variable = ([path, value]) => [`STARLING_${path.replaceAll(".", "__").toUpperCase()}`, String(value)];
     const flags = all.config ? ["--config", all.config] : [];
     const environment = Object.fromEntries(Object.entries(all).filter(([path]) => path !== "config").map(variable));
-    const node = new FleetNode(name, flags, own, environment, binary);
+    const node = new FleetNode(name, flags, own, environment, starling());
     started.push(node);
     await node.start();
     return node;

@@ -1,7 +1,7 @@
 // A TCP proxy in front of a node that adds latency, limits the upload rate, or holds back what the node sends.
 
-import { once } from "node:events";
 import { connect, createServer } from "node:net";
+import { listen } from "./ports.mjs";
 import { pause } from "./wait.mjs";
 
 /** Bytes that pass a rate-limited link at once. */
@@ -44,8 +44,7 @@ export async function slowLink(url, { delay = 0, upload = Infinity } = {}) {
     relay(client, node, upload, () => false);
     relay(node, client, Infinity, () => link.stalled);
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  link.url = `http://127.0.0.1:${server.address().port}`;
+  link.url = await listen(server);
   link.close = () => {
     link.stalled = false;
     open.forEach((socket) => socket.destroy());

@@ -53,3 +53,9 @@ export async function freePort() {
   while (unused.length === 0) unused.push(...(await reserveBlock()));
   return unused.shift();
 }
+
+/** Starts a server of this process on any loopback port, and returns its URL. */
+export async function listen(server, scheme = "http") {
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return `${scheme}://127.0.0.1:${server.address().port}`;
+}

@@ -8,6 +8,8 @@ import { join } from "node:path";
 export const folder = mkdtempSync(join(tmpdir(), "starling-scratch-"));
 process.once("exit", () => rmSync(folder, { recursive: true, force: true }));
 
+export const freshFolder = () => mkdtempSync(join(folder, "folder-"));
+
 /** Writes a new file that only its owner can read, and returns its path. */
 export function saved(content, name = randomUUID()) {
   const path = join(folder, name);

@@ -1,18 +1,17 @@
 // Disks that lose their unsynced messages in a power cut, and whose syncs can hang or fail.
 
 import { execFileSync } from "node:child_process";
-import { mkdtempSync, readdirSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readdirSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { freshFolder } from "./scratch.mjs";
 
 /** The disks of all nodes that are started with `environment`. */
 export class VolatileDisks {
-  #control = mkdtempSync(join(tmpdir(), "starling-disks-"));
+  #control = freshFolder();
   environment = { DISK_CONTROL: this.#control, LD_PRELOAD: join(this.#control, "disk.so") };
 
   constructor() {
-    process.once("exit", () => rmSync(this.#control, { recursive: true, force: true }));
     const source = fileURLToPath(new URL("volatile_disk.c", import.meta.url));
     execFileSync("cc", ["-shared", "-fPIC", "-o", this.environment.LD_PRELOAD, source]);
   }

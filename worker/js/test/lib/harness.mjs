@@ -3,14 +3,12 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { after, afterEach, before } from "node:test";
 import { fileURLToPath } from "node:url";
 import { Server } from "socket.io";
 import { io as ioClient } from "socket.io-client";
 import { startCluster } from "../../../../xtask/e2e/lib/cluster.mjs";
+import { saved } from "../../../../xtask/e2e/lib/scratch.mjs";
 import { until } from "../../../../xtask/e2e/lib/wait.mjs";
 import { useStarling } from "../../dist/index.js";
 
@@ -48,20 +46,12 @@ export function next(emitter, event) {
   });
 }
 
-export function temporaryFolder() {
-  const folder = mkdtempSync(join(tmpdir(), "starling-worker-"));
-  process.once("exit", () => rmSync(folder, { recursive: true, force: true }));
-  return folder;
-}
-
 /** Starts a cluster for the tests of the enclosing suite. The returned array holds its nodes while they run. */
 export function sharedNodes(size, settings = "", apiKey = undefined) {
   const nodes = [];
   let cluster;
   before(async () => {
-    const file = join(temporaryFolder(), "starling.toml");
-    writeFileSync(file, SETTINGS + settings);
-    cluster = await startCluster(size, ["--config", file], {}, undefined, undefined, apiKey);
+    cluster = await startCluster(size, ["--config", saved(SETTINGS + settings)], {}, undefined, undefined, apiKey);
     nodes.push(...cluster.nodes);
   });
   afterEach(cleanUp);
@@ -178,6 +168,9 @@ async function leave(socket) {
   socket.disconnect();
   await closed;
 }
+
+/** The codes of a worker's warnings. */
+export const codes = ({ warnings }) => warnings.map(({ code }) => code);
 
 export const range = (count, from = 0) => Array.from({ length: count }, (_, index) => from + index);
 

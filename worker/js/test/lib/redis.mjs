@@ -1,18 +1,18 @@
 // A Redis server for the tests of one file, and stock servers with the Redis adapter.
 
 import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { createServer } from "node:http";
 import { createAdapter } from "@socket.io/redis-adapter";
 import { createClient } from "redis";
 import { Server } from "socket.io";
-import { freePort } from "../../../../xtask/e2e/lib/ports.mjs";
-import { defer, temporaryFolder } from "./harness.mjs";
+import { freePort, listen } from "../../../../xtask/e2e/lib/ports.mjs";
+import { freshFolder } from "../../../../xtask/e2e/lib/scratch.mjs";
+import { defer } from "./harness.mjs";
 
 export async function startRedis(...flags) {
   const port = await freePort();
   const args = ["--bind", "127.0.0.1", "--port", String(port), "--save", "", ...flags];
-  const child = spawn("redis-server", args, { stdio: "ignore", cwd: temporaryFolder() });
+  const child = spawn("redis-server", args, { stdio: "ignore", cwd: freshFolder() });
   child.unref();
   process.once("exit", () => child.kill("SIGKILL"));
 
@@ -27,8 +27,8 @@ export async function startRedis(...flags) {
     const io = new Server(http, { adapter: createAdapter(publisher, subscriber) });
     setUp(io);
     defer(() => io.close());
-    await Promise.all([once(http.listen(0, "127.0.0.1"), "listening"), subscriber.ping()]);
-    return { io, url: `http://127.0.0.1:${http.address().port}` };
+    const [url] = await Promise.all([listen(http), subscriber.ping()]);
+    return { io, url };
   }
 
   return { port, connect, startServer };
