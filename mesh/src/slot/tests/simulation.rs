@@ -20,10 +20,10 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    SLOTS,
+    NodeId, SLOTS,
     rng::SplitMix,
     room::RoomKey,
-    slot::{History, Limits, Retention, RetentionLimits, Slots, Want},
+    slot::{History, Limits, Retention, RetentionLimits, Slots},
     wire::{
         message::{Control, LaneMessage, Refusal},
         notice::Notice,
@@ -55,6 +55,7 @@ use clients::{ClientRequest, Member, Publisher};
 use faults::Fault;
 use network::{LinkState, Network};
 use node::{Input, Node};
+use probe::describe_term;
 use trace::Trace;
 
 /// Virtual milliseconds since the run began.
@@ -75,7 +76,6 @@ enum Event {
     Idle { pair: (usize, usize), link: u64 },
     Later { at: usize, generation: u64, input: Input },
     Reply { name: u64, body: Option<Bytes> },
-    RequestTimeout(u64),
     Detect,
     InjectFault,
     WakeUp(usize),
@@ -177,6 +177,10 @@ fn limits(plan: &Plan) -> Limits {
     Limits { retention: Some(Arc::new(KeepAll { syncs: plan.syncs })), ..Limits::default() }
 }
 
+fn node_id(at: usize) -> NodeId {
+    NodeId(u16::try_from(at).unwrap())
+}
+
 /// Rooms that hash to `slot`. The table is computed once.
 fn rooms_of(slot: u16) -> &'static [RoomKey] {
     static ROOMS: OnceLock<Vec<Vec<RoomKey>>> = OnceLock::new();
@@ -204,30 +208,24 @@ fn describe(bytes: &Bytes) -> String {
             format!("frame {key:?} n {} prev {} term {} of {:x}", frame.n, frame.prev, frame.term, frame.lineage)
         }
         Ok(LaneMessage::Keep(term, frame)) => {
-            format!(
-                "replicate [{}] {:?} n {} prev {} in {}",
-                frame.slot,
-                Key::decode(&frame.payload),
-                frame.n,
-                frame.prev,
-                id(&term)
-            )
+            let key = Key::decode(&frame.payload);
+            format!("replicate [{}] {key:?} n {} prev {} in {}", frame.slot, frame.n, frame.prev, id(&term))
         }
         Ok(LaneMessage::Control(Control::Slot { slot, say: message })) => {
             let words = match message {
                 TermMessage::Ask { term, next } => {
-                    format!("vote request in {} for {}", probe::describe_term(&term), probe::describe_term(&next))
+                    format!("vote request in {} for {}", describe_term(&term), describe_term(&next))
                 }
-                TermMessage::Exists(term) => format!("exists {}", probe::describe_term(&term)),
+                TermMessage::Exists(term) => format!("exists {}", describe_term(&term)),
                 TermMessage::Began { term, from, stamped, base } => {
-                    format!("began {} from {from} in {} base {base}", probe::describe_term(&term), id(&stamped))
+                    format!("began {} from {from} in {} base {base}", describe_term(&term), id(&stamped))
                 }
                 TermMessage::Ack { term, n, whole: complete } => {
                     format!("ack {n:?} in {}{}", id(&term), if complete { " whole" } else { "" })
                 }
                 TermMessage::Shown { term, n } => format!("commit {n} in {}", id(&term)),
-                TermMessage::Yield { term } => format!("yield {}", probe::describe_term(&term)),
-                TermMessage::Welcome { term, known: _ } => format!("welcome {}", probe::describe_term(&term)),
+                TermMessage::Yield { term } => format!("yield {}", describe_term(&term)),
+                TermMessage::Welcome { term, known: _ } => format!("welcome {}", describe_term(&term)),
             };
             format!("[{slot}] {words}")
         }
@@ -298,7 +296,7 @@ impl Simulation {
             self.schedule(5_000, Event::PublishVolatile);
         }
         for client in 0..self.plan.publishers {
-            let (ids, window) = (self.rng.below(5) > 0, 1 + usize::try_from(self.rng.below(4)).unwrap());
+            let (ids, window) = (self.rng.below(5) > 0, 1 + self.index_below(4));
             let (room, every) = (client % self.rooms.len(), self.plan.every);
             self.publishers.push(Publisher { room, at: None, ids, window, every, next: 0, open: BTreeMap::new() });
             let wait = 1_000 + self.rng.below(4_000);
@@ -306,17 +304,8 @@ impl Simulation {
             self.schedule(wait + 500, Event::Publish(client));
         }
         for client in 0..self.plan.members {
-            let (shard, restless) = (u8::try_from(self.rng.below(2)).unwrap(), self.rng.below(2) == 0);
-            self.members.push(Member {
-                room: client % self.rooms.len(),
-                shard,
-                at: None,
-                joining: None,
-                segment: None,
-                cursor: None,
-                known: BTreeSet::new(),
-                rejoins: restless,
-            });
+            let (shard, rejoins) = (u8::try_from(self.rng.below(2)).unwrap(), self.rng.below(2) == 0);
+            self.members.push(Member { room: client % self.rooms.len(), shard, rejoins, ..Member::default() });
             let wait = 1_000 + self.rng.below(4_000);
             self.schedule(wait, Event::Join(client));
         }
@@ -326,6 +315,18 @@ impl Simulation {
         self.planned += 1;
         let at = (self.now + wait).div_ceil(TICK) * TICK;
         self.agenda.insert((at, self.planned), event);
+    }
+
+    fn index_below(&mut self, len: usize) -> usize {
+        usize::try_from(self.rng.below(len as u64)).unwrap()
+    }
+
+    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[self.index_below(from.len())]
+    }
+
+    fn any_node(&mut self) -> usize {
+        self.index_below(self.nodes.len())
     }
 
     fn instant(&self) -> Instant {
@@ -345,23 +346,19 @@ impl Simulation {
         self.numbers.get(key).copied()
     }
 
-    /// Runs the simulation for `time`. Returns `false` if a guarantee was violated.
-    fn pass(&mut self, time: Ms) -> bool {
+    /// Runs the simulation for `time`. Returns `None` if a guarantee was violated.
+    fn pass(&mut self, time: Ms) -> Option<()> {
         let end = self.now + time;
         while self.checker.violations.is_empty() {
-            match self.agenda.first_key_value() {
-                Some(((at, _), _)) if *at <= end => {
-                    let ((at, _), event) = self.agenda.pop_first().unwrap();
-                    self.now = at;
-                    self.dispatch(event);
-                }
-                Some(_) | None => {
-                    self.now = end;
-                    return true;
-                }
-            }
+            let Some(next) = self.agenda.first_entry().filter(|next| next.key().0 <= end) else {
+                self.now = end;
+                return Some(());
+            };
+            let ((at, _), event) = next.remove_entry();
+            self.now = at;
+            self.dispatch(event);
         }
-        false
+        None
     }
 
     fn dispatch(&mut self, event: Event) {
@@ -372,21 +369,16 @@ impl Simulation {
             Event::Dial(pair) => self.dialled(pair),
             Event::NotifyLink { at, peer, link, what } => self.notify_link(at, peer, link, what),
             Event::Idle { pair, link } => self.idle(pair, link),
-            Event::Later { at, generation: incarnation, input } if self.nodes[at].generation == incarnation => {
-                self.input(at, input);
-            }
+            Event::Later { at, generation, input } if self.nodes[at].generation == generation => self.input(at, input),
             Event::Later { .. } => {}
             Event::Reply { name, body } => self.complete_request(name, body),
-            Event::RequestTimeout(name) => self.complete_request(name, None),
             Event::Detect => self.run_detectors(),
             Event::InjectFault => self.inject_random_fault(),
             Event::WakeUp(at) => self.wake(at),
             Event::Stall { at, lasts } => self.stall(at, lasts),
             Event::Reconnect(pair, since) => self.unblock_direction(pair, since),
             Event::Storage(at) => self.set_storage(at, true),
-            Event::Confirm { at, generation: incarnation, slot, id, writes } => {
-                self.confirm(at, incarnation, (slot, id), writes);
-            }
+            Event::Confirm { at, generation, slot, id, writes } => self.confirm(at, generation, (slot, id), writes),
             Event::Drained { at, since, away } => self.drained(at, since, away),
             Event::Depart { at, since } => self.depart(at, since),
             Event::Publish(client) => self.publish(client),
@@ -478,6 +470,14 @@ impl Simulation {
         if !last.is_empty() {
             self.checker.report(format!("node {at} deletes slot {slot}, and with it the last copy of {last:?}"));
         }
+    }
+
+    fn running_nodes(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|at| self.nodes[*at].is_up()).collect()
+    }
+
+    fn running_slots(&self) -> impl Iterator<Item = &Slots> {
+        self.nodes.iter().filter_map(|node| node.slots.as_ref())
     }
 
     /// The running incarnations, as (node, generation).

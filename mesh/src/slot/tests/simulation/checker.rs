@@ -15,6 +15,10 @@ use crate::slot::Position;
 pub(super) struct Key(pub(super) u32, pub(super) u32);
 
 impl Key {
+    pub(super) fn of(publisher: usize, seq: u32) -> Key {
+        Key(u32::try_from(publisher).unwrap(), seq)
+    }
+
     pub(super) fn encode(self) -> [u8; 8] {
         ((u64::from(self.0) << 32) | u64::from(self.1)).to_be_bytes()
     }
@@ -82,7 +86,7 @@ pub(super) struct Deletion {
 }
 
 /// The guarantees that a run must meet.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Guarantees {
     /// No epoch may change and no message may be lost, whatever happens to a single node.
     pub(super) strict: bool,
@@ -94,6 +98,7 @@ pub(super) struct Guarantees {
 }
 
 /// Records everything that clients observed, and the violations found.
+#[derive(Default)]
 pub(super) struct Checker {
     pub(super) rules: Guarantees,
     /// The delivered messages of each room, by position.
@@ -114,18 +119,7 @@ pub(super) struct Checker {
 
 impl Checker {
     pub(super) fn new(rules: Guarantees, rooms: usize) -> Checker {
-        Checker {
-            rules,
-            delivered: vec![BTreeMap::new(); rooms],
-            places: BTreeMap::new(),
-            messages: BTreeMap::new(),
-            segments: Vec::new(),
-            violations: Vec::new(),
-            crashes: Vec::new(),
-            lost: 0,
-            deletions: Vec::new(),
-            clocks_agree: true,
-        }
+        Checker { rules, delivered: vec![BTreeMap::new(); rooms], clocks_agree: true, ..Checker::default() }
     }
 
     pub(super) fn report(&mut self, what: String) {

@@ -20,8 +20,8 @@ const REPLY_TIMEOUT: Ms = 12_000;
 /// One attempt to publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
-    /// Sent, and waiting for the reply.
-    Sent { token: u64, at: Ms },
+    /// Sent with this request token, and waiting for the reply.
+    Sent(u64),
     /// Failed, and waiting to be resent in order.
     Again,
 }
@@ -40,7 +40,7 @@ pub(super) struct Publisher {
 }
 
 /// A simulated client that joins one room and records what it receives.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Member {
     pub(super) room: usize,
     pub(super) shard: u8,
@@ -69,7 +69,7 @@ pub(super) enum ClientRequest {
 }
 
 impl Simulation {
-    fn new_request(&mut self, request: ClientRequest, shard: u8) -> RequestId {
+    pub(super) fn new_request(&mut self, request: ClientRequest, shard: u8) -> RequestId {
         self.tokens += 1;
         self.client_requests.insert(self.tokens, request);
         RequestId { shard, token: self.tokens }
@@ -78,8 +78,7 @@ impl Simulation {
     /// A random node that accepts clients, if there is one.
     pub(super) fn some_node(&mut self) -> Option<usize> {
         let ready: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].takes_clients()).collect();
-        let at = self.rng.below(ready.len() as u64);
-        usize::try_from(at).ok().and_then(|at| ready.get(at).copied())
+        ready.get(self.index_below(ready.len())).copied()
     }
 
     /// Sends the publisher's next message if its window allows, and schedules the one after.
@@ -96,25 +95,19 @@ impl Simulation {
         }
         let seq = publisher.next;
         self.publishers[client].next += 1;
-        let key = self.key(client, seq);
+        let key = Key::of(client, seq);
         let (room, first_sent) = (self.publishers[client].room, self.now);
-        let calm = self.publishers[client].at.is_some_and(|at| self.nodes[at].exempt_until <= self.now);
-        self.checker
-            .messages
-            .insert(key, MessageRecord { room, first_sent, undisturbed: calm, ..MessageRecord::default() });
+        let undisturbed = self.publishers[client].at.is_some_and(|at| self.nodes[at].exempt_until <= self.now);
+        self.checker.messages.insert(key, MessageRecord { room, first_sent, undisturbed, ..MessageRecord::default() });
         self.count("published");
         self.attempt(client, seq);
-    }
-
-    pub(super) fn key(&self, client: usize, seq: u32) -> Key {
-        Key(u32::try_from(client).unwrap(), seq)
     }
 
     fn attempt(&mut self, client: usize, seq: u32) {
         let Some(node) = self.publishers[client].at else { return };
         let request_id = self.new_request(ClientRequest::Publish(client, seq), 0);
-        self.publishers[client].open.insert(seq, Attempt::Sent { token: request_id.token, at: self.now });
-        let key = self.key(client, seq);
+        self.publishers[client].open.insert(seq, Attempt::Sent(request_id.token));
+        let key = Key::of(client, seq);
         let alive = self.alive();
         if let Some(record) = self.checker.messages.get_mut(&key) {
             record.orphaned |= !record.held.is_empty() && record.held.is_disjoint(&alive);
@@ -127,7 +120,7 @@ impl Simulation {
 
     /// Fails a publish attempt that got no reply in time.
     pub(super) fn time_out_publish(&mut self, client: usize, seq: u32, token: u64) {
-        if matches!(self.publishers[client].open.get(&seq), Some(Attempt::Sent { token: open, .. }) if *open == token) {
+        if self.publishers[client].open.get(&seq) == Some(&Attempt::Sent(token)) {
             self.client_requests.remove(&token);
             self.fail(client, seq, true);
         }
@@ -135,7 +128,7 @@ impl Simulation {
 
     /// Handles a failed attempt. `unknown` means that it may have taken effect anyway.
     fn fail(&mut self, client: usize, seq: u32, unknown: bool) {
-        let key = self.key(client, seq);
+        let key = Key::of(client, seq);
         if let Some(record) = self.checker.messages.get_mut(&key) {
             record.unknown |= unknown;
         }
@@ -161,28 +154,18 @@ impl Simulation {
     }
 
     fn published(&mut self, node: usize, (client, seq): (usize, u32), token: u64, result: Result<Position, Refusal>) {
-        if !matches!(self.publishers[client].open.get(&seq), Some(Attempt::Sent { token: open, .. }) if *open == token)
-        {
+        if self.publishers[client].open.get(&seq) != Some(&Attempt::Sent(token)) {
             return;
         }
         match result {
             Ok(position) => {
                 self.publishers[client].open.remove(&seq);
-                let (key, room, now) = (self.key(client, seq), self.publishers[client].room, self.now);
+                let (key, room, now) = (Key::of(client, seq), self.publishers[client].room, self.now);
                 self.count("acked");
                 self.checker.record_ack(key, position, now);
                 self.record_delivery(Some(node), room, (position.lineage, position.n), key);
             }
-            Err(Refusal::Timeout | Refusal::Internal) => self.fail(client, seq, true),
-            Err(
-                Refusal::Overloaded { .. }
-                | Refusal::StorageFull
-                | Refusal::Draining
-                | Refusal::LimitReached
-                | Refusal::NoQuorum,
-            ) => {
-                self.fail(client, seq, false);
-            }
+            Err(why) => self.fail(client, seq, matches!(why, Refusal::Timeout | Refusal::Internal)),
         }
     }
 
@@ -195,7 +178,7 @@ impl Simulation {
             self.publishers[client].at = None;
             let open: Vec<u32> = self.publishers[client].open.keys().copied().collect();
             for seq in open {
-                let key = self.key(client, seq);
+                let key = Key::of(client, seq);
                 let record = self.checker.messages.get_mut(&key).unwrap();
                 (record.unknown, record.undisturbed) = (true, false);
                 if self.publishers[client].ids {
@@ -220,13 +203,9 @@ impl Simulation {
 
     /// Exempts the pending publishes at a faulty node from the latency check.
     pub(super) fn exempt_clients(&mut self, node: usize) {
-        for client in 0..self.publishers.len() {
-            if self.publishers[client].at == Some(node) {
-                let open: Vec<u32> = self.publishers[client].open.keys().copied().collect();
-                for seq in open {
-                    let key = self.key(client, seq);
-                    self.checker.messages.get_mut(&key).unwrap().undisturbed = false;
-                }
+        for (client, publisher) in self.publishers.iter().enumerate().filter(|(_, it)| it.at == Some(node)) {
+            for seq in publisher.open.keys() {
+                self.checker.messages.get_mut(&Key::of(client, *seq)).unwrap().undisturbed = false;
             }
         }
     }
@@ -285,8 +264,7 @@ impl Simulation {
 
     /// Whether this node's shard has a member of the room.
     pub(super) fn has_member(&self, node: usize, shard: u8, room: usize) -> bool {
-        let is = |member: &Member| member.at == Some(node) && member.shard == shard && member.room == room;
-        self.members.iter().any(|member| is(member) && member.segment.is_some())
+        !self.listeners(node, shard, room).is_empty()
     }
 
     pub(super) fn end_segment(&mut self, client: usize, open: bool) {

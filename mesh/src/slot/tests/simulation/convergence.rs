@@ -2,7 +2,7 @@
 //!
 //! Invariant: convergence requires only what the protocol guarantees once all faults have ended.
 
-use super::{Arc, BTreeMap, BTreeSet, Key, LinkState, LogPosition, Ms, Simulation, Slots, Want, probe};
+use super::{BTreeMap, ClientRequest, Input, Key, LinkState, LogPosition, Ms, Simulation, Slots, probe};
 use crate::slot::Census;
 
 /// How long the cluster may take to converge after the last fault has ended.
@@ -12,7 +12,7 @@ impl Simulation {
     /// Describes each way in which the cluster has not converged yet. Empty once it has.
     pub(super) fn unconverged(&mut self) -> Vec<String> {
         let mut unconverged = Vec::new();
-        let up: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_up()).collect();
+        let up = self.running_nodes();
         if !self.is_agreed() {
             unconverged.push("views differ".to_owned());
         }
@@ -33,8 +33,7 @@ impl Simulation {
             replica_syncing: 0,
             witness: slots * three,
         };
-        let one = std::env::var("SIM_ONE_COPY").is_ok();
-        if census != wanted && !(one && census.owned == slots) {
+        if census != wanted {
             unconverged.push(format!("{census:?}, expected {wanted:?}"));
             for (at, slots) in self.nodes.iter().enumerate().filter_map(|(at, node)| Some((at, node.slots.as_ref()?))) {
                 unconverged.extend(
@@ -68,7 +67,7 @@ impl Simulation {
     /// The sum of the slot counts of all running nodes.
     pub(super) fn census(&self) -> Census {
         let mut sum = Census::default();
-        for census in self.nodes.iter().filter_map(|node| node.slots.as_ref()).map(Slots::census) {
+        for census in self.running_slots().map(Slots::census) {
             sum.owned += census.owned;
             sum.single_copy += census.single_copy;
             sum.replica_in_sync += census.replica_in_sync;
@@ -78,13 +77,11 @@ impl Simulation {
         sum
     }
 
-    /// Waits until the cluster has converged, and returns how long that took. Reports a violation after `most`.
-    pub(super) fn converge(&mut self, most: Ms) -> Option<Ms> {
+    /// Waits until the cluster has converged. Reports a violation after `most`.
+    pub(super) fn converge(&mut self, most: Ms) -> Option<()> {
         let mut since = self.now;
         loop {
-            if !self.pass(200) {
-                return None;
-            }
+            self.pass(200)?;
             let back = (0..self.plan.ends_with).all(|at| self.nodes[at].is_up() && self.nodes[at].draining.is_none());
             if !back {
                 // A node that is draining or has not restarted yet counts as a fault that has not ended.
@@ -92,7 +89,7 @@ impl Simulation {
             }
             let unconverged = self.unconverged();
             if unconverged.is_empty() && back {
-                return Some(self.now - since);
+                return Some(());
             }
             if self.now > since + most {
                 self.checker.report(format!("stuck: {most} ms after the last fault ended: {}", unconverged.join("; ")));
@@ -108,24 +105,19 @@ impl Simulation {
         for client in 0..self.members.len() {
             self.end_segment(client, true);
         }
-        for client in 0..self.publishers.len() {
-            let open: Vec<u32> = self.publishers[client].open.keys().copied().collect();
-            for seq in open {
-                let key = self.key(client, seq);
-                if let Some(record) = self.checker.messages.get_mut(&key) {
-                    record.unknown = true;
-                }
+        for (client, publisher) in self.publishers.iter().enumerate() {
+            for seq in publisher.open.keys() {
+                self.checker.messages.get_mut(&Key::of(client, *seq)).unwrap().unknown = true;
             }
         }
-        let up: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_up()).collect();
-        let requests: Vec<(usize, usize, u64)> = (0..self.rooms.len())
-            .flat_map(|room| up.iter().map(move |at| (room, *at)))
-            .collect::<Vec<_>>()
-            .into_iter()
-            .map(|(room, at)| {
-                (room, at, self.read_room(at, room, Want::Page { limit: u32::MAX, since: None, reverse: false }))
-            })
-            .collect();
+        let mut requests = Vec::new();
+        for room in 0..self.rooms.len() {
+            for at in self.running_nodes() {
+                let request_id = self.new_request(ClientRequest::Reading, 0);
+                self.input(at, Input::History { room, request_id });
+                requests.push((room, at, request_id.token));
+            }
+        }
         self.pass(3_000);
         let mut finals: BTreeMap<usize, (u64, Vec<(LogPosition, Key)>)> = BTreeMap::new();
         for (room, at, token) in requests {
@@ -133,7 +125,7 @@ impl Simulation {
                 self.checker.report(format!("node {at} failed to read room {room}"));
                 continue;
             };
-            let frames = history.frames.iter().map(Arc::as_ref);
+            let frames = history.frames.iter();
             let frames: Vec<(LogPosition, Key)> =
                 frames.filter_map(|frame| Some(((frame.lineage, frame.n), Key::decode(&frame.payload)?))).collect();
             let is = (history.lineage, frames);
@@ -147,7 +139,7 @@ impl Simulation {
                 None => drop(finals.insert(room, is)),
             }
         }
-        let alive: BTreeSet<(usize, u64)> = self.alive();
+        let alive = self.alive();
         let mut epochs = Vec::new();
         for (room, (epoch, frames)) in finals {
             for (place, key) in &frames {

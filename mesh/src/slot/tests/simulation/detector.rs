@@ -6,11 +6,11 @@
 //! - A new view is delivered one settle time after a change.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex},
 };
 
-use super::{Event, Input, Ms, Simulation};
+use super::{Event, Input, Ms, Simulation, node_id};
 use crate::{Member, MemberState, NodeId, Table, View, ring::Zones};
 
 /// The interval between runs of the failure detectors.
@@ -95,26 +95,22 @@ impl Simulation {
     fn probe_peer(&mut self, at: usize, peer: usize) {
         let truth = self.truth(at, peer);
         let now = self.now;
-        let Some(opinion) = self.detector.opinions.get(&(at, peer)).copied() else { return };
+        let Some(mut opinion) = self.detector.opinions.get(&(at, peer)).copied() else { return };
         let truth = match (truth, opinion.belief) {
             // A peer that is unknown or already down is not reported as down again.
             (Belief::Down { .. }, Belief::Unknown | Belief::Down { .. }) => opinion.belief,
             (truth, _) => truth,
         };
-        let next = match opinion.next {
+        opinion.next = match opinion.next {
             _ if truth == opinion.belief => None,
             Some((next, due)) if next == truth => Some((next, due)),
             Some(_) | None => Some((truth, now + self.detection_delay(truth, opinion.belief))),
         };
-        let due = next.is_some_and(|(_, due)| due <= now);
-        let opinion = match next {
-            Some((belief, _)) if due => Opinion { belief, next: None },
-            Some(_) | None => Opinion { next, ..opinion },
-        };
-        self.detector.opinions.insert((at, peer), opinion);
-        if due {
+        if let Some((belief, _)) = opinion.next.take_if(|(_, due)| *due <= now) {
+            opinion.belief = belief;
             self.detector.unsettled.entry(at).or_insert(now + SETTLE);
         }
+        self.detector.opinions.insert((at, peer), opinion);
     }
 
     /// A random delay until a change is detected.
@@ -180,11 +176,10 @@ impl Simulation {
         let numbers: Vec<u64> = members.iter().map(|member| u64::from(member.node.0)).collect();
         self.trace.note(self.now, at, "view", &numbers, || format!("{numbers:?}"));
         // A node accepts clients once it knows all healthy nodes, or after a timeout.
-        let all: BTreeSet<u64> =
-            (0..self.nodes.len()).filter(|peer| self.is_healthy(*peer)).map(|peer| peer as u64).collect();
-        let known: BTreeSet<u64> = numbers.iter().copied().collect();
+        let mut healthy = (0..self.nodes.len()).filter(|peer| self.is_healthy(*peer));
+        let knows_all = healthy.all(|peer| ids.contains(&node_id(peer)));
         let node = &mut self.nodes[at];
-        node.ready |= all.is_subset(&known) || self.now + 1_000 > node.exempt_until;
+        node.ready |= knows_all || self.now + 1_000 > node.exempt_until;
         let view = View { version, table: table(&ids, self.zones()), members, outside };
         self.input(at, Input::View(Arc::new(view)));
     }
@@ -196,7 +191,7 @@ impl Simulation {
 
     /// Whether every running node's view matches the true state.
     pub(super) fn is_agreed(&self) -> bool {
-        let up: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_up()).collect();
+        let up = self.running_nodes();
         up.iter().all(|at| {
             !self.detector.unsettled.contains_key(at)
                 && up.iter().filter(|peer| *peer != at).all(|peer| {
@@ -212,6 +207,6 @@ impl Simulation {
 }
 
 fn member(node: usize, generation: u64, state: MemberState) -> Member {
-    let node = NodeId(u16::try_from(node).unwrap());
+    let node = node_id(node);
     Member { node, name: node.to_string(), generation, addr: ([127, 0, 0, 1], 1).into(), state, left: false }
 }

@@ -29,11 +29,11 @@ impl Simulation {
         for _ in 0..3 {
             let (fault, at) = (self.pick(&[Fault::Disk, Fault::SlowDisk, Fault::Slow]), self.any_node());
             self.inject(fault, at);
-            self.run_random_time().then_some(())?;
+            self.run_random_time()?;
             (0..self.nodes.len()).for_each(|at| self.crash(at, Ms::MAX, false));
             self.return_late();
             let wait = 3_000 + self.rng.below(15_000);
-            self.pass(wait).then_some(())?;
+            self.pass(wait)?;
         }
         Some(())
     }
@@ -63,7 +63,7 @@ impl Simulation {
         (0..self.nodes.len()).for_each(|at| self.start(at));
         self.converge(CONVERGES_WITHIN)?;
         self.delete_within(5_000)?;
-        self.run_random_time().then_some(())?;
+        self.run_random_time()?;
         self.change_disks("restored disks", |sim, at| sim.nodes[at].store = copies[at].copy())
     }
 
@@ -76,7 +76,7 @@ impl Simulation {
         for at in self.some_nodes(count) {
             self.inject(Fault::Disk, at);
         }
-        self.run_random_time().then_some(())?;
+        self.run_random_time()?;
         if self.rng.below(2) == 0 {
             let at = self.any_node();
             self.crash(at, Ms::MAX, false);
@@ -139,7 +139,7 @@ impl Simulation {
     /// Deletes one of the first two rooms at a random time. The other rooms keep all their messages.
     fn delete_within(&mut self, time: Ms) -> Option<()> {
         let (wait, room) = (self.rng.below(time), self.pick(&[0, 1]));
-        self.pass(wait).then_some(())?;
+        self.pass(wait)?;
         if let Some(at) = self.some_node() {
             self.delete(at, room);
         }
@@ -152,9 +152,5 @@ impl Simulation {
             nodes.insert(self.any_node());
         }
         nodes
-    }
-
-    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[usize::try_from(self.rng.below(from.len() as u64)).unwrap()]
     }
 }

@@ -59,9 +59,8 @@ impl Simulation {
         if self.plan.faults.is_empty() {
             return;
         }
-        let which = usize::try_from(self.rng.below(self.plan.faults.len() as u64)).unwrap();
-        let at = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
-        self.inject(self.plan.faults[which], at);
+        let (fault, at) = (self.pick(self.plan.faults), self.any_node());
+        self.inject(fault, at);
     }
 
     pub(super) fn inject(&mut self, fault: Fault, at: usize) {
@@ -94,16 +93,15 @@ impl Simulation {
             }
             Fault::Partition => {
                 let lasts = 200 + self.rng.below(12_000);
-                let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != at).collect();
                 let all = self.rng.below(2) == 0;
-                for other in others {
+                for other in (0..self.nodes.len()).filter(|other| *other != at) {
                     if all || self.rng.below(2) == 0 {
                         self.partition(at, other, lasts);
                     }
                 }
             }
             Fault::Break => {
-                let other = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
+                let other = self.any_node();
                 if other != at {
                     self.count("breaks");
                     self.trace.note(self.now, at, "link breaks", &[other as u64], || format!("to N{other}"));
@@ -122,7 +120,7 @@ impl Simulation {
                 self.schedule(lasts, Event::Storage(at));
             }
             Fault::OneWay => {
-                let other = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
+                let other = self.any_node();
                 let lasts = 200 + self.rng.below(9_000);
                 if other != at {
                     self.partition_one_way(at, other, lasts);

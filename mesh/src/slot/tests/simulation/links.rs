@@ -88,13 +88,8 @@ impl Simulation {
         let mine = link.generations[side];
         let (gone, pair) = (link.states == [LinkState::Down; 2], pair(at, peer).0);
         if let Some(input) = input.filter(|_| up && mine == self.nodes[at].generation) {
-            self.trace.note(
-                self.now,
-                at,
-                if what == LinkState::Up { "link up" } else { "link down" },
-                &[peer as u64],
-                || format!("N{peer}"),
-            );
+            let event = if what == LinkState::Up { "link up" } else { "link down" };
+            self.trace.note(self.now, at, event, &[peer as u64], || format!("N{peer}"));
             self.input(at, input);
         }
         if gone && self.network.link(at, peer).is_some_and(|(link, _)| link.id == id) {
@@ -174,9 +169,9 @@ impl Simulation {
     }
 
     /// Sends a request to a peer, outside the lanes.
-    pub(super) fn send_request(&mut self, at: usize, read: u64, to: usize, request: Bytes) {
+    pub(super) fn send_request(&mut self, at: usize, read: u64, to: usize, body: Bytes) {
         self.trace.note(self.now, at, "requests", &[to as u64, read], || format!("N{to}"));
-        self.trace.bytes(&request);
+        self.trace.bytes(&body);
         let lost = self.rng.below(1_000) < self.plan.requests_lost || self.network.is_blocked(at, to);
         if !self.network.is_up(at, to) {
             return self.later(at, 10, Input::Fetched { read, body: None });
@@ -184,13 +179,10 @@ impl Simulation {
         self.tokens += 1;
         let name = self.tokens;
         self.peer_requests.insert(name, (at, self.nodes[at].generation, read));
-        self.schedule(REQUEST_TIMEOUT, Event::RequestTimeout(name));
-        let (wait, incarnation) = (self.delay(), self.nodes[to].generation);
+        self.schedule(REQUEST_TIMEOUT, Event::Reply { name, body: None });
+        let (wait, generation) = (self.delay(), self.nodes[to].generation);
         if !lost {
-            self.schedule(
-                wait,
-                Event::Later { at: to, generation: incarnation, input: Input::Request { name, body: request } },
-            );
+            self.schedule(wait, Event::Later { at: to, generation, input: Input::Request { name, body } });
         }
     }
 

@@ -3,45 +3,48 @@
 
 use super::{ClientRequest, Input, Ms, Simulation, checker::Deletion, probe};
 use crate::{
-    slot::{RequestId, log::MERGED},
+    slot::log::MERGED,
     wire::message::{Control, LaneMessage},
 };
 
 impl Simulation {
     /// Kills two nodes at once. The third serves alone, and the two return with their disks in any order.
-    pub(super) fn return_two_disks(&mut self) {
+    pub(super) fn return_two_disks(&mut self) -> Option<()> {
         let stays = self.any_node();
         for at in (0..self.nodes.len()).filter(|at| *at != stays) {
             let away = 14_000 + self.rng.below(10_000);
             self.crash(at, away, false);
         }
-        self.pass(12_000);
+        self.pass(12_000)?;
         self.delete(stays, 0);
-        self.pass(20_000);
+        self.pass(20_000)
     }
 
     /// Deletes histories on both sides of a partition, and during the merge.
-    pub(super) fn delete_while_partitioned(&mut self) {
+    pub(super) fn delete_while_partitioned(&mut self) -> Option<()> {
         self.isolate_any(14_000);
         for _ in 0..8 {
             let wait = self.rng.below(5_000);
-            self.pass(wait);
-            let (at, room) = (self.any_node(), self.rng.below(self.rooms.len() as u64));
-            self.delete(at, usize::try_from(room).unwrap());
+            self.pass(wait)?;
+            let (at, room) = (self.any_node(), self.index_below(self.rooms.len()));
+            self.delete(at, room);
         }
+        Some(())
     }
 
     /// Pauses a node of the majority while a partition heals, and checks that the majority's epoch continues.
-    pub(super) fn stall_while_healing(&mut self) {
+    pub(super) fn stall_while_healing(&mut self) -> Option<()> {
         let before = self.owned_epochs();
         let isolated = self.isolate_any(14_000);
         let (wait, lasts) = (14_000 + self.rng.below(4_000), 800 + self.rng.below(2_200));
-        self.pass(wait);
+        self.pass(wait)?;
         let stalled = (isolated + 1 + usize::from(self.rng.below(2) == 0)) % self.nodes.len();
         self.pause(stalled, lasts);
-        if self.pass(20_000) && self.owned_epochs() != before {
+        self.pass(20_000)?;
+        if self.owned_epochs() != before {
             self.checker.report(format!("epoch: the majority had {before:x?} and has {:x?}", self.owned_epochs()));
         }
+        Some(())
     }
 
     /// Checks that a node accepts a merged frame only once that is durable.
@@ -55,12 +58,8 @@ impl Simulation {
     }
 
     fn owned_epochs(&self) -> std::collections::BTreeSet<(u16, u64)> {
-        let owned = self.nodes.iter().filter_map(|node| node.slots.as_ref()).flat_map(probe::owned_terms);
+        let owned = self.running_slots().flat_map(probe::owned_terms);
         owned.map(|(slot, term)| (slot, term.id.lineage)).collect()
-    }
-
-    pub(super) fn any_node(&mut self) -> usize {
-        usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap()
     }
 
     fn isolate_any(&mut self, lasts: Ms) -> usize {
@@ -70,9 +69,8 @@ impl Simulation {
     }
 
     pub(super) fn delete(&mut self, at: usize, room: usize) {
-        self.tokens += 1;
-        self.client_requests.insert(self.tokens, ClientRequest::Delete(self.checker.deletions.len()));
+        let request_id = self.new_request(ClientRequest::Delete(self.checker.deletions.len()), 0);
         self.checker.deletions.push(Deletion { room, sent: self.now, acked: None, destroyed: false });
-        self.input(at, Input::Delete { room, request_id: RequestId { shard: 0, token: self.tokens } });
+        self.input(at, Input::Delete { room, request_id });
     }
 }

@@ -22,22 +22,20 @@ impl Simulation {
         &mut self,
         point: fn(&BackfillProbe) -> bool,
         strike: fn(&mut Simulation, &BackfillProbe),
-    ) {
+    ) -> Option<()> {
         self.plan.ends_with = 4;
         self.start(3);
         let end = self.now + WAIT_MAX;
         while self.now < end {
-            if !self.pass(TICK) {
-                return;
-            }
-            let copying = self.nodes.iter().filter_map(|node| node.slots.as_ref()).find_map(probe::copying);
+            self.pass(TICK)?;
+            let copying = self.running_slots().find_map(probe::copying);
             if let Some(copying) = copying.filter(point) {
                 strike(self, &copying);
                 self.count("moments");
                 break;
             }
         }
-        self.pass(16_000);
+        self.pass(16_000)
     }
 
     /// Pauses the owner for about as long as the replica's failover timeout, or a little longer.
@@ -57,46 +55,42 @@ impl Simulation {
 
     /// Drains the witness, whose vote creates a term with a new witness. A full lane keeps the replica from learning of
     /// that term, so its acks are for the previous term and must not count.
-    pub(super) fn drain_witness_unnoticed(&mut self) {
+    pub(super) fn drain_witness_unnoticed(&mut self) -> Option<()> {
         let [owner, replica, witness] = [OWNER, REPLICA, WITNESS].map(|role| self.node_in_role(role));
         let lane = lane_of(self.rooms[0].slot());
         // Skip the fault if it would block the heartbeat lane, because the replica would then consider its owner dead.
-        if lane == HEARTBEAT_LANE || !self.run_random_time() {
-            return;
+        if lane == HEARTBEAT_LANE {
+            return Some(());
         }
+        self.run_random_time()?;
         self.nodes[owner].full.insert((replica, lane), u32::MAX);
         self.partition_one_way(witness, replica, PAST_IDLE_ACK);
         self.drain(witness, Ms::MAX);
-        if self.pass(PAST_IDLE_ACK) {
-            self.nodes[owner].full.clear();
-            self.pass(9_000);
-        }
+        self.pass(PAST_IDLE_ACK)?;
+        self.nodes[owner].full.clear();
+        self.pass(9_000)
     }
 
     /// Partitions the replica set from the other nodes, which start the epoch that will win the merge. The owner
     /// reconnects first, and its merge is delayed. No subscriber may switch to the winning epoch before the merge
     /// completes, or it would receive the merged frames again.
-    pub(super) fn partition_in_halves(&mut self) {
+    pub(super) fn partition_in_halves(&mut self) -> Option<()> {
         let replica_set = [OWNER, REPLICA, WITNESS].map(|role| self.node_in_role(role));
         let others: Vec<usize> = (0..self.nodes.len()).filter(|at| !replica_set.contains(at)).collect();
-        if !self.run_random_time() {
-            return;
-        }
+        self.run_random_time()?;
         let lasts = 8_000 + self.rng.below(2_000);
         for (at, other) in replica_set.iter().flat_map(|at| others.iter().map(|other| (*at, *other))) {
             self.partition(at, other, if at == replica_set[OWNER] { lasts } else { lasts + WAIT_MAX });
         }
         let end = self.now + lasts + WAIT_MAX;
         while self.now < end && !self.nodes[replica_set[OWNER]].slots.as_ref().is_some_and(probe::is_merging) {
-            if !self.pass(TICK) {
-                return;
-            }
+            self.pass(TICK)?;
         }
         self.count(if self.now < end { "moments" } else { "missed moments" });
         self.network.blocked.clear();
         for other in others {
             self.partition_one_way(replica_set[OWNER], other, 2_500);
         }
-        self.pass(6_000);
+        self.pass(6_000)
     }
 }

@@ -15,15 +15,17 @@ use bytes::Bytes;
 use super::{
     Event, Ms, Simulation, TICK,
     checker::Key,
-    clients::ClientRequest,
     network::LinkState,
-    probe,
+    node_id, probe,
     store::{QUEUE_LIMIT, QUEUE_MAX, Store, Write},
     volatile,
 };
 use crate::{
     LANES, NodeId, View,
-    slot::{Answer, Config, Effect, Found, HandoverWatch, Output, Publish, RequestId, Resume, Scanned, Slots, Want},
+    slot::{
+        Answer, Config, Effect, Found, HandoverWatch, History, Output, Position, Publish, RequestId, Resume, Scanned,
+        Slots, Want,
+    },
     wire::message::{LaneMessage, Refusal},
 };
 
@@ -44,7 +46,7 @@ pub(super) enum Input {
     Join { room: usize, want: Want, request_id: RequestId },
     Delete { room: usize, request_id: RequestId },
     Leave { room: usize, shard: u8 },
-    History { room: usize, want: Want, request_id: RequestId },
+    History { room: usize, request_id: RequestId },
 }
 
 /// A simulated node. Its store survives restarts of its process.
@@ -95,7 +97,7 @@ impl Simulation {
         }
         node.generation += 1;
         let config = Config {
-            node: NodeId(u16::try_from(at).unwrap()),
+            node: node_id(at),
             generation: node.generation,
             shard: 0,
             shards: 1,
@@ -130,8 +132,7 @@ impl Simulation {
     pub(super) fn stop(&mut self, at: usize, clean: bool, volume_lost: bool) {
         let alone = self.nodes.len() == 1;
         let (now, now_ms) = (self.now, self.wall(at));
-        let node = &mut self.nodes[at];
-        let Some(slots) = node.slots.take() else { return };
+        let Some(slots) = self.nodes[at].slots.take() else { return };
         self.note_tails(at, &slots);
         let node = &mut self.nodes[at];
         if clean && !node.store.is_full {
@@ -259,7 +260,7 @@ impl Simulation {
         let Some(slots) = &mut self.nodes[at].slots else { return };
         match input {
             Input::Frame { from, bytes } => {
-                let from = NodeId(u16::try_from(from).unwrap());
+                let from = node_id(from);
                 if let Err(error) = slots.handle_frame(from, &bytes, now, now_ms) {
                     self.checker.report(format!("node {at} cannot decode a frame from {from}: {error}"));
                 }
@@ -271,10 +272,8 @@ impl Simulation {
                     record.held.insert((at, self.nodes[at].generation));
                 }
             }
-            Input::LinkUp { peer, generation } => {
-                slots.handle_link_up(NodeId(u16::try_from(peer).unwrap()), generation, now, now_ms);
-            }
-            Input::LinkDown { peer } => slots.handle_link_down(NodeId(u16::try_from(peer).unwrap()), now, now_ms),
+            Input::LinkUp { peer, generation } => slots.handle_link_up(node_id(peer), generation, now, now_ms),
+            Input::LinkDown { peer } => slots.handle_link_down(node_id(peer), now, now_ms),
             Input::View(view) => slots.handle_view(&view, now, now_ms),
             Input::Request { name, body } => slots.handle_history_request(name, &body),
             Input::Fetched { read, body } => slots.handle_fetched(read, body, now_ms),
@@ -295,13 +294,12 @@ impl Simulation {
             Input::PublishVolatile { room, number } => {
                 slots.handle_publish(volatile::publish(&rooms[room], number), volatile::REQUEST_ID, now, now_ms);
             }
-            Input::Join { room, want, request_id } => {
-                slots.handle_join(&rooms[room].clone(), want, request_id, now, now_ms);
-            }
+            Input::Join { room, want, request_id } => slots.handle_join(&rooms[room], want, request_id, now, now_ms),
             Input::Delete { room, request_id } => slots.handle_delete(rooms[room].clone(), request_id, now, now_ms),
-            Input::Leave { room, shard } => slots.handle_leave(&rooms[room].clone(), shard, now),
-            Input::History { room, want, request_id } => {
-                slots.handle_history(&rooms[room].clone(), want, request_id, now_ms);
+            Input::Leave { room, shard } => slots.handle_leave(&rooms[room], shard, now),
+            Input::History { room, request_id } => {
+                let all = Want::Page { limit: u32::MAX, since: None, reverse: false };
+                slots.handle_history(&rooms[room], all, request_id, now_ms);
             }
         }
     }
@@ -406,26 +404,18 @@ impl Simulation {
     }
 
     fn trace_reply(&mut self, at: usize, request_id: RequestId, answer: &Answer) {
-        let (kind, place) = match answer {
-            Answer::Published(Ok(position)) => ("acks", *position),
-            Answer::Joined(Ok(history)) => {
-                ("joins", crate::slot::Position { lineage: history.lineage, n: history.head })
-            }
-            Answer::History(Ok(history)) => {
-                ("reads", crate::slot::Position { lineage: history.lineage, n: history.head })
-            }
-            Answer::Published(Err(_)) | Answer::Joined(Err(_)) | Answer::History(Err(_)) => {
-                ("refuses", crate::slot::Position { lineage: 0, n: 0 })
-            }
+        let head = |history: &History| Position { lineage: history.lineage, n: history.head };
+        let (kind, result) = match answer {
+            Answer::Published(result) => ("acks", result.as_ref().copied()),
+            Answer::Joined(result) => ("joins", result.as_ref().map(head)),
+            Answer::History(result) => ("reads", result.as_ref().map(head)),
             Answer::Presence(_) => return,
         };
-        let requested = self.client_requests.get(&request_id.token).copied();
-        self.trace.note(self.now, at, kind, &[request_id.token, place.lineage, place.n], || match answer {
-            Answer::Published(Err(why)) => format!("{requested:?}: {why:?}"),
-            Answer::Joined(Err(why)) | Answer::History(Err(why)) => format!("{requested:?}: {why:?}"),
-            Answer::Published(Ok(_)) | Answer::Joined(Ok(_)) | Answer::History(Ok(_)) | Answer::Presence(_) => {
-                format!("{requested:?}: n {} of {:x}", place.n, place.lineage)
-            }
+        let (kind, place) = result.map_or(("refuses", Position { lineage: 0, n: 0 }), |place| (kind, place));
+        let requested = self.client_requests.get(&request_id.token);
+        self.trace.note(self.now, at, kind, &[request_id.token, place.lineage, place.n], || match result {
+            Ok(_) => format!("{requested:?}: n {} of {:x}", place.n, place.lineage),
+            Err(why) => format!("{requested:?}: {why:?}"),
         });
     }
 
@@ -469,14 +459,5 @@ impl Simulation {
         link.wires[side][usize::from(lane)].push_back(frame);
         self.schedule(arrives - now, Event::Arrive { from: at, to, link: link_id, lane });
         true
-    }
-
-    /// Sends the checker's history request to a node, and returns its token.
-    pub(super) fn read_room(&mut self, at: usize, room: usize, want: Want) -> u64 {
-        self.tokens += 1;
-        let request_id = RequestId { shard: 0, token: self.tokens };
-        self.client_requests.insert(self.tokens, ClientRequest::Reading);
-        self.input(at, Input::History { room, want, request_id });
-        request_id.token
     }
 }

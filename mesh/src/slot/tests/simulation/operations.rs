@@ -53,11 +53,11 @@ impl Simulation {
 
     /// Publishes much history, then slows the publishers and the stores down.
     fn fill(&mut self) -> Option<()> {
-        self.pass(20_000).then_some(())?;
+        self.pass(20_000)?;
         self.publishers.iter_mut().for_each(|publisher| publisher.every = 1_000);
         self.archive.keys =
             self.checker.messages.iter().filter(|(_, record)| record.ack.is_some()).map(|(key, _)| *key).collect();
-        self.pass(1_000).then_some(())?;
+        self.pass(1_000)?;
         self.nodes.iter_mut().for_each(|node| node.store.frame_cost = FRAME_COST);
         Some(())
     }
@@ -65,7 +65,7 @@ impl Simulation {
     pub(super) fn wait_until(&mut self, what: &str, holds: impl Fn(&Simulation) -> bool) -> Option<()> {
         let since = self.now;
         while !holds(self) {
-            self.pass(100).then_some(())?;
+            self.pass(100)?;
             if self.now > since + COPIES_WITHIN {
                 self.checker.report(format!("stuck: timed out waiting until {what}"));
                 return None;
@@ -75,7 +75,7 @@ impl Simulation {
     }
 
     fn wait_until_safe(&mut self) -> Option<()> {
-        self.pass(200).then_some(())?;
+        self.pass(200)?;
         self.wait_until("the cluster is safe", Simulation::is_safe)
     }
 
@@ -86,9 +86,9 @@ impl Simulation {
             self.check_archive();
             let away = 200 + self.rng.below(4_000);
             self.crash(at, away, true);
-            self.pass(away).then_some(())?;
+            self.pass(away)?;
         }
-        self.converge(COPIES_WITHIN).map(drop)
+        self.converge(COPIES_WITHIN)
     }
 
     /// Drains all nodes, up to `skew` apart. When all have exited, starts `starting` nodes.
@@ -98,7 +98,7 @@ impl Simulation {
         for (at, _) in self.alive() {
             self.drain(at, Ms::MAX);
             let wait = self.rng.below(skew + 1);
-            self.pass(wait).then_some(())?;
+            self.pass(wait)?;
         }
         self.wait_until("all nodes have exited", |sim| sim.alive().is_empty())?;
         self.plan.ends_with = starting;
@@ -106,7 +106,7 @@ impl Simulation {
         for at in (0..starting).rev() {
             self.start(at);
             let wait = self.rng.below(400) + if at == self.plan.begins_with { 1_000 } else { 0 };
-            self.pass(wait).then_some(())?;
+            self.pass(wait)?;
         }
         Some(())
     }
@@ -127,11 +127,11 @@ impl Simulation {
 
     /// Stops all nodes under load, at once or one after the other, and then starts three to five.
     pub(super) fn full_stop(&mut self) -> Option<()> {
-        self.run_random_time().then_some(())?;
-        let skew = [0, 400, 3_000, 9_000][usize::try_from(self.rng.below(4)).unwrap()];
-        let starting = 3 + usize::try_from(self.rng.below(3)).unwrap();
+        self.run_random_time()?;
+        let skew = self.pick(&[0, 400, 3_000, 9_000]);
+        let starting = 3 + self.index_below(3);
         self.stop_and_start(skew, starting)?;
-        self.pass(10_000).then_some(())
+        self.pass(10_000)
     }
 
     /// Restarts the last of five nodes. Then stops all nodes, so that the others move slots to that node while it
@@ -146,14 +146,14 @@ impl Simulation {
         (0..4).for_each(|at| self.drain(at, Ms::MAX));
         (0..4).for_each(|at| self.update_view(at));
         let wait = self.rng.below(2) * self.rng.below(400);
-        self.pass(wait).then_some(())?;
+        self.pass(wait)?;
         // A node stops its shards before it closes its links, so it never reads the last terms that make it a replica.
         self.drain(4, Ms::MAX);
         self.stall(4, 700);
-        self.pass(600).then_some(())?;
+        self.pass(600)?;
         self.stop(4, true, false);
         self.stop_and_start(0, 5)?;
-        self.pass(10_000).then_some(())
+        self.pass(10_000)
     }
 
     /// Drains two of five nodes at once. They never return.
@@ -165,13 +165,13 @@ impl Simulation {
         self.drain(4, Ms::MAX);
         self.wait_until("two nodes have exited", |sim| sim.alive().len() == 3)?;
         self.counts.insert("longest drain, ms", self.now - since);
-        self.converge(COPIES_WITHIN).map(drop)
+        self.converge(COPIES_WITHIN)
     }
 
     /// A node returns with its disk after a crash or a graceful shutdown, and must write little more than it missed.
     pub(super) fn catch_up(&mut self) -> Option<()> {
         self.fill()?;
-        let at = usize::try_from(self.rng.below(3)).unwrap();
+        let at = self.index_below(3);
         if self.rng.below(2) == 0 {
             self.crash(at, Ms::MAX, false);
         } else {
@@ -179,7 +179,7 @@ impl Simulation {
         }
         self.wait_until("the node has exited", |sim| !sim.nodes[at].is_up())?;
         let away = self.rng.below(8_000);
-        self.pass(away).then_some(())?;
+        self.pass(away)?;
         let store = &self.nodes[at].store;
         let had: BTreeSet<(u16, u64)> = store.safe_frames().map(|frame| (frame.slot, frame.n)).collect();
         self.start(at);
@@ -202,18 +202,18 @@ impl Simulation {
             |sim: &Simulation| sim.nodes[3].slots.as_ref().and_then(probe::copying).filter(|copying| copying.contacted);
         self.wait_until("a slot moves", |sim| copying(sim).is_some())?;
         self.lose_store(copying(self)?.owner)?;
-        self.converge(COPIES_WITHIN).map(drop)
+        self.converge(COPIES_WITHIN)
     }
 
     /// Drains one of four nodes while the store of another has failed.
     pub(super) fn drain_beside_failed_store(&mut self) -> Option<()> {
         self.fill()?;
         self.set_storage(0, false);
-        self.pass(3_000).then_some(())?;
+        self.pass(3_000)?;
         self.drain(1, Ms::MAX);
         self.wait_until("the node has exited", |sim| !sim.nodes[1].is_up())?;
         self.end_faults();
-        self.converge(COPIES_WITHIN).map(drop)
+        self.converge(COPIES_WITHIN)
     }
 
     fn lose_store(&mut self, at: usize) -> Option<()> {
@@ -226,11 +226,11 @@ impl Simulation {
     /// Makes one store refuse writes for two minutes, or lose its content while its node runs.
     pub(super) fn break_store(&mut self) -> Option<()> {
         self.fill()?;
-        let at = usize::try_from(self.rng.below(3)).unwrap();
+        let at = self.index_below(3);
         if self.rng.below(2) == 0 {
             self.nodes[at].store.slow_down(self.now + 120_000);
             self.set_storage(at, false);
-            self.pass(120_000).then_some(())?;
+            self.pass(120_000)?;
             let census = self.nodes[at].slots.as_ref()?.census();
             if census.owned + census.replica_in_sync + census.replica_syncing > 0 {
                 self.checker
@@ -240,7 +240,7 @@ impl Simulation {
         } else {
             self.lose_store(at)?;
         }
-        self.pass(1_000).then_some(())?;
-        self.converge(COPIES_WITHIN).map(drop)
+        self.pass(1_000)?;
+        self.converge(COPIES_WITHIN)
     }
 }

@@ -84,10 +84,7 @@ pub(super) fn incomplete(slots: &Slots) -> usize {
 /// Whether this node assigned offset `n` in its current term, and that term has a replica.
 pub(super) fn needs_replica(slots: &Slots, slot: u16, n: u64) -> bool {
     let term = slots.terms.get(slot).filter(|state| state.as_owner().is_some()).map(|state| state.term);
-    let log_term = match slots.slots.get(slot) {
-        Some(Slot::Owner(slot_log)) => slot_log.starts.term_at(n),
-        Some(Slot::Subscriber(_)) | None => None,
-    };
+    let log_term = slots.slots.log(slot).and_then(|slot_log| slot_log.starts.term_at(n));
     term.is_some_and(|term| term.triple.replica.is_some() && log_term == Some(term.id))
 }
 
@@ -108,13 +105,9 @@ pub(super) fn uncommitted(slots: &Slots) -> Vec<bytes::Bytes> {
 }
 
 fn tails(slots: &Slots, slot: u16) -> impl Iterator<Item = &SlotLog> {
-    let owned = match slots.slots.get(slot) {
-        Some(Slot::Owner(slot_log)) => Some(slot_log),
-        Some(Slot::Subscriber(_)) | None => None,
-    };
     let copied = match slots.terms.get(slot).map(|state| &state.role) {
         Some(Role::Replica(copy)) => copy.slot_log.as_ref(),
         Some(Role::Owner(_) | Role::Observer(_)) | None => None,
     };
-    [owned, copied].into_iter().flatten()
+    [slots.slots.log(slot), copied].into_iter().flatten()
 }

@@ -9,6 +9,8 @@ use faults::Fault;
 
 /// The guarantees for one fault on one of three nodes: no loss and no change of epoch.
 const STRICT: Guarantees = Guarantees { strict: true, loss_window: None, max_wait: Some(3_000) };
+/// `STRICT` without a limit on latency.
+const PATIENT: Guarantees = Guarantees { max_wait: None, ..STRICT };
 /// The guarantees for multiple faults: an epoch may end, and an acked message may be lost only with all nodes that held
 /// it.
 const LENIENT: Guarantees = Guarantees { strict: false, loss_window: None, max_wait: None };
@@ -37,11 +39,18 @@ const QUIET: Plan = Plan {
     rules: STRICT,
 };
 
+impl Plan {
+    /// This plan on a cluster of constant size.
+    fn on(self, nodes: usize) -> Plan {
+        Plan { nodes, begins_with: nodes, ends_with: nodes, ..self }
+    }
+}
+
 /// A named scenario: its plan, and the script that runs once the cluster has converged.
 struct Run {
     name: &'static str,
     plan: fn(&mut SplitMix) -> Plan,
-    script: fn(&mut Simulation),
+    script: fn(&mut Simulation) -> Option<()>,
 }
 
 pub(super) const OWNER: usize = 0;
@@ -50,7 +59,7 @@ pub(super) const WITNESS: usize = 2;
 
 /// All scenarios.
 const RUNS: &[Run] = &[
-    Run { name: "quiet", plan: |_| QUIET, script: |sim| _ = sim.pass(10_000) },
+    Run { name: "quiet", plan: |_| QUIET, script: |sim| sim.pass(10_000) },
     Run { name: "kill-owner", plan: |_| QUIET, script: |sim| sim.kill(OWNER) },
     Run { name: "kill-replica", plan: |_| QUIET, script: |sim| sim.kill(REPLICA) },
     Run { name: "kill-witness", plan: |_| QUIET, script: |sim| sim.kill(WITNESS) },
@@ -77,9 +86,7 @@ const RUNS: &[Run] = &[
     Run {
         name: "kill-copied",
         plan: |_| Plan { delay: SLOW, ..moving() },
-        script: |storm| {
-            storm.during_backfill(|copying| copying.contacted, |storm, copying| storm.kill_any(copying.owner));
-        },
+        script: |sim| sim.during_backfill(|copying| copying.contacted, |sim, copying| sim.kill_any(copying.owner)),
     },
     Run {
         name: "pause-unmet",
@@ -88,7 +95,7 @@ const RUNS: &[Run] = &[
     },
     Run {
         name: "late-term-start",
-        plan: |_| Plan { delay: SLOW, rules: Guarantees { max_wait: None, ..STRICT }, ..moving() },
+        plan: |_| Plan { delay: SLOW, rules: PATIENT, ..moving() },
         script: |sim| sim.during_backfill(|copying| !copying.contacted, Simulation::delay_owner_contact),
     },
     Run { name: "kill-owner-slow", plan: |_| slow(), script: |sim| sim.kill(OWNER) },
@@ -108,67 +115,45 @@ const RUNS: &[Run] = &[
     },
     Run { name: "heal-stall", plan: |_| Plan { rules: LENIENT, ..several() }, script: Simulation::stall_while_healing },
     Run { name: "black-out", plan: |_| black_out(), script: Simulation::black_out },
-    Run { name: "replace-disks", plan: |_| filled(), script: |sim| _ = sim.replace_disks() },
+    Run { name: "replace-disks", plan: |_| filled(), script: Simulation::replace_disks },
     Run {
         name: "lost-store-moving",
         plan: |_| Plan { nodes: 4, ..filled() },
-        script: |sim| _ = sim.lose_store_while_moving(),
+        script: Simulation::lose_store_while_moving,
     },
-    Run {
-        name: "drain-failed-store",
-        plan: |_| Plan { nodes: 4, begins_with: 4, ends_with: 4, ..filled() },
-        script: |sim| _ = sim.drain_beside_failed_store(),
-    },
-    Run { name: "catch-up", plan: |_| filled(), script: |sim| _ = sim.catch_up() },
-    Run { name: "broken-store", plan: |_| filled(), script: |sim| _ = sim.break_store() },
-    Run {
-        name: "shrink",
-        plan: |_| Plan { nodes: 5, begins_with: 5, ends_with: 5, ..filled() },
-        script: |sim| _ = sim.shrink(),
-    },
+    Run { name: "drain-failed-store", plan: |_| filled().on(4), script: Simulation::drain_beside_failed_store },
+    Run { name: "catch-up", plan: |_| filled(), script: Simulation::catch_up },
+    Run { name: "broken-store", plan: |_| filled(), script: Simulation::break_store },
+    Run { name: "shrink", plan: |_| filled().on(5), script: Simulation::shrink },
     Run {
         name: "idle-full-stop",
         plan: |_| Plan { members: 0, ..filled() },
-        script: |sim| _ = sim.replace_disks_after_full_stop(),
+        script: Simulation::replace_disks_after_full_stop,
     },
-    Run {
-        name: "full-stop",
-        plan: |_| Plan { nodes: 5, rules: Guarantees { max_wait: None, ..STRICT }, ..several() },
-        script: |sim| _ = sim.full_stop(),
-    },
+    Run { name: "full-stop", plan: |_| Plan { nodes: 5, rules: PATIENT, ..several() }, script: Simulation::full_stop },
     Run {
         name: "full-stop-after-restart",
-        plan: |_| Plan {
-            nodes: 5,
-            begins_with: 5,
-            ends_with: 5,
-            rooms: 12,
-            slots: 12,
-            publishers: 12,
-            every: 600,
-            rules: Guarantees { max_wait: None, ..STRICT },
-            ..several()
-        },
-        script: |sim| _ = sim.full_stop_after_restart(),
+        plan: |_| Plan { rooms: 12, slots: 12, publishers: 12, every: 600, rules: PATIENT, ..several().on(5) },
+        script: Simulation::full_stop_after_restart,
     },
-    Run { name: "lose-zone", plan: |_| zoned(), script: |sim| _ = sim.lose_zones() },
-    Run { name: "restart-in-zone", plan: |_| zoned(), script: |sim| _ = sim.restart_in_zone() },
+    Run { name: "lose-zone", plan: |_| zoned(), script: Simulation::lose_zones },
+    Run { name: "restart-in-zone", plan: |_| zoned(), script: Simulation::restart_in_zone },
     Run {
         name: "lose-one-of-two-zones",
         plan: |_| Plan { zones: 2, rules: EXACT, ..zoned() },
-        script: |sim| _ = sim.lose_one_of_two_zones(),
+        script: Simulation::lose_one_of_two_zones,
     },
-    Run { name: "power-cuts", plan: synced, script: |sim| _ = sim.cut_power() },
+    Run { name: "power-cuts", plan: synced, script: Simulation::cut_power },
     Run {
         name: "power-cuts-alone",
         plan: |_| Plan { syncs: true, rules: EXACT, ..one() },
-        script: |sim| _ = sim.cut_power(),
+        script: Simulation::cut_power,
     },
-    Run { name: "double-crashes", plan: synced, script: |sim| _ = sim.suffer(&[Disaster::TwoCrashes]) },
-    Run { name: "old-copies", plan: synced, script: |sim| _ = sim.suffer(&[Disaster::OldCopies]) },
-    Run { name: "damaged-records", plan: synced, script: |sim| _ = sim.suffer(&[Disaster::Damage]) },
-    Run { name: "full-disks", plan: synced, script: |sim| _ = sim.suffer(&[Disaster::FullDisks]) },
-    Run { name: "disasters", plan: synced, script: |sim| _ = sim.suffer(disasters::ALL) },
+    Run { name: "double-crashes", plan: synced, script: |sim| sim.suffer(&[Disaster::TwoCrashes]) },
+    Run { name: "old-copies", plan: synced, script: |sim| sim.suffer(&[Disaster::OldCopies]) },
+    Run { name: "damaged-records", plan: synced, script: |sim| sim.suffer(&[Disaster::Damage]) },
+    Run { name: "full-disks", plan: synced, script: |sim| sim.suffer(&[Disaster::FullDisks]) },
+    Run { name: "disasters", plan: synced, script: |sim| sim.suffer(disasters::ALL) },
     Run { name: "two-nodes", plan: |_| two(), script: Simulation::fault_one_of_two },
     Run { name: "one-node", plan: |_| one(), script: Simulation::restart_one },
     Run { name: "jumpy", plan: jumpy, script: Simulation::inject_random_faults },
@@ -192,7 +177,7 @@ const SLOW: Ms = 400;
 
 /// Slow round trips with many frames in flight.
 fn slow() -> Plan {
-    Plan { delay: SLOW, every: 60, members: 12, rules: Guarantees { max_wait: None, ..STRICT }, ..QUIET }
+    Plan { delay: SLOW, every: 60, members: 12, rules: PATIENT, ..QUIET }
 }
 
 /// Full lanes with many frames in flight. A slow node commits several frames at once, and the lane may be full for only
@@ -204,24 +189,23 @@ fn full_lanes() -> Plan {
 
 /// A lane is full for six seconds, and publishes must not wait much longer than that.
 fn blocked_lane() -> Plan {
-    Plan { nodes: 4, begins_with: 4, ends_with: 4, rules: Guarantees { max_wait: Some(9_000), ..LENIENT }, ..QUIET }
+    Plan { rules: Guarantees { max_wait: Some(9_000), ..LENIENT }, ..QUIET.on(4) }
 }
 
 /// Three nodes on each side of a partition, so that both sides can form a full replica set.
 fn halves() -> Plan {
-    Plan { nodes: 6, begins_with: 6, ends_with: 6, members: 12, rules: LENIENT, ..QUIET }
+    Plan { members: 12, rules: LENIENT, ..QUIET.on(6) }
 }
 
 /// Three to five nodes that sync, so that the checker knows exactly what each room must hold.
 fn synced(rng: &mut SplitMix) -> Plan {
     let nodes = 3 + usize::try_from(rng.below(4).saturating_sub(1)).unwrap();
-    let plan = Plan { rooms: 4, slots: 2, every: 500, syncs: true, rules: EXACT, ..QUIET };
-    Plan { nodes, begins_with: nodes, ends_with: nodes, ..plan }
+    Plan { rooms: 4, slots: 2, every: 500, syncs: true, rules: EXACT, ..QUIET.on(nodes) }
 }
 
 /// Six nodes in three zones.
 fn zoned() -> Plan {
-    Plan { nodes: 6, begins_with: 6, ends_with: 6, zones: 3, rooms: 8, slots: 8, publishers: 8, ..several() }
+    Plan { zones: 3, rooms: 8, slots: 8, publishers: 8, ..several().on(6) }
 }
 
 fn several() -> Plan {
@@ -230,16 +214,7 @@ fn several() -> Plan {
 
 /// Publishers fill twelve slots with much more history than a store's queue holds.
 fn filled() -> Plan {
-    Plan {
-        rooms: 12,
-        slots: 12,
-        publishers: 12,
-        members: 4,
-        every: 50,
-        delay: 20,
-        rules: Guarantees { max_wait: None, ..STRICT },
-        ..QUIET
-    }
+    Plan { rooms: 12, slots: 12, publishers: 12, members: 4, every: 50, delay: 20, rules: PATIENT, ..QUIET }
 }
 
 /// A fourth node joins, and slots move to it.
@@ -254,13 +229,13 @@ fn black_out() -> Plan {
 
 /// Two nodes, which cannot distinguish a crash from a partition.
 fn two() -> Plan {
-    Plan { nodes: 2, begins_with: 2, ends_with: 2, rules: LENIENT, ..QUIET }
+    Plan { rules: LENIENT, ..QUIET.on(2) }
 }
 
 /// A single node, which may lose the messages acked in the last 250 ms before a crash.
 fn one() -> Plan {
     let rules = Guarantees { loss_window: Some(250), ..LENIENT };
-    Plan { nodes: 1, begins_with: 1, ends_with: 1, rules, ..QUIET }
+    Plan { rules, ..QUIET.on(1) }
 }
 
 /// No crashes or lost disks, but frequent broken links, pauses and full lanes.
@@ -283,9 +258,6 @@ fn storm(rng: &mut SplitMix) -> Plan {
         _ => some(1, 6),
     };
     Plan {
-        nodes,
-        begins_with: nodes,
-        ends_with: nodes,
         rooms,
         slots: some(1, 4).min(rooms),
         publishers: some(3, 8),
@@ -297,127 +269,113 @@ fn storm(rng: &mut SplitMix) -> Plan {
         requests_lost: 20,
         volumes_lost: some(0, 1) == 0,
         rules: LENIENT,
-        ..QUIET
+        ..QUIET.on(nodes)
     }
 }
 
 impl Simulation {
     /// The node that has this role in the first slot of a converged cluster.
     pub(super) fn node_in_role(&self, role: usize) -> usize {
-        let up: Vec<crate::NodeId> = (0..self.nodes.len())
-            .filter(|at| self.nodes[*at].is_up())
-            .map(|at| crate::NodeId(u16::try_from(at).unwrap()))
-            .collect();
+        let up: Vec<NodeId> = self.running_nodes().into_iter().map(node_id).collect();
         usize::from(detector::table(&up, self.zones()).replica_set(self.rooms[0].slot())[role].unwrap().0)
     }
 
     /// Runs the workload for a random time of up to two seconds.
-    pub(super) fn run_random_time(&mut self) -> bool {
+    pub(super) fn run_random_time(&mut self) -> Option<()> {
         let wait = self.rng.below(2_000);
         self.pass(wait)
     }
 
-    fn kill(&mut self, role: usize) {
-        if self.run_random_time() {
-            let away =
-                [200 + self.rng.below(2_000), 4_000 + self.rng.below(6_000)][usize::from(self.rng.below(2) == 0)];
-            let volume = self.rng.below(3) == 0;
-            self.crash(self.node_in_role(role), away, volume);
-            self.pass(12_000);
-        }
+    fn kill(&mut self, role: usize) -> Option<()> {
+        self.run_random_time()?;
+        let away = [200 + self.rng.below(2_000), 4_000 + self.rng.below(6_000)][usize::from(self.rng.below(2) == 0)];
+        let volume = self.rng.below(3) == 0;
+        self.crash(self.node_in_role(role), away, volume);
+        self.pass(12_000)
     }
 
-    fn pause_role(&mut self, role: usize) {
-        if self.run_random_time() {
-            let lasts =
-                [100 + self.rng.below(2_000), 2_000 + self.rng.below(13_000)][usize::from(self.rng.below(2) == 0)];
-            self.pause(self.node_in_role(role), lasts);
-            self.pass(lasts + 3_000);
-        }
+    fn pause_role(&mut self, role: usize) -> Option<()> {
+        self.run_random_time()?;
+        let lasts = [100 + self.rng.below(2_000), 2_000 + self.rng.below(13_000)][usize::from(self.rng.below(2) == 0)];
+        self.pause(self.node_in_role(role), lasts);
+        self.pass(lasts + 3_000)
     }
 
-    fn isolate_role(&mut self, role: usize, least: Ms, most: Ms) {
-        if self.run_random_time() {
-            let (at, lasts) = (self.node_in_role(role), least + self.rng.below(most - least));
-            for other in (0..self.nodes.len()).filter(|other| *other != at) {
-                self.partition(at, other, lasts);
-            }
-            self.pass(lasts + 3_000);
+    fn isolate_role(&mut self, role: usize, least: Ms, most: Ms) -> Option<()> {
+        self.run_random_time()?;
+        let (at, lasts) = (self.node_in_role(role), least + self.rng.below(most - least));
+        for other in (0..self.nodes.len()).filter(|other| *other != at) {
+            self.partition(at, other, lasts);
         }
+        self.pass(lasts + 3_000)
     }
 
     /// Partitions two nodes from each other, while the third reaches both.
-    fn cut_link(&mut self, role: usize, other: usize) {
-        if self.run_random_time() {
-            let lasts = 500 + self.rng.below(9_000);
-            self.partition(self.node_in_role(role), self.node_in_role(other), lasts);
-            self.pass(lasts + 3_000);
-        }
+    fn cut_link(&mut self, role: usize, other: usize) -> Option<()> {
+        self.run_random_time()?;
+        let lasts = 500 + self.rng.below(9_000);
+        self.partition(self.node_in_role(role), self.node_in_role(other), lasts);
+        self.pass(lasts + 3_000)
     }
 
-    fn drain_role(&mut self, role: usize) {
-        if self.run_random_time() {
-            let away = 500 + self.rng.below(6_000);
-            self.drain(self.node_in_role(role), away);
-            self.pass(14_000);
-        }
+    fn drain_role(&mut self, role: usize) -> Option<()> {
+        self.run_random_time()?;
+        let away = 500 + self.rng.below(6_000);
+        self.drain(self.node_in_role(role), away);
+        self.pass(14_000)
+    }
+
+    fn recover(&mut self) -> Option<()> {
+        self.pass(3_000)?;
+        self.converge(convergence::CONVERGES_WITHIN)
     }
 
     /// Drains and restarts each node in turn, as in a rolling update.
-    fn restart_each(&mut self) {
+    fn restart_each(&mut self) -> Option<()> {
         for at in 0..self.nodes.len() {
             let away = 500 + self.rng.below(2_000);
             self.drain(at, away);
-            if !self.pass(3_000) || self.converge(convergence::CONVERGES_WITHIN).is_none() {
-                return;
-            }
+            self.recover()?;
         }
+        Some(())
     }
 
     /// Kills each node in turn, after the cluster has recovered from the previous crash.
-    fn kill_each(&mut self) {
+    fn kill_each(&mut self) -> Option<()> {
         for at in 0..self.nodes.len() {
             let (away, volume) = (200 + self.rng.below(5_000), self.rng.below(2) == 0);
             self.crash(at, away, volume);
-            if !self.pass(3_000) || self.converge(convergence::CONVERGES_WITHIN).is_none() {
-                return;
-            }
+            self.recover()?;
         }
+        Some(())
     }
 
     /// Scales the cluster from three nodes to five, and then down to two.
-    fn scale(&mut self) {
+    fn scale(&mut self) -> Option<()> {
         self.plan.ends_with = 5;
         self.start(3);
         self.start(4);
-        if self.converge(convergence::CONVERGES_WITHIN).is_none() {
-            return;
-        }
+        self.converge(convergence::CONVERGES_WITHIN)?;
         for at in [4, 0, 3] {
             self.plan.ends_with = self.plan.ends_with.min(at.max(2));
             self.drain(at, if at == 0 { 2_000 } else { Ms::MAX });
-            if !self.pass(3_000) || self.converge(convergence::CONVERGES_WITHIN).is_none() {
-                return;
-            }
+            self.recover()?;
         }
         self.plan.ends_with = 2;
         self.drain(2, Ms::MAX);
-        if self.pass(3_000) {
-            self.converge(convergence::CONVERGES_WITHIN);
-        }
+        self.recover()
     }
 
     /// Starts a fourth node, and injects a fault into a random node while slots move.
-    fn while_moving(&mut self, happens: fn(&mut Simulation, usize)) {
+    fn while_moving(&mut self, happens: fn(&mut Simulation, usize)) -> Option<()> {
         self.plan.ends_with = 4;
         self.start(3);
         // The other nodes add the new node to their views 1 to 3 s after its start.
         let wait = 800 + self.rng.below(3_000);
-        if self.pass(wait) {
-            let at = usize::try_from(self.rng.below(4)).unwrap();
-            happens(self, at);
-            self.pass(16_000);
-        }
+        self.pass(wait)?;
+        let at = self.any_node();
+        happens(self, at);
+        self.pass(16_000)
     }
 
     fn kill_any(&mut self, at: usize) {
@@ -433,46 +391,43 @@ impl Simulation {
 
     /// Kills one node, and much later the others at once. All restart with their disks, and the first to start may not
     /// have the longest log.
-    fn black_out(&mut self) {
-        let first = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
+    fn black_out(&mut self) -> Option<()> {
+        let first = self.any_node();
         self.crash(first, Ms::MAX, false);
         let alone = 4_000 + self.rng.below(6_000);
-        if !self.pass(alone) {
-            return;
-        }
+        self.pass(alone)?;
         for at in (0..self.nodes.len()).filter(|at| *at != first) {
             let away = 500 + self.rng.below(4_000);
             self.crash(at, away, false);
         }
         self.start(first);
-        self.pass(20_000);
+        self.pass(20_000)
     }
 
-    fn fault_one_of_two(&mut self) {
-        let at = usize::try_from(self.rng.below(2)).unwrap();
+    fn fault_one_of_two(&mut self) -> Option<()> {
+        let at = self.any_node();
         match self.rng.below(4) {
             0 => self.crash(at, 3_000, true),
             1 => self.pause(at, 4_000),
             2 => self.partition(0, 1, 9_000),
             _ => self.drain(at, 2_000),
         }
-        self.pass(14_000);
+        self.pass(14_000)
     }
 
-    fn restart_one(&mut self) {
-        if self.run_random_time() {
-            match self.rng.below(2) {
-                0 => self.crash(0, 1_000, false),
-                _ => self.drain(0, 1_000),
-            }
-            self.pass(8_000);
+    fn restart_one(&mut self) -> Option<()> {
+        self.run_random_time()?;
+        match self.rng.below(2) {
+            0 => self.crash(0, 1_000, false),
+            _ => self.drain(0, 1_000),
         }
+        self.pass(8_000)
     }
 
-    fn inject_random_faults(&mut self) {
+    fn inject_random_faults(&mut self) -> Option<()> {
         self.schedule(0, Event::InjectFault);
         let rest = self.plan.faults_until.saturating_sub(self.now);
-        self.pass(rest);
+        self.pass(rest)
     }
 
     /// Each room's epoch as its members know it; 0 for a room without members.
@@ -484,60 +439,41 @@ impl Simulation {
     }
 }
 
-/// The result of one run.
-struct Outcome {
-    hash: u64,
-    broken: Vec<String>,
-    counts: BTreeMap<&'static str, u64>,
-    lines: Vec<String>,
-    virtual_ms: Ms,
-}
-
-fn play(run: &Run, seed: u64, written: bool) -> Outcome {
+/// Runs a scenario, and returns the simulation in its final state.
+fn play(run: &Run, seed: u64, written: bool) -> Simulation {
     let plan = (run.plan)(&mut SplitMix::new(seed));
     let mut sim = Simulation::new(seed, plan, written);
     run_scenario(&mut sim, run);
-    let more = [
-        ("terms", sim.terms.len() as u64),
-        ("lost with all holders", sim.checker.lost as u64),
-        ("longest wait, ms", sim.checker.longest_wait(0)),
-    ];
-    Outcome {
-        hash: sim.trace.digest(),
-        broken: sim.checker.violations,
-        counts: sim.counts.into_iter().chain(more).collect(),
-        lines: sim.trace.lines().cloned().collect(),
-        virtual_ms: sim.now,
-    }
+    sim.counts.insert("terms", sim.terms.len() as u64);
+    sim.counts.insert("lost with all holders", sim.checker.lost as u64);
+    sim.counts.insert("longest wait, ms", sim.checker.longest_wait(0));
+    sim
 }
 
 /// Runs a scenario: warm-up, faults, recovery and the final checks.
 fn run_scenario(sim: &mut Simulation, run: &Run) -> Option<()> {
     let Guarantees { strict, max_wait: pause, loss_window: _ } = sim.plan.rules;
-    sim.pass(6_000).then_some(())?;
+    sim.pass(6_000)?;
     sim.converge(convergence::CONVERGES_WITHIN)?;
     sim.full = sim.plan.nodes > 2;
     let epochs = sim.epochs();
-    sim.pass(500).then_some(())?;
+    sim.pass(500)?;
     let from = sim.now;
     (run.script)(sim);
     sim.checker.violations.is_empty().then_some(())?;
     sim.end_faults();
-    sim.pass(3_000).then_some(())?;
+    sim.pass(3_000)?;
     sim.publishing = false;
     sim.converge(convergence::CONVERGES_WITHIN)?;
-    sim.pass(1_000).then_some(())?;
-    (sim.plan.volatile_every == 0 || sim.check_volatile_delivery()).then_some(())?;
+    sim.pass(1_000)?;
+    if sim.plan.volatile_every > 0 {
+        sim.check_volatile_delivery()?;
+    }
     let finals = sim.final_checks();
     // For a room without members, take the epoch from its publishers' acks.
     let acked_in = |room: usize| {
-        sim.checker
-            .messages
-            .values()
-            .filter(|record| record.room == room)
-            .filter_map(|record| record.ack)
-            .filter(|(_, at)| *at >= from)
-            .min_by_key(|(_, at)| *at)
+        let acks = sim.checker.messages.values().filter(|record| record.room == room).filter_map(|record| record.ack);
+        acks.filter(|(_, at)| *at >= from).min_by_key(|(_, at)| *at)
     };
     let known = |(room, epoch): (usize, u64)| {
         if epoch == 0 { acked_in(room).map_or(0, |(position, _)| position.lineage) } else { epoch }
@@ -562,19 +498,17 @@ fn check(name: &str, seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64>
     let mut sums: BTreeMap<&'static str, u64> = BTreeMap::new();
     let mut total = 0;
     for seed in seeds.clone() {
-        let outcome = play(run, seed, false);
-        if !outcome.broken.is_empty() {
-            let again = play(run, seed, true);
-            for line in &again.lines {
-                println!("{line}");
-            }
-            let (count, first) = (outcome.broken.len(), outcome.broken.iter().take(6).collect::<Vec<_>>());
+        let sim = play(run, seed, false);
+        let broken = &sim.checker.violations;
+        if !broken.is_empty() {
+            play(run, seed, true).trace.lines().for_each(|line| println!("{line}"));
+            let (count, first) = (broken.len(), broken.iter().take(6).collect::<Vec<_>>());
             panic!(
                 "{name}, seed {seed}: {count} broken: {first:#?}\nagain: cargo xtask sim slot --run {name} --first {seed} --seeds 1"
             );
         }
-        total += outcome.virtual_ms;
-        for (what, times) in outcome.counts {
+        total += sim.now;
+        for (what, times) in sim.counts {
             let sum = sums.entry(what).or_default();
             *sum = if what.starts_with("longest") { times.max(*sum) } else { *sum + times };
         }
@@ -589,7 +523,7 @@ const SEEDS: std::ops::Range<u64> = 1..11;
 /// Asserts that scenarios are deterministic. `of` selects one half of them, to keep each test short.
 fn assert_deterministic(of: usize) {
     for run in RUNS.iter().skip(of).step_by(2) {
-        assert_eq!(play(run, 1, false).hash, play(run, 1, true).hash, "{}", run.name);
+        assert_eq!(play(run, 1, false).trace.digest(), play(run, 1, true).trace.digest(), "{}", run.name);
     }
 }
 
@@ -789,8 +723,8 @@ fn a_publish_that_reached_two_epochs_is_neither_misplaced_nor_refused() {
 fn a_zone_may_be_lost_at_any_moment_but_only_if_the_nodes_know_their_zones() {
     assert_eq!(check("lose-zone", 1..5)["crashes"], 16);
     assert_eq!(check("lose-one-of-two-zones", 1..5)["crashes"], 12);
-    let unaware = Run { name: "", plan: |_| Plan { zones: 0, ..zoned() }, script: |sim| _ = sim.lose_zones() };
-    assert!((1..5).any(|seed| !play(&unaware, seed, false).broken.is_empty()));
+    let unaware = Run { name: "", plan: |_| Plan { zones: 0, ..zoned() }, script: Simulation::lose_zones };
+    assert!((1..5).any(|seed| !play(&unaware, seed, false).checker.violations.is_empty()));
 }
 
 #[test]
@@ -804,8 +738,10 @@ fn power_cuts_lose_no_acknowledged_message_but_only_with_a_sync() {
         let sums = check(name, SEEDS);
         assert!(sums["crashes"] >= 20 && sums["lost with all holders"] == 0, "{name}: {sums:?}");
     }
-    let unsynced = Run { name: "", plan: |_| Plan { rules: EXACT, ..one() }, script: |sim| _ = sim.cut_power() };
-    assert!(SEEDS.flat_map(|seed| play(&unsynced, seed, false).broken).any(|what| what.starts_with("lost")));
+    let unsynced = Run { name: "", plan: |_| Plan { rules: EXACT, ..one() }, script: Simulation::cut_power };
+    assert!(
+        SEEDS.flat_map(|seed| play(&unsynced, seed, false).checker.violations).any(|what| what.starts_with("lost"))
+    );
 }
 
 #[test]

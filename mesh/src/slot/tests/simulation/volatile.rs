@@ -43,7 +43,7 @@ impl Simulation {
             let next = self.plan.volatile_every / 2 + self.rng.below(self.plan.volatile_every);
             self.schedule(next, Event::PublishVolatile);
         }
-        let room = usize::try_from(self.rng.below(self.rooms.len() as u64)).unwrap();
+        let room = self.index_below(self.rooms.len());
         if let Some(at) = self.some_node() {
             self.publish_volatile(at, room);
         }
@@ -76,18 +76,17 @@ impl Simulation {
     /// Checks in a converged cluster that a volatile message from every node to every room reaches every shard with a
     /// member. A node may still be paused briefly, so this tries up to three times, within the lifetime of a stale
     /// lease.
-    pub(super) fn check_volatile_delivery(&mut self) -> bool {
+    pub(super) fn check_volatile_delivery(&mut self) -> Option<()> {
         let mut undelivered = Vec::new();
         for _ in 0..3 {
-            let Some(missing) = self.missing_deliveries() else { return false };
-            undelivered = missing;
+            undelivered = self.missing_deliveries()?;
             if undelivered.is_empty() {
-                return true;
+                return Some(());
             }
         }
         self.checker
             .report(format!("undelivered volatile messages (message, node, generation, shard): {undelivered:?}"));
-        false
+        None
     }
 
     fn missing_deliveries(&mut self) -> Option<Vec<Delivery>> {
@@ -103,7 +102,7 @@ impl Simulation {
                 expected.extend(members.iter().map(delivery));
             }
         }
-        self.pass(WITHIN).then_some(())?;
+        self.pass(WITHIN)?;
         // Members that left meanwhile are not expected to receive the message.
         let stays = |(room, (_, at, _, shard)): &(usize, Delivery)| self.has_member(*at, *shard, *room);
         let undelivered = expected.into_iter().filter(stays).map(|(_, delivery)| delivery);

@@ -1,13 +1,11 @@
 //! Scenarios for six nodes in zones.
 
-use super::{Ms, Simulation, convergence::CONVERGES_WITHIN, probe};
-use crate::{NodeId, ring::Zones};
+use super::{Ms, Simulation, convergence::CONVERGES_WITHIN, node_id, probe};
+use crate::ring::Zones;
 
 impl Simulation {
     pub(super) fn zones(&self) -> Zones {
-        let entry = |at: usize| {
-            Some((NodeId(u16::try_from(at).ok()?), Some(at.checked_rem(self.plan.zones)?.to_string().into())))
-        };
+        let entry = |at: usize| Some((node_id(at), Some(at.checked_rem(self.plan.zones)?.to_string().into())));
         (0..self.nodes.len()).filter_map(entry).collect()
     }
 
@@ -19,7 +17,7 @@ impl Simulation {
             for at in [zone, zone + 3] {
                 let (away, wait) = (4_000 + self.rng.below(8_000), self.rng.below(2) * self.rng.below(3_000));
                 self.crash(at, away, volumes_lost);
-                self.pass(wait).then_some(())?;
+                self.pass(wait)?;
             }
             self.converge(CONVERGES_WITHIN)?;
         }
@@ -28,9 +26,9 @@ impl Simulation {
 
     /// Destroys one of two zones. Epochs may end, but every acknowledged message must remain.
     pub(super) fn lose_one_of_two_zones(&mut self) -> Option<()> {
-        self.pass(5_000).then_some(())?;
+        self.pass(5_000)?;
         (self.any_node() % 2..6).step_by(2).for_each(|at| self.crash(at, Ms::MAX, true));
-        self.pass(15_000).then_some(())
+        self.pass(15_000)
     }
 
     /// Restarts one node, and checks that no slot has its owner and its replica in one zone meanwhile.
@@ -50,7 +48,7 @@ impl Simulation {
 
     fn wait_until_zone_safe(&mut self) -> Option<()> {
         self.wait_until("the cluster can lose a zone", |sim| {
-            sim.is_safe() && sim.nodes.iter().filter_map(|node| node.slots.as_ref()).all(|it| it.zone_unsafe() == 0)
+            sim.is_safe() && sim.running_slots().all(|it| it.zone_unsafe() == 0)
         })
     }
 }
