@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -46,7 +47,7 @@ enum Seen {
 #[derive(Debug, Default)]
 struct Member {
     /// The position in the join's reply, and the payloads of its history.
-    joined_at: Option<(Position, Vec<Bytes>)>,
+    joined_at: Option<(Position, Vec<String>)>,
     seen: Vec<Seen>,
 }
 
@@ -123,18 +124,11 @@ impl World {
     /// Gives a view to one node only.
     fn view_of(&mut self, node: u16, members: &[u16]) {
         let ids: Vec<NodeId> = members.iter().map(|node| NodeId(*node)).collect();
-        let (now, now_ms) = (self.now, self.now_ms);
-        self.nodes[usize::from(node)].slots.handle_view(&view_of(&ids), now, now_ms);
-    }
-
-    /// Marks the node as draining in every node's view.
-    fn drain(&mut self, node: u16) {
-        let all: Vec<u16> = (0..u16::try_from(self.nodes.len()).unwrap()).collect();
-        self.drain_of(node, &all);
+        self.nodes[usize::from(node)].slots.handle_view(&view_of(&ids), self.now, self.now_ms);
     }
 
     /// Marks the node as draining in a cluster that consists of the nodes `all`.
-    fn drain_of(&mut self, node: u16, all: &[u16]) {
+    fn drain(&mut self, node: u16, all: &[u16]) {
         let ids: Vec<NodeId> = all.iter().copied().map(NodeId).collect();
         let mut view = view_of(&ids);
         let at = view.members.iter().position(|member| member.node == NodeId(node)).unwrap();
@@ -158,8 +152,7 @@ impl World {
         for (from, to) in [(a, b), (b, a)] {
             self.up.insert((from, to));
             self.wires.insert((from, to), VecDeque::new());
-            let now = self.now;
-            self.nodes[usize::from(from)].slots.handle_link_up(NodeId(to), 1, now, self.now_ms);
+            self.nodes[usize::from(from)].slots.handle_link_up(NodeId(to), 1, self.now, self.now_ms);
         }
     }
 
@@ -168,8 +161,15 @@ impl World {
         for (from, to) in [(a, b), (b, a)] {
             self.up.remove(&(from, to));
             self.wires.remove(&(from, to));
-            let now = self.now;
-            self.nodes[usize::from(from)].slots.handle_link_down(NodeId(to), now, self.now_ms);
+            self.nodes[usize::from(from)].slots.handle_link_down(NodeId(to), self.now, self.now_ms);
+        }
+    }
+
+    /// Restores the link between the two nodes other than `of`, if it is broken.
+    fn reconnect_others(&mut self, of: u16) {
+        let (a, b) = ((of + 1) % 3, (of + 2) % 3);
+        if !self.up.contains(&(a, b)) {
+            self.connect(a, b);
         }
     }
 
@@ -186,9 +186,8 @@ impl World {
     /// Partitions the first of three nodes from the others, and updates the views on both sides.
     fn isolate_first(&mut self) {
         self.cut_all(0);
-        for node in 0..3 {
-            self.view_of(node, if node == 0 { &[0] } else { &[1, 2] });
-        }
+        self.view(&[0]);
+        self.view(&[1, 2]);
     }
 
     /// Ends the partition of the first node and waits for the merge.
@@ -199,9 +198,7 @@ impl World {
 
     /// Restores the views and links after `isolate_first`.
     fn reconnect_first(&mut self) {
-        for node in 0..3 {
-            self.view_of(node, &[0, 1, 2]);
-        }
+        self.view(&[0, 1, 2]);
         self.connect_all(0);
     }
 
@@ -218,6 +215,10 @@ impl World {
         token
     }
 
+    fn leave(&mut self, node: u16, room: &RoomKey) {
+        self.nodes[usize::from(node)].slots.handle_leave(room, 0, self.now);
+    }
+
     /// Joins, and returns the history in the reply.
     fn joined(&mut self, node: u16, room: &RoomKey, want: Want) -> History {
         let token = self.join(node, room, want);
@@ -230,6 +231,23 @@ impl World {
 
     fn publish(&mut self, node: u16, room: &RoomKey, text: &str) -> u64 {
         self.publish_with(node, room, text, 0, "")
+    }
+
+    fn publish_and_settle(&mut self, node: u16, room: &RoomKey, text: &str) -> u64 {
+        let token = self.publish(node, room, text);
+        self.settle();
+        token
+    }
+
+    fn publish_numbers(&mut self, node: u16, room: &RoomKey, numbers: Range<u32>) -> Vec<u64> {
+        numbers.map(|n| self.publish(node, room, &n.to_string())).collect()
+    }
+
+    /// Publishes the numbers on node 0, and returns their positions.
+    fn commit_numbers(&mut self, room: &RoomKey, numbers: Range<u32>) -> Vec<Position> {
+        let tokens = self.publish_numbers(0, room, numbers);
+        self.settle();
+        tokens.into_iter().map(|token| self.published(0, token).unwrap().unwrap()).collect()
     }
 
     fn publish_with(&mut self, node: u16, room: &RoomKey, text: &str, flags: u16, id: &str) -> u64 {
@@ -271,10 +289,9 @@ impl World {
         while self.now < end {
             self.now += Duration::from_millis(50);
             self.now_ms += 50;
-            let (now, now_ms) = (self.now, self.now_ms);
             for node in &mut self.nodes {
-                if node.slots.poll_timeout().is_none_or(|at| at <= now) {
-                    node.slots.handle_timeout(now, now_ms);
+                if node.slots.poll_timeout().is_none_or(|at| at <= self.now) {
+                    node.slots.handle_timeout(self.now, self.now_ms);
                 }
             }
             self.settle();
@@ -302,12 +319,17 @@ impl World {
     /// Transfers one frame over a link.
     fn carry(&mut self, (from, to): (u16, u16)) -> bool {
         let Some(frame) = self.wires.get_mut(&(from, to)).and_then(VecDeque::pop_front) else { return false };
-        let (now, now_ms) = (self.now, self.now_ms);
         let node = &mut self.nodes[usize::from(to)];
         node.received_frames += usize::from(frame[0] == 0x20);
         node.received_bytes += frame.len();
-        node.slots.handle_frame(NodeId(from), &frame, now, now_ms).unwrap();
+        node.slots.handle_frame(NodeId(from), &frame, self.now, self.now_ms).unwrap();
         true
+    }
+
+    /// Performs the outputs of `from`, and transfers all its frames for `to`.
+    fn flush(&mut self, from: u16, to: u16) {
+        self.perform(from);
+        while self.carry((from, to)) {}
     }
 
     /// Performs the outputs of one node.
@@ -320,10 +342,7 @@ impl World {
                 Output::Send { to, lane, frame } => {
                     let full = self.nodes[usize::from(to.0)].refuses(&frame);
                     match self.wires.get_mut(&(node, to.0)) {
-                        Some(_) if full => {
-                            let now = self.now;
-                            self.nodes[usize::from(node)].slots.handle_send_failed(to, lane, now);
-                        }
+                        Some(_) if full => self.nodes[usize::from(node)].slots.handle_send_failed(to, lane, self.now),
                         Some(wire) => wire.push_back(frame),
                         None => {}
                     }
@@ -342,8 +361,7 @@ impl World {
                 Output::Fetch { read, .. } => at.slots.handle_fetched(read, None, self.now_ms),
                 Output::Respond { request, body } => {
                     let (requester, read) = self.requests.remove(&request).unwrap();
-                    let now_ms = self.now_ms;
-                    self.nodes[usize::from(requester)].slots.handle_fetched(read, Some(body), now_ms);
+                    self.nodes[usize::from(requester)].slots.handle_fetched(read, Some(body), self.now_ms);
                 }
                 output @ (Output::Deliver { .. }
                 | Output::Gap { .. }
@@ -384,11 +402,15 @@ impl World {
         }
     }
 
+    fn gaps(&self, node: u16, room: &RoomKey) -> usize {
+        self.nodes[usize::from(node)].members[room].seen.iter().filter(|seen| matches!(seen, Seen::Gap(_))).count()
+    }
+
     fn live(&self, node: u16, room: &RoomKey) -> Vec<String> {
         let seen = &self.nodes[usize::from(node)].members[room].seen;
         seen.iter()
             .filter_map(|seen| match seen {
-                Seen::Live(_, payload) => Some(String::from_utf8_lossy(payload).into_owned()),
+                Seen::Live(_, payload) => Some(text_of(payload)),
                 Seen::Gap(_) => None,
             })
             .collect()
@@ -446,9 +468,9 @@ impl Node {
             Output::Answer { ask: request_id, answer } => {
                 self.observers.answer(request_id.token, &answer);
                 if let (Answer::Joined(Ok(history)), Some(room)) = (&answer, self.joining.remove(&request_id.token)) {
-                    let payloads = history.frames.iter().map(|frame| frame.payload.clone()).collect();
                     let position = Position { lineage: history.lineage, n: history.head };
-                    self.members.insert(room, Member { joined_at: Some((position, payloads)), seen: Vec::new() });
+                    self.members
+                        .insert(room, Member { joined_at: Some((position, payloads(history))), seen: Vec::new() });
                 }
                 self.answers.insert(request_id.token, answer);
             }
@@ -529,12 +551,16 @@ fn view_of(ids: &[NodeId]) -> View {
     }
 }
 
-fn texts(range: std::ops::Range<u32>) -> Vec<String> {
+fn texts(range: Range<u32>) -> Vec<String> {
     range.map(|n| n.to_string()).collect()
 }
 
+fn text_of(payload: &Bytes) -> String {
+    String::from_utf8_lossy(payload).into_owned()
+}
+
 fn payloads(history: &History) -> Vec<String> {
-    history.frames.iter().map(|frame| String::from_utf8_lossy(&frame.payload).into_owned()).collect()
+    history.frames.iter().map(|frame| text_of(&frame.payload)).collect()
 }
 
 /// A settled cluster of `nodes`, and a room of `owner` that has a member on each node in `members`.

@@ -28,8 +28,7 @@ fn an_occupied_namespace_is_counted_once_in_the_cluster() {
     }
     world.pass(SWEPT);
     assert_eq!(count(&world), 2);
-    let now = world.now;
-    world.nodes[2].slots.handle_leave(&RoomKey::new("/chat", ""), 0, now);
+    world.leave(2, &RoomKey::new("/chat", ""));
     world.pass(Limits::default().linger * 2 + SWEPT);
     assert_eq!(count(&world), 1);
 }

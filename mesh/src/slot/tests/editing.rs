@@ -20,14 +20,8 @@ fn scan(world: &mut World, node: u16, room: &RoomKey, scan: Scan) -> History {
 /// Edits the message that was read, and returns whether the owner accepted that.
 fn submit(world: &mut World, node: u16, read: &History, text: Option<&'static str>) -> bool {
     let (request, at) = (request(world), Position { lineage: read.lineage, n: read.head });
-    world.nodes[usize::from(node)].slots.handle_edit(
-        &read.frames[0],
-        at,
-        text.map(Bytes::from),
-        request,
-        world.now,
-        world.now_ms,
-    );
+    let slots = &mut world.nodes[usize::from(node)].slots;
+    slots.handle_edit(&read.frames[0], at, text.map(Bytes::from), request, world.now, world.now_ms);
     world.pass(Duration::from_millis(100));
     world.published(node, request.token).unwrap().is_ok()
 }

@@ -45,8 +45,7 @@ fn assert_majority_kept_its_epoch(mut world: World, room: &RoomKey, epoch: u64) 
     world.check();
     assert_eq!(world.nodes[world.owner(room)].slots.terms.epoch_of(room.slot()), epoch);
     for node in 1..3 {
-        let seen = &world.nodes[usize::from(node)].members[room].seen;
-        assert!(!seen.iter().any(|seen| matches!(seen, Seen::Gap(_))), "{seen:?}");
+        assert_eq!(world.gaps(node, room), 0, "node {node}");
         assert_eq!(world.live(node, room), ["before", "majority", "during", "minority", "after"]);
     }
 }

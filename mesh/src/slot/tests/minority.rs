@@ -20,17 +20,13 @@ fn the_minority_side_of_a_partition_is_read_only() {
     assert_eq!(world.published(0, early), Some(Err(Refusal::Timeout)), "the partition was not detected yet");
     assert_eq!(world.published(0, smaller), Some(Err(Refusal::NoQuorum)));
     assert!(matches!(world.published(1, larger), Some(Ok(_))));
-    let read = |world: &mut World, node| {
-        let history = world.history(node, &room, Want::Page { limit: 10, since: None, reverse: false });
-        history.frames.iter().map(|frame| String::from_utf8_lossy(&frame.payload).into_owned()).collect::<Vec<_>>()
-    };
-    assert_eq!(read(&mut world, 0), ["before"]);
+    let page = Want::Page { limit: 10, since: None, reverse: false };
+    assert_eq!(payloads(&world.history(0, &room, page)), ["before"]);
 
     world.heal();
-    let after = world.publish(0, &room, "after");
-    world.settle();
+    let after = world.publish_and_settle(0, &room, "after");
     assert!(matches!(world.published(0, after), Some(Ok(_))));
-    assert_eq!(read(&mut world, 0), ["before", "larger", "after"]);
+    assert_eq!(payloads(&world.history(0, &room, page)), ["before", "larger", "after"]);
 }
 
 #[test]
@@ -42,15 +38,13 @@ fn an_isolated_node_accepts_publishes_again_when_a_peer_restarts() {
     world.cut(0, 1);
     world.view(&[0]);
     world.pass(Duration::from_secs(7));
-    let alone = world.publish(0, &room, "alone");
-    world.settle();
+    let alone = world.publish_and_settle(0, &room, "alone");
     assert_eq!(world.published(0, alone), Some(Err(Refusal::NoQuorum)));
 
     world.nodes[1] = Node::new(1, limits, BTreeMap::new());
     world.view(&[0, 1]);
     world.connect(0, 1);
     world.pass(Duration::from_secs(2));
-    let again = world.publish(0, &room, "again");
-    world.settle();
+    let again = world.publish_and_settle(0, &room, "again");
     assert!(matches!(world.published(0, again), Some(Ok(_))));
 }

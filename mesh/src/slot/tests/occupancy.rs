@@ -13,22 +13,15 @@ fn reported(world: &mut World) -> Vec<String> {
         .collect()
 }
 
-/// Three nodes that track occupancy, and a room that the second one owns.
-fn tracking_cluster() -> (World, RoomKey) {
-    let (mut world, room) = (World::new(3), room_of(1, 3));
-    world.nodes.iter_mut().for_each(|node| node.slots.track_occupancy());
-    (world, room)
-}
-
 fn leave(world: &mut World, node: u16, room: &RoomKey) {
-    let now = world.now;
-    world.nodes[usize::from(node)].slots.handle_leave(room, 0, now);
+    world.leave(node, room);
     world.settle();
 }
 
 #[test]
 fn the_owner_reports_the_first_join_and_the_last_leave_once() {
-    let (mut world, room) = tracking_cluster();
+    let (mut world, room) = (World::new(3), room_of(1, 3));
+    world.nodes.iter_mut().for_each(|node| node.slots.track_occupancy());
     let name = room.room();
     for node in [0, 2, 1] {
         world.join(node, &room, Want::Nothing);

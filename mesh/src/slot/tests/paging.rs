@@ -18,21 +18,10 @@ fn little_memory() -> Limits {
     Limits { log_items: 2, ..Limits::default() }
 }
 
-fn publish_all(world: &mut World, room: &RoomKey, range: std::ops::Range<u32>) -> Vec<Position> {
-    let tokens: Vec<u64> = range.map(|n| world.publish(0, room, &n.to_string())).collect();
-    world.settle();
-    tokens.into_iter().map(|token| world.published(0, token).unwrap().unwrap()).collect()
-}
-
-/// Pages through a room's history as a client of `node`. Returns the payloads, and whether any page reported a gap.
-fn read_through(
-    world: &mut World,
-    node: u16,
-    room: &RoomKey,
-    start: Option<Position>,
-    reverse: bool,
-) -> (Vec<String>, bool) {
-    let (mut seen, mut gap) = (Vec::new(), false);
+/// Pages through a room's history as a client of `node`: forward from `start`, or without one backward from the
+/// present. Returns the payloads in publish order, and whether any page reported a gap.
+fn read_through(world: &mut World, node: u16, room: &RoomKey, start: Option<Position>) -> (Vec<String>, bool) {
+    let (mut seen, mut gap, reverse) = (Vec::new(), false, start.is_none());
     let mut since = start.map(|position| (position.n, Some(position.lineage)));
     for _ in 0..100 {
         let history = world.history(node, room, Want::Page { limit: 5, since, reverse });
@@ -40,6 +29,9 @@ fn read_through(
         seen.extend(payloads(&history));
         gap |= history.gap;
         if history.complete {
+            if reverse {
+                seen.reverse();
+            }
             return (seen, gap);
         }
         since = history.frames.last().map(|frame| (frame.n, Some(history.lineage)));
@@ -50,24 +42,22 @@ fn read_through(
 #[test]
 fn paging_forward_reaches_the_newest_message_whatever_the_reply_size() {
     let (mut world, room) = world_with(little_memory(), 3);
-    let positions = publish_all(&mut world, &room, 0..23);
+    let positions = world.commit_numbers(&room, 0..23);
     for node in 0..2 {
-        assert_eq!(read_through(&mut world, node, &room, Some(positions[0]), false), (texts(1..23), false));
+        assert_eq!(read_through(&mut world, node, &room, Some(positions[0])), (texts(1..23), false));
     }
     world.join(1, &room, Want::Nothing);
     world.settle();
-    assert_eq!(read_through(&mut world, 1, &room, Some(positions[4]), false), (texts(5..23), false), "as a member");
+    assert_eq!(read_through(&mut world, 1, &room, Some(positions[4])), (texts(5..23), false), "as a member");
 }
 
 #[test]
 fn pages_lead_backwards_from_the_present_to_the_first_message() {
     for page_max in [3, usize::MAX] {
         let (mut world, room) = world_with(little_memory(), page_max);
-        publish_all(&mut world, &room, 0..23);
+        world.commit_numbers(&room, 0..23);
         for node in 0..2 {
-            let (mut seen, gap) = read_through(&mut world, node, &room, None, true);
-            seen.reverse();
-            assert_eq!((seen, gap), (texts(0..23), false));
+            assert_eq!(read_through(&mut world, node, &room, None), (texts(0..23), false));
         }
     }
 }
@@ -75,24 +65,20 @@ fn pages_lead_backwards_from_the_present_to_the_first_message() {
 #[test]
 fn memory_alone_pages_as_the_store_does() {
     let (mut world, room) = world_with(Limits::default(), 0);
-    let positions = publish_all(&mut world, &room, 0..23);
-    assert_eq!(read_through(&mut world, 0, &room, Some(positions[0]), false), (texts(1..23), false));
-    let (mut seen, _) = read_through(&mut world, 0, &room, None, true);
-    seen.reverse();
-    assert_eq!(seen, texts(0..23));
+    let positions = world.commit_numbers(&room, 0..23);
+    assert_eq!(read_through(&mut world, 0, &room, Some(positions[0])), (texts(1..23), false));
+    assert_eq!(read_through(&mut world, 0, &room, None).0, texts(0..23));
 }
 
 #[test]
 fn a_page_skips_expired_messages() {
     let (mut world, room) = world_with(Limits { history_ttl: Duration::from_secs(60), ..little_memory() }, 3);
-    let positions = publish_all(&mut world, &room, 0..20);
+    let positions = world.commit_numbers(&room, 0..20);
     world.pass(Duration::from_secs(70));
-    publish_all(&mut world, &room, 20..27);
+    world.commit_numbers(&room, 20..27);
     for node in 0..2 {
-        assert_eq!(read_through(&mut world, node, &room, Some(positions[0]), false), (texts(20..27), true));
-        let (mut seen, gap) = read_through(&mut world, node, &room, None, true);
-        seen.reverse();
-        assert_eq!((seen, gap), (texts(20..27), false));
+        assert_eq!(read_through(&mut world, node, &room, Some(positions[0])), (texts(20..27), true));
+        assert_eq!(read_through(&mut world, node, &room, None), (texts(20..27), false));
     }
 }
 
@@ -100,11 +86,10 @@ fn a_page_skips_expired_messages() {
 fn pages_respect_the_history_size_in_memory_and_in_the_store() {
     for limits in [Limits::default(), little_memory()] {
         let (mut world, room) = world_with(Limits { history_size: 7, ..limits }, 3);
-        let positions = publish_all(&mut world, &room, 0..20);
+        let positions = world.commit_numbers(&room, 0..20);
         for node in 0..2 {
-            assert_eq!(read_through(&mut world, node, &room, Some(positions[0]), false), (texts(13..20), true));
-            let (seen, _) = read_through(&mut world, node, &room, None, true);
-            assert_eq!(seen.len(), 7);
+            assert_eq!(read_through(&mut world, node, &room, Some(positions[0])), (texts(13..20), true));
+            assert_eq!(read_through(&mut world, node, &room, None).0.len(), 7);
         }
     }
 }
@@ -112,7 +97,7 @@ fn pages_respect_the_history_size_in_memory_and_in_the_store() {
 #[test]
 fn a_position_of_another_epoch_is_a_gap_and_bounds_nothing() {
     let (mut world, room) = world_with(little_memory(), usize::MAX);
-    let positions = publish_all(&mut world, &room, 0..4);
+    let positions = world.commit_numbers(&room, 0..4);
     let since = Some((positions[2].n, Some(positions[2].lineage + 1)));
     for reverse in [false, true] {
         let mut history = world.history(1, &room, Want::Page { limit: 10, since, reverse });
@@ -126,19 +111,18 @@ fn a_position_of_another_epoch_is_a_gap_and_bounds_nothing() {
 #[test]
 fn the_cursor_of_a_reply_is_not_ahead_of_its_items() {
     let (mut world, room) = world_with(little_memory(), usize::MAX);
-    publish_all(&mut world, &room, 0..4);
+    world.commit_numbers(&room, 0..4);
     let (after, upto, of, count) = (0, u64::MAX, 0, 10);
     let request =
         Request::History { room: room.as_bytes(), after, upto, of, count, newest: true, size: 10, oldest_ms: 0 };
-    let now_ms = world.now_ms;
     world.nodes[0].slots.handle_history_request(7, &request.encode());
     let Some(Output::Read { read, upto, .. }) = world.nodes[0].slots.poll_output() else {
         panic!("no store read was requested")
     };
     // Another message is published while the store is reading.
     let found = Found { frames: world.nodes[0].store.iter().filter(|f| f.n <= upto).cloned().collect(), more: false };
-    publish_all(&mut world, &room, 4..5);
-    world.nodes[0].slots.handle_read(read, Some(found), now_ms);
+    world.commit_numbers(&room, 4..5);
+    world.nodes[0].slots.handle_read(read, Some(found), world.now_ms);
     let Some(Output::Respond { request: 7, body }) = world.nodes[0].slots.poll_output() else { panic!("no answer") };
     let Ok(HistoryReply::Found(room_state, found)) = HistoryReply::decode(body) else { panic!("no history") };
     assert_eq!(found.frames.last().map(|frame| frame.n), Some(room_state.head));
@@ -204,7 +188,7 @@ fn only_session_recovery_reads_beyond_the_visible_history() {
         let table = Table::build(&[0, 1].map(NodeId));
         let mut rooms = (0..).map(|n| RoomKey::new("/", &format!("session {n}")));
         let room = rooms.find(|room| table.owner(room.slot()) == Some(NodeId(0))).unwrap();
-        let positions = publish_all(&mut world, &room, 0..10);
+        let positions = world.commit_numbers(&room, 0..10);
         let Position { lineage: epoch, n: after } = positions[1];
         for node in 0..2 {
             let mut join = |want| {
@@ -214,7 +198,7 @@ fn only_session_recovery_reads_beyond_the_visible_history() {
             assert_eq!(join(Want::Last(100)), (texts(7..10), None));
             assert_eq!(join(Want::Since { after, lineage: Some(epoch) }), (texts(7..10), Some(false)));
             assert_eq!(join(Want::Missed { after, lineage: epoch }), (texts(2..10), Some(true)));
-            assert_eq!(read_through(&mut world, node, &room, Some(positions[1]), false), (texts(7..10), true));
+            assert_eq!(read_through(&mut world, node, &room, Some(positions[1])), (texts(7..10), true));
         }
         world.pass(Duration::from_secs(70));
         let page = Want::Page { limit: 100, since: Some((after, Some(epoch))), reverse: false };
@@ -232,7 +216,7 @@ fn an_acked_message_is_readable_on_every_node_that_reaches_the_owner() {
         Table::build(&[0, 1, 2].map(NodeId)).replica_set(room.slot()).map(|node| node.unwrap().0);
     world.join(witness, &room, Want::Nothing);
     world.settle();
-    publish_all(&mut world, &room, 0..2);
+    world.commit_numbers(&room, 0..2);
     let token = world.publish(0, &room, "2");
     world.perform(0);
     world.carry((0, replica));

@@ -42,13 +42,13 @@ fn body(id: &ByteString) -> ByteString {
     format!("body of {id}").into()
 }
 
-/// A cluster of three nodes, and a room of node 0 that these members have joined, each on its node.
-fn with_members(members: &[(u16, &str)]) -> (World, RoomKey) {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
-    for (node, id) in members {
-        world.join_present(*node, &room, id);
-    }
-    world.settle();
+/// One member on each of three nodes.
+const ABC: [(u16, &str); 3] = [(0, "a"), (1, "b"), (2, "c")];
+
+/// A cluster of three nodes, and a room of `owner` that these members have joined.
+fn with_members(owner: u16, members: &[(u16, &str)]) -> (World, RoomKey) {
+    let (mut world, room) = (World::settled(3), room_of(owner, 3));
+    world.enter(&room, members);
     (world, room)
 }
 
@@ -64,14 +64,21 @@ impl World {
         token
     }
 
+    /// Joins the members, each on its node, and lets the cluster settle.
+    fn enter(&mut self, room: &RoomKey, members: &[(u16, &str)]) {
+        for (node, id) in members {
+            self.join_present(*node, room, id);
+        }
+        self.settle();
+    }
+
     fn leave_present(&mut self, node: u16, room: &RoomKey, id: &str) {
-        let (now, now_ms) = (self.now, self.now_ms);
         let at = &mut self.nodes[usize::from(node)];
         let client = (room.clone(), ByteString::from(id));
         at.observers.views.remove(&client);
         // Forget the member's pending joins, so that a late reply does not record a presence list for it.
         at.observers.joining.retain(|_, joining| *joining != client);
-        at.slots.handle_depart(room, &id.into(), 0, now, now_ms);
+        at.slots.handle_depart(room, &id.into(), 0, self.now, self.now_ms);
     }
 
     /// The presence list that the member `id` on `node` sees.
@@ -84,11 +91,14 @@ impl World {
         std::mem::take(&mut self.nodes[usize::from(node)].observers.events)
     }
 
+    fn clear_events(&mut self) {
+        self.nodes.iter_mut().for_each(|node| node.observers.events.clear());
+    }
+
     /// Announces the generation of `node` to the other nodes, as before a new link.
     fn generation(&mut self, node: u16, generation: u64) {
-        let (now, now_ms) = (self.now, self.now_ms);
         for (_, other) in (0..).zip(&mut self.nodes).filter(|(other, _)| *other != node) {
-            other.slots.handle_generation(NodeId(node), generation, now, now_ms);
+            other.slots.handle_generation(NodeId(node), generation, self.now, self.now_ms);
         }
     }
 
@@ -104,9 +114,9 @@ impl World {
     }
 
     /// Runs until the cluster's first view has settled.
-    fn settled() -> World {
-        let mut world = World::new(3);
-        (0..3).for_each(|node| world.generation(node, 1));
+    fn settled(nodes: u16) -> World {
+        let mut world = World::new(nodes);
+        (0..nodes).for_each(|node| world.generation(node, 1));
         world.pass(Duration::from_secs(2));
         world
     }
@@ -114,12 +124,11 @@ impl World {
 
 #[test]
 fn members_on_all_nodes_see_each_other_and_get_each_event_once() {
-    let (mut world, room) = (World::settled(), room_of(1, 3));
-    for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.join_present(node, &room, id);
-        world.settle();
+    let (mut world, room) = (World::settled(3), room_of(1, 3));
+    for (node, id) in ABC {
+        world.enter(&room, &[(node, id)]);
     }
-    for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
+    for (node, id) in ABC {
         assert_eq!(world.sees(node, &room, id), ["a", "b", "c"], "{id}");
     }
     assert_eq!(world.take_events(0), ["+a", "+b", "+c"]);
@@ -134,14 +143,13 @@ fn members_on_all_nodes_see_each_other_and_get_each_event_once() {
 fn a_member_that_reconnected_elsewhere_stays_listed_when_its_old_socket_closes() {
     let (room, id) = (room_of(0, 3), ByteString::from("a"));
     for ((node, shard), back) in [((0, 1), 0), ((1, 1), 1), ((0, 0), 1), ((1, 0), 0), ((1, 0), 2)] {
-        let mut world = World::settled();
+        let mut world = World::settled(3);
         let (now, now_ms) = (world.now, world.now_ms);
         world.join_present(2, &room, "b");
         let (old, request_id) = (Member { body: body(&id), id: id.clone() }, RequestId { shard, token: world.token() });
         world.nodes[node].slots.handle_join_present(&room, Want::Nothing, old, request_id, now, now_ms);
         world.settle();
-        world.join_present(back, &room, "a");
-        world.settle();
+        world.enter(&room, &[(back, "a")]);
         world.nodes[node].slots.handle_depart(&room, &id, shard, now, now_ms);
         world.settle();
         assert_eq!(world.sees(2, &room, "b"), ["a", "b"], "from shard {shard} of node {node} to node {back}");
@@ -154,7 +162,7 @@ fn a_member_that_reconnected_elsewhere_stays_listed_when_its_old_socket_closes()
 #[test]
 fn joining_again_returns_the_list_and_causes_no_event() {
     for node in [0, 1] {
-        let (mut world, room) = with_members(&[(node, "a")]);
+        let (mut world, room) = with_members(0, &[(node, "a")]);
         world.take_events(node);
         let token = world.join_present(node, &room, "a");
         world.settle();
@@ -166,7 +174,7 @@ fn joining_again_returns_the_list_and_causes_no_event() {
 
 #[test]
 fn a_member_that_leaves_before_it_is_listed_gets_a_reply_and_stays_unlisted() {
-    let (mut world, room) = with_members(&[(0, "a")]);
+    let (mut world, room) = with_members(0, &[(0, "a")]);
     let token = world.join_present(1, &room, "b");
     world.leave_present(1, &room, "b");
     world.settle();
@@ -177,11 +185,9 @@ fn a_member_that_leaves_before_it_is_listed_gets_a_reply_and_stays_unlisted() {
 
 #[test]
 fn any_node_can_query_presence_and_reports_whether_it_is_partial() {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
+    let (mut world, room) = (World::settled(3), room_of(0, 3));
     assert_eq!(world.roster(2, &room), (vec![], false));
-    world.join_present(0, &room, "a");
-    world.join_present(1, &room, "b");
-    world.settle();
+    world.enter(&room, &[(0, "a"), (1, "b")]);
     let all = vec!["a".to_owned(), "b".to_owned()];
     for node in 0..3 {
         assert_eq!(world.roster(node, &room), (all.clone(), false), "node {node}");
@@ -197,7 +203,7 @@ fn any_node_can_query_presence_and_reports_whether_it_is_partial() {
 
 #[test]
 fn members_of_a_node_that_is_gone_leave() {
-    let (mut world, room) = with_members(&[(0, "a"), (1, "b"), (2, "c")]);
+    let (mut world, room) = with_members(0, &ABC);
     world.cut_all(2);
     world.pass(GRACE - Duration::from_millis(100));
     assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"], "the member is in its grace period");
@@ -215,12 +221,8 @@ fn members_of_a_node_that_is_gone_leave() {
 fn recovering_on_another_node_within_the_grace_period_causes_no_event() {
     // Observe the events on the owner and on a subscriber, once through a full list and once as a single change.
     for owner in [0, 1] {
-        let (mut world, room) = (World::settled(), room_of(owner, 3));
-        for (node, id) in [(0, "a"), (1, "b"), (2, "c"), (2, "d")] {
-            world.join_present(node, &room, id);
-        }
-        world.settle();
-        (0..3).for_each(|node| drop(world.take_events(node)));
+        let (mut world, room) = with_members(owner, &[(0, "a"), (1, "b"), (2, "c"), (2, "d")]);
+        world.clear_events();
         world.cut_all(2);
         world.pass(Duration::from_secs(2));
         world.join_present(1, &room, "c");
@@ -228,11 +230,7 @@ fn recovering_on_another_node_within_the_grace_period_causes_no_event() {
         assert_eq!((world.take_events(0), world.take_events(1)), (Vec::new(), Vec::new()), "owner {owner}");
         assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c", "d"]);
         world.pass(Duration::from_secs(3));
-        assert_eq!(
-            (world.take_events(0), world.take_events(1)),
-            (vec!["-d".to_owned()], vec!["-d".to_owned()]),
-            "owner {owner}"
-        );
+        assert_eq!([world.take_events(0), world.take_events(1)], [["-d"], ["-d"]], "owner {owner}");
         assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"]);
         world.leave_present(1, &room, "c");
         world.settle();
@@ -243,8 +241,8 @@ fn recovering_on_another_node_within_the_grace_period_causes_no_event() {
 #[test]
 fn a_short_partition_causes_events_only_for_members_that_left() {
     for (a, b) in [(0, 1), (0, 2), (1, 2)] {
-        let (mut world, room) = with_members(&[(0, "a"), (1, "b"), (2, "c"), (1, "goes"), (2, "goes too")]);
-        (0..3).for_each(|node| drop(world.take_events(node)));
+        let (mut world, room) = with_members(0, &[(0, "a"), (1, "b"), (2, "c"), (1, "goes"), (2, "goes too")]);
+        world.clear_events();
         for seconds in [1, 5, 8, 9] {
             world.cut(a, b);
             world.pass(Duration::from_secs(seconds));
@@ -259,7 +257,7 @@ fn a_short_partition_causes_events_only_for_members_that_left() {
         world.leave_present(2, &room, "goes too");
         world.connect(a, b);
         world.pass(Duration::from_secs(2));
-        for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
+        for (node, id) in ABC {
             assert_eq!(world.sees(node, &room, id), ["a", "b", "c"], "cut {a}-{b}");
         }
     }
@@ -267,7 +265,7 @@ fn a_short_partition_causes_events_only_for_members_that_left() {
 
 #[test]
 fn a_nodes_last_member_that_left_during_a_partition_is_removed_on_reconnect() {
-    let (mut world, room) = with_members(&[(0, "a"), (2, "c")]);
+    let (mut world, room) = with_members(0, &[(0, "a"), (2, "c")]);
     world.cut(0, 2);
     world.leave_present(2, &room, "c");
     world.pass(Duration::from_secs(1));
@@ -279,12 +277,8 @@ fn a_nodes_last_member_that_left_during_a_partition_is_removed_on_reconnect() {
 
 #[test]
 fn a_node_that_reconnects_before_it_knows_the_owner_causes_no_leave() {
-    let (mut world, room) = (World::settled(), room_of(2, 3));
-    for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.join_present(node, &room, id);
-    }
-    world.settle();
-    (0..3).for_each(|node| drop(world.take_events(node)));
+    let (mut world, room) = with_members(2, &ABC);
+    world.clear_events();
     // Simulate a pause of the owner, node 2. The others continue without it, and its view is unchanged when it
     // reconnects.
     world.view(&[0, 1]);
@@ -295,10 +289,10 @@ fn a_node_that_reconnects_before_it_knows_the_owner_causes_no_leave() {
     world.connect_all(2);
     for node in [0, 1] {
         world.pass(Duration::from_secs(2));
-        world.view_of(u16::try_from(node).unwrap(), &[0, 1, 2]);
+        world.view_of(node, &[0, 1, 2]);
     }
     world.pass(Duration::from_secs(12));
-    for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
+    for (node, id) in ABC {
         assert_eq!(world.take_events(node), Vec::<String>::new(), "node {node}");
         assert_eq!(world.sees(node, &room, id), ["a", "b", "c"]);
     }
@@ -306,8 +300,8 @@ fn a_node_that_reconnects_before_it_knows_the_owner_causes_no_leave() {
 
 #[test]
 fn a_restart_removes_the_nodes_members() {
-    let (mut world, room) = with_members(&[(0, "a"), (1, "b"), (2, "c")]);
-    (0..2).for_each(|node| drop(world.take_events(node)));
+    let (mut world, room) = with_members(0, &ABC);
+    world.clear_events();
     world.cut_all(2);
     world.nodes[2] = Node::new(2, Limits::default(), BTreeMap::new());
     world.generation(2, 2);
@@ -323,11 +317,11 @@ fn a_restart_removes_the_nodes_members() {
 
 #[test]
 fn a_dead_owners_members_get_a_grace_period_at_its_successor() {
-    for (first, listed) in [(true, [0, 1]), (false, [0, 1])] {
+    for first in [true, false] {
         // If `first` is set, the next owner has a presence member of its own.
-        let (mut world, room) = (World::settled(), room_of(2, 3));
+        let (mut world, room) = (World::settled(3), room_of(2, 3));
         let next = Table::build(&[NodeId(0), NodeId(1)]).owner(room.slot()).unwrap().0;
-        let members: Vec<u16> = listed.into_iter().filter(|node| first || *node != next).chain([2]).collect();
+        let members: Vec<u16> = (0..2).filter(|node| first || *node != next).chain([2]).collect();
         for node in &members {
             world.join_present(*node, &room, &node.to_string());
         }
@@ -349,20 +343,15 @@ fn a_dead_owners_members_get_a_grace_period_at_its_successor() {
 
 #[test]
 fn a_handover_does_not_extend_the_grace_period() {
-    let (mut world, room) = (World::new(4), room_of(3, 4));
-    (0..4).for_each(|node| world.generation(node, 1));
-    world.pass(Duration::from_secs(2));
-    for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.join_present(node, &room, id);
-    }
-    world.settle();
-    (0..2).for_each(|node| drop(world.take_events(node)));
+    let (mut world, room) = (World::settled(4), room_of(3, 4));
+    world.enter(&room, &ABC);
+    world.clear_events();
     world.view(&[0, 1, 3]);
     for other in [0, 1, 3] {
         world.cut(other, 2);
     }
     world.pass(GRACE - Duration::from_secs(2));
-    world.drain_of(3, &[0, 1, 3]);
+    world.drain(3, &[0, 1, 3]);
     world.pass(Duration::from_secs(1));
     let leads = world.nodes[3].slots.slots.get(room.slot());
     assert!(matches!(leads, Some(Slot::Subscriber(_))), "the room was not handed over");
@@ -373,14 +362,9 @@ fn a_handover_does_not_extend_the_grace_period() {
 
 #[test]
 fn a_new_owner_collects_all_members_before_it_sends_the_list() {
-    let (mut world, room) = (World::settled(), room_of(2, 3));
+    let (mut world, room) = with_members(2, &ABC);
     let next = Table::build(&[NodeId(0), NodeId(1)]).owner(room.slot()).unwrap();
-    for (node, id) in [(0, "a"), (1, "b"), (2, "c")] {
-        world.join_present(node, &room, id);
-    }
-    world.settle();
-    world.take_events(0);
-    world.take_events(1);
+    world.clear_events();
     world.cut_all(2);
     world.view(&[0, 1]);
     world.pass(GRACE + Duration::from_secs(1));
@@ -399,8 +383,7 @@ fn a_new_owner_without_a_list_causes_no_false_leave() {
     world.pass(Duration::from_secs(2));
     let members: Vec<u16> = (0..3).filter(|node| *node != next.0).collect();
     for node in &members {
-        world.join_present(*node, &room, &node.to_string());
-        world.settle();
+        world.enter(&room, &[(*node, node.to_string().as_str())]);
     }
     for node in 0..3 {
         world.take_events(node);
@@ -423,13 +406,12 @@ fn a_node_that_is_slow_to_see_the_new_owner_causes_only_real_leaves() {
     let mut world = World::new(4);
     world.pass(Duration::from_secs(2));
     for (node, id) in [(next, "next"), (slow, "slow"), (other, "goes")] {
-        world.join_present(node, &room, id);
-        world.settle();
+        world.enter(&room, &[(node, id)]);
     }
     (0..3).for_each(|node| world.cut(node, 3));
     // This node's only member leaves while the room has no owner, so the node drops the room.
     world.leave_present(other, &room, "goes");
-    (0..3).for_each(|node| drop(world.take_events(node)));
+    world.clear_events();
     for (node, wait) in [(next, 0), (other, 2), (slow, 2)] {
         world.pass(Duration::from_secs(wait));
         world.view_of(node, &[0, 1, 2]);
@@ -443,23 +425,20 @@ fn a_node_that_is_slow_to_see_the_new_owner_causes_only_real_leaves() {
 
 #[test]
 fn a_missed_change_is_repaired_with_the_next_one() {
-    let (mut world, room) = with_members(&[(0, "a"), (1, "b")]);
+    let (mut world, room) = with_members(0, &[(0, "a"), (1, "b")]);
     world.nodes[1].refuses_control = 1;
-    world.join_present(0, &room, "missed");
-    world.settle();
-    world.join_present(0, &room, "next");
-    world.settle();
+    world.enter(&room, &[(0, "missed")]);
+    world.enter(&room, &[(0, "next")]);
     assert_eq!(world.sees(1, &room, "b"), ["a", "b", "missed", "next"]);
 }
 
 #[test]
 fn a_full_lane_loses_no_change_for_good() {
-    let (mut world, room) = with_members(&[(0, "a"), (1, "b")]);
+    let (mut world, room) = with_members(0, &[(0, "a"), (1, "b")]);
     // First the owner's change for node 1 finds the lane full, then node 1's new member on its way to the owner.
     for (to, node, id) in [(1, 0, "x"), (0, 1, "y")] {
         world.nodes[to].refuses_control = 1;
-        world.join_present(node, &room, id);
-        world.settle();
+        world.enter(&room, &[(node, id)]);
         world.pass(Duration::from_secs(3));
     }
     assert_eq!(world.sees(0, &room, "a"), ["a", "b", "x", "y"]);
@@ -468,13 +447,9 @@ fn a_full_lane_loses_no_change_for_good() {
 
 #[test]
 fn a_member_whose_join_was_dropped_is_listed_after_its_nodes_other_members_leave() {
-    let (mut world, room) = (World::settled(), room_of(2, 3));
-    world.join_present(2, &room, "c");
-    world.join_present(0, &room, "a");
-    world.settle();
+    let (mut world, room) = with_members(2, &[(2, "c"), (0, "a")]);
     world.nodes[2].refuses_control = 1;
-    world.join_present(0, &room, "lost");
-    world.settle();
+    world.enter(&room, &[(0, "lost")]);
     world.leave_present(0, &room, "a");
     world.pass(Duration::from_secs(3));
     assert_eq!(world.sees(2, &room, "c"), ["c", "lost"]);
@@ -484,7 +459,7 @@ fn a_member_whose_join_was_dropped_is_listed_after_its_nodes_other_members_leave
 /// both nodes refuse one more until a member leaves.
 fn assert_bound(members: usize, body_bytes: usize) {
     for node in [0, 1] {
-        let (mut world, room) = (World::settled(), room_of(0, 3));
+        let (mut world, room) = (World::settled(3), room_of(0, 3));
         for n in 0..members {
             let (token, now, now_ms) = (world.token(), world.now, world.now_ms);
             let member = Member { id: format!("{n:04}").into(), body: format!("{n:0body_bytes$}").into() };
@@ -500,8 +475,7 @@ fn assert_bound(members: usize, body_bytes: usize) {
         assert!(matches!(answer, Some(Answer::Joined(Err(Refusal::LimitReached)))), "node {node}");
         world.leave_present(node, &room, "one more");
         world.leave_present(0, &room, "0007");
-        world.join_present(node, &room, "one more");
-        world.settle();
+        world.enter(&room, &[(node, "one more")]);
         assert_eq!(world.sees(node, &room, "one more").len(), members);
     }
 }
@@ -518,7 +492,7 @@ fn a_list_is_bounded_in_bytes_and_the_next_member_is_refused() {
 
 #[test]
 fn a_join_with_presence_times_out_if_the_owner_is_unreachable() {
-    let (mut world, room) = (World::settled(), room_of(0, 3));
+    let (mut world, room) = (World::settled(3), room_of(0, 3));
     world.cut(0, 1);
     let token = world.join_present(1, &room, "b");
     world.pass(Duration::from_secs(6));
@@ -556,7 +530,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn run(steps: Vec<Step>) {
-    let (mut world, room) = (World::settled(), room_of(2, 3));
+    let (mut world, room) = (World::settled(3), room_of(2, 3));
     let mut there: BTreeSet<(u16, String)> = BTreeSet::new();
     for step in steps {
         match step {
@@ -571,28 +545,19 @@ fn run(steps: Vec<Step>) {
                 there.remove(&(node, id));
             }
             Step::Cut(of) => world.cut((of + 1) % 3, (of + 2) % 3),
-            Step::Reconnect(of) if !world.up.contains(&((of + 1) % 3, (of + 2) % 3)) => {
-                world.connect((of + 1) % 3, (of + 2) % 3);
-            }
-            Step::Reconnect(_) => {}
+            Step::Reconnect(of) => world.reconnect_others(of),
             Step::Refuse(node, frames) => world.nodes[usize::from(node)].refuses_control = frames,
             // The third node, which owns the room while it is in the view, leaves or rejoins the view.
             Step::View(complete) => world.view(if complete { &[0, 1, 2] } else { &[0, 1] }),
-            Step::Carry(a, b) => {
-                world.carry((a, b));
-            }
-            Step::Perform(node) => {
-                world.perform(node);
-            }
+            Step::Carry(a, b) => _ = world.carry((a, b)),
+            Step::Perform(node) => _ = world.perform(node),
             Step::Settle => world.settle(),
             Step::Pass(ms) => world.pass(Duration::from_millis(ms)),
         }
     }
     for of in 0..3u16 {
         world.nodes[usize::from(of)].refuses_control = 0;
-        if !world.up.contains(&((of + 1) % 3, (of + 2) % 3)) {
-            world.connect((of + 1) % 3, (of + 2) % 3);
-        }
+        world.reconnect_others(of);
     }
     world.view(&[0, 1, 2]);
     world.pass(Duration::from_secs(8));

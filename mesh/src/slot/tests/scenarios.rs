@@ -24,28 +24,23 @@ fn members_on_all_nodes_see_one_order() {
 #[test]
 fn a_node_without_members_receives_no_frame() {
     let (mut world, room) = with_room(3, 0, &[1]);
-    world.publish(1, &room, "x");
-    world.settle();
+    world.publish_and_settle(1, &room, "x");
     assert_eq!((world.nodes[1].received_frames, world.nodes[2].received_frames), (1, 0));
 }
 
 #[test]
 fn a_subscription_ends_after_the_last_member_and_the_linger_time() {
     let (mut world, room) = with_room(2, 0, &[1]);
-    let now = world.now;
-    world.nodes[1].slots.handle_leave(&room, 0, now);
+    world.leave(1, &room);
     world.pass(Duration::from_secs(16));
-    world.publish(0, &room, "x");
-    world.settle();
+    world.publish_and_settle(0, &room, "x");
     assert_eq!(world.nodes[1].received_frames, 0);
 }
 
 #[test]
 fn a_late_join_gets_history_and_live_frames_without_a_gap() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
-    for n in 0..200 {
-        world.publish(1, &room, &n.to_string());
-    }
+    world.publish_numbers(1, &room, 0..200);
     world.settle();
     world.join(2, &room, Want::Last(120));
     // Interleave the subscription reply, the history request and new messages.
@@ -60,9 +55,7 @@ fn a_late_join_gets_history_and_live_frames_without_a_gap() {
     }
     world.settle();
     world.check();
-    let member = &world.nodes[2].members[&room];
-    let past = &member.joined_at.as_ref().unwrap().1;
-    let mut all: Vec<String> = past.iter().map(|payload| String::from_utf8_lossy(payload).into_owned()).collect();
+    let (_, mut all) = world.nodes[2].members[&room].joined_at.clone().unwrap();
     assert_eq!(all.len(), 120);
     all.extend(world.live(2, &room));
     assert_eq!(all, texts(260 - u32::try_from(all.len()).unwrap()..260));
@@ -117,11 +110,9 @@ fn a_publish_to_an_unreachable_owner_is_refused_after_the_timeout() {
 #[test]
 fn frames_dropped_for_a_full_lane_are_fetched_again() {
     let (mut world, room) = with_room(2, 0, &[1]);
-    world.publish(0, &room, "0");
-    world.settle();
+    world.publish_and_settle(0, &room, "0");
     world.nodes[1].refuses = 1;
-    world.publish(0, &room, "1");
-    world.settle();
+    world.publish_and_settle(0, &room, "1");
     world.publish(0, &room, "2");
     world.pass(Duration::from_secs(2));
     world.check();
@@ -137,23 +128,18 @@ fn three(owner: u16) -> (World, RoomKey) {
     (world, room)
 }
 
-fn gaps(world: &World, node: u16, room: &RoomKey) -> usize {
-    world.nodes[usize::from(node)].members[room].seen.iter().filter(|seen| matches!(seen, Seen::Gap(_))).count()
-}
-
 #[test]
 fn the_replica_takes_over_from_a_dead_owner_without_a_gap() {
     let (mut world, room) = three(2);
     world.cut_all(2);
     let during = world.publish(1, &room, "during");
     world.pass(Duration::from_millis(1_500));
-    world.publish(1, &room, "after");
-    world.settle();
+    world.publish_and_settle(1, &room, "after");
     world.check();
     assert!(matches!(world.published(1, during), Some(Ok(_))), "a publish waits for the new owner");
     for node in 0..2 {
         assert_eq!(world.live(node, &room), ["before", "during", "after"]);
-        assert_eq!(gaps(&world, node, &room), 0, "node {node}");
+        assert_eq!(world.gaps(node, &room), 0, "node {node}");
     }
     assert_eq!(world.live(2, &room), ["before"]);
 }
@@ -161,8 +147,7 @@ fn the_replica_takes_over_from_a_dead_owner_without_a_gap() {
 #[test]
 fn a_new_slot_has_an_in_sync_replica_from_its_first_message() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
-    world.publish(0, &room, "first");
-    world.settle();
+    world.publish_and_settle(0, &room, "first");
     let complete =
         world.nodes.iter().filter(|node| node.slots.term_report(room.slot()).part == Part::Replica { whole: true });
     let pages: u64 = world.nodes.iter().map(|node| node.slots.handover().progress).sum();
@@ -186,7 +171,7 @@ fn nothing_is_delivered_before_the_replica_has_it() {
 #[test]
 fn replication_is_windowed_and_recovers_from_a_lost_frame() {
     let (mut world, room) = three(0);
-    let tokens: Vec<u64> = (0..3_000).map(|n| world.publish(0, &room, &n.to_string())).collect();
+    let tokens = world.publish_numbers(0, &room, 0..3_000);
     world.perform(0);
     let to_replica = world.wires.values_mut().max_by_key(|wire| wire.len()).unwrap();
     assert!((1_000..1_500).contains(&to_replica.len()), "{}", to_replica.len());
@@ -209,7 +194,7 @@ fn a_draining_owner_hands_over_and_the_epoch_continues() {
     assert_ne!(world.owner(&room), 0);
     for node in 0..3 {
         assert_eq!(world.live(node, &room).len(), 41);
-        assert_eq!(gaps(&world, node, &room), 0, "node {node}");
+        assert_eq!(world.gaps(node, &room), 0, "node {node}");
     }
     let census = world.nodes[0].slots.census();
     assert_eq!((census.owned, census.replica_in_sync, census.replica_syncing), (0, 0, 0), "{census:?}");
@@ -237,7 +222,7 @@ fn a_slot_moves_to_its_ring_owner_when_that_node_joins() {
     world.check();
     assert_eq!(world.owner(&room), 2);
     assert_eq!(world.live(0, &room), texts(0..60));
-    assert_eq!(gaps(&world, 0, &room), 0);
+    assert_eq!(world.gaps(0, &room), 0);
     let history = world.history(1, &room, Want::Page { limit: 100, since: None, reverse: false });
     assert_eq!(payloads(&history), texts(0..60));
     assert_eq!(world.nodes[2].slots.census().single_copy, 0);
@@ -255,17 +240,14 @@ fn both_sides_of_a_partition_are_in_one_history_after_the_merge() {
     world.check();
     let owner = u16::try_from(world.owner(&room)).unwrap();
     let history = world.history(owner, &room, Want::Page { limit: 1_000, since: None, reverse: false });
-    let mut held = payloads(&history);
-    let count = held.len();
-    held.sort();
-    held.dedup();
-    assert_eq!(held.len(), count, "the history has a duplicate");
+    let held: BTreeSet<String> = payloads(&history).into_iter().collect();
+    assert_eq!(held.len(), history.frames.len(), "the history has a duplicate");
     let acked: Vec<String> = (0..3).flat_map(|node| world.acked(node)).collect();
     assert!(acked.len() > 150, "{}", acked.len());
-    let missing: Vec<&String> = acked.iter().filter(|text| !held.contains(text)).collect();
+    let missing: Vec<&String> = acked.iter().filter(|text| !held.contains(*text)).collect();
     assert!(missing.is_empty(), "{missing:?} of {}", acked.len());
-    assert_eq!((gaps(&world, 1, &room), gaps(&world, 2, &room)), (0, 0), "the majority keeps its epoch");
-    assert!(gaps(&world, 0, &room) > 0);
+    assert_eq!((world.gaps(1, &room), world.gaps(2, &room)), (0, 0), "the majority keeps its epoch");
+    assert!(world.gaps(0, &room) > 0);
 }
 
 #[test]
@@ -280,10 +262,8 @@ fn a_publish_that_the_other_side_never_received_is_delivered_after_the_merge() {
     world.heal();
     world.check();
     for node in [1, 2] {
-        assert_eq!(
-            (gaps(&world, node, &room), world.live(node, &room)),
-            (0, vec!["before".to_owned(), "on its way".to_owned()])
-        );
+        assert_eq!(world.gaps(node, &room), 0, "node {node}");
+        assert_eq!(world.live(node, &room), ["before", "on its way"], "node {node}");
     }
 }
 
@@ -292,9 +272,8 @@ fn an_isolated_owners_frames_are_delivered_after_the_merge_even_if_its_links_fai
     let (mut world, room) = three(0);
     // All traffic of node 0 is dropped, and the views change before the links go down.
     world.wires.retain(|(from, to), _| ![from, to].contains(&&0));
-    for node in 0..3 {
-        world.view_of(node, if node == 0 { &[0] } else { &[1, 2] });
-    }
+    world.view(&[0]);
+    world.view(&[1, 2]);
     world.pass(Duration::from_secs(3));
     let token = world.publish(0, &room, "alone");
     world.pass(Duration::from_secs(4));
@@ -305,8 +284,8 @@ fn an_isolated_owners_frames_are_delivered_after_the_merge_even_if_its_links_fai
     world.heal();
     world.check();
     for node in [1, 2] {
-        let seen = (gaps(&world, node, &room), world.live(node, &room));
-        assert_eq!(seen, (0, vec!["before".to_owned(), "alone".to_owned()]), "node {node}");
+        assert_eq!(world.gaps(node, &room), 0, "node {node}");
+        assert_eq!(world.live(node, &room), ["before", "alone"], "node {node}");
     }
 }
 
@@ -316,8 +295,7 @@ fn a_deposed_owner_does_not_report_recovered_for_a_position_beyond_its_log() {
     // Drop all traffic of node 0, which does not notice and still acts as the owner.
     world.wires.retain(|(from, to), _| ![from, to].contains(&&0));
     world.pass(Duration::from_millis(1_500));
-    world.publish(1, &room, "elsewhere");
-    world.settle();
+    world.publish_and_settle(1, &room, "elsewhere");
     let Some(Seen::Live(position, _)) = world.nodes[1].members[&room].seen.last().cloned() else {
         panic!("not delivered")
     };
@@ -329,20 +307,16 @@ fn a_deposed_owner_does_not_report_recovered_for_a_position_beyond_its_log() {
 fn a_new_owner_that_yields_merges_its_uncommitted_inherited_frames() {
     let (mut world, room) = three(0);
     let token = world.publish(0, &room, "acked");
-    for (from, to) in [(0, 1), (1, 0)] {
-        world.perform(from);
-        while world.carry((from, to)) {}
-    }
+    world.flush(0, 1);
+    world.flush(1, 0);
     world.perform(0);
     assert!(matches!(world.published(0, token), Some(Ok(_))));
     // The replica never learns that the frame was committed, and takes over with the witness's vote.
     world.isolate_first();
     let (now, now_ms) = (world.now + Duration::from_millis(200), world.now_ms + 200);
     world.nodes[1].slots.handle_timeout(now, now_ms);
-    for (from, to) in [(1, 2), (2, 1)] {
-        world.perform(from);
-        while world.carry((from, to)) {}
-    }
+    world.flush(1, 2);
+    world.flush(2, 1);
     assert!(matches!(world.nodes[1].slots.slots.get(room.slot()), Some(Slot::Owner(_))));
     let owner = Incarnation { node: NodeId(2), generation: 1 };
     let replica_set = ReplicaSet { owner, replica: Some(Incarnation { node: NodeId(0), ..owner }), witness: None };
@@ -405,16 +379,12 @@ fn a_graceful_shutdown_keeps_the_epoch_the_offsets_and_recovery() {
     let (mut world, room) = (World::new(1), RoomKey::new("/", "a"));
     world.join(0, &room, Want::Nothing);
     world.settle();
-    let tokens: Vec<u64> = (0..3).map(|n| world.publish(0, &room, &n.to_string())).collect();
-    world.settle();
-    let positions: Vec<Position> = tokens.iter().map(|token| world.published(0, *token).unwrap().unwrap()).collect();
+    let positions = world.commit_numbers(&room, 0..3);
     let resume = world.nodes[0].slots.to_resume();
     let resume = resume.into_iter().map(|(slot, resume)| (slot, Resume::decode(resume.encode()).unwrap())).collect();
     let store = std::mem::take(&mut world.nodes[0].store);
     world.nodes[0] = Node { store, ..Node::new(0, Limits::default(), resume) };
-    let token = world.publish(0, &room, "3");
-    world.settle();
-    let next = world.published(0, token).unwrap().unwrap();
+    let next = world.commit_numbers(&room, 3..4)[0];
     assert_eq!((next.lineage, next.n), (positions[0].lineage, positions[2].n + 1));
     let since = Want::Since { after: positions[0].n, lineage: Some(positions[0].lineage) };
     let history = world.joined(0, &room, since);
@@ -425,38 +395,26 @@ fn a_graceful_shutdown_keeps_the_epoch_the_offsets_and_recovery() {
 fn recovered_is_false_unless_the_history_is_provably_complete() {
     let (mut world, room) = (World::new(1), RoomKey::new("/", "a"));
     world.nodes[0] = Node::new(0, Limits { history_size: 5, log_items: 3, ..Limits::default() }, BTreeMap::new());
-    let first = world.publish(0, &room, "0");
-    world.settle();
-    let position = world.published(0, first).unwrap().unwrap();
-    for n in 1..6 {
-        world.publish(0, &room, &n.to_string());
+    let Position { lineage: epoch, n: first } = world.commit_numbers(&room, 0..1)[0];
+    world.publish_numbers(0, &room, 1..6);
+    for (case, after, lineage, recovered, missed) in [
+        ("a client at the first offset", first, Some(epoch), true, 1..6),
+        ("six messages, five retained", 0, Some(epoch), false, 1..6),
+        ("another epoch", first, Some(epoch + 1), false, 1..6),
+        ("an epoch that was never issued", first, None, false, 1..6),
+        ("a client at the last offset has missed nothing", first + 5, Some(epoch), true, 0..0),
+        ("a position beyond the commit offset", 999, Some(epoch), false, 1..6),
+    ] {
+        let history = world.joined(0, &room, Want::Since { after, lineage });
+        assert_eq!((history.recovered, payloads(&history)), (Some(recovered), texts(missed)), "{case}");
     }
-    let mut request_id = |after, epoch| {
-        let history = world.joined(0, &room, Want::Since { after, lineage: epoch });
-        (history.recovered, payloads(&history))
-    };
-    assert_eq!(request_id(position.n, Some(position.lineage)), (Some(true), texts(1..6)));
-    assert_eq!(request_id(0, Some(position.lineage)), (Some(false), texts(1..6)), "six messages, five retained");
-    assert_eq!(request_id(position.n, Some(position.lineage + 1)), (Some(false), texts(1..6)), "another epoch");
-    assert_eq!(request_id(position.n, None), (Some(false), texts(1..6)), "an epoch that was never issued");
-    assert_eq!(
-        request_id(position.n + 5, Some(position.lineage)),
-        (Some(true), vec![]),
-        "a client at the last offset has missed nothing"
-    );
-    assert_eq!(
-        request_id(999, Some(position.lineage)),
-        (Some(false), texts(1..6)),
-        "a position beyond the commit offset"
-    );
 }
 
 #[test]
 fn expired_history_is_omitted_and_reported_as_a_gap() {
     let (mut world, room) = (World::new(1), RoomKey::new("/", "a"));
     let first = world.publish(0, &room, "old");
-    world.publish(0, &room, "older than the window");
-    world.settle();
+    world.publish_and_settle(0, &room, "older than the window");
     let position = world.published(0, first).unwrap().unwrap();
     world.pass(Duration::from_secs(640));
     world.publish(0, &room, "new");
@@ -502,8 +460,7 @@ fn a_peer_that_restarts_without_members_receives_no_frame() {
     world.nodes[1] = Node::new(1, Limits::default(), BTreeMap::new());
     world.view(&[0, 1]);
     world.connect(0, 1);
-    world.publish(0, &room, "x");
-    world.settle();
+    world.publish_and_settle(0, &room, "x");
     assert_eq!(world.nodes[1].received_frames, 0);
 }
 
@@ -531,8 +488,7 @@ fn a_duplicate_frame_is_delivered_once() {
     let wire = world.wires.get_mut(&(0, 1)).unwrap();
     let frame = wire.back().unwrap().clone();
     wire.push_back(frame);
-    world.publish(0, &room, "1");
-    world.settle();
+    world.publish_and_settle(0, &room, "1");
     world.check();
     assert_eq!(world.live(1, &room), texts(0..2));
 }
@@ -557,8 +513,7 @@ fn an_owner_with_a_full_store_refuses_local_and_remote_publishes() {
     assert!(matches!(world.published(1, passing), Some(Ok(_))), "a volatile message needs no storage");
     assert_eq!(world.published(1, again), position, "a duplicate gets its original reply");
     world.nodes[0].slots.set_storage(Ok(()));
-    world.publish(1, &room, "after");
-    world.settle();
+    world.publish_and_settle(1, &room, "after");
     assert_eq!(world.live(1, &room), ["kept", "volatile", "after"]);
 }
 
@@ -586,8 +541,7 @@ fn rooms_stay_recoverable_after_a_clean_restart_while_their_history_is_retained(
     let mut of_slot = (0..200_000).map(|name| RoomKey::new("/", &format!("b{name}")));
     let mut twin = || of_slot.find(|twin| twin.slot() == room.slot()).unwrap();
     let tokens = [world.publish(0, &room, "0"), world.publish(0, &room, "1")];
-    world.publish(0, &twin(), "later");
-    world.settle();
+    world.publish_and_settle(0, &twin(), "later");
     let first = world.published(0, tokens[0]).unwrap().unwrap();
     let resume = world.nodes[0].slots.to_resume();
     let store = std::mem::take(&mut world.nodes[0].store);
@@ -614,15 +568,14 @@ fn the_room_of_a_whole_namespace_has_no_gap() {
     world.publish_with(0, &room, "to all", FLAG_VOLATILE, "");
     world.settle();
     assert_eq!(world.live(0, &room), ["to all"]);
-    assert!(!world.nodes[0].members[&room].seen.iter().any(|seen| matches!(seen, Seen::Gap(_))));
+    assert_eq!(world.gaps(0, &room), 0);
 }
 
 #[test]
 fn nothing_overtakes_a_publish_that_found_the_lane_full() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(0, &room, Want::Nothing);
-    world.publish(1, &room, "0");
-    world.settle();
+    world.publish_and_settle(1, &room, "0");
     world.nodes[0].refuses = 1;
     // The lane drops the first publish. The second is sent before the origin learns of the drop, and the third
     // afterwards.
@@ -671,9 +624,8 @@ fn a_timed_out_publish_does_not_block_later_ones() {
 fn publishes_sent_before_a_link_failure_get_their_replies_after_it() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(0, &room, Want::Nothing);
-    let tokens: Vec<u64> = (0..3_000).map(|n| world.publish(1, &room, &n.to_string())).collect();
-    world.perform(1);
-    while world.carry((1, 0)) {}
+    let tokens = world.publish_numbers(1, &room, 0..3_000);
+    world.flush(1, 0);
     world.perform(0);
     // All replies are lost.
     world.cut(0, 1);
@@ -736,8 +688,7 @@ fn a_full_lane_resyncs_only_the_slots_of_that_lane() {
         of_lane.filter(|room| table.owner(room.slot()) == Some(NodeId(0))).count()
     };
     let (now, now_ms) = (world.now + Duration::from_secs(2), world.now_ms + 2_000);
-    let before = world.now;
-    world.nodes[0].slots.handle_send_failed(NodeId(1), 2, before);
+    world.nodes[0].slots.handle_send_failed(NodeId(1), 2, world.now);
     world.nodes[0].slots.handle_timeout(now, now_ms);
     let sent = sends(&mut world.nodes[0]);
     assert_eq!(sent[0], Control::Resync { shard: 0, of: 1, lane: 2 }.encode());
@@ -756,9 +707,7 @@ fn all_that_waits_for_a_lane_goes_out_with_the_next_retry() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     world.join(0, &room, Want::Nothing);
     world.nodes[0].refuses = usize::MAX;
-    for n in 0..50 {
-        world.publish(1, &room, &n.to_string());
-    }
+    world.publish_numbers(1, &room, 0..50);
     world.settle();
     world.nodes[0].refuses = 0;
     world.pass(Duration::from_millis(300));
@@ -786,9 +735,8 @@ fn only_a_settled_join_is_ordered_after_all_committed_frames() {
         let token = world.publish(0, &room, "x");
         while world.published(0, token).is_none() {
             // Frames to the third node stay in flight.
-            for node in [0, replica] {
-                world.perform(node);
-            }
+            world.perform(0);
+            world.perform(replica);
             world.carry((0, replica));
             world.carry((replica, 0));
         }
@@ -805,8 +753,7 @@ fn a_stale_failed_fetch_does_not_break_a_subscription_that_has_caught_up() {
     let subscriber = 3 - replica;
     let before = world.live(subscriber, &room).len();
     world.cut(0, subscriber);
-    world.publish(0, &room, "missed");
-    world.settle();
+    world.publish_and_settle(0, &room, "missed");
     world.connect(0, subscriber);
     // The owner's subscription reply reveals a gap, and the request for the missing frames is lost.
     let lost = loop {

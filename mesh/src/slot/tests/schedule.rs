@@ -35,24 +35,16 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The link between the two nodes other than `of`.
-fn link(of: u16) -> (u16, u16) {
-    ((of + 1) % 3, (of + 2) % 3)
-}
-
 fn run(steps: Vec<Step>) {
     let (mut world, room) = (World::new(3), room_of(0, 3));
     let mut published = 0;
     for step in steps {
         match step {
-            Step::Join(node, want) => {
-                world.join(node, &room, want);
-            }
+            Step::Join(node, want) => _ = world.join(node, &room, want),
             Step::Leave(node) => {
                 world.settle();
-                let now = world.now;
                 if world.nodes[usize::from(node)].members.remove(&room).is_some() {
-                    world.nodes[usize::from(node)].slots.handle_leave(&room, 0, now);
+                    world.leave(node, &room);
                 }
             }
             Step::Publish(node) => {
@@ -63,27 +55,18 @@ fn run(steps: Vec<Step>) {
                 published += 1;
                 world.publish_with(node, &room, &format!("v{published}"), FLAG_VOLATILE, "");
             }
-            Step::Cut(of) => world.cut(link(of).0, link(of).1),
-            Step::Reconnect(of) if !world.up.contains(&link(of)) => world.connect(link(of).0, link(of).1),
-            Step::Reconnect(_) => {}
+            Step::Cut(of) => world.cut((of + 1) % 3, (of + 2) % 3),
+            Step::Reconnect(of) => world.reconnect_others(of),
             Step::Refuse(node, frames) => world.nodes[usize::from(node)].refuses = frames,
             Step::Settle => world.settle(),
-            Step::Carry(a, b) => {
-                world.carry((a, b));
-            }
-            Step::Perform(node) => {
-                world.perform(node);
-            }
+            Step::Carry(a, b) => _ = world.carry((a, b)),
+            Step::Perform(node) => _ = world.perform(node),
             Step::Pass(ms) => world.pass(Duration::from_millis(ms)),
         }
     }
     for of in 0..3 {
-        if !world.up.contains(&link(of)) {
-            world.connect(link(of).0, link(of).1);
-        }
-    }
-    for node in &mut world.nodes {
-        node.refuses = 0;
+        world.reconnect_others(of);
+        world.nodes[usize::from(of)].refuses = 0;
     }
     world.pass(Duration::from_secs(12));
     world.check();
@@ -97,7 +80,7 @@ fn run(steps: Vec<Step>) {
 fn in_order(world: &World, owner: usize) {
     let mut newest: BTreeMap<NodeId, u64> = BTreeMap::new();
     for frame in world.stored(owner) {
-        let number = String::from_utf8_lossy(&frame.payload).parse().unwrap();
+        let number = text_of(&frame.payload).parse().unwrap();
         let before = newest.insert(frame.origin.node, number);
         assert!(before < Some(number), "{number} of {:?} was overtaken by {before:?}", frame.origin.node);
     }
@@ -106,14 +89,9 @@ fn in_order(world: &World, owner: usize) {
 /// Asserts that every member received all frames since its join, or a gap notice. Two broken links isolate a node,
 /// which may end the epoch.
 fn complete(world: &World, owner: usize, room: &RoomKey) {
-    let accepted: Vec<(u64, String)> = world
-        .stored(owner)
-        .into_iter()
-        .map(|frame| (frame.n, String::from_utf8_lossy(&frame.payload).into_owned()))
-        .collect();
-    let mut unique: Vec<&String> = accepted.iter().map(|(_, text)| text).collect();
-    unique.sort();
-    unique.dedup();
+    let accepted: Vec<(u64, String)> =
+        world.stored(owner).into_iter().map(|frame| (frame.n, text_of(&frame.payload))).collect();
+    let unique: BTreeSet<&String> = accepted.iter().map(|(_, text)| text).collect();
     assert_eq!(unique.len(), accepted.len(), "a message got two offsets");
     for (number, node) in world.nodes.iter().enumerate() {
         let Some(Member { joined_at: Some((fence, past)), seen }) = node.members.get(room) else { continue };
@@ -125,7 +103,6 @@ fn complete(world: &World, owner: usize, room: &RoomKey) {
         got.retain(|text| !text.starts_with('v'));
         assert_eq!(got.iter().collect::<Vec<_>>(), live, "node {number} after its join at {fence:?}");
         let before: Vec<&String> = accepted.iter().filter(|(n, _)| *n <= fence.n).map(|(_, text)| text).collect();
-        let past: Vec<String> = past.iter().map(|payload| String::from_utf8_lossy(payload).into_owned()).collect();
         assert_eq!(past.iter().collect::<Vec<_>>(), before[before.len() - past.len()..], "node {number}'s history");
     }
 }
@@ -138,10 +115,8 @@ fn once(world: &World, room: &RoomKey) {
         }
         let mut got = world.live(node, room);
         got.retain(|text| text.starts_with('v'));
-        got.sort();
-        let all = got.len();
-        got.dedup();
-        assert_eq!(got.len(), all, "node {node} received a volatile message twice");
+        let unique: BTreeSet<&String> = got.iter().collect();
+        assert_eq!(unique.len(), got.len(), "node {node} received a volatile message twice");
     }
 }
 

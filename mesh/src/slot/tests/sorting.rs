@@ -3,7 +3,7 @@
 use super::*;
 
 /// Three nodes. Those in `current` announce that their stores apply removals.
-pub(super) fn cluster(current: std::ops::Range<usize>) -> World {
+pub(super) fn cluster(current: Range<usize>) -> World {
     let mut world = World::new(3);
     world.nodes[current].iter_mut().for_each(|node| node.slots.restore(Some(&BTreeMap::new())));
     for (a, b) in [(0, 1), (0, 2), (1, 2)] {
@@ -39,7 +39,7 @@ pub(super) fn page(
 ) -> (String, bool) {
     let since = since.map(|position| (position.n, Some(position.lineage)));
     let history = world.history(node, room, Want::Page { limit: 10, since, reverse });
-    (history.frames.iter().map(|frame| String::from_utf8_lossy(&frame.payload)).collect(), history.gap)
+    (payloads(&history).concat(), history.gap)
 }
 
 #[test]

@@ -100,9 +100,8 @@ fn lease_holders_are_updated_when_subscribers_change() {
     for node in [1, 3] {
         assert_eq!(world.live(node, &room), ["b"], "node {node}");
     }
-    let now = world.now;
     for node in [1, 2, 3] {
-        world.nodes[node].slots.handle_leave(&room, 0, now);
+        world.leave(node, &room);
     }
     world.pass(Duration::from_secs(16));
     volatile(&mut world, 0, &room, "nobody");
@@ -135,8 +134,7 @@ fn a_lease_that_is_used_is_renewed_without_the_owner_carrying_anything() {
 #[test]
 fn nothing_volatile_waits_for_a_copy_or_moves_an_offset() {
     let (mut world, room) = populated(3);
-    let first = world.publish(0, &room, "1");
-    world.settle();
+    let first = world.publish_and_settle(0, &room, "1");
     // The next message is not replicated yet when the volatile one is published.
     let silent = (0..3).find(|node| *node != 1 && !matches!(world.live(*node, &room).len(), 0)).unwrap();
     let second = world.publish(1, &room, "2");
@@ -180,8 +178,7 @@ fn a_lease_does_not_start_while_a_message_is_in_flight_to_the_owner() {
     // The owner receives the first message, and its lease reaches the origin before the second message reaches the
     // owner.
     world.carry((0, 1));
-    world.perform(1);
-    while world.carry((1, 0)) {}
+    world.flush(1, 0);
     publish(&mut world, "c");
     assert!(world.wires[&(0, 2)].is_empty(), "the third message overtakes the second");
     world.settle();
@@ -201,15 +198,13 @@ fn leases_are_bounded_and_rooms_without_one_go_by_the_owner() {
         rooms.iter().for_each(|room| volatile(&mut world, 0, room, "x"));
     }
     assert!(rooms.iter().all(|room| world.live(2, room) == ["x", "x"]));
-    let Some(Slot::Subscriber(subscriber)) = world.nodes[0].slots.slots.get(room.slot()) else {
-        panic!("not a subscriber")
+    let leases = |world: &World| match world.nodes[0].slots.slots.get(room.slot()) {
+        Some(Slot::Subscriber(subscriber)) => subscriber.leases().len(),
+        Some(Slot::Owner(_)) | None => panic!("not a subscriber"),
     };
-    assert_eq!(subscriber.leases().len(), 256);
+    assert_eq!(leases(&world), 256);
     world.pass(Duration::from_secs(40));
-    let Some(Slot::Subscriber(subscriber)) = world.nodes[0].slots.slots.get(room.slot()) else {
-        panic!("not a subscriber")
-    };
-    assert_eq!(subscriber.leases().len(), 0, "expired leases were not removed");
+    assert_eq!(leases(&world), 0, "expired leases were not removed");
     let Some(Slot::Owner(slot_log)) = world.nodes[1].slots.slots.get(room.slot()) else { panic!("not the owner") };
     assert!(slot_log.leases.is_empty(), "the owner did not remove expired lease holders");
 }
@@ -232,8 +227,7 @@ fn a_non_owner_drops_a_message_meant_for_the_owner() {
         except: Vec::new(),
         payload: Bytes::from_static(b"x"),
     };
-    let (now, now_ms) = (world.now, world.now_ms);
-    world.nodes[2].slots.handle_frame(NodeId(0), &frame.encode(), now, now_ms).unwrap();
+    world.nodes[2].slots.handle_frame(NodeId(0), &frame.encode(), world.now, world.now_ms).unwrap();
     world.settle();
     assert_eq!(world.nodes[2].slots.take_unreached(), 1);
     assert!((0..3).all(|node| world.live(node, &room).is_empty()));
