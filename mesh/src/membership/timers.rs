@@ -4,7 +4,7 @@
 //! concluded and no suspect is declared down until the pause has ended.
 
 use std::{
-    cmp::{Ordering, Reverse},
+    cmp::Reverse,
     collections::BinaryHeap,
     time::{Duration, Instant},
 };
@@ -24,24 +24,12 @@ pub(super) struct Timers {
     paused: Option<(Instant, Duration)>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+/// Timers with the same due time run in foca's order, and then in insertion order.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     due: Instant,
-    order: u64,
     timer: Timer<Identity>,
-}
-
-impl Ord for Entry {
-    fn cmp(&self, other: &Entry) -> Ordering {
-        // Timers with the same due time run in foca's order, and then in insertion order.
-        self.due.cmp(&other.due).then_with(|| self.timer.cmp(&other.timer)).then(self.order.cmp(&other.order))
-    }
-}
-
-impl PartialOrd for Entry {
-    fn partial_cmp(&self, other: &Entry) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
+    order: u64,
 }
 
 impl Timers {
@@ -51,7 +39,7 @@ impl Timers {
 
     pub(super) fn push(&mut self, due: Instant, timer: Timer<Identity>) {
         self.pushed += 1;
-        self.heap.push(Reverse(Entry { due, order: self.pushed, timer }));
+        self.heap.push(Reverse(Entry { due, timer, order: self.pushed }));
     }
 
     /// A timer that is due and may run now.
