@@ -18,8 +18,7 @@ mod node;
 mod scenario;
 
 use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     time::{Duration, Instant},
 };
@@ -36,49 +35,24 @@ use crate::{
 
 /// A unique id of one process; it is never reused.
 type ProcessId = u64;
+/// A node and one of its processes.
+type Process = (u16, ProcessId);
 
-/// The kind of an event that is delivered to a process.
+/// An event that is delivered to a process.
 #[derive(Debug)]
-enum EventKind {
+enum Event {
     /// The process's timers may be due.
     Wake,
     /// A gossip packet.
     Packet(Bytes),
     /// A roster from another process, which expects the local roster in reply if `is_request` is set.
-    Roster { from: (u16, ProcessId), body: Bytes, requested_at: Instant, is_request: bool },
+    Roster { from: Process, body: Bytes, requested_at: Instant, is_request: bool },
     /// A dial of `addr` has completed or timed out.
     Handshake { node: Option<u16>, addr: SocketAddr, in_time: bool },
     /// The peer closed its link to this process.
-    Closed { peer: (u16, ProcessId) },
+    Closed { peer: Process },
     /// The link's idle timeout has expired. The link closes if its path has been blocked continuously from `since`.
-    Idle { peer: (u16, ProcessId), since: Option<Instant> },
-}
-
-struct Event {
-    at: Instant,
-    order: u64,
-    to: (u16, ProcessId),
-    kind: EventKind,
-}
-
-impl PartialEq for Event {
-    fn eq(&self, other: &Event) -> bool {
-        self.order == other.order
-    }
-}
-
-impl Eq for Event {}
-
-impl Ord for Event {
-    fn cmp(&self, other: &Event) -> std::cmp::Ordering {
-        (self.at, self.order).cmp(&(other.at, other.order))
-    }
-}
-
-impl PartialOrd for Event {
-    fn partial_cmp(&self, other: &Event) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
+    Idle { peer: Process, since: Option<Instant> },
 }
 
 /// A record that node `by` declared node `of` down.
@@ -129,9 +103,11 @@ pub(super) struct World {
     timings: Timings,
     start: Instant,
     rng: SplitMix,
-    events: BinaryHeap<Reverse<Event>>,
+    /// The events and their recipients, by time and then by scheduling order.
+    events: BTreeMap<(Instant, u64), (Process, Event)>,
     pushed: u64,
     processes: ProcessId,
+    /// A hash of all events so far.
     trace: u64,
 }
 
@@ -151,7 +127,7 @@ impl World {
             timings: Timings::default(),
             start: now,
             rng: SplitMix::new(seed),
-            events: BinaryHeap::new(),
+            events: BTreeMap::new(),
             pushed: 0,
             processes: 0,
             trace: seed,
@@ -167,19 +143,10 @@ impl World {
         world
     }
 
-    /// Starts a process at its node's default address.
     pub(super) fn start(&mut self, node: u16, generation: u64) {
-        self.start_at(node, generation, address(node));
-    }
-
-    /// Starts a process with the first three ordinals as its seeds.
-    pub(super) fn start_at(&mut self, node: u16, generation: u64, addr: SocketAddr) {
-        let name = format!("gw-{node}").into();
-        let me = Identity { node: NodeId(node), generation, edition: 0, draining: false, addr, name };
         self.processes += 1;
-        let seeds = (0..3).map(|seed| format!("gw-{seed}")).collect();
-        let node_value = Node::new(me, self.processes, seeds, &self.timings, &mut self.rng, self.now);
-        self.nodes.insert(node, node_value);
+        let started = Node::new(identity(node, generation), self.processes, &self.timings, &mut self.rng, self.now);
+        self.nodes.insert(node, started);
         self.perform(node);
     }
 
@@ -187,18 +154,29 @@ impl World {
     pub(super) fn kill(&mut self, node: u16) {
         let Some(dead) = self.nodes.remove(&node) else { return };
         self.net.paused.remove(&node);
-        let peers: Vec<u16> = dead.links.keys().copied().collect();
-        for peer in peers {
+        for peer in dead.links.into_keys() {
             // The idle timeout runs from the last packet, which arrived at most one keep-alive interval ago.
             let quiet = self.rng.between(Duration::ZERO, self.timings.keep_alive);
-            let event_kind = EventKind::Idle { peer: (node, dead.process), since: None };
-            self.push_to(peer, self.timings.idle - quiet, event_kind);
+            let event = Event::Idle { peer: (node, dead.process), since: None };
+            self.push_to(peer, self.timings.idle - quiet, event);
         }
     }
 
     /// Pauses a process for `length`.
     pub(super) fn pause(&mut self, node: u16, length: Duration) {
         self.net.paused.insert(node, self.now + length);
+        self.watch_links();
+    }
+
+    /// Partitions `side` from the rest of the first `count` nodes, in both directions.
+    pub(super) fn split(&mut self, side: &Side, count: u16) {
+        self.net.partitions.extend(paths_across(side, count));
+        self.watch_links();
+    }
+
+    /// Ends all partitions.
+    pub(super) fn heal(&mut self) {
+        self.net.partitions.clear();
         self.watch_links();
     }
 
@@ -215,14 +193,14 @@ impl World {
                 let pair = (*one.min(other), *one.max(other));
                 let since = self.net.blocked_since.get(&pair).copied().unwrap_or(now);
                 if since == now {
-                    silent.push((*one, EventKind::Idle { peer: (*other, *process), since: Some(now) }));
+                    silent.push((*one, Event::Idle { peer: (*other, *process), since: Some(now) }));
                 }
                 blocked.insert(pair, since);
             }
         }
         self.net.blocked_since = blocked;
-        for (node, event_kind) in silent {
-            self.push_to(node, idle, event_kind);
+        for (node, event) in silent {
+            self.push_to(node, idle, event);
         }
     }
 
@@ -231,7 +209,6 @@ impl World {
         let now = self.now;
         if let Some(value) = self.nodes.get_mut(&node) {
             change(&mut value.membership, now);
-            value.left = value.membership.has_left();
         }
         self.perform(node);
     }
@@ -252,11 +229,6 @@ impl World {
             self.pass(Duration::from_millis(10));
         }
         done(self).then(|| self.now - begin)
-    }
-
-    /// A hash of all events so far.
-    pub(super) fn trace(&self) -> u64 {
-        self.trace
     }
 
     /// The slot owners in the view of `node`.
@@ -285,55 +257,51 @@ impl World {
 
     /// Handles the next event before `limit`; `false` if there is none.
     fn step(&mut self, limit: Instant) -> bool {
-        match self.events.peek() {
-            Some(Reverse(event)) if event.at < limit => {}
-            Some(_) | None => {
-                self.now = limit;
-                return false;
-            }
-        }
-        let Some(Reverse(event)) = self.events.pop() else { return false };
-        self.now = self.now.max(event.at);
-        let (node, process) = event.to;
+        let Some(next) = self.events.first_entry().filter(|next| next.key().0 < limit) else {
+            self.now = limit;
+            return false;
+        };
+        let ((at, order), ((node, process), event)) = next.remove_entry();
+        self.now = self.now.max(at);
         if self.nodes.get(&node).is_none_or(|value| value.process != process) {
             return true;
         }
         match self.net.paused.get(&node) {
-            Some(until) if *until > self.now => self.events.push(Reverse(Event { at: *until, ..event })),
+            Some(until) if *until > self.now => drop(self.events.insert((*until, order), ((node, process), event))),
             Some(_) => {
                 self.net.paused.remove(&node);
                 self.watch_links();
                 // A resumed process may run its late timers before it reads its socket.
-                self.handle(node, EventKind::Wake);
-                self.handle(node, event.kind);
+                self.handle(node, Event::Wake);
+                self.handle(node, event);
             }
-            None => self.handle(node, event.kind),
+            None => self.handle(node, event),
         }
         true
     }
 
-    fn handle(&mut self, node: u16, event_kind: EventKind) {
-        self.record(node, &event_kind);
+    fn handle(&mut self, node: u16, event: Event) {
+        self.record(node, &event);
         let now = self.now;
         let Some(value) = self.nodes.get_mut(&node) else { return };
-        match event_kind {
-            EventKind::Wake => value.wake(now),
+        match event {
+            Event::Wake => value.wake(now),
             // An invalid packet changes nothing.
-            EventKind::Packet(packet) => drop(value.membership.handle_packet(&packet, now)),
-            EventKind::Roster { from, body, requested_at, is_request } => {
-                let ours = value.handle_roster(body, is_request, now);
-                if let Some(body) = ours {
+            Event::Packet(packet) => drop(value.membership.handle_packet(&packet, now)),
+            Event::Roster { from, body, requested_at, is_request } => {
+                if value.membership.handle_roster(body, now).is_ok() && is_request {
+                    let body = value.membership.roster();
                     self.roster(node, from, body, requested_at, false);
                 }
             }
-            EventKind::Handshake { node: target, addr, in_time } => self.handshake(node, target, addr, in_time),
-            EventKind::Closed { peer } => value.handle_closed(peer, now),
-            EventKind::Idle { peer, since } => {
+            Event::Handshake { node: target, addr, in_time } => self.handshake(node, target, addr, in_time),
+            Event::Closed { peer } => value.handle_closed(peer, now),
+            Event::Idle { peer, since } => {
                 let pair = (node.min(peer.0), node.max(peer.0));
                 if since.is_none() || self.net.blocked_since.get(&pair).copied() == since {
                     let process = value.process;
                     value.handle_closed(peer, now);
-                    self.push(peer, Duration::ZERO, EventKind::Closed { peer: (node, process) });
+                    self.push(peer, Duration::ZERO, Event::Closed { peer: (node, process) });
                 }
             }
         }
@@ -353,7 +321,7 @@ impl World {
             self.dial(node, target, addr);
         }
         if let Some(at) = wake {
-            self.push_to(node, at.saturating_duration_since(now), EventKind::Wake);
+            self.push_to(node, at.saturating_duration_since(now), Event::Wake);
         }
     }
 
@@ -383,23 +351,24 @@ impl World {
         let Some(value) = self.nodes.get_mut(&node) else { return };
         let fresh = value.handle_members(now);
         for (of, generation) in fresh {
-            let alive = self.nodes.get(&of).is_some_and(|other| other.generation() == generation && !other.left);
+            let is_alive = |other: &Node| other.generation() == generation && !other.membership.has_left();
+            let alive = self.nodes.get(&of).is_some_and(is_alive);
             self.deaths.push(Death { at: now, of, by: node, false_positive: alive });
         }
     }
 
-    fn datagram(&mut self, from: u16, to: (u16, ProcessId), packet: &Bytes) {
+    fn datagram(&mut self, from: u16, to: Process, packet: &Bytes) {
         self.traffic.packets += 1;
         self.traffic.packet_bytes += packet.len() as u64;
         if self.net.partitions.contains(&(from, to.0)) {
             return;
         }
         for delay in self.net.datagram(&mut self.rng) {
-            self.push(to, delay, EventKind::Packet(packet.clone()));
+            self.push(to, delay, Event::Packet(packet.clone()));
         }
     }
 
-    fn roster(&mut self, from: u16, to: (u16, ProcessId), body: Bytes, requested_at: Instant, is_request: bool) {
+    fn roster(&mut self, from: u16, to: Process, body: Bytes, requested_at: Instant, is_request: bool) {
         self.traffic.rosters += 1;
         self.traffic.roster_bytes += body.len() as u64;
         let delay = self.net.stream(body.len(), &mut self.rng);
@@ -407,7 +376,7 @@ impl World {
         if !late && !self.net.is_partitioned(from, to.0) {
             let Some(me) = self.nodes.get(&from) else { return };
             let from = (from, me.process);
-            self.push(to, delay, EventKind::Roster { from, body, requested_at, is_request });
+            self.push(to, delay, Event::Roster { from, body, requested_at, is_request });
         }
     }
 
@@ -417,7 +386,7 @@ impl World {
         let delay = self.net.stream(0, &mut self.rng) * 2 + self.net.stream(2_000, &mut self.rng) * 2;
         let in_time = delay < self.timings.dial_timeout;
         let delay = delay.min(self.timings.dial_timeout);
-        self.push_to(from, delay, EventKind::Handshake { node: node.map(|node| node.0), addr, in_time });
+        self.push_to(from, delay, Event::Handshake { node: node.map(|node| node.0), addr, in_time });
     }
 
     /// Completes a dial: either both ends get a link or neither does.
@@ -484,36 +453,41 @@ impl World {
             }
         }
         let addr = self.nodes[&there].membership.identity().addr;
-        let event_kind = EventKind::Handshake { node: Some(there), addr, in_time: true };
-        self.push_to(dialler, self.timings.dial_timeout, event_kind);
+        let event = Event::Handshake { node: Some(there), addr, in_time: true };
+        self.push_to(dialler, self.timings.dial_timeout, event);
         true
     }
 
-    fn push_to(&mut self, node: u16, after: Duration, event_kind: EventKind) {
+    fn push_to(&mut self, node: u16, after: Duration, event: Event) {
         if let Some(process) = self.nodes.get(&node).map(|value| value.process) {
-            self.push((node, process), after, event_kind);
+            self.push((node, process), after, event);
         }
     }
 
-    fn push(&mut self, to: (u16, ProcessId), after: Duration, event_kind: EventKind) {
+    fn push(&mut self, to: Process, after: Duration, event: Event) {
         self.pushed += 1;
-        self.events.push(Reverse(Event { at: self.now + after, order: self.pushed, to, kind: event_kind }));
+        self.events.insert((self.now + after, self.pushed), (to, event));
     }
 
-    fn record(&mut self, node: u16, event_kind: &EventKind) {
-        let (kind, detail) = match event_kind {
-            EventKind::Wake => (0_u8, 0),
-            EventKind::Packet(packet) => (1, xxhash_rust::xxh3::xxh3_64(packet)),
-            EventKind::Roster { body, .. } => (2, xxhash_rust::xxh3::xxh3_64(body)),
-            EventKind::Handshake { in_time, .. } => (3, u64::from(*in_time)),
-            EventKind::Closed { peer } => (4, peer.1),
-            EventKind::Idle { peer, .. } => (5, peer.1),
+    fn record(&mut self, node: u16, event: &Event) {
+        let (kind, detail) = match event {
+            Event::Wake => (0_u8, 0),
+            Event::Packet(packet) => (1, xxhash_rust::xxh3::xxh3_64(packet)),
+            Event::Roster { body, .. } => (2, xxhash_rust::xxh3::xxh3_64(body)),
+            Event::Handshake { in_time, .. } => (3, u64::from(*in_time)),
+            Event::Closed { peer } => (4, peer.1),
+            Event::Idle { peer, .. } => (5, peer.1),
         };
         let at = u64::try_from((self.now - self.start).as_nanos()).unwrap_or(u64::MAX);
         let words = [self.trace, at, u64::from(node), u64::from(kind), detail];
         let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
         self.trace = xxhash_rust::xxh3::xxh3_64(&bytes);
     }
+}
+
+fn identity(node: u16, generation: u64) -> Identity {
+    let name = format!("gw-{node}").into();
+    Identity { node: NodeId(node), generation, edition: 0, draining: false, addr: address(node), name }
 }
 
 /// A node's default address.
@@ -529,6 +503,12 @@ pub(super) fn all_nodes(count: u16) -> Vec<u16> {
 
 /// The nodes on one side of a partition.
 pub(super) type Side = BTreeSet<u16>;
+
+/// The paths, as `(from, to)`, between `side` and the rest of the first `count` nodes.
+fn paths_across(side: &Side, count: u16) -> Vec<(u16, u16)> {
+    let paths = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+    paths.filter(|(from, to)| side.contains(from) != side.contains(to)).collect()
+}
 
 pub(super) fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)

@@ -4,18 +4,20 @@
 
 use std::time::Duration;
 
-use super::{World, all_nodes, scenario::Kind, seconds};
+use super::{World, all_nodes, identity, scenario::Kind, seconds};
 use crate::{
     MemberState, NodeId, Timings,
-    identity::Identity,
     membership::{MAX_PACKET, Member, Membership, Output},
     rng::SplitMix,
     wire::control::encode_roster,
 };
 
-fn identity(node: u16, generation: u64) -> Identity {
-    let name = format!("gw-{node}").into();
-    Identity { node: NodeId(node), generation, edition: 0, draining: false, addr: super::address(node), name }
+/// A cluster whose nodes have found each other within five seconds.
+#[track_caller]
+fn formed(count: u16, loss_percent: u64, seed: u64) -> World {
+    let (mut world, all) = (World::new(count, loss_percent, seed), all_nodes(count));
+    assert!(world.wait(seconds(5), |world| world.agree(&all)).is_some(), "{count} nodes, seed {seed}");
+    world
 }
 
 #[test]
@@ -31,14 +33,12 @@ fn a_cluster_forms_within_seconds_even_with_loss() {
 #[test]
 fn a_crash_is_detected_by_all_nodes_within_five_seconds() {
     for (count, loss, seed) in [(3_u16, 0, 1), (3, 5, 2), (10, 0, 3), (10, 5, 4), (10, 0, 5)] {
-        let mut world = World::new(count, loss, seed);
-        let all = all_nodes(count);
-        assert!(world.wait(seconds(5), |world| world.agree(&all)).is_some(), "seed {seed}");
+        let mut world = formed(count, loss, seed);
         world.pass(seconds(2));
         world.kill(count / 2);
         let failed = |world: &World| world.nodes.values().map(|node| node.membership.probes_failed()).sum::<u64>();
         let before = failed(&world);
-        let left: Vec<u16> = all.into_iter().filter(|node| *node != count / 2).collect();
+        let left: Vec<u16> = (0..count).filter(|node| *node != count / 2).collect();
         let took = world.wait(seconds(5), |world| world.agree(&left));
         assert!(took.is_some(), "{count} nodes, {loss} % loss, seed {seed}");
         assert!(failed(&world) > before, "{count} nodes, {loss} % loss, seed {seed}: no probe failed");
@@ -47,20 +47,17 @@ fn a_crash_is_detected_by_all_nodes_within_five_seconds() {
 
 #[test]
 fn a_killed_node_is_noticed_in_a_cluster_of_fifty() {
-    let mut world = World::new(50, 5, 1);
-    let all = all_nodes(50);
-    assert!(world.wait(seconds(5), |world| world.agree(&all)).is_some());
+    let mut world = formed(50, 5, 1);
     world.kill(20);
-    let left: Vec<u16> = all.into_iter().filter(|node| *node != 20).collect();
+    let left: Vec<u16> = (0..50).filter(|node| *node != 20).collect();
     assert!(world.wait(seconds(8), |world| world.agree(&left)).is_some());
 }
 
 #[test]
 fn packet_loss_alone_removes_no_node_from_the_ring() {
     for seed in 1..4 {
-        let mut world = World::new(20, 5, seed);
+        let mut world = formed(20, 5, seed);
         let all = all_nodes(20);
-        assert!(world.wait(seconds(5), |world| world.agree(&all)).is_some(), "seed {seed}");
         let lost = world.wait(seconds(60), |world| !world.agree(&all));
         assert_eq!(lost, None, "seed {seed}");
     }
@@ -69,8 +66,7 @@ fn packet_loss_alone_removes_no_node_from_the_ring() {
 #[test]
 fn a_stalled_node_declares_no_peer_down_when_it_resumes() {
     for seed in 1..6 {
-        let mut world = World::new(5, 0, seed);
-        assert!(world.wait(seconds(5), |world| world.agree(&[0, 1, 2, 3, 4])).is_some(), "seed {seed}");
+        let mut world = formed(5, 0, seed);
         // The pause is shorter than the suspicion time, so the paused node is not declared down either.
         world.pause(2, Duration::from_millis(1400));
         let changed = world.wait(seconds(10), |world| !world.agree(&[0, 1, 2, 3, 4]));
@@ -81,8 +77,7 @@ fn a_stalled_node_declares_no_peer_down_when_it_resumes() {
 #[test]
 fn a_node_that_was_declared_down_rejoins_with_the_same_generation() {
     for seed in 1..4 {
-        let mut world = World::new(4, 0, seed);
-        assert!(world.wait(seconds(5), |world| world.agree(&[0, 1, 2, 3])).is_some(), "seed {seed}");
+        let mut world = formed(4, 0, seed);
         world.pause(3, seconds(6));
         let out = world.wait(seconds(6), |world| (0..3).all(|node| world.owners(node) == [0, 1, 2]));
         assert!(out.is_some(), "seed {seed}");
@@ -94,54 +89,46 @@ fn a_node_that_was_declared_down_rejoins_with_the_same_generation() {
 
 #[test]
 fn a_restarted_node_is_one_entry_with_its_new_generation() {
-    let mut world = World::new(5, 0, 1);
-    assert!(world.wait(seconds(5), |world| world.agree(&[0, 1, 2, 3, 4])).is_some());
+    let mut world = formed(5, 0, 1);
     world.kill(3);
     world.pass(Duration::from_millis(200));
     world.start(3, 2);
     let renewed = |world: &World| {
         world.agree(&[0, 1, 2, 3, 4])
-            && world.nodes.values().all(|membership| membership.membership.view().members[3].generation == 2)
+            && world.nodes.values().all(|node| node.membership.view().members[3].generation == 2)
     };
     assert!(world.wait(seconds(3), renewed).is_some());
-    assert!(world.nodes.values().all(|membership| membership.membership.view().outside.is_empty()));
+    assert!(world.nodes.values().all(|node| node.membership.view().outside.is_empty()));
 }
 
 #[test]
 fn both_sides_of_a_partition_keep_serving_and_merge_afterwards() {
     for seed in 1..4 {
-        let mut world = World::new(6, 0, seed);
-        assert!(world.wait(seconds(5), |world| world.agree(&[0, 1, 2, 3, 4, 5])).is_some(), "seed {seed}");
-        world.net.split(&[3, 4, 5].into(), &all_nodes(6));
-        world.watch_links();
+        let mut world = formed(6, 0, seed);
+        world.split(&[3, 4, 5].into(), 6);
         let apart = |world: &World| {
             (0..3).all(|node| world.owners(node) == [0, 1, 2]) && (3..6).all(|node| world.owners(node) == [3, 4, 5])
         };
         assert!(world.wait(seconds(15), apart).is_some(), "seed {seed}");
-        world.net.partitions.clear();
-        world.watch_links();
+        world.heal();
         assert!(world.wait(seconds(30), |world| world.agree(&[0, 1, 2, 3, 4, 5])).is_some(), "seed {seed}");
     }
 }
 
 #[test]
 fn a_draining_node_owns_nothing_and_a_leaving_one_is_gone_at_once() {
-    let mut world = World::new(5, 0, 1);
-    assert!(world.wait(seconds(5), |world| world.agree(&[0, 1, 2, 3, 4])).is_some());
+    let mut world = formed(5, 0, 1);
     world.update(4, |membership, now| membership.handle_drain(now));
     assert!(world.wait(seconds(2), |world| world.agree(&[0, 1, 2, 3])).is_some());
     world.pass(seconds(3));
     assert!(world.agree(&[0, 1, 2, 3]));
-    assert!(
-        world.nodes.values().all(|membership| membership.membership.view().outside[0].state == MemberState::Draining)
-    );
+    assert!(world.nodes.values().all(|node| node.membership.view().outside[0].state == MemberState::Draining));
 
     world.update(4, |membership, now| membership.handle_leave(now));
     world.pass(Duration::from_millis(20));
     world.kill(4);
-    let gone = |world: &World| {
-        world.nodes.values().all(|membership| membership.membership.view().outside[0].state == MemberState::Down)
-    };
+    let gone =
+        |world: &World| world.nodes.values().all(|node| node.membership.view().outside[0].state == MemberState::Down);
     assert!(world.wait(seconds(1), gone).is_some());
 }
 
@@ -220,14 +207,13 @@ fn hostile_packets_change_nothing() {
 
 #[test]
 fn a_learned_address_reaches_everyone_under_the_same_generation() {
-    let mut world = World::new(5, 0, 1);
-    assert!(world.wait(seconds(5), |world| world.agree(&[0, 1, 2, 3, 4])).is_some());
+    let mut world = formed(5, 0, 1);
     let ip = "10.9.9.9".parse().unwrap();
     world.update(2, |membership, now| membership.handle_address(ip, now));
     let known = |world: &World| {
         world.agree(&[0, 1, 2, 3, 4])
-            && world.nodes.values().all(|membership| {
-                let member = &membership.membership.view().members[2];
+            && world.nodes.values().all(|node| {
+                let member = &node.membership.view().members[2];
                 (member.addr.ip(), member.generation) == (ip, 1)
             })
     };
@@ -236,7 +222,7 @@ fn a_learned_address_reaches_everyone_under_the_same_generation() {
 
 #[test]
 fn equal_seeds_give_equal_traces() {
-    let trace = |seed| Kind::Chaos.run(4, seed).unwrap().trace();
+    let trace = |seed| Kind::Chaos.run(4, seed).unwrap().trace;
     assert_eq!(trace(1), trace(1));
     assert_ne!(trace(1), trace(2));
 }

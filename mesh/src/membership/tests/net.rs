@@ -8,7 +8,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::Side;
 use crate::rng::SplitMix;
 
 /// The initial retransmission timeout of a stream packet; it doubles with each retry.
@@ -83,15 +82,5 @@ impl Net {
     pub(super) fn blocked(&self, one: u16, other: u16, now: Instant) -> bool {
         let stopped = |node| self.paused.get(&node).is_some_and(|until| *until > now);
         self.is_partitioned(one, other) || stopped(one) || stopped(other)
-    }
-
-    /// Partitions `side` from the rest of `all`, in both directions.
-    pub(in crate::membership) fn split(&mut self, side: &Side, all: &[u16]) {
-        for one in side {
-            for other in all.iter().filter(|node| !side.contains(node)) {
-                self.partitions.insert((*one, *other));
-                self.partitions.insert((*other, *one));
-            }
-        }
     }
 }

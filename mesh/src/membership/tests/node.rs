@@ -8,12 +8,13 @@ use std::{
     time::Instant,
 };
 
-use bytes::Bytes;
-
 use super::{ProcessId, address};
 use crate::{
     NodeId, Timings, View, identity::Identity, membership::Membership, peers::Peers, rng::SplitMix, seeds::Seeds,
 };
+
+/// The first ordinals are the seeds.
+const SEEDS: u16 = 3;
 
 pub(in crate::membership) struct Node {
     pub(in crate::membership) membership: Membership,
@@ -23,9 +24,6 @@ pub(in crate::membership) struct Node {
     /// The linked process of each peer.
     pub(super) links: BTreeMap<u16, ProcessId>,
     pub(super) linked_generations: BTreeMap<u16, u64>,
-    /// The node has left, so declaring it down is not a false positive.
-    pub(super) left: bool,
-    names: usize,
     /// The highest generation of each node seen in any view.
     latest: BTreeMap<NodeId, u64>,
     down: BTreeSet<(u16, u64)>,
@@ -34,23 +32,15 @@ pub(in crate::membership) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(
-        me: Identity,
-        process: ProcessId,
-        seeds: Vec<String>,
-        timings: &Timings,
-        rng: &mut SplitMix,
-        now: Instant,
-    ) -> Node {
+    pub(super) fn new(me: Identity, process: ProcessId, timings: &Timings, rng: &mut SplitMix, now: Instant) -> Node {
+        let seeds = (0..SEEDS).map(|seed| format!("gw-{seed}")).collect();
         Node {
             process,
-            names: seeds.len(),
             peers: Peers::new(me.node, timings, rng.next()),
             seeds: Seeds::new(seeds, timings, [me.addr; 2], rng.next(), now),
             membership: Membership::new(me, "", timings, rng.next(), now),
             links: BTreeMap::new(),
             linked_generations: BTreeMap::new(),
-            left: false,
             latest: BTreeMap::new(),
             down: BTreeSet::new(),
             wanted: Vec::new(),
@@ -69,19 +59,13 @@ impl Node {
         }
         self.membership.handle_timeout(now);
         let alone = self.links.is_empty();
-        if !self.left && self.seeds.handle_timeout(alone, now).is_some() {
-            let found = (0..self.names).filter_map(|seed| u16::try_from(seed).ok()).map(address).collect();
+        if !self.membership.has_left() && self.seeds.handle_timeout(alone, now).is_some() {
+            let found = (0..SEEDS).map(address).collect();
             let links = &self.links;
             let linked = |addr| links.keys().any(|node| address(*node) == addr);
             let dials = self.seeds.handle_resolved(vec![("seeds".to_owned(), Ok(found))], linked);
             self.wanted.extend(dials.into_iter().map(|addr| (None, addr)));
         }
-    }
-
-    /// Handles a peer's roster, and returns the local roster if the peer requested it.
-    pub(super) fn handle_roster(&mut self, body: Bytes, is_request: bool, now: Instant) -> Option<Bytes> {
-        self.membership.handle_roster(body, now).ok()?;
-        is_request.then(|| self.membership.roster())
     }
 
     pub(super) fn handle_linked(&mut self, peer: Identity, process: ProcessId, now: Instant) {
@@ -138,11 +122,8 @@ impl Node {
         for member in view.members.iter().chain(&view.outside) {
             let latest = self.latest.entry(member.node).or_default();
             if !nodes.insert(member.node) || member.generation < *latest {
-                return Some(format!(
-                    "{} sees {} twice or with an old generation",
-                    self.membership.identity().node,
-                    member.node
-                ));
+                let me = self.membership.identity().node;
+                return Some(format!("{me} sees {} twice or with an old generation", member.node));
             }
             *latest = member.generation;
         }
@@ -151,7 +132,7 @@ impl Node {
 
     /// The dials that are due now.
     pub(super) fn dials(&mut self, now: Instant) -> Vec<(Option<NodeId>, SocketAddr)> {
-        if self.left {
+        if self.membership.has_left() {
             return Vec::new();
         }
         let policy = std::iter::from_fn(|| self.peers.poll_dial(now)).map(|(node, addr)| (Some(node), addr));

@@ -5,7 +5,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use super::{Side, World, address, all_nodes, seconds};
+use super::{Side, World, paths_across, seconds};
 use crate::rng::SplitMix;
 
 /// Two halves that started separately must converge within this time: one seed refresh with jitter, plus a dial.
@@ -63,7 +63,7 @@ impl Kind {
                 self.name()
             )
         };
-        result.map_err(with_replay)
+        result.and_then(check_invariants).map_err(with_replay)
     }
 }
 
@@ -77,7 +77,6 @@ fn loss(nodes: u16, percent: u64, seed: u64) -> Result<World, String> {
     world.kill(dead);
     converge(&mut world, CRASH_DETECTED)?;
     no_false_deaths(&world, |_| false)?;
-    check_invariants(&world)?;
     Ok(world)
 }
 
@@ -96,7 +95,6 @@ fn starved(nodes: u16, seed: u64) -> Result<World, String> {
     world.pass(seconds(10));
     no_false_deaths(&world, |node| node == starved)?;
     converge(&mut world, CONVERGED)?;
-    check_invariants(&world)?;
     Ok(world)
 }
 
@@ -106,15 +104,12 @@ fn blink(nodes: u16, seed: u64) -> Result<World, String> {
     converge(&mut world, seconds(10))?;
     for _ in 0..4 {
         let side: Side = (0..nodes).filter(|node| node % 2 == 0).collect();
-        world.net.split(&side, &all_nodes(nodes));
-        world.watch_links();
+        world.split(&side, nodes);
         world.pass(rng.between(ms(2_500), ms(4_900)));
-        world.net.partitions.clear();
-        world.watch_links();
+        world.heal();
         converge(&mut world, CONVERGED)?;
         world.pass(rng.between(ms(0), seconds(8)));
     }
-    check_invariants(&world)?;
     Ok(world)
 }
 
@@ -123,16 +118,14 @@ fn islands(nodes: u16, seed: u64) -> Result<World, String> {
     let mut rng = SplitMix::new(seed ^ 0x151a);
     // Each side of the partition contains a seed, so each forms its own cluster.
     let side: Side = (0..nodes).filter(|node| node % 2 == 0).collect();
-    world.net.split(&side, &all_nodes(nodes));
+    world.split(&side, nodes);
     for node in 0..nodes {
         world.start(node, 1);
         world.pass(rng.between(Duration::ZERO, ms(300)));
     }
     world.pass(seconds(20));
-    world.net.partitions.clear();
-    world.watch_links();
+    world.heal();
     converge(&mut world, FIRST_CONTACT)?;
-    check_invariants(&world)?;
     Ok(world)
 }
 
@@ -171,14 +164,9 @@ fn chaos(nodes: u16, seed: u64) -> Result<World, String> {
     world.pass(seconds(30));
     converge(&mut world, Duration::ZERO)?;
     if let Some(death) = world.deaths[calm..].iter().find(|death| death.false_positive) {
-        return Err(format!(
-            "{:?} before the end of the quiet period, {} was declared down by {}",
-            world.now - death.at,
-            death.of,
-            death.by
-        ));
+        let (ago, of, by) = (world.now - death.at, death.of, death.by);
+        return Err(format!("{ago:?} before the end of the quiet period, {of} was declared down by {by}"));
     }
-    check_invariants(&world)?;
     Ok(world)
 }
 
@@ -213,7 +201,7 @@ impl Chaos {
         self.world.kill(node);
         let generation = &mut self.generations[usize::from(node)];
         *generation += 1;
-        self.world.start_at(node, *generation, address(node));
+        self.world.start(node, *generation);
     }
 
     fn inject_fault(&mut self) {
@@ -240,11 +228,7 @@ impl Chaos {
 
     fn split_half(&mut self, end: std::time::Instant) {
         let side: Side = (0..self.nodes).filter(|_| self.rng.below(2) == 0).collect();
-        let across = |one: &u16, other: &u16| side.contains(one) != side.contains(other);
-        let all = all_nodes(self.nodes);
-        let pairs = all.iter().flat_map(|one| all.iter().map(move |other| (*one, *other)));
-        let cuts = pairs.filter(|(one, other)| across(one, other)).collect();
-        self.partition(cuts, end);
+        self.partition(paths_across(&side, self.nodes), end);
     }
 
     fn partition(&mut self, cuts: Vec<(u16, u16)>, end: std::time::Instant) {
@@ -262,18 +246,14 @@ impl Chaos {
                 End::Restart(_) | End::Partition(_) | End::Loss => self.end(end),
             }
         }
-        self.world.net.partitions.clear();
         self.world.net.loss_percent = 0;
-        self.world.watch_links();
+        self.world.heal();
     }
 }
 
 /// Waits up to `limit` until every node sees exactly the running processes.
 fn converge(world: &mut World, limit: Duration) -> Result<Duration, String> {
-    match world.wait(limit, World::has_converged) {
-        Some(took) => Ok(took),
-        None => Err(format!("not converged after {limit:?}:{}", views(world))),
-    }
+    world.wait(limit, World::has_converged).ok_or_else(|| format!("not converged after {limit:?}:{}", views(world)))
 }
 
 fn no_false_deaths(world: &World, excused: impl Fn(u16) -> bool) -> Result<(), String> {
@@ -288,13 +268,13 @@ fn no_false_deaths(world: &World, excused: impl Fn(u16) -> bool) -> Result<(), S
 }
 
 /// Checks the invariants that hold in every scenario.
-fn check_invariants(world: &World) -> Result<(), String> {
+fn check_invariants(world: World) -> Result<World, String> {
     if !world.gave_up.is_empty() {
         return Err(format!("processes stopped because they appeared to be started twice: {:?}", world.gave_up));
     }
     match world.invalid_views.first() {
         Some(invalid) => Err(invalid.clone()),
-        None => Ok(()),
+        None => Ok(world),
     }
 }
 
