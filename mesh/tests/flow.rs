@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Node, SetOnDrop, config, formed,
+    Node, SetOnDrop, config, eventually, formed,
     proxy::{Faults, Proxy},
     runtime, two, wait,
 };
@@ -30,25 +30,13 @@ fn lane(node: &Node, number: u8) -> LaneInfo {
     node.mesh.links()[0].lanes[usize::from(number)]
 }
 
-/// Sends to node 1 until the lane stays full, and returns the number of accepted frames.
-fn fill(node: &Node, number: u8, frame: &Bytes) -> usize {
-    let (mut taken, mut since) = (0, Instant::now());
-    wait("a lane that stays full", Duration::from_secs(20), || {
-        while node.mesh.send(NodeId(1), number, frame.clone()).is_ok() {
-            (taken, since) = (taken + 1, Instant::now());
-        }
-        since.elapsed() > Duration::from_millis(300)
-    });
-    taken
-}
-
 #[test]
 fn a_stalled_lane_is_bounded_and_blocks_neither_other_lanes_nor_requests() {
     const FRAMES: usize = 20_000;
     let [first, second] = two();
     second.recorder.held.store(1, SeqCst);
     let large = Bytes::from(vec![7; 16 << 10]);
-    let taken = fill(&first, 0, &large);
+    let taken = first.fill(1, 0, &large, Duration::from_secs(20));
     assert!(taken * large.len() <= LANE_HARD_BYTES + BEYOND_LANE, "{taken} frames of 16 KiB for a held lane");
     assert!(lane(&first, 0).refused > 0 && lane(&first, 0).queued_bytes <= LANE_HARD_BYTES);
     let held = second.received(0, 0);
@@ -83,7 +71,7 @@ fn a_stalled_lane_is_bounded_and_blocks_neither_other_lanes_nor_requests() {
     assert!((1..LANES).all(|number| lane(&first, number).sent_frames == FRAMES as u64));
 
     second.recorder.held.store(0, SeqCst);
-    wait("the held frames", Duration::from_secs(10), || second.received(0, 0) == taken);
+    eventually("the held frames", || second.received(0, 0) == taken);
 }
 
 /// Runs `work` on two nodes joined at 4 Mbit/s, while all lanes of the first are saturated.
@@ -110,7 +98,7 @@ fn saturated(work: impl FnOnce(&Node, &Node)) {
             });
         }
         let _done = SetOnDrop(done);
-        wait("four full lanes", Duration::from_secs(10), || (0..LANES).all(|number| lane(first, number).refused > 0));
+        eventually("four full lanes", || (0..LANES).all(|number| lane(first, number).refused > 0));
         work(first, second);
     });
 }
@@ -118,14 +106,16 @@ fn saturated(work: impl FnOnce(&Node, &Node)) {
 #[test]
 fn requests_and_gossip_overtake_full_lanes_on_a_slow_link() {
     saturated(|first, second| {
-        let views = |node: &Node| node.recorder.seen.lock().unwrap().views.clone();
+        let views = |node: &Node| node.seen().views.clone();
         let before = [views(first).len(), views(second).len()];
         let mut took: Vec<Duration> = (0..40)
             .map(|n| {
                 let started = Instant::now();
                 let (from, to) = if n % 2 == 0 { (first, 1) } else { (second, 0) };
                 assert_eq!(from.request(to, &b"echo"[..], Duration::from_secs(5)), Ok(Bytes::from_static(b"echo")));
-                assert_fast(started)
+                let took = started.elapsed();
+                assert!(took < Duration::from_secs(2), "a request took {took:?}");
+                took
             })
             .collect();
         took.sort_unstable();
@@ -140,12 +130,6 @@ fn requests_and_gossip_overtake_full_lanes_on_a_slow_link() {
         assert_eq!([first.mesh.stats().renewals, second.mesh.stats().renewals], [0, 0]);
         assert_eq!([first.links().len(), second.links().len()], [1, 1], "a link broke");
     });
-}
-
-fn assert_fast(started: Instant) -> Duration {
-    let took = started.elapsed();
-    assert!(took < Duration::from_secs(2), "a request took {took:?}");
-    took
 }
 
 #[test]
@@ -172,11 +156,10 @@ fn large_frames_and_replies_arrive_intact_and_in_order() {
         first.mesh.send(NodeId(1), 0, frame.clone()).unwrap();
     }
     wait("all frames", Duration::from_secs(60), || second.received(0, 0) == frames.len());
-    assert!(second.recorder.seen.lock().unwrap().frames[&(0, 0)] == frames);
+    assert!(second.seen().frames[&(0, 0)] == frames);
     assert_eq!(second.mesh.received_bytes(NodeId(0), 0), frames.iter().map(|frame| frame.len() as u64).sum::<u64>());
 
-    let runtime = runtime();
-    let reply = runtime.block_on(first.mesh.request(NodeId(1), Bytes::from_static(b"huge"), Duration::from_secs(10)));
+    let reply = first.request(1, "huge", Duration::from_secs(10));
     assert_eq!(reply.map(|reply| reply.len()), Ok(3 * mesh::MAX_ANSWER));
 }
 
@@ -213,13 +196,13 @@ fn other_threads_receive_frequent_frames_in_order_and_may_block() {
         }
         wait("frames on other threads", Duration::from_secs(60), || {
             (0..20).for_each(|_| _ = send());
-            second.recorder.seen.lock().unwrap().on_receivers > 2_000
+            second.seen().on_receivers > 2_000
         });
         blocks.store(true, SeqCst);
         let count = (0..200).map(|_| send()).max().unwrap();
         let has_all = || (0..LANES).all(|lane| second.received(0, lane) == count);
-        wait("the mesh thread to take the socket back", Duration::from_secs(10), has_all);
+        eventually("the mesh thread to take the socket back", has_all);
     });
-    let seen = second.recorder.seen.lock().unwrap();
+    let seen = second.seen();
     assert!((0..LANES).all(|lane| seen.frames[&(0, lane)] == sent));
 }

@@ -19,7 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Node, SetOnDrop, config, formed, key,
+    Node, SetOnDrop, config, eventually, formed, key,
     proxy::Proxy,
     raw_peer::{APPLICATION, GOSSIP, HELLO, LANE, PUSH_PULL, REQUEST, RawPeer, frame, hello, raw},
     two, wait,
@@ -27,10 +27,6 @@ use common::{
 use mesh::{ClusterKey, LANE_HARD_BYTES, NodeId, RefusalReason};
 
 const MALFORMED: u64 = 6;
-
-fn refused(node: &Node, reason: RefusalReason) -> u64 {
-    node.mesh.stats().refused_for(reason)
-}
 
 /// The cluster state that a test must leave unchanged.
 #[derive(Debug, PartialEq)]
@@ -82,7 +78,7 @@ fn beside_canary<T>(nodes: &[Node; 2], work: impl FnOnce() -> T) -> (T, Duration
         };
         (result, canary.join().unwrap())
     });
-    wait("the original membership", Duration::from_secs(10), || nodes.each_ref().map(state) == before);
+    eventually("the original membership", || nodes.each_ref().map(state) == before);
     result
 }
 
@@ -182,10 +178,10 @@ fn a_flood_of_unfinished_handshakes_does_not_block_a_new_node() {
         // A valid node must be able to join while the handshakes are half open.
         let third = Node::join(2, 1, &[nodes[0].addr]);
         wait("the links of a new node", Duration::from_secs(20), || third.linked(0, 1) && third.linked(1, 1));
-        wait("half-open handshakes to end", Duration::from_secs(5), || refused(&nodes[0], RefusalReason::Timeout) > 0);
+        wait("half-open handshakes to end", Duration::from_secs(5), || nodes[0].refused(RefusalReason::Timeout) > 0);
         (sent, cpu)
     });
-    let (late, crowded) = (refused(&nodes[0], RefusalReason::Timeout), refused(&nodes[0], RefusalReason::Crowded));
+    let (late, crowded) = (nodes[0].refused(RefusalReason::Timeout), nodes[0].refused(RefusalReason::Crowded));
     eprintln!(
         "{sent} first datagrams: {late} timed out, {crowded} turned away, {cpu:?} of processor time, canary {slowest:?}"
     );
@@ -204,7 +200,7 @@ fn unauthenticated_and_incompatible_peers_are_refused_with_a_reason() {
         let connection = stranger.connect(addr);
         let error = stranger.run(connection.closed());
         assert!(error.to_string().contains("UnknownIssuer") || error.to_string().contains("unknown"), "{error}");
-        wait("the refusal to be counted", Duration::from_secs(10), || refused(&nodes[0], RefusalReason::Key) == 1);
+        eventually("the refusal to be counted", || nodes[0].refused(RefusalReason::Key) == 1);
 
         let peer = RawPeer::new(&key(), 9);
         let cases = [
@@ -218,15 +214,15 @@ fn unauthenticated_and_incompatible_peers_are_refused_with_a_reason() {
             (b"GET / HTTP/1.1\r\n\r\n".to_vec(), RefusalReason::Malformed, "frame of"),
         ];
         for (input, reason, expected) in cases {
-            let (before, connection) = (refused(&nodes[0], reason), peer.connect(addr));
+            let (before, connection) = (nodes[0].refused(reason), peer.connect(addr));
             let _stream = peer.send(&connection, &input);
             let (_, close_reason) = peer.closed(&connection);
             assert!(close_reason.contains(expected), "{close_reason}");
-            wait("the refusal to be counted", Duration::from_secs(10), || refused(&nodes[0], reason) == before + 1);
+            eventually("the refusal to be counted", || nodes[0].refused(reason) == before + 1);
         }
         let silent = peer.connect(addr);
         assert_eq!(peer.closed(&silent).1, "greeting took too long");
-        wait("the refusal to be counted", Duration::from_secs(10), || refused(&nodes[0], RefusalReason::Timeout) == 1);
+        eventually("the refusal to be counted", || nodes[0].refused(RefusalReason::Timeout) == 1);
     });
 }
 
@@ -248,13 +244,12 @@ fn a_member_that_sends_invalid_frames_loses_only_its_link() {
     beside_canary(&nodes, || {
         let peer = RawPeer::new(&key(), 9);
         for (generation, (what, input)) in (1..).zip(streams) {
-            let before = refused(&nodes[0], RefusalReason::Malformed);
-            let (connection, _control) = peer.handshake(nodes[0].addr, 9, generation);
-            wait("the peer's link", Duration::from_secs(10), || nodes[0].linked(9, generation));
+            let before = nodes[0].refused(RefusalReason::Malformed);
+            let (connection, _control) = peer.link(&nodes[0], 9, generation);
             let _stream = peer.send(&connection, &input);
             assert_eq!(peer.closed(&connection).0, MALFORMED, "{what}");
-            wait("the link to end", Duration::from_secs(10), || !nodes[0].linked(9, generation));
-            assert_eq!(refused(&nodes[0], RefusalReason::Malformed), before + 1, "{what}");
+            eventually("the link to end", || !nodes[0].linked(9, generation));
+            assert_eq!(nodes[0].refused(RefusalReason::Malformed), before + 1, "{what}");
         }
         assert_eq!(nodes[0].received(9, 0), 0);
     });
@@ -265,8 +260,7 @@ fn skippable_and_undecodable_messages_are_counted_and_keep_the_link() {
     let nodes = two();
     beside_canary(&nodes, || {
         let peer = RawPeer::new(&key(), 9);
-        let (connection, mut control) = peer.handshake(nodes[0].addr, 9, 1);
-        wait("the peer's link", Duration::from_secs(10), || nodes[0].linked(9, 1));
+        let (connection, mut control) = peer.link(&nodes[0], 9, 1);
         // Skippable kinds and versions from a newer release: on the control stream, in a lane, and as a new stream.
         let later = |body: &[u8]| raw(u32::try_from(body.len()).unwrap(), 0x7f, 1, 1, body);
         peer.run(async { control.write_all(&later(b"news")).await.unwrap() });
@@ -274,17 +268,15 @@ fn skippable_and_undecodable_messages_are_counted_and_keep_the_link() {
         let lane = [&frame(LANE, &[0])[..], &later(b""), &frame(APPLICATION, b"known"), &newer].concat();
         let _lane = peer.send(&connection, &lane);
         let _stream = peer.send(&connection, &later(b"a stream of a later kind"));
-        wait("four skipped frames", Duration::from_secs(10), || nodes[0].mesh.stats().frames_skipped == 4);
-        wait("the known frame", Duration::from_secs(10), || nodes[0].received(9, 0) == 1);
+        eventually("four skipped frames", || nodes[0].mesh.stats().frames_skipped == 4);
+        eventually("the known frame", || nodes[0].received(9, 0) == 1);
 
         for packet in [&b"no gossip"[..], &noise(1, 1_100)] {
             connection.send_datagram(Bytes::copy_from_slice(packet)).unwrap();
             let mut stream = peer.send(&connection, &frame(GOSSIP, packet));
             let _ = stream.finish();
         }
-        wait("four malformed gossip packets", Duration::from_secs(10), || {
-            refused(&nodes[0], RefusalReason::Gossip) == 4
-        });
+        eventually("four malformed gossip packets", || nodes[0].refused(RefusalReason::Gossip) == 4);
         let request = |bytes: Vec<u8>| {
             peer.run(async {
                 let (mut send, mut recv) = connection.open_bi().await.unwrap();
@@ -303,9 +295,9 @@ fn skippable_and_undecodable_messages_are_counted_and_keep_the_link() {
         ] {
             assert_eq!(request(message), frame(REFUSED, b""));
         }
-        assert_eq!(refused(&nodes[0], RefusalReason::Question), 5);
+        assert_eq!(nodes[0].refused(RefusalReason::Question), 5);
         assert_eq!(request(frame(PUSH_PULL, b"\xff\xff no roster")), frame(REFUSED, b""));
-        assert_eq!(refused(&nodes[0], RefusalReason::Gossip), 5);
+        assert_eq!(nodes[0].refused(RefusalReason::Gossip), 5);
         assert!(connection.close_reason().is_none() && nodes[0].linked(9, 1));
         connection.close(0_u32.into(), b"");
     });
@@ -316,8 +308,7 @@ fn a_member_that_opens_all_streams_it_may_and_reads_none_holds_a_bounded_amount(
     let nodes = two();
     beside_canary(&nodes, || {
         let peer = RawPeer::new(&key(), 9);
-        let (connection, _control) = peer.handshake(nodes[0].addr, 9, 1);
-        wait("the peer's link", Duration::from_secs(10), || nodes[0].linked(9, 1));
+        let (connection, _control) = peer.link(&nodes[0], 9, 1);
         let held = peer.run(async {
             let mut held = Vec::new();
             let timeout = Duration::from_millis(500);
@@ -328,18 +319,11 @@ fn a_member_that_opens_all_streams_it_may_and_reads_none_holds_a_bounded_amount(
             held
         });
         assert!(held.len() <= 16, "{} streams at once", held.len());
-        let mut taken = 0;
         let large = Bytes::from(vec![0; 64 << 10]);
-        let mut since = Instant::now();
-        wait("the lane to the peer to be full", Duration::from_secs(10), || {
-            while nodes[0].mesh.send(NodeId(9), 0, large.clone()).is_ok() {
-                (taken, since) = (taken + large.len(), Instant::now());
-            }
-            since.elapsed() > Duration::from_millis(300)
-        });
+        let taken = nodes[0].fill(9, 0, &large, Duration::from_secs(10)) * large.len();
         // The bound is the non-reading peer's default quinn window plus the local lane.
         assert!(taken <= LANE_HARD_BYTES + (3 << 20), "{taken} bytes accepted for a peer that reads nothing");
-        assert_eq!(refused(&nodes[0], RefusalReason::Malformed), 0);
+        assert_eq!(nodes[0].refused(RefusalReason::Malformed), 0);
         drop(held);
         connection.close(0_u32.into(), b"");
     });

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::{
-    Node, config, formed,
+    Node, config, eventually, formed, pairs,
     proxy::{Faults, Proxy},
     wait,
 };
@@ -29,12 +29,8 @@ fn three() -> ([Node; 3], [Proxy; 3]) {
         let seeds = if n == 0 { &[][..] } else { &seeds };
         Node::behind(&proxies[n], config(u16::try_from(n).unwrap(), 1, seeds))
     });
-    wait("three nodes to form a cluster", Duration::from_secs(10), || formed(&nodes));
+    eventually("three nodes to form a cluster", || formed(&nodes));
     (nodes, proxies)
-}
-
-fn pairs() -> impl Iterator<Item = (u16, u16)> {
-    (0..3).flat_map(|from| (0..3).filter(move |to| *to != from).map(move |to| (from, to)))
 }
 
 fn frame(n: u32) -> Bytes {
@@ -53,7 +49,7 @@ fn traffic(nodes: &[Node; 3], frames: u32, pace: Duration) {
         for (from, to) in pairs() {
             for lane in 0..LANES {
                 let send = || nodes[usize::from(from)].mesh.send(NodeId(to), lane, frame(n));
-                wait("room in a lane", Duration::from_secs(10), || match send() {
+                eventually("room in a lane", || match send() {
                     Ok(()) | Err(SendError::NoLink) => true,
                     Err(SendError::Full) => false,
                     Err(SendError::TooLarge) => unreachable!(),
@@ -70,18 +66,9 @@ fn frames_arrive_once_and_in_order_despite_loss_duplication_and_reordering() {
     let (nodes, proxies) = three();
     let links = nodes.each_ref().map(Node::links);
     let late = Duration::from_millis(15);
+    let slow = Faults { reorder_delay: late, delay: late, jitter: late, ..Faults::default() };
     for (what, faults) in [
-        (
-            "1 % repeated, 1 % overtaken",
-            Faults {
-                duplicated: 10,
-                reordered: 10,
-                reorder_delay: late,
-                delay: late,
-                jitter: late,
-                ..Faults::default()
-            },
-        ),
+        ("1 % repeated, 1 % overtaken", Faults { duplicated: 10, reordered: 10, ..slow }),
         ("5 % lost", Faults { lost: 50, delay: Duration::from_millis(2), ..Faults::default() }),
         ("20 % lost", Faults { lost: 200, delay: Duration::from_millis(2), ..Faults::default() }),
     ] {
@@ -101,7 +88,7 @@ fn frames_arrive_once_and_in_order_despite_loss_duplication_and_reordering() {
             start.elapsed()
         );
         for (from, to) in pairs() {
-            let seen = nodes[usize::from(to)].recorder.seen.lock().unwrap();
+            let seen = nodes[usize::from(to)].seen();
             for lane in 0..LANES {
                 let frames = &seen.frames[&(from, lane)];
                 let last = frames[frames.len() - FRAMES as usize..].iter().zip(0..);
@@ -132,14 +119,14 @@ fn a_broken_link_loses_only_a_suffix_of_its_frames() {
         eprintln!("all links restored {took:?} after the partition ended");
         sending.join().unwrap();
     });
-    wait("the last frames", Duration::from_secs(10), || {
+    eventually("the last frames", || {
         pairs().all(|(from, to)| {
-            let seen = nodes[usize::from(to)].recorder.seen.lock().unwrap();
+            let seen = nodes[usize::from(to)].seen();
             (0..LANES).all(|lane| seen.frames[&(from, lane)].last().is_some_and(|last| number(last) == 2_499))
         })
     });
     for (from, to) in pairs() {
-        let seen = nodes[usize::from(to)].recorder.seen.lock().unwrap();
+        let seen = nodes[usize::from(to)].seen();
         assert_eq!(seen.stray, 0);
         let breaks = seen.links.iter().filter(|(peer, _, up)| *peer == from && !up).count();
         for lane in 0..LANES {

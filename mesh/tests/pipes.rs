@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Node, key,
+    Node, eventually, key,
     raw_peer::{LANE, PIECE, PIPE, PIPE_ACK, RawPeer, frame, raw},
     two, wait,
 };
@@ -27,15 +27,14 @@ use mesh::{MAX_HEAD, NodeId, Pipe, PipeError, PipeUse, RefusalReason};
 const WINDOW: usize = 32 << 10;
 
 fn block<T>(work: impl Future<Output = T>) -> T {
-    let runtime = common::runtime();
-    runtime.block_on(async { tokio::time::timeout(Duration::from_secs(20), work).await.unwrap() })
+    common::runtime().block_on(async { tokio::time::timeout(Duration::from_secs(20), work).await.unwrap() })
 }
 
 /// The next pipe that the node's handler got.
 fn accepted(node: &Node) -> (Bytes, Pipe) {
     let mut pipes = Vec::new();
     wait("a pipe", Duration::from_secs(5), || {
-        pipes.append(&mut node.recorder.seen.lock().unwrap().pipes);
+        pipes.append(&mut node.seen().pipes);
         !pipes.is_empty()
     });
     assert_eq!(pipes.len(), 1);
@@ -148,7 +147,7 @@ fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
     }
     let sent = || usize::try_from(nodes[0].mesh.stats().pipe_bytes_sent - before).unwrap();
     let (mut last, mut since) = (0, Instant::now());
-    wait("the pipes to stop", Duration::from_secs(10), || {
+    eventually("the pipes to stop", || {
         if sent() != last {
             (last, since) = (sent(), Instant::now());
         }
@@ -166,12 +165,12 @@ fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
         }
         assert!(start.elapsed() < Duration::from_secs(10), "{n} frames");
     }
-    wait("16 MB of a room", Duration::from_secs(10), || nodes[1].received(0, 2) == 1_000);
+    eventually("16 MB of a room", || nodes[1].received(0, 2) == 1_000);
     eprintln!("{last} bytes were stalled in pipes, 16 MB of a room took {:?}", start.elapsed());
     assert!(nodes[0].request(1, "echo", Duration::from_secs(10)).is_ok());
     // Dropped pipes release their budget.
     drop(runtime);
-    nodes[1].recorder.seen.lock().unwrap().pipes.clear();
+    nodes[1].seen().pipes.clear();
     let [near, far] = pipe(&nodes, PipeUse::Lasting);
     let (sent, taken) = block(async { tokio::join!(near.send(vec![1; WINDOW].into()), far.recv()) });
     assert!(sent.is_ok() && taken.unwrap().is_some());
@@ -181,8 +180,7 @@ fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
 fn a_protocol_violation_closes_the_pipe_but_not_the_link() {
     let nodes = two();
     let peer = RawPeer::new(&key(), 9);
-    let (connection, _control) = peer.handshake(nodes[0].addr, 9, 1);
-    wait("the peer's link", Duration::from_secs(10), || nodes[0].linked(9, 1));
+    let (connection, _control) = peer.link(&nodes[0], 9, 1);
     let open_with = |bytes: &[u8]| {
         peer.run(async {
             let (mut send, recv) = connection.open_bi().await.unwrap();
@@ -190,7 +188,7 @@ fn a_protocol_violation_closes_the_pipe_but_not_the_link() {
             (send, recv)
         })
     };
-    let counted = || nodes[0].mesh.stats().refused_for(RefusalReason::Question);
+    let counted = || nodes[0].refused(RefusalReason::Question);
     let heads = [
         ("no use", frame(PIPE, b"")),
         ("an unknown use", frame(PIPE, &[9])),
@@ -198,9 +196,9 @@ fn a_protocol_violation_closes_the_pipe_but_not_the_link() {
     ];
     for (number, (what, bytes)) in (1..).zip(heads) {
         let _stream = open_with(&bytes);
-        wait(what, Duration::from_secs(10), || counted() == number);
+        eventually(what, || counted() == number);
     }
-    assert!(nodes[0].recorder.seen.lock().unwrap().pipes.is_empty());
+    assert!(nodes[0].seen().pipes.is_empty());
 
     let piece = |len: usize| frame(PIECE, &vec![1; len]);
     let bodies = [

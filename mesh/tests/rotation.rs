@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{Node, SetOnDrop, config, formed, key, three, wait};
+use common::{Node, SetOnDrop, config, eventually, formed, key, three, wait};
 use mesh::{ClusterKey, ClusterKeys, Config, NodeId, RefusalReason};
 
 fn new_key() -> ClusterKey {
@@ -29,8 +29,7 @@ fn both() -> ClusterKeys {
 }
 
 fn rotate(node: &Node, keys: impl Into<ClusterKeys>) {
-    let runtime = common::runtime();
-    runtime.block_on(node.mesh.rotate(keys.into())).unwrap();
+    common::runtime().block_on(node.mesh.rotate(keys.into())).unwrap();
 }
 
 /// Runs `work` while every node sends numbered frames to every other.
@@ -60,7 +59,7 @@ fn under_traffic(nodes: &[Node], work: impl FnOnce()) {
 /// Asserts that the frame numbers received from each peer increase strictly.
 fn assert_in_order(nodes: &[Node]) {
     for node in nodes {
-        let seen = node.recorder.seen.lock().unwrap();
+        let seen = node.seen();
         assert_eq!(seen.stray, 0);
         for frames in seen.frames.values() {
             assert!(frames.len() > 100 && frames.is_sorted_by(|before, after| before < after));
@@ -75,19 +74,15 @@ fn three_nodes_change_their_key_one_after_another_under_traffic() {
     let flowing = |what: &str| {
         let arrived = |node: &Node| -> usize { (0..3).map(|from| node.received(from, 0)).sum() };
         let before: Vec<_> = nodes.iter().map(arrived).collect();
-        wait(what, Duration::from_secs(10), || {
-            nodes.iter().zip(&before).all(|(node, before)| arrived(node) > before + 20)
-        });
+        eventually(what, || nodes.iter().zip(&before).all(|(node, before)| arrived(node) > before + 20));
     };
     under_traffic(&nodes, || {
         flowing("traffic before");
         rotate(&nodes[0], both());
         // A node with only the old key is accepted by nodes with both keys and by nodes with only the old one.
         let late = Node::join(3, 1, &[nodes[0].addr]);
-        wait("a node with the old key", Duration::from_secs(10), || (0..3).all(|node| late.linked(node, 1)));
-        wait("the fourth node in every view", Duration::from_secs(10), || {
-            nodes.iter().all(|node| node.members().len() == 4)
-        });
+        eventually("a node with the old key", || (0..3).all(|node| late.linked(node, 1)));
+        eventually("the fourth node in every view", || nodes.iter().all(|node| node.members().len() == 4));
         drop(late);
         wait("the fourth node to leave every view", Duration::from_secs(6), || formed(&nodes));
         rotate(&nodes[1], both());
@@ -107,20 +102,19 @@ fn three_nodes_change_their_key_one_after_another_under_traffic() {
     assert!(nodes.iter().all(|node| node.mesh.stats().renewals == 0 && node.members() == [0, 1, 2]));
 
     let left_behind = Node::join(3, 2, &[nodes[0].addr]);
-    let refused = |node: &Node| node.mesh.stats().refused_for(RefusalReason::Key);
-    wait("the old key to be refused, on both sides", Duration::from_secs(10), || {
-        refused(&left_behind) > 0 && refused(&nodes[0]) > 0
+    eventually("the old key to be refused, on both sides", || {
+        left_behind.refused(RefusalReason::Key) > 0 && nodes[0].refused(RefusalReason::Key) > 0
     });
     assert!(left_behind.links().is_empty());
     let fresh = Node::start(Config { keys: new_key().into(), ..config(4, 1, &[nodes[0].addr]) });
-    wait("a node with the new key", Duration::from_secs(10), || (0..3).all(|node| fresh.linked(node, 1)));
+    eventually("a node with the new key", || (0..3).all(|node| fresh.linked(node, 1)));
 }
 
 #[test]
 fn a_link_made_with_a_dropped_key_does_not_outlive_it() {
     let nodes = [Node::join(0, 1, &[]), Node::join(1, 1, &[])];
     let third = Node::join(2, 1, &[nodes[0].addr]);
-    wait("a link", Duration::from_secs(10), || third.linked(0, 1));
+    eventually("a link", || third.linked(0, 1));
     // Node 0 drops the old key immediately; node 2 still has only the old one.
     rotate(&nodes[0], new_key());
     wait("the link to end", Duration::from_secs(3), || !third.linked(0, 1) && !nodes[0].linked(2, 1));

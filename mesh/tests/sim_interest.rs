@@ -68,12 +68,10 @@ impl World {
             loses_drops: false,
             requests: Vec::new(),
         };
-        let all: Vec<u16> = (0..count).collect();
-        world.view(&all);
+        world.view(&all(count));
         for one in 0..count {
             for other in (0..count).filter(|other| *other != one) {
-                let (now, now_ms) = (world.now, world.now_ms);
-                world.nodes[usize::from(one)].handle_link_up(NodeId(other), 1, now, now_ms);
+                world.nodes[usize::from(one)].handle_link_up(NodeId(other), 1, world.now, world.now_ms);
             }
         }
         // No node starts a slot before every node has announced the slots that it owns.
@@ -95,9 +93,15 @@ impl World {
         let table = Arc::new(Table::build(&nodes));
         let view = View { version: 1, members: nodes.iter().map(member).collect(), outside: Vec::new(), table };
         for node in members {
-            let (now, now_ms) = (self.now, self.now_ms);
-            self.nodes[usize::from(*node)].handle_view(&view, now, now_ms);
+            self.nodes[usize::from(*node)].handle_view(&view, self.now, self.now_ms);
         }
+    }
+
+    /// Gives the members a new view, and delivers the messages that it causes.
+    fn change_view(&mut self, members: &[u16]) {
+        self.view(members);
+        members.iter().for_each(|node| self.settle(*node));
+        self.deliver();
     }
 
     fn random(&mut self, below: u64) -> u64 {
@@ -118,8 +122,8 @@ impl World {
     /// Queues the node's outgoing messages and serves backfill requests; every disk is empty. Replies and deliveries
     /// are ignored.
     fn settle(&mut self, node: u16) {
+        let (now, now_ms) = (self.now, self.now_ms);
         while let Some(output) = self.at(node).poll_output() {
-            let (now, now_ms) = (self.now, self.now_ms);
             if let Output::Scan { scan, .. } = output {
                 self.at(node).handle_scanned(scan, Some(Scanned::default()), now, now_ms);
             } else if let Output::Fetch { read, from, request } = output {
@@ -144,18 +148,25 @@ impl World {
             }
         }
         // The simulated lanes are never full.
-        let (now, now_ms) = (self.now, self.now_ms);
         self.at(node).update_lanes(|_, _| 0, now, now_ms);
         if self.at(node).has_output() {
             self.settle(node);
         }
     }
 
+    fn receive(&mut self, from: u16, to: u16, frame: &Bytes) {
+        self.nodes[usize::from(to)].handle_frame(NodeId(from), frame, self.now, self.now_ms).unwrap();
+    }
+
+    /// Forges an unsubscribe, so that the owner loses the room's first subscriber.
+    fn drop_subscriber(&mut self, (room, owner, wants): &Known) {
+        self.receive(*wants.first().unwrap(), *owner, &Control::InterestDrop { room: room.as_bytes() }.encode());
+    }
+
     /// Delivers messages until the queue is empty.
     fn deliver(&mut self) {
         while let Some((from, to, frame)) = self.wire.pop_front() {
-            let (now, now_ms) = (self.now, self.now_ms);
-            self.at(to).handle_frame(NodeId(from), &frame, now, now_ms).unwrap();
+            self.receive(from, to, &frame);
             self.settle(to);
         }
     }
@@ -228,8 +239,7 @@ fn all(count: u16) -> Vec<u16> {
 /// A cluster of `count` nodes with `rooms` rooms, and the owner and subscribers of each room.
 fn populated(count: u16, rooms: u32) -> (World, Vec<Known>) {
     let mut world = World::new(count);
-    let nodes: Vec<NodeId> = all(count).into_iter().map(NodeId).collect();
-    let table = Table::build(&nodes);
+    let table = Table::build(&(0..count).map(NodeId).collect::<Vec<_>>());
     let mut known = Vec::new();
     for number in 0..rooms {
         let room = room(number);
@@ -260,13 +270,9 @@ fn assert_known<'a>(world: &mut World, known: impl IntoIterator<Item = &'a Known
 fn a_subscription_that_the_owner_lost_is_restored() {
     let (mut world, known) = populated(5, 200);
     assert_known(&mut world, &known);
-    // Forge an unsubscribe, so that the owner loses a subscriber.
-    for (room, owner, wants) in known.iter().step_by(20) {
-        let subscriber = *wants.first().unwrap();
-        let (now, now_ms) = (world.now, world.now_ms);
-        let forged = Control::InterestDrop { room: room.as_bytes() }.encode();
-        world.at(*owner).handle_frame(NodeId(subscriber), &forged, now, now_ms).unwrap();
-        assert!(!world.subscribers(*owner, room).contains(&subscriber));
+    for entry @ (room, owner, wants) in known.iter().step_by(20) {
+        world.drop_subscriber(entry);
+        assert!(!world.subscribers(*owner, room).contains(wants.first().unwrap()));
     }
     world.pass(Duration::from_secs(20));
     assert_known(&mut world, &known);
@@ -295,10 +301,9 @@ fn a_stale_subscription_at_the_owner_is_removed() {
 
 #[test]
 fn subscriptions_converge_after_message_loss() {
-    let (mut world, known) = populated(5, 0);
+    let (mut world, mut known) = populated(5, 0);
     assert!(known.is_empty());
     world.loss_percent = 30;
-    let mut known = Vec::new();
     let table = Table::build(&all(5).into_iter().map(NodeId).collect::<Vec<_>>());
     for number in 0..100 {
         let room = room(number);
@@ -372,8 +377,7 @@ fn owners_alone(count: u16, rooms: u32) {
             let add = Control::InterestAdd { room: room.as_bytes() }.encode();
             for _ in 0..WANTED_BY {
                 let from = u16::try_from(world.random(u64::from(count))).unwrap();
-                let (now, now_ms) = (world.now, world.now_ms);
-                world.at(owner).handle_frame(NodeId(from), &add, now, now_ms).unwrap();
+                world.receive(from, owner, &add);
                 while world.at(owner).poll_output().is_some() {}
             }
         }
@@ -423,12 +427,7 @@ fn quiet(world: &mut World, count: u16) {
 }
 
 fn repair(world: &mut World, known: &[Known], rooms: u32) {
-    for (room, owner, wants) in known.iter().skip(1).step_by(100) {
-        let forged = Control::InterestDrop { room: room.as_bytes() }.encode();
-        let (now, now_ms) = (world.now, world.now_ms);
-        let from = NodeId(*wants.first().unwrap());
-        world.at(*owner).handle_frame(from, &forged, now, now_ms).unwrap();
-    }
+    known.iter().skip(1).step_by(100).for_each(|entry| world.drop_subscriber(entry));
     world.pass(Duration::from_secs(18));
     let (sent, bytes, _) = world.count();
     assert_known(world, known.iter().skip(1).step_by(100));
@@ -442,14 +441,9 @@ fn repair(world: &mut World, known: &[Known], rooms: u32) {
 fn owner_gone(world: &mut World, left: &[u16]) {
     let ((), took) = timed(|| {
         for node in left {
-            let (now, now_ms) = (world.now, world.now_ms);
-            world.at(*node).handle_link_down(NodeId(0), now, now_ms);
+            world.nodes[usize::from(*node)].handle_link_down(NodeId(0), world.now, world.now_ms);
         }
-        world.view(left);
-        for node in left {
-            world.settle(*node);
-        }
-        world.deliver();
+        world.change_view(left);
     });
     let (sent, bytes, most) = world.count();
     println!(
@@ -468,11 +462,7 @@ fn node_joins(world: &mut World, count: u16, left: &[u16]) {
             world.at(*node).handle_link_up(NodeId(0), 2, now, now_ms);
             world.at(0).handle_link_up(NodeId(*node), 1, now, now_ms);
         }
-        world.view(&all(count));
-        for node in all(count) {
-            world.settle(node);
-        }
-        world.deliver();
+        world.change_view(&all(count));
     });
     let (sent, bytes, most) = world.count();
     println!(

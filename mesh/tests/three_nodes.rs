@@ -12,11 +12,12 @@ mod common;
 
 use std::{
     net::SocketAddr,
+    sync::atomic::Ordering::SeqCst,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use common::{Node, config, is_up, three, wait};
+use common::{Node, config, eventually, formed, pairs, three, wait};
 use mesh::{ClusterKey, Config, LANES, MemberState, NodeId, RefusalReason, RequestError, RunError, SendError};
 
 const FRAMES: u32 = 10_000;
@@ -30,7 +31,7 @@ fn frame(n: u32) -> Bytes {
 
 /// Sends a frame, retrying while the lane is full.
 fn send(node: &Node, to: u16, lane: u8, frame: &Bytes) {
-    wait("room in a lane", Duration::from_secs(10), || match node.mesh.send(NodeId(to), lane, frame.clone()) {
+    eventually("room in a lane", || match node.mesh.send(NodeId(to), lane, frame.clone()) {
         Ok(()) => true,
         Err(SendError::Full) => false,
         Err(error) => panic!("{error}"),
@@ -49,7 +50,7 @@ fn three_nodes_find_each_other_within_three_seconds() {
             ["gw-0", "gw-1", "gw-2"]
         );
         assert!(*view.table == *nodes[0].mesh.view().table);
-        assert_eq!(node.recorder.seen.lock().unwrap().views[0].len(), 1, "the first view contains only the local node");
+        assert_eq!(node.seen().views[0].len(), 1, "the first view contains only the local node");
     }
 }
 
@@ -70,14 +71,13 @@ fn ten_thousand_frames_per_pair_and_lane_arrive_once_and_in_order() {
             });
         }
     });
-    let pairs = || (0..3_u16).flat_map(|to| (0..3_u16).filter(move |from| *from != to).map(move |from| (from, to)));
     wait("all frames", Duration::from_secs(60), || {
         pairs().all(|(from, to)| (0..LANES).all(|lane| nodes[usize::from(to)].received(from, lane) >= FRAMES as usize))
     });
     let took = start.elapsed();
     eprintln!("{} frames in {took:?}", 6 * u32::from(LANES) * FRAMES);
     for (from, to) in pairs() {
-        let seen = nodes[usize::from(to)].recorder.seen.lock().unwrap();
+        let seen = nodes[usize::from(to)].seen();
         assert_eq!(seen.stray, 0);
         for lane in 0..LANES {
             let frames = &seen.frames[&(from, lane)];
@@ -102,8 +102,7 @@ fn a_stopped_node_is_detected_and_rejoins_with_a_higher_generation() {
 
     nodes[2] = Node::join(2, 2, &seeds);
     let took = wait("views of three and links", Duration::from_secs(6), || {
-        nodes.iter().all(|node| node.members() == [0, 1, 2] && node.mesh.links().iter().all(is_up))
-            && nodes[..2].iter().all(|node| node.linked(2, 2))
+        formed(&nodes) && nodes[..2].iter().all(|node| node.linked(2, 2))
     });
     eprintln!("view of three after {took:?}");
     for node in &nodes[..2] {
@@ -124,25 +123,23 @@ fn a_node_that_leaves_is_gone_from_every_view_without_a_timeout() {
     let first = start(0, &[]);
     let seeds = [first.addr];
     let nodes = [first, start(1, &seeds), start(2, &seeds)];
-    wait("three nodes to form a cluster", Duration::from_secs(10), || common::formed(&nodes));
+    eventually("three nodes to form a cluster", || formed(&nodes));
     let runtime = common::runtime();
     runtime.block_on(nodes[1].mesh.drain());
-    wait("the draining node to own nothing", Duration::from_secs(10), || {
-        nodes.iter().all(|node| node.members() == [0, 2])
-    });
+    eventually("the draining node to own nothing", || nodes.iter().all(|node| node.members() == [0, 2]));
     assert!(nodes[0].linked(1, 1), "a draining node stays linked");
     runtime.block_on(nodes[1].mesh.leave());
-    wait("links to end", Duration::from_secs(10), || [0, 2].iter().all(|node: &usize| !nodes[*node].linked(1, 1)));
+    eventually("links to end", || [0, 2].iter().all(|node: &usize| !nodes[*node].linked(1, 1)));
     assert_eq!(nodes[1].mesh.send(NodeId(0), 0, Bytes::new()), Err(SendError::NoLink));
     let gone = |node: &Node| node.mesh.view().outside.iter().any(|member| member.state == MemberState::Down);
-    wait("the other nodes to see the leave", Duration::from_secs(10), || gone(&nodes[0]) && gone(&nodes[2]));
+    eventually("the other nodes to see the leave", || gone(&nodes[0]) && gone(&nodes[2]));
 }
 
 /// Blocks the mesh thread of `node` in its next call of `Handler::ready`, triggered by a frame from `by`.
 fn freeze(node: &Node, by: &Node) {
-    node.recorder.frozen.store(true, std::sync::atomic::Ordering::SeqCst);
+    node.recorder.frozen.store(true, SeqCst);
     send(by, 2, 0, &frame(0));
-    wait("the frame to arrive", Duration::from_secs(10), || node.received(0, 0) > 0);
+    eventually("the frame to arrive", || node.received(0, 0) > 0);
 }
 
 #[test]
@@ -157,13 +154,13 @@ fn an_undetected_restart_replaces_the_link_with_down_then_up() {
         let links: Vec<_> = node.links().into_iter().filter(|(peer, ..)| *peer == 2).collect();
         assert_eq!(links, [(2, 1, true), (2, 1, false), (2, 7, true)]);
     }
-    wait("a view with the new process", Duration::from_secs(10), || {
+    eventually("a view with the new process", || {
         [&first, &second, &again].iter().all(|node| {
             node.members() == [0, 1, 2] && node.mesh.view().members.iter().any(|member| member.generation == 7)
         })
     });
     // The old process resumes, and learns that it was replaced from a closed link or from gossip.
-    old.recorder.frozen.store(false, std::sync::atomic::Ordering::SeqCst);
+    old.recorder.frozen.store(false, SeqCst);
     let end = old.ended(Duration::from_secs(10)).unwrap_err();
     let RunError::Superseded { node: NodeId(2), reason } = &end else { panic!("{end}") };
     eprintln!("{end}");
@@ -185,8 +182,7 @@ fn a_second_process_of_a_running_node_stops_without_disturbing_the_cluster() {
         eprintln!("{end}");
     }
     // The duplicate stops at the first refusal from either seed.
-    let refused = |node: &Node| node.mesh.stats().refused_for(RefusalReason::Twin);
-    assert!(nodes[..2].iter().map(refused).sum::<u64>() >= 3);
+    assert!(nodes[..2].iter().map(|node| node.refused(RefusalReason::Twin)).sum::<u64>() >= 3);
     assert_eq!(nodes.iter().map(Node::links).collect::<Vec<_>>(), before);
     assert!(nodes.iter().all(|node| node.members() == [0, 1, 2]));
 }
@@ -198,7 +194,7 @@ fn the_earlier_of_two_connected_processes_of_a_node_survives() {
     let end = twin.ended(Duration::from_secs(10)).unwrap_err();
     assert!(matches!(end, RunError::Twin { .. }), "{end}");
     let third = Node::join(0, 1, &[first.addr]);
-    wait("the first process to keep running", Duration::from_secs(10), || third.linked(2, 1) && first.linked(0, 1));
+    eventually("the first process to keep running", || third.linked(2, 1) && first.linked(0, 1));
 }
 
 #[test]
@@ -206,33 +202,26 @@ fn a_node_with_another_cluster_key_is_refused() {
     let first = Node::join(0, 1, &[]);
     let key = ClusterKey::from_bytes(b"another cluster key, also long enough....").unwrap();
     let stranger = Node::start(Config { keys: key.into(), ..config(1, 1, &[first.addr]) });
-    wait("a failed dial", Duration::from_secs(10), || stranger.mesh.stats().dials_failed > 0);
-    wait("a failed accept", Duration::from_secs(10), || first.mesh.stats().accepts_failed > 0);
+    eventually("a failed dial", || stranger.mesh.stats().dials_failed > 0);
+    eventually("a failed accept", || first.mesh.stats().accepts_failed > 0);
     assert!(first.links().is_empty() && stranger.links().is_empty());
-    let refused = |node: &Node| node.mesh.stats().refused_for(RefusalReason::Key);
-    assert!(refused(&first) > 0 && refused(&stranger) > 0, "both sides count it");
+    assert!(first.refused(RefusalReason::Key) > 0 && stranger.refused(RefusalReason::Key) > 0, "both sides count it");
     assert_eq!((first.members(), stranger.members()), (vec![0], vec![1]));
 }
 
 #[test]
 fn requests_are_answered_refused_or_time_out() {
     let (nodes, _) = three();
-    let runtime = common::runtime();
-    let request = |to: u16, body: &'static [u8]| {
-        runtime.block_on(nodes[0].mesh.request(NodeId(to), Bytes::from_static(body), Duration::from_secs(5)))
-    };
+    let request = |to, body: &'static [u8]| nodes[0].request(to, body, Duration::from_secs(5));
     assert_eq!(request(1, b"echo 1"), Ok(Bytes::from_static(b"echo 1")));
     assert_eq!(request(2, b"echo 2"), Ok(Bytes::from_static(b"echo 2")));
     assert_eq!(request(2, b"large").map(|reply| reply.len()), Ok(mesh::MAX_ANSWER));
     assert_eq!(request(2, b"other"), Err(RequestError::Refused));
     assert_eq!(request(7, b"echo"), Err(RequestError::NoLink));
     assert_eq!(request(0, b"echo"), Err(RequestError::NoLink));
-    let large = Bytes::from(vec![0; mesh::MAX_REQUEST + 1]);
-    let result = runtime.block_on(nodes[0].mesh.request(NodeId(1), large, Duration::from_secs(5)));
-    assert_eq!(result, Err(RequestError::TooLarge));
-    let soon = Duration::from_millis(100);
-    let result = runtime.block_on(nodes[0].mesh.request(NodeId(1), Bytes::from_static(b"keep"), soon));
-    assert_eq!(result, Err(RequestError::Timeout));
+    let large = vec![0; mesh::MAX_REQUEST + 1];
+    assert_eq!(nodes[0].request(1, large, Duration::from_secs(5)), Err(RequestError::TooLarge));
+    assert_eq!(nodes[0].request(1, "keep", Duration::from_millis(100)), Err(RequestError::Timeout));
 }
 
 #[test]
@@ -240,7 +229,7 @@ fn a_request_ends_when_its_link_does() {
     let (mut nodes, _) = three();
     let runtime = common::runtime();
     let pending = nodes[0].mesh.request(NodeId(2), Bytes::from_static(b"keep"), Duration::from_secs(60));
-    wait("the request to arrive", Duration::from_secs(10), || nodes[2].recorder.seen.lock().unwrap().kept.len() == 1);
+    eventually("the request to arrive", || nodes[2].seen().kept.len() == 1);
     drop(std::mem::replace(&mut nodes[2], Node::join(9, 1, &[])));
     assert_eq!(runtime.block_on(pending), Err(RequestError::LinkLost));
 }
@@ -249,16 +238,14 @@ fn a_request_ends_when_its_link_does() {
 fn a_frozen_node_is_declared_down_and_rejoins_when_it_resumes() {
     let (nodes, _) = three();
     let frozen = &nodes[2].recorder.frozen;
-    frozen.store(true, std::sync::atomic::Ordering::SeqCst);
+    frozen.store(true, SeqCst);
     send(&nodes[0], 2, 0, &frame(0));
     let took = wait("views of two", Duration::from_secs(6), || nodes[..2].iter().all(|node| node.members() == [0, 1]));
     eprintln!("frozen node out of the views after {took:?}");
     let took = wait("links down", Duration::from_secs(6), || nodes[..2].iter().all(|node| !node.linked(2, 1)));
     eprintln!("links to it down after another {took:?}");
-    frozen.store(false, std::sync::atomic::Ordering::SeqCst);
-    let took = wait("views of three and links", Duration::from_secs(15), || {
-        nodes.iter().all(|node| node.members() == [0, 1, 2] && node.mesh.links().iter().all(is_up))
-    });
+    frozen.store(false, SeqCst);
+    let took = wait("views of three and links", Duration::from_secs(15), || formed(&nodes));
     eprintln!("rejoined after {took:?}");
     assert!(nodes.iter().all(|node| node.mesh.view().members.iter().all(|member| member.generation == 1)));
 }
@@ -267,7 +254,7 @@ fn a_frozen_node_is_declared_down_and_rejoins_when_it_resumes() {
 fn a_slow_receiver_makes_the_sender_full_and_loses_nothing() {
     let (nodes, _) = three();
     let held = &nodes[1].recorder.held;
-    held.store(u8::MAX, std::sync::atomic::Ordering::SeqCst);
+    held.store(u8::MAX, SeqCst);
     let chunk = |n: u32| Bytes::from([&n.to_be_bytes()[..], &[0; 16 << 10]].concat());
     let mut sent = 0;
     // The bound covers the lane, QUIC's send buffer, the windows, and data read before the lane was held.
@@ -286,30 +273,28 @@ fn a_slow_receiver_makes_the_sender_full_and_loses_nothing() {
     assert!(nodes[0].mesh.links().iter().all(|link| link.lanes[2].queued_bytes <= mesh::LANE_HARD_BYTES));
     // Other peers are not affected.
     send(&nodes[0], 2, 2, &frame(0));
-    wait("a frame to the third", Duration::from_secs(10), || nodes[2].received(0, 2) == 1);
-    held.store(0, std::sync::atomic::Ordering::SeqCst);
-    wait("all frames", Duration::from_secs(10), || nodes[1].received(0, 2) >= sent as usize);
-    let seen = nodes[1].recorder.seen.lock().unwrap();
+    eventually("a frame to the third", || nodes[2].received(0, 2) == 1);
+    held.store(0, SeqCst);
+    eventually("all frames", || nodes[1].received(0, 2) >= sent as usize);
+    let seen = nodes[1].seen();
     assert!(seen.frames[&(0, 2)].iter().zip(0_u32..).take(sent as usize).all(|(got, n)| got[..4] == n.to_be_bytes()));
 }
 
 #[test]
 fn a_receiver_that_holds_every_lane_still_replies_to_requests_and_stays_a_member() {
     let (nodes, _) = three();
-    nodes[1].recorder.held.store(u8::MAX, std::sync::atomic::Ordering::SeqCst);
+    nodes[1].recorder.held.store(u8::MAX, SeqCst);
     let chunk = Bytes::from(vec![0; 16 << 10]);
     for lane in 0..LANES {
-        wait("a full lane", Duration::from_secs(10), || {
+        eventually("a full lane", || {
             while nodes[0].mesh.send(NodeId(1), lane, chunk.clone()).is_ok() {}
             std::thread::sleep(Duration::from_millis(200));
             nodes[0].mesh.send(NodeId(1), lane, chunk.clone()) == Err(SendError::Full)
         });
     }
-    let runtime = common::runtime();
     let large = Bytes::from([&b"echo"[..], &vec![1; 512 << 10]].concat());
     for _ in 0..4 {
-        let pending = nodes[0].mesh.request(NodeId(1), large.clone(), Duration::from_secs(5));
-        assert_eq!(runtime.block_on(pending), Ok(large.clone()));
+        assert_eq!(nodes[0].request(1, large.clone(), Duration::from_secs(5)), Ok(large.clone()));
     }
     assert!(nodes.iter().all(|node| node.members() == [0, 1, 2]));
 }
@@ -333,9 +318,7 @@ fn nodes_that_all_dial_each_other_at_once_end_with_one_link_per_pair() {
     drop(sockets);
     let start = |(node, listen): (u16, _)| Node::start(Config { listen, ..config(node, 1, &seeds) });
     let nodes: Vec<Node> = (0..).zip(seeds.iter().copied()).map(start).collect();
-    wait("five nodes to form a cluster", Duration::from_secs(5), || {
-        nodes.iter().all(|node| node.members() == [0, 1, 2, 3, 4] && node.mesh.links().iter().all(is_up))
-    });
+    wait("five nodes to form a cluster", Duration::from_secs(5), || formed(&nodes));
     assert_one_unbroken_link_per_pair(&nodes);
     let dials: u64 = nodes.iter().map(|node| node.mesh.stats().dials).sum();
     assert!(dials > 10, "{dials} dials for 10 pairs caused no duplicate connection");
@@ -349,10 +332,7 @@ fn nodes_that_start_together_have_one_link_per_pair_and_none_that_flapped() {
     let seeds = [first.addr, second.addr];
     let mut nodes = vec![first, second];
     nodes.extend((2..COUNT).map(|node| Node::join(node, 1, &seeds)));
-    let all: Vec<u16> = (0..COUNT).collect();
-    wait("eight nodes to form a cluster", Duration::from_secs(5), || {
-        nodes.iter().all(|node| node.members() == all && node.mesh.links().iter().all(is_up))
-    });
+    wait("eight nodes to form a cluster", Duration::from_secs(5), || formed(&nodes));
     assert_one_unbroken_link_per_pair(&nodes);
     let dials: u64 = nodes.iter().map(|node| node.mesh.stats().dials).sum();
     let pairs = u64::from(COUNT) * (u64::from(COUNT) - 1) / 2;
@@ -364,10 +344,9 @@ fn nodes_that_start_together_have_one_link_per_pair_and_none_that_flapped() {
 fn a_dual_stack_node_is_reachable_over_ipv4() {
     let first = Node::start(Config { listen: "[::]:0".parse().unwrap(), ..config(0, 1, &[]) });
     let second = Node::join(1, 1, &[SocketAddr::from(([127, 0, 0, 1], first.addr.port()))]);
-    wait("a cluster of two", Duration::from_secs(10), || {
-        [&first, &second].iter().all(|node| node.members() == [0, 1] && node.mesh.links().iter().all(is_up))
-    });
-    assert_eq!(first.mesh.links()[0].addr, second.addr);
+    let nodes = [first, second];
+    eventually("a cluster of two", || formed(&nodes));
+    assert_eq!(nodes[0].mesh.links()[0].addr, nodes[1].addr);
 }
 
 #[test]
@@ -377,7 +356,5 @@ fn a_lane_or_node_that_does_not_exist_has_no_link() {
     assert_eq!(nodes[0].mesh.send(NodeId(9), 0, Bytes::new()), Err(SendError::NoLink));
     let batch = vec![(NodeId(1), 0, frame(0)), (NodeId(9), 0, frame(1)), (NodeId(2), 3, frame(2))];
     assert_eq!(nodes[0].mesh.send_batch(batch).unwrap_err().failures, [(1, SendError::NoLink)]);
-    wait("the other frames of the batch", Duration::from_secs(10), || {
-        nodes[1].received(0, 0) + nodes[2].received(0, 3) == 2
-    });
+    eventually("the other frames of the batch", || nodes[1].received(0, 0) + nodes[2].received(0, 3) == 2);
 }

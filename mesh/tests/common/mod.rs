@@ -18,7 +18,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU8, Ordering::SeqCst},
         mpsc,
     },
@@ -27,7 +27,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use mesh::{ClusterKey, Config, Event, Handler, Mesh, NodeId, Pipe, RequestError, Responder, RunError, bind};
+use mesh::{
+    ClusterKey, Config, Event, Handler, Mesh, NodeId, Pipe, RefusalReason, RequestError, Responder, RunError, bind,
+};
 use proxy::Proxy;
 use tokio_util::sync::CancellationToken;
 
@@ -146,8 +148,7 @@ impl Node {
         let (sender, receiver) = mpsc::channel();
         let (stopping, handler) = (stop.clone(), recorder.clone());
         let thread = std::thread::spawn(move || {
-            let runtime = runtime();
-            runtime.block_on(async move {
+            runtime().block_on(async move {
                 let driver = bind(config).unwrap();
                 sender.send((driver.handle(), std::fs::read_link("/proc/thread-self").unwrap())).unwrap();
                 driver.run(handler, stopping).await
@@ -171,8 +172,27 @@ impl Node {
 
     /// Sends a request to a node and waits for the reply.
     pub(crate) fn request(&self, to: u16, body: impl Into<Bytes>, within: Duration) -> Result<Bytes, RequestError> {
-        let runtime = runtime();
-        runtime.block_on(self.mesh.request(NodeId(to), body.into(), within))
+        runtime().block_on(self.mesh.request(NodeId(to), body.into(), within))
+    }
+
+    pub(crate) fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.recorder.seen.lock().unwrap()
+    }
+
+    pub(crate) fn refused(&self, reason: RefusalReason) -> u64 {
+        self.mesh.stats().refused_for(reason)
+    }
+
+    /// Sends the frame until the lane stays full, and returns how often it was accepted.
+    pub(crate) fn fill(&self, to: u16, lane: u8, frame: &Bytes, within: Duration) -> usize {
+        let (mut taken, mut since) = (0, Instant::now());
+        wait("a lane that stays full", within, || {
+            while self.mesh.send(NodeId(to), lane, frame.clone()).is_ok() {
+                (taken, since) = (taken + 1, Instant::now());
+            }
+            since.elapsed() > Duration::from_millis(300)
+        });
+        taken
     }
 
     /// The CPU time that the mesh thread has used.
@@ -188,7 +208,7 @@ impl Node {
 
     /// Links that came up and went down so far.
     pub(crate) fn links(&self) -> Vec<(u16, u64, bool)> {
-        self.recorder.seen.lock().unwrap().links.clone()
+        self.seen().links.clone()
     }
 
     /// Whether the last link event for `node` was `LinkUp` with this generation.
@@ -198,7 +218,7 @@ impl Node {
 
     /// How many frames came from that node in that lane.
     pub(crate) fn received(&self, from: u16, lane: u8) -> usize {
-        self.recorder.seen.lock().unwrap().frames.get(&(from, lane)).map_or(0, Vec::len)
+        self.seen().frames.get(&(from, lane)).map_or(0, Vec::len)
     }
 
     /// Waits for the driver to end by itself.
@@ -206,13 +226,6 @@ impl Node {
         let thread = self.thread.take().unwrap();
         wait("the driver to end", within, || thread.is_finished());
         thread.join().unwrap()
-    }
-
-    /// Stops the mesh without leaving the cluster first.
-    pub(crate) fn stop(mut self) -> Recorder {
-        self.stop.cancel();
-        self.thread.take().unwrap().join().unwrap().unwrap();
-        self.recorder.clone()
     }
 }
 
@@ -238,18 +251,24 @@ pub(crate) fn wait(what: &str, within: Duration, mut done: impl FnMut() -> bool)
     start.elapsed()
 }
 
+/// Waits up to ten seconds until `done`.
+pub(crate) fn eventually(what: &str, done: impl FnMut() -> bool) {
+    wait(what, Duration::from_secs(10), done);
+}
+
 /// Two nodes that see each other and are linked.
 pub(crate) fn two() -> [Node; 2] {
     let first = Node::join(0, 1, &[]);
     let second = Node::join(1, 1, &[first.addr]);
     let nodes = [first, second];
-    wait("two nodes to form a cluster", Duration::from_secs(10), || formed(&nodes));
+    eventually("two nodes to form a cluster", || formed(&nodes));
     nodes
 }
 
 /// Whether these nodes, with the ordinals 0 and up, are one cluster with all its links.
 pub(crate) fn formed(nodes: &[Node]) -> bool {
     let all: Vec<u16> = (0..).take(nodes.len()).collect();
+    let is_up = |link: &mesh::LinkInfo| link.state == mesh::LinkState::Up;
     nodes.iter().all(|node| node.members() == all && node.mesh.links().iter().all(is_up))
 }
 
@@ -259,11 +278,11 @@ pub(crate) fn three() -> ([Node; 3], Duration) {
     let first = Node::join(0, 1, &[]);
     let seeds = [first.addr];
     let nodes = [first, Node::join(1, 1, &seeds), Node::join(2, 1, &seeds)];
-    wait("three nodes to form a cluster", Duration::from_secs(10), || formed(&nodes));
+    eventually("three nodes to form a cluster", || formed(&nodes));
     (nodes, start.elapsed())
 }
 
-/// Whether frames can be sent over this link.
-pub(crate) fn is_up(link: &mesh::LinkInfo) -> bool {
-    link.state == mesh::LinkState::Up
+/// Each direction between three nodes, as `(from, to)`.
+pub(crate) fn pairs() -> impl Iterator<Item = (u16, u16)> {
+    (0..3).flat_map(|from| (0..3).filter(move |to| *to != from).map(move |to| (from, to)))
 }

@@ -21,6 +21,8 @@ use rcgen::{
     PKCS_ED25519, SerialNumber,
 };
 
+use super::{Node, eventually};
+
 pub(crate) const HELLO: u8 = 1;
 pub(crate) const LANE: u8 = 3;
 pub(crate) const GOSSIP: u8 = 4;
@@ -82,10 +84,11 @@ impl RawPeer {
         self.run(async { dialled.await.unwrap() })
     }
 
-    /// Connects and sends a hello as `node`. Returns the connection and its control stream.
-    pub(crate) fn handshake(&self, addr: SocketAddr, node: u16, generation: u64) -> (Connection, SendStream) {
-        let connection = self.connect(addr);
+    /// Sends a hello as `node`, and waits for the link. Returns the connection and its control stream.
+    pub(crate) fn link(&self, to: &Node, node: u16, generation: u64) -> (Connection, SendStream) {
+        let connection = self.connect(to.addr);
         let control = self.send(&connection, &frame(HELLO, &hello(1, 1, 4096, node, generation)));
+        eventually("the peer's link", || to.linked(node, generation));
         (connection, control)
     }
 
