@@ -46,21 +46,6 @@ pub(crate) enum Bug {
 impl Bug {
     /// Whether the bug makes nodes act on obsolete messages, which the correct rules ignore.
     pub(crate) fn uses_obsolete_messages(self) -> bool {
-        match self {
-            Bug::OldAckCounts | Bug::VotesTwice | Bug::RestartedVotes | Bug::FencedOwnerIsAcked => true,
-            Bug::CommitBeforeAck
-            | Bug::TakeoverAlone
-            | Bug::SyncingTakesOver
-            | Bug::SyncingReplicaYields
-            | Bug::YieldedReplicaAcks
-            | Bug::SealedOwnerContinues
-            | Bug::CommitBeforeFirstAck
-            | Bug::InheritedCountsAsReplicated
-            | Bug::NewOwnerWithoutLog
-            | Bug::InheritanceForgotten
-            | Bug::SkippedTermCountsAsInSync
-            | Bug::TailDropped
-            | Bug::MergeDropsFrames => false,
-        }
+        matches!(self, Bug::OldAckCounts | Bug::VotesTwice | Bug::RestartedVotes | Bug::FencedOwnerIsAcked)
     }
 }

@@ -48,12 +48,8 @@ pub(crate) fn step(action: Action, state: &State) -> String {
         Action::Propose { node, term } => {
             let Some(proposal) = state.terms().get(usize::from(term)) else { return String::new() };
             let verb = if proposal.sealed { "stops and hands over" } else { "proposes" };
-            format!(
-                "{} {verb}: term {term} ({}) after term {}",
-                name(node),
-                members(&proposal.replica_set),
-                proposal.parent
-            )
+            let members = members(&proposal.replica_set);
+            format!("{} {verb}: term {term} ({members}) after term {}", name(node), proposal.parent)
         }
         Action::Vote { node, term } => format!("{} votes for term {term} and enters it", name(node)),
         Action::Enter { node, term } => format!("{} learns of term {term} and enters it", name(node)),

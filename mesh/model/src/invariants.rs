@@ -163,61 +163,41 @@ impl Goal {
 
     /// Whether `action`, which led to `state`, reached this goal.
     fn reached(self, action: Action, state: &State) -> bool {
-        let any = |of: &dyn Fn(&Term, Option<&Term>) -> bool| {
-            state.terms().iter().filter(|term| term.active).any(|term| of(term, parent(state, term)))
-        };
+        let active = || state.terms().iter().filter(|term| term.active);
+        // Each active term that was elected, with its parent.
+        let mut changes = active().filter(|term| term.parent != NONE).map(|term| (term, state.term(term.parent)));
         let commits = |term: &Term| term.committed > term.base;
         match self {
-            Goal::Takeover => any(&|term, old| old.is_some_and(|old| took_over(term, old)) && commits(term)),
-            Goal::TakeoverAfterCrash => any(&|term, old| {
-                old.is_some_and(|old| took_over(term, old) && is_dead(state, old, OWNER)) && commits(term)
+            Goal::Takeover => changes.any(|(term, old)| took_over(term, old) && commits(term)),
+            Goal::TakeoverAfterCrash => {
+                changes.any(|(term, old)| took_over(term, old) && is_dead(state, old, OWNER) && commits(term))
+            }
+            Goal::WitnessTakeover => changes.any(|(term, old)| {
+                let was_witness = term.replica_set[OWNER] == old.replica_set[WITNESS];
+                !term.sealed && was_witness && is_dead(state, old, OWNER) && commits(term)
             }),
-            Goal::WitnessTakeover => any(&|term, old| {
-                old.is_some_and(|old| {
-                    !term.sealed && term.replica_set[OWNER] == old.replica_set[WITNESS] && is_dead(state, old, OWNER)
-                }) && commits(term)
+            Goal::Handoff => active().any(|term| term.sealed && commits(term)),
+            Goal::HandoffSurvived => {
+                changes.any(|(term, old)| old.sealed && !old.active && is_dead(state, old, OWNER) && commits(term))
+            }
+            Goal::ReplicaChange => changes.any(|(term, old)| {
+                term.replica_set[OWNER] == old.replica_set[OWNER]
+                    && term.replica_set[REPLICA] == old.replica_set[WITNESS]
+                    && term.replica_set[REPLICA].is_some_and(|replica| is_in_sync(state, replica.node))
             }),
-            Goal::Handoff => any(&|term, _| term.sealed && commits(term)),
-            Goal::HandoffSurvived => any(&|term, old| {
-                old.is_some_and(|old| old.sealed && !old.active && is_dead(state, old, OWNER)) && commits(term)
+            Goal::WitnessChange => changes.any(|(term, old)| {
+                term.replica_set[..WITNESS] == old.replica_set[..WITNESS] && old.replica_set[REPLICA].is_some()
             }),
-            Goal::ReplicaChange => any(&|term, old| {
-                old.is_some_and(|old| {
-                    term.replica_set[OWNER] == old.replica_set[OWNER]
-                        && term.replica_set[REPLICA] == old.replica_set[WITNESS]
-                }) && term.replica_set[REPLICA].is_some_and(|replica| is_in_sync(state, replica.node))
-            }),
-            Goal::WitnessChange => any(&|term, old| {
-                old.is_some_and(|old| {
-                    term.replica_set[..WITNESS] == old.replica_set[..WITNESS] && old.replica_set[REPLICA].is_some()
-                })
-            }),
-            Goal::Rejoin => any(&|term, _| {
-                term.replica_set[REPLICA]
-                    .is_some_and(|replica| replica.generation > 0 && is_in_sync(state, replica.node))
-            }),
-            Goal::NewEpoch => any(&|term, _| term.epoch > 0 && commits(term)),
-            Goal::Merge => match action {
-                Action::Enter { node, term } => {
-                    let foreign = |frame: Frame| state.term(frame.term).epoch != state.term(term).epoch;
-                    state.held(node).any(foreign)
-                }
-                Action::Append { .. }
-                | Action::Receive { .. }
-                | Action::Commit { .. }
-                | Action::Propose { .. }
-                | Action::Vote { .. }
-                | Action::Begin { .. }
-                | Action::Backfill { .. }
-                | Action::Crash { .. }
-                | Action::Fork { .. } => false,
-            },
+            Goal::Rejoin => active()
+                .filter_map(|term| term.replica_set[REPLICA])
+                .any(|replica| replica.generation > 0 && is_in_sync(state, replica.node)),
+            Goal::NewEpoch => active().any(|term| term.epoch > 0 && commits(term)),
+            Goal::Merge => {
+                let Action::Enter { node, term } = action else { return false };
+                state.held(node).any(|frame| state.term(frame.term).epoch != state.term(term).epoch)
+            }
         }
     }
-}
-
-fn parent<'a>(state: &'a State, term: &Term) -> Option<&'a Term> {
-    (term.parent != NONE).then(|| state.term(term.parent))
 }
 
 fn took_over(term: &Term, old: &Term) -> bool {

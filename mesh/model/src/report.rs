@@ -97,12 +97,8 @@ fn check<W: Model, B: ValueEnum + Debug>(rules: &[W], with_bug: impl Fn(B) -> W,
         let found = search(&with_bug(bug.clone()), budget);
         match &found.violation {
             Some((violation, trace)) => {
-                println!(
-                    "  {bug:?}: {} ({})\n{}",
-                    W::describe_violation(*violation),
-                    summary(&found),
-                    steps::<W>(trace)
-                );
+                let violated = W::describe_violation(*violation);
+                println!("  {bug:?}: {violated} ({})\n{}", summary(&found), steps::<W>(trace));
             }
             None => {
                 good = false;

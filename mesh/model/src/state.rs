@@ -67,8 +67,7 @@ impl Log {
 
     /// The length of the common prefix of the two logs.
     pub(crate) fn common(&self, other: &Log) -> u8 {
-        let same = self.frames().iter().zip(other.frames()).take_while(|(one, two)| one == two).count();
-        u8::try_from(same).unwrap_or(NONE)
+        self.agrees(other, 0)
     }
 
     /// The end of the range, starting at index `from`, in which the two logs match.

@@ -1,6 +1,9 @@
 //! Describes the steps of the merge model for the report. Nodes are letters; messages and epochs are numbers.
 
-use super::{action::Action, state::State};
+use super::{
+    action::Action,
+    state::{Node, State},
+};
 use crate::describe::name;
 
 /// Describes a step; `state` is its result.
@@ -26,20 +29,16 @@ pub(super) fn step(action: Action, state: &State) -> String {
         }
         Action::Reply { message } => format!("the publisher of message {message} learns that it was committed"),
         Action::Replicate { node } => {
-            format!(
-                "{} has replicated {} frames of {}",
-                name(node),
-                state.node(node).log.len(),
-                name(state.node(node).owner)
-            )
+            let Node { log, owner, .. } = *state.node(node);
+            format!("{} has replicated {} frames of {}", name(node), log.len(), name(owner))
         }
         Action::Commit { node } => format!("{} commits a frame; its own member is {}", name(node), delivery(node)),
         Action::Deliver { node } => format!("the member of {} is {}", name(node), delivery(node)),
         Action::TakeOver { node } => format!("{} takes over epoch {}", name(node), epoch(node)),
         Action::Replace { node, with } => format!("{} makes {} its replica", name(node), name(with)),
         Action::Begin { node } => format!("{} starts epoch {} alone", name(node), epoch(node)),
-        Action::Subscribe { node, owner, behind } => {
-            let how = if behind { "follows its owner and" } else { "leaves its owner and" };
+        Action::Subscribe { node, owner, follows_owner } => {
+            let how = if follows_owner { "follows its owner and" } else { "leaves its owner and" };
             format!("{} {how} subscribes to {} in epoch {}", name(node), name(owner), epoch(node))
         }
         Action::Merge { node, to, message } => {
@@ -57,8 +56,8 @@ pub(super) fn step(action: Action, state: &State) -> String {
             format!("the network is partitioned between {isolated} and the other nodes")
         }
         Action::EndPartition => "the partition ends".to_owned(),
-        Action::Crash { node, disk } => {
-            format!("{} crashes and restarts {} its disk", name(node), if disk { "with" } else { "without" })
+        Action::Crash { node, keeps_disk } => {
+            format!("{} crashes and restarts {} its disk", name(node), if keeps_disk { "with" } else { "without" })
         }
     }
 }

@@ -21,13 +21,13 @@ impl MergeRules {
         }
         for node in (0..self.bounds.nodes).filter(|_| state.crashes < self.bounds.crashes) {
             let disk = state.node(node).disk | state.node(node).stored();
-            steps.push((Action::Crash { node, disk: true }, crashed(state, node, disk)));
+            steps.push((Action::Crash { node, keeps_disk: true }, crashed(state, node, disk)));
             if disk != 0 {
                 let mut next = crashed(state, node, 0);
                 // Losing a disk may lose its unreplicated messages and those that no other node holds, so they no
                 // longer count as committed.
                 next.committed &= !(disk & next.unreplicated) & next.held();
-                steps.push((Action::Crash { node, disk: false }, next));
+                steps.push((Action::Crash { node, keeps_disk: false }, next));
             }
         }
     }

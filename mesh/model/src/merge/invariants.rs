@@ -98,7 +98,7 @@ impl Model for MergeRules {
                 let delivered = state.node(owner).log.entries().get(usize::from(at) - 1);
                 delivered.is_some_and(|entry| entry.history_only && given >> entry.message & 1 == 1)
             }
-            (Goal::FollowedOwner, Action::Subscribe { behind, .. }) => behind,
+            (Goal::FollowedOwner, Action::Subscribe { follows_owner, .. }) => follows_owner,
             (Goal::RecoveredFromDisk, Action::Offer { node }) => {
                 let Node { disk, owner, .. } = *state.node(node);
                 let others = (0..state.size).filter(|other| ![node, owner].contains(other));

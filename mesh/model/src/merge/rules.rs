@@ -235,7 +235,7 @@ impl MergeRules {
         if self.has(Bug::DiskIsForgotten) {
             next.node_mut(node).disk = 0;
         }
-        steps.push((Action::Subscribe { node, owner, behind: went && !same }, next));
+        steps.push((Action::Subscribe { node, owner, follows_owner: went && !same }, next));
     }
 
     /// Records at the old owner how far the leaving `node` has read. A real owner learns this before it merges its log
