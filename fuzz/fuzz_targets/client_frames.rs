@@ -38,6 +38,7 @@ impl Write for Given<'_> {
 }
 
 /// The WebSocket reader of one client.
+#[derive(Default)]
 struct Reader {
     context: Option<WebSocketContext>,
     frames: FrameTracker,
@@ -46,10 +47,6 @@ struct Reader {
 }
 
 impl Reader {
-    fn new() -> Reader {
-        Reader { context: None, frames: FrameTracker::default(), seen: Vec::new(), ended: false }
-    }
-
     fn read(&mut self, bytes: &[u8]) {
         let mut given = Given(bytes);
         self.frames.advance(bytes);
@@ -84,9 +81,9 @@ fn rewritten(stream: &[u8], piece_size: usize) -> (Vec<u8>, Vec<u8>) {
 fuzz_target!(|data: &[u8]| {
     let Some((step, stream)) = data.split_first() else { return };
     assert_eq!(rewritten(stream, usize::from(*step)), rewritten(stream, stream.len()), "split every {step} bytes");
-    let mut whole = Reader::new();
+    let mut whole = Reader::default();
     whole.read(stream);
-    let (mut kept, mut anew) = (Reader::new(), Reader::new());
+    let (mut kept, mut anew) = (Reader::default(), Reader::default());
     for piece in stream.chunks(usize::from(*step).max(1)) {
         kept.read(piece);
         anew.read(piece);
