@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::client::advice;
-use crate::util::stats::Latency;
+use crate::util::stats::{Latency, sum_counts};
 use crate::worker::messages::RampResult;
 
 /// The merged results of a ramp.
@@ -17,8 +17,8 @@ pub(crate) struct RampTotals {
     pub(super) retries: u64,
     pub(super) joins_resent: u64,
     pub(super) reasons: BTreeMap<String, u64>,
-    pub(super) connect: Option<Latency>,
-    pub(super) join: Option<Latency>,
+    pub(super) connect: Latency,
+    pub(super) join: Latency,
     pub(super) history: Option<(u32, u32)>,
     /// `None` if no client connected.
     pub(super) figures: Option<RampFigures>,
@@ -40,22 +40,20 @@ pub(crate) struct RampFigures {
 impl RampTotals {
     /// Merges the ramp results of all workers. `server_cpu_seconds` is what the servers used during the ramp.
     pub(crate) fn new(grown: &[Box<RampResult>], server_cpu_seconds: Option<f64>) -> RampTotals {
-        let mut arrival = RampTotals::default();
+        let reasons = sum_counts(grown.iter().map(|one| &one.reasons));
+        let mut arrival = RampTotals { reasons, ..RampTotals::default() };
         for one in grown {
             arrival.joined += one.joined;
             arrival.retries += one.retries;
             arrival.joins_resent += one.joins_resent;
-            for (reason, times) in &one.reasons {
-                *arrival.reasons.entry(reason.clone()).or_default() += times;
-            }
-            arrival.connect.get_or_insert_with(Latency::new).merge(&one.connect);
-            arrival.join.get_or_insert_with(Latency::new).merge(&one.join);
+            arrival.connect.merge(&one.connect);
+            arrival.join.merge(&one.join);
             arrival.history = match (arrival.history, one.history) {
                 (Some(all), Some(one)) => Some((all.0.min(one.0), all.1.max(one.1))),
                 (all, one) => all.or(one),
             };
         }
-        let connections = arrival.connect.as_ref().map_or(0, Latency::count);
+        let connections = arrival.connect.count();
         let elapsed_ns = grown.iter().map(|one| one.elapsed_ns).max().unwrap_or(0).max(1) as f64;
         arrival.figures = (connections > 0).then(|| RampFigures {
             connections,

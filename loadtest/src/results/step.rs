@@ -14,7 +14,7 @@ use crate::monitor::server::Usage;
 use crate::scenario::expect::{Counter, Expectation, Metric, Quantile, Series};
 use crate::scenario::plan::Pace;
 use crate::settings::Settings;
-use crate::util::stats::{Latency, Summary};
+use crate::util::stats::{Latency, Summary, sum_counts};
 use crate::worker::messages::{PublishResult, ReceiveResult, SlowReaders};
 
 /// A measurement is invalid if the load generator sends later than scheduled by more than this, at the 99th percentile.
@@ -233,10 +233,10 @@ impl Step {
             orders: merge::orders(&settled),
             foreign: sum_settled(|one| one.foreign),
             disconnects: sum_settled(|one| one.disconnects),
-            disconnect_reasons: merge::disconnect_reasons(&settled),
+            disconnect_reasons: sum_counts(settled.iter().map(|one| &one.disconnect_reasons)),
             refused,
             unanswered,
-            refusals: merge::refusals(&published),
+            refusals: sum_counts(published.iter().map(|one| &one.codes)),
             offsets_back: sum_published(|one| one.offsets_back),
             epochs_changed: sum_published(|one| one.epochs_changed),
             stalls: sum_published(|one| one.stalls),
@@ -304,21 +304,10 @@ impl Step {
 
     fn check(&self, expectation: &Expectation) -> Check {
         let value = self.value(expectation.metric);
-        let about_time = match expectation.metric {
-            Metric::Latency(..) => true,
-            Metric::Count(Counter::Rate | Counter::CpuPerMillion | Counter::RssPerConnection) => true,
-            Metric::Count(
-                Counter::Lost
-                | Counter::Duplicated
-                | Counter::Reordered
-                | Counter::Orders
-                | Counter::Absent
-                | Counter::Away
-                | Counter::Disconnects
-                | Counter::Refused
-                | Counter::OffsetsBack,
-            ) => false,
-        };
+        let about_time = matches!(
+            expectation.metric,
+            Metric::Latency(..) | Metric::Count(Counter::Rate | Counter::CpuPerMillion | Counter::RssPerConnection)
+        );
         Check { expectation: expectation.to_string(), value, passed: expectation.is_met(value), about_time }
     }
 }

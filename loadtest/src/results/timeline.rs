@@ -90,7 +90,7 @@ impl Recorder {
         Recorder {
             started_ns: now_ns,
             workers: (0..workers).map(|_| None).collect(),
-            recent: Latency::new(),
+            recent: Latency::default(),
             timeline: Timeline { nodes, ..Timeline::default() },
         }
     }
@@ -114,7 +114,7 @@ impl Recorder {
     pub(crate) fn close_second(&mut self, planned: u32, nodes: Vec<NodeSecond>, now_ns: u64) {
         let ticks = || self.workers.iter().flatten();
         let sum = |of: fn(&Tick) -> u64| ticks().map(|latest| of(&latest.tick)).sum();
-        let recent = std::mem::replace(&mut self.recent, Latency::new());
+        let recent = std::mem::take(&mut self.recent);
         let quantile = |quantile| (recent.count() > 0).then(|| recent.quantile_ms(quantile));
         let second = Second {
             at_s: self.seconds_at(now_ns),
@@ -168,7 +168,7 @@ mod tests {
     const SECOND: u64 = 1_000_000_000;
 
     fn tick(at_ns: u64, published: u64, delivered: u64) -> Tick {
-        let mut deliver = Latency::new();
+        let mut deliver = Latency::default();
         deliver.record_ns(2_000_000);
         Tick { at_ns, joined: 500, published, delivered, disconnects: 0, duplicated: 1, reordered: 2, deliver }
     }

@@ -104,7 +104,7 @@ pub(crate) async fn run(args: &JoinsArgs) -> Result<Joins, TrialError> {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let (begin, acked) = (clock::now_ns(), progress.acked.get());
-    let latency = Rc::new(RefCell::new(Latency::new()));
+    let latency = Rc::new(RefCell::new(Latency::default()));
     let mut clients = Vec::new();
     let mut arrivals = tokio::time::interval(Duration::from_secs(args.seconds.into()) / args.clients.max(1));
     for _ in 0..args.clients {

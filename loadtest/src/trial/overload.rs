@@ -182,7 +182,7 @@ pub(crate) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
         pace: Cell::new(Pace::Window(WINDOW)),
         tally: Cell::default(),
         first_unexpected: RefCell::default(),
-        latency: RefCell::new(Latency::new()),
+        latency: RefCell::new(Latency::default()),
         done: CancellationToken::new(),
         scratch: RefCell::new(vec![0; SCRATCH]),
     });
@@ -256,7 +256,7 @@ async fn join_and_measure(to: SocketAddr, shared: &Shared) -> Result<(), TrialEr
 async fn recover(shared: &Shared, since_ns: u64) -> Option<u64> {
     let passed_s = || (clock::now_ns() - since_ns).div_ceil(1_000_000_000);
     while passed_s() < RECOVERY_TIMEOUT_S {
-        shared.latency.replace(Latency::new());
+        shared.latency.replace(Latency::default());
         let before = shared.tally.get();
         sleep(Duration::from_secs(1)).await;
         let (now, seen) = (shared.tally.get(), shared.latency.borrow().summary());

@@ -134,7 +134,7 @@ struct Shared {
 pub(crate) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
     let state = Rc::new(Shared {
         progress: Progress::default(),
-        latency: RefCell::new(Latency::new()),
+        latency: RefCell::default(),
         stalled: Cell::new(false),
         done: CancellationToken::new(),
         scratch: RefCell::new(vec![0; SCRATCH]),
@@ -157,11 +157,11 @@ pub(crate) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
     let server = Servers::new(vec![args.server_pid], Vec::new());
     let measured = Duration::from_secs(args.seconds);
     tokio::time::sleep(SETTLE).await;
-    state.latency.replace(Latency::new());
+    state.latency.take();
     let before_mib = peak_rss_mib(&server, measured).await?;
     let reading = state.latency.borrow().summary();
     state.stalled.set(true);
-    state.latency.replace(Latency::new());
+    state.latency.take();
     let kernel = sample_peak_mib(measured, || Ok(kernel_bytes()?.saturating_sub(kernel_before)));
     let (peak_mib, kernel_mib) = tokio::try_join!(peak_rss_mib(&server, measured), kernel)?;
     let stalled = state.latency.borrow().summary();

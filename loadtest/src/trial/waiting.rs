@@ -98,7 +98,7 @@ pub(crate) async fn run(args: &WaitingArgs) -> Result<Waiting, TrialError> {
         publisher.send(&publish).await?;
         publisher.expect(&format!(r#"43{room}[{{"ok":true"#), "a successful publish ack").await?;
     }
-    let (mut back, mut times) = (0, Latency::new());
+    let (mut back, mut times) = (0, Latency::default());
     for (number, pid) in pids.iter().enumerate() {
         let begun = clock::now_ns();
         if recovers(args, number, pid).await? {

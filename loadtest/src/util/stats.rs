@@ -3,6 +3,8 @@
 //! A histogram holds microseconds up to one hour with three significant digits. It is serialized as base64 of the
 //! HdrHistogram V2 format.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hdrhistogram::Histogram;
@@ -34,13 +36,14 @@ pub(crate) struct Summary {
     pub(crate) max_ms: f64,
 }
 
-impl Latency {
-    /// An empty distribution.
+impl Default for Latency {
     #[expect(clippy::expect_used, reason = "the bounds are constants; every test of this module proves them accepted")]
-    pub(crate) fn new() -> Latency {
+    fn default() -> Latency {
         Latency(Histogram::new_with_bounds(1, MAX_US, SIGNIFICANT_DIGITS).expect("constant bounds are valid"))
     }
+}
 
+impl Latency {
     /// Adds one duration.
     pub(crate) fn record_ns(&mut self, nanoseconds: u64) {
         self.0.saturating_record((nanoseconds / 1000).max(1));
@@ -91,6 +94,15 @@ impl Latency {
     }
 }
 
+/// Adds up counts that have the same key.
+pub(crate) fn sum_counts<'a>(all: impl Iterator<Item = &'a BTreeMap<String, u64>>) -> BTreeMap<String, u64> {
+    let mut sums = BTreeMap::new();
+    for (key, times) in all.flatten() {
+        *sums.entry(key.clone()).or_default() += times;
+    }
+    sums
+}
+
 fn milliseconds(microseconds: u64) -> f64 {
     microseconds as f64 / 1000.0
 }
@@ -109,7 +121,7 @@ impl<'de> Deserialize<'de> for Latency {
         let text = String::deserialize(deserializer)?;
         let bytes = STANDARD.decode(text).map_err(D::Error::custom)?;
         let histogram = Deserializer::new().deserialize(&mut bytes.as_slice()).map_err(D::Error::custom)?;
-        let mut latency = Latency::new();
+        let mut latency = Latency::default();
         latency.0.add(&histogram).map_err(D::Error::custom)?;
         Ok(latency)
     }
@@ -120,7 +132,7 @@ mod tests {
     use super::*;
 
     fn of(milliseconds: impl IntoIterator<Item = u64>) -> Latency {
-        let mut latency = Latency::new();
+        let mut latency = Latency::default();
         milliseconds.into_iter().for_each(|ms| latency.record_ns(ms * 1_000_000));
         latency
     }
@@ -149,17 +161,17 @@ mod tests {
         assert!(curve.windows(2).all(|pair| pair[0].0 <= pair[1].0 && pair[0].1 <= pair[1].1));
         let (quantile, slowest) = curve[curve.len() - 1];
         assert!((quantile - 1.0).abs() < 1e-9 && (slowest / 10_000.0 - 1.0).abs() < 0.001, "{slowest}");
-        assert_eq!(Latency::new().spectrum(), []);
+        assert_eq!(Latency::default().spectrum(), []);
     }
 
     #[test]
     fn an_empty_distribution_has_zeros() {
-        assert_eq!(Latency::new().summary(), Summary::default());
+        assert_eq!(Latency::default().summary(), Summary::default());
     }
 
     #[test]
     fn nothing_is_too_short_or_too_long_to_be_recorded() {
-        let mut latency = Latency::new();
+        let mut latency = Latency::default();
         latency.record_ns(0);
         latency.record_ns(u64::MAX);
         assert_eq!(latency.count(), 2);

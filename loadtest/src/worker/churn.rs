@@ -10,7 +10,6 @@ use std::collections::BinaryHeap;
 use super::messages::{ChurnStats, Spec};
 use crate::scenario::behavior::{Reconnect, Storm};
 use crate::util::clock::seconds_to_ns;
-use crate::util::stats::Latency;
 
 /// An action that the churn schedule requires of the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,11 +39,6 @@ pub(super) struct Churn {
     stats: ChurnStats,
 }
 
-fn empty_stats() -> ChurnStats {
-    let (connect, join, reconnect) = (Latency::new(), Latency::new(), Latency::new());
-    ChurnStats { left: 0, struck: 0, returned: 0, recovered: 0, failed: 0, connect, join, reconnect }
-}
-
 impl Churn {
     /// Creates an empty schedule with the churn, storm and reconnect settings of `spec`.
     pub(super) fn new(spec: &Spec) -> Churn {
@@ -58,7 +52,7 @@ impl Churn {
             storm_ns: u64::MAX,
             reconnects: BinaryHeap::new(),
             last_ns: 0,
-            stats: empty_stats(),
+            stats: ChurnStats::default(),
         }
     }
 
@@ -156,7 +150,7 @@ impl Churn {
 
     /// Takes the statistics collected since the previous call.
     pub(super) fn take_stats(&mut self) -> ChurnStats {
-        std::mem::replace(&mut self.stats, empty_stats())
+        std::mem::take(&mut self.stats)
     }
 
     /// Schedules the next departure, at an exponentially distributed interval with mean `churn_s / members`.

@@ -188,7 +188,7 @@ pub(crate) struct Phase {
 }
 
 /// One worker's results of a ramp (a period in which members join or leave).
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RampResult {
     /// Members of this worker that are joined now.
     pub(crate) joined: u32,
@@ -245,7 +245,7 @@ pub(crate) struct PublisherTotals {
 }
 
 /// One worker's publishing results for a measurement.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PublishResult {
     /// The totals of each of this worker's publishers.
     pub(crate) accounts: Vec<PublisherTotals>,
@@ -272,7 +272,7 @@ pub(crate) struct PublishResult {
 }
 
 /// Statistics on member replacements and reconnects during a measurement.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ChurnStats {
     /// Members that left through churn; each was replaced.
     pub(crate) left: u64,
@@ -305,7 +305,7 @@ pub(crate) struct SlowReaders {
 }
 
 /// One worker's receiving results for a measurement.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ReceiveResult {
     /// Members that were joined at the start.
     pub(crate) present: u32,

@@ -160,7 +160,7 @@ impl Worker {
             ramp: None,
             churn: Churn::new(&spec),
             publishing: None,
-            receiving: Receiving::new(None, false),
+            receiving: Receiving::default(),
             settling: None,
             present: 0,
             cpu_at_start_ns: 0,

@@ -7,13 +7,12 @@
 //!   member. A message not released within [`STALL_NS`] is abandoned and counted as a stall.
 //! - Memory is bounded: each publisher tracks at most [`IN_FLIGHT_MAX`] messages.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use super::messages::{Phase, PublishResult, PublisherTotals, Spec};
 use crate::client::Ack;
 use crate::scenario::plan::Pace;
 use crate::util::clock::seconds_to_ns;
-use crate::util::stats::Latency;
 
 /// How long a closed loop waits for a message before abandoning it.
 const STALL_NS: u64 = 2_000_000_000;
@@ -46,21 +45,13 @@ pub(super) struct Publishing {
     publishers: u16,
     acked: bool,
     own_publishers: Vec<Publisher>,
-    /// Open loop: the number of this worker's messages that have become due.
-    due: u64,
     /// Closed loop: publishers that may send, with one entry per free window slot.
     free: VecDeque<usize>,
     published: u64,
-    slip: Latency,
-    publish: Latency,
-    unanswered: u64,
-    offsets_back: u64,
-    epochs_changed: u64,
-    stalls: u64,
-    codes: BTreeMap<String, u64>,
+    result: PublishResult,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Publisher {
     publisher: u16,
     /// The number of this worker's members in the publisher's room.
@@ -90,10 +81,7 @@ impl Publishing {
         let index = |publisher| Publisher {
             publisher,
             audience: audience(spec.room_of_publisher(publisher)),
-            sent: 0,
-            in_flight: VecDeque::new(),
-            refused: Vec::new(),
-            position: None,
+            ..Publisher::default()
         };
         Publishing {
             phase,
@@ -104,16 +92,9 @@ impl Publishing {
             publishers: spec.publishers,
             acked,
             own_publishers: own.map(index).collect(),
-            due: 0,
             free: VecDeque::new(),
             published: 0,
-            slip: Latency::new(),
-            publish: Latency::new(),
-            unanswered: 0,
-            offsets_back: 0,
-            epochs_changed: 0,
-            stalls: 0,
-            codes: BTreeMap::new(),
+            result: PublishResult::default(),
         }
     }
 
@@ -150,12 +131,12 @@ impl Publishing {
     /// have one. `delivered` is the worker's count of deliveries.
     pub(super) fn is_unanswered(&self, delivered: u64) -> bool {
         let has_audience = self.own_publishers.iter().any(|entry| entry.sent > 0 && entry.audience > 0);
-        delivered == 0 && (has_audience || (self.acked && self.publish.count() == 0))
+        delivered == 0 && (has_audience || (self.acked && self.result.publish.count() == 0))
     }
 
     /// Whether the server has refused a message.
     pub(super) fn has_refusals(&self) -> bool {
-        !self.codes.is_empty()
+        !self.result.codes.is_empty()
     }
 
     /// Whether deliveries have to be reported to [`Publishing::handle_delivery`].
@@ -183,9 +164,8 @@ impl Publishing {
             Pace::Closed { .. } if now_ns >= self.end_ns => return None,
             Pace::Closed { .. } => (self.free.pop_front()?, now_ns),
         };
-        self.due += 1;
         self.published += 1;
-        self.slip.record_ns(now_ns - intended_ns);
+        self.result.slip.record_ns(now_ns - intended_ns);
         let (acked, awaits) = (self.acked, self.awaits_deliveries());
         let entry = &mut self.own_publishers[index];
         let publication = Publication { index, publisher: entry.publisher, seq: entry.sent, intended_ns };
@@ -209,7 +189,7 @@ impl Publishing {
             entry.forget_released();
         }
         entry.refused.push(publication.seq);
-        self.unanswered += 1;
+        self.result.unanswered += 1;
     }
 
     /// Handles the ack of message `seq` from the publisher at `index`.
@@ -220,12 +200,12 @@ impl Publishing {
             return;
         }
         let seq = in_flight.seq;
-        self.publish.record_ns(now_ns.saturating_sub(in_flight.intended_ns));
+        self.result.publish.record_ns(now_ns.saturating_sub(in_flight.intended_ns));
         match ack.refusal {
             Some(code) => {
                 in_flight.awaited = 0;
                 entry.refused.push(seq);
-                *self.codes.entry(code).or_default() += 1;
+                *self.result.codes.entry(code).or_default() += 1;
             }
             None => self.check_position(index, ack.epoch, ack.offset),
         }
@@ -255,7 +235,7 @@ impl Publishing {
                 if now_ns.saturating_sub(oldest.intended_ns) < STALL_NS {
                     break;
                 }
-                self.stalls += 1;
+                self.result.stalls += 1;
                 oldest.awaited = 0;
                 let seq = oldest.seq;
                 self.abandon_ack(index);
@@ -285,16 +265,10 @@ impl Publishing {
         };
         PublishResult {
             accounts: self.own_publishers.into_iter().map(account).collect(),
-            slip: self.slip,
-            publish: self.publish,
-            unanswered: self.unanswered,
-            offsets_back: self.offsets_back,
-            epochs_changed: self.epochs_changed,
-            stalls: self.stalls,
-            codes: self.codes,
             cpu_ns,
             window_ns: now_ns.saturating_sub(self.start_ns),
             delivered,
+            ..self.result
         }
     }
 
@@ -304,8 +278,9 @@ impl Publishing {
             return None;
         }
         let own = self.own_publishers.len() as u64;
-        let index = usize::try_from(self.due.checked_rem(own)?).ok()?;
-        let message = self.due / own * u64::from(self.publishers) + u64::from(self.own_publishers[index].publisher);
+        let index = usize::try_from(self.published.checked_rem(own)?).ok()?;
+        let message =
+            self.published / own * u64::from(self.publishers) + u64::from(self.own_publishers[index].publisher);
         Some((index, self.start_ns.saturating_add(seconds_to_ns(message as f64 / per_second))))
     }
 
@@ -336,7 +311,7 @@ impl Publishing {
         let Some(oldest) = entry.in_flight.front_mut() else { return };
         if std::mem::take(&mut oldest.awaits_ack) {
             let seq = oldest.seq;
-            self.unanswered += 1;
+            self.result.unanswered += 1;
             entry.refused.push(seq);
         }
     }
@@ -346,9 +321,9 @@ impl Publishing {
         let position = &mut self.own_publishers[index].position;
         match position {
             Some((last_epoch, last_offset)) if *last_epoch == epoch => {
-                self.offsets_back += u64::from(offset <= *last_offset);
+                self.result.offsets_back += u64::from(offset <= *last_offset);
             }
-            Some(_) => self.epochs_changed += 1,
+            Some(_) => self.result.epochs_changed += 1,
             None => {}
         }
         *position = Some((epoch, offset));

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use super::messages::RampResult;
 use crate::client::advice;
-use crate::util::stats::Latency;
 
 /// Maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 256;
@@ -19,7 +18,7 @@ pub(super) const ATTEMPTS_MAX: u32 = 5;
 /// The delay after failed attempt `n` is `n` times this.
 const RETRY_NS: u64 = 300_000_000;
 /// Maximum number of distinct failure reasons; further ones are counted as `other`.
-pub(super) const REASONS_MAX: usize = 16;
+const REASONS_MAX: usize = 16;
 
 /// An action that the ramp requires of the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +30,7 @@ pub(super) enum RampAction {
 }
 
 /// One worker's progress in connecting or closing peers to reach a new number of members.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Ramp {
     from: usize,
     to: usize,
@@ -41,36 +40,14 @@ pub(super) struct Ramp {
     done: usize,
     handshakes: usize,
     retry_queue: BinaryHeap<Reverse<(u64, usize)>>,
-    failed: u32,
-    retries: u64,
-    joins_resent: u64,
-    reasons: BTreeMap<String, u64>,
-    connect: Latency,
-    join: Latency,
-    history: Option<(u32, u32)>,
+    result: RampResult,
     abandoned: bool,
 }
 
 impl Ramp {
     /// A ramp from `from` to `to` peers that begins at `now_ns`.
     pub(super) fn new(from: usize, to: usize, over_ns: u64, now_ns: u64) -> Ramp {
-        Ramp {
-            from,
-            to,
-            start_ns: now_ns,
-            over_ns,
-            done: 0,
-            handshakes: 0,
-            retry_queue: BinaryHeap::new(),
-            failed: 0,
-            retries: 0,
-            joins_resent: 0,
-            reasons: BTreeMap::new(),
-            connect: Latency::new(),
-            join: Latency::new(),
-            history: None,
-            abandoned: false,
-        }
+        Ramp { from, to, start_ns: now_ns, over_ns, ..Ramp::default() }
     }
 
     /// When [`Ramp::poll_action`] next returns an action; `u64::MAX` if none is scheduled or the handshake limit
@@ -108,19 +85,19 @@ impl Ramp {
 
     /// Records that a peer connected to its namespace after `elapsed_ns`.
     pub(super) fn handle_connected(&mut self, elapsed_ns: u64) {
-        self.connect.record_ns(elapsed_ns);
+        self.result.connect.record_ns(elapsed_ns);
     }
 
     /// Records a join that was acked after `elapsed_ns` with `history` items.
     pub(super) fn handle_joined(&mut self, elapsed_ns: u64, history: u32) {
-        self.join.record_ns(elapsed_ns);
-        let (fewest, most) = self.history.unwrap_or((history, history));
-        self.history = Some((fewest.min(history), most.max(history)));
+        self.result.join.record_ns(elapsed_ns);
+        let (fewest, most) = self.result.history.unwrap_or((history, history));
+        self.result.history = Some((fewest.min(history), most.max(history)));
     }
 
     /// Counts a resent join request.
     pub(super) fn handle_join_resent(&mut self) {
-        self.joins_resent += 1;
+        self.result.joins_resent += 1;
     }
 
     /// Records that a peer completed its handshake.
@@ -132,28 +109,27 @@ impl Ramp {
     /// succeeded and none is likely to, the ramp ends.
     pub(super) fn handle_failed(&mut self, peer: usize, attempts: u32, reason: &str, now_ns: u64) {
         self.handshakes = self.handshakes.saturating_sub(1);
-        let known = self.reasons.len() < REASONS_MAX || self.reasons.contains_key(reason);
-        *self.reasons.entry(if known { reason } else { "other" }.to_owned()).or_default() += 1;
+        count_reason(&mut self.result.reasons, reason);
         if attempts < ATTEMPTS_MAX {
-            self.retries += 1;
+            self.result.retries += 1;
             self.retry_queue.push(Reverse((now_ns + RETRY_NS * u64::from(attempts), peer)));
         } else {
-            self.failed += 1;
+            self.result.failed += 1;
         }
-        let is_unreachable = attempts >= ATTEMPTS_MAX && self.connect.count() == 0;
+        let is_unreachable = attempts >= ATTEMPTS_MAX && self.result.connect.count() == 0;
         self.abandoned |= self.awaits_first_join() && (is_unreachable || advice::is_permanent(reason));
     }
 
     /// Whether this is the first ramp and no join has been acknowledged yet.
     pub(super) fn awaits_first_join(&self) -> bool {
-        self.from == 0 && self.history.is_none()
+        self.from == 0 && self.result.history.is_none()
     }
 
     /// Ends the ramp early: every peer that is not ready yet fails for this reason.
     pub(super) fn abandon(&mut self, reason: &str) {
         let unfinished = self.total() - self.done + self.handshakes + self.retry_queue.len();
-        self.failed += u32::try_from(unfinished).unwrap_or(u32::MAX);
-        self.reasons.insert(reason.to_owned(), unfinished as u64);
+        self.result.failed += u32::try_from(unfinished).unwrap_or(u32::MAX);
+        self.result.reasons.insert(reason.to_owned(), unfinished as u64);
         self.abandoned = true;
     }
 
@@ -165,23 +141,18 @@ impl Ramp {
     /// Returns the results. `joined` is the worker's current number of joined members, and `cpu_ns` its processor time
     /// during the ramp.
     pub(super) fn finish(self, joined: u32, cpu_ns: u64, now_ns: u64) -> RampResult {
-        RampResult {
-            joined,
-            failed: self.failed,
-            retries: self.retries,
-            joins_resent: self.joins_resent,
-            reasons: self.reasons,
-            connect: self.connect,
-            join: self.join,
-            history: self.history,
-            elapsed_ns: now_ns.saturating_sub(self.start_ns),
-            cpu_ns,
-        }
+        RampResult { joined, elapsed_ns: now_ns.saturating_sub(self.start_ns), cpu_ns, ..self.result }
     }
 
     fn total(&self) -> usize {
         self.to.abs_diff(self.from)
     }
+}
+
+/// Counts a failure under its reason, or as `other` if there are too many reasons.
+pub(super) fn count_reason(reasons: &mut BTreeMap<String, u64>, reason: &str) {
+    let known = reasons.len() < REASONS_MAX || reasons.contains_key(reason);
+    *reasons.entry(if known { reason } else { "other" }.to_owned()).or_default() += 1;
 }
 
 #[cfg(test)]

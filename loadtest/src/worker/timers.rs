@@ -7,7 +7,7 @@ use super::messages::{Alert, Tick, WorkerEvent};
 use super::peer::{Peer, Reason, State};
 use super::publishing::Publishing;
 use super::ramp::{Ramp, RampAction};
-use super::receiving::{MemberCounts, Receiving, missing};
+use super::receiving::missing;
 use super::{Worker, link};
 use crate::util::clock;
 
@@ -136,10 +136,8 @@ impl Worker {
         if let Some(publishing) = &mut self.publishing {
             publishing.handle_timeout(now_ns);
             if self.alerts.watches_first_publish() && publishing.published() > 0 {
-                let (unanswered, refused) = (
-                    publishing.is_unanswered(self.receiving.delivered()),
-                    publishing.has_refusals() || self.disconnects > 0,
-                );
+                let unanswered = publishing.is_unanswered(self.receiving.counts().delivered);
+                let refused = publishing.has_refusals() || self.disconnects > 0;
                 self.alerts.watch_first_publish(unanswered, refused, &self.spec.dialect, now_ns);
             }
         }
@@ -148,7 +146,7 @@ impl Worker {
         }
         if let Some(publishing) = self.publishing.take_if(|publishing| publishing.is_finished(now_ns)) {
             let cpu_ns = clock::cpu_ns().saturating_sub(self.cpu_at_start_ns);
-            let published = publishing.finish(cpu_ns, self.receiving.delivered(), now_ns);
+            let published = publishing.finish(cpu_ns, self.receiving.counts().delivered, now_ns);
             link::send(&WorkerEvent::Published(Box::new(published)))?;
         }
         self.settle_when_quiet(now_ns)
@@ -200,15 +198,12 @@ impl Worker {
             return Ok(());
         }
         let away = self.peers.iter().skip(self.own_publishers).filter(|peer| peer.wanted && peer.state != State::Ready);
-        let counts = MemberCounts {
-            present: self.present,
-            away: u32::try_from(away.count()).unwrap_or(u32::MAX),
-            slow: u32::try_from(self.slow.iter().filter(|index| self.peers[**index].wanted).count())
-                .unwrap_or(u32::MAX),
-            moves: self.churn.take_stats(),
-        };
-        let receiving = std::mem::replace(&mut self.receiving, Receiving::new(None, false));
-        let settled = receiving.settle(&self.spec, stayed(), &settling.accounts, counts);
+        let slow = self.slow.iter().filter(|index| self.peers[**index].wanted);
+        let mut settled = std::mem::take(&mut self.receiving).settle(&self.spec, stayed(), &settling.accounts);
+        settled.present = self.present;
+        settled.away = u32::try_from(away.count()).unwrap_or(u32::MAX);
+        settled.slow.members = u32::try_from(slow.count()).unwrap_or(u32::MAX);
+        settled.moves = self.churn.take_stats();
         self.settling = None;
         link::send(&WorkerEvent::Settled(Box::new(settled)))?;
         Ok(())
@@ -219,10 +214,10 @@ impl Worker {
             at_ns: now_ns,
             joined: self.joined(),
             published: self.publishing.as_ref().map_or(0, Publishing::published),
-            delivered: self.receiving.delivered(),
+            delivered: self.receiving.counts().delivered,
             disconnects: self.disconnects,
-            duplicated: self.receiving.duplicated(),
-            reordered: self.receiving.reordered(),
+            duplicated: self.receiving.counts().duplicated,
+            reordered: self.receiving.counts().reordered,
             deliver: self.receiving.take_recent(),
         }
     }

@@ -1,4 +1,4 @@
-//! Merges the workers' latency distributions, order hashes and refusal counts.
+//! Merges the workers' latency distributions and order hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ pub(super) fn series(
     settled: &[&ReceiveResult],
 ) -> BTreeMap<&'static str, Latency> {
     let mut series: BTreeMap<&'static str, Latency> = BTreeMap::new();
-    let mut merge = |name, latency: &Latency| series.entry(name).or_insert_with(Latency::new).merge(latency);
+    let mut merge = |name, latency: &Latency| series.entry(name).or_default().merge(latency);
     for one in settled {
         merge("deliver", &one.local);
         merge("deliver", &one.remote);
@@ -24,8 +24,8 @@ pub(super) fn series(
         merge("publish", &one.publish);
         merge("slip", &one.slip);
     }
-    arrival.connect.iter().for_each(|latency| merge("connect", latency));
-    arrival.join.iter().for_each(|latency| merge("join", latency));
+    merge("connect", &arrival.connect);
+    merge("join", &arrival.join);
     for one in settled {
         merge("connect", &one.moves.connect);
         merge("join", &one.moves.join);
@@ -43,7 +43,7 @@ fn last(settled: &[&ReceiveResult]) -> Latency {
         all.resize(all.len().max(messages.len()), 0);
         all.iter_mut().zip(messages).for_each(|(all, one)| *all = (*all).max(*one));
     }
-    let mut latency = Latency::new();
+    let mut latency = Latency::default();
     // Zero marks a message that no member received.
     let received = slowest.values().flatten().filter(|microseconds| **microseconds > 0);
     received.for_each(|microseconds| latency.record_ns(u64::from(*microseconds) * 1000));
@@ -57,22 +57,4 @@ pub(super) fn orders(settled: &[&ReceiveResult]) -> u64 {
         rooms.entry(*room).or_default().extend(orders.keys());
     }
     rooms.values().map(|orders| orders.len() as u64).max().unwrap_or(0)
-}
-
-/// The number of refused publishes by error code.
-pub(super) fn refusals(published: &[&PublishResult]) -> BTreeMap<String, u64> {
-    let mut codes = BTreeMap::new();
-    for (code, times) in published.iter().flat_map(|one| &one.codes) {
-        *codes.entry(code.clone()).or_default() += times;
-    }
-    codes
-}
-
-/// The disconnects of all workers, by reason.
-pub(super) fn disconnect_reasons(settled: &[&ReceiveResult]) -> BTreeMap<String, u64> {
-    let mut reasons = BTreeMap::new();
-    for (reason, times) in settled.iter().flat_map(|one| &one.disconnect_reasons) {
-        *reasons.entry(reason.clone()).or_default() += times;
-    }
-    reasons
 }

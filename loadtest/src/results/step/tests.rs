@@ -10,7 +10,7 @@ fn settings(more: &str) -> Settings {
 }
 
 fn latency(milliseconds: &[u64]) -> Latency {
-    let mut latency = Latency::new();
+    let mut latency = Latency::default();
     milliseconds.iter().for_each(|ms| latency.record_ns(ms * 1_000_000));
     latency
 }
@@ -20,38 +20,22 @@ fn published() -> PublishResult {
         accounts: vec![PublisherTotals { publisher: 0, sent: 10, refused: Vec::new() }],
         slip: latency(&[1]),
         publish: latency(&[2]),
-        unanswered: 0,
-        offsets_back: 0,
-        epochs_changed: 0,
-        stalls: 0,
-        codes: BTreeMap::new(),
         cpu_ns: 500_000_000,
         window_ns: 1_000_000_000,
         delivered: 20,
+        ..PublishResult::default()
     }
 }
 
 fn settled(order: u64) -> ReceiveResult {
-    let (connect, join, reconnect) = (Latency::new(), Latency::new(), latency(&[700]));
     ReceiveResult {
         present: 2,
-        away: 0,
-        moves: ChurnStats { left: 0, struck: 1, returned: 1, recovered: 0, failed: 0, connect, join, reconnect },
-        slow: SlowReaders::default(),
-        notices: 0,
-        disconnect_reasons: BTreeMap::new(),
-        bytes: 0,
+        moves: ChurnStats { struck: 1, returned: 1, reconnect: latency(&[700]), ..ChurnStats::default() },
         members: 2,
         delivered: 20,
-        lost: 0,
-        duplicated: 0,
-        reordered: 0,
-        foreign: 0,
-        disconnects: 0,
         local: latency(&[10; 20]),
-        remote: Latency::new(),
         orders: BTreeMap::from([(0, BTreeMap::from([(order, 2)]))]),
-        slowest: BTreeMap::new(),
+        ..ReceiveResult::default()
     }
 }
 

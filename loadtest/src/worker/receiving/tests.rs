@@ -1,7 +1,6 @@
 //! Tests how received messages are classified and timed.
 
 use super::*;
-use crate::worker::churn::Churn;
 use crate::worker::tests::spec;
 
 const RUN: u32 = 9;
@@ -31,9 +30,7 @@ impl Member {
 
     fn settle(self, sent: u32, refused: &[u32]) -> ReceiveResult {
         let account = PublisherTotals { publisher: 0, sent, refused: refused.to_vec() };
-        let moves = Churn::new(&self.spec).take_stats();
-        let counts = MemberCounts { present: 1, away: 0, slow: 0, moves };
-        self.receiving.settle(&self.spec, [(self.placement, &self.tracker)].into_iter(), &[account], counts)
+        self.receiving.settle(&self.spec, [(self.placement, &self.tracker)].into_iter(), &[account])
     }
 }
 
@@ -87,7 +84,7 @@ fn between_phases_everything_is_foreign() {
     let mut member = Member::new(spec(), PLACEMENT);
     member.receiving = Receiving::new(None, true);
     assert!(!member.receive(RUN, 0, 0));
-    assert_eq!(member.receiving.delivered(), 0);
+    assert_eq!(member.receiving.counts().delivered, 0);
 }
 
 #[test]
