@@ -53,8 +53,8 @@ use coordinator::{RunError, find};
 use monitor::server;
 use report::{Document, JsonReport, compare};
 use results::outcome::{Found, Run, Verdict};
-use settings::Settings;
 use settings::args::{Outputs, RunArgs};
+use settings::{Settings, UsageError};
 use view::{View, exporter};
 use worker::remote;
 
@@ -89,19 +89,19 @@ fn main() -> ExitCode {
     };
     ExitCode::from(outcome.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
-        EXIT_FAILED
+        match error.downcast_ref::<RunError>() {
+            Some(RunError::NoConnection(_)) => EXIT_NO_CONNECTION,
+            Some(RunError::Server(_)) => EXIT_USAGE,
+            None if error.is::<UsageError>() => EXIT_USAGE,
+            Some(RunError::Fleet(_) | RunError::Remote(_)) | None => EXIT_FAILED,
+        }
     }))
 }
 
 fn worker(args: &remote::WorkerArgs) -> anyhow::Result<()> {
-    match args.listener()? {
-        None => worker::run(),
-        Some((address, key)) => {
-            // Worker processes inherit the raised open-file limit.
-            rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the open-file limit")?;
-            remote::serve(address, &key)
-        }
-    }
+    let Some((address, key)) = args.listener()? else { return worker::run() };
+    raise_open_files()?;
+    remote::serve(address, &key)
 }
 
 /// The exit code for a trial or comparison.
@@ -129,21 +129,13 @@ fn scenario(name: Option<&str>) -> anyhow::Result<u8> {
     Ok(0)
 }
 
-/// Validates the arguments. If they are invalid, prints the error and returns `None`.
-fn check(args: RunArgs) -> anyhow::Result<Option<Settings>> {
-    // Worker processes inherit the raised open-file limit.
-    let open_files = rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the open-file limit")?;
-    match args.check(open_files) {
-        Ok(settings) => Ok(Some(settings)),
-        Err(error) => {
-            eprintln!("error: {error}");
-            Ok(None)
-        }
-    }
+/// Raises the open-file limit, which worker processes inherit, and returns it.
+fn raise_open_files() -> anyhow::Result<u64> {
+    rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the open-file limit")
 }
 
 fn plan(args: RunArgs) -> anyhow::Result<u8> {
-    let Some(settings) = check(args)? else { return Ok(EXIT_USAGE) };
+    let settings = args.check(raise_open_files()?)?;
     report::write_all(&mut std::io::stdout(), &report::preview(&settings))?;
     Ok(0)
 }
@@ -151,7 +143,7 @@ fn plan(args: RunArgs) -> anyhow::Result<u8> {
 /// Runs the scenario, or a rate search if `search` gives the duration per rate and the precision.
 fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
     let (outputs, plain, prometheus) = (args.outputs.clone(), args.plain, args.prometheus);
-    let Some(mut settings) = check(args)? else { return Ok(EXIT_USAGE) };
+    let mut settings = args.check(raise_open_files()?)?;
     let listener = match prometheus.map(TcpListener::bind).transpose() {
         Ok(listener) => listener,
         Err(error) => {
@@ -163,27 +155,10 @@ fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
         settings.admins = server::discover(&settings.targets);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("runtime")?;
-    let (run, found) = match runtime.block_on(measure(&settings, plain, listener, search)) {
-        Ok(outcome) => outcome,
-        Err(Failure::Run(error @ RunError::NoConnection(_))) => {
-            eprintln!("error: {error}");
-            return Ok(EXIT_NO_CONNECTION);
-        }
-        Err(Failure::Run(error @ RunError::Server(_))) => {
-            eprintln!("error: {error}");
-            return Ok(EXIT_USAGE);
-        }
-        Err(Failure::Run(error @ (RunError::Fleet(_) | RunError::Remote(_)))) => return Err(error.into()),
-        Err(Failure::Runtime(error)) => return Err(error).context("runtime"),
-    };
+    let (run, found) = runtime.block_on(measure(&settings, plain, listener, search))?;
     let verdict = Verdict::of(&run, found.as_ref());
     write_reports(&settings, &run, found.as_ref(), verdict, &outputs)?;
     Ok(verdict.code())
-}
-
-enum Failure {
-    Run(RunError),
-    Runtime(std::io::Error),
 }
 
 /// Runs to completion, or until SIGINT or SIGTERM, which ends the run with partial results.
@@ -192,9 +167,9 @@ async fn measure(
     plain: bool,
     prometheus: Option<TcpListener>,
     search: Option<(Duration, f64)>,
-) -> Result<(Run, Option<Found>), Failure> {
-    let mut int = signal(SignalKind::interrupt()).map_err(Failure::Runtime)?;
-    let mut term = signal(SignalKind::terminate()).map_err(Failure::Runtime)?;
+) -> anyhow::Result<(Run, Option<Found>)> {
+    let mut int = signal(SignalKind::interrupt()).context("runtime")?;
+    let mut term = signal(SignalKind::terminate()).context("runtime")?;
     let interrupt = CancellationToken::new();
     let tasks = TaskTracker::new();
     let on_signal = interrupt.clone();
@@ -207,16 +182,13 @@ async fn measure(
     });
     let mut view = View::open(settings, plain);
     if let Some(listener) = prometheus {
-        tasks.spawn(exporter::serve(listener, view.seconds()).map_err(Failure::Runtime)?);
+        tasks.spawn(exporter::serve(listener, view.seconds()).context("runtime")?);
     }
-    let outcome = match search {
-        None => coordinator::run(settings, interrupt, &tasks, &mut view).await.map(|run| (run, None)),
-        Some((each, within)) => {
-            let found = find::search(settings, each, within, interrupt, &tasks, &mut view).await;
-            found.map(|(run, found)| (run, Some(found)))
-        }
+    let Some((each, within)) = search else {
+        return Ok((coordinator::run(settings, interrupt, &tasks, &mut view).await?, None));
     };
-    outcome.map_err(Failure::Run)
+    let (run, found) = find::search(settings, each, within, interrupt, &tasks, &mut view).await?;
+    Ok((run, Some(found)))
 }
 
 /// Prints the text report and writes the report files. With `--json -`, the text goes to stderr.

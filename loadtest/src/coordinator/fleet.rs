@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
@@ -25,21 +25,13 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// All workers of a run.
 pub(super) struct Fleet {
     workers: Vec<Worker>,
-    events: mpsc::Receiver<(usize, Received)>,
+    events: mpsc::Receiver<(usize, WorkerEvent)>,
 }
 
 struct Worker {
     /// The local process, killed on drop. `None` for a remote worker, which exits when its connection closes.
     child: Option<Child>,
     commands: Box<dyn AsyncWrite + Send + Unpin>,
-}
-
-/// One item read from a worker's stdout.
-#[derive(Debug)]
-enum Received {
-    Event(WorkerEvent),
-    /// The stream ended or contained an invalid line.
-    Closed(String),
 }
 
 /// A worker failed; the run cannot go on.
@@ -84,7 +76,7 @@ impl Fleet {
             if let Some(remote) = remotes.next() {
                 remote.stream.set_nonblocking(true).map_err(FleetError::Start)?;
                 let (events, commands) = TcpStream::from_std(remote.stream).map_err(FleetError::Start)?.into_split();
-                tasks.spawn(listen(index, BufReader::new(events).lines(), sender.clone()));
+                tasks.spawn(listen(index, events, sender.clone()));
                 fleet.workers.push(Worker { child: None, commands: Box::new(commands) });
                 spec.clock_offset_ns = remote.clock_offset_ns;
                 fleet.send_to(index, &WorkerCommand::Setup(Box::new(spec))).await?;
@@ -96,7 +88,7 @@ impl Fleet {
             let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
                 return Err(FleetError::Start(std::io::ErrorKind::BrokenPipe.into()));
             };
-            tasks.spawn(listen(index, BufReader::new(stdout).lines(), sender.clone()));
+            tasks.spawn(listen(index, stdout, sender.clone()));
             fleet.workers.push(Worker { child: Some(child), commands: Box::new(stdin) });
             fleet.send_to(index, &WorkerCommand::Setup(Box::new(spec))).await?;
         }
@@ -125,10 +117,8 @@ impl Fleet {
     /// A worker has exited.
     pub(super) async fn next(&mut self) -> Result<(usize, WorkerEvent), FleetError> {
         match self.events.recv().await {
-            Some((worker, Received::Event(WorkerEvent::Fatal(reason)) | Received::Closed(reason))) => {
-                Err(FleetError::Exited { worker, reason })
-            }
-            Some((worker, Received::Event(event))) => Ok((worker, event)),
+            Some((worker, WorkerEvent::Fatal(reason))) => Err(FleetError::Exited { worker, reason }),
+            Some(received) => Ok(received),
             None => Err(FleetError::Exited { worker: 0, reason: "all workers have exited".to_owned() }),
         }
     }
@@ -151,21 +141,17 @@ impl Fleet {
     }
 }
 
-/// Forwards a worker's events until its output ends, a line is invalid, or the fleet is dropped.
-async fn listen<R: AsyncRead + Unpin>(
-    worker: usize,
-    mut lines: Lines<BufReader<R>>,
-    sender: mpsc::Sender<(usize, Received)>,
-) {
+/// Forwards a worker's events until it fails or the fleet is dropped. The end of its output and an invalid line
+/// become [`WorkerEvent::Fatal`].
+async fn listen(worker: usize, output: impl AsyncRead + Unpin, sender: mpsc::Sender<(usize, WorkerEvent)>) {
+    let mut lines = BufReader::new(output).lines();
     loop {
         let next = match lines.next_line().await {
-            Ok(Some(line)) => {
-                serde_json::from_str(&line).map_or_else(|error| Received::Closed(error.to_string()), Received::Event)
-            }
-            Ok(None) => Received::Closed("it exited".to_owned()),
-            Err(error) => Received::Closed(error.to_string()),
+            Ok(Some(line)) => serde_json::from_str(&line).unwrap_or_else(|error| WorkerEvent::Fatal(error.to_string())),
+            Ok(None) => WorkerEvent::Fatal("it exited".to_owned()),
+            Err(error) => WorkerEvent::Fatal(error.to_string()),
         };
-        let last = matches!(next, Received::Closed(_));
+        let last = matches!(next, WorkerEvent::Fatal(_));
         if sender.send((worker, next)).await.is_err() || last {
             return;
         }

@@ -402,11 +402,7 @@ impl<'a> Coordinator<'a> {
 /// A random id for the first measurement, so that concurrent load tests in one room can tell their messages apart.
 /// Falls back to the clock.
 fn run_id() -> u32 {
-    let mut bytes = [0; 4];
-    match getrandom::fill(&mut bytes) {
-        Ok(()) => u32::from_ne_bytes(bytes),
-        Err(_) => (clock::now_ns() & u64::from(u32::MAX)).try_into().unwrap_or(0),
-    }
+    getrandom::u32().unwrap_or_else(|_| (clock::now_ns() & u64::from(u32::MAX)).try_into().unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use self::args::RunArgs;
-use self::error::UsageError;
+pub(crate) use self::error::UsageError;
 use self::limits::{check_ports, local_ports, process_count};
 use crate::client::{Compression, DEFAULT_PATH, Dialect, Endpoint};
 use crate::scenario::Load;
