@@ -98,10 +98,7 @@ impl PublishTemplate {
 impl Dialect {
     /// Whether the dialect is specific to Starling.
     pub(crate) fn is_starling(&self) -> bool {
-        match self {
-            Dialect::Room | Dialect::Volatile | Dialect::Unacked => true,
-            Dialect::Emit { .. } | Dialect::Send { .. } | Dialect::Nats | Dialect::JetStream => false,
-        }
+        matches!(self, Dialect::Room | Dialect::Volatile | Dialect::Unacked)
     }
 
     /// Whether the dialect uses the NATS protocol instead of Socket.IO.

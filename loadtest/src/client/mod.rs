@@ -97,11 +97,7 @@ impl Channel {
 
     /// The channel's position in [`Channel::ALL`].
     pub(crate) fn index(self) -> usize {
-        match self {
-            Channel::Main => 0,
-            Channel::Post => 1,
-            Channel::Upgrade => 2,
-        }
+        self as usize
     }
 }
 
@@ -184,7 +180,7 @@ impl Client {
     ) -> Client {
         let wire = match transport {
             _ if script.is_for_nats() => Wire::Nats(Nats::default()),
-            Transport::WebSocket => Wire::WebSocket(WebSocket::new(endpoint)),
+            Transport::WebSocket => Wire::WebSocket(WebSocket::new(endpoint, None)),
             Transport::Polling => Wire::Polling(Box::new(Polling::new(endpoint))),
             Transport::Upgrade => Wire::Upgrading(Box::new(Upgrading::new(endpoint))),
         };

@@ -103,7 +103,7 @@ impl Upgrading {
     /// Advances the upgrade through every stage whose condition is met.
     fn advance(&mut self, probed: bool) {
         if self.websocket.is_none() {
-            self.websocket = self.polling.sid().map(|sid| WebSocket::for_session(&self.endpoint, Some(sid)));
+            self.websocket = self.polling.sid().map(|sid| WebSocket::new(&self.endpoint, Some(sid)));
         }
         let Some(websocket) = &mut self.websocket else { return };
         if self.stage == Stage::Polling && websocket.is_open() {

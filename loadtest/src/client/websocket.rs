@@ -25,13 +25,8 @@ pub(super) struct WebSocket {
 }
 
 impl WebSocket {
-    /// A connection whose upgrade request is ready to be written.
-    pub(super) fn new(endpoint: &Endpoint) -> WebSocket {
-        WebSocket::for_session(endpoint, None)
-    }
-
-    /// A connection that upgrades the polling session `sid`, if there is one.
-    pub(super) fn for_session(endpoint: &Endpoint, sid: Option<&str>) -> WebSocket {
+    /// A connection whose upgrade request is ready to be written. It upgrades the polling session `sid`, if given.
+    pub(super) fn new(endpoint: &Endpoint, sid: Option<&str>) -> WebSocket {
         WebSocket { upgraded: false, deflate: None, rest: Vec::new(), out: upgrade_request(endpoint, sid).into_bytes() }
     }
 

@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     fn metrics(text: &str) -> Metrics {
-        crate::monitor::server::parse(text).map(|(name, value)| (name.to_owned(), value)).collect()
+        crate::monitor::server::parse(text).collect()
     }
 
     #[test]

@@ -6,7 +6,6 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use procfs::process::Process;
-use serde::Serialize;
 
 /// Connect, read and write timeout of a `/metrics` scrape.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -14,7 +13,7 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
 const SCRAPE_BYTES_MAX: u64 = 8 << 20;
 
 /// Resource usage summed over all monitored processes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
     /// CPU time since the processes started.
     pub(crate) cpu_seconds: f64,
@@ -125,7 +124,7 @@ fn usage_from_metrics(metrics: &Metrics) -> Option<Usage> {
 /// The request fails or the status is not 200.
 pub(crate) fn scrape_one(address: SocketAddr) -> Result<Metrics, ServerError> {
     let text = scrape(address).map_err(|error| ServerError::Metrics { address, error })?;
-    Ok(parse(&text).map(|(name, value)| (name.to_owned(), value)).collect())
+    Ok(parse(&text).collect())
 }
 
 /// The difference between two scrapes: the increase of each counter, and the latest value of every other metric.
@@ -166,13 +165,13 @@ fn scrape(address: SocketAddr) -> io::Result<String> {
 }
 
 /// Parses Prometheus text into the name (with labels) and value of each sample. Other lines are skipped.
-pub(crate) fn parse(text: &str) -> impl Iterator<Item = (&str, f64)> {
+pub(crate) fn parse(text: &str) -> impl Iterator<Item = (String, f64)> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {
         // A label value may contain spaces, so the name ends at the closing brace.
         let end = line.rfind('}').map_or_else(|| line.find(' '), |brace| Some(brace + 1))?;
         let value = line[end..].split_whitespace().next()?.parse().ok()?;
-        Some((&line[..end], value))
+        Some((line[..end].to_owned(), value))
     })
 }
 
@@ -187,7 +186,7 @@ mod tests {
         let text =
             "# HELP a b\n# TYPE a counter\na_total 3\nb{x=\"1 2\",y=\"}\"} 4.5 1700000000\nc NaN\nbroken\n# EOF\n";
         let samples: Vec<_> = parse(text).filter(|(_, value)| !value.is_nan()).collect();
-        assert_eq!(samples, [("a_total", 3.0), ("b{x=\"1 2\",y=\"}\"}", 4.5)]);
+        assert_eq!(samples, [("a_total".to_owned(), 3.0), ("b{x=\"1 2\",y=\"}\"}".to_owned(), 4.5)]);
     }
 
     #[test]
@@ -200,7 +199,7 @@ mod tests {
 
     #[test]
     fn usage_can_be_derived_from_process_metrics() {
-        let metrics = |text| parse(text).map(|(name, value)| (name.to_owned(), value)).collect();
+        let metrics = |text| parse(text).collect();
         let text = "process_cpu_seconds_total 1.5\nprocess_resident_memory_bytes 2048\nprocess_threads 4\n";
         let usage = usage_from_metrics(&metrics(text)).unwrap();
         assert_eq!((usage.rss_bytes, usage.threads), (2048, 4));

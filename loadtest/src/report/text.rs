@@ -12,6 +12,7 @@ use crate::scenario::plan::Pace;
 use crate::settings::Settings;
 use crate::util::format::{count, milliseconds};
 use crate::util::stats::Summary;
+use crate::worker::messages::SlowReaders;
 
 /// The baseline that the `baseline` preset compares against: 2,500 to 3,500 connections per Socket.IO process.
 const BASELINE_CONNECTIONS: (u32, u32) = (2500, 3500);
@@ -25,6 +26,7 @@ const SLOW_CLOSED: &str = "starling_slow_consumers_closed_total";
 
 /// The first line of output: the parameters and the machine.
 pub(crate) fn heading(settings: &Settings) -> String {
+    let Settings { preset, rooms, publishers, payload, plan, transport, dialect, history, procs, .. } = settings;
     let pace = match settings.pace {
         Pace::Open { per_second } => format!("{per_second} msg/s open loop"),
         Pace::Closed { outstanding } => {
@@ -36,20 +38,12 @@ pub(crate) fn heading(settings: &Settings) -> String {
     let build = if cfg!(debug_assertions) { " (debug build: results are not representative)" } else { "" };
     let zipf = if settings.zipf > 0.0 { format!(" (zipf {})", settings.zipf) } else { String::new() };
     format!(
-        "loadtest {}{build} {}  targets {}  rooms {}{zipf}  publishers {}  {pace}  payload {} B  plan {}  \
-         transport {}  dialect {}  history {}{}  procs {}  |  {} cores, {} GiB, Linux {}",
+        "loadtest {}{build} {preset}  targets {}  rooms {rooms}{zipf}  publishers {publishers}  {pace}  \
+         payload {payload} B  plan {plan}  transport {transport}  dialect {dialect}  history {history}{}  \
+         procs {procs}  |  {} cores, {} GiB, Linux {}",
         env!("CARGO_PKG_VERSION"),
-        settings.preset,
         targets.join(","),
-        settings.rooms,
-        settings.publishers,
-        settings.payload,
-        settings.plan,
-        settings.transport,
-        settings.dialect,
-        settings.history,
         behavior(settings),
-        settings.procs,
         machine.cores,
         machine.memory_bytes >> 30,
         machine.kernel,
@@ -73,18 +67,9 @@ fn behavior(settings: &Settings) -> String {
 
 /// The progress line for one second.
 pub(crate) fn second_line(second: &Second) -> String {
-    let latency = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), milliseconds);
-    let latency = match second.p50_ms {
-        Some(_) => {
-            format!(
-                "  p50 {}  p99 {}  max {} ms",
-                latency(second.p50_ms),
-                latency(second.p99_ms),
-                latency(second.max_ms)
-            )
-        }
-        None => String::new(),
-    };
+    let shown = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), milliseconds);
+    let [p50, p99, max] = [second.p50_ms, second.p99_ms, second.max_ms].map(shown);
+    let latency = if second.p50_ms.is_some() { format!("  p50 {p50}  p99 {p99}  max {max} ms") } else { String::new() };
     format!(
         "{:>5.0}s  members {}  published {}/s  delivered {}/s{latency}  duplicated {}  reordered {}  disconnects {}",
         second.at_s,
@@ -110,22 +95,12 @@ pub(crate) fn step_line(settings: &Settings, step: &Step) -> String {
         _ => String::new(),
     };
     let server = step.server.map_or_else(String::new, |server| {
-        format!(
-            "  {} CPU-s/M  {:.2} cores  {} B/connection",
-            cpu_per_million(step),
-            server.cores,
-            count(server.rss_bytes_per_connection)
-        )
+        let memory = count(server.rss_bytes_per_connection);
+        format!("  {} CPU-s/M  {:.2} cores  {memory} B/connection", cpu_per_million(step), server.cores)
     });
-    let latency = match step.latency.deliver.count {
-        0 => String::new(),
-        _ => format!(
-            "  p50 {} p99 {} max {} ms",
-            milliseconds(step.latency.deliver.p50_ms),
-            milliseconds(step.latency.deliver.p99_ms),
-            milliseconds(step.latency.deliver.max_ms)
-        ),
-    };
+    let deliver = step.latency.deliver;
+    let [p50, p99, max] = [deliver.p50_ms, deliver.p99_ms, deliver.max_ms].map(milliseconds);
+    let latency = if deliver.count > 0 { format!("  p50 {p50} p99 {p99} max {max} ms") } else { String::new() };
     format!(
         "{:<6} {} members{multiple}  {}  {}/s delivered{latency}  lost {} duplicated {} reordered {}{server}",
         if step.passes() { "ok" } else { "FAILED" },
@@ -272,12 +247,8 @@ fn write_churn(out: &mut String, step: &Step) -> std::fmt::Result {
         )?;
     }
     if step.slow.members > 0 {
-        let slow = step.slow;
-        writeln!(
-            out,
-            "  slow        {} readers  {} messages read  disconnected {}",
-            slow.members, slow.delivered, slow.cut
-        )?;
+        let SlowReaders { members, delivered, cut } = step.slow;
+        writeln!(out, "  slow        {members} readers  {delivered} messages read  disconnected {cut}")?;
     }
     match step.notices {
         0 => Ok(()),
@@ -299,15 +270,9 @@ fn write_latency(out: &mut String, name: &str, summary: &Summary) -> std::fmt::R
     if summary.count == 0 {
         return Ok(());
     }
-    writeln!(
-        out,
-        "  {name:<11} p50 {}  p90 {}  p99 {}  p99.9 {}  max {} ms",
-        milliseconds(summary.p50_ms),
-        milliseconds(summary.p90_ms),
-        milliseconds(summary.p99_ms),
-        milliseconds(summary.p999_ms),
-        milliseconds(summary.max_ms),
-    )
+    let [p50, p90, p99, p999, max] =
+        [summary.p50_ms, summary.p90_ms, summary.p99_ms, summary.p999_ms, summary.max_ms].map(milliseconds);
+    writeln!(out, "  {name:<11} p50 {p50}  p90 {p90}  p99 {p99}  p99.9 {p999}  max {max} ms")
 }
 
 /// The verdict in a sentence.

@@ -41,15 +41,9 @@ pub(crate) struct Found {
 impl fmt::Display for Found {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rate = |rate: f64| if rate < 100.0 { format!("{rate:.1}") } else { count(rate) };
+        let deliveries = count(self.deliveries_per_second);
         match self.rate {
-            Some(good) => {
-                write!(
-                    f,
-                    "FOUND: passes at {} messages/s ({} deliveries/s)",
-                    rate(good),
-                    count(self.deliveries_per_second)
-                )?;
-            }
+            Some(good) => write!(f, "FOUND: passes at {} messages/s ({deliveries} deliveries/s)", rate(good))?,
             None => write!(f, "FOUND NOTHING: no rate passes")?,
         }
         if let Some(bad) = self.failed_at {

@@ -76,18 +76,13 @@ impl Outcome for Joins {
 
 impl fmt::Display for Joins {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Joins { clients, whole, history_items, acked_per_second, asked_per_second, refused, join, .. } = self;
         writeln!(
             f,
-            "{} of {} clients received history ({} items) and then live messages without gap or repeat, at {:.0} \
-             messages a second ({} requested, {} refused); a join took p50 {:.2} ms, p99 {:.2} ms",
-            self.whole,
-            self.clients,
-            self.history_items,
-            self.acked_per_second,
-            self.asked_per_second,
-            self.refused,
-            self.join.p50_ms,
-            self.join.p99_ms,
+            "{whole} of {clients} clients received history ({history_items} items) and then live messages without gap \
+             or repeat, at {acked_per_second:.0} messages a second ({asked_per_second} requested, {refused} refused); \
+             a join took p50 {:.2} ms, p99 {:.2} ms",
+            join.p50_ms, join.p99_ms,
         )?;
         self.failures.iter().try_for_each(|failure| writeln!(f, "  {failure}"))
     }

@@ -100,22 +100,14 @@ impl Outcome for Stalled {
 
 impl fmt::Display for Stalled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Stalled { members, kept, reading, stalled, before_mib, peak_mib, kernel_mib, .. } = self;
+        let (cost_mib, ratio) = (self.cost_mib(), self.ratio());
         writeln!(
             f,
-            "{} stalled members ({} still connected) cost {:.1} MiB (resident {:.1} to {:.1}, {:.1} in the \
-             kernel); the other members' p99 changed by a factor of {:.2}: p50 {:.2} and p99 {:.2} ms before, \
-             p50 {:.2} and p99 {:.2} ms during the stall",
-            self.members,
-            self.kept,
-            self.cost_mib(),
-            self.before_mib,
-            self.peak_mib,
-            self.kernel_mib,
-            self.ratio(),
-            self.reading.p50_ms,
-            self.reading.p99_ms,
-            self.stalled.p50_ms,
-            self.stalled.p99_ms,
+            "{members} stalled members ({kept} still connected) cost {cost_mib:.1} MiB (resident {before_mib:.1} to \
+             {peak_mib:.1}, {kernel_mib:.1} in the kernel); the other members' p99 changed by a factor of {ratio:.2}: \
+             p50 {:.2} and p99 {:.2} ms before, p50 {:.2} and p99 {:.2} ms during the stall",
+            reading.p50_ms, reading.p99_ms, stalled.p50_ms, stalled.p99_ms,
         )
     }
 }

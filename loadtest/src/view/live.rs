@@ -174,17 +174,7 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, timeline: &Timeline, now: &Seco
         ])
     });
     let header = Row::new(["server", "", "CPU", "memory", "connections", "queued"]).dim();
-    let table = Table::new(
-        rows,
-        [
-            Constraint::Fill(2),
-            Constraint::Fill(1),
-            Constraint::Fill(1),
-            Constraint::Fill(1),
-            Constraint::Fill(1),
-            Constraint::Fill(1),
-        ],
-    );
+    let table = Table::new(rows, [2, 1, 1, 1, 1, 1].map(Constraint::Fill));
     frame.render_widget(table.header(header).block(Block::bordered()), area);
 }
 
