@@ -13,16 +13,33 @@ use support::{Fault, serve};
 
 /// Performs a short run against `fault` with extra arguments. Returns the exit code and JSON report.
 fn run(fault: Fault, more: &str) -> (i32, Value) {
-    let target = format!("http://{}", serve(fault));
-    let output = loadtest(&format!(
-        "run broadcast --target {target} --members 6 --arrivals 1000 --rate 40 --duration 500ms --json - {more} \
-         --expect slip.p99<10s"
-    ));
-    report(&output)
+    let options =
+        format!("--members 6 --arrivals 1000 --rate 40 --duration 500ms --json - {more} --expect slip.p99<10s");
+    report(&broadcast(fault, &options).output().unwrap())
+}
+
+/// The command that runs the `broadcast` preset against a new server with `fault`.
+fn broadcast(fault: Fault, options: &str) -> Command {
+    command(&format!("run broadcast --target http://{} {options}", serve(fault)))
+}
+
+fn command(line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_loadtest"));
+    command.args(line.split_whitespace());
+    command
 }
 
 fn loadtest(line: &str) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_loadtest")).args(line.split_whitespace()).output().unwrap()
+    command(line).output().unwrap()
+}
+
+fn spawn(command: &mut Command) -> Child {
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+/// The counts with these names in the first step.
+fn counts<const N: usize>(json: &Value, names: [&str; N]) -> [u64; N] {
+    names.map(|name| json["steps"][0][name].as_u64().unwrap())
 }
 
 /// Reads the child's standard error up to the next line that contains `text`.
@@ -62,8 +79,7 @@ fn a_good_server_passes_and_everything_is_in_the_report() {
     let (code, json) = run(Fault::None, "--history 7");
     assert_good(code, &json);
     let step = &json["steps"][0];
-    assert_eq!((step["sent"].as_u64(), step["delivered"].as_u64()), (Some(20), Some(120)));
-    assert_eq!((step["stayed"].as_u64(), step["orders"].as_u64()), (Some(6), Some(1)));
+    assert_eq!(counts(&json, ["sent", "delivered", "stayed", "orders"]), [20, 120, 6, 1]);
     assert_eq!(step["latency"]["deliver"]["count"], 120);
     assert_eq!(step["latency"]["last"]["count"], 20);
     assert_eq!(step["latency"]["publish"]["count"], 20);
@@ -91,7 +107,7 @@ fn a_duplicated_message_is_found() {
 fn a_reordered_message_is_found_and_makes_another_order() {
     let (code, json) = run(Fault::Swap, "");
     assert_eq!((code, failed(&json)), (99, vec!["reordered==0", "orders<=1"]));
-    assert_eq!((json["steps"][0]["reordered"].as_u64(), json["steps"][0]["lost"].as_u64()), (Some(1), Some(0)));
+    assert_eq!(counts(&json, ["reordered", "lost"]), [1, 0]);
 }
 
 #[test]
@@ -99,14 +115,14 @@ fn a_refused_message_does_not_count_as_lost() {
     let (code, json) = run(Fault::Refuse, "");
     assert_eq!((code, failed(&json)), (99, vec!["refused==0"]));
     assert_eq!(json["steps"][0]["refusals"]["overloaded"], 1);
-    assert_eq!((json["steps"][0]["lost"].as_u64(), json["steps"][0]["accepted"].as_u64()), (Some(0), Some(19)));
+    assert_eq!(counts(&json, ["lost", "accepted"]), [0, 19]);
 }
 
 #[test]
 fn an_unacked_message_does_not_count_as_lost() {
     let (code, json) = run(Fault::NoAck, "");
     assert_eq!((code, failed(&json)), (99, vec!["refused==0"]));
-    assert_eq!((json["steps"][0]["lost"].as_u64(), json["steps"][0]["unanswered"].as_u64()), (Some(0), Some(1)));
+    assert_eq!(counts(&json, ["lost", "unanswered"]), [0, 1]);
 }
 
 #[test]
@@ -119,16 +135,15 @@ fn an_offset_that_goes_back_is_found() {
 fn a_disconnect_is_found_and_the_other_members_are_still_counted() {
     let (code, json) = run(Fault::Disconnect, "");
     assert_eq!((code, failed(&json)), (99, vec!["disconnects==0"]));
-    assert_eq!((json["steps"][0]["stayed"].as_u64(), json["steps"][0]["lost"].as_u64()), (Some(5), Some(0)));
+    assert_eq!(counts(&json, ["stayed", "lost"]), [5, 0]);
 }
 
 #[test]
 fn several_workers_and_publishers_see_one_order() {
     let (code, json) = run(Fault::None, "--procs 3 --publishers 4 --source-ips 127.0.0.2-127.0.0.3");
     assert_good(code, &json);
-    let step = &json["steps"][0];
-    assert_eq!((step["delivered"].as_u64(), step["orders"].as_u64()), (Some(120), Some(1)));
-    assert_eq!(step["generator"]["cores"].as_array().unwrap().len(), 3);
+    assert_eq!(counts(&json, ["delivered", "orders"]), [120, 1]);
+    assert_eq!(json["steps"][0]["generator"]["cores"].as_array().unwrap().len(), 3);
 }
 
 #[test]
@@ -146,27 +161,18 @@ fn the_emit_dialect_does_not_expect_ordering() {
 
 #[test]
 fn a_closed_loop_keeps_its_number_outstanding() {
-    let target = format!("http://{}", serve(Fault::None));
-    let (code, json) = report(&loadtest(&format!(
-        "run broadcast --target {target} --members 5 --outstanding 2 --duration 300ms --json -"
-    )));
+    let output = broadcast(Fault::None, "--members 5 --outstanding 2 --duration 300ms --json -").output().unwrap();
+    let (code, json) = report(&output);
     assert_good(code, &json);
-    let step = &json["steps"][0];
-    let sent = step["sent"].as_u64().unwrap();
+    let [sent, delivered, stalls] = counts(&json, ["sent", "delivered", "stalls"]);
     assert!(sent > 2, "only {sent} messages: nothing was released");
-    assert_eq!(step["delivered"].as_u64(), Some(sent * 5));
-    assert_eq!(step["stalls"], 0);
+    assert_eq!((delivered, stalls), (sent * 5, 0));
 }
 
 #[test]
 fn ramping_down_loses_nothing_for_the_remaining_members() {
-    let target = format!("http://{}", serve(Fault::None));
-    let output = Command::new(env!("CARGO_BIN_EXE_loadtest"))
-        .args(["run", "broadcast", "--target", &target, "--rate", "40", "--json", "-"])
-        .args(["--plan", "0..6@10ms, hold 300ms, 6..2@10ms, hold 300ms, 2..4@10ms, hold 300ms"])
-        .output()
-        .unwrap();
-    let (_, json) = report(&output);
+    let plan = "0..6@10ms, hold 300ms, 6..2@10ms, hold 300ms, 2..4@10ms, hold 300ms";
+    let (_, json) = report(&broadcast(Fault::None, "--rate 40 --json - --plan").arg(plan).output().unwrap());
     let stayed: Vec<_> =
         json["steps"].as_array().unwrap().iter().map(|step| step["stayed"].as_u64().unwrap()).collect();
     assert_eq!(stayed, [6, 2, 4]);
@@ -177,13 +183,8 @@ fn ramping_down_loses_nothing_for_the_remaining_members() {
 
 #[test]
 fn a_message_of_an_earlier_phase_is_foreign_in_the_next() {
-    let target = format!("http://{}", serve(Fault::Replay));
-    let output = Command::new(env!("CARGO_BIN_EXE_loadtest"))
-        .args(["run", "broadcast", "--target", &target, "--rate", "40", "--json", "-"])
-        .args(["--plan", "0..2@10ms, hold 300ms, hold 300ms"])
-        .output()
-        .unwrap();
-    let (_, json) = report(&output);
+    let plan = "0..2@10ms, hold 300ms, hold 300ms";
+    let (_, json) = report(&broadcast(Fault::Replay, "--rate 40 --json - --plan").arg(plan).output().unwrap());
     let values = |name: &str| [0, 1].map(|step| json["steps"][step][name].as_u64().unwrap());
     assert_eq!((values("duplicated"), values("foreign"), values("lost")), ([1, 0], [0, 1], [0, 0]));
 }
@@ -206,9 +207,8 @@ fn a_search_finds_the_highest_rate_and_the_bottleneck() {
 fn members_reconnect_after_a_storm() {
     let (_, json) = run(Fault::None, "--reconnect at-once --storm 100%@100ms");
     let step = &json["steps"][0];
-    let value = |name: &str| step[name].as_u64().unwrap();
-    assert_eq!((value("struck"), value("returned"), value("away")), (6, 6, 0), "{step:#}");
-    assert_eq!((value("stayed"), value("disconnects"), value("lost")), (0, 0, 0), "{step:#}");
+    assert_eq!(counts(&json, ["struck", "returned", "away"]), [6, 6, 0], "{step:#}");
+    assert_eq!(counts(&json, ["stayed", "disconnects", "lost"]), [0, 0, 0], "{step:#}");
     assert_eq!(step["latency"]["reconnect"]["count"], 6);
 }
 
@@ -224,16 +224,10 @@ fn churn_replaces_every_member_that_leaves() {
 
 #[test]
 fn a_disconnected_member_reconnects_with_the_official_delay() {
-    let target = format!("http://{}", serve(Fault::Disconnect));
-    let (_, json) = report(&loadtest(&format!(
-        "run broadcast --target {target} --members 6 --rate 40 --duration 4s --json - --expect slip.p99<10s"
-    )));
-    let step = &json["steps"][0];
-    assert_eq!(
-        (step["disconnects"].as_u64(), step["returned"].as_u64(), step["away"].as_u64()),
-        (Some(1), Some(1), Some(0))
-    );
-    let pause = step["latency"]["reconnect"]["p50_ms"].as_f64().unwrap();
+    let options = "--members 6 --rate 40 --duration 4s --json - --expect slip.p99<10s";
+    let (_, json) = report(&broadcast(Fault::Disconnect, options).output().unwrap());
+    assert_eq!(counts(&json, ["disconnects", "returned", "away"]), [1, 1, 0]);
+    let pause = json["steps"][0]["latency"]["reconnect"]["p50_ms"].as_f64().unwrap();
     assert!((500.0..3900.0).contains(&pause), "{pause} ms");
 }
 
@@ -244,12 +238,9 @@ fn every_file_of_a_report_can_be_made_again_from_its_json() {
     let files = |prefix: &str| {
         ["html", "csv", "md"].map(|kind| format!("--{kind} {}", path(&format!("{prefix}.{kind}")))).join(" ")
     };
-    let target = format!("http://{}", serve(Fault::None));
     let json = path("a.json");
-    let first = loadtest(&format!(
-        "run broadcast --target {target} --members 3 --duration 1500ms --json {json} {}",
-        files("a")
-    ));
+    let options = format!("--members 3 --duration 1500ms --json {json} {}", files("a"));
+    let first = broadcast(Fault::None, &options).output().unwrap();
     assert!(String::from_utf8_lossy(&first.stdout).contains("one identical order"));
     assert!(loadtest(&format!("report {json} {}", files("b"))).status.success());
     for kind in ["html", "csv", "md"] {
@@ -287,15 +278,7 @@ fn compare_shows_the_figures_of_the_report() {
 fn lines_of_the_marks_file_appear_in_the_report() {
     let folder = tempfile::tempdir().unwrap();
     let marks = folder.path().join("marks");
-    let target = format!("http://{}", serve(Fault::None));
-    let line =
-        format!("run broadcast --target {target} --members 2 --duration 30s --json - --marks {}", marks.display());
-    let mut child = Command::new(env!("CARGO_BIN_EXE_loadtest"))
-        .args(line.split_whitespace())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = spawn(broadcast(Fault::None, "--members 2 --duration 30s --json - --marks").arg(&marks));
     await_line(&mut child, "s  members ");
     std::fs::write(&marks, "node-1 killed\n").unwrap();
     await_line(&mut child, "node-1 killed");
@@ -307,7 +290,7 @@ fn lines_of_the_marks_file_appear_in_the_report() {
 #[test]
 fn a_server_that_needs_another_dialect_or_rule_is_explained() {
     for (fault, code, advice) in [(Fault::IgnoreJoins, 3, "--dialect"), (Fault::MembersOnly, 99, "allow_publish")] {
-        let output = loadtest(&format!("run broadcast --target http://{} --members 2 --duration 1s", serve(fault)));
+        let output = broadcast(fault, "--members 2 --duration 1s").output().unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(output.status.code() == Some(code) && text.contains(advice), "{text}");
     }
@@ -315,8 +298,7 @@ fn a_server_that_needs_another_dialect_or_rule_is_explained() {
 
 #[test]
 fn a_server_that_refuses_all_connections_is_exit_code_three() {
-    let target = format!("http://{}", serve(Fault::RefuseConnect));
-    let output = loadtest(&format!("run broadcast --target {target} --members 2 --duration 1s"));
+    let output = broadcast(Fault::RefuseConnect, "--members 2 --duration 1s").output().unwrap();
     assert_eq!(output.status.code(), Some(3));
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(stderr.contains("no client could connect") && stderr.contains("503"), "{stderr}");
@@ -336,13 +318,7 @@ fn an_invalid_command_line_is_exit_code_two() {
 
 /// Starts a run of `plan`, sends SIGINT after a progress line with `text`, and returns the exit code and JSON report.
 fn interrupted(plan: &str, text: &str) -> (i32, Value) {
-    let target = format!("http://{}", serve(Fault::None));
-    let mut child = Command::new(env!("CARGO_BIN_EXE_loadtest"))
-        .args(["run", "broadcast", "--target", &target, "--plan", plan, "--json", "-"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = spawn(broadcast(Fault::None, "--json - --plan").arg(plan));
     await_line(&mut child, text);
     interrupt(child)
 }
@@ -351,7 +327,7 @@ fn interrupted(plan: &str, text: &str) -> (i32, Value) {
 fn an_interrupt_ends_a_measurement_early_and_still_writes_the_report() {
     let (code, json) = interrupted("0..3@1ms, hold 60s", "/s  p50 ");
     assert_eq!((code, json["verdict"].as_str()), (130, Some("interrupted")));
-    assert_eq!((json["steps"][0]["stayed"].as_u64(), json["steps"][0]["lost"].as_u64()), (Some(3), Some(0)));
+    assert_eq!(counts(&json, ["stayed", "lost"]), [3, 0]);
 }
 
 #[test]
@@ -359,6 +335,7 @@ fn an_interrupt_while_members_arrive_ends_with_an_empty_report() {
     let (code, json) = interrupted("0..60@60s, hold 60s", "s  members ");
     assert_eq!((code, json["steps"].as_array().map(Vec::len)), (130, Some(0)));
 }
+
 #[test]
 fn remote_workers_require_the_shared_key() {
     let folder = tempfile::tempdir().unwrap();
@@ -368,11 +345,8 @@ fn remote_workers_require_the_shared_key() {
         path.display().to_string()
     };
     let (right, wrong) = (key("right", "a key of sixteen bytes\n"), key("wrong", "another key of many bytes"));
-    let mut listener = Command::new(env!("CARGO_BIN_EXE_loadtest"))
-        .args(["worker", "--listen", "127.0.0.1:0", "--key-file", &right])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut listener =
+        command("worker --listen 127.0.0.1:0 --key-file").arg(&right).stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(listener.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let worker = line.trim().rsplit(' ').next().unwrap().to_owned();
@@ -386,10 +360,8 @@ fn remote_workers_require_the_shared_key() {
     };
     let (code, json) = report(&run(&right));
     assert_good(code, &json);
-    assert_eq!(
-        (json["steps"][0]["delivered"].as_u64(), json["steps"][0]["generator"]["cores"].as_array().unwrap().len()),
-        (Some(120), 2)
-    );
+    assert_eq!(json["steps"][0]["delivered"], 120);
+    assert_eq!(json["steps"][0]["generator"]["cores"].as_array().unwrap().len(), 2);
     let refused = run(&wrong);
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("another key"));

@@ -73,19 +73,9 @@ mod tests {
 
     #[test]
     fn every_segment_is_listed_with_its_start_time() {
-        let line = [
-            "plan",
-            "storm",
-            "--target",
-            "http://127.0.0.1:1",
-            "--rate",
-            "100",
-            "--rooms",
-            "10",
-            "--plan",
-            "0..1000@20s, hold 1m, 1000..500@10s, hold 2s",
-        ];
-        let text = preview(&parse(line).unwrap());
+        let line = "plan storm --target http://127.0.0.1:1 --rate 100 --rooms 10 --plan";
+        let plan = "0..1000@20s, hold 1m, 1000..500@10s, hold 2s";
+        let text = preview(&parse(line.split(' ').chain([plan])).unwrap());
         for fragment in [
             "0:00  1,000 members join, 50 a second: 1,000 in total",
             "0:20  for 1m 100 messages a second reach 100 members each: 10,000 deliveries a second; disconnect \

@@ -166,18 +166,9 @@ mod tests {
 
     #[test]
     fn the_second_copy_is_a_duplicate_also_after_it_came_late() {
+        use Receipt::{Ahead, Duplicate, InOrder, Late};
         let (_, receipts) = seen(&[0, 0, 2, 1, 1, 2]);
-        assert_eq!(
-            receipts,
-            [
-                Receipt::InOrder,
-                Receipt::Duplicate,
-                Receipt::Ahead,
-                Receipt::Late,
-                Receipt::Duplicate,
-                Receipt::Duplicate
-            ]
-        );
+        assert_eq!(receipts, [InOrder, Duplicate, Ahead, Late, Duplicate, Duplicate]);
     }
 
     #[test]

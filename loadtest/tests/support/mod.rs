@@ -49,6 +49,7 @@ const HIT: u64 = 3;
 /// The rate limit of [`Fault::Overload`]: messages per time window.
 const BUSY: (usize, Duration) = (10, Duration::from_millis(250));
 
+#[derive(Default)]
 struct Room {
     members: Vec<TcpStream>,
     offset: u64,
@@ -64,8 +65,7 @@ struct Room {
 pub(crate) fn serve(fault: Fault) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let room =
-        Arc::new(Mutex::new(Room { members: Vec::new(), offset: 0, held: None, first: None, recent: Vec::new() }));
+    let room = Arc::new(Mutex::new(Room::default()));
     thread::spawn(move || {
         for stream in listener.incoming() {
             let room = Arc::clone(&room);
