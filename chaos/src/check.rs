@@ -11,7 +11,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 
 use index::Index;
@@ -62,22 +62,11 @@ impl Anomaly {
         Anomaly::Resolution,
         Anomaly::Stuck,
     ];
+}
 
-    /// The anomaly's name in reports.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Anomaly::Lost => "lost",
-            Anomaly::Duplicate => "duplicate",
-            Anomaly::Reordered => "reordered",
-            Anomaly::Gap => "gap",
-            Anomaly::Phantom => "phantom",
-            Anomaly::Divergence => "divergence",
-            Anomaly::Epoch => "epoch",
-            Anomaly::Unproved => "unproved",
-            Anomaly::Foreign => "foreign",
-            Anomaly::Resolution => "resolution",
-            Anomaly::Stuck => "stuck",
-        }
+impl fmt::Display for Anomaly {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
     }
 }
 
@@ -91,7 +80,7 @@ pub(crate) struct Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} in {}: {}", self.anomaly.as_str(), self.room, self.text)
+        write!(f, "{} in {}: {}", self.anomaly, self.room, self.text)
     }
 }
 
@@ -198,21 +187,15 @@ fn check_messages(index: &Index<'_>, verdict: &mut Verdict) {
         let stored = history.is_some_and(|history| history.contains(mid));
         let positions: BTreeSet<_> = outcome.acks.iter().collect();
         if positions.len() > 1 {
-            verdict.report(
-                Anomaly::Resolution,
-                outcome.room,
-                format!("{mid} was acked at several positions: {positions:?}"),
-            );
+            let text = format!("{mid} was acked at several positions: {positions:?}");
+            verdict.report(Anomaly::Resolution, outcome.room, text);
         }
         match outcome.acks.first() {
             Some(at) if !stored => {
                 verdict.report(Anomaly::Lost, outcome.room, format!("{mid} was acked at {at:?} and is in no history"));
                 if history.is_some_and(|history| history.at.epoch == at.epoch) {
-                    verdict.report(
-                        Anomaly::Epoch,
-                        outcome.room,
-                        format!("{mid} is gone and the epoch is still {}", at.epoch),
-                    );
+                    let text = format!("{mid} is gone and the epoch is still {}", at.epoch);
+                    verdict.report(Anomaly::Epoch, outcome.room, text);
                 }
             }
             Some(_) => {}
@@ -256,11 +239,8 @@ fn check_rooms(entries: &[Entry], index: &Index<'_>, expected: &Expectations, ve
             verdict.report(Anomaly::Epoch, room, format!("the epoch changed from {before} to {}", history.at.epoch));
         }
         if expected.split.contains(room) && epochs.get(room).is_none_or(|epochs| epochs.len() < 2) {
-            verdict.report(
-                Anomaly::Epoch,
-                room,
-                format!("both sides of the partition wrote to the room, but only epoch {before} was seen"),
-            );
+            let text = format!("both sides of the partition wrote to the room, but only epoch {before} was seen");
+            verdict.report(Anomaly::Epoch, room, text);
         }
         if !alive.contains(room) {
             verdict.report(Anomaly::Stuck, room, "no publish was acked after the cluster had recovered");
@@ -309,31 +289,21 @@ fn check_notices(entries: &[Entry], expected: &Expectations, verdict: &mut Verdi
 
 /// Checks the deliveries to each session in each room.
 fn check_sessions<'a>(entries: &'a [Entry], index: &Index<'a>, verdict: &mut Verdict) {
-    let mut members: HashMap<(&str, &str), Member<'a>> = HashMap::new();
-    for entry in entries {
-        let who = entry.who.as_str();
-        match &entry.what {
+    let mut sessions: BTreeMap<&str, BTreeMap<&str, Member<'a>>> = BTreeMap::new();
+    for Entry { who, what, .. } in entries {
+        let rooms = sessions.entry(who).or_default();
+        match what {
             Event::Joined { room, at, since, recovered, items } => {
-                let member = members.entry((who, room)).or_default();
-                member.joined(index, who, room, (at, since.as_ref(), *recovered, items), verdict);
+                let member = rooms.entry(room).or_insert_with(|| Member::new(who, room));
+                member.joined(index, (at, since.as_ref(), *recovered, items), verdict);
             }
             Event::Received { room, mid } => {
-                let member = members.entry((who, room)).or_default();
-                member.received(index, who, room, mid, verdict);
+                rooms.entry(room).or_insert_with(|| Member::new(who, room)).received(index, mid, verdict);
             }
-            Event::Gap { room, at } => members.entry((who, room)).or_default().gap(at, verdict),
-            Event::Disconnected { .. } => {
-                members
-                    .iter_mut()
-                    .filter(|((whose, _), _)| *whose == who)
-                    .for_each(|(_, member)| member.disconnected());
-            }
-            Event::Left => {
-                members.iter_mut().filter(|((whose, _), _)| *whose == who).for_each(|(_, member)| member.left());
-            }
-            Event::Returned { recovered: true } => {
-                members.iter_mut().filter(|((whose, _), _)| *whose == who).for_each(|(_, member)| member.recovered());
-            }
+            Event::Gap { room, at } => rooms.entry(room).or_insert_with(|| Member::new(who, room)).gap(at, verdict),
+            Event::Disconnected { .. } => rooms.values_mut().for_each(Member::disconnected),
+            Event::Left => rooms.values_mut().for_each(Member::left),
+            Event::Returned { recovered: true } => rooms.values_mut().for_each(Member::recovered),
             Event::Publish { .. }
             | Event::Acked { .. }
             | Event::Refused { .. }
@@ -345,9 +315,5 @@ fn check_sessions<'a>(entries: &'a [Entry], index: &Index<'a>, verdict: &mut Ver
             | Event::Mark { .. } => {}
         }
     }
-    let mut members: Vec<_> = members.into_iter().collect();
-    members.sort_by_key(|(key, _)| *key);
-    for ((who, room), member) in members {
-        member.finish(index, who, room, verdict);
-    }
+    sessions.values().flat_map(BTreeMap::values).for_each(|member| member.finish(index, verdict));
 }

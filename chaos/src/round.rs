@@ -256,7 +256,7 @@ impl Rounds {
             let count = verdict.count(anomaly);
             *self.anomalies.entry(anomaly).or_default() += count;
             if count > 0 {
-                found.push(format!("{count} {}", anomaly.as_str()));
+                found.push(format!("{count} {anomaly}"));
             }
         }
         if !found.is_empty() {
@@ -282,8 +282,7 @@ impl Rounds {
 
     /// Prints the totals. Returns true if every round passed its checks.
     pub fn finish(self) -> bool {
-        let totals: Vec<String> =
-            self.anomalies.iter().map(|(anomaly, count)| format!("{count} {}", anomaly.as_str())).collect();
+        let totals: Vec<String> = self.anomalies.iter().map(|(anomaly, count)| format!("{count} {anomaly}")).collect();
         println!("all rounds: {}", self.counts);
         println!("  {}", totals.join(", "));
         println!("  {}", self.pauses);

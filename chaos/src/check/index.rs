@@ -50,11 +50,8 @@ impl FinalHistory<'_> {
                 verdict.report(Anomaly::Reordered, room, format!("{mid} follows a later message of its publisher"));
             }
             if offsets.insert(&at.epoch, at.offset).is_some_and(|before| before >= at.offset) {
-                verdict.report(
-                    Anomaly::Reordered,
-                    room,
-                    format!("{mid} at offset {} follows a higher offset", at.offset),
-                );
+                let text = format!("{mid} at offset {} follows a higher offset", at.offset);
+                verdict.report(Anomaly::Reordered, room, text);
             }
         }
     }

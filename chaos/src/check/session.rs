@@ -10,10 +10,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::{
-    Anomaly, Verdict,
-    index::{Index, split},
-};
+use super::index::{Index, split};
+use super::{Anomaly, Verdict};
 use crate::record::{Item, Position};
 
 /// A join reply: the room's position, the requested `since`, the `recovered` flag, and the missed messages.
@@ -32,6 +30,8 @@ struct Span<'a> {
 /// The delivery state of one session in one room.
 #[derive(Debug, Default)]
 pub(super) struct Member<'a> {
+    who: &'a str,
+    room: &'a str,
     is_joined: bool,
     /// Whether the client left permanently, so that no reconnect is expected.
     has_left: bool,
@@ -47,14 +47,17 @@ pub(super) struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    pub(super) fn joined(
-        &mut self,
-        index: &Index<'a>,
-        who: &str,
-        room: &'a str,
-        (at, since, recovered, items): JoinReply<'a>,
-        verdict: &mut Verdict,
-    ) {
+    pub(super) fn new(who: &'a str, room: &'a str) -> Member<'a> {
+        Member { who, room, ..Member::default() }
+    }
+
+    /// Reports a finding whose text begins with the session's name.
+    fn report(&self, verdict: &mut Verdict, anomaly: Anomaly, text: &str) {
+        verdict.report(anomaly, self.room, format!("{} {text}", self.who));
+    }
+
+    pub(super) fn joined(&mut self, index: &Index<'a>, reply: JoinReply<'a>, verdict: &mut Verdict) {
+        let (at, since, recovered, items) = reply;
         if !std::mem::replace(&mut self.is_joined, true) {
             self.seen_since_join.clear();
             self.offsets.clear();
@@ -63,7 +66,7 @@ impl<'a> Member<'a> {
         let mut listed = HashSet::new();
         for item in items {
             if !listed.insert(&item.mid) {
-                verdict.report(Anomaly::Duplicate, room, format!("{who} got {} twice in one history", item.mid));
+                self.report(verdict, Anomaly::Duplicate, &format!("got {} twice in one history", item.mid));
             }
             self.seen.insert(&item.mid);
             self.seen_since_join.insert(&item.mid);
@@ -74,8 +77,8 @@ impl<'a> Member<'a> {
             (Some(since), Some(true)) => {
                 verdict.counts.recovered += 1;
                 if since.epoch != at.epoch {
-                    let text = format!("{who} got `recovered: true` across epochs, from {since:?} to {at:?}");
-                    verdict.report(Anomaly::Epoch, room, text);
+                    let text = format!("got `recovered: true` across epochs, from {since:?} to {at:?}");
+                    self.report(verdict, Anomaly::Epoch, &text);
                 }
                 match &mut self.span {
                     Some(span) if span.epoch == at.epoch => span.upto = span.upto.max(at.offset),
@@ -87,78 +90,59 @@ impl<'a> Member<'a> {
                 self.begin(&at.epoch, at.offset, at.offset);
             }
             (Some(since), None) => {
-                verdict.report(
+                self.report(
+                    verdict,
                     Anomaly::Gap,
-                    room,
-                    format!("{who} joined since {since:?} and the reply has no `recovered` flag"),
+                    &format!("joined since {since:?} and the reply has no `recovered` flag"),
                 );
                 self.begin(&at.epoch, at.offset, at.offset);
             }
             (None, _) => self.begin(&at.epoch, at.offset, at.offset),
         }
         // Within an epoch, the room's final position cannot be lower than a position that a join returned.
-        if index
-            .histories
-            .get(room)
-            .is_some_and(|history| history.at.epoch == at.epoch && history.at.offset < at.offset)
-        {
-            verdict.report(
+        let last = index.histories.get(self.room).map(|history| history.at);
+        if last.is_some_and(|last| last.epoch == at.epoch && last.offset < at.offset) {
+            self.report(
+                verdict,
                 Anomaly::Epoch,
-                room,
-                format!("{who} joined at {at:?}, which is beyond the room's final position"),
+                &format!("joined at {at:?}, which is beyond the room's final position"),
             );
         }
     }
 
-    pub(super) fn received(
-        &mut self,
-        index: &Index<'a>,
-        who: &str,
-        room: &'a str,
-        mid: &'a str,
-        verdict: &mut Verdict,
-    ) {
+    pub(super) fn received(&mut self, index: &Index<'a>, mid: &'a str, verdict: &mut Verdict) {
         verdict.counts.deliveries += 1;
         match index.outcomes.get(mid) {
             None => {
-                return verdict.report(
-                    Anomaly::Phantom,
-                    room,
-                    format!("{who} received {mid}, which was never published"),
-                );
+                return self.report(verdict, Anomaly::Phantom, &format!("received {mid}, which was never published"));
             }
-            Some(outcome) if outcome.room != room => {
-                return verdict.report(Anomaly::Phantom, room, format!("{who} received {mid} of {}", outcome.room));
+            Some(outcome) if outcome.room != self.room => {
+                return self.report(verdict, Anomaly::Phantom, &format!("received {mid} of {}", outcome.room));
             }
             Some(outcome) if outcome.acks.is_empty() && !outcome.is_open => {
-                verdict.report(Anomaly::Phantom, room, format!("{who} received {mid}, which was refused"));
+                self.report(verdict, Anomaly::Phantom, &format!("received {mid}, which was refused"));
             }
             Some(_) => {}
         }
         if !self.is_joined {
-            verdict.report(Anomaly::Foreign, room, format!("{who} received {mid} and is not in the room"));
+            self.report(verdict, Anomaly::Foreign, &format!("received {mid} and is not in the room"));
         }
         self.seen.insert(mid);
         if !self.seen_since_join.insert(mid) {
-            return verdict.report(Anomaly::Duplicate, room, format!("{who} received {mid} again"));
+            return self.report(verdict, Anomaly::Duplicate, &format!("received {mid} again"));
         }
         let (publisher, number) = split(mid);
         if self.numbers.insert(publisher, number).is_some_and(|before| before >= number) {
-            verdict.report(
-                Anomaly::Reordered,
-                room,
-                format!("{who} received {mid} after a later one of its publisher"),
-            );
+            self.report(verdict, Anomaly::Reordered, &format!("received {mid} after a later one of its publisher"));
         }
         let Some(position) = index.position_of(mid, self.span.as_ref().map(|span| span.epoch)) else { return };
-        if index.is_sorted_position(room, mid, position) {
+        if index.is_sorted_position(self.room, mid, position) {
             return;
         }
-        let before = self.offsets.insert(&position.epoch, position.offset);
-        if before.is_some_and(|before| before >= position.offset) {
-            let before = before.unwrap_or_default();
-            self.offsets.insert(&position.epoch, before);
-            verdict.report(Anomaly::Reordered, room, format!("{who} received {mid} at {position:?} after {before}"));
+        if let Some(before) = self.offsets.get(position.epoch.as_str()).filter(|before| **before >= position.offset) {
+            self.report(verdict, Anomaly::Reordered, &format!("received {mid} at {position:?} after {before}"));
+        } else {
+            self.offsets.insert(&position.epoch, position.offset);
         }
         if let Some(span) = self.span.as_mut().filter(|span| span.epoch == position.epoch) {
             span.upto = span.upto.max(position.offset);
@@ -191,31 +175,23 @@ impl<'a> Member<'a> {
     }
 
     /// Reports the missing messages at the end of the round.
-    pub(super) fn finish(mut self, index: &Index<'a>, who: &str, room: &'a str, verdict: &mut Verdict) {
+    pub(super) fn finish(&self, index: &Index<'a>, verdict: &mut Verdict) {
         if !self.is_joined && !self.has_left && (self.span.is_some() || !self.ended.is_empty()) {
-            verdict.report(Anomaly::Stuck, room, format!("{who} did not reconnect"));
+            self.report(verdict, Anomaly::Stuck, "did not reconnect");
         }
-        let goes_on = self.is_joined;
-        for span in std::mem::take(&mut self.ended) {
-            self.missing(index, who, room, (&span, span.upto), verdict);
+        for span in &self.ended {
+            self.missing(index, span, span.upto, verdict);
         }
-        if let Some(span) = self.span.take() {
-            self.missing(index, who, room, (&span, if goes_on { u64::MAX } else { span.upto }), verdict);
+        if let Some(span) = &self.span {
+            self.missing(index, span, if self.is_joined { u64::MAX } else { span.upto }, verdict);
         }
     }
 
-    fn missing(
-        &self,
-        index: &Index<'a>,
-        who: &str,
-        room: &'a str,
-        (span, end): (&Span<'a>, u64),
-        verdict: &mut Verdict,
-    ) {
-        for (offset, mid) in index.after(room, span.epoch, span.from).take_while(|(offset, _)| *offset <= end) {
+    fn missing(&self, index: &Index<'a>, span: &Span<'a>, end: u64, verdict: &mut Verdict) {
+        for (offset, mid) in index.after(self.room, span.epoch, span.from).take_while(|(offset, _)| *offset <= end) {
             if !self.seen.contains(mid) {
                 let anomaly = if offset < span.upto { Anomaly::Gap } else { Anomaly::Lost };
-                verdict.report(anomaly, room, format!("{who} never saw {mid} at {offset} of {}", span.epoch));
+                self.report(verdict, anomaly, &format!("never saw {mid} at {offset} of {}", span.epoch));
             }
         }
     }
