@@ -13,9 +13,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{interval, timeout};
 use tokio_util::task::TaskTracker;
 
+use crate::clock::wait_until;
 use crate::http;
 use crate::round_state::Door;
 
@@ -82,12 +83,10 @@ impl Balancer {
 
     /// Waits until every backend has passed a readiness probe.
     pub(crate) async fn all_ready(&self) -> Result<()> {
-        let ready = async {
-            while !self.backends.iter().all(|backend| backend.ready.get()) {
-                sleep(PROBE_INTERVAL / 10).await;
-            }
-        };
-        timeout(READY_TIMEOUT, ready).await.context("not all nodes behind the balancer became ready")
+        let ready = || self.backends.iter().all(|backend| backend.ready.get());
+        wait_until(READY_TIMEOUT, PROBE_INTERVAL / 10, ready)
+            .await
+            .context("not all nodes behind the balancer became ready")
     }
 
     /// The number of connections dropped because no node was ready.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tokio::process::{Child, Command};
@@ -174,12 +174,8 @@ impl Cluster {
 
     /// The client endpoints of the running nodes.
     pub(crate) fn endpoints(&self) -> Vec<Door> {
-        let endpoint = |index: usize| Door {
-            name: self.nodes[index].name.clone(),
-            address: self.nodes[index].client,
-            trust: None,
-        };
-        self.running().into_iter().map(endpoint).collect()
+        let running = self.nodes.iter().filter(|node| node.child.is_some());
+        running.map(|node| Door { name: node.name.clone(), address: node.client, trust: None }).collect()
     }
 
     /// The virtual network, if the nodes run in one.
@@ -213,37 +209,38 @@ impl Cluster {
         Ok(kill_process(self.pid(index)?, signal)?)
     }
 
+    fn take_child(&mut self, index: usize) -> Result<Child> {
+        self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))
+    }
+
     /// Waits until the node's process has exited.
     pub(crate) async fn wait(&mut self, index: usize) -> Result<ExitStatus> {
-        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
-        Ok(child.wait().await?)
+        Ok(self.take_child(index)?.wait().await?)
     }
 
     /// Kills the node with SIGKILL.
     pub(crate) async fn kill(&mut self, index: usize) -> Result<()> {
-        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
-        Ok(child.kill().await?)
+        Ok(self.take_child(index)?.kill().await?)
     }
 
-    /// Sends SIGTERM and waits until the node has exited.
-    pub(crate) async fn stop(&mut self, index: usize) -> Result<ExitStatus> {
+    /// Sends SIGTERM and waits until the node has exited, which it must do with code 0.
+    pub(crate) async fn stop(&mut self, index: usize) -> Result<()> {
         self.signal(index, Signal::TERM)?;
-        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
-        let ended = timeout(STOP_TIMEOUT, child.wait()).await;
-        Ok(ended.with_context(|| format!("gw-{index} did not exit after SIGTERM"))??)
+        let ended = timeout(STOP_TIMEOUT, self.wait(index)).await;
+        let status = ended.with_context(|| format!("gw-{index} did not exit after SIGTERM"))??;
+        ensure!(status.success(), "gw-{index} ended with {status} on SIGTERM");
+        Ok(())
     }
 
     /// Sends SIGTERM and waits at most `limit` for the exit. Returns `None` if the node had to be killed.
     pub(crate) async fn stop_within(&mut self, index: usize, limit: Duration) -> Result<Option<ExitStatus>> {
         self.signal(index, Signal::TERM)?;
-        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
-        match timeout(limit, child.wait()).await {
-            Ok(status) => Ok(Some(status?)),
-            Err(_) => {
-                child.kill().await?;
-                Ok(None)
-            }
+        let mut child = self.take_child(index)?;
+        let status = timeout(limit, child.wait()).await.ok().transpose()?;
+        if status.is_none() {
+            child.kill().await?;
         }
+        Ok(status)
     }
 
     /// All nodes as load balancer backends.

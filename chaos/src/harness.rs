@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use clap::Args;
 
 use crate::cluster::{Cluster, ReplicaSet};
@@ -132,14 +132,10 @@ impl Harness {
         round.set_doors(self.endpoints());
         let healed = self.cluster.wait_healthy(HEALTH_TIMEOUT).await?;
         let seen = self.rounds.end(round, fault, &self.cluster.endpoints(), healed).await?;
-        let false_suspicions = self.cluster.false_suspicions();
-        if false_suspicions > self.false_suspicions {
-            println!(
-                "  live nodes were declared down {} times in this round",
-                false_suspicions - self.false_suspicions
-            );
+        let before = std::mem::replace(&mut self.false_suspicions, self.cluster.false_suspicions());
+        if self.false_suspicions > before {
+            println!("  live nodes were declared down {} times in this round", self.false_suspicions - before);
         }
-        self.false_suspicions = false_suspicions;
         Ok(seen.entries)
     }
 
@@ -151,10 +147,7 @@ impl Harness {
     /// Stops the nodes and prints the totals. Returns true if every round was clean.
     pub(crate) async fn finish(mut self) -> Result<bool> {
         for index in self.cluster.running() {
-            let status = self.cluster.stop(index).await?;
-            if !status.success() {
-                bail!("{} ended with {status} on SIGTERM", self.cluster.name(index));
-            }
+            self.cluster.stop(index).await?;
         }
         Ok(self.rounds.finish())
     }

@@ -72,7 +72,7 @@ enum Command {
     /// Drop packets between nodes. Needs root.
     Loss(partition::LossArgs),
     /// Scale from three nodes to five and then to two, under load.
-    Scale(scale::ScaleArgs),
+    Scale(harness::Options),
     /// Restart every node in turn behind a load balancer, under load.
     Roll(roll::RollArgs),
     /// Kill the node that serves hundreds of official clients, which must recover their sessions on other nodes.

@@ -106,14 +106,8 @@ impl Load {
                 }
             }
         }
-        let some = |number: usize| {
-            rooms
-                .iter()
-                .cycle()
-                .skip(number * OFFICIAL_ROOMS)
-                .take(OFFICIAL_ROOMS.min(rooms.len()))
-                .cloned()
-                .collect::<Vec<_>>()
+        let some = |number: usize| -> Vec<String> {
+            rooms.iter().cycle().skip(number * OFFICIAL_ROOMS).take(OFFICIAL_ROOMS.min(rooms.len())).cloned().collect()
         };
         let languages = [(Language::JavaScript, self.official), (Language::Python, self.python)];
         let each = languages.into_iter().flat_map(|(language, count)| (0..count).map(move |number| (language, number)));

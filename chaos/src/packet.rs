@@ -4,7 +4,6 @@
 //! are detected; unrelated packets parse as `Other`.
 
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::record::{Item, Position};
 
@@ -111,8 +110,7 @@ impl Packet {
                 Some(Packet::Message { room, mid })
             }
             "room:gap" => {
-                let argument: Box<RawValue> = serde_json::from_str(argument).ok()?;
-                let RawGap { room, epoch, offset } = serde_json::from_str(argument.get()).ok()?;
+                let RawGap { room, epoch, offset } = serde_json::from_str(argument).ok()?;
                 Some(Packet::Gap { room, at: Position { epoch, offset } })
             }
             _ => None,

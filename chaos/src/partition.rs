@@ -3,14 +3,13 @@
 //! Invariants: clients keep their connections. During a partition the minority side publishes to only half of the
 //! rooms: the other rooms must keep their epoch, and those written on both sides must get a second one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
-use crate::clock;
 use crate::harness::{Harness, Options};
 use crate::network::Network;
 use crate::round::Fault;
@@ -47,23 +46,19 @@ pub(crate) async fn run(args: PartitionArgs) -> Result<bool> {
     let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;
     for turn in 0..args.rounds {
         let isolated = turn % 3;
-        let halves: BTreeMap<String, bool> =
-            harness.rooms.iter().enumerate().map(|(number, room)| (room.clone(), number % 2 == 0)).collect();
-        let round = harness.begin(|node, room| node != isolated || halves.get(room).copied().unwrap_or(false)).await?;
+        let name = harness.cluster.name(isolated).to_owned();
+        let split: BTreeSet<String> = harness.rooms.iter().step_by(2).cloned().collect();
+        let round = harness.begin(|node, room| node != isolated || split.contains(room)).await?;
         sleep(Duration::from_secs(1)).await;
         harness.wait_healthy().await?;
-        let at = clock::now_ns();
-        round.state.mark(&format!("isolate {}", harness.cluster.name(isolated)));
+        let fault = Fault::now(&harness.rooms);
+        round.state.mark(&format!("isolate {name}"));
         network_of(&harness)?.isolate(isolated)?;
         sleep(Duration::from_secs(args.seconds)).await;
         network_of(&harness)?.restore()?;
         round.state.mark("network restored");
-        let what = format!("{} isolated for {} s", harness.cluster.name(isolated), args.seconds);
-        let split: BTreeSet<String> = halves.into_iter().filter(|(_, both)| *both).map(|(room, _)| room).collect();
-        let affected = harness.rooms.iter().cloned().collect();
-        harness
-            .end(round, Fault { what, at, affected, split, apart: Some(harness.cluster.name(isolated).to_owned()) })
-            .await?;
+        let what = format!("{name} isolated for {} s", args.seconds);
+        harness.end(round, Fault { what, split, apart: Some(name), ..fault }).await?;
     }
     harness.finish().await
 }
@@ -73,7 +68,7 @@ pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
     let network = Network::create(3)?;
     let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;
     let round = harness.begin(|_, _| true).await?;
-    let at = clock::now_ns();
+    let fault = Fault::now(&harness.rooms);
     round.state.mark(&format!("{} % loss", args.percent));
     network_of(&harness)?.drop_packets(args.percent)?;
     let (begin, mut deaths) = (Instant::now(), BTreeSet::new());
@@ -81,19 +76,15 @@ pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
         sleep(Duration::from_millis(500)).await;
         for index in harness.cluster.running() {
             if let Some(report) = harness.cluster.report(index).await {
-                let down = report
-                    .down()
-                    .into_iter()
-                    .map(|node| format!("{} declared {node} down", harness.cluster.name(index)));
-                deaths.extend(down);
+                let name = harness.cluster.name(index);
+                deaths.extend(report.down().into_iter().map(|node| format!("{name} declared {node} down")));
             }
         }
     }
     network_of(&harness)?.restore()?;
     round.state.mark("network restored");
     let what = format!("{} % of packets lost for {} s", args.percent, args.seconds);
-    let affected = harness.rooms.iter().cloned().collect();
-    harness.end(round, Fault { what, at, affected, ..Fault::default() }).await?;
+    harness.end(round, Fault { what, ..fault }).await?;
     harness.check(&format!("no node was declared down: {deaths:?}"), deaths.is_empty());
     harness.finish().await
 }

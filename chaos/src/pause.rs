@@ -30,12 +30,11 @@ pub(crate) struct Pauses {
 }
 
 impl Pauses {
-    /// Adds the rooms of a round.
-    pub(crate) fn add(&mut self, pauses: BTreeMap<String, u64>, affected: &BTreeSet<String>) {
-        for (room, pause) in pauses {
-            let side = if affected.contains(&room) { &mut self.affected } else { &mut self.others };
-            side.push(pause);
-        }
+    /// The pauses of the rooms in one round.
+    pub(crate) fn new(of_rooms: BTreeMap<String, u64>, affected: &BTreeSet<String>) -> Pauses {
+        let (hit, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            of_rooms.into_iter().partition(|(room, _)| affected.contains(room));
+        Pauses { affected: hit.into_values().collect(), others: others.into_values().collect() }
     }
 
     /// Adds the pauses of another round.
@@ -52,17 +51,15 @@ impl Pauses {
 
 impl std::fmt::Display for Pauses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let summary = |all: &[u64]| {
-            format!(
-                "p50 {} p99 {} max {} ms ({})",
-                percentile(all, 50),
-                percentile(all, 99),
-                percentile(all, 100),
-                all.len()
-            )
-        };
-        write!(f, "pause of affected rooms {}, of others {}", summary(&self.affected), summary(&self.others))
+        let counted = |all: &[u64]| format!("{} ({})", summary(all), all.len());
+        write!(f, "pause of affected rooms {}, of others {}", counted(&self.affected), counted(&self.others))
     }
+}
+
+/// The median, the p99 and the maximum of times in milliseconds.
+pub(crate) fn summary(all: &[u64]) -> String {
+    let [p50, p99, max] = [50, 99, 100].map(|percent| percentile(all, percent));
+    format!("p50 {p50} p99 {p99} max {max} ms")
 }
 
 /// The nearest-rank percentile; 0 for an empty slice.

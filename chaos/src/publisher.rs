@@ -15,7 +15,7 @@ use crate::connection::{Connection, ConnectionError};
 use crate::packet::{Packet, Refusal, Reply, publish, request};
 use crate::record::Event;
 use crate::rng::Rng;
-use crate::round_state::{Phase, RoundState};
+use crate::round_state::{Door, Phase, RoundState};
 
 /// The reply timeout. It exceeds the 5 s for which a node waits for a room's owner.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -93,10 +93,7 @@ impl State {
     }
 
     /// Connects and publishes until the connection fails.
-    async fn serve(
-        &mut self,
-        endpoint: &crate::round_state::Door,
-    ) -> Result<std::convert::Infallible, ConnectionError> {
+    async fn serve(&mut self, endpoint: &Door) -> Result<std::convert::Infallible, ConnectionError> {
         self.connected = false;
         let mut connection = Connection::connect(endpoint).await?;
         self.connected = true;
@@ -166,54 +163,37 @@ impl State {
     }
 
     fn handle_reply(&mut self, request_id: u64, reply: Result<Reply, Refusal>) {
-        let Some(room) =
-            self.pending.iter().find(|(_, pending)| pending.request_id == request_id).map(|(room, _)| *room)
-        else {
-            return;
-        };
-        let (name, mid) = (self.room(room), self.pending[&room].mid.clone());
+        let found = self.pending.iter().find(|(_, pending)| pending.request_id == request_id);
+        let Some((&room, pending)) = found else { return };
+        let (name, mid) = (self.room(room), pending.mid.clone());
         let mut again = None;
         match reply {
             Ok(Reply { at: Some(at), .. }) => self.record(Event::Acked { room: name, mid, at }),
             Ok(_) => self.record(Event::Unknown { room: name, mid, why: "a reply without a position".to_owned() }),
             Err(Refusal { code, retry_ms }) => {
-                let wait = retry_ms.map_or(RETRY, Duration::from_millis);
-                match code.as_str() {
-                    "timeout" | "internal" => {
-                        self.record(Event::Unknown { room: name, mid, why: code });
-                        again = Some(wait);
-                    }
-                    _ => {
-                        let later = ["overloaded", "draining", "rate_limited", "storage_full", "no_quorum"];
-                        again = later.contains(&code.as_str()).then_some(wait);
-                        self.record(Event::Refused { room: name, mid, code });
-                    }
+                let is_unknown = ["timeout", "internal"].contains(&code.as_str());
+                let is_temporary =
+                    ["overloaded", "draining", "rate_limited", "storage_full", "no_quorum"].contains(&code.as_str());
+                again = (is_unknown || is_temporary).then(|| retry_ms.map_or(RETRY, Duration::from_millis));
+                if is_unknown {
+                    self.record(Event::Unknown { room: name, mid, why: code });
+                } else {
+                    self.record(Event::Refused { room: name, mid, code });
                 }
             }
         }
-        match again {
-            Some(wait) => {
-                if let Some(pending) = self.pending.get_mut(&room) {
-                    (pending.awaiting_reply, pending.resend_at) = (false, Instant::now() + wait);
-                }
-            }
-            None => {
-                self.pending.remove(&room);
-            }
+        if let Some((wait, pending)) = again.zip(self.pending.get_mut(&room)) {
+            (pending.awaiting_reply, pending.resend_at) = (false, Instant::now() + wait);
+        } else {
+            self.pending.remove(&room);
         }
         self.pending_count.set(self.pending.len());
     }
 
     fn handle_disconnect(&mut self, why: &str) {
         self.record(Event::Disconnected { why: why.to_owned() });
-        let lost: Vec<(usize, String)> = self
-            .pending
-            .iter()
-            .filter(|(_, pending)| pending.awaiting_reply)
-            .map(|(room, pending)| (*room, pending.mid.clone()))
-            .collect();
-        for (room, mid) in lost {
-            self.record(Event::Unknown { room: self.room(room), mid, why: why.to_owned() });
+        for (room, pending) in self.pending.iter().filter(|(_, pending)| pending.awaiting_reply) {
+            self.record(Event::Unknown { room: self.room(*room), mid: pending.mid.clone(), why: why.to_owned() });
         }
         self.pending.values_mut().for_each(|pending| pending.awaiting_reply = false);
     }

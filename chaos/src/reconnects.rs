@@ -9,10 +9,9 @@ use crate::record::{Entry, Event};
 
 /// The times of all reconnects, in order. A session's first connection does not count.
 pub(crate) fn reconnect_times(entries: &[Entry]) -> Vec<u64> {
-    let mut seen: BTreeMap<&str, bool> = BTreeMap::new();
-    let came = |entry: &Entry| matches!(entry.what, Event::Connected { .. }).then_some(entry.t);
-    let again = entries.iter().filter(|entry| came(entry).is_some());
-    again.filter(|entry| seen.insert(&entry.who, true).is_some()).filter_map(came).collect()
+    let mut seen = BTreeSet::new();
+    let connects = entries.iter().filter(|entry| matches!(entry.what, Event::Connected { .. }));
+    connects.filter(|entry| !seen.insert(entry.who.as_str())).map(|entry| entry.t).collect()
 }
 
 /// The number of clients that lost their connection at or after `since`, whether or not they reconnected.

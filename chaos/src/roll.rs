@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::balancer::Balancer;
 use crate::clock::{self, SECOND_NS};
 use crate::harness::{Harness, Options};
-use crate::pause::percentile;
+use crate::pause::{percentile, summary};
 use crate::reconnects::{outages, peak_per_second, reconnect_times};
 use crate::record::{Entry, Event};
 use crate::round::Fault;
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: RollArgs) -> Result<bool> {
         balancer.all_ready().await?;
         let mut round = harness.begin(|_, _| true).await?;
         sessions::start(&mut round, args.sessions, &balancer, &harness.rooms).await?;
-        let at = clock::now_ns();
+        let fault = Fault::now(&harness.rooms);
         let mut stops = Vec::new();
         for index in [2, 1, 0] {
             stops.push(stop(&mut harness, index, Duration::from_millis(args.window + args.delay)).await?);
@@ -86,9 +86,8 @@ pub(crate) async fn run(args: RollArgs) -> Result<bool> {
             balancer.all_ready().await?;
             sleep(Duration::from_secs(1)).await;
         }
-        let affected = harness.rooms.iter().cloned().collect();
         let what = "all nodes restarted, one after the other".to_owned();
-        let entries = harness.end(round, Fault { what, at, affected, ..Fault::default() }).await?;
+        let entries = harness.end(round, Fault { what, ..fault }).await?;
         check_stops(&mut harness, &stops, &entries, &args);
         if args.sessions > 0 {
             check_recovery(&mut harness, &entries);
@@ -127,9 +126,8 @@ fn check_stops(harness: &mut Harness, stops: &[Stop], entries: &[Entry], args: &
         );
     }
     let outages = outages(entries);
-    let [p50, p99, max] = [50, 99, 100].map(|percent| percentile(&outages, percent));
-    let summary = format!("{} outages: p50 {p50} p99 {p99} max {max} ms, at most {outage_max} at p99", outages.len());
-    harness.check(&summary, !outages.is_empty() && p99 <= outage_max);
+    let text = format!("{} outages: {}, at most {outage_max} at p99", outages.len(), summary(&outages));
+    harness.check(&text, !outages.is_empty() && percentile(&outages, 99) <= outage_max);
     let clean = stops.iter().filter(|stop| stop.clean).count();
     harness.check(
         &format!("{clean} of {} nodes exited with code 0 and without SIGKILL", stops.len()),

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::check::{Anomaly, Counts, Expectations, Verdict, check};
 use crate::load::Load;
@@ -178,12 +178,7 @@ impl Rounds {
         let endpoints = doors.len();
         let state = RoundState::new(self.recorder.clone(), format!("{}", self.begun), doors, self.manner);
         let official = self.load.start(&state, endpoints, publishes)?;
-        let all_in = async {
-            while state.joining() > 0 {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let waited = timeout(JOIN_TIMEOUT, all_in).await;
+        let waited = clock::wait_until(JOIN_TIMEOUT, Duration::from_millis(20), || state.joining() == 0).await;
         waited.with_context(|| format!("{} clients did not join in time", state.joining()))?;
         sleep(Duration::from_millis(300)).await;
         Ok(Round { state, official, after: MIN_LOAD_AFTER_RECOVERY.max(self.load.cycle_time(endpoints) * MIN_CYCLES) })
@@ -199,18 +194,11 @@ impl Rounds {
         let (from, to) = (fault.at, clock::now_ns());
         state.mark("healed");
         sleep(after).await;
-        let alive = async {
-            while self.recorder.active_rooms() < self.load.rooms {
-                sleep(Duration::from_millis(100)).await;
-            }
-        };
-        // Ignore a timeout: the checker reports any room that still has no acked publish.
-        let _ = timeout(SETTLE_TIMEOUT, alive).await;
+        let alive = || self.recorder.active_rooms() >= self.load.rooms;
+        // Ignore timeouts: the checker reports any room without an acked publish, and any unfinished operation.
+        let _ = clock::wait_until(SETTLE_TIMEOUT, Duration::from_millis(100), alive).await;
         state.set_phase(Phase::Settle);
-        let begin = Instant::now();
-        while state.pending() > 0 && begin.elapsed() < SETTLE_TIMEOUT {
-            sleep(Duration::from_millis(20)).await;
-        }
+        let _ = clock::wait_until(SETTLE_TIMEOUT, Duration::from_millis(20), || state.pending() == 0).await;
         sleep(QUIET).await;
         final_history::read(&self.recorder, nodes, &self.rooms()).await?;
         state.set_phase(Phase::Over);
@@ -227,8 +215,7 @@ impl Rounds {
             earlier: self.earlier.clone(),
         };
         let verdict = check(&entries, &expected);
-        let mut pauses = Pauses::default();
-        pauses.add(pause::of_rooms(&entries, from, to), &fault.affected);
+        let pauses = Pauses::new(pause::of_rooms(&entries, from, to), &fault.affected);
         for entry in &entries {
             if let Event::Acked { room, mid, .. } = &entry.what {
                 self.earlier.insert((room.clone(), mid.clone()));

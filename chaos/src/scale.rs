@@ -4,11 +4,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use clap::Args;
 use tokio::time::sleep;
 
-use crate::clock;
 use crate::cluster::Cluster;
 use crate::harness::{Harness, Options};
 use crate::round::Fault;
@@ -26,13 +25,6 @@ pub(crate) struct FormArgs {
     options: Options,
 }
 
-/// Options of `chaos scale`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct ScaleArgs {
-    #[command(flatten)]
-    options: Options,
-}
-
 /// Checks that nodes form a cluster in time and that all clients see concurrent publishes in one order. Returns true if
 /// every check passed.
 pub(crate) async fn form(args: FormArgs) -> Result<bool> {
@@ -43,19 +35,19 @@ pub(crate) async fn form(args: FormArgs) -> Result<bool> {
         let formed = formed.as_millis();
         harness.check(&format!("{nodes} nodes formed a cluster in {formed} ms, at most {max}"), formed <= max.into());
         let round = harness.begin(|_, _| true).await?;
-        let at = clock::now_ns();
+        let fault = Fault::now(&[]);
         sleep(Duration::from_secs(2)).await;
-        harness.end(round, Fault { what: "no fault".to_owned(), at, ..Fault::default() }).await?;
+        harness.end(round, Fault { what: "no fault".to_owned(), ..fault }).await?;
         held &= harness.finish().await?;
     }
     Ok(held)
 }
 
 /// Scales from three nodes to five and then to two. Returns true if all checks passed.
-pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
-    let (mut harness, _) = Harness::start(args.options, 3, 5, None).await?;
+pub(crate) async fn run(options: Options) -> Result<bool> {
+    let (mut harness, _) = Harness::start(options, 3, 5, None).await?;
     let round = harness.begin(|_, _| true).await?;
-    let at = clock::now_ns();
+    let fault = Fault::now(&harness.rooms);
     for more in [3, 4] {
         round.state.mark(&format!("start gw-{more}"));
         harness.cluster.start(more)?;
@@ -68,16 +60,12 @@ pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
     println!("{}", handovers(&harness.cluster).await?);
     for less in [4, 3, 2] {
         round.state.mark(&format!("SIGTERM gw-{less}"));
-        let status = harness.cluster.stop(less).await?;
-        if !status.success() {
-            bail!("gw-{less} ended with {status} on SIGTERM");
-        }
+        harness.cluster.stop(less).await?;
         round.state.set_endpoints(harness.cluster.endpoints());
-        harness.cluster.wait_healthy(Duration::from_secs(60)).await?;
+        harness.wait_healthy().await?;
         sleep(Duration::from_secs(1)).await;
     }
-    let affected = harness.rooms.iter().cloned().collect();
-    harness.end(round, Fault { what: "3 nodes, 5, 2".to_owned(), at, affected, ..Fault::default() }).await?;
+    harness.end(round, Fault { what: "3 nodes, 5, 2".to_owned(), ..fault }).await?;
     harness.finish().await
 }
 

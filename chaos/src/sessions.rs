@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::balancer::Balancer;
 use crate::clock;
 use crate::harness::{Harness, Options};
 use crate::kill::affected_rooms;
 use crate::official::{self, OfficialClient};
-use crate::pause::percentile;
+use crate::pause::{percentile, summary};
 use crate::record::{Entry, Event};
 use crate::round::{Fault, Round};
 
@@ -81,10 +81,8 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
         all.add(back);
     }
     let (expected, p99) = (args.clients * args.rounds as usize, percentile(&all.total, 99));
-    harness.check(
-        &format!("{} of {expected} sessions were recovered on another node", all.total.len()),
-        all.total.len() == expected,
-    );
+    let recovered = all.total.len();
+    harness.check(&format!("{recovered} of {expected} sessions were recovered on another node"), recovered == expected);
     harness.check(&format!("{all}; at most {} at p99", args.back_max), p99 <= args.back_max);
     harness.finish().await
 }
@@ -101,12 +99,8 @@ pub(crate) async fn start(round: &mut Round, clients: usize, balancer: &Balancer
 
 /// Waits until all clients of these processes are in their rooms.
 async fn wait_joined(clients: &[OfficialClient]) -> Result<()> {
-    let joined = async {
-        while clients.iter().any(|client| client.pending() > 0) {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    Ok(timeout(JOIN_TIMEOUT, joined).await?)
+    let joined = || clients.iter().all(|client| client.pending() == 0);
+    Ok(clock::wait_until(JOIN_TIMEOUT, Duration::from_millis(20), joined).await?)
 }
 
 impl RecoveryTimes {
@@ -137,15 +131,11 @@ impl RecoveryTimes {
 
 impl fmt::Display for RecoveryTimes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let summary = |all: &[u64]| {
-            let [p50, p99, max] = [50, 99, 100].map(|percent| percentile(all, percent));
-            format!("p50 {p50} p99 {p99} max {max} ms")
-        };
         let (total, without_delay) = (summary(&self.total), summary(&self.without_delay));
+        let count = self.total.len();
         write!(
             f,
-            "{} sessions recovered after {total}; without the clients' first reconnect delay {without_delay}",
-            self.total.len()
+            "{count} sessions recovered after {total}; without the clients' first reconnect delay {without_delay}"
         )
     }
 }

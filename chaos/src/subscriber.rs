@@ -141,12 +141,8 @@ impl State {
 
     fn join_due(&mut self, connection: &mut Connection) {
         let now = Instant::now();
-        let late: Vec<u64> =
-            self.joins.iter().filter(|(_, pending)| pending.deadline <= now).map(|(id, _)| *id).collect();
-        for id in late {
-            if let Some(pending) = self.joins.remove(&id) {
-                self.missing.insert(pending.room, now);
-            }
+        for (_, late) in self.joins.extract_if(|_, pending| pending.deadline <= now) {
+            self.missing.insert(late.room, now);
         }
         let due: Vec<usize> = self.missing.iter().filter(|(_, at)| **at <= now).map(|(room, _)| *room).collect();
         for room in due {
