@@ -4,6 +4,8 @@ use super::*;
 use crate::record::{Item, Position};
 
 const ROOM: &str = "r";
+/// The messages of [`start`], in order.
+const ALL: [&str; 3] = ["a.1", "b.1", "a.2"];
 
 /// Builds a run with the publishers `a` and `b` and two sessions, one entry at a time, with increasing timestamps.
 #[derive(Default)]
@@ -96,10 +98,16 @@ fn start() -> Run {
     run
 }
 
+/// The run of [`start`], after both sessions have received every message.
+fn delivered() -> Run {
+    let mut run = start();
+    run.receive("s", &ALL).receive("t", &ALL);
+    run
+}
+
 #[test]
 fn a_run_without_a_fault_is_clean_though_offsets_have_holes() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
+    let mut run = delivered();
     let verdict = run.verdict(position("e", 15), &Expectations::default());
     assert_eq!(verdict.findings, []);
     let counts = Counts { published: 3, acked: 3, deliveries: 6, ..Counts::default() };
@@ -109,7 +117,7 @@ fn a_run_without_a_fault_is_clean_though_offsets_have_holes() {
 #[test]
 fn a_session_that_rejoins_and_gets_the_missed_messages_is_clean() {
     let mut run = start();
-    run.receive("s", &["a.1"]).disconnect("s").receive("t", &["a.1", "b.1", "a.2"]);
+    run.receive("s", &["a.1"]).disconnect("s").receive("t", &ALL);
     run.rejoin("s", position("e", 7), position("e", 15), true, &[("a.1", 10), ("b.1", 14), ("a.2", 15)]);
     run.ack("b.2", position("e", 16)).receive("s", &["b.2"]).receive("t", &["b.2"]);
     assert_eq!(run.anomalies(position("e", 16)), []);
@@ -117,8 +125,8 @@ fn a_session_that_rejoins_and_gets_the_missed_messages_is_clean() {
 
 #[test]
 fn a_rejoin_may_repeat_live_messages_after_the_cursor() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).disconnect("t");
+    let mut run = delivered();
+    run.disconnect("t");
     run.rejoin("t", position("e", 7), position("e", 14), true, &[("a.1", 10), ("b.1", 14)]).receive("t", &["a.2"]);
     assert_eq!(run.anomalies(position("e", 15)), []);
     run.receive("t", &["a.2"]);
@@ -128,10 +136,10 @@ fn a_rejoin_may_repeat_live_messages_after_the_cursor() {
 #[test]
 fn a_client_that_leaves_must_have_all_earlier_messages() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1"]).record("t", Event::Left);
+    run.receive("s", &ALL).receive("t", &["a.1", "b.1"]).record("t", Event::Left);
     assert_eq!(run.anomalies(position("e", 15)), []);
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["b.1"]).record("t", Event::Left);
+    run.receive("s", &ALL).receive("t", &["b.1"]).record("t", Event::Left);
     assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Gap]);
 }
 
@@ -139,12 +147,12 @@ fn a_client_that_leaves_must_have_all_earlier_messages() {
 fn a_recovered_session_must_get_the_rest_once_and_in_order() {
     let back = |missed: &[&str]| {
         let mut run = start();
-        run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1"]).disconnect("t");
+        run.receive("s", &ALL).receive("t", &["a.1"]).disconnect("t");
         run.record("t", Event::Retrying).record("t", Event::Returned { recovered: true }).receive("t", missed);
         run.anomalies(position("e", 15))
     };
     assert_eq!(back(&["b.1", "a.2"]), []);
-    assert_eq!(back(&["a.1", "b.1", "a.2"]), [Anomaly::Duplicate]);
+    assert_eq!(back(&ALL), [Anomaly::Duplicate]);
     assert_eq!(back(&["a.2", "b.1"]), [Anomaly::Reordered]);
     assert_eq!(back(&["a.2"]), [Anomaly::Gap]);
     assert_eq!(back(&[]), [Anomaly::Lost]);
@@ -152,16 +160,15 @@ fn a_recovered_session_must_get_the_rest_once_and_in_order() {
 
 #[test]
 fn a_session_that_is_not_recovered_is_reported() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).disconnect("t");
+    let mut run = delivered();
+    run.disconnect("t");
     run.record("t", Event::Returned { recovered: false }).join("t", position("e", 15));
     assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Unproved]);
 }
 
 #[test]
 fn a_retried_publish_with_the_original_position_is_clean() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
+    let mut run = delivered();
     run.publish("a.2").record("p", Event::Acked { room: room(), mid: "a.2".to_owned(), at: position("e", 15) });
     let verdict = run.verdict(position("e", 15), &Expectations::default());
     assert_eq!((verdict.findings, verdict.counts.resent), (Vec::new(), 1));
@@ -169,46 +176,43 @@ fn a_retried_publish_with_the_original_position_is_clean() {
 
 #[test]
 fn an_acked_message_missing_from_history_is_a_loss_and_an_epoch_anomaly() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).forget("b.1");
+    let mut run = delivered();
+    run.forget("b.1");
     assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Lost, Anomaly::Epoch]);
 }
 
 #[test]
 fn an_acked_message_of_an_earlier_round_must_still_be_there() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
+    let mut run = delivered();
     let earlier = HashSet::from([(room(), "z.1".to_owned())]);
     let verdict = run.verdict(position("e", 15), &Expectations { earlier, ..Expectations::default() });
     assert_eq!((verdict.count(Anomaly::Lost), verdict.findings.len()), (1, 1));
 }
 
 #[test]
-fn a_message_that_a_session_never_sees_and_none_after_it_is_lost() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1"]);
-    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Lost]);
-}
-
-#[test]
-fn a_message_that_a_session_skips_is_a_gap() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "a.2"]);
-    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Gap]);
+fn a_session_must_get_every_message_in_the_order_of_the_room() {
+    for (received, anomaly) in [
+        (&["a.1", "b.1"][..], Anomaly::Lost),
+        (&["a.1", "a.2"][..], Anomaly::Gap),
+        (&["b.1", "a.1", "a.2"][..], Anomaly::Reordered),
+    ] {
+        let found = start().receive("s", &ALL).receive("t", received).anomalies(position("e", 15));
+        assert_eq!(found, [anomaly], "{received:?}");
+    }
 }
 
 #[test]
 fn recovered_without_what_was_missed_is_a_gap() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1"]).disconnect("t");
+    run.receive("s", &ALL).receive("t", &["a.1"]).disconnect("t");
     run.rejoin("t", position("e", 7), position("e", 16), true, &[("a.1", 10), ("a.2", 15)]);
     assert_eq!(run.anomalies(position("e", 16)), [Anomaly::Gap]);
 }
 
 #[test]
 fn recovery_across_epochs_is_an_epoch_anomaly() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).disconnect("t");
+    let mut run = delivered();
+    run.disconnect("t");
     run.rejoin("t", position("d", 7), position("e", 15), true, &[]);
     assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Epoch]);
 }
@@ -216,10 +220,7 @@ fn recovery_across_epochs_is_an_epoch_anomaly() {
 #[test]
 fn messages_within_a_notified_gap_are_not_required() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"])
-        .receive("t", &["a.1"])
-        .gap("t", position("f", 20))
-        .gap("t", position("e", 20));
+    run.receive("s", &ALL).receive("t", &["a.1"]).gap("t", position("f", 20)).gap("t", position("e", 20));
     run.ack("a.3", position("e", 21)).receive("s", &["a.3"]).receive("t", &["a.3"]);
     let split = BTreeSet::from([room()]);
     let expected = Expectations { split, minority: BTreeSet::from(["t".to_owned()]), ..Expectations::default() };
@@ -229,23 +230,16 @@ fn messages_within_a_notified_gap_are_not_required() {
 
 #[test]
 fn an_unexpectedly_changed_or_unchanged_epoch_is_reported() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    assert_eq!(run.anomalies(position("f", 20)), [Anomaly::Epoch]);
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
+    assert_eq!(delivered().anomalies(position("f", 20)), [Anomaly::Epoch]);
     let expected = Expectations { split: BTreeSet::from([room()]), ..Expectations::default() };
-    assert_eq!(
-        run.verdict(position("e", 15), &expected).count(Anomaly::Epoch),
-        1,
-        "both sides wrote, but no second epoch was seen"
-    );
+    let verdict = delivered().verdict(position("e", 15), &expected);
+    assert_eq!(verdict.count(Anomaly::Epoch), 1, "both sides wrote, but no second epoch was seen");
 }
 
 #[test]
 fn a_position_that_decreases_within_an_epoch_is_an_epoch_anomaly() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).join("s", position("e", 30));
+    let mut run = delivered();
+    run.join("s", position("e", 30));
     assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Epoch]);
 }
 
@@ -260,17 +254,7 @@ fn a_message_that_comes_again_is_a_duplicate_live_or_after_a_history() {
 
 #[test]
 fn a_message_that_a_history_has_twice_is_a_duplicate() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    run.store("b.1", position("f", 18));
-    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Duplicate]);
-}
-
-#[test]
-fn messages_against_the_order_of_the_room_are_reordered() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["b.1", "a.1", "a.2"]);
-    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Reordered]);
+    assert_eq!(delivered().store("b.1", position("f", 18)).anomalies(position("e", 15)), [Anomaly::Duplicate]);
 }
 
 #[test]
@@ -311,29 +295,28 @@ fn a_message_from_nowhere_a_damaged_one_and_a_refused_one_are_phantoms() {
 #[test]
 fn two_messages_at_one_position_are_a_divergence() {
     let mut run = start();
-    run.ack("b.2", position("e", 15)).receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
+    run.ack("b.2", position("e", 15)).receive("s", &ALL).receive("t", &ALL);
     assert_eq!(run.verdict(position("e", 15), &Expectations::default()).count(Anomaly::Divergence), 2);
 }
 
 #[test]
 fn a_message_at_a_session_that_is_not_in_the_room_is_foreign() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).receive("u", &["a.1"]);
+    let mut run = delivered();
+    run.receive("u", &["a.1"]);
     assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Foreign]);
 }
 
 #[test]
 fn a_retry_acked_at_another_position_is_reported() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
+    let mut run = delivered();
     run.publish("a.2").record("p", Event::Acked { room: room(), mid: "a.2".to_owned(), at: position("f", 3) });
     assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Resolution]);
 }
 
 #[test]
 fn unfinished_operations_are_stuck() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).disconnect("t").publish("b.2");
+    let mut run = delivered();
+    run.disconnect("t").publish("b.2");
     run.publish("c.1")
         .record("p", Event::Refused { room: room(), mid: "c.1".to_owned(), code: "forbidden".to_owned() });
     run.record("test", Event::Mark { what: "healed".to_owned() });
@@ -343,8 +326,7 @@ fn unfinished_operations_are_stuck() {
 
 #[test]
 fn nodes_with_different_histories_diverge() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
+    let mut run = delivered();
     let items = run.history[..2].to_vec();
     run.record("another auditor", Event::History { room: room(), at: position("e", 14), items });
     assert_eq!(run.verdict(position("e", 15), &Expectations::default()).count(Anomaly::Divergence), 1);
@@ -352,11 +334,8 @@ fn nodes_with_different_histories_diverge() {
 
 #[test]
 fn an_unexpected_gap_notice_is_reported() {
-    let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"])
-        .receive("t", &["a.1", "b.1", "a.2"])
-        .gap("s", position("e", 15))
-        .disconnect("t");
+    let mut run = delivered();
+    run.gap("s", position("e", 15)).disconnect("t");
     run.rejoin("t", position("e", 7), position("e", 15), false, &[("a.1", 10), ("b.1", 14), ("a.2", 15)]);
     let verdict = run.verdict(position("e", 15), &Expectations::default());
     assert_eq!((verdict.count(Anomaly::Unproved), verdict.findings.len()), (2, 2), "{:?}", verdict.findings);

@@ -279,8 +279,17 @@ mod tests {
     }
 
     #[test]
-    fn swapped_messages_are_found() {
-        assert_eq!(faults(&mut ledger(), &history(&[(0, 10), (2, 30), (1, 20)])), [(Fault::Reordered, 1)]);
+    fn one_wrong_detail_is_found_as_its_own_fault() {
+        let mut damaged = history(&ALL);
+        damaged.items[1].intact = false;
+        for (wrong, fault) in [
+            (history(&[(0, 10), (2, 30), (1, 20)]), Fault::Reordered),
+            (history(&[(0, 10), (1, 21), (2, 30)]), Fault::Moved),
+            (damaged, Fault::Damaged),
+            (History { gap: true, ..history(&ALL) }, Fault::Gap),
+        ] {
+            assert_eq!(faults(&mut ledger(), &wrong), [(fault, 1)], "{wrong:?}");
+        }
     }
 
     #[test]
@@ -289,18 +298,6 @@ mod tests {
         ledger.send(0);
         ledger.acknowledge(0, "a", 30);
         assert_eq!(faults(&mut ledger, &history(&[&ALL[..], &[(3, 30)]].concat())), [(Fault::Reordered, 1)]);
-    }
-
-    #[test]
-    fn a_changed_offset_is_found() {
-        assert_eq!(faults(&mut ledger(), &history(&[(0, 10), (1, 21), (2, 30)])), [(Fault::Moved, 1)]);
-    }
-
-    #[test]
-    fn a_damaged_body_is_found() {
-        let mut damaged = history(&ALL);
-        damaged.items[1].intact = false;
-        assert_eq!(faults(&mut ledger(), &damaged), [(Fault::Damaged, 1)]);
     }
 
     #[test]
@@ -340,11 +337,6 @@ mod tests {
         ledger.roll_back(&copied, &copied);
         ledger.acknowledge(0, "a", 40);
         assert_eq!(faults(&mut ledger, &history(&[&ALL[..], &[(4, 40)]].concat())), [(Fault::Reused, 1)]);
-    }
-
-    #[test]
-    fn a_reported_gap_is_found() {
-        assert_eq!(faults(&mut ledger(), &History { gap: true, ..history(&ALL) }), [(Fault::Gap, 1)]);
     }
 
     #[test]
