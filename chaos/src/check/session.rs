@@ -90,11 +90,8 @@ impl<'a> Member<'a> {
                 self.begin(&at.epoch, at.offset, at.offset);
             }
             (Some(since), None) => {
-                self.report(
-                    verdict,
-                    Anomaly::Gap,
-                    &format!("joined since {since:?} and the reply has no `recovered` flag"),
-                );
+                let text = format!("joined since {since:?} and the reply has no `recovered` flag");
+                self.report(verdict, Anomaly::Gap, &text);
                 self.begin(&at.epoch, at.offset, at.offset);
             }
             (None, _) => self.begin(&at.epoch, at.offset, at.offset),
@@ -102,11 +99,8 @@ impl<'a> Member<'a> {
         // Within an epoch, the room's final position cannot be lower than a position that a join returned.
         let last = index.histories.get(self.room).map(|history| history.at);
         if last.is_some_and(|last| last.epoch == at.epoch && last.offset < at.offset) {
-            self.report(
-                verdict,
-                Anomaly::Epoch,
-                &format!("joined at {at:?}, which is beyond the room's final position"),
-            );
+            let text = format!("joined at {at:?}, which is beyond the room's final position");
+            self.report(verdict, Anomaly::Epoch, &text);
         }
     }
 

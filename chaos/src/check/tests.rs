@@ -161,8 +161,7 @@ fn a_recovered_session_must_get_the_rest_once_and_in_order() {
 #[test]
 fn a_session_that_is_not_recovered_is_reported() {
     let mut run = delivered();
-    run.disconnect("t");
-    run.record("t", Event::Returned { recovered: false }).join("t", position("e", 15));
+    run.disconnect("t").record("t", Event::Returned { recovered: false }).join("t", position("e", 15));
     assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Unproved]);
 }
 
