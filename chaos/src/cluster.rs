@@ -183,7 +183,6 @@ impl Cluster {
         self.network.as_ref()
     }
 
-    /// The node's name.
     pub(crate) fn name(&self, index: usize) -> &str {
         &self.nodes[index].name
     }
@@ -193,7 +192,6 @@ impl Cluster {
         self.nodes[index].admin
     }
 
-    /// The node's data directory.
     pub(crate) fn data_dir(&self, index: usize) -> PathBuf {
         self.dir.join(format!("data-{index}"))
     }
@@ -204,7 +202,6 @@ impl Cluster {
         pid.and_then(Pid::from_raw).with_context(|| format!("{} does not run", self.name(index)))
     }
 
-    /// Sends a signal.
     pub(crate) fn signal(&self, index: usize, signal: Signal) -> Result<()> {
         Ok(kill_process(self.pid(index)?, signal)?)
     }

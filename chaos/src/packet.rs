@@ -91,7 +91,6 @@ fn verified((mid, room, sum): (String, String, u32)) -> (String, String) {
 }
 
 impl Packet {
-    /// Parses a packet.
     pub(crate) fn read(text: &str) -> Packet {
         Packet::known(text).unwrap_or(Packet::Other)
     }

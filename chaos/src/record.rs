@@ -18,7 +18,6 @@ pub(crate) struct Entry {
     pub(crate) t: u64,
     /// The session: one logical client, across all of its connections.
     pub(crate) who: String,
-    /// The event.
     #[serde(flatten)]
     pub(crate) what: Event,
 }
@@ -26,7 +25,6 @@ pub(crate) struct Entry {
 /// A position in a room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// The room's epoch.
     pub(crate) epoch: String,
     /// The offset within the epoch.
     pub(crate) offset: u64,
@@ -35,10 +33,8 @@ pub(crate) struct Position {
 /// One item of history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Item {
-    /// The message's position.
     #[serde(flatten)]
     pub(crate) at: Position,
-    /// The message id.
     pub(crate) mid: String,
 }
 
@@ -86,9 +82,6 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     /// Creates a recorder that overwrites this file.
-    ///
-    /// # Errors
-    /// The file cannot be created.
     pub(crate) fn create(path: &std::path::Path) -> io::Result<Recorder> {
         let file = RefCell::new(BufWriter::new(std::fs::File::create(path)?));
         Ok(Recorder { entries: RefCell::default(), file, write_error: Cell::new(None) })

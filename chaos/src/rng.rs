@@ -4,7 +4,6 @@
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// Creates a generator from a seed.
     pub(crate) fn new(seed: u64) -> Rng {
         Rng(seed)
     }

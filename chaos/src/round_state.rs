@@ -133,12 +133,10 @@ impl RoundState {
         *self.endpoints.borrow_mut() = endpoints;
     }
 
-    /// Subscribes to the phase.
     pub(crate) fn phase(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
 
-    /// Changes the phase.
     pub(crate) fn set_phase(&self, phase: Phase) {
         self.phase.send_replace(phase);
     }

@@ -19,17 +19,9 @@ pub(crate) enum Dialect {
     Unacked,
     /// Application events of any Socket.IO server: `join(room)`, whose ack means success unless it is `{ok: false}`,
     /// and `publish(room, payload)`, which is not acked.
-    Emit {
-        /// Name of the event that joins.
-        join: String,
-        /// Name of the event that publishes.
-        publish: String,
-    },
+    Emit { join: String, publish: String },
     /// One application event, `event(payload)`, which the server broadcasts to all clients. Clients send no join.
-    Send {
-        /// Name of the event.
-        event: String,
-    },
+    Send { event: String },
     /// NATS `SUB` and `PUB`. Neither is acked, so a `PING` follows `SUB`, and its `PONG` confirms the subscription.
     Nats,
     /// Like `Nats`, through a stream that stores the subjects `in.>` and republishes them as `out.>`.
@@ -39,7 +31,6 @@ pub(crate) enum Dialect {
 /// The parameters of a join request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JoinOptions<'a> {
-    /// The room name.
     pub(crate) room: &'a str,
     /// The number of recent history items to request (Starling only).
     pub(crate) history: u32,

@@ -90,7 +90,6 @@ pub(crate) enum Channel {
 }
 
 impl Channel {
-    /// The number of channels.
     pub(crate) const COUNT: usize = 3;
     /// All channels, ordered by index.
     pub(crate) const ALL: [Channel; Channel::COUNT] = [Channel::Main, Channel::Post, Channel::Upgrade];
@@ -118,7 +117,6 @@ pub(crate) enum Event<'a> {
     Message(&'a [u8]),
     /// The ack of a publish.
     Ack {
-        /// The ack id.
         id: u64,
         /// The JSON array of the ack.
         body: &'a [u8],

@@ -57,9 +57,6 @@ impl FindArgs {
 }
 
 /// Ramps up the members, then measures at different rates until the limit is bracketed.
-///
-/// # Errors
-/// See [`RunError`].
 pub(crate) async fn search(
     settings: &Settings,
     each: Duration,

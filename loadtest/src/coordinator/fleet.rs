@@ -37,25 +37,12 @@ struct Worker {
 /// A worker failed; the run cannot go on.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FleetError {
-    /// The process could not be started.
     #[error("cannot start a worker: {0}")]
     Start(std::io::Error),
-    /// Writing a command to the worker failed.
     #[error("cannot reach worker {worker}: {error}")]
-    Send {
-        /// The worker's index.
-        worker: usize,
-        /// The write error.
-        error: std::io::Error,
-    },
-    /// The worker exited unexpectedly.
+    Send { worker: usize, error: std::io::Error },
     #[error("worker {worker} failed: {reason}")]
-    Exited {
-        /// The worker's index.
-        worker: usize,
-        /// The worker's error message, or why its output ended.
-        reason: String,
-    },
+    Exited { worker: usize, reason: String },
 }
 
 impl Fleet {
@@ -101,9 +88,6 @@ impl Fleet {
     }
 
     /// Sends a command to every worker.
-    ///
-    /// # Errors
-    /// A worker has exited.
     pub(super) async fn send_all(&mut self, command: &WorkerCommand) -> Result<(), FleetError> {
         for worker in 0..self.workers.len() {
             self.send_to(worker, command).await?;
@@ -112,9 +96,6 @@ impl Fleet {
     }
 
     /// Receives the next event from any worker. Cancel-safe.
-    ///
-    /// # Errors
-    /// A worker has exited.
     pub(super) async fn next(&mut self) -> Result<(usize, WorkerEvent), FleetError> {
         match self.events.recv().await {
             Some((worker, WorkerEvent::Fatal(reason))) => Err(FleetError::Exited { worker, reason }),

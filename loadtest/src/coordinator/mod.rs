@@ -42,13 +42,11 @@ const RECONNECT_TIMEOUT_NS: u64 = 15_000_000_000;
 /// Why a run has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
-    /// No client could connect.
     #[error("no client could connect: {0}")]
     NoConnection(String),
     /// A server process or admin port cannot be monitored.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// A worker failed.
     #[error(transparent)]
     Fleet(#[from] FleetError),
     /// Connecting to a remote worker failed.
@@ -204,9 +202,6 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Adds or removes members until there are `to`.
-    ///
-    /// # Errors
-    /// A worker failed.
     pub(crate) async fn ramp(&mut self, to: u32, over: Duration) -> Result<(), RunError> {
         let over_ns = u64::try_from(over.as_nanos()).unwrap_or(u64::MAX);
         let before = self.servers.usage().ok().flatten();
@@ -235,9 +230,6 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Waits until all members have reconnected, for at most [`RECONNECT_TIMEOUT_NS`].
-    ///
-    /// # Errors
-    /// A worker failed.
     pub(crate) async fn await_reconnects(&mut self) -> Result<(), RunError> {
         let end_ns = clock::now_ns() + RECONNECT_TIMEOUT_NS;
         while self.recorder.members() < self.ramp.to && clock::now_ns() < end_ns && !self.is_interrupted() {
@@ -248,9 +240,6 @@ impl<'a> Coordinator<'a> {
 
     /// Publishes for `duration` and accounts for every message. If the server lets only members publish, the publishers
     /// join and the measurement starts again.
-    ///
-    /// # Errors
-    /// A worker failed.
     pub(crate) async fn measure(&mut self, duration: Duration, pace: Pace) -> Result<Step, RunError> {
         let arrival = std::mem::take(&mut self.arrival);
         let mut step = self.measure_once(duration, pace, arrival.clone()).await?;

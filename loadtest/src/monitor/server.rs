@@ -17,11 +17,8 @@ const SCRAPE_BYTES_MAX: u64 = 8 << 20;
 pub(crate) struct Usage {
     /// CPU time since the processes started.
     pub(crate) cpu_seconds: f64,
-    /// Resident memory.
     pub(crate) rss_bytes: u64,
-    /// Peak resident memory.
     pub(crate) rss_peak_bytes: u64,
-    /// Number of threads.
     pub(crate) threads: u64,
 }
 
@@ -37,20 +34,9 @@ pub(crate) struct Servers {
 pub(crate) enum ServerError {
     /// No such process, or it ended.
     #[error("cannot read the resource usage of process {pid}: {error}")]
-    Process {
-        /// The process.
-        pid: i32,
-        /// The error from reading `/proc`.
-        error: procfs::ProcError,
-    },
-    /// Scraping the admin port failed.
+    Process { pid: i32, error: procfs::ProcError },
     #[error("cannot read http://{address}/metrics: {error}")]
-    Metrics {
-        /// The admin port.
-        address: SocketAddr,
-        /// The I/O or HTTP error.
-        error: io::Error,
-    },
+    Metrics { address: SocketAddr, error: io::Error },
 }
 
 /// Metric samples, keyed by name and labels as in the exposition format, and summed over servers.
@@ -83,9 +69,6 @@ impl Servers {
     }
 
     /// Scrapes all admin ports and sums their metrics.
-    ///
-    /// # Errors
-    /// A scrape fails.
     pub(crate) fn metrics(&self) -> Result<Metrics, ServerError> {
         let mut total = Metrics::new();
         for address in &self.admins {

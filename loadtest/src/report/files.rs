@@ -22,22 +22,10 @@ const REPORT_PLACEHOLDER: &str = "/*report*/null";
 /// Why a report cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
-    /// Reading or writing the file failed.
     #[error("{path}: {error}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// The I/O error.
-        error: std::io::Error,
-    },
-    /// The file is not a loadtest report.
+    Io { path: PathBuf, error: std::io::Error },
     #[error("{path} is not a report of `loadtest run --json`: {reason}")]
-    NotAReport {
-        /// The file.
-        path: PathBuf,
-        /// Why the content was rejected.
-        reason: String,
-    },
+    NotAReport { path: PathBuf, reason: String },
 }
 
 /// A JSON report, both as text and parsed.
@@ -62,9 +50,6 @@ impl JsonReport {
     }
 
     /// Reads a JSON report from a file.
-    ///
-    /// # Errors
-    /// The file cannot be read or is not a report.
     pub(crate) fn read(path: &Path) -> Result<JsonReport, FileError> {
         let text =
             crate::util::input::read_text(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?;
@@ -98,9 +83,6 @@ pub(crate) fn write(report: &JsonReport, outputs: &Outputs) -> Result<(), FileEr
 }
 
 /// Writes `text` and flushes.
-///
-/// # Errors
-/// The pipe is closed or the disk is full.
 pub(crate) fn write_all(out: &mut impl std::io::Write, text: &str) -> std::io::Result<()> {
     out.write_all(text.as_bytes()).and_then(|()| out.flush())
 }

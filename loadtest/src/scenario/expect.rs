@@ -103,13 +103,10 @@ enum Comparison {
 /// An expectation that cannot be parsed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum ExpectationError {
-    /// No `<`, `<=`, `==`, `>=` or `>`.
     #[error("`{0}` has no comparison operator; write for example `deliver.p99<50ms` or `lost==0`")]
     NoComparison(String),
-    /// The metric name is unknown.
     #[error("unknown metric `{0}`; expected one of {names}", names = names())]
     UnknownMetric(String),
-    /// The right side is not a number, or has no unit where one is needed.
     #[error("`{0}` has an invalid bound; latencies need a unit such as `50ms`, other metrics are plain numbers")]
     BadBound(String),
 }

@@ -152,22 +152,11 @@ pub(crate) struct Load {
 /// A scenario that cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScenarioError {
-    /// Neither a preset nor a file.
     #[error("`{name}` is neither a preset ({presets}) nor a file that can be read: {error}", presets = names())]
-    Missing {
-        /// The name given on the command line.
-        name: String,
-        /// The error from reading it as a file.
-        error: std::io::Error,
-    },
+    Missing { name: String, error: std::io::Error },
     /// The file is not a valid scenario.
     #[error("{name}: {error}")]
-    Unreadable {
-        /// The file.
-        name: String,
-        /// The parse error, with its position.
-        error: toml::de::Error,
-    },
+    Unreadable { name: String, error: toml::de::Error },
 }
 
 impl Load {

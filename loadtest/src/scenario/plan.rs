@@ -53,26 +53,14 @@ pub(crate) enum Pace {
 /// An invalid plan.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum PlanError {
-    /// Neither `A..B@TIME` nor `hold TIME`.
     #[error("`{0}` is neither a ramp like `0..3000@20s` nor a hold like `hold 60s`")]
     Unreadable(String),
-    /// A duration that cannot be read.
     #[error("{0}")]
     Duration(String),
-    /// A ramp that does not start at the current number of members.
     #[error("the ramp `{text}` starts at {from}, but there are {members} members then")]
-    Jump {
-        /// The ramp as it was written.
-        text: String,
-        /// The number of members at which the ramp starts.
-        from: u32,
-        /// The number of members after the previous segment.
-        members: u32,
-    },
-    /// A `hold` (a measurement) at a point where there are no members.
+    Jump { text: String, from: u32, members: u32 },
     #[error("`{0}` measures without members; put a ramp such as `0..100@1s` before it")]
     NoMembers(String),
-    /// The plan consists only of ramps.
     #[error("the plan has no `hold`, so nothing would be measured")]
     NoHold,
 }

@@ -8,27 +8,16 @@ use crate::scenario::ScenarioError;
 /// Invalid arguments or scenario.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UsageError {
-    /// The scenario cannot be loaded.
     #[error(transparent)]
     Scenario(#[from] ScenarioError),
-    /// A URL is malformed or has an unknown scheme.
     #[error("`{0}` is not a URL like http://127.0.0.1:3000 or https://chat.example.com")]
     Url(String),
-    /// The file of `--ca` is unusable.
     #[error("cannot use --ca {file}: {reason}")]
-    Authorities {
-        /// The file.
-        file: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A name that does not resolve.
+    Authorities { file: PathBuf, reason: String },
     #[error("cannot resolve `{0}`")]
     Resolve(String),
-    /// A non-loopback target without `--allow-remote`.
     #[error("{0} is not a loopback address; add --allow-remote if you are allowed to load-test it")]
     Remote(SocketAddr),
-    /// An invalid value or combination of values.
     #[error("{0}")]
     Invalid(&'static str),
     /// The connections exceed the open-file limit.

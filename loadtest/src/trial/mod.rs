@@ -31,24 +31,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// An error that prevented a trial from completing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TrialError {
-    /// A socket error.
     #[error("connection: {0}")]
     Io(#[from] std::io::Error),
-    /// The server sent an invalid WebSocket frame.
     #[error("invalid WebSocket frame: {0}")]
     Frame(#[from] protocol::engine::frame::FrameError),
-    /// The server sent an unexpected packet.
     #[error("expected {wanted}, got {seen}")]
-    Unexpected {
-        /// A description of the expected packet.
-        wanted: &'static str,
-        /// The start of the received packet.
-        seen: String,
-    },
-    /// The server closed the connection.
+    Unexpected { wanted: &'static str, seen: String },
     #[error("the server closed the connection")]
     Closed,
-    /// No data arrived within [`READ_TIMEOUT`].
     #[error("the server sent nothing for {} s", READ_TIMEOUT.as_secs())]
     Timeout,
     /// The server's resource usage cannot be read.
@@ -63,9 +53,6 @@ pub(crate) trait Outcome: Display + Serialize {
 }
 
 /// Runs a trial and prints its result. Returns whether the server passed.
-///
-/// # Errors
-/// The trial could not complete.
 pub(crate) fn run<T: Outcome>(trial: impl Future<Output = Result<T, TrialError>>) -> anyhow::Result<bool> {
     rlimit::increase_nofile_limit(u64::MAX)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -33,9 +33,6 @@ pub(crate) struct Live {
 
 impl Live {
     /// Switches the terminal to raw mode and the alternate screen.
-    ///
-    /// # Errors
-    /// The terminal cannot be initialized.
     pub(crate) fn open(heading: &str) -> io::Result<Live> {
         let terminal = ratatui::try_init()?;
         Ok(Live { terminal, heading: heading.to_owned(), notes: Vec::new() })

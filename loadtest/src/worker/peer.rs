@@ -21,7 +21,6 @@ use crate::util::clock;
 /// The lifecycle of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Not connected.
     Disconnected,
     /// Between the first SYN and the Socket.IO CONNECT reply.
     Connecting,
@@ -49,7 +48,6 @@ pub(super) struct Peer {
     pub(super) placement: Placement,
     /// Join requests that were resent in the current connection attempt.
     pub(super) joins_resent: u32,
-    /// The current lifecycle state.
     pub(super) state: State,
     /// Whether the plan currently requires this peer to be connected.
     pub(super) wanted: bool,
@@ -82,7 +80,6 @@ pub(super) struct Route {
     pub(super) tls: Option<Arc<rustls::ClientConfig>>,
     /// The local address; `None` lets the kernel choose.
     pub(super) source: Option<IpAddr>,
-    /// The Engine.IO transport.
     pub(super) transport: Transport,
 }
 
@@ -141,9 +138,6 @@ impl Peer {
     }
 
     /// Makes a publisher follow a member's `script` from now on. If it is ready, it sends the join request.
-    ///
-    /// # Errors
-    /// The connection failed.
     pub(super) fn join(&mut self, epoll: &OwnedFd, script: &Rc<Script>) -> Result<(), ClientError> {
         self.script = Rc::clone(script);
         let Some(client) = self.client.as_mut().filter(|_| self.state == State::Ready) else {
@@ -203,9 +197,6 @@ impl Peer {
     }
 
     /// Sends one packet and its attachment.
-    ///
-    /// # Errors
-    /// The connection is closed or failed.
     pub(super) fn send(
         &mut self,
         epoll: &OwnedFd,
@@ -218,9 +209,6 @@ impl Peer {
     }
 
     /// Resends the join request if its ack is still missing. Returns whether it was resent.
-    ///
-    /// # Errors
-    /// The connection is closed or failed.
     pub(super) fn resend_join(&mut self, epoll: &OwnedFd) -> Result<bool, ClientError> {
         self.joins_resent += 1;
         let resent = self.client.as_mut().is_some_and(Client::resend_join);
@@ -230,9 +218,6 @@ impl Peer {
 
     /// Reads from `channel` and passes each event to `on_event`, with the time of the read. Returns the number
     /// of bytes read.
-    ///
-    /// # Errors
-    /// The connection is closed or failed.
     pub(super) fn read(
         &mut self,
         channel: Channel,
@@ -261,9 +246,6 @@ impl Peer {
     }
 
     /// Writes as much of the client's output as the sockets accept.
-    ///
-    /// # Errors
-    /// The connection is closed or failed.
     pub(super) fn flush(&mut self, epoll: &OwnedFd) -> Result<(), ClientError> {
         let Some(client) = &self.client else { return Ok(()) };
         for channel in client.channels().iter().copied() {

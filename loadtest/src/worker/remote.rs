@@ -75,9 +75,6 @@ pub(crate) fn read_key(file: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Accepts coordinators until killed, and spawns a worker process for each.
-///
-/// # Errors
-/// The address cannot be bound.
 pub(crate) fn serve(address: SocketAddr, key: &[u8]) -> anyhow::Result<()> {
     let listener = TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?;
     print_line(&format!("waiting for coordinators on {}", listener.local_addr()?));
