@@ -6,22 +6,27 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::process::Output;
 use std::thread;
 
-fn starling(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    crate::support::node::program().args(arguments).envs(environment.iter().copied()).current_dir(dir).output().unwrap()
+use tempfile::TempDir;
+
+/// A temporary directory that holds these files.
+fn directory(files: &[(&str, &str)]) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    files.iter().for_each(|(name, text)| fs::write(dir.path().join(name), text).unwrap());
+    dir
+}
+
+/// Runs the program in `dir`, and returns its exit code, standard output and standard error.
+fn starling(dir: &TempDir, arguments: &[&str], environment: &[(&str, &str)]) -> (i32, String, String) {
+    let mut program = crate::support::node::program();
+    let output = program.args(arguments).envs(environment.iter().copied()).current_dir(dir).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
 fn run(arguments: &[&str]) -> (i32, String, String) {
-    let dir = tempfile::tempdir().unwrap();
-    parts(&starling(dir.path(), arguments, &[]))
-}
-
-fn parts(output: &Output) -> (i32, String, String) {
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-    (output.status.code().unwrap(), text(&output.stdout), text(&output.stderr))
+    starling(&directory(&[]), arguments, &[])
 }
 
 #[test]
@@ -57,11 +62,10 @@ fn a_wrong_call_is_a_usage_error() {
 
 #[test]
 fn each_configuration_error_is_one_line_on_standard_error_and_exits_with_78() {
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("s.toml"), "[socketio]\nping_intervall = \"25s\"\nping_timeout = 3\n").unwrap();
+    let dir = directory(&[("s.toml", "[socketio]\nping_intervall = \"25s\"\nping_timeout = 3\n")]);
     for command in [&["config", "check"][..], &["config", "show"], &["serve"], &[]] {
         let arguments = [command, &["--config", "s.toml", "--listen", "0.0.0.0:3000"]].concat();
-        let (code, out, err) = parts(&starling(dir.path(), &arguments, &[]));
+        let (code, out, err) = starling(&dir, &arguments, &[]);
         assert_eq!((code, out.as_str()), (78, ""), "{command:?}");
         let lines: Vec<_> = err.lines().collect();
         assert_eq!(lines.len(), 4, "{err}");
@@ -77,7 +81,7 @@ fn a_missing_or_unreadable_file_is_a_bad_configuration() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("binary"), [0xff, 0xfe, 0x00]).unwrap();
     for file in ["gone.toml", "binary", "."] {
-        let (code, _, err) = parts(&starling(dir.path(), &["config", "check", "--config", file], &[]));
+        let (code, _, err) = starling(&dir, &["config", "check", "--config", file], &[]);
         assert_eq!(code, 78, "{file}");
         assert!(err.starts_with(&format!("error[C010]: cannot read {file}: ")) && err.lines().count() == 1, "{err}");
     }
@@ -85,12 +89,10 @@ fn a_missing_or_unreadable_file_is_a_bad_configuration() {
 
 #[test]
 fn show_prints_the_origin_of_each_value() {
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("s.toml"), "[limits]\nconnections = 5\nnamespaces = 3\n[[namespace]]\nname = \"/\"\n")
-        .unwrap();
+    let dir = directory(&[("s.toml", "[limits]\nconnections = 5\nnamespaces = 3\n[[namespace]]\nname = \"/\"\n")]);
     let arguments = ["config", "show", "--origin", "--config", "s.toml", "--node", "gw-3"];
     let environment = [("STARLING_LIMITS__CONNECTIONS", "9"), ("STARLING_PORT", "tcp://10.0.0.1:3000")];
-    let (code, out, err) = parts(&starling(dir.path(), &arguments, &environment));
+    let (code, out, err) = starling(&dir, &arguments, &environment);
     assert_eq!((code, err.as_str()), (0, ""));
     let line =
         |start: &str| out.lines().find(|line| line.starts_with(start)).unwrap().split_whitespace().collect::<Vec<_>>();
@@ -103,10 +105,10 @@ fn show_prints_the_origin_of_each_value() {
 #[test]
 fn init_writes_a_file_that_is_good_and_never_overwrites_one() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(parts(&starling(dir.path(), &["config", "init", "new.toml"], &[])).0, 0);
-    assert_eq!(parts(&starling(dir.path(), &["config", "check", "--config", "new.toml"], &[])).0, 0);
+    assert_eq!(starling(&dir, &["config", "init", "new.toml"], &[]).0, 0);
+    assert_eq!(starling(&dir, &["config", "check", "--config", "new.toml"], &[]).0, 0);
     fs::write(dir.path().join("new.toml"), "precious").unwrap();
-    let (code, _, err) = parts(&starling(dir.path(), &["config", "init", "new.toml"], &[]));
+    let (code, _, err) = starling(&dir, &["config", "init", "new.toml"], &[]);
     assert_eq!(code, 1);
     assert!(err.contains("cannot create new.toml"), "{err}");
     assert_eq!(fs::read_to_string(dir.path().join("new.toml")).unwrap(), "precious");
@@ -120,18 +122,15 @@ fn env_prints_variables_that_the_program_itself_accepts() {
     assert!(variables.len() > 30);
     let named: Vec<_> = variables.iter().map(|(name, value)| (format!("STARLING_{name}"), *value)).collect();
     let environment: Vec<_> = named.iter().map(|(name, value)| (name.as_str(), *value)).collect();
-    let dir = tempfile::tempdir().unwrap();
-    let (code, _, err) = parts(&starling(dir.path(), &["config", "check"], &environment));
+    let (code, _, err) = starling(&directory(&[]), &["config", "check"], &environment);
     assert_eq!((code, err.as_str()), (0, ""));
 }
 
 #[test]
 fn config_and_version_commands_have_json_output() {
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("s.toml"), "[socketio]\nping_intervall = \"25s\"\n[[namespace]]\nname = \"/\"\n")
-        .unwrap();
+    let dir = directory(&[("s.toml", "[socketio]\nping_intervall = \"25s\"\n[[namespace]]\nname = \"/\"\n")]);
     let json = |arguments: &[&str]| {
-        let (code, out, err) = parts(&starling(dir.path(), arguments, &[]));
+        let (code, out, err) = starling(&dir, arguments, &[]);
         assert_eq!(err, "", "{arguments:?}");
         (code, serde_json::from_str::<serde_json::Value>(&out).unwrap())
     };
@@ -155,16 +154,15 @@ fn config_and_version_commands_have_json_output() {
 
 #[test]
 fn a_world_readable_secret_causes_a_warning_and_is_never_printed() {
-    let dir = tempfile::tempdir().unwrap();
     let secret = "0123456789abcdef0123456789abcdef";
-    fs::write(dir.path().join("key"), secret).unwrap();
+    let dir = directory(&[("key", secret)]);
     fs::set_permissions(dir.path().join("key"), fs::Permissions::from_mode(0o644)).unwrap();
     let flags = ["--cluster-key-file", "key"];
-    let (code, out, err) = parts(&starling(dir.path(), &[&["config", "check"][..], &flags].concat(), &[]));
+    let (code, out, err) = starling(&dir, &[&["config", "check"][..], &flags].concat(), &[]);
     assert_eq!((code, out.as_str()), (0, "the configuration is good\n"));
     assert!(err.starts_with("warning[C030]: \"cluster.key_file\":") && err.lines().count() == 1, "{err}");
     for command in [&["config", "show"][..], &["config", "show", "--origin"], &["config", "show", "--json"]] {
-        let (code, out, err) = parts(&starling(dir.path(), &[command, &flags].concat(), &[]));
+        let (code, out, err) = starling(&dir, &[command, &flags].concat(), &[]);
         assert_eq!(code, 0, "{err}");
         assert!(!out.contains(secret) && !err.contains(secret), "{out}{err}");
     }
@@ -176,7 +174,7 @@ fn a_public_address_from_any_source_requires_explicit_access_rules() {
         let dir = tempfile::tempdir().unwrap();
         let file = |rest: &str| fs::write(dir.path().join("s.toml"), rest).unwrap();
         let codes = |arguments: &[&str], environment: &[(&str, &str)]| {
-            let (code, out, err) = parts(&starling(dir.path(), arguments, environment));
+            let (code, out, err) = starling(&dir, arguments, environment);
             assert_eq!((code, out.as_str()), (78, ""), "{address} {arguments:?} {environment:?}: {err}");
             err.lines().map(|line| line[6..10].to_owned()).collect::<Vec<_>>()
         };
@@ -197,7 +195,7 @@ fn a_public_address_from_any_source_requires_explicit_access_rules() {
 fn dev_stays_on_loopback_regardless_of_the_environment() {
     let dir = tempfile::tempdir().unwrap();
     let environment = [("STARLING_SERVER__LISTEN", "0.0.0.0:0"), ("STARLING_STORE__KIND", "nonsense")];
-    let (code, _, err) = parts(&starling(dir.path(), &["dev", "--nodes", "1", "--port", "7500"], &environment));
+    let (code, _, err) = starling(&dir, &["dev", "--nodes", "1", "--port", "7500"], &environment);
     // The `dev` command overrides the listen variable, so the only error is the store kind.
     assert_eq!(code, 1, "{err}");
     assert!(err.contains("error[C012]: \"store.kind\"") && !err.contains("public"), "{err}");
@@ -220,7 +218,7 @@ fn doctor_reports_by_exit_code_and_creates_no_files() {
     let taken = other.local_addr().unwrap().to_string();
     for (address, expected, state) in [("127.0.0.1:0", 0, "ok"), (&*taken, 1, "fail")] {
         let arguments = ["doctor", "--listen", address, "--admin-listen", "127.0.0.1:0"];
-        let (code, out, err) = parts(&starling(dir.path(), &arguments, &[]));
+        let (code, out, err) = starling(&dir, &arguments, &[]);
         assert_eq!((code, err.as_str()), (expected, ""), "{out}");
         let line = out.lines().find(|line| line.contains("client port")).unwrap();
         assert!(line.starts_with(state) && line.contains(address), "{out}");
@@ -230,8 +228,7 @@ fn doctor_reports_by_exit_code_and_creates_no_files() {
 
 #[test]
 fn history_of_a_directory_without_a_store_is_an_error_and_makes_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("in.jsonl"), "{}\n").unwrap();
+    let dir = directory(&[("in.jsonl", "{}\n")]);
     for (arguments, expected) in [
         (&["history", "export"][..], "error: there is no store in ./starling-data\n"),
         (&["history", "export", "out.jsonl", "--data-dir", "gone"], "error: there is no store in gone\n"),
@@ -241,11 +238,7 @@ fn history_of_a_directory_without_a_store_is_an_error_and_makes_nothing() {
         ),
         (&["history", "import", "in.jsonl"], "error: in.jsonl, line 1 is none of header, slot, message and end\n"),
     ] {
-        assert_eq!(
-            parts(&starling(dir.path(), arguments, &[])),
-            (1, String::new(), expected.to_owned()),
-            "{arguments:?}"
-        );
+        assert_eq!(starling(&dir, arguments, &[]), (1, String::new(), expected.to_owned()), "{arguments:?}");
         let names: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(names, ["in.jsonl"]);
     }
@@ -256,16 +249,14 @@ fn admin(responses: &'static [&'static str]) -> (String, thread::JoinHandle<Vec<
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let requests = thread::spawn(move || {
-        responses
-            .iter()
-            .map(|response| {
-                let (mut stream, _) = listener.accept().unwrap();
-                let mut request = [0; 1024];
-                let length = stream.read(&mut request).unwrap();
-                stream.write_all(response.as_bytes()).unwrap();
-                String::from_utf8_lossy(&request[..length]).lines().next().unwrap_or_default().to_owned()
-            })
-            .collect()
+        let respond = |response: &&str| {
+            let (mut stream, _) = listener.accept().unwrap();
+            let mut request = [0; 1024];
+            let length = stream.read(&mut request).unwrap();
+            stream.write_all(response.as_bytes()).unwrap();
+            String::from_utf8_lossy(&request[..length]).lines().next().unwrap_or_default().to_owned()
+        };
+        responses.iter().map(respond).collect()
     });
     (url, requests)
 }
@@ -310,7 +301,7 @@ fn status_as_json_carries_the_verdict_and_the_cluster() {
 fn dev_reports_each_node_that_cannot_start_and_fails() {
     let dir = tempfile::tempdir().unwrap();
     let environment = [("STARLING_SERVER__LISTN", "x")];
-    let (code, out, err) = parts(&starling(dir.path(), &["dev", "--nodes", "2", "--port", "7400"], &environment));
+    let (code, out, err) = starling(&dir, &["dev", "--nodes", "2", "--port", "7400"], &environment);
     assert_eq!(code, 1, "{out}{err}");
     for node in ["node-0", "node-1"] {
         assert!(err.contains(&format!("{node} | error[C014]: unknown key \"server.listn\"")), "{err}");

@@ -12,14 +12,15 @@ use crate::support::{
     metric,
     node::Node,
     rejected, until,
-    wire::{Connection, FRESH_WEBSOCKET, Frame, Response, WebSocket, exchange, frame, get, polling, post, upgrade},
+    wire::{
+        Connection, FRESH_WEBSOCKET, Frame, Response, WebSocket, exchange, frame, get, polling, post, upgrade,
+        with_headers,
+    },
 };
 
-/// A WebSocket upgrade request with extra headers.
-fn upgrade_with(headers: &[(&str, &str)]) -> Vec<u8> {
-    let request = String::from_utf8(upgrade(FRESH_WEBSOCKET, &[])).unwrap();
-    let more: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    request.replacen("\r\n\r\n", &format!("\r\n{more}\r\n"), 1).into_bytes()
+/// A WebSocket upgrade request with extra header lines.
+fn upgrade_with(lines: &str) -> Vec<u8> {
+    with_headers(&upgrade(FRESH_WEBSOCKET, &[]), lines)
 }
 
 /// Sends a request on a new connection, and returns the response and the connection.
@@ -49,10 +50,7 @@ fn time_for_acks(socket: &mut WebSocket, count: usize, event: &str) -> Duration 
 }
 
 fn assert_closed(socket: &mut WebSocket, code: u16, close_reason: &str) {
-    match socket.packet() {
-        Frame::Close(Some(seen)) if seen == code => assert_eq!(socket.close_reason, close_reason),
-        other => panic!("{other:?} instead of {code}"),
-    }
+    assert_eq!((socket.packet(), socket.close_reason.as_str()), (Frame::Close(Some(code)), close_reason));
 }
 
 #[test]
@@ -98,13 +96,8 @@ fn only_repeated_authentication_failures_block_an_address() {
     let node = Node::start_example("verbs", &[("STARLING_LIMITS__FAILED_AUTH_PER_MINUTE", "3")]);
     let connect = |socket: &mut WebSocket, packet: &str| {
         socket.text(packet);
-        loop {
-            match socket.packet() {
-                Frame::Text(response) if response.starts_with("40") || response.starts_with("44") => return response,
-                Frame::Text(_) => {}
-                other => panic!("{other:?} instead of an answer"),
-            }
-        }
+        let mut packets = std::iter::repeat_with(|| socket.packet().into_text());
+        packets.find(|packet| packet.starts_with("40") || packet.starts_with("44")).unwrap()
     };
     let known = r#"40/members,{"user":"ada"}"#;
     for _ in 0..5 {
@@ -138,7 +131,7 @@ fn only_repeated_authentication_failures_block_an_address() {
 fn x_forwarded_for_is_used_only_from_a_trusted_proxy() {
     let settings = |trusted| [("STARLING_LIMITS__PER_IP", "2"), ("STARLING_SERVER__TRUSTED_PROXIES", trusted)];
     let node = Node::start_with(&settings("127.0.0.0/8"));
-    let from = |client: &str| send_request(&node, &upgrade_with(&[("X-Forwarded-For", client)]));
+    let from = |client: &str| send_request(&node, &upgrade_with(&format!("X-Forwarded-For: {client}")));
     let open: Vec<_> = ["192.0.2.1", "6.6.6.6, 192.0.2.1", "192.0.2.2", "2001:db8::1"].map(from).into();
     assert!(open.iter().all(|(response, _)| response.status == 101));
     assert_eq!(from("192.0.2.1").0.status, 429);
@@ -146,7 +139,7 @@ fn x_forwarded_for_is_used_only_from_a_trusted_proxy() {
     node.stop().unwrap();
 
     let node = Node::start_with(&settings("10.0.0.0/8"));
-    let from = |client: &str| send_request(&node, &upgrade_with(&[("X-Forwarded-For", client)]));
+    let from = |client: &str| send_request(&node, &upgrade_with(&format!("X-Forwarded-For: {client}")));
     let open: Vec<_> = ["192.0.2.1", "192.0.2.2"].map(from).into();
     assert!(open.iter().all(|(response, _)| response.status == 101));
     assert_eq!(from("192.0.2.3").0.status, 429, "a header from an untrusted address was used");
@@ -191,8 +184,8 @@ fn the_same_origin_check_uses_the_forwarded_scheme_and_host() {
         ("STARLING_SERVER__TRUSTED_PROXIES", "127.0.0.1"),
         ("STARLING_SERVER__ALLOWED_ORIGINS", "https://other.example"),
     ]);
-    let proxy = [("X-Forwarded-Proto", "https"), ("X-Forwarded-Host", "chat.example")];
-    let from = |origin| send_request(&node, &upgrade_with(&[&proxy[..], &[("Origin", origin)]].concat())).0.status;
+    let proxy = "X-Forwarded-Proto: https\r\nX-Forwarded-Host: chat.example";
+    let from = |origin: &str| send_request(&node, &upgrade_with(&format!("{proxy}\r\nOrigin: {origin}"))).0.status;
     assert_eq!([from("https://chat.example"), from("https://other.example")], [101, 101]);
     assert_eq!([from("http://chat.example"), from("https://t"), from("https://chat.example:444")], [403, 403, 403]);
     node.stop().unwrap();
@@ -202,10 +195,8 @@ fn the_same_origin_check_uses_the_forwarded_scheme_and_host() {
 fn polls_and_posts_from_a_foreign_origin_are_refused_without_cors_headers() {
     let node = Node::start_with(&[("STARLING_SERVER__ALLOWED_ORIGINS", "https://other.example")]);
     let query = polling(node.clients);
-    let with = |request: Vec<u8>, origin: &str| {
-        let text = String::from_utf8(request).unwrap();
-        send_request(&node, text.replacen("\r\n", &format!("\r\nOrigin: {origin}\r\n"), 1).as_bytes()).0
-    };
+    let with =
+        |request: Vec<u8>, origin: &str| send_request(&node, &with_headers(&request, &format!("Origin: {origin}"))).0;
     for request in [post(&query, b"40"), get(&query)] {
         let response = with(request, "https://evil.example");
         assert_eq!(response.status, 403);
@@ -385,9 +376,8 @@ fn headers_and_bodies_have_deadlines_and_bounds() {
     let mut slow = Connection::open(node.clients);
     slow.send(b"GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\n");
     assert!(slow.response().is_none());
-    let many: Vec<(String, &str)> = (0..20).map(|n| (format!("X-{n}"), "y")).collect();
-    let many: Vec<(&str, &str)> = many.iter().map(|(name, value)| (name.as_str(), *value)).collect();
-    assert_eq!(send_request(&node, &upgrade_with(&many)).0.status, 431);
+    let many: Vec<String> = (0..20).map(|n| format!("X-{n}: y")).collect();
+    assert_eq!(send_request(&node, &upgrade_with(&many.join("\r\n"))).0.status, 431);
     assert_rejected(&node, "headers", 2.0);
 
     let query = polling(node.clients);

@@ -3,8 +3,10 @@
 //! The process must stay alive and keep serving the admin port and its existing clients. Refused clients get an
 //! explicit response. Load is shed in the documented order, and the node recovers when the shortage ends.
 
+use std::time::Duration;
+
 use crate::support::{
-    metric,
+    holds_within, metric,
     node::Node,
     rejected, until,
     wire::{Connection, FRESH_WEBSOCKET, Frame, WebSocket, exchange, get, polling, post, upgrade},
@@ -12,7 +14,8 @@ use crate::support::{
 
 /// The pause before each reading of the memory metrics while publishing. About 800 KB of messages are published between
 /// two readings.
-const FLOOD_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
+const FLOOD_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[test]
 fn a_node_short_of_descriptors_refuses_new_clients_serves_the_admin_port_and_recovers() {
@@ -117,8 +120,7 @@ fn memory_pressure_returns_to_normal_after_the_load_ends() {
     /// The history TTL in this test.
     const TTL: &str = "15s";
     /// The time allowed after the load ends: the TTL, plus half a minute for the slots to sweep expired messages.
-    const BACK_TO_NORMAL: std::time::Duration = std::time::Duration::from_secs(15 + 30);
-    const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
+    const BACK_TO_NORMAL: Duration = Duration::from_secs(15 + 30);
     const PUBLISHES: usize = 50;
     // This configuration has no connection state recovery, which would retain messages for at least the recovery
     // window.
@@ -151,11 +153,7 @@ fn memory_pressure_returns_to_normal_after_the_load_ends() {
     let refused = WebSocket::open(node.clients, FRESH_WEBSOCKET).err().flatten().expect("a refusal");
     assert_eq!(refused.status, 503);
     let full = resident();
-    let attempts = BACK_TO_NORMAL.as_millis() / POLL_INTERVAL.as_millis();
-    let normal = (0..attempts).any(|_| {
-        std::thread::sleep(POLL_INTERVAL);
-        level() == 0.0
-    });
+    let normal = holds_within(BACK_TO_NORMAL, POLL_INTERVAL, || level() == 0.0);
     assert!(normal, "level {} with {} bytes resident, {full} at the highest", level(), resident());
     println!("{before} bytes before, {full} at the highest, {} when the level was normal again", resident());
     assert!(WebSocket::open(node.clients, FRESH_WEBSOCKET).is_ok(), "new connections are accepted again");
@@ -164,7 +162,6 @@ fn memory_pressure_returns_to_normal_after_the_load_ends() {
 
 #[test]
 fn memory_used_by_a_burst_is_returned_to_the_system() {
-    const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
     let node = Node::start_with(&[("STARLING_STORE__KIND", "memory")]);
     let resident = || metric(&node, "process_resident_memory_bytes");
     let before = resident();
@@ -180,10 +177,7 @@ fn memory_used_by_a_burst_is_returned_to_the_system() {
     let needed = resident() - before;
     assert!(needed > 20e6, "the burst took only {needed} bytes");
     drop(burst);
-    let returned = (0..40).any(|_| {
-        std::thread::sleep(POLL_INTERVAL);
-        resident() - before < needed / 2.0
-    });
+    let returned = holds_within(Duration::from_secs(20), POLL_INTERVAL, || resident() - before < needed / 2.0);
     println!("{} of {needed} bytes are resident still", resident() - before);
     assert!(returned);
     drop(staying);

@@ -28,6 +28,10 @@ use tempfile::TempDir;
 const CLIENTS: usize = 50;
 const POLLING: &str = "EIO=4&transport=polling";
 
+type Certificate = CertificateDer<'static>;
+type TlsStream = StreamOwned<ClientConnection, TcpStream>;
+type Versions<'a> = &'a [&'static SupportedProtocolVersion];
+
 /// A directory laid out like a Kubernetes secret mount: the files are symlinks into a directory that is swapped
 /// atomically.
 struct Secret {
@@ -36,7 +40,7 @@ struct Secret {
 }
 
 impl Secret {
-    fn new() -> (Secret, CertificateDer<'static>) {
+    fn new() -> (Secret, Certificate) {
         let dir = tempfile::tempdir().unwrap();
         let mut secret = Secret { dir, versions: 0 };
         let cert = secret.renew();
@@ -47,7 +51,7 @@ impl Secret {
     }
 
     /// Installs a new certificate and key, and returns the certificate.
-    fn renew(&mut self) -> CertificateDer<'static> {
+    fn renew(&mut self) -> Certificate {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         self.swap(&made.cert.pem(), &made.signing_key.serialize_pem());
         made.cert.der().clone()
@@ -64,10 +68,6 @@ impl Secret {
         fs::rename(self.dir.path().join("..new"), self.dir.path().join("..data")).unwrap();
     }
 
-    fn start(&self) -> Node {
-        self.start_with(&[])
-    }
-
     fn start_with(&self, settings: &[(&str, &str)]) -> Node {
         let file = |name: &str| self.dir.path().join(name).to_str().unwrap().to_owned();
         let (cert, key) = (file("tls.crt"), file("tls.key"));
@@ -77,19 +77,11 @@ impl Secret {
 }
 
 /// Opens a TLS connection that trusts only this certificate; `None` if the handshake fails.
-fn dial(
-    node: &Node,
-    trusted: &CertificateDer<'static>,
-    versions: &[&'static SupportedProtocolVersion],
-) -> Option<StreamOwned<ClientConnection, TcpStream>> {
+fn dial(node: &Node, trusted: &Certificate, versions: Versions<'_>) -> Option<TlsStream> {
     handshake(socket(node.clients).unwrap(), trusted, versions)
 }
 
-fn handshake(
-    mut tcp: TcpStream,
-    trusted: &CertificateDer<'static>,
-    versions: &[&'static SupportedProtocolVersion],
-) -> Option<StreamOwned<ClientConnection, TcpStream>> {
+fn handshake(mut tcp: TcpStream, trusted: &Certificate, versions: Versions<'_>) -> Option<TlsStream> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
@@ -103,14 +95,14 @@ fn handshake(
     Some(StreamOwned::new(client, tcp))
 }
 
-fn open(node: &Node, trusted: &CertificateDer<'static>) -> Connection {
+fn open(node: &Node, trusted: &Certificate) -> Connection {
     Connection::over(dial(node, trusted, rustls::ALL_VERSIONS).expect("a TLS connection"))
 }
 
 #[test]
 fn polling_and_websockets_go_through_tls_of_both_versions() {
     let (secret, cert) = Secret::new();
-    let node = secret.start();
+    let node = secret.start_with(&[]);
     for version in [&version::TLS12, &version::TLS13] {
         let stream = dial(&node, &cert, &[version]).expect("a handshake");
         assert_eq!(stream.conn.protocol_version(), Some(version.version));
@@ -143,7 +135,7 @@ fn the_proxy_protocol_header_precedes_the_tls_handshake() {
 #[test]
 fn plain_http_gets_an_explanation_and_a_slow_handshake_times_out() {
     let (secret, cert) = Secret::new();
-    let node = secret.start();
+    let node = secret.start_with(&[]);
     let response = exchange(node.clients, &get(POLLING)).expect("an answer in plain text");
     assert_eq!(response.status, 400);
     assert!(response.body.contains("https://"), "{}", response.body);
@@ -161,7 +153,7 @@ fn plain_http_gets_an_explanation_and_a_slow_handshake_times_out() {
 #[test]
 fn a_certificate_reload_keeps_connections_and_an_unusable_one_is_ignored() {
     let (mut secret, old) = Secret::new();
-    let node = secret.start();
+    let node = secret.start_with(&[]);
     let mut clients: Vec<WebSocket> = (0..CLIENTS).map(|_| WebSocket::connected_over(open(&node, &old))).collect();
     for client in &mut clients {
         client.text(r#"420["room:join",{"room":"r"}]"#);
@@ -199,7 +191,7 @@ fn reloads(node: &Node, result: &str) -> f64 {
 #[test]
 fn a_laggard_behind_tls_misses_nothing() {
     let (secret, cert) = Secret::new();
-    let node = secret.start();
+    let node = secret.start_with(&[]);
     let mut laggard = WebSocket::connected_over(open(&node, &cert));
     laggard.text(r#"420["room:join",{"room":"r"}]"#);
     assert!(matches!(laggard.packet(), Frame::Text(ack) if ack.contains("\"ok\":true")));

@@ -1,14 +1,11 @@
 //! Tests of the Engine.IO and Socket.IO rules for timing, ordering and closing, on real sockets: handshake, heartbeat,
 //! upgrade, close, namespaces and legacy clients. Malformed input is tested in `bad_input`.
 
-use std::{
-    collections::BTreeSet,
-    net::SocketAddr,
-    time::{Duration, SystemTime},
-};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use crate::support::{
     node::Node,
+    timed,
     wire::{Connection, FRESH_WEBSOCKET, Frame, Response, WebSocket, exchange, get, polling, post},
 };
 use serde_json::Value;
@@ -43,13 +40,6 @@ fn open_poll(to: SocketAddr, query: &str) -> Connection {
 
 fn is_unknown(response: &Response) -> bool {
     response.status == 400 && response.body == r#"{"code":1,"message":"Session ID unknown"}"#
-}
-
-/// Runs `work` and measures its duration.
-fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-    let result = work();
-    (result, SystemTime::UNIX_EPOCH.elapsed().unwrap().saturating_sub(begin))
 }
 
 /// The JSON object that a packet carries.
@@ -310,8 +300,7 @@ fn a_protocol_violation_in_one_namespace_closes_the_whole_connection() {
 #[test]
 fn a_legacy_client_is_reachable_by_its_own_id_and_has_a_different_public_id() {
     let node = Node::start_example("verbs", &[RELAXED[0], ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
-    let mut old = WebSocket::open(node.clients, "EIO=3&transport=websocket&user=ada")
-        .unwrap_or_else(|response| panic!("{response:?}"));
+    let mut old = WebSocket::open(node.clients, "EIO=3&transport=websocket&user=ada").unwrap();
     let sid = object(&old.next().into_text())["sid"].as_str().unwrap().to_owned();
     old.text("40/members");
     let mut other = WebSocket::connected(node.clients);
@@ -334,8 +323,7 @@ fn a_legacy_client_is_reachable_by_its_own_id_and_has_a_different_public_id() {
 fn a_legacy_client_gets_no_recovery_token_even_if_recovery_is_always_on() {
     let file = "[[namespace]]\nname = \"/\"\nrecovery = \"always\"\nallow_join = \"anonymous\"\nallow_publish = \"anonymous\"\n";
     let node = Node::start_with_file(file, &[RELAXED[0], ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
-    let mut old =
-        WebSocket::open(node.clients, "EIO=3&transport=websocket").unwrap_or_else(|response| panic!("{response:?}"));
+    let mut old = WebSocket::open(node.clients, "EIO=3&transport=websocket").unwrap();
     assert!(old.next().into_text().starts_with("0{"));
     assert_eq!(old.next().into_text(), "40");
     assert!(old.call("room:join", r#"{"room":"r"}"#).contains("\"ok\":true"));

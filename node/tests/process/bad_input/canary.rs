@@ -12,10 +12,7 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    row::{Outcome, unexpected},
-    wire::{Frame, WebSocket},
-};
+use super::{row::Outcome, wire::WebSocket};
 
 const INTERVAL: Duration = Duration::from_millis(50);
 const MESSAGES_MIN: u64 = 20;
@@ -31,10 +28,7 @@ impl Canary {
         let stop = Arc::new(AtomicBool::new(false));
         let mut listener = WebSocket::connected(to);
         listener.text(r#"420["room:join",{"room":"canary"}]"#);
-        match listener.packet() {
-            Frame::Text(ack) if is_ok(&ack, 0) => {}
-            other => panic!("the canary could not join: {other:?}"),
-        }
+        listener.expect_text("an ack of the join", |ack| is_ok(ack, 0)).unwrap();
         let (end, sent) = (Arc::clone(&stop), Arc::new(AtomicU64::new(u64::MAX)));
         let total = Arc::clone(&sent);
         let publisher = thread::spawn(move || publish(WebSocket::connected(to), &end, &total));
@@ -60,10 +54,7 @@ fn publish(mut socket: WebSocket, stop: &AtomicBool, sent: &AtomicU64) -> Outcom
         }
         let publish = format!(r#"42{n}["room:publish",{{"room":"canary","event":"tick","args":[{n}]}}]"#);
         socket.text(&publish);
-        match socket.packet() {
-            Frame::Text(ack) if is_ok(&ack, n) => {}
-            other => return unexpected(format!("an ack of message {n}"), other),
-        }
+        socket.expect_text(&format!("an ack of message {n}"), |ack| is_ok(ack, n))?;
         if last {
             return Ok(());
         }
@@ -75,10 +66,8 @@ fn publish(mut socket: WebSocket, stop: &AtomicBool, sent: &AtomicU64) -> Outcom
 fn listen(mut socket: WebSocket, sent: &AtomicU64) -> Outcome {
     let mut n = 0;
     while n < sent.load(SeqCst) {
-        match socket.packet() {
-            Frame::Text(event) if event == format!(r#"42["tick",{n}]"#) => n += 1,
-            other => return unexpected(format!("message {n}"), other),
-        }
+        socket.expect_text(&format!("message {n}"), |event| event == format!(r#"42["tick",{n}]"#))?;
+        n += 1;
     }
     Ok(())
 }

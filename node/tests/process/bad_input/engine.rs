@@ -2,9 +2,9 @@
 //! upgrades.
 
 use super::{
-    http::{BAD_REQUEST, Expected, UNKNOWN_SID, compare},
+    http::{BAD_REQUEST, Expected, OK, UNKNOWN_SID, compare, session_works},
     row::{Outcome, Row, unexpected},
-    wire::{Connection, Frame, Response, WebSocket, exchange, get, polling, post},
+    wire::{Connection, Frame, Response, WebSocket, exchange, get, polling, post, raw_request},
 };
 
 const MAX_PAYLOAD: usize = 1_000_000;
@@ -23,8 +23,8 @@ fn body(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("polling: {name}"), move |node| {
         let query = polling(node.clients);
-        compare(Expected::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
-        compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())
+        Expected::Status(&[200, 400]).check(node.clients, &post(&query, &body))?;
+        UNKNOWN_SID.check(node.clients, &get(&query))
     })
 }
 
@@ -34,10 +34,10 @@ fn violation(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("polling: {name}"), move |node| {
         let query = polling(node.clients);
-        compare(Expected::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
+        Expected::Status(&[200, 400]).check(node.clients, &post(&query, &body))?;
         match exchange(node.clients, &get(&query)) {
             Some(response) if response.status == 200 && response.body.ends_with('1') => {
-                compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())
+                UNKNOWN_SID.check(node.clients, &get(&query))
             }
             gone => compare(UNKNOWN_SID, gone.as_ref()),
         }
@@ -60,26 +60,17 @@ fn bodies() -> Vec<Row> {
         body("more packets than a payload may have", ["3"; PACKETS_MAX + 1].join("\u{1e}")),
         Row::new("polling: a body of octets", |node| {
             let query = polling(node.clients);
-            let head =
-                format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nContent-Type: application/octet-stream\r\n");
-            let request = format!("{head}Content-Length: 2\r\n\r\n4a");
-            compare(Expected::Empty(400), exchange(node.clients, request.as_bytes()).as_ref())
+            let rest = "Content-Type: application/octet-stream\r\nContent-Length: 2\r\n\r\n4a";
+            Expected::Empty(400).check(node.clients, &raw_request("POST", &query, rest))
         }),
         Row::new("polling: a chunk size that is no number", |node| {
             let query = polling(node.clients);
-            let head = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n");
-            compare(
-                Expected::Refusal(&[400]),
-                exchange(node.clients, format!("{head}ZZ\r\n4a\r\n").as_bytes()).as_ref(),
-            )
+            let request = raw_request("POST", &query, "Transfer-Encoding: chunked\r\n\r\nZZ\r\n4a\r\n");
+            Expected::Refusal(&[400]).check(node.clients, &request)
         }),
         Row::new("polling: a body that breaks off", |node| {
             let query = polling(node.clients);
-            let mut connection = Connection::open(node.clients);
-            connection.send(
-                format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nContent-Length: 100\r\n\r\n4a").as_bytes(),
-            );
-            drop(connection);
+            Connection::open(node.clients).send(&raw_request("POST", &query, "Content-Length: 100\r\n\r\n4a"));
             Ok(())
         }),
     ]
@@ -90,23 +81,20 @@ fn bodies() -> Vec<Row> {
 fn refused_by_size(name: &str, request: impl Fn(&str) -> Vec<u8> + Send + Sync + 'static) -> Row {
     Row::new(&format!("polling: {name}"), move |node| {
         let query = polling(node.clients);
-        compare(Expected::Empty(413), exchange(node.clients, &request(&query)).as_ref())?;
-        compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
-        compare(Expected::Text(200, r#"40{"sid":"#), exchange(node.clients, &get(&query)).as_ref())
+        Expected::Empty(413).check(node.clients, &request(&query))?;
+        session_works(node.clients, &query)
     })
 }
 
 fn too_large() -> Vec<Row> {
-    let head =
-        |query: &str, headers: &str| format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n{headers}\r\n\r\n");
     vec![
         refused_by_size("a body of one byte too many", |query| post(query, &vec![b'4'; MAX_PAYLOAD + 1])),
-        refused_by_size("a length of 10 GB and no body", move |query| {
-            head(query, "Content-Length: 10000000000").into_bytes()
+        refused_by_size("a length of 10 GB and no body", |query| {
+            raw_request("POST", query, "Content-Length: 10000000000\r\n\r\n")
         }),
-        refused_by_size("chunks without an end", move |query| {
+        refused_by_size("chunks without an end", |query| {
             let chunk = format!("10000\r\n{}\r\n", "4".repeat(0x10000));
-            [head(query, "Transfer-Encoding: chunked"), chunk.repeat(20)].concat().into_bytes()
+            raw_request("POST", query, &format!("Transfer-Encoding: chunked\r\n\r\n{}", chunk.repeat(20)))
         }),
     ]
 }
@@ -121,21 +109,20 @@ fn overlapping() -> Vec<Row> {
             both.iter_mut().for_each(|connection| connection.send(&get(&query)));
             let [first, second] = both.map(|mut connection| connection.response());
             let refused = |response: &Option<Response>| compare(Expected::Empty(400), response.as_ref()).is_ok();
-            let ended = |response: &Option<Response>| is_end(response.as_ref());
+            let ended = |poll: &Option<Response>| poll.as_ref().is_some_and(|it| it.status == 200 && it.body == "1");
             if !(refused(&first) && ended(&second) || ended(&first) && refused(&second)) {
                 return unexpected("one refused and one ended", (first, second));
             }
-            compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())
+            UNKNOWN_SID.check(node.clients, &get(&query))
         }),
         Row::new("polling: a second POST while one is open", |node| {
             let query = polling(node.clients);
             let mut first = Connection::open(node.clients);
-            let head = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nContent-Length: 100\r\n");
             // The POST is in progress once the node replies with `100 Continue`.
-            first.send(format!("{head}Expect: 100-continue\r\n\r\n").as_bytes());
+            first.send(&raw_request("POST", &query, "Content-Length: 100\r\nExpect: 100-continue\r\n\r\n"));
             compare(Expected::Empty(100), first.response().as_ref())?;
-            compare(Expected::Empty(400), exchange(node.clients, &post(&query, b"3")).as_ref())?;
-            compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())
+            Expected::Empty(400).check(node.clients, &post(&query, b"3"))?;
+            UNKNOWN_SID.check(node.clients, &get(&query))
         }),
         Row::new("polling: an aborted poll ends the session", |node| {
             for _ in 0..TRIES {
@@ -156,16 +143,11 @@ fn overlapping() -> Vec<Row> {
         }),
         Row::new("polling: requests after the client closed", |node| {
             let query = polling(node.clients);
-            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"1")).as_ref())?;
-            compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())?;
-            compare(UNKNOWN_SID, exchange(node.clients, &post(&query, b"3")).as_ref())
+            OK.check(node.clients, &post(&query, b"1"))?;
+            UNKNOWN_SID.check(node.clients, &get(&query))?;
+            UNKNOWN_SID.check(node.clients, &post(&query, b"3"))
         }),
     ]
-}
-
-/// Whether the response to a poll is the close packet.
-fn is_end(response: Option<&Response>) -> bool {
-    response.is_some_and(|response| response.status == 200 && response.body == "1")
 }
 
 fn upgrades() -> Vec<Row> {
@@ -175,8 +157,7 @@ fn upgrades() -> Vec<Row> {
             let mut socket = candidate(node.clients, &query)?;
             socket.text("4hello");
             closed(&mut socket)?;
-            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
-            compare(Expected::Text(200, r#"40{"sid":"#), exchange(node.clients, &get(&query)).as_ref())
+            session_works(node.clients, &query)
         }),
         Row::new("upgrade: a second candidate while one is probing", |node| {
             let query = polling(node.clients);
@@ -189,26 +170,20 @@ fn upgrades() -> Vec<Row> {
             closed(&mut second)?;
             first.text("5");
             first.text("40");
-            match first.packet() {
-                Frame::Text(connect) if connect.starts_with("40{") => Ok(()),
-                other => unexpected("the session goes on by its first candidate", other),
-            }
+            first.expect_text("the session goes on by its first candidate", |connect| connect.starts_with("40{"))
         }),
         Row::new("upgrade: polling with the sid of a WebSocket session", |node| {
             let (_socket, sid) = WebSocket::session(node.clients);
             let query = format!("EIO=4&transport=polling&sid={sid}");
-            compare(BAD_REQUEST, exchange(node.clients, &get(&query)).as_ref())?;
-            compare(BAD_REQUEST, exchange(node.clients, &post(&query, b"3")).as_ref())
+            BAD_REQUEST.check(node.clients, &get(&query))?;
+            BAD_REQUEST.check(node.clients, &post(&query, b"3"))
         }),
         Row::new("upgrade: a second WebSocket for a WebSocket session", |node| {
             let (mut socket, sid) = WebSocket::session(node.clients);
             let mut second = candidate(node.clients, &format!("EIO=4&transport=polling&sid={sid}"))?;
             closed(&mut second)?;
             socket.text("40");
-            match socket.packet() {
-                Frame::Text(connect) if connect.starts_with("40{") => Ok(()),
-                other => unexpected("the session lives on", other),
-            }
+            socket.expect_text("the session lives on", |connect| connect.starts_with("40{"))
         }),
     ]
 }

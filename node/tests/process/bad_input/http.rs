@@ -1,9 +1,11 @@
 //! Bad HTTP input: malformed requests, invalid handshakes, invalid session requests, and the admin port.
 
+use std::net::SocketAddr;
+
 use super::{
     node::Node,
     row::{Outcome, Row, unexpected},
-    wire::{Connection, Response, exchange, get, polling, post, upgrade},
+    wire::{Connection, Response, exchange, get, polling, post, raw_request, upgrade, with_headers},
 };
 
 /// The expected response.
@@ -23,20 +25,31 @@ pub(crate) enum Expected {
     Refusal(&'static [u16]),
 }
 
+pub(crate) const OK: Expected = Expected::Text(200, "ok");
 pub(crate) const UNKNOWN_SID: Expected = Expected::Error(400, 1, "Session ID unknown");
 pub(crate) const BAD_REQUEST: Expected = Expected::Error(400, 3, "Bad request");
 const TRANSPORT_UNKNOWN: Expected = Expected::Error(400, 0, "Transport unknown");
 const BAD_METHOD: Expected = Expected::Error(400, 2, "Bad handshake method");
-const FORBIDDEN: Expected = Expected::Error(403, 4, "Forbidden");
-const BAD_VERSION: Expected = Expected::Error(400, 5, "Unsupported protocol version");
+pub(crate) const FORBIDDEN: Expected = Expected::Error(403, 4, "Forbidden");
+pub(crate) const BAD_VERSION: Expected = Expected::Error(400, 5, "Unsupported protocol version");
+
+impl Expected {
+    /// Sends `request` on a new connection, and checks the response.
+    pub(crate) fn check(self, to: SocketAddr, request: &[u8]) -> Outcome {
+        compare(self, exchange(to, request).as_ref())
+    }
+}
+
+/// Checks that a polling session is open and can join `/`.
+pub(crate) fn session_works(to: SocketAddr, query: &str) -> Outcome {
+    OK.check(to, &post(query, b"40"))?;
+    Expected::Text(200, r#"40{"sid":"#).check(to, &get(query))
+}
 
 pub(crate) fn compare(expected: Expected, seen: Option<&Response>) -> Outcome {
     let Some(response) = seen else {
-        return if matches!(expected, Expected::Refusal(_)) {
-            Ok(())
-        } else {
-            unexpected(expected, "a closed connection")
-        };
+        let may_close = matches!(expected, Expected::Refusal(_));
+        return if may_close { Ok(()) } else { unexpected(expected, "a closed connection") };
     };
     let holds = match expected {
         Expected::Error(status, code, message) => {
@@ -67,13 +80,12 @@ pub(crate) fn quick() -> Vec<Row> {
 /// A case that sends one request to the client port.
 fn request(name: &str, bytes: impl Into<Vec<u8>>, expected: Expected) -> Row {
     let bytes = bytes.into();
-    Row::new(&format!("http: {name}"), move |node| compare(expected, exchange(node.clients, &bytes).as_ref()))
+    Row::new(&format!("http: {name}"), move |node| expected.check(node.clients, &bytes))
 }
 
 fn malformed() -> Vec<Row> {
     const REFUSED: Expected = Expected::Refusal(&[400]);
-    let with =
-        |headers: &str| format!("GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\n{headers}\r\n\r\n");
+    let with = |headers: &str| with_headers(&get("EIO=4&transport=polling"), headers);
     let many: Vec<String> = (0..100).map(|n| format!("X-{n}: y")).collect();
     vec![
         request("a TLS hello", b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\r\n\r\n".to_vec(), REFUSED),
@@ -125,7 +137,7 @@ fn slow() -> Vec<Row> {
 }
 
 fn handshakes() -> Vec<Row> {
-    let method = |method: &str| format!("{method} /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\n\r\n");
+    let method = |method: &str| raw_request(method, "EIO=4&transport=polling", "\r\n");
     let origin = b"GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\nOrigin: http://\x80\xff\r\n\r\n";
     vec![
         request("no query", get(""), TRANSPORT_UNKNOWN),
@@ -142,24 +154,18 @@ fn handshakes() -> Vec<Row> {
         request("a handshake by an unknown method", method("BREW"), BAD_METHOD),
         request("transport=websocket without an upgrade", get("EIO=4&transport=websocket"), BAD_REQUEST),
         request("an origin that is no text", origin.to_vec(), BAD_REQUEST),
-        request(
-            "a page of another site",
-            with_origin("https://evil.example", &get("EIO=4&transport=polling")),
-            FORBIDDEN,
-        ),
+        request("a page of another site", from_another_site(&get("EIO=4&transport=polling")), FORBIDDEN),
     ]
 }
 
-/// Adds an `Origin` header to a request.
-fn with_origin(origin: &str, request: &[u8]) -> Vec<u8> {
-    let (line, rest) = request.split_at(request.windows(2).position(|two| two == b"\r\n").unwrap());
-    [line, b"\r\nOrigin: ", origin.as_bytes(), rest].concat()
+fn from_another_site(request: &[u8]) -> Vec<u8> {
+    with_headers(request, "Origin: https://evil.example")
 }
 
 /// Cases with two errors in one request. The node must report the first in the reference Engine.IO server's order:
 /// transport, origin, session, method, version.
 fn order() -> Vec<Row> {
-    let evil = |request: Vec<u8>| with_origin("https://evil.example", &request);
+    let evil = |request: Vec<u8>| from_another_site(&request);
     vec![
         request("order: transport before origin", evil(get("EIO=4&transport=pigeon")), TRANSPORT_UNKNOWN),
         request("order: transport before session", get("transport=pigeon&sid=nobody"), TRANSPORT_UNKNOWN),
@@ -174,36 +180,23 @@ fn order() -> Vec<Row> {
 
 fn upgrades() -> Vec<Row> {
     let open = "EIO=4&transport=websocket";
-    let bad_version = Expected::Bare("Unsupported protocol version");
+    let refused = |name: &str, query: &str, message| request(name, upgrade(query, &[]), Expected::Bare(message));
+    let without = |name: &str, header: &str, expected| request(name, upgrade(open, &[header]), expected);
     vec![
-        request(
-            "an upgrade to an unknown transport",
-            upgrade("EIO=4&transport=pigeon", &[]),
-            Expected::Bare("Transport unknown"),
-        ),
-        request(
-            "an upgrade of an unknown session",
-            upgrade(&format!("{open}&sid=nobody"), &[]),
-            Expected::Bare("Session ID unknown"),
-        ),
+        refused("an upgrade to an unknown transport", "EIO=4&transport=pigeon", "Transport unknown"),
+        refused("an upgrade of an unknown session", &format!("{open}&sid=nobody"), "Session ID unknown"),
         // This node refuses the handshake, whereas the reference Engine.IO server writes the error to the socket after
         // a 101.
-        request("an upgrade with version 3", upgrade("EIO=3&transport=websocket", &[]), bad_version),
-        request("an upgrade without a version", upgrade("transport=websocket", &[]), bad_version),
-        request("an upgrade without a key", upgrade(open, &["Sec-WebSocket-Key"]), Expected::Status(&[400])),
-        request(
-            "an upgrade without a WebSocket version",
-            upgrade(open, &["Sec-WebSocket-Version"]),
-            Expected::Status(&[400, 426]),
-        ),
-        request("an upgrade without Connection: Upgrade", upgrade(open, &["Connection"]), BAD_REQUEST),
-        request("an upgrade to something else", upgrade(open, &["Upgrade"]), BAD_REQUEST),
+        refused("an upgrade with version 3", "EIO=3&transport=websocket", "Unsupported protocol version"),
+        refused("an upgrade without a version", "transport=websocket", "Unsupported protocol version"),
+        without("an upgrade without a key", "Sec-WebSocket-Key", Expected::Status(&[400])),
+        without("an upgrade without a WebSocket version", "Sec-WebSocket-Version", Expected::Status(&[400, 426])),
+        without("an upgrade without Connection: Upgrade", "Connection", BAD_REQUEST),
+        without("an upgrade to something else", "Upgrade", BAD_REQUEST),
         Row::new("http: a WebSocket for transport=polling", |node| {
             // The reference server completes the handshake and then closes. Refusing the handshake gives the client a
             // clearer error.
-            let mut connection = Connection::open(node.clients);
-            connection.send(&upgrade("EIO=4&transport=polling", &[]));
-            compare(Expected::Status(&[101, 400]), connection.response().as_ref())
+            Expected::Status(&[101, 400]).check(node.clients, &upgrade("EIO=4&transport=polling", &[]))
         }),
     ]
 }
@@ -226,40 +219,34 @@ fn sessions() -> Vec<Row> {
             let query = polling(node.clients);
             let other = if query.ends_with('A') { "B" } else { "A" };
             let forged = format!("{}{other}", &query[..query.len() - 1]);
-            compare(UNKNOWN_SID, exchange(node.clients, &get(&forged)).as_ref())
+            UNKNOWN_SID.check(node.clients, &get(&forged))
         }),
         Row::new("http: PUT and DELETE on a live session", |node| {
             let query = polling(node.clients);
             for method in ["PUT", "DELETE"] {
-                let request = format!("{method} /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n\r\n");
-                compare(Expected::Empty(500), exchange(node.clients, request.as_bytes()).as_ref())?;
+                Expected::Empty(500).check(node.clients, &raw_request(method, &query, "\r\n"))?;
             }
-            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())
+            OK.check(node.clients, &post(&query, b"40"))
         }),
         Row::new("http: a polling session asked for by a WebSocket GET without an upgrade", |node| {
             let query = polling(node.clients).replace("polling", "websocket");
-            compare(BAD_REQUEST, exchange(node.clients, &get(&query)).as_ref())
+            BAD_REQUEST.check(node.clients, &get(&query))
         }),
     ]
 }
 
 fn other_paths() -> Vec<Row> {
     let plain = |line: &str| format!("{line} HTTP/1.1\r\nHost: t\r\n\r\n");
+    let missing = |name: &str, path: &str| request(name, plain(&format!("GET {path}")), Expected::Status(&[404]));
     let local = |line: &str| format!("{line} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
     let admin = |name: &str, bytes: String, expected: Expected| {
-        Row::new(&format!("admin: {name}"), move |node: &Node| {
-            compare(expected, exchange(node.admin, bytes.as_bytes()).as_ref())
-        })
+        Row::new(&format!("admin: {name}"), move |node: &Node| expected.check(node.admin, bytes.as_bytes()))
     };
     vec![
-        request("a longer path", plain("GET /socket.iox?EIO=4&transport=polling"), Expected::Status(&[404])),
-        request("an unknown path", plain("GET /nothing/here"), Expected::Status(&[404])),
-        request("a path out of the bundle", plain("GET /socket.io/../../../etc/passwd"), Expected::Status(&[404])),
-        request(
-            "an encoded path out of the bundle",
-            plain("GET /socket.io/%2e%2e%2f%2e%2e%2fetc/passwd"),
-            Expected::Status(&[404]),
-        ),
+        missing("a longer path", "/socket.iox?EIO=4&transport=polling"),
+        missing("an unknown path", "/nothing/here"),
+        missing("a path out of the bundle", "/socket.io/../../../etc/passwd"),
+        missing("an encoded path out of the bundle", "/socket.io/%2e%2e%2f%2e%2e%2fetc/passwd"),
         request("a POST to the bundle", plain("POST /socket.io/socket.io.js"), Expected::Status(&[404, 405])),
         admin("an unknown call", local("GET /api/nonsense"), Expected::Text(404, r#""code""#)),
         admin("a wrong method", local("POST /api/cluster"), Expected::Status(&[405])),

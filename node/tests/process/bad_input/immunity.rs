@@ -1,24 +1,19 @@
 //! Regression cases for security advisories published against similar servers and libraries. Each case names its
 //! advisory. Advisories that ordinary cases already cover are not repeated here.
 
-use std::{
-    collections::BTreeSet,
-    fmt::Write as _,
-    io::Write as _,
-    net::SocketAddr,
-    time::{Duration, SystemTime},
-};
+use std::{collections::BTreeSet, io::Write as _, time::Duration};
 
 use super::{
     canary::is_ok,
-    http::{BAD_REQUEST, Expected, UNKNOWN_SID, compare},
+    http::{BAD_REQUEST, BAD_VERSION, Expected, FORBIDDEN, UNKNOWN_SID, compare, session_works},
     row::{Outcome, Row, unexpected},
-    websocket::expect_close,
-    wire::{Connection, Frame, WebSocket, exchange, frame, get, polling, post, socket, upgrade},
+    websocket::{closed_by, expect_close},
+    wire::{
+        Connection, Frame, WebSocket, exchange, frame, get, polling, post, raw_request, socket, upgrade, with_headers,
+    },
 };
+use crate::support::timed;
 
-const BAD_VERSION: Expected = Expected::Error(400, 5, "Unsupported protocol version");
-const FORBIDDEN: Expected = Expected::Error(403, 4, "Forbidden");
 /// The time limit for linear work on a megabyte, in a debug build on a machine overloaded twentyfold. Quadratic work
 /// would take a hundred times as long.
 const LINEAR: Duration = Duration::from_secs(25);
@@ -26,29 +21,19 @@ const LINEAR: Duration = Duration::from_secs(25);
 const IDS: usize = 32;
 
 pub(crate) fn rows() -> Vec<Row> {
-    [ids(), origins(), parsers(), upgrades(), sessions(), headers(), frames(), secrets()].concat()
+    [ids(), origins(), parsers(), upgrades(), sessions(), headers(), smuggling(), frames(), secrets()].concat()
 }
 
 /// Runs `work`, and fails if it takes longer than `LINEAR`.
 fn in_time(work: impl FnOnce() -> Outcome) -> Outcome {
-    let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-    work()?;
-    let took = SystemTime::UNIX_EPOCH.elapsed().unwrap().saturating_sub(begin);
+    let (outcome, took) = timed(work);
+    outcome?;
     if took < LINEAR { Ok(()) } else { unexpected(LINEAR, took) }
-}
-
-/// Checks that the polling session still works.
-fn session_works(to: SocketAddr, query: &str) -> Outcome {
-    compare(Expected::Text(200, "ok"), exchange(to, &post(query, b"40")).as_ref())?;
-    compare(Expected::Text(200, r#"40{"sid":"#), exchange(to, &get(query)).as_ref())
 }
 
 fn still_works(socket: &mut WebSocket) -> Outcome {
     socket.text(r#"427["room:leave",{"room":"r"}]"#);
-    match socket.packet() {
-        Frame::Text(ack) if is_ok(&ack, 7) => Ok(()),
-        other => unexpected("an ack", other),
-    }
+    socket.expect_text("an ack", |ack| is_ok(ack, 7))
 }
 
 fn ids() -> Vec<Row> {
@@ -61,9 +46,7 @@ fn ids() -> Vec<Row> {
             let mut ids = BTreeSet::new();
             for _ in 0..IDS {
                 let (mut socket, sid) = WebSocket::session(node.clients);
-                socket.text("40");
-                let Frame::Text(connect) = socket.packet() else { return unexpected("CONNECT", "something else") };
-                let id = connect.trim_start_matches("40{\"sid\":\"").trim_end_matches("\"}").to_owned();
+                let id = socket.connect();
                 if sid.contains(&id) || id.contains(&sid) {
                     return unexpected("two ids", (sid, id));
                 }
@@ -87,36 +70,29 @@ fn assert_dissimilar(ids: &BTreeSet<String>, prefix: usize) -> Outcome {
 }
 
 fn origins() -> Vec<Row> {
-    let from = |request: &[u8], origin: &str| {
-        let text = String::from_utf8(request.to_vec()).unwrap();
-        text.replacen("Host: t\r\n", &format!("Host: t\r\nOrigin: {origin}\r\n"), 1).into_bytes()
-    };
+    let from = |request: &[u8], origin: &str| with_headers(request, &format!("Origin: {origin}"));
     let foreign = ["http://evil.example", "null", "http://t.evil.example", "http://t:81", "file://", "http://eviltt"];
-    let mut rows: Vec<Row> = foreign
-        .into_iter()
-        .map(|origin| {
-            Row::new(&format!("CVE-2020-28481: a handshake of a page from {origin}"), move |node| {
-                let request = from(&get("EIO=4&transport=polling"), origin);
-                compare(FORBIDDEN, exchange(node.clients, &request).as_ref())
-            })
+    let mut rows = Vec::from(foreign.map(|origin| {
+        Row::new(&format!("CVE-2020-28481: a handshake of a page from {origin}"), move |node| {
+            FORBIDDEN.check(node.clients, &from(&get("EIO=4&transport=polling"), origin))
         })
-        .collect();
+    }));
     rows.extend([
         Row::new("GHSA-f53g-frr2-jhpf: a WebSocket of a page from elsewhere", move |node| {
             let request = from(&upgrade("EIO=4&transport=websocket", &[]), "http://evil.example");
-            compare(Expected::Text(403, "Forbidden"), exchange(node.clients, &request).as_ref())
+            Expected::Text(403, "Forbidden").check(node.clients, &request)
         }),
         Row::new("CVE-2020-28481: a poll and a POST of a page from elsewhere, and the session lives", move |node| {
             let query = polling(node.clients);
             for request in [get(&query), post(&query, b"1")] {
-                compare(FORBIDDEN, exchange(node.clients, &from(&request, "http://evil.example")).as_ref())?;
+                FORBIDDEN.check(node.clients, &from(&request, "http://evil.example"))?;
             }
             session_works(node.clients, &query)
         }),
         Row::new("CVE-2020-28481: an upgrade of a page from elsewhere, and the session lives", move |node| {
             let query = polling(node.clients);
             let request = from(&upgrade(&query.replace("polling", "websocket"), &[]), "http://evil.example");
-            compare(Expected::Text(403, "Forbidden"), exchange(node.clients, &request).as_ref())?;
+            Expected::Text(403, "Forbidden").check(node.clients, &request)?;
             session_works(node.clients, &query)
         }),
     ]);
@@ -133,11 +109,10 @@ fn parsers() -> Vec<Row> {
             })
         })
     };
-    let nine = "9".repeat(900_000);
-    let names: String = (0..60_000).fold(String::new(), |mut all, n| {
-        let _ = write!(all, "\"k{n}\":{n},");
-        all
-    });
+    let unconnected =
+        |name: &str, packet: String| closed_by(name, WebSocket::unconnected, vec![frame(0x81, packet.as_bytes())], &[]);
+    let (nine, letters) = ("9".repeat(900_000), "a".repeat(900_000));
+    let names: String = (0..60_000).map(|n| format!("\"k{n}\":{n},")).collect();
     vec![
         slow("CVE-2020-36049: a number of attachments of 900,000 digits", format!("45{nine}-[\"x\"]"), true),
         slow("CVE-2020-36049: an ack id of 900,000 digits", format!("42{nine}[\"x\"]"), true),
@@ -150,10 +125,8 @@ fn parsers() -> Vec<Row> {
             in_time(|| {
                 let query = polling(node.clients);
                 let chunk = "a\r\n4aaaaaaaaa\r\n".repeat(60_000);
-                let head =
-                    format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n");
-                let request = format!("{head}{chunk}0\r\n\r\n");
-                compare(Expected::Status(&[200, 400, 413]), exchange(node.clients, request.as_bytes()).as_ref())
+                let rest = format!("Transfer-Encoding: chunked\r\n\r\n{chunk}0\r\n\r\n");
+                Expected::Status(&[200, 400, 413]).check(node.clients, &raw_request("POST", &query, &rest))
             })
         }),
         ending("CVE-2022-2421: a placeholder named splice", r#"451-["x",{"_placeholder":true,"num":"splice"}]"#),
@@ -167,28 +140,18 @@ fn parsers() -> Vec<Row> {
         ending("CVE-2026-69185: no attachments in an event", r#"450-["x"]"#),
         ending("CVE-2026-69185: no attachments in an ack", "460-1[]"),
         ending("CVE-2026-69185: no attachments, spelt with zeros", r#"45000-["x"]"#),
-        Row::new("CVE-2026-33219: much of an event before any namespace is joined", |node| {
-            let (mut socket, _) = WebSocket::session(node.clients);
-            socket.text(&format!("42[\"x\",\"{}\"]", "a".repeat(900_000)));
-            expect_close(&mut socket, &[])
-        }),
-        Row::new("CVE-2026-33219: much of a CONNECT", |node| {
-            let (mut socket, _) = WebSocket::session(node.clients);
-            socket.text(&format!("40{{\"token\":\"{}\"}}", "a".repeat(900_000)));
-            expect_close(&mut socket, &[])
-        }),
+        unconnected(
+            "CVE-2026-33219: much of an event before any namespace is joined",
+            format!("42[\"x\",\"{letters}\"]"),
+        ),
+        unconnected("CVE-2026-33219: much of a CONNECT", format!("40{{\"token\":\"{letters}\"}}")),
     ]
 }
 
 /// A case in which a client in `/` sends a packet that must close its connection.
-fn ending(name: &str, packet: &'static str) -> Row {
-    Row::new(name, move |node| {
-        let mut socket = WebSocket::connected(node.clients);
-        socket.text(packet);
-        // Send an attachment too: the connection must close even if the announced data arrives.
-        socket.raw(&frame(0x82, b"data"));
-        expect_close(&mut socket, &[])
-    })
+fn ending(name: &str, packet: &str) -> Row {
+    // Send an attachment too: the connection must close even if the announced data arrives.
+    closed_by(name, WebSocket::connected, vec![frame(0x81, packet.as_bytes()), frame(0x82, b"data")], &[])
 }
 
 fn upgrades() -> Vec<Row> {
@@ -209,10 +172,7 @@ fn upgrades() -> Vec<Row> {
         Row::new(name, move |node| {
             let query = polling(node.clients);
             let other = query.replace("EIO=4&", revision).replace("polling", "websocket");
-            compare(
-                Expected::Text(400, "Unsupported protocol version"),
-                exchange(node.clients, &upgrade(&other, &[])).as_ref(),
-            )?;
+            Expected::Text(400, "Unsupported protocol version").check(node.clients, &upgrade(&other, &[]))?;
             session_works(node.clients, &query)
         })
     };
@@ -226,22 +186,19 @@ fn upgrades() -> Vec<Row> {
         Row::new("CVE-2026-102599: a poll with version 3 of a session of version 4", |node| {
             let query = polling(node.clients);
             let other = query.replace("EIO=4", "EIO=3");
-            compare(BAD_VERSION, exchange(node.clients, &get(&other)).as_ref())?;
-            compare(BAD_VERSION, exchange(node.clients, &post(&other, b"1")).as_ref())?;
+            BAD_VERSION.check(node.clients, &get(&other))?;
+            BAD_VERSION.check(node.clients, &post(&other, b"1"))?;
             session_works(node.clients, &query)
         }),
         Row::new("CVE-2022-21667: a POST without a body and without a length", |node| {
-            let query = polling(node.clients);
-            let request = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n\r\n");
-            compare(Expected::Status(&[200, 400, 411]), exchange(node.clients, request.as_bytes()).as_ref())
+            Expected::Status(&[200, 400, 411]).check(node.clients, &raw_request("POST", &polling(node.clients), "\r\n"))
         }),
         Row::new("CVE-2026-59725: fifty bodies of octets are all answered", |node| {
-            let query = polling(node.clients);
-            let head = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n");
-            let request = format!("{head}Content-Type: application/octet-stream\r\nContent-Length: 2\r\n\r\n4a");
+            let rest = "Content-Type: application/octet-stream\r\nContent-Length: 2\r\n\r\n4a";
+            let request = raw_request("POST", &polling(node.clients), rest);
             let mut connection = Connection::open(node.clients);
             for _ in 0..50 {
-                connection.send(request.as_bytes());
+                connection.send(&request);
                 compare(Expected::Empty(400), connection.response().as_ref())?;
             }
             Ok(())
@@ -251,22 +208,19 @@ fn upgrades() -> Vec<Row> {
 
 fn sessions() -> Vec<Row> {
     let names = ["__proto__", "constructor", "toString", "hasOwnProperty", "..%2f..%2f", "%00", "0", "undefined"];
-    let mut rows: Vec<Row> = names
-        .into_iter()
-        .map(|name| {
-            Row::new(&format!("GHSA-gr94-w7qr-f4j3: an upgrade of a session named {name}"), move |node| {
-                let request = upgrade(&format!("EIO=4&transport=websocket&sid={name}"), &[]);
-                compare(Expected::Text(400, "Session ID unknown"), exchange(node.clients, &request).as_ref())
-            })
+    let mut rows = Vec::from(names.map(|name| {
+        Row::new(&format!("GHSA-gr94-w7qr-f4j3: an upgrade of a session named {name}"), move |node| {
+            let request = upgrade(&format!("EIO=4&transport=websocket&sid={name}"), &[]);
+            Expected::Text(400, "Session ID unknown").check(node.clients, &request)
         })
-        .collect();
+    }));
     rows.push(Row::new("CVE-2026-102600: forged session ids of other nodes", |node| {
         let query = polling(node.clients);
         let (start, sid) = query.split_at(query.find("sid=").unwrap() + 4);
         for at in 0..sid.len() {
             let other = if sid.as_bytes()[at] == b'A' { "B" } else { "A" };
             let forged = format!("{start}{}{other}{}", &sid[..at], &sid[at + 1..]);
-            compare(UNKNOWN_SID, exchange(node.clients, &get(&forged)).as_ref())?;
+            UNKNOWN_SID.check(node.clients, &get(&forged))?;
         }
         session_works(node.clients, &query)
     }));
@@ -275,12 +229,10 @@ fn sessions() -> Vec<Row> {
 
 /// A case that sends a WebSocket handshake with extra headers. It checks the status, and that no extension is
 /// negotiated.
-fn with_headers(name: &str, headers: String, statuses: &'static [u16]) -> Row {
+fn handshake_with(name: &str, headers: String, statuses: &'static [u16]) -> Row {
     Row::new(name, move |node| {
         in_time(|| {
-            let request = String::from_utf8(upgrade("EIO=4&transport=websocket", &[])).unwrap();
-            let request = request.replacen("Host: t\r\n", &format!("Host: t\r\n{headers}\r\n"), 1);
-            let response = exchange(node.clients, request.as_bytes());
+            let response = exchange(node.clients, &with_headers(&upgrade("EIO=4&transport=websocket", &[]), &headers));
             if let Some(extensions) = response.as_ref().and_then(|response| response.header("sec-websocket-extensions"))
             {
                 return unexpected("no extension", extensions);
@@ -293,36 +245,28 @@ fn with_headers(name: &str, headers: String, statuses: &'static [u16]) -> Row {
 fn headers() -> Vec<Row> {
     let many: Vec<String> = (0..80).map(|n| format!("X-{n}: y")).collect();
     vec![
-        with_headers(
+        handshake_with(
             "GHSA-5v72-xg48-5rpm: extensions of quotes and backslashes",
             format!("Sec-WebSocket-Extensions: {}", "a;b=\"\\\",".repeat(800)),
             &[101, 400],
         ),
-        with_headers(
+        handshake_with(
             "CVE-2021-32640: sub-protocols of spaces",
             format!("Sec-WebSocket-Protocol: a{}b", " ".repeat(7_000)),
             &[101, 400],
         ),
-        with_headers("CVE-2024-37890: eighty headers at an upgrade", many.join("\r\n"), &[431]),
-        with_headers("RUSTSEC-2023-0065: an upgrade of 200,000 bytes", format!("X: {}", "a".repeat(200_000)), &[431]),
-        with_headers(
+        handshake_with("CVE-2024-37890: eighty headers at an upgrade", many.join("\r\n"), &[431]),
+        handshake_with("RUSTSEC-2023-0065: an upgrade of 200,000 bytes", format!("X: {}", "a".repeat(200_000)), &[431]),
+        handshake_with(
             "CVE-2026-27571: an upgrade that asks for compression",
             "Sec-WebSocket-Extensions: permessage-deflate; client_max_window_bits".to_owned(),
             &[101],
         ),
         Row::new("RUSTSEC-2024-0332: an upgrade to HTTP/2 without TLS", |node| {
-            let head = "GET /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\n";
-            let upgrade_headers =
-                "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n\r\n";
-            compare(
-                Expected::Text(200, "0{"),
-                exchange(node.clients, format!("{head}{upgrade_headers}").as_bytes()).as_ref(),
-            )
+            let headers = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__";
+            Expected::Text(200, "0{").check(node.clients, &with_headers(&get("EIO=4&transport=polling"), headers))
         }),
     ]
-    .into_iter()
-    .chain(smuggling())
-    .collect()
 }
 
 /// Cases for request smuggling (RUSTSEC-2021-0078 and -0079): body lengths that two servers could read differently.
@@ -339,26 +283,18 @@ fn smuggling() -> Vec<Row> {
         ("a negative chunk", "Transfer-Encoding: chunked\r\n\r\n-2\r\n4a\r\n0\r\n\r\n"),
         ("a line folded into the next", "X: a\r\n Content-Length: 2\r\n\r\n4a"),
     ];
-    lengths
-        .into_iter()
-        .map(|(name, rest)| {
-            Row::new(&format!("RUSTSEC-2021-0079: a length with {name}"), move |node| {
-                let query = polling(node.clients);
-                let request = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n{rest}");
-                compare(Expected::Refusal(&[400, 411, 413, 501]), exchange(node.clients, request.as_bytes()).as_ref())
-            })
+    Vec::from(lengths.map(|(name, rest)| {
+        Row::new(&format!("RUSTSEC-2021-0079: a length with {name}"), move |node| {
+            let request = raw_request("POST", &polling(node.clients), rest);
+            Expected::Refusal(&[400, 411, 413, 501]).check(node.clients, &request)
         })
-        .collect()
+    }))
 }
 
 fn frames() -> Vec<Row> {
     let claims = |name: &str, length: u64| {
         let bytes = [&[0x82, 0xff][..], &length.to_be_bytes(), &[1, 2, 3, 4], b"4"].concat();
-        Row::new(name, move |node| {
-            let mut socket = WebSocket::connected(node.clients);
-            socket.raw(&bytes);
-            expect_close(&mut socket, &[1002, 1009])
-        })
+        closed_by(name, WebSocket::connected, vec![bytes], &[1002, 1009])
     };
     let pieces = |name: &str, count: usize, piece: &'static [u8]| {
         Row::new(name, move |node| {
@@ -401,9 +337,7 @@ fn frames() -> Vec<Row> {
             expect_close(&mut socket, &[1000])
         }),
         Row::new("CVE-2016-10518: a ping that claims more than it has", |node| {
-            let mut socket = WebSocket::connected(node.clients);
-            socket.raw(&frame(0x89, &[b'x'; 125])[..20]);
-            drop(socket);
+            WebSocket::connected(node.clients).raw(&frame(0x89, &[b'x'; 125])[..20]);
             still_works(&mut WebSocket::connected(node.clients))
         }),
     ]
@@ -413,12 +347,10 @@ fn secrets() -> Vec<Row> {
     vec![
         Row::new("CVE-2026-33216: neither metrics nor the cluster's state show an id that is a secret", |node| {
             let (mut socket, sid) = WebSocket::session(node.clients);
-            socket.text("40");
-            socket.packet();
+            socket.connect();
             for path in ["/metrics", "/api/cluster", "/readyz", "/livez"] {
                 let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n");
-                let response = exchange(node.admin, request.as_bytes());
-                match response {
+                match exchange(node.admin, request.as_bytes()) {
                     Some(response) if response.status == 200 && !response.body.contains(&sid) => {}
                     other => return unexpected(format!("{path} without the id"), other),
                 }

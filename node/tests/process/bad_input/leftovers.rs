@@ -3,7 +3,7 @@
 //!
 //! All values come from the node's own metrics.
 
-use std::{thread, time::Duration};
+use std::time::Duration;
 
 use super::{
     node::Node,
@@ -11,7 +11,7 @@ use super::{
     run_all,
     wire::{Connection, FRESH_WEBSOCKET, Response, WebSocket},
 };
-use crate::support::{descriptors, metric, until};
+use crate::support::{descriptors, holds_within, metric, until};
 
 /// How long a socket may stay open after its client has gone: `limits.body_timeout`, plus a margin for a loaded
 /// machine. The other timeouts (headers, handshake, linger after a close) are 5 s.
@@ -48,7 +48,7 @@ impl<'a> LeakCheck<'a> {
     /// end by heartbeat timeout.
     pub(crate) fn check_after_pass(&mut self) {
         self.assert_idle();
-        self.resident.push(resident(self.node));
+        self.resident.push(metric(self.node, "process_resident_memory_bytes"));
     }
 
     fn assert_idle(&self) {
@@ -56,14 +56,8 @@ impl<'a> LeakCheck<'a> {
             let open = format!("starling_connections{{transport=\"{transport}\"}}");
             until(&format!("no {transport} session"), || metric(self.node, &open) == 0.0);
         }
-        let attempts = RELEASE_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis();
-        let released = (0..attempts).any(|_| {
-            let enough = descriptors(self.node) <= self.descriptors;
-            if !enough {
-                thread::sleep(POLL_INTERVAL);
-            }
-            enough
-        });
+        let is_released = || descriptors(self.node) <= self.descriptors;
+        let released = is_released() || holds_within(RELEASE_TIMEOUT, POLL_INTERVAL, is_released);
         let (now, before) = (descriptors(self.node), self.descriptors);
         assert!(released, "{now} descriptors are open, {before} were before:\n{}", self.node.open_files());
     }
@@ -73,12 +67,8 @@ impl<'a> LeakCheck<'a> {
     pub(crate) fn compare_passes(&self) {
         println!("resident after each pass: {:?}", self.resident);
         let [.., before, after] = self.resident[..] else { panic!("fewer than two passes") };
-        assert!(
-            after - before <= LEAK_PER_PASS_MAX,
-            "{} bytes were not given back: {:?}",
-            after - before,
-            self.resident
-        );
+        let growth = after - before;
+        assert!(growth <= LEAK_PER_PASS_MAX, "{growth} bytes were not given back: {:?}", self.resident);
     }
 
     /// Repeats the `quick` cases, and checks the heap growth per case. Resident memory is too coarse for this: the
@@ -123,8 +113,4 @@ impl<'a> LeakCheck<'a> {
             other => unexpected("a 429 beyond the per-address limit", other),
         }
     }
-}
-
-fn resident(node: &Node) -> f64 {
-    metric(node, "process_resident_memory_bytes")
 }

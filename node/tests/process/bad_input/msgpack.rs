@@ -2,8 +2,8 @@
 //! connection.
 
 use super::{
-    row::{Outcome, Row, unexpected},
-    websocket::expect_close,
+    row::{Row, unexpected},
+    websocket::closed_by,
     wire::{Frame, WebSocket, frame},
 };
 
@@ -22,22 +22,23 @@ fn binary(payload: &[u8]) -> Vec<u8> {
 }
 
 /// A session that joined `/` in msgpack.
-fn connected(to: std::net::SocketAddr) -> Result<WebSocket, String> {
-    let (mut socket, _) = WebSocket::session(to);
+fn connected(to: std::net::SocketAddr) -> WebSocket {
+    let mut socket = WebSocket::unconnected(to);
     socket.raw(&binary(b"\x82\xa4type\x00\xa3nsp\xa1/"));
     match socket.packet() {
-        Frame::Binary(reply) if reply.windows(3).any(|three| three == b"sid") => Ok(socket),
-        other => unexpected("CONNECT in msgpack", other),
+        Frame::Binary(reply) if reply.windows(3).any(|three| three == b"sid") => socket,
+        other => panic!("CONNECT in msgpack was answered by {other:?}"),
     }
 }
 
 fn first_messages() -> Vec<Row> {
-    let first = |name: &str, payload: &'static [u8]| {
-        Row::new(&format!("msgpack: a session that begins with {name}"), move |node| {
-            let (mut socket, _) = WebSocket::session(node.clients);
-            socket.raw(&binary(payload));
-            expect_close(&mut socket, &[])
-        })
+    let first = |name: &str, payload: &[u8]| {
+        closed_by(
+            &format!("msgpack: a session that begins with {name}"),
+            WebSocket::unconnected,
+            vec![binary(payload)],
+            &[],
+        )
     };
     vec![
         first("nothing", b""),
@@ -55,27 +56,19 @@ fn first_messages() -> Vec<Row> {
         first("bytes of 4 GB in six", b"\x81\xa4type\xc6\xff\xff\xff\xff\x00"),
         first("a text of 4 GB in six", b"\x81\xa4type\xdb\xff\xff\xff\xff\x00"),
         first("JSON in bytes", b"40{}"),
-        Row::new("msgpack: a session that goes on in JSON", |node| {
-            let mut socket = connected(node.clients)?;
-            socket.text(r#"42["x"]"#);
-            expect_close(&mut socket, &[])
-        }),
-        Row::new("msgpack: a session of JSON that goes on in msgpack", |node| {
-            let mut socket = WebSocket::connected(node.clients);
-            socket.raw(&binary(&packet(2, b"\x91\xa1x")));
-            expect_close(&mut socket, &[])
-        }),
+        closed_by("msgpack: a session that goes on in JSON", connected, vec![frame(0x81, br#"42["x"]"#)], &[]),
+        closed_by(
+            "msgpack: a session of JSON that goes on in msgpack",
+            WebSocket::connected,
+            vec![binary(&packet(2, b"\x91\xa1x"))],
+            &[],
+        ),
     ]
 }
 
 /// A case in which a client in `/` sends a packet that must close its connection.
 fn closing(name: &str, payload: impl Into<Vec<u8>>) -> Row {
-    let payload = payload.into();
-    Row::new(&format!("msgpack: {name}"), move |node| -> Outcome {
-        let mut socket = connected(node.clients)?;
-        socket.raw(&binary(&payload));
-        expect_close(&mut socket, &[])
-    })
+    closed_by(&format!("msgpack: {name}"), connected, vec![binary(&payload.into())], &[])
 }
 
 fn packets() -> Vec<Row> {
@@ -116,14 +109,9 @@ fn values() -> Vec<Row> {
         closing("an unknown extension type", packet(2, b"\x92\xa1x\xd4\x63\x00")),
         closing("an array that claims 4 billion values", packet(2, b"\xdd\xff\xff\xff\xff\xa1x")),
         closing("an extension of 4 GB", packet(2, b"\x92\xa1x\xc9\xff\xff\xff\xff\x00\x00")),
-        Row::new("msgpack: eleven attachments", |node| -> Outcome {
-            let mut socket = connected(node.clients)?;
-            let attachments = b"\xc4\x01b".repeat(11);
-            socket.raw(&binary(&packet(2, &[b"\x9c\xa1x".as_slice(), &attachments].concat())));
-            expect_close(&mut socket, &[])
-        }),
-        Row::new("msgpack: keys of others are ignored", |node| -> Outcome {
-            let mut socket = connected(node.clients)?;
+        closing("eleven attachments", packet(2, &[&b"\x9c\xa1x"[..], &b"\xc4\x01b".repeat(11)].concat())),
+        Row::new("msgpack: keys of others are ignored", |node| {
+            let mut socket = connected(node.clients);
             let event = b"\x85\xa4type\x02\xa3nsp\xa1/\xa7options\x81\xa8compress\xc3\xa2id\x07\xa4data";
             let arguments = b"\x92\xaaroom:leave\x81\xa4room\xa1r";
             socket.raw(&binary(&[event.as_slice(), arguments].concat()));

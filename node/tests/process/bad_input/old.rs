@@ -1,16 +1,14 @@
 //! Bad input from Socket.IO 1 and 2 clients: Engine.IO v3 violations, and JSONP polling.
 
 use super::{
-    http::{Expected, UNKNOWN_SID, compare},
+    http::{BAD_VERSION, Expected, FORBIDDEN, OK, UNKNOWN_SID, compare},
     node::Node,
     row::{Outcome, Row, unexpected},
-    wire::{Frame, WebSocket, exchange, frame, get, post},
+    wire::{Frame, WebSocket, exchange, frame, get, polling, post, raw_request, sid_of},
 };
 
 const POLLING: &str = "EIO=3&transport=polling";
 const WEBSOCKET: &str = "EIO=3&transport=websocket";
-const BAD_VERSION: Expected = Expected::Error(400, 5, "Unsupported protocol version");
-const FORBIDDEN: Expected = Expected::Error(403, 4, "Forbidden");
 const PACKETS_MAX: usize = 4_096;
 
 pub(crate) fn rows() -> Vec<Row> {
@@ -18,25 +16,22 @@ pub(crate) fn rows() -> Vec<Row> {
 }
 
 /// Opens a polling session and returns its id.
-fn open(node: &Node) -> Result<String, String> {
-    let response = exchange(node.clients, &get(POLLING));
-    let sid = response.as_ref().and_then(|response| response.body.split("\"sid\":\"").nth(1)?.split('"').next());
-    sid.map_or_else(|| unexpected("a session", &response), |sid| Ok(sid.to_owned()))
+fn open(node: &Node) -> String {
+    sid_of(&exchange(node.clients, &get(POLLING)).expect("an open packet").body)
 }
 
 /// A case with an invalid body, which must close the session.
 fn body(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("old polling: {name}"), move |node| {
-        let query = format!("{POLLING}&sid={}", open(node)?);
-        compare(Expected::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
+        let query = format!("{POLLING}&sid={}", open(node));
+        Expected::Status(&[200, 400]).check(node.clients, &post(&query, &body))?;
         let next = exchange(node.clients, &get(&query));
         // After a Socket.IO error, one more poll receives the close packet.
-        let next = next.filter(|next| next.status != 200 || next.body != "1:1");
-        next.map_or_else(
-            || compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref()),
-            |next| compare(UNKNOWN_SID, Some(&next)),
-        )
+        match next.filter(|next| next.status != 200 || next.body != "1:1") {
+            Some(next) => compare(UNKNOWN_SID, Some(&next)),
+            None => UNKNOWN_SID.check(node.clients, &get(&query)),
+        }
     })
 }
 
@@ -62,10 +57,10 @@ fn bodies() -> Vec<Row> {
         body("a namespace that is joined already", "2:40"),
         body("an event of a namespace that is not joined", "14:42/admin,[\"a\"]"),
         Row::new("old polling: an unsolicited pong changes nothing", |node| {
-            let query = format!("{POLLING}&sid={}", open(node)?);
-            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"1:3")).as_ref())?;
-            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"1:2")).as_ref())?;
-            compare(Expected::Text(200, "1:3"), exchange(node.clients, &get(&query)).as_ref())
+            let query = format!("{POLLING}&sid={}", open(node));
+            OK.check(node.clients, &post(&query, b"1:3"))?;
+            OK.check(node.clients, &post(&query, b"1:2"))?;
+            Expected::Text(200, "1:3").check(node.clients, &get(&query))
         }),
     ]
 }
@@ -111,16 +106,13 @@ fn frames() -> Vec<Row> {
 fn versions() -> Vec<Row> {
     vec![
         Row::new("old: an unsupported version", |node| {
-            compare(BAD_VERSION, exchange(node.clients, &get("EIO=2&transport=polling")).as_ref())
+            BAD_VERSION.check(node.clients, &get("EIO=2&transport=polling"))
         }),
         Row::new("old: a session of one revision and a request of the other", |node| {
-            let old = open(node)?;
-            let new = exchange(node.clients, &get("EIO=4&transport=polling"))
-                .map(|response| response.body)
-                .unwrap_or_default();
-            let new = new.split('"').nth(3).unwrap_or_default();
-            compare(BAD_VERSION, exchange(node.clients, &get(&format!("EIO=4&transport=polling&sid={old}"))).as_ref())?;
-            compare(BAD_VERSION, exchange(node.clients, &get(&format!("{POLLING}&sid={new}"))).as_ref())?;
+            let old = open(node);
+            let new = polling(node.clients).replace("EIO=4", "EIO=3");
+            BAD_VERSION.check(node.clients, &get(&format!("EIO=4&transport=polling&sid={old}")))?;
+            BAD_VERSION.check(node.clients, &get(&new))?;
             let upgrade = |query: String| WebSocket::open(node.clients, &query).map(|_| ());
             match upgrade(format!("EIO=4&transport=websocket&sid={old}")) {
                 Err(Some(response)) if response.status == 400 => {}
@@ -134,8 +126,7 @@ fn versions() -> Vec<Row> {
 
 /// Sends a JSONP poll with these extra headers, such as `Referer`, and checks the response.
 fn script(node: &Node, query: &str, headers: &str, expected: Expected) -> Outcome {
-    let request = format!("GET /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n{headers}\r\n");
-    compare(expected, exchange(node.clients, request.as_bytes()).as_ref())
+    expected.check(node.clients, &raw_request("GET", query, &format!("{headers}\r\n")))
 }
 
 fn scripts() -> Vec<Row> {
@@ -153,7 +144,7 @@ fn scripts() -> Vec<Row> {
             script(node, JSONP, "Referer: http://t/\r\n", CALL)
         }),
         Row::new("old: a poll by script tag of another site's page", |node| {
-            let query = format!("{JSONP}&sid={}", open(node)?);
+            let query = format!("{JSONP}&sid={}", open(node));
             script(node, &query, "Referer: https://evil.example/\r\n", FORBIDDEN)
         }),
         Row::new("old: a callback that is a program", |node| {

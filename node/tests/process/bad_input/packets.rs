@@ -2,7 +2,7 @@
 
 use super::{
     row::{Row, unexpected},
-    websocket::expect_close,
+    websocket::closed_by,
     wire::{Frame, WebSocket, frame},
 };
 
@@ -14,12 +14,8 @@ pub(crate) fn rows() -> Vec<Row> {
 
 /// A case in which a client in `/` sends packets that must close its connection.
 fn closing(name: &str, packets: &[&str]) -> Row {
-    let packets: Vec<String> = packets.iter().map(|packet| (*packet).to_owned()).collect();
-    Row::new(&format!("packet: {name}"), move |node| {
-        let mut socket = WebSocket::connected(node.clients);
-        packets.iter().for_each(|packet| socket.text(packet));
-        expect_close(&mut socket, &[])
-    })
+    let frames = packets.iter().map(|packet| frame(0x81, packet.as_bytes())).collect();
+    closed_by(&format!("packet: {name}"), WebSocket::connected, frames, &[])
 }
 
 fn texts() -> Vec<Row> {
@@ -63,14 +59,9 @@ fn texts() -> Vec<Row> {
 }
 
 fn binaries() -> Vec<Row> {
+    let sends = |name: &str, frames| closed_by(&format!("binary: {name}"), WebSocket::connected, frames, &[]);
     let attached = |name: &str, header: &str, binaries: usize| {
-        let header = header.to_owned();
-        Row::new(&format!("binary: {name}"), move |node| {
-            let mut socket = WebSocket::connected(node.clients);
-            socket.text(&header);
-            (0..binaries).for_each(|_| socket.raw(&frame(0x82, b"data")));
-            expect_close(&mut socket, &[])
-        })
+        sends(name, [vec![frame(0x81, header.as_bytes())], vec![frame(0x82, b"data"); binaries]].concat())
     };
     vec![
         attached("no attachments", r#"450-["x"]"#, 0),
@@ -84,23 +75,15 @@ fn binaries() -> Vec<Row> {
         attached("a placeholder without a number", r#"451-["x",{"_placeholder":true}]"#, 1),
         attached("one binary too many", r#"451-["x",{"_placeholder":true,"num":0}]"#, 2),
         attached("a binary ack without an id", r#"461-[{"_placeholder":true,"num":0}]"#, 1),
-        Row::new("binary: a text where an attachment belongs", |node| {
-            let mut socket = WebSocket::connected(node.clients);
-            socket.text(r#"451-["x",{"_placeholder":true,"num":0}]"#);
-            socket.text(r#"42["x"]"#);
-            expect_close(&mut socket, &[])
-        }),
+        sends(
+            "a text where an attachment belongs",
+            vec![frame(0x81, br#"451-["x",{"_placeholder":true,"num":0}]"#), frame(0x81, br#"42["x"]"#)],
+        ),
     ]
 }
 
 fn connects() -> Vec<Row> {
-    let first = |name: &str, bytes: Vec<u8>| {
-        Row::new(&format!("connect: {name}"), move |node| {
-            let (mut socket, _) = WebSocket::session(node.clients);
-            socket.raw(&bytes);
-            expect_close(&mut socket, &[])
-        })
-    };
+    let first = |name: &str, bytes| closed_by(&format!("connect: {name}"), WebSocket::unconnected, vec![bytes], &[]);
     vec![
         first("an auth that is a string", frame(0x81, br#"40"token""#)),
         first("an auth that is an array", frame(0x81, b"40[1]")),
@@ -113,18 +96,12 @@ fn connects() -> Vec<Row> {
             let mut socket = WebSocket::connected(node.clients);
             for n in 1..NAMESPACES_MAX {
                 socket.text(&format!("40/n{n},"));
-                match socket.packet() {
-                    Frame::Text(connect) if connect.starts_with(&format!("40/n{n},{{")) => {}
-                    other => return unexpected(format!("CONNECT to /n{n}"), other),
-                }
+                socket.expect_text(&format!("CONNECT to /n{n}"), |reply| reply.starts_with(&format!("40/n{n},{{")))?;
             }
             socket.text("40/more,");
-            match socket.packet() {
-                Frame::Text(refusal) if refusal.starts_with("44/more,{") && refusal.contains(r#""limit_reached""#) => {
-                    Ok(())
-                }
-                other => unexpected("CONNECT_ERROR limit_reached", other),
-            }
+            socket.expect_text("CONNECT_ERROR limit_reached", |refusal| {
+                refusal.starts_with("44/more,{") && refusal.contains(r#""limit_reached""#)
+            })
         }),
         Row::new("connect: a namespace name that is too long", |node| {
             let (mut socket, _) = WebSocket::session(node.clients);

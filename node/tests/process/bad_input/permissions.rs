@@ -2,17 +2,18 @@
 //!
 //! No client is authenticated, so every user name in a room, an argument or a handshake is an unverified claim.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::{
     canary::is_ok,
-    http::{Expected, compare},
-    rooms::{call_in, refused_in},
+    http::{Expected, OK},
+    rooms::{call_in, granted, refused_in},
     row::{Outcome, Row, unexpected},
-    wire::{Frame, WebSocket, exchange, get, polling, post},
+    wire::{Frame, WebSocket, get, polling, post},
 };
+use crate::support::timed;
 
 /// The node configuration for these cases.
 pub(crate) const RULES: &str = r#"
@@ -114,10 +115,8 @@ fn event(verb: &str, room: &str) -> Value {
 fn client(to: std::net::SocketAddr, namespace: &str) -> Result<WebSocket, String> {
     let (mut socket, _) = WebSocket::session(to);
     socket.text(&format!("40{namespace},"));
-    match socket.packet() {
-        Frame::Text(connect) if connect.contains(r#"{"sid":"#) => Ok(socket),
-        other => unexpected(format!("CONNECT to {namespace}"), other),
-    }
+    socket.expect_text(&format!("CONNECT to {namespace}"), |connect| connect.contains(r#"{"sid":"#))?;
+    Ok(socket)
 }
 
 /// A case in which an anonymous client sends one event in a namespace and must be refused with `code`.
@@ -130,11 +129,6 @@ fn denied(name: &str, namespace: &'static str, event: Value, code: &'static str)
 /// One case for each of the four events on `room`, all refused with `code`.
 fn all_denied(name: &str, room: &str, code: &'static str) -> Vec<Row> {
     VERBS.iter().map(|verb| denied(&format!("{verb} of {name}"), "/", event(verb, room), code)).collect()
-}
-
-fn granted(socket: &mut WebSocket, namespace: &str, event: &Value) -> Result<Value, String> {
-    let reply = call_in(socket, namespace, event)?;
-    if reply["ok"] == json!(true) { Ok(reply) } else { unexpected(format!("yes to {event}"), reply) }
 }
 
 fn rooms() -> Vec<Row> {
@@ -184,22 +178,13 @@ fn receives_nothing(socket: &mut WebSocket, namespace: &str) -> Outcome {
 }
 
 fn non_members() -> Vec<Row> {
+    let broadcast = |name: &str, argument: Value| denied(name, "/", json!(["room:publish", argument]), "forbidden");
     vec![
         denied("publishing without joining", "/", event("room:publish", "lobby"), "not_member"),
         denied("reading history without joining", "/", event("room:history", "lobby"), "not_member"),
         denied("listing members without joining", "/", event("room:presence", "lobby"), "not_member"),
-        denied(
-            "publishing to a whole namespace",
-            "/",
-            json!(["room:publish", {"event": "e", "args": []}]),
-            "forbidden",
-        ),
-        denied(
-            "publishing to a whole namespace with a null room",
-            "/",
-            json!(["room:publish", {"room": null, "event": "e", "args": []}]),
-            "forbidden",
-        ),
+        broadcast("publishing to a whole namespace", json!({"event": "e", "args": []})),
+        broadcast("publishing to a whole namespace with a null room", json!({"room": null, "event": "e", "args": []})),
         denied("two rooms in one argument", "/", raw_twice(), "bad_request"),
         Row::new("permission: a second argument is ignored", |node| {
             let mut socket = client(node.clients, "/")?;
@@ -270,51 +255,35 @@ fn members() -> Vec<Row> {
 }
 
 fn sockets() -> Vec<Row> {
-    let all = VERBS.into_iter().chain(["room:leave"]);
-    let mut rows: Vec<Row> = all
-        .map(|verb| {
-            Row::new(&format!("permission: {verb} of the room of another socket"), move |node| {
-                let (mut other, id) = with_id(node.clients)?;
-                refused_in(&mut client(node.clients, "/")?, "/", &event(verb, &id), "forbidden")?;
-                receives_nothing(&mut other, "/")
-            })
+    let of_another = VERBS.into_iter().chain(["room:leave"]).map(|verb| {
+        Row::new(&format!("permission: {verb} of the room of another socket"), move |node| {
+            let mut other = WebSocket::unconnected(node.clients);
+            let id = other.connect();
+            refused_in(&mut client(node.clients, "/")?, "/", &event(verb, &id), "forbidden")?;
+            receives_nothing(&mut other, "/")
         })
-        .collect();
-    rows.extend(["room:join", "room:leave", "room:history", "room:presence"].map(|verb| {
+    });
+    let own = ["room:join", "room:leave", "room:history", "room:presence"].map(|verb| {
         Row::new(&format!("permission: {verb} of the room of one's own socket"), move |node| {
-            let (mut socket, id) = with_id(node.clients)?;
+            let mut socket = WebSocket::unconnected(node.clients);
+            let id = socket.connect();
             refused_in(&mut socket, "/", &event(verb, &id), "forbidden")
         })
-    }));
-    rows
-}
-
-/// A socket in `/`, and its id.
-fn with_id(to: std::net::SocketAddr) -> Result<(WebSocket, String), String> {
-    let (mut socket, _) = WebSocket::session(to);
-    socket.text("40");
-    let Frame::Text(connect) = socket.packet() else { return unexpected("CONNECT", "something else") };
-    let id: Value = serde_json::from_str(&connect[2..]).map_err(|error| error.to_string())?;
-    Ok((socket, id["sid"].as_str().unwrap_or_default().to_owned()))
+    });
+    of_another.chain(own).collect()
 }
 
 fn namespaces() -> Vec<Row> {
     let unconfigured = ["/admin", "/Open", "/open/", "//open", "/open%2f", "/*", "/user:ann", "/open/../open"];
-    let mut rows: Vec<Row> = unconfigured
-        .into_iter()
-        .map(|namespace| {
-            Row::new(&format!("permission: a namespace that is not configured, {namespace}"), move |node| {
-                let mut socket = client(node.clients, "/")?;
-                socket.text(&format!("40{namespace},{{\"user\":\"ann\"}}"));
-                let refusal = r#"{"data":{"code":"bad_request"},"message":"Invalid namespace"}"#;
-                match socket.packet() {
-                    Frame::Text(no) if no == format!("44{namespace},{refusal}") => {}
-                    other => return unexpected("Invalid namespace", other),
-                }
-                receives_nothing(&mut socket, "/")
-            })
+    let mut rows = Vec::from(unconfigured.map(|namespace| {
+        Row::new(&format!("permission: a namespace that is not configured, {namespace}"), move |node| {
+            let mut socket = client(node.clients, "/")?;
+            socket.text(&format!("40{namespace},{{\"user\":\"ann\"}}"));
+            let refusal = r#"{"data":{"code":"bad_request"},"message":"Invalid namespace"}"#;
+            socket.expect_text("Invalid namespace", |reply| reply == format!("44{namespace},{refusal}"))?;
+            receives_nothing(&mut socket, "/")
         })
-        .collect();
+    }));
     rows.extend([
         Row::new("permission: a member in one namespace is none in another", |node| {
             let mut socket = client(node.clients, "/")?;
@@ -376,9 +345,8 @@ fn forgeries() -> Vec<Row> {
             granted(&mut listener, OPEN, &event("room:join", "excepted"))?;
             let except: Vec<String> = (0..10_000).map(|n| format!("somebody-{n}")).collect();
             let publish = json!(["room:publish", {"room": "excepted", "event": "heard", "args": [], "except": except}]);
-            let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-            refused_in(&mut publisher, OPEN, &publish, "bad_request")?;
-            let took = SystemTime::UNIX_EPOCH.elapsed().unwrap().saturating_sub(begin);
+            let (refused, took) = timed(|| refused_in(&mut publisher, OPEN, &publish, "bad_request"));
+            refused?;
             granted(&mut publisher, OPEN, &json!(["room:publish", {"room": "excepted", "event": "next"}]))?;
             match listener.packet() {
                 Frame::Text(received) if received == r#"42/open,["next"]"# && took < TIME_LIMIT => Ok(()),
@@ -405,24 +373,15 @@ fn claimed(name: &str, connect: &'static str) -> Row {
 }
 
 fn ephemeral() -> Vec<Row> {
+    let invalid = |name: &str, event: Value| denied(name, CURSORS, event, "bad_request");
     let join = |options: Value| json!(["room:join", options]);
     let publish = json!(["room:publish", {"room": "r", "event": "e", "args": [], "id": "once"}]);
     vec![
-        denied("history of an ephemeral namespace", CURSORS, event("room:history", "r"), "bad_request"),
-        denied(
-            "joining an ephemeral room with history",
-            CURSORS,
-            join(json!({"room": "r", "history": {"last": 1}})),
-            "bad_request",
-        ),
-        denied("an id in an ephemeral namespace", CURSORS, publish, "bad_request"),
-        denied("presence where it is off", CURSORS, event("room:presence", "r"), "bad_request"),
-        denied(
-            "joining with presence where it is off",
-            CURSORS,
-            join(json!({"room": "r", "presence": true})),
-            "bad_request",
-        ),
+        invalid("history of an ephemeral namespace", event("room:history", "r")),
+        invalid("joining an ephemeral room with history", join(json!({"room": "r", "history": {"last": 1}}))),
+        invalid("an id in an ephemeral namespace", publish),
+        invalid("presence where it is off", event("room:presence", "r")),
+        invalid("joining with presence where it is off", join(json!({"room": "r", "presence": true}))),
         denied("publishing to a read-only room", CURSORS, event("room:publish", "read:1"), "forbidden"),
     ]
 }
@@ -442,11 +401,11 @@ fn bypass_attempts() -> Vec<Row> {
     vec![
         Row::new("permission: a client that polls is refused the same", |node| {
             let query = polling(node.clients);
-            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, b"40")).as_ref())?;
-            compare(Expected::Text(200, "40{"), exchange(node.clients, &get(&query)).as_ref())?;
+            OK.check(node.clients, &post(&query, b"40"))?;
+            Expected::Text(200, "40{").check(node.clients, &get(&query))?;
             let join = br#"427["room:join",{"room":"closed"}]"#;
-            compare(Expected::Text(200, "ok"), exchange(node.clients, &post(&query, join)).as_ref())?;
-            compare(Expected::Text(200, r#""code":"forbidden""#), exchange(node.clients, &get(&query)).as_ref())
+            OK.check(node.clients, &post(&query, join))?;
+            Expected::Text(200, r#""code":"forbidden""#).check(node.clients, &get(&query))
         }),
         relayed("an event relayed to a read-only room", "read:2", json!(["move", 1]), "forbidden"),
         relayed("a forged notice of a member", "notices", json!(["room:joined", {"room": "notices"}]), "bad_request"),
@@ -456,10 +415,7 @@ fn bypass_attempts() -> Vec<Row> {
             let (mut sender, mut other) = (client(node.clients, CURSORS)?, client(node.clients, CURSORS)?);
             granted(&mut other, CURSORS, &event("room:join", "elsewhere"))?;
             sender.text(r#"42/cursors,7["move",{"room":"elsewhere"}]"#);
-            match sender.packet() {
-                Frame::Text(ack) if is_ok(&ack.replace("/cursors,", ""), 7) => {}
-                reply => return unexpected("an ack", reply),
-            }
+            sender.expect_text("an ack", |ack| is_ok(&ack.replace("/cursors,", ""), 7))?;
             receives_nothing(&mut other, CURSORS)
         }),
     ]

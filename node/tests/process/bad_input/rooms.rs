@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{
     row::{Outcome, Row, unexpected},
     websocket::expect_close,
-    wire::{Frame, WebSocket},
+    wire::WebSocket,
 };
 
 const MAX_PAYLOAD: usize = 1_000_000;
@@ -17,29 +17,16 @@ pub(crate) fn rows() -> Vec<Row> {
     [joins(), leaves_and_reads(), publishes(), names(), limits()].concat()
 }
 
-fn call(socket: &mut WebSocket, event: &Value) -> Result<Value, String> {
-    call_in(socket, "/", event)
-}
-
-fn refused(socket: &mut WebSocket, event: &Value, code: &str) -> Outcome {
-    refused_in(socket, "/", event, code)
-}
-
 /// Sends one event in a namespace and returns the argument of its ack. A string is sent verbatim, which allows text
 /// that `Value` cannot represent.
 pub(crate) fn call_in(socket: &mut WebSocket, namespace: &str, event: &Value) -> Result<Value, String> {
     let text = event.as_str().map_or_else(|| event.to_string(), str::to_owned);
     let namespace = if namespace == "/" { String::new() } else { format!("{namespace},") };
     socket.text(&format!("42{namespace}{ACK_ID}{text}"));
-    match socket.packet() {
-        Frame::Text(text) => {
-            let ack =
-                text.strip_prefix(&format!("43{namespace}{ACK_ID}")).ok_or(format!("wanted an ack, saw {text}"))?;
-            let mut arguments: Vec<Value> = serde_json::from_str(ack).map_err(|error| format!("{error}: {ack}"))?;
-            if arguments.len() == 1 { Ok(arguments.remove(0)) } else { unexpected("one argument", arguments) }
-        }
-        other => unexpected("an ack", other),
-    }
+    let text = socket.packet().into_text();
+    let ack = text.strip_prefix(&format!("43{namespace}{ACK_ID}")).ok_or(format!("wanted an ack, saw {text}"))?;
+    let [argument]: [Value; 1] = serde_json::from_str(ack).map_err(|error| format!("{error}: {ack}"))?;
+    Ok(argument)
 }
 
 /// Checks that the event is refused with `code` and a message, and that the socket still works afterwards.
@@ -49,13 +36,18 @@ pub(crate) fn refused_in(socket: &mut WebSocket, namespace: &str, event: &Value,
     if reply["ok"] != json!(false) || reply["code"] != json!(code) || !message {
         return unexpected(code, reply);
     }
-    let after = call_in(socket, namespace, &json!(["room:leave", {"room": "never joined"}]))?;
-    if after["ok"] == json!(true) { Ok(()) } else { unexpected("a socket that works", after) }
+    granted(socket, namespace, &json!(["room:leave", {"room": "never joined"}])).map(drop)
+}
+
+/// Checks that the event succeeds, and returns the argument of its ack.
+pub(crate) fn granted(socket: &mut WebSocket, namespace: &str, event: &Value) -> Result<Value, String> {
+    let reply = call_in(socket, namespace, event)?;
+    if reply["ok"] == json!(true) { Ok(reply) } else { unexpected(format!("yes to {event}"), reply) }
 }
 
 fn bad(name: &str, event: Value) -> Row {
     Row::new(&format!("room: {name}"), move |node| {
-        refused(&mut WebSocket::connected(node.clients), &event, "bad_request")
+        refused_in(&mut WebSocket::connected(node.clients), "/", &event, "bad_request")
     })
 }
 
@@ -144,14 +136,14 @@ fn limits() -> Vec<Row> {
         Row::new("room: one room too many", |node| {
             let mut socket = WebSocket::connected(node.clients);
             for n in 0..ROOMS_MAX {
-                let reply = call(&mut socket, &json!(["room:join", {"room": format!("r{n}")}]))?;
+                let reply = call_in(&mut socket, "/", &json!(["room:join", {"room": format!("r{n}")}]))?;
                 if reply["ok"] != json!(true) {
                     // Tolerate a refusal just below the limit, because the room named by the socket's own id may count
                     // towards it.
                     return if n + 2 >= ROOMS_MAX { Ok(()) } else { unexpected(format!("room {n}"), reply) };
                 }
             }
-            refused(&mut socket, &json!(["room:join", {"room": "one more"}]), "limit_reached")
+            refused_in(&mut socket, "/", &json!(["room:join", {"room": "one more"}]), "limit_reached")
         }),
         Row::new("room: a publish over the payload limit", |node| {
             let mut socket = WebSocket::connected(node.clients);
@@ -164,19 +156,15 @@ fn limits() -> Vec<Row> {
             let mut socket = WebSocket::connected(node.clients);
             socket.text(r#"42["room:join",17]"#);
             socket.text(r#"42["room:publish"]"#);
-            let after = call(&mut socket, &json!(["room:leave", {"room": "r"}]))?;
-            if after["ok"] == json!(true) { Ok(()) } else { unexpected("a socket that works", after) }
+            granted(&mut socket, "/", &json!(["room:leave", {"room": "r"}])).map(drop)
         }),
         Row::new("room: an event without a handler", |node| {
-            refused(&mut WebSocket::connected(node.clients), &json!(["nobody:listens", 1]), "unhandled_event")
+            refused_in(&mut WebSocket::connected(node.clients), "/", &json!(["nobody:listens", 1]), "unhandled_event")
         }),
         Row::new("room: joining the room of another socket's id", |node| {
-            let mut other = WebSocket::session(node.clients).0;
-            other.text("40");
-            let Frame::Text(connect) = other.packet() else { return unexpected("CONNECT", "something else") };
-            let id: Value = serde_json::from_str(&connect[2..]).map_err(|error| error.to_string())?;
-            let event = json!(["room:join", {"room": id["sid"]}]);
-            refused(&mut WebSocket::connected(node.clients), &event, "forbidden")
+            let mut other = WebSocket::unconnected(node.clients);
+            let event = json!(["room:join", {"room": other.connect()}]);
+            refused_in(&mut WebSocket::connected(node.clients), "/", &event, "forbidden")
         }),
     ]
 }

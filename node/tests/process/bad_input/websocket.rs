@@ -1,6 +1,6 @@
 //! WebSocket frames that break RFC 6455, and Engine.IO packets that no client may send by WebSocket.
 
-use std::time::{Duration, SystemTime};
+use std::{net::SocketAddr, time::Duration};
 
 use super::{
     canary::is_ok,
@@ -8,6 +8,7 @@ use super::{
     row::{Outcome, Row, unexpected},
     wire::{Frame, WebSocket, frame},
 };
+use crate::support::{holds_within, timed};
 
 const MAX_PAYLOAD: usize = 1_000_000;
 /// The time limit for the node to close the TCP connection after its close frame. It is shorter than the node's wait
@@ -28,12 +29,24 @@ pub(crate) fn expect_close(socket: &mut WebSocket, codes: &[u16]) -> Outcome {
         Frame::Close(None) | Frame::End if codes.is_empty() => {}
         other => return unexpected(format!("a close with one of {codes:?}"), other),
     }
-    let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap();
-    let begin = now();
-    match (socket.next(), now().saturating_sub(begin)) {
+    match timed(|| socket.next()) {
         (Frame::End, waited) if waited < CLOSE_TIMEOUT => Ok(()),
         other => unexpected("the connection to end right after the close frame", other),
     }
+}
+
+/// A case in which a client that `open` creates sends `writes`, which must close its connection with one of `codes`.
+pub(crate) fn closed_by(
+    name: &str,
+    open: fn(SocketAddr) -> WebSocket,
+    writes: Vec<Vec<u8>>,
+    codes: &'static [u16],
+) -> Row {
+    Row::new(name, move |node| {
+        let mut socket = open(node.clients);
+        writes.iter().for_each(|bytes| socket.raw(bytes));
+        expect_close(&mut socket, codes)
+    })
 }
 
 pub(crate) fn rows() -> Vec<Row> {
@@ -41,13 +54,8 @@ pub(crate) fn rows() -> Vec<Row> {
 }
 
 /// A case with bytes that must close the connection with one of `codes`.
-fn ending(name: &str, bytes: impl Into<Vec<u8>>, codes: &'static [u16]) -> Row {
-    let bytes = bytes.into();
-    Row::new(&format!("websocket: {name}"), move |node| {
-        let mut socket = WebSocket::connected(node.clients);
-        socket.raw(&bytes);
-        expect_close(&mut socket, codes)
-    })
+fn ending(name: &str, bytes: Vec<u8>, codes: &'static [u16]) -> Row {
+    closed_by(&format!("websocket: {name}"), WebSocket::connected, vec![bytes], codes)
 }
 
 pub(crate) fn frames() -> Vec<Row> {
@@ -93,14 +101,9 @@ fn packets() -> Vec<Row> {
         ending("a binary message that nothing announced", frame(0x82, b"\x01\x02"), &[]),
         ending("an empty binary message that nothing announced", frame(0x82, b""), &[]),
         Row::new("websocket: a connection that joins no namespace in time", |node| {
-            let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-            let (mut socket, _) = WebSocket::session(node.clients);
-            expect_close(&mut socket, &[])?;
-            let waited = SystemTime::UNIX_EPOCH.elapsed().unwrap().saturating_sub(begin);
-            if waited + CONNECT_TIMEOUT / 10 < CONNECT_TIMEOUT {
-                return unexpected(CONNECT_TIMEOUT, waited);
-            }
-            Ok(())
+            let (closed, waited) = timed(|| expect_close(&mut WebSocket::unconnected(node.clients), &[]));
+            closed?;
+            if waited + CONNECT_TIMEOUT / 10 < CONNECT_TIMEOUT { unexpected(CONNECT_TIMEOUT, waited) } else { Ok(()) }
         }),
     ]
 }
@@ -126,9 +129,7 @@ fn harmless() -> Vec<Row> {
         tolerated("a noop from a client", "6"),
         tolerated("an unsolicited pong", "3"),
         Row::new("websocket: half a frame and then nothing", |node| {
-            let mut socket = WebSocket::connected(node.clients);
-            socket.raw(&frame(0x81, b"42[\"x\"]")[..7]);
-            drop(socket);
+            WebSocket::connected(node.clients).raw(&frame(0x81, b"42[\"x\"]")[..7]);
             Ok(())
         }),
         Row::new("websocket: a ping between two fragments is answered and the message counts", |node| {
@@ -144,21 +145,9 @@ fn harmless() -> Vec<Row> {
             let mut socket = WebSocket::connected(node.clients);
             socket.raw(&frame(0xf1, b"3"));
             expect_close(&mut socket, PROTOCOL_ERROR)?;
-            let pings = RELEASE_TIMEOUT.as_millis() / PAUSE.as_millis();
-            let refused = (0..pings).any(|_| {
-                std::thread::sleep(PAUSE);
-                !socket.try_write(&frame(0x89, b"still here"))
-            });
-            if refused {
-                Ok(())
-            } else {
-                unexpected("a socket that the node has released", "a socket that still accepts bytes")
-            }
+            let released = holds_within(RELEASE_TIMEOUT, PAUSE, || !socket.try_write(&frame(0x89, b"still here")));
+            if released { Ok(()) } else { unexpected("a released socket", "a socket that still accepts bytes") }
         }),
-        Row::new("websocket: a close is echoed", |node| {
-            let mut socket = WebSocket::connected(node.clients);
-            socket.raw(&frame(0x88, b"\x03\xe8"));
-            expect_close(&mut socket, &[1000])
-        }),
+        ending("a close is echoed", frame(0x88, b"\x03\xe8"), &[1000]),
     ]
 }

@@ -4,6 +4,11 @@ pub(crate) mod node;
 pub(crate) mod row;
 pub(crate) mod wire;
 
+use std::{
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
 use node::Node;
 
 /// The current value of a metric, given as `name` or `name{label="value"}`.
@@ -29,7 +34,22 @@ pub(crate) fn until(what: &str, holds: impl Fn() -> bool) {
         if holds() {
             return;
         }
-        std::thread::sleep(std::time::Duration::from_millis(50));
+        sleep(Duration::from_millis(50));
     }
     panic!("waited 20 s for {what}");
+}
+
+/// Checks the condition after each `interval`, and returns whether it held within `timeout`.
+pub(crate) fn holds_within(timeout: Duration, interval: Duration, mut holds: impl FnMut() -> bool) -> bool {
+    (0..timeout.as_millis() / interval.as_millis()).any(|_| {
+        sleep(interval);
+        holds()
+    })
+}
+
+/// Runs `work` and measures its duration.
+#[expect(clippy::disallowed_methods, reason = "tests measure delays")]
+pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let start = Instant::now();
+    (work(), start.elapsed())
 }

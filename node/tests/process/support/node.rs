@@ -57,12 +57,8 @@ impl Node {
 
     /// Like `start_with`, with a limit on open file descriptors.
     pub(crate) fn start_short_of_descriptors(descriptors: u32, settings: &[(&str, &str)]) -> Node {
-        let mut shell = Command::new("sh");
-        let program = program();
-        shell.args(["-c", &format!("ulimit -n {descriptors}; exec \"$0\" \"$@\"")]).arg(program.get_program());
-        for (name, _) in program.get_envs() {
-            shell.env_remove(name);
-        }
+        let mut shell = without_settings("sh");
+        shell.args(["-c", &format!("ulimit -n {descriptors}; exec \"$0\" \"$@\""), env!("CARGO_BIN_EXE_starling")]);
         Node::start(shell, None, settings)
     }
 
@@ -96,8 +92,7 @@ impl Node {
     /// Checks that the process is running and that `/livez` succeeds.
     pub(crate) fn check(&self) -> Outcome {
         self.check_process()?;
-        let live = wire::fetch(self.admin, "/livez");
-        match live {
+        match wire::fetch(self.admin, "/livez") {
             Some(response) if response.status == 200 => Ok(()),
             other => unexpected("/livez 200", other),
         }

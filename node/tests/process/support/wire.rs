@@ -17,6 +17,8 @@ use tokio_tungstenite::tungstenite::{
     },
 };
 
+use super::row::{Outcome, unexpected};
+
 /// The read and write timeout. It is longer than every node timeout that a test waits for.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
 /// A test fails after this many consecutive heartbeats while it waits for a packet.
@@ -52,11 +54,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn open(to: SocketAddr) -> Connection {
-        Connection::try_open(to).expect("a connection")
-    }
-
-    fn try_open(to: SocketAddr) -> io::Result<Connection> {
-        Ok(Connection::over(socket(to)?))
+        Connection::over(socket(to).expect("a connection"))
     }
 
     /// Wraps a stream that is already connected.
@@ -114,7 +112,7 @@ fn unless_closed<T>(read: io::Result<T>) -> Option<T> {
 
 /// Sends one request on a new connection, and returns the response.
 pub(crate) fn exchange(to: SocketAddr, request: &[u8]) -> Option<Response> {
-    let mut connection = Connection::try_open(to).ok()?;
+    let mut connection = Connection::over(socket(to).ok()?);
     connection.send(request);
     connection.response()
 }
@@ -185,13 +183,14 @@ impl WebSocket {
     /// Like `session`, on an existing connection.
     pub(crate) fn session_over(connection: Connection) -> (WebSocket, String) {
         let mut socket = WebSocket::over(connection, FRESH_WEBSOCKET).expect("a WebSocket");
-        match socket.next() {
-            Frame::Text(open) if open.starts_with('0') => {
-                let sid = sid_of(&open);
-                (socket, sid)
-            }
-            other => panic!("the open packet was {other:?}"),
-        }
+        let open = socket.next().into_text();
+        assert!(open.starts_with('0'), "the open packet was {open}");
+        (socket, sid_of(&open))
+    }
+
+    /// A new session that has joined no namespace.
+    pub(crate) fn unconnected(to: SocketAddr) -> WebSocket {
+        WebSocket::session(to).0
     }
 
     /// A new session with a socket in the namespace `/`.
@@ -202,11 +201,16 @@ impl WebSocket {
     /// Like `connected`, on an existing connection.
     pub(crate) fn connected_over(connection: Connection) -> WebSocket {
         let (mut socket, _) = WebSocket::session_over(connection);
-        socket.text("40");
-        match socket.packet() {
-            Frame::Text(text) if text.starts_with("40{") => socket,
-            other => panic!("CONNECT was answered by {other:?}"),
-        }
+        socket.connect();
+        socket
+    }
+
+    /// Joins the namespace `/`, and returns the socket's id.
+    pub(crate) fn connect(&mut self) -> String {
+        self.text("40");
+        let reply = self.packet().into_text();
+        assert!(reply.starts_with("40{"), "CONNECT was answered by {reply}");
+        sid_of(&reply)
     }
 
     pub(crate) fn text(&mut self, text: &str) {
@@ -238,14 +242,21 @@ impl WebSocket {
         panic!("the node sent only {HEARTBEATS_MAX} heartbeats");
     }
 
+    /// Checks that the next packet is a text that `accepts` accepts. `wanted` describes it for a failure.
+    pub(crate) fn expect_text(&mut self, wanted: &str, accepts: impl Fn(&str) -> bool) -> Outcome {
+        match self.packet() {
+            Frame::Text(text) if accepts(&text) => Ok(()),
+            other => unexpected(wanted, other),
+        }
+    }
+
     /// Emits an event in `/` and returns its ack, skipping other text packets.
     pub(crate) fn call(&mut self, event: &str, argument: &str) -> String {
         self.text(&format!(r#"420["{event}",{argument}]"#));
         loop {
-            match self.packet() {
-                Frame::Text(ack) if ack.starts_with("430[") => return ack,
-                Frame::Text(_) => {}
-                other => panic!("{other:?} instead of an ack"),
+            let packet = self.packet().into_text();
+            if packet.starts_with("430[") {
+                return packet;
             }
         }
     }
@@ -296,15 +307,24 @@ pub(crate) fn upgrade(query: &str, without: &[&str]) -> Vec<u8> {
     (request + "\r\n").into_bytes()
 }
 
+/// Adds header lines to a request, after its `Host`.
+pub(crate) fn with_headers(request: &[u8], lines: &str) -> Vec<u8> {
+    str::from_utf8(request).unwrap().replacen("Host: t\r\n", &format!("Host: t\r\n{lines}\r\n"), 1).into_bytes()
+}
+
+/// A request at the Engine.IO path. `rest` follows the `Host` line verbatim.
+pub(crate) fn raw_request(method: &str, query: &str, rest: &str) -> Vec<u8> {
+    format!("{method} /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n{rest}").into_bytes()
+}
+
 /// A GET at the Engine.IO path.
 pub(crate) fn get(query: &str) -> Vec<u8> {
-    format!("GET /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n\r\n").into_bytes()
+    raw_request("GET", query, "\r\n")
 }
 
 /// A POST at the Engine.IO path.
 pub(crate) fn post(query: &str, body: &[u8]) -> Vec<u8> {
-    let head = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nContent-Length: {}\r\n\r\n", body.len());
-    [head.as_bytes(), body].concat()
+    [&raw_request("POST", query, &format!("Content-Length: {}\r\n\r\n", body.len()))[..], body].concat()
 }
 
 /// Opens a polling session and returns the query string for its requests.
@@ -314,7 +334,8 @@ pub(crate) fn polling(to: SocketAddr) -> String {
     format!("EIO=4&transport=polling&sid={}", sid_of(&response.body))
 }
 
-fn sid_of(open: &str) -> String {
-    let after = open.split("\"sid\":\"").nth(1).expect("an open packet with a sid");
+/// The `sid` of an open packet or of a CONNECT.
+pub(crate) fn sid_of(open: &str) -> String {
+    let after = open.split("\"sid\":\"").nth(1).expect("a packet with a sid");
     after.split('"').next().unwrap().to_owned()
 }
