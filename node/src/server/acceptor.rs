@@ -20,6 +20,7 @@ use http::StatusCode;
 use tokio::{
     io::AsyncWriteExt,
     net::{TcpListener, TcpStream},
+    sync::Semaphore,
     time::{sleep, timeout},
 };
 use tokio_rustls::server::TlsStream;
@@ -56,8 +57,8 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 struct Acceptor {
     port: Arc<ClientPort>,
     upstream: Option<Upstream>,
-    handshakes: Cell<usize>,
-    refusals: Cell<usize>,
+    handshakes: Semaphore,
+    refusals: Semaphore,
     reserve: Reserve,
     /// When the last warning about exhausted file descriptors was logged.
     last_warning: Cell<Option<Instant>>,
@@ -67,14 +68,8 @@ impl Acceptor {
     fn new(port: Arc<ClientPort>) -> Acceptor {
         let reserve = Reserve::of(platform::open_file_limit().unwrap_or(u64::MAX));
         let upstream = port.upstream.as_ref().map(|origin| Upstream::new(origin, reserve));
-        Acceptor {
-            port,
-            upstream,
-            handshakes: Cell::new(0),
-            refusals: Cell::new(0),
-            reserve,
-            last_warning: Cell::new(None),
-        }
+        let (handshakes, refusals) = (Semaphore::new(HANDSHAKES_MAX), Semaphore::new(REFUSALS_MAX));
+        Acceptor { port, upstream, handshakes, refusals, reserve, last_warning: Cell::new(None) }
     }
 
     fn site(&self) -> Site<'_> {
@@ -89,25 +84,6 @@ impl Acceptor {
                 "file descriptors are running out, so clients are refused; raise the limit of open files"
             );
         }
-    }
-}
-
-/// A guard that holds one unit of a counter until it is dropped.
-struct CountGuard<'a>(&'a Cell<usize>);
-
-impl<'a> CountGuard<'a> {
-    /// Increments `count`, or returns `None` if it has reached `max`.
-    fn try_acquire(max: usize, count: &'a Cell<usize>) -> Option<CountGuard<'a>> {
-        (count.get() < max).then(|| {
-            count.set(count.get() + 1);
-            CountGuard(count)
-        })
-    }
-}
-
-impl Drop for CountGuard<'_> {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
     }
 }
 
@@ -189,9 +165,8 @@ async fn read_proxy_header(
 ) -> Option<(TcpStream, IpAddr)> {
     let settings = shard.context().settings().clone();
     let trusted = settings.config.server.trusted_proxies.contains(peer);
-    let why = match proxy_protocol::read_client_address(&mut tcp, peer, trusted, settings.config.limits.header_timeout)
-        .await
-    {
+    let time_limit = settings.config.limits.header_timeout;
+    let why = match proxy_protocol::read_client_address(&mut tcp, peer, trusted, time_limit).await {
         Ok(address) => return Some((tcp, address)),
         // A connection that closes without data is a load balancer's TCP health check, not a rejection.
         Err(proxy_protocol::ProxyError::Closed) => return None,
@@ -249,7 +224,7 @@ fn set_socket_options(tcp: &TcpStream, user_timeout: Duration) {
 /// Performs the TLS handshake. `None` if it fails, times out or exceeds the concurrency limit.
 async fn tls_handshake(shard: &Shard, acceptor: &Acceptor, tls: &Tls, tcp: TcpStream) -> Option<TlsStream<TcpStream>> {
     let reject = || shard.context().metrics.rejected.of(RejectReason::Tls).inc();
-    let Some(_counted) = CountGuard::try_acquire(HANDSHAKES_MAX, &acceptor.handshakes) else {
+    let Ok(_permit) = acceptor.handshakes.try_acquire() else {
         reject();
         return None;
     };
@@ -276,7 +251,7 @@ async fn refuse(acceptor: &Acceptor, tcp: TcpStream, why: AdmissionError) {
 /// Writes an HTTP error response without waiting for the request, then closes the connection. Beyond `REFUSALS_MAX`
 /// it only closes.
 async fn send_refusal(acceptor: &Acceptor, mut tcp: TcpStream, (status, why): (u16, &str)) {
-    let Some(_counted) = CountGuard::try_acquire(REFUSALS_MAX, &acceptor.refusals) else { return };
+    let Ok(_permit) = acceptor.refusals.try_acquire() else { return };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
     let response = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\n\
