@@ -23,7 +23,7 @@ use tokio::{
 use super::{PATIENCE, relay};
 use crate::{
     runtime::clock,
-    server::transport::polling::{self, BodySource, Broken, OpenPoll},
+    server::transport::polling::{self, BodyError, BodySource, OpenPoll},
     shard::{
         Shard,
         message::{HttpMessage, Message},
@@ -146,15 +146,12 @@ impl BodySource for ForwardedBody<'_> {
         0
     }
 
-    async fn next(&mut self) -> Option<Result<Bytes, Broken>> {
-        let chunk = match self.pipe.recv().await {
-            Ok(Some(chunk)) => chunk,
-            Ok(None) => {
-                self.complete.notify_one();
-                return None;
-            }
-            Err(_) => return Some(Err(Broken)),
-        };
-        Some(self.pipe.took(chunk.len()).await.map(|()| chunk).map_err(|_| Broken))
+    async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+        let chunk = self.pipe.recv().await.map_err(|_| BodyError::Broken)?;
+        match &chunk {
+            Some(chunk) => self.pipe.took(chunk.len()).await.map_err(|_| BodyError::Broken)?,
+            None => self.complete.notify_one(),
+        }
+        Ok(chunk)
     }
 }

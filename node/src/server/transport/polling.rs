@@ -50,11 +50,8 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl BodySou
         Err(_) => return Refusal::UNKNOWN_SID.into(),
     };
     let context = shard.context();
-    let body = match read_body(body, max, context, || {
-        shard.send_to_shard(at, Message::Http(HttpMessage::PostProgress { sid }));
-    })
-    .await
-    {
+    let on_progress = || shard.send_to_shard(at, Message::Http(HttpMessage::PostProgress { sid }));
+    let body = match read_body(body, max, context, on_progress).await {
         Ok(body) => body,
         Err(error) => {
             open.why = error.reason(context);
@@ -130,22 +127,18 @@ pub(crate) trait BodySource {
     fn min_size(&self) -> u64;
 
     /// Returns the next chunk, or `None` at the end.
-    async fn next(&mut self) -> Option<Result<Bytes, Broken>>;
+    async fn next(&mut self) -> Result<Option<Bytes>, BodyError>;
 }
-
-/// The body was interrupted before its end.
-#[derive(Debug)]
-pub(crate) struct Broken;
 
 impl BodySource for Incoming {
     fn min_size(&self) -> u64 {
         self.size_hint().lower()
     }
 
-    async fn next(&mut self) -> Option<Result<Bytes, Broken>> {
-        let frame = self.frame().await?;
+    async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+        let frame = self.frame().await.transpose().map_err(|_| BodyError::Broken)?;
         // Frames without data are trailers, which are ignored.
-        Some(frame.map(|frame| frame.into_data().unwrap_or_default()).map_err(|_| Broken))
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
 }
 
@@ -211,8 +204,7 @@ impl<S: BodySource> LimitedBody<S> {
         #[expect(clippy::cast_precision_loss, reason = "a body has far fewer than 2^52 bytes")]
         let earned = BODY_GRACE + Duration::from_secs_f64(self.received as f64 / RATE_MIN);
         let by = (self.start + earned).min(Instant::from_std(clock::now()) + self.idle_timeout);
-        let chunk = timeout_at(by, self.source.next()).await.map_err(|_| BodyError::TimedOut)?;
-        let chunk = chunk.transpose().map_err(|Broken| BodyError::Broken)?;
+        let chunk = timeout_at(by, self.source.next()).await.map_err(|_| BodyError::TimedOut)??;
         self.received += chunk.as_ref().map_or(0, Bytes::len);
         if self.received > self.max { Err(BodyError::TooLarge(self.max)) } else { Ok(chunk) }
     }
