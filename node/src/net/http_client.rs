@@ -14,7 +14,7 @@ mod trust;
 pub(crate) use trust::tls;
 
 use std::{
-    fmt, io, iter,
+    io, iter,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -54,7 +54,7 @@ pub(crate) struct Limits {
 }
 
 /// An HTTP client for one URL. Clones share connections and limits.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Client {
     url: Uri,
     pool: legacy::Client<Connector, Full<Bytes>>,
@@ -140,18 +140,12 @@ impl Client {
     }
 
     /// Sends a GET request.
-    ///
-    /// # Errors
-    /// See [`HttpError`].
     pub(crate) async fn get(&self, headers: HeaderMap) -> Result<HttpResponse, HttpError> {
         self.ask(Method::GET, headers, Bytes::new()).await
     }
 
     /// Gets a response that may never end. The limits do not apply to the body of a 200, which the caller reads; any
     /// other response is returned complete.
-    ///
-    /// # Errors
-    /// See [`HttpError`].
     pub(crate) async fn stream(&self, headers: HeaderMap) -> Result<Result<Incoming, HttpResponse>, HttpError> {
         self.within_limits(async {
             let response = self.send(Method::GET, headers, Bytes::new()).await?;
@@ -164,11 +158,7 @@ impl Client {
     }
 
     /// Sends a POST request with a JSON body.
-    ///
-    /// # Errors
-    /// See [`HttpError`].
-    pub(crate) async fn post(&self, headers: HeaderMap, json: Bytes) -> Result<HttpResponse, HttpError> {
-        let mut headers = headers;
+    pub(crate) async fn post(&self, mut headers: HeaderMap, json: Bytes) -> Result<HttpResponse, HttpError> {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         self.ask(Method::POST, headers, json).await
     }
@@ -259,12 +249,6 @@ impl Cause {
             }
         }
         cause
-    }
-}
-
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("url", &self.url).field("limits", &self.limits).finish_non_exhaustive()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The codes are part of the client protocol. A code is for programs, a message is for people.
 
-use std::{borrow::Cow, fmt};
+use std::borrow::Cow;
 
 use mesh::wire::message::Refusal;
 use serde::Serialize;
@@ -93,7 +93,8 @@ impl Code {
 }
 
 /// A refused request: a code and a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {message}", .code.as_str())]
 pub struct Refused {
     /// The machine-readable code.
     pub code: Code,
@@ -165,14 +166,6 @@ impl Refused {
         json!({"message": self.message, "data": {"code": self.code.as_str()}}).to_string()
     }
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code.as_str(), self.message)
-    }
-}
-
-impl std::error::Error for Refused {}
 
 impl From<Refusal> for Refused {
     fn from(why: Refusal) -> Refused {

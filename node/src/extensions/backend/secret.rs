@@ -7,7 +7,6 @@
 //! Invariants: secrets never appear in messages, and unusable files leave the current secrets in place.
 
 use std::{
-    fmt,
     fmt::Write as _,
     path::{Path, PathBuf},
     sync::Arc,
@@ -96,12 +95,6 @@ fn put_hex(out: &mut String, bytes: &[u8]) {
     for byte in bytes {
         // Writing to a string cannot fail.
         let _ = write!(out, "{byte:02x}");
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Secret").field("file", &self.file).finish_non_exhaustive()
     }
 }
 

@@ -38,6 +38,7 @@ const BACKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const UPDATE_CHANGES_MAX: usize = 256;
 
 /// This node's socket list and the state of its replication to the backup node.
+#[derive(Default)]
 pub(crate) struct SocketBackup {
     state: Mutex<BackupState>,
     changed: Notify,
@@ -82,10 +83,6 @@ pub(super) struct SocketRecord {
 }
 
 impl SocketBackup {
-    pub(super) fn new() -> SocketBackup {
-        SocketBackup { state: Mutex::default(), changed: Notify::new(), acked: watch::Sender::new(0) }
-    }
-
     /// Adds a socket that has just connected, before any webhook about it is sent.
     pub(super) fn add(&self, id: &ByteString, namespace: &ByteString, user: Option<&str>) {
         if self.is_disabled() {
@@ -187,7 +184,7 @@ impl SocketBackup {
 /// Keeps the backup node up to date. Never returns.
 pub(crate) async fn replicate(context: &NodeState, webhooks: Option<&Webhooks>) {
     let Some(webhooks) = webhooks else { return std::future::pending().await };
-    let backup = webhooks.backup();
+    let backup = &webhooks.backup;
     let Some(mesh) = &context.mesh else {
         backup.acked.send_replace(u64::MAX);
         return std::future::pending().await;
@@ -211,10 +208,7 @@ pub(crate) async fn replicate(context: &NodeState, webhooks: Option<&Webhooks>) 
         };
         synced = heir.filter(|_| in_sync);
         if in_sync {
-            tokio::select! {
-                () = backup.changed.notified() => {}
-                () = sleep(SYNC_INTERVAL) => {}
-            }
+            let _ = timeout(SYNC_INTERVAL, backup.changed.notified()).await;
         } else {
             sleep(RETRY).await;
         }
@@ -239,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_socket_is_backed_up_until_its_disconnect_is_delivered() {
-        let (backup, [a, b]) = (SocketBackup::new(), ["a", "b"].map(ByteString::from_static));
+        let (backup, [a, b]) = (SocketBackup::default(), ["a", "b"].map(ByteString::from_static));
         let root = ByteString::from_static("/");
         backup.add(&a, &root, None);
         backup.add(&b, &root, Some("ann"));
@@ -255,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_new_backup_node_gets_the_full_list_in_batches() {
-        let (backup, root) = (SocketBackup::new(), ByteString::from_static("/"));
+        let (backup, root) = (SocketBackup::default(), ByteString::from_static("/"));
         for n in 0..UPDATE_CHANGES_MAX + 1 {
             backup.add(&n.to_string().into(), &root, None);
         }

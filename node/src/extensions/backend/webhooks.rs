@@ -47,7 +47,7 @@ pub(crate) struct Webhooks {
     wanted: EnumSet<Webhook>,
     sender: Arc<BackendClient>,
     queue: mpsc::UnboundedSender<Event>,
-    backup: SocketBackup,
+    pub(super) backup: SocketBackup,
     pub(super) peer_backups: PeerBackups,
     /// The bytes of the events that are not yet delivered.
     budget: Budget,
@@ -67,7 +67,7 @@ impl Webhooks {
             wanted: webhooks.events.clone(),
             sender: sender.clone(),
             queue,
-            backup: SocketBackup::new(),
+            backup: SocketBackup::default(),
             peer_backups: PeerBackups::default(),
             budget: Budget::default(),
             lost: AtomicU64::new(0),
@@ -75,10 +75,6 @@ impl Webhooks {
         let deliverer = webhooks.clone();
         sender.spawn(async move { Delivery::new(&deliverer, client).run(events).await });
         Ok(Some(webhooks))
-    }
-
-    pub(super) fn backup(&self) -> &SocketBackup {
-        &self.backup
     }
 
     /// Queues events, dropping those that exceed the budget.

@@ -73,9 +73,9 @@ pub(crate) enum Output {
     Publish(ElectionMessage),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// Not connected to Redis.
+    #[default]
     Disconnected,
     /// Another node leads, or none does. This node claims if no heartbeat arrives by the given time.
     Follower(Instant),
@@ -95,7 +95,7 @@ struct Peer {
 }
 
 /// One node's state in the leader election.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Election {
     /// This node's name in election messages.
     name: String,
@@ -112,14 +112,7 @@ pub(crate) struct Election {
 impl Election {
     /// Creates the state of a disconnected node.
     pub(crate) fn new(name: String) -> Election {
-        Election {
-            name,
-            state: State::Disconnected,
-            last: None,
-            awaited: None,
-            leaving: false,
-            outputs: VecDeque::new(),
-        }
+        Election { name, ..Election::default() }
     }
 
     /// Whether this node is the leader, and so publishes the messages that arrive now.
@@ -251,11 +244,8 @@ impl Election {
 
     fn heartbeat(&mut self, now: Instant) {
         self.state = State::Leader(now + HEARTBEAT_INTERVAL);
-        self.outputs.push_back(Output::Publish(if self.leaving {
-            ElectionMessage::Leaves
-        } else {
-            ElectionMessage::Leads
-        }));
+        let message = if self.leaving { ElectionMessage::Leaves } else { ElectionMessage::Leads };
+        self.outputs.push_back(Output::Publish(message));
     }
 }
 

@@ -61,9 +61,6 @@ impl StreamingClient {
     }
 
     /// Sends a request and waits for the head of its response. Dropping the future closes the connection.
-    ///
-    /// # Errors
-    /// See [`HttpError`].
     pub(crate) async fn send(&self, request: Request<Stream>) -> Result<Response<Incoming>, HttpError> {
         let ((mut head, body), mut uri) = (request.into_parts(), self.origin.clone().into_parts());
         uri.path_and_query = head.uri.path_and_query().cloned();
