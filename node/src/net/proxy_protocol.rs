@@ -118,11 +118,15 @@ mod tests {
     const V1: &[u8] = b"PROXY TCP4 192.0.2.7 10.0.0.9 4711 3000\r\n";
     const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0f\xc0\0\x02\x07\x0a\0\0\x09\x12\x67\x0b\xb8\x04\0\0";
 
+    /// The client's and the server's end of a TCP connection.
+    async fn connection() -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        (TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), listener.accept().await.unwrap().0)
+    }
+
     /// Sends the bytes in two parts, and returns the result and the unconsumed bytes.
     async fn send_in_two_parts(trusted: bool, bytes: &[u8], cut: usize) -> (Result<IpAddr, ProxyError>, Vec<u8>) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (mut tcp, _) = listener.accept().await.unwrap();
+        let (mut client, mut tcp) = connection().await;
         let (first, second) = bytes.split_at(cut.min(bytes.len()));
         let write = async {
             client.write_all(first).await.unwrap();
@@ -177,9 +181,8 @@ mod tests {
             {
                 assert!(matches!(send_in_two_parts(trusted, bytes, 0).await.0, Err(ProxyError::TimedOut)));
             }
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            drop(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
-            let (mut tcp, _) = listener.accept().await.unwrap();
+            let (client, mut tcp) = connection().await;
+            drop(client);
             assert!(matches!(read_client_address(&mut tcp, PEER, trusted, TIMEOUT).await, Err(ProxyError::Closed)));
         }
     }
@@ -201,16 +204,11 @@ mod tests {
         for (trusted, header, passes) in
             [(true, local, true), (true, b"", true), (false, b"", true), (false, local, false)]
         {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            let (mut tcp, _) = listener.accept().await.unwrap();
+            let (mut client, mut tcp) = connection().await;
             client.write_all(&[header, b"GET /readyz"].concat()).await.unwrap();
             drop(client);
-            assert_eq!(
-                skip_optional_header(&mut tcp, PEER, trusted, TIMEOUT).await.is_ok(),
-                passes,
-                "{trusted} {header:?}"
-            );
+            let skipped = skip_optional_header(&mut tcp, PEER, trusted, TIMEOUT).await;
+            assert_eq!(skipped.is_ok(), passes, "{trusted} {header:?}");
             let mut rest = Vec::new();
             tcp.read_to_end(&mut rest).await.unwrap();
             assert_eq!(rest == b"GET /readyz", passes);

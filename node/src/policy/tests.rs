@@ -81,11 +81,8 @@ fn the_most_specific_rule_that_sets_the_action_decides() {
     ];
     let policy = policy(RULES);
     for (subject, action, room, result, rule) in table {
-        assert_eq!(
-            policy.explain("/", room, action, who(subject)),
-            Verdict { result, rule },
-            "{subject} {action:?} {room}"
-        );
+        let verdict = policy.explain("/", room, action, who(subject));
+        assert_eq!(verdict, Verdict { result, rule }, "{subject} {action:?} {room}");
     }
 }
 
@@ -100,26 +97,20 @@ fn a_capability_only_adds_permissions() {
     let capabilities: Vec<Capability> = serde_json::from_str(text).unwrap();
     let policy = policy(RULES);
     let ada = Subject { capabilities: &capabilities, ..who("ada") };
-    let decided = |room, action| {
-        let Verdict { result, rule } = policy.explain("/", room, action, ada);
-        (result, rule)
-    };
-    assert_eq!(decided("staff:1", Action::Join), (Ok(()), Rule::Token("staff:*")));
-    assert_eq!(decided("staff:1", Action::Publish), (Err(Denied::NotMember), Rule::Namespace));
-    assert_eq!(decided("in:ada", Action::Publish), (Ok(()), Rule::Token("in:{user}")));
-    assert_eq!(decided("in:bob", Action::Publish), (Err(Denied::NotMember), Rule::Namespace));
-    assert_eq!(
-        decided("lobby", Action::Join),
-        (Ok(()), Rule::Namespace),
-        "an action that is open to all needs no capability"
-    );
-    assert_eq!(decided("user:bob", Action::Publish), (Ok(()), Rule::Token("user:b*")));
-    assert_eq!(
-        decided("user:bob", Action::Presence),
-        (Err(Denied::Forbidden), Rule::Owner),
-        "`*` does not match another user's own room"
-    );
-    assert_eq!(decided("x", Action::Broadcast), (Err(Denied::Forbidden), Rule::Namespace));
+    for (room, action, result, rule) in [
+        ("staff:1", Action::Join, Ok(()), Rule::Token("staff:*")),
+        ("staff:1", Action::Publish, Err(Denied::NotMember), Rule::Namespace),
+        ("in:ada", Action::Publish, Ok(()), Rule::Token("in:{user}")),
+        ("in:bob", Action::Publish, Err(Denied::NotMember), Rule::Namespace),
+        // An action that is open to all needs no capability.
+        ("lobby", Action::Join, Ok(()), Rule::Namespace),
+        ("user:bob", Action::Publish, Ok(()), Rule::Token("user:b*")),
+        // `*` does not match another user's own room.
+        ("user:bob", Action::Presence, Err(Denied::Forbidden), Rule::Owner),
+        ("x", Action::Broadcast, Err(Denied::Forbidden), Rule::Namespace),
+    ] {
+        assert_eq!(policy.explain("/", room, action, ada), Verdict { result, rule }, "{action:?} {room}");
+    }
     let stars = Capability::to_join("a*");
     assert!(stars.allows("a*", false, Action::Join, None) && !stars.allows("ab", false, Action::Join, None));
 }

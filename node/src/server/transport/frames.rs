@@ -119,23 +119,14 @@ impl FrameTracker {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use protocol::engine::frame::put_masked_text;
 
     use super::*;
 
     fn frame(first: u8, length: usize) -> Vec<u8> {
-        let mut bytes = vec![first];
-        match u16::try_from(length) {
-            Ok(short @ ..=125) => bytes.push(0x80 | short.to_be_bytes()[1]),
-            Ok(medium) => {
-                bytes.push(0xfe);
-                bytes.extend(medium.to_be_bytes());
-            }
-            Err(_) => {
-                bytes.push(0xff);
-                bytes.extend((length as u64).to_be_bytes());
-            }
-        }
-        bytes.resize(bytes.len() + 4 + length, 0xff);
+        let mut bytes = Vec::new();
+        put_masked_text(&mut bytes, &[&vec![0; length]], [0xff; 4]);
+        bytes[0] = first;
         bytes
     }
 
