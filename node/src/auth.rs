@@ -172,19 +172,15 @@ impl Authenticator {
             Some(KeySet::Url(url)) => Some(Issuer::new(url)?),
             Some(KeySet::File(_)) | None => None,
         };
-        let (revoked, rooms_max) = (RwLock::default(), config.limits.rooms_per_socket.into());
-        let asks = config.backend.hooks.has(Hook::Connect);
-        let auth = ArcSwap::from_pointee(auth);
-        let token_bytes_max = config.limits.connect_bytes.bytes().into();
         Ok(Authenticator {
-            auth,
-            has_connect_hook: asks,
+            auth: ArcSwap::from_pointee(auth),
+            has_connect_hook: config.backend.hooks.has(Hook::Connect),
             keys,
             issuer,
-            token_bytes_max,
-            revoked,
+            token_bytes_max: config.limits.connect_bytes.bytes().into(),
+            revoked: RwLock::default(),
             names,
-            rooms_max,
+            rooms_max: config.limits.rooms_per_socket.into(),
             metrics,
         })
     }

@@ -298,10 +298,8 @@ impl Sampler {
             metrics.mesh_links.of(label).set(count(number));
         }
         for (number, label) in Lane::ALL.iter().enumerate() {
-            metrics
-                .mesh_queue_bytes
-                .of(*label)
-                .set(count(links.iter().map(|link| link.lanes[number].queued_bytes).sum()));
+            let queued = links.iter().map(|link| link.lanes[number].queued_bytes).sum();
+            metrics.mesh_queue_bytes.of(*label).set(count(queued));
         }
         metrics.mesh_rtt_seconds.set(links.iter().map(|link| link.rtt.as_secs_f64()).fold(0.0, f64::max));
         for link in &links {
@@ -322,19 +320,14 @@ impl Sampler {
             }
         }
         self.sample_counters(metrics, mesh);
-        for state in [MemberState::Alive, MemberState::Suspect, MemberState::Draining, MemberState::Down] {
+        for (state, label) in [
+            (mesh::MemberState::Alive, metrics::MemberState::Alive),
+            (mesh::MemberState::Suspect, metrics::MemberState::Suspect),
+            (mesh::MemberState::Draining, metrics::MemberState::Draining),
+            (mesh::MemberState::Down, metrics::MemberState::Down),
+        ] {
             let members = view.members.iter().chain(&view.outside);
-            let number = members.filter(|member| member_state(member.state) == state).count();
-            metrics.cluster_members.of(label(state)).set(count(number));
+            metrics.cluster_members.of(label).set(count(members.filter(|member| member.state == state).count()));
         }
-    }
-}
-
-fn label(state: MemberState) -> metrics::MemberState {
-    match state {
-        MemberState::Alive => metrics::MemberState::Alive,
-        MemberState::Suspect => metrics::MemberState::Suspect,
-        MemberState::Draining => metrics::MemberState::Draining,
-        MemberState::Down => metrics::MemberState::Down,
     }
 }

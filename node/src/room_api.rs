@@ -6,7 +6,7 @@
 //! - Every event that expects an ack gets one, and a refusal names the field and what is wrong with it.
 //! - All arguments of an event are validated before anything changes.
 
-use std::{str::FromStr, sync::Arc};
+use std::sync::Arc;
 
 use serde_json::json;
 
@@ -42,21 +42,6 @@ enum RoomAction {
     Presence,
 }
 
-impl FromStr for RoomAction {
-    type Err = ();
-
-    fn from_str(name: &str) -> Result<RoomAction, ()> {
-        match name {
-            "join" => Ok(RoomAction::Join),
-            "leave" => Ok(RoomAction::Leave),
-            "publish" => Ok(RoomAction::Publish),
-            "history" => Ok(RoomAction::History),
-            "presence" => Ok(RoomAction::Presence),
-            _ => Err(()),
-        }
-    }
-}
-
 /// The handler that processes the built-in events, and passes everything else to the application's handler.
 #[derive(Clone)]
 pub(crate) struct Builtin {
@@ -72,7 +57,14 @@ impl Builtin {
     }
 
     fn room_action(&self, event: &str) -> Option<RoomAction> {
-        event.strip_prefix(self.names.builtin_prefix())?.parse().ok()
+        match event.strip_prefix(self.names.builtin_prefix())? {
+            "join" => Some(RoomAction::Join),
+            "leave" => Some(RoomAction::Leave),
+            "publish" => Some(RoomAction::Publish),
+            "history" => Some(RoomAction::History),
+            "presence" => Some(RoomAction::Presence),
+            _ => None,
+        }
     }
 
     /// Handles a built-in room event. `decided` is the application's decision, if a deferred one has just completed.
@@ -81,10 +73,9 @@ impl Builtin {
         action: RoomAction,
         socket: &mut Socket<'_>,
         event: &Event<'_>,
-        ack: Option<Ack>,
+        mut ack: Option<Ack>,
         decided: Option<Decision>,
     ) -> Handled {
-        let mut ack = ack;
         let done = match action {
             RoomAction::Join => self.join(socket, event, &mut ack, decided),
             RoomAction::Publish => self.publish(socket, event, &mut ack, decided),
@@ -254,7 +245,7 @@ impl Builtin {
         if allowed.is_empty() {
             // A sender without rooms gets a success; one that may publish to none of its rooms gets a refusal.
             rooms.first().map_or(Ok(()), |room| self.may(socket, room, Action::Publish))?;
-            return done(socket, ack);
+            return ack_with(socket, ack, r#"{"ok":true}"#);
         }
         let broadcast = socket.broadcast().volatile().numeric_event(event.has_numeric_name());
         let broadcast = allowed.iter().fold(broadcast, |broadcast, room| broadcast.to(room));
@@ -356,11 +347,6 @@ fn refresh(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Hand
         Some(fetch) => Handled::Later(Deferred::new(fetch, finish)),
         None => finish(socket, Ok(())),
     }
-}
-
-/// Replies with `{ok: true}` if the client expects an ack.
-fn done(socket: &mut Socket<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
-    ack_with(socket, ack, r#"{"ok":true}"#)
 }
 
 /// Replies with a JSON object if the client expects an ack.

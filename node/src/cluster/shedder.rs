@@ -51,9 +51,8 @@ impl Shedder {
         }
         let mut told = 0;
         for (left, answer) in self.remaining.iter_mut().zip(replies) {
-            if let Ok(Ok(shed)) = timeout(REPLY_TIMEOUT, answer).await {
-                let ShedResult { closed: some, left: still } = shed;
-                told += some;
+            if let Ok(Ok(ShedResult { closed, left: still })) = timeout(REPLY_TIMEOUT, answer).await {
+                told += closed;
                 *left = still;
             }
         }
@@ -65,14 +64,11 @@ impl Shedder {
 /// connections, the first shard gets the whole count, because new connections may have arrived.
 fn shares(left: &[usize], count: usize) -> Vec<usize> {
     let total: usize = left.iter().sum();
-    if total == 0 {
-        return vec![count; left.len().min(1)]
-            .into_iter()
-            .chain(std::iter::repeat_n(0, left.len().max(1) - 1))
-            .collect();
+    let mut shares = vec![0; left.len()];
+    if let (0, Some(first)) = (total, shares.first_mut()) {
+        *first = count;
     }
     let mut rest = left.to_vec();
-    let mut shares = vec![0; left.len()];
     for _ in 0..count.min(total) {
         let Some((most, _)) = rest.iter().enumerate().max_by_key(|(_, left)| **left) else { break };
         rest[most] -= 1;

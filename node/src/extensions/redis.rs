@@ -139,31 +139,26 @@ pub(crate) fn start(
     let (context, health) = (context.clone(), context.health.clone());
     let run = move || {
         let runtime = runtime::single_threaded()?;
-        let node = handler::Node::new(context.clone());
-        let channels = Channels::new(&redis.prefix);
         let untried = || Some("not connected yet".to_owned());
-        let state = RefCell::new(State { errors: [untried(), untried()], logged: None });
-        let (outbox, filled, pending_replies) = (RefCell::default(), Notify::new(), Cell::new(0));
         let ((responses, to_forward), (listings, to_list)) = (mailbox::mailbox(), mailbox::mailbox());
-        let failed_over = Notify::new();
         let bridge = Bridge {
             python_channels: python_channels(&context, &redis),
             python_servers: RefCell::default(),
             surveyed: watch::Sender::default(),
             subscribed: RefCell::default(),
+            node: handler::Node::new(context.clone()),
+            channels: Channels::new(&redis.prefix),
+            outbox: RefCell::default(),
+            filled: Notify::new(),
+            pending_replies: Cell::new(0),
+            failed_over: Notify::new(),
+            state: RefCell::new(State { errors: [untried(), untried()], logged: None }),
             context,
-            node,
             redis,
             url,
-            channels,
             uid,
-            outbox,
-            filled,
-            pending_replies,
             responses,
             listings,
-            failed_over,
-            state,
         };
         runtime.block_on(async {
             tokio::select! {
@@ -206,16 +201,12 @@ pub(crate) fn probe(settings: &Redis) -> Option<Result<(), LinkError>> {
 }
 
 impl Bridge {
-    fn settings(&self) -> &Redis {
-        &self.redis
-    }
-
     fn has_workers(&self) -> bool {
         self.context.settings().config.workers.enabled
     }
 
     async fn run(&self, outward: Option<mailbox::Receiver<Export>>, end: CancellationToken) {
-        let mode = self.settings().mode;
+        let mode = self.redis.mode;
         let listens = async {
             if mode.takes() {
                 subscriber::run(self).await;
@@ -266,13 +257,13 @@ impl Bridge {
 
     /// Whether Socket.IO servers expect this node to respond to their Redis adapter requests in `namespace`.
     fn responds_in(&self, namespace: &str) -> bool {
-        self.settings().mode == BridgeMode::Both
+        self.redis.mode == BridgeMode::Both
             && (self.subscribed.borrow().contains(namespace) || self.namespaces().iter().any(|name| name == namespace))
     }
 
     /// Whether a namespace is bridged.
     fn has(&self, namespace: &str) -> bool {
-        let named = &self.settings().namespaces;
+        let named = &self.redis.namespaces;
         let exists = self.context.settings().policy.has(namespace) && !self.context.is_admin_ui(namespace);
         exists && (named.is_empty() || named.iter().any(|name| name == namespace))
     }
@@ -280,7 +271,7 @@ impl Bridge {
     /// The namespaces in which the bridge responds to adapter requests: `bridge.redis.namespaces`, or else the
     /// configured namespaces, or else `/`.
     fn namespaces(&self) -> Vec<String> {
-        let named = self.settings().namespaces.clone();
+        let named = self.redis.namespaces.clone();
         let settings = self.context.settings();
         let written = || settings.config.namespaces.iter().map(|namespace| namespace.name.clone()).collect();
         let all: Vec<String> = if named.is_empty() { written() } else { named };

@@ -16,8 +16,7 @@ pub(crate) fn wall_ms() -> u64 {
 /// Wall time in Unix microseconds.
 #[expect(clippy::disallowed_methods, reason = "the node's one place that reads wall time")]
 pub(crate) fn wall_us() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+    micros(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 
 /// A duration in the unit of [`wall_us`].

@@ -27,8 +27,7 @@ pub(crate) struct Pace {
 impl Pace {
     /// Spreads `total` disconnects over `window`, starting at `now`. With a zero window, all are due at once.
     pub(crate) fn new(total: usize, window: Duration, now: Instant) -> Pace {
-        let total = count(total);
-        let rate = if window.is_zero() { f64::INFINITY } else { total / window.as_secs_f64() };
+        let rate = if window.is_zero() { f64::INFINITY } else { total as f64 / window.as_secs_f64() };
         Pace { rate, owed: 0.0, burst: 0.0, last_poll: now }
     }
 
@@ -60,16 +59,9 @@ impl Pace {
     /// Returns disconnects that were due but could not be carried out.
     pub(crate) fn give_back(&mut self, unused: usize) {
         if self.rate.is_finite() {
-            self.owed += count(unused);
+            self.owed += unused as f64;
         }
     }
-}
-
-/// Converts a connection count to `f64`. No node has enough connections to lose precision.
-pub(crate) fn count(number: usize) -> f64 {
-    #[expect(clippy::cast_precision_loss, reason = "see above")]
-    let number = number as f64;
-    number
 }
 
 #[cfg(test)]

@@ -15,6 +15,8 @@ use http::header::{self, HeaderName};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::websocket::items;
+
 /// Selects the files to serve and their paths.
 #[derive(Clone, Debug)]
 pub struct Options<'a> {
@@ -162,7 +164,7 @@ fn escape(text: &str) -> String {
 /// Whether the client accepts gzip: listed with a weight above zero (RFC 9110 12.5.3), or covered by `*`.
 pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
     let mut any = false;
-    for item in values(headers, header::ACCEPT_ENCODING) {
+    for item in items(headers, header::ACCEPT_ENCODING) {
         let (coding, parameters) = item.split_once(';').unwrap_or((item, ""));
         let weight = parameters.trim().strip_prefix("q=").and_then(|q| q.trim().parse::<f32>().ok());
         let accepted = weight.is_none_or(|q| q > 0.0);
@@ -177,18 +179,8 @@ pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
 
 /// Whether `If-None-Match` matches the ETag, by weak comparison (RFC 9110 13.1.2).
 fn matches_etag(headers: &HeaderMap, tag: &HeaderValue) -> bool {
-    values(headers, header::IF_NONE_MATCH)
+    items(headers, header::IF_NONE_MATCH)
         .any(|item| item == "*" || item.strip_prefix("W/").unwrap_or(item).as_bytes() == tag.as_bytes())
-}
-
-/// The items of a list header, from all of its lines.
-fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    headers
-        .get_all(name)
-        .into_iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|line| line.split(','))
-        .map(str::trim)
 }
 
 #[cfg(test)]

@@ -85,12 +85,6 @@ impl Tombstones {
         });
         fits
     }
-
-    fn all_rooms(&self) -> Vec<Tombstone> {
-        let rooms = self.rooms.load();
-        let fact = |(room, until): (&RoomKey, &u64)| (room.namespace().to_owned(), room.room().to_owned(), *until);
-        rooms.iter().map(fact).collect()
-    }
 }
 
 /// A tombstone: namespace, room, and the time before which messages are deleted.
@@ -106,7 +100,8 @@ impl ReplicatedSet for Tombstones {
     }
 
     fn all(&self) -> Vec<Tombstone> {
-        self.all_rooms()
+        let fact = |(room, until): (&RoomKey, &u64)| (room.namespace().to_owned(), room.room().to_owned(), *until);
+        self.rooms.load().iter().map(fact).collect()
     }
 }
 

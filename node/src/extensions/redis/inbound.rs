@@ -106,7 +106,7 @@ impl<'b> Inbound<'b> {
 
     async fn process(&mut self, channel: &str, payload: &Bytes) {
         let bridge = self.bridge;
-        let plain = bridge.settings().channels.iter().find(|plain| plain.name == channel);
+        let plain = bridge.redis.channels.iter().find(|plain| plain.name == channel);
         let read = match plain {
             Some(plain) => plain::read(payload, &plain.namespace, &bridge.context.settings().decoder),
             None => Broadcast::decode(payload, &decoder_limits(bridge)),

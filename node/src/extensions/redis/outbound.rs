@@ -95,7 +95,7 @@ fn of_operation(bridge: &Bridge, Operation { id, target, effect }: &Operation) -
 fn of_broadcast(bridge: &Bridge, broadcast: &Broadcast) -> Vec<Publication> {
     let room = if let [room] = &broadcast.rooms[..] { Some(&**room) } else { None };
     let body = if bridge.has_workers() { broadcast.encode_with_numeric_rooms() } else { broadcast.encode() };
-    let channels = bridge.settings().channels.iter().filter(|channel| *channel.namespace == *broadcast.nsp);
+    let channels = bridge.redis.channels.iter().filter(|channel| *channel.namespace == *broadcast.nsp);
     let plain = channels.flat_map(|channel| {
         let per_room = broadcast.rooms.iter().filter_map(|room| {
             let (uid, args) = (broadcast.uid.clone(), broadcast.args.clone());

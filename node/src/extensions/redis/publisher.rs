@@ -60,7 +60,7 @@ struct Publisher<'b> {
 impl<'b> Publisher<'b> {
     async fn open(bridge: &'b Bridge) -> Result<Publisher<'b>, LinkError> {
         let name = format!("starling-{}-tells", bridge.context.settings().config.cluster.node);
-        let mut link = Link::open(bridge.settings(), &bridge.url, &name, REPLY_BYTES_MAX).await?;
+        let mut link = Link::open(&bridge.redis, &bridge.url, &name, REPLY_BYTES_MAX).await?;
         // Detect a replica with a write that changes nothing: `XX` sets a key only if it exists, and this key never
         // does.
         let key = bridge.channels.probe();
@@ -68,7 +68,7 @@ impl<'b> Publisher<'b> {
         let can_probe = match link.request(&args).await {
             Ok(()) => true,
             // A replica is an error only if the bridge publishes to Redis. Receiving works on a replica too.
-            Err(LinkError::Refused(why)) if is_read_only(&why) && bridge.settings().mode.tells() => {
+            Err(LinkError::Refused(why)) if is_read_only(&why) && bridge.redis.mode.tells() => {
                 return Err(LinkError::Replica);
             }
             Err(LinkError::Refused(why)) => why.starts_with("OOM"),

@@ -27,7 +27,7 @@ impl Inbound<'_> {
             Ok(Message::Emit(broadcast, None)) => self.publish(&broadcast).await,
             Ok(Message::Emit(broadcast, Some(callback))) => {
                 let host = broadcast.uid.clone();
-                let mut responder = bridge.settings().mode.tells().then(|| Responder::on(bridge, channel));
+                let mut responder = bridge.redis.mode.tells().then(|| Responder::on(bridge, channel));
                 // A callback runs for the first ack only.
                 let respond = move |progress| {
                     if let Progress::Reply(args) = progress

@@ -84,7 +84,7 @@ impl Inbound<'_> {
 
     pub(super) async fn run_command(&mut self, recipients: &Recipients, command: &Command) {
         let bridge = self.bridge;
-        let Commands { join, leave, disconnect } = bridge.settings().commands;
+        let Commands { join, leave, disconnect } = bridge.redis.commands;
         let (name, allowed, rooms) = match command {
             Command::Join(rooms) => ("join", join, valid_rooms(bridge, rooms)),
             Command::Leave(rooms) => ("leave", leave, valid_rooms(bridge, rooms)),

@@ -40,7 +40,7 @@ pub(super) async fn run(bridge: &Bridge) {
     let (mut backoff, mut led) = (Backoff::new(), false);
     loop {
         let name = format!("starling-{}-hears", bridge.context.settings().config.cluster.node);
-        let error = match Link::open(bridge.settings(), &bridge.url, &name, decoder_limits(bridge).bytes).await {
+        let error = match Link::open(&bridge.redis, &bridge.url, &name, decoder_limits(bridge).bytes).await {
             Ok(link) => {
                 let mut subscriber = Subscriber {
                     bridge,
@@ -178,7 +178,7 @@ impl Subscriber<'_, '_> {
     /// Socket.IO servers expect one response per subscriber of a request channel, not counting pattern subscribers. So
     /// this node subscribes by name to the request channels that it responds to, and by pattern to the rest.
     fn subscriptions(&self) -> (Vec<String>, Vec<String>) {
-        let (names, settings) = (&self.bridge.channels, self.bridge.settings());
+        let (names, settings) = (&self.bridge.channels, &self.bridge.redis);
         let mut patterns = vec![names.broadcasts()];
         let mut channels: Vec<String> = settings.channels.iter().map(|channel| channel.name.clone()).collect();
         if settings.mode == BridgeMode::Both {

@@ -22,7 +22,7 @@ const CHANNELS_MAX: u16 = 16_384;
 
 /// Runs the surveying connection, if the bridge needs one. Never returns.
 pub(super) async fn run(bridge: &Bridge) {
-    if !bridge.has_workers() || !bridge.settings().mode.tells() {
+    if !bridge.has_workers() || !bridge.redis.mode.tells() {
         return std::future::pending().await;
     }
     let mut backoff = Backoff::new();
@@ -38,7 +38,7 @@ pub(super) async fn run(bridge: &Bridge) {
 
 async fn survey(bridge: &Bridge) -> Result<Infallible, LinkError> {
     let name = format!("starling-{}-surveys", bridge.context.settings().config.cluster.node);
-    let mut link = Link::open(bridge.settings(), &bridge.url, &name, CHANNEL_BYTES_MAX).await?;
+    let mut link = Link::open(&bridge.redis, &bridge.url, &name, CHANNEL_BYTES_MAX).await?;
     link.allow_lists(CHANNELS_MAX);
     loop {
         let mut with_servers = Vec::new();
@@ -50,7 +50,7 @@ async fn survey(bridge: &Bridge) -> Result<Infallible, LinkError> {
         }
         bridge.python_servers.replace(with_servers);
         let mut channels = Vec::new();
-        if bridge.settings().namespaces.is_empty() && bridge.context.metrics.bridge_leads.get() > 0 {
+        if bridge.redis.namespaces.is_empty() && bridge.context.metrics.bridge_leads.get() > 0 {
             channels = link.query(&[b"PUBSUB", b"CHANNELS", bridge.channels.requests().as_bytes()]).await?;
             bridge.surveyed.send_replace(namespaces_with_servers(bridge, &mut link, &channels).await?);
         }
