@@ -55,7 +55,6 @@ use issuer::Issuer;
 pub(crate) use jws::{decode_unverified, sign_token};
 pub(crate) use revoked::{Entry, RevocationScope, Revoked, Span};
 
-/// Authenticates clients by their tokens.
 pub(crate) struct Authenticator {
     auth: ArcSwap<Auth>,
     /// Whether the backend's `connect` hook decides on clients without a token.
@@ -215,7 +214,6 @@ impl Authenticator {
         self.token_bytes_max.store(config.limits.connect_bytes.bytes(), Ordering::Relaxed);
     }
 
-    /// Whether token authentication is configured.
     pub(crate) fn accepts_tokens(&self) -> bool {
         self.keys.is_some()
     }
@@ -292,7 +290,6 @@ impl Authenticator {
         self.keys.as_ref().is_some_and(|keys| keys.load().is_pending())
     }
 
-    /// Locks the revocation list for reading.
     pub(crate) fn revoked(&self) -> RwLockReadGuard<'_, Revoked> {
         self.revoked.read().unwrap_or_else(PoisonError::into_inner)
     }

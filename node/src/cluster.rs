@@ -73,7 +73,6 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Creates the reporter for the node of `context`.
     pub(crate) fn new(context: Arc<Context>) -> Cluster {
         Cluster { context }
     }

@@ -45,7 +45,6 @@ pub(crate) struct ResourceLimits {
     pub(crate) millicores: Option<u64>,
 }
 
-/// One sample of this process's statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ProcessStats {
     /// User and system CPU time.

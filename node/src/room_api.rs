@@ -32,7 +32,6 @@ use permission::{NotExecuted, is_own};
 /// The event that replaces a client's token with a newer one. Its name does not follow `socketio.builtin_prefix`.
 pub(crate) const REFRESH: &str = "auth:refresh";
 
-/// The built-in room events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RoomAction {
     Join,
@@ -51,7 +50,6 @@ pub(crate) struct Builtin {
 }
 
 impl Builtin {
-    /// Wraps the application's handler with the built-in events.
     pub(crate) fn new(names: Names, live: SharedSettings, program: Arc<dyn Handler>) -> Builtin {
         Builtin { names, live, program }
     }

@@ -70,9 +70,7 @@ const RETRY_ELSEWHERE: &str = "1";
 
 /// The static files, TLS configuration and upstream of the client port, shared by all shards.
 pub(crate) struct ClientPort {
-    /// The client bundle and the demo page.
     pub(crate) assets: assets::Assets,
-    /// TLS on the client port, if it is configured.
     pub(crate) tls: Option<tls::Tls>,
     /// `server.upstream`, if it is configured.
     pub(crate) upstream: Option<Origin>,
@@ -87,7 +85,6 @@ fn malformed(shard: &Shard, message: &'static str) -> Response<Body> {
     response
 }
 
-/// Handles a request to the Engine.IO path.
 async fn handle_engine_io(shard: &Rc<Shard>, remote: RemoteAddr, request: Request<Incoming>) -> Response<Body> {
     if request.method() == Method::OPTIONS {
         return cors::preflight(request.headers());
@@ -127,7 +124,6 @@ fn text_refusal(refusal: Refusal) -> Response<Body> {
     response
 }
 
-/// The destination of an Engine.IO request.
 enum Route {
     Poll {
         home: SessionLocation,
@@ -307,7 +303,6 @@ async fn upgrade(
     response
 }
 
-/// The destination of an upgraded WebSocket.
 enum UpgradeTarget {
     /// A shard of this node.
     Local(LocalSession),

@@ -69,7 +69,6 @@ impl Identity {
         self.info.as_deref().filter(|info| info.get().len() <= INFO_BYTES_MAX)
     }
 
-    /// The user's name, if there is one.
     pub(crate) fn name(&self) -> Option<&str> {
         self.user.as_deref().filter(|user| !user.is_empty())
     }

@@ -40,7 +40,6 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 /// The estimated memory of a waiting client, excluding its credentials.
 const WAITER_BYTES: usize = 1_024;
 
-/// Fetches the key set of the token issuer.
 #[derive(Debug)]
 pub(crate) struct Issuer {
     client: Client,

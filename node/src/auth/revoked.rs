@@ -39,7 +39,6 @@ pub(crate) struct Span {
 /// One revocation, in the form that is replicated and saved to disk.
 pub(crate) type Entry = (RevocationScope, Span);
 
-/// The set of active revocations.
 #[derive(Debug, Default)]
 pub(crate) struct Revoked {
     entries: HashMap<RevocationScope, Span>,

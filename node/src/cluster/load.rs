@@ -11,7 +11,6 @@ use crate::{
     shard::context::Context,
 };
 
-/// Measures this node's current load.
 pub(crate) fn load(context: &Context) -> Load {
     let metrics = &context.metrics;
     let process = platform::process_stats();

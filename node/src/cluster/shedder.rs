@@ -13,7 +13,6 @@ use crate::shard::{
     message::{AdminMessage, Message, ShedResult},
 };
 
-/// How long to wait for a shard's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Distributes disconnects among the shards during a drain or a rebalance.

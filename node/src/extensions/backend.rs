@@ -99,7 +99,6 @@ impl Backend {
         })))
     }
 
-    /// Whether this hook is enabled.
     pub(crate) fn has_hook(&self, hook: Hook) -> bool {
         self.hooks.has(hook)
     }

@@ -25,7 +25,6 @@ use crate::{
     state::settings::SharedSettings,
 };
 
-/// The handler that calls the backend.
 #[derive(Clone)]
 pub(crate) struct Hooks {
     backend: Arc<Backend>,

@@ -106,7 +106,6 @@ struct Bridge {
     subscribed: RefCell<BTreeSet<String>>,
 }
 
-/// The status of the two connections.
 struct State {
     /// The current error of each connection, indexed by `Side`.
     errors: [Option<String>; 2],
@@ -114,7 +113,6 @@ struct State {
     logged: Option<bool>,
 }
 
-/// One of the two Redis connections.
 #[derive(Clone, Copy, Debug)]
 enum Side {
     Subscriber,
@@ -240,7 +238,6 @@ impl Bridge {
         self.filled.notify_one();
     }
 
-    /// Counts dropped messages.
     fn count_dropped(&self, why: BridgeDrop, count: u64) {
         self.context.metrics.bridge_dropped.of(why).inc_by(count);
     }

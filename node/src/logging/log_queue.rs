@@ -33,7 +33,6 @@ impl LogQueue {
         LogQueue { state: Mutex::new(State { lines: VecDeque::new(), bytes: 0, dropped: 0 }), changed: Condvar::new() }
     }
 
-    /// The number of lines that were dropped so far.
     pub(crate) fn dropped(&self) -> u64 {
         self.lock().dropped
     }

@@ -21,7 +21,6 @@ pub(crate) fn bindable(address: SocketAddr) -> SocketAddr {
     address
 }
 
-/// Listens on a configured address.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<tokio::net::TcpListener> {
     let socket = platform::bound_socket(bindable(address), |socket| socket.set_nonblocking(true))?;
     socket.listen(BACKLOG)?;

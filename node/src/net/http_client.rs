@@ -42,14 +42,12 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 const LARGE_BODY_BYTES: usize = 2 * 1024 * 1024;
 const LARGE_BODIES_MAX: usize = 2;
 
-/// Resource limits of an HTTP client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// Total time for a request, including queueing, DNS, connecting and reading the response.
     pub(crate) timeout: Duration,
     /// Maximum size of a response body.
     pub(crate) response_bytes: usize,
-    /// Maximum number of requests in flight.
     pub(crate) concurrency: usize,
 }
 
@@ -78,7 +76,6 @@ pub(crate) enum HttpError {
     /// No connection was made, and nothing was sent.
     #[error("cannot be reached: {0}")]
     Unreachable(Cause),
-    /// The request timed out.
     #[error("no answer within {}", humantime::format_duration(*.0))]
     Timeout(Duration),
     /// The body of a 2xx response exceeds the limit; the rest was not read.
@@ -139,7 +136,6 @@ impl Client {
         Client { limits: Limits { timeout: self.limits.timeout + extra, ..self.limits }, ..self.clone() }
     }
 
-    /// Sends a GET request.
     pub(crate) async fn get(&self, headers: HeaderMap) -> Result<HttpResponse, HttpError> {
         self.ask(Method::GET, headers, Bytes::new()).await
     }

@@ -20,10 +20,8 @@ const SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
 /// Delay before peeking again at an incomplete header. This is rare, because senders write the header at once.
 const PEEK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Why a connection is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProxyError {
-    /// An untrusted address sent a header.
     #[error("a PROXY protocol header from an address that is not in server.trusted_proxies")]
     Untrusted,
     /// A trusted proxy sent no header, or an invalid one.
@@ -32,7 +30,6 @@ pub(crate) enum ProxyError {
     /// The peer sent nothing, or an incomplete header, before the timeout.
     #[error("timed out waiting for the first bytes or the rest of a PROXY protocol header")]
     TimedOut,
-    /// The peer closed the connection.
     #[error("the peer closed the connection")]
     Closed,
 }

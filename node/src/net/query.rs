@@ -23,7 +23,6 @@ impl<'a> Query<'a> {
         Revision::named(self.eio)
     }
 
-    /// Picks the parameters out of a query string.
     pub(crate) fn parse(text: &'a str) -> Query<'a> {
         let mut query = Query::default();
         for pair in text.split('&') {

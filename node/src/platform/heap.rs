@@ -16,7 +16,6 @@ pub(crate) struct HeapStats {
     pub(crate) spare: u64,
 }
 
-/// Reads the allocator's current statistics.
 #[cfg(feature = "jemalloc")]
 pub(crate) fn heap_stats() -> Option<HeapStats> {
     use tikv_jemalloc_ctl::{epoch, stats};

@@ -62,7 +62,6 @@ pub(crate) fn set_user_timeout(socket: &impl AsFd, timeout: Duration) -> io::Res
     SockRef::from(socket).set_tcp_user_timeout(Some(timeout))
 }
 
-/// Samples this process.
 pub(crate) fn process_stats() -> ProcessStats {
     let Ok(process) = Process::myself() else { return ProcessStats::default() };
     let Ok(stat) = process.stat() else { return ProcessStats::default() };

@@ -37,7 +37,6 @@ const ROOM: Field = Field::guarded(
     ],
 );
 
-/// The arguments of `room:join`.
 pub(super) struct JoinArgs {
     pub(super) room: Name,
     pub(super) history: Option<HistoryOption>,
@@ -88,7 +87,6 @@ pub(super) fn room_of(event: &Event<'_>) -> Result<Name, Refused> {
     Fields::read(event, &[ROOM])?.required("room")
 }
 
-/// The arguments of `room:publish`.
 pub(super) struct PublishArgs<'a> {
     pub(super) room: Option<Name>,
     /// Whether `room` is present but `null`, which probably means that the client passed an unset variable.
@@ -137,7 +135,6 @@ impl<'a> PublishArgs<'a> {
     }
 }
 
-/// The arguments of `room:history`.
 pub(super) struct HistoryArgs {
     pub(super) room: Name,
     pub(super) limit: Option<u32>,

@@ -100,7 +100,6 @@ impl<'a, const N: usize> Fields<'a, N> {
         })
     }
 
-    /// The value of a field that must be there.
     pub(super) fn required<T: Deserialize<'a>>(&self, name: &str) -> Result<T, Refused> {
         self.optional(name)?.ok_or_else(|| Refused::bad_request(format!("{name}: is missing")))
     }

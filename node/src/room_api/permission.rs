@@ -12,7 +12,6 @@ use crate::{
 
 /// Why a built-in event was not executed.
 pub(super) enum NotExecuted {
-    /// The event was refused.
     Refused(Refused),
     /// The application's decision is deferred.
     Undecided(Deferred<Decision>),

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// The monotonic clock.
 #[expect(clippy::disallowed_methods, reason = "the node's one place that reads the monotonic clock")]
 pub(crate) fn now() -> Instant {
     Instant::now()

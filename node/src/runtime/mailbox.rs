@@ -65,7 +65,6 @@ pub(crate) struct Sender<T>(Arc<Shared<T>>);
 /// The receiving side.
 pub(crate) struct Receiver<T>(Arc<Shared<T>>);
 
-/// A new, empty mailbox.
 pub(crate) fn mailbox<T: Weigh>() -> (Sender<T>, Receiver<T>) {
     let shared = Arc::new(Shared {
         queue: Mutex::new(VecDeque::new()),
@@ -83,7 +82,6 @@ impl<T> Clone for Sender<T> {
 }
 
 impl<T: Weigh> Sender<T> {
-    /// Adds one message.
     pub(crate) fn send(&self, message: T) {
         self.send_all(std::iter::once(message));
     }
@@ -120,7 +118,6 @@ impl<T: Weigh> Sender<T> {
         self.bytes() > MAILBOX_BYTES_MAX
     }
 
-    /// The number of queued bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.0.bytes.load(Ordering::Relaxed)
     }
@@ -144,7 +141,6 @@ impl<T: Weigh> Receiver<T> {
         self.take()
     }
 
-    /// Whether no message is queued.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.queue.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }

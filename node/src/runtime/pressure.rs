@@ -62,7 +62,6 @@ impl Level {
 pub(crate) struct Pressure(AtomicU8);
 
 impl Pressure {
-    /// The current level.
     pub(crate) fn level(&self) -> Level {
         Level::ALL.get(usize::from(self.0.load(Ordering::Relaxed))).copied().unwrap_or_default()
     }

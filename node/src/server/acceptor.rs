@@ -53,7 +53,6 @@ const REFUSALS_MAX: usize = 128;
 /// How long a refused client has to read the response.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The state of one shard's accept loop.
 struct Acceptor {
     port: Arc<ClientPort>,
     upstream: Option<Upstream>,

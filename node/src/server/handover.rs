@@ -19,7 +19,6 @@ use crate::{
     state::admission::NewSession,
 };
 
-/// The session that a local WebSocket belongs to.
 pub(super) enum LocalSession {
     /// An existing session and its shard.
     Existing(u8, Sid),

@@ -15,7 +15,6 @@ use super::{
 };
 use crate::shard::{Shard, transport::poll_reply::PollReply};
 
-/// The location of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SessionLocation {
     /// The given shard of this node.

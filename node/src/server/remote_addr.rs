@@ -15,7 +15,6 @@ pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarde
 pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub(super) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
-/// The remote end of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RemoteAddr {
     /// The socket's peer address: the client itself, or a proxy in front of it.
@@ -27,7 +26,6 @@ pub(super) struct RemoteAddr {
 /// The client address, scheme and host of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClientInfo {
-    /// The client's address.
     pub(super) address: IpAddr,
     /// The scheme that the client used. `None` if only a proxy could know it and no trusted proxy reported it.
     scheme: Option<&'static str>,

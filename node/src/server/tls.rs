@@ -32,7 +32,6 @@ use crate::{
 /// The first byte of every TLS handshake (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 
-/// The TLS configuration of one port.
 #[derive(Clone)]
 pub(crate) struct Tls {
     acceptor: TlsAcceptor,

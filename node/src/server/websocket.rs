@@ -8,7 +8,6 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::server::transport::Body;
 
-/// Why an upgrade request is not a valid handshake.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Invalid {
     /// The request is malformed; the text is the message for the client.
@@ -17,7 +16,6 @@ pub(super) enum Invalid {
     Version,
 }
 
-/// Whether the request asks for a WebSocket.
 pub(super) fn is_upgrade(headers: &HeaderMap) -> bool {
     let has = |name, token: &str| items(headers, name).any(|item| item.eq_ignore_ascii_case(token));
     has(header::CONNECTION, "upgrade") && has(header::UPGRADE, "websocket")

@@ -61,16 +61,12 @@ pub(crate) struct HttpPermit {
     client: Option<Client>,
 }
 
-/// Why a connection or session is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AdmissionError {
     /// The node has reached `limits.connections`.
     Full,
-    /// The node is shutting down.
     Stopping,
-    /// The node is under memory pressure.
     Memory,
-    /// The node is running out of file descriptors.
     Descriptors,
     /// The client's address exceeds a limit.
     Address(Excess),

@@ -15,9 +15,7 @@ use super::{
 };
 use crate::config::StoreKind;
 
-/// Interval between anti-entropy rounds.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait for a peer's reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Adds an entry locally and sends it to every node. Returns the names of the nodes that did not reply, or `None` if

@@ -44,7 +44,6 @@ impl Limits {
         self.messages.is_some()
     }
 
-    /// Whether any rate limit is on.
     pub(crate) fn has_rates(&self) -> bool {
         self.messages.is_some() || self.bytes.is_some() || self.joins.is_some()
     }

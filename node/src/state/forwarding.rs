@@ -26,7 +26,6 @@ impl Drop for ForwardGuard<'_> {
 }
 
 impl ForwardCounts {
-    /// The number of WebSockets being forwarded.
     pub(crate) fn websockets(&self) -> usize {
         self.websockets.load(Ordering::Relaxed)
     }

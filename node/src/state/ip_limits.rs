@@ -63,11 +63,9 @@ impl From<IpAddr> for Client {
 pub(crate) enum Kind {
     /// A TCP connection that has not been upgraded to a WebSocket.
     Socket,
-    /// An Engine.IO session.
     Session,
 }
 
-/// The limit that an address has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Excess {
     /// The address has reached `limits.per_ip`.
@@ -157,7 +155,6 @@ impl Bounds {
 }
 
 impl Addresses {
-    /// Creates an empty table with these limits.
     pub(crate) fn new(limits: &Limits) -> Addresses {
         Addresses {
             bounds: ArcSwap::from_pointee(Bounds::new(limits)),

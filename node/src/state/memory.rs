@@ -17,7 +17,6 @@ use crate::{
     state::NodeState,
 };
 
-/// Interval between memory samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 /// The number of samples after which the cgroup limit is read again, because a running container can be resized.
 const SAMPLES_PER_CGROUP_READ: u64 = 50;

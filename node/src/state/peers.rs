@@ -21,7 +21,6 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// The current state of `node`.
     pub(crate) fn of(node: &NodeState) -> Census {
         let mut present = vec![node.node.0];
         if let Some(mesh) = &node.mesh {

@@ -13,7 +13,6 @@ const WAITING_MAX: usize = 8_192;
 /// Receives whether all known damage of the slot was repaired.
 type Waiter = Box<dyn FnOnce(bool) + Send>;
 
-/// The reads and scans that wait for a repair.
 #[derive(Default)]
 pub(crate) struct Repairs {
     waiting: Mutex<Vec<(u16, Waiter)>>,

@@ -16,7 +16,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// A grow-only set that is replicated to every node.
 pub(crate) trait ReplicatedSet {
-    /// One entry of the set.
     type Entry: Clone + Serialize + DeserializeOwned + Send + Sync;
 
     /// The name of the set in peer requests and in its file name.
@@ -25,7 +24,6 @@ pub(crate) trait ReplicatedSet {
     /// Merges entries into the set and applies them immediately. Returns `false` if they do not all fit.
     fn merge(&self, facts: Vec<Self::Entry>) -> bool;
 
-    /// All entries of the set.
     fn all(&self) -> Vec<Self::Entry>;
 
     /// A hash of the entries that does not depend on their order.
@@ -38,7 +36,6 @@ pub(crate) trait ReplicatedSet {
         true
     }
 
-    /// Removes expired entries.
     fn expire(&self) {}
 }
 

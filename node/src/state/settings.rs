@@ -33,7 +33,6 @@ pub(crate) struct Settings {
     pub(crate) session: Arc<SessionConfig>,
     /// Limits for the messages that the node itself publishes.
     pub(crate) decoder: DecoderLimits,
-    /// Per-client rate limits.
     pub(crate) client_limits: client_limits::Limits,
     /// Authorization rules and history retention.
     pub(crate) policy: Policy,
@@ -45,7 +44,6 @@ pub(crate) struct Settings {
 pub(crate) type SharedSettings = Arc<ArcSwap<Settings>>;
 
 impl Settings {
-    /// Derives the settings from a validated configuration.
     pub(crate) fn new(config: NodeConfig) -> Settings {
         Settings {
             session: Arc::new(session(&config)),

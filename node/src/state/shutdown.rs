@@ -120,7 +120,6 @@ impl Shutdown {
         self.request(self.urgency().next(), why);
     }
 
-    /// The current urgency.
     pub(crate) fn urgency(&self) -> Urgency {
         *self.urgency.borrow()
     }
@@ -136,7 +135,6 @@ impl Shutdown {
         self.refuses_sessions.store(true, Ordering::Release);
     }
 
-    /// Whether new sessions are accepted.
     pub(crate) fn is_accepting(&self) -> bool {
         !self.refuses_sessions.load(Ordering::Acquire)
     }
@@ -162,12 +160,10 @@ impl Shutdown {
         self.disconnected.load(Ordering::Relaxed)
     }
 
-    /// The progress of the drain.
     pub(crate) fn report(&self) -> DrainReport {
         self.report.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Updates the progress report.
     pub(crate) fn update_report(&self, change: impl FnOnce(&mut DrainReport)) {
         change(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner));
     }

@@ -33,12 +33,10 @@ impl Threads {
         shards.chain(["admin", "mesh"].map(str::to_owned)).take(self.runtimes.len()).collect()
     }
 
-    /// Index of the admin thread.
     pub(crate) fn admin(&self) -> usize {
         self.shards
     }
 
-    /// Index of the mesh thread.
     pub(crate) fn mesh(&self) -> usize {
         self.shards + 1
     }

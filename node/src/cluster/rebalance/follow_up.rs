@@ -20,7 +20,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest wait for disconnected clients after a round.
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The further rounds of one rebalance.
 pub(super) struct FollowUp {
     coordinator: Coordinator,
     /// The members at the start, each with its generation.

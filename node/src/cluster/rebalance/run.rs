@@ -62,7 +62,6 @@ pub(crate) struct Rebalancer {
 }
 
 impl Rebalancer {
-    /// An idle rebalancer for the node of `context`.
     pub(crate) fn new(context: Arc<Context>) -> Rebalancer {
         Rebalancer { context, state: Mutex::default(), tally: Mutex::default(), wake: Notify::new() }
     }

@@ -36,7 +36,6 @@ impl Tally {
         self.stopped
     }
 
-    /// Records the report of a finished round.
     pub(super) fn record(&mut self, round: &RebalanceReport) {
         self.latest.extend(round.nodes.iter().map(|node| (node.node.clone(), node.told)));
     }

@@ -14,7 +14,6 @@ use crate::{api::MemberReport, shard::handler::SocketInfo};
 /// The size limit of one update: half of a connection's default send queue (`limits.queue_bytes`).
 const UPDATE_BYTES_MAX: usize = 128 * 1024;
 
-/// A snapshot of the cluster's nodes and sockets.
 pub(super) struct Snapshot {
     /// The time of the snapshot in Unix milliseconds.
     pub(super) now_ms: u64,
@@ -51,7 +50,6 @@ struct KnownSocket {
     transport: Option<String>,
 }
 
-/// The events of one update.
 #[derive(Default)]
 struct Update {
     events: Vec<PageEvent>,

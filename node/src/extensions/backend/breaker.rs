@@ -14,7 +14,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 /// The longest pause, which bounds how long a recovered backend goes unnoticed while calls arrive.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
-/// The circuit breaker of one backend.
 #[derive(Debug)]
 pub(super) struct Breaker {
     state: State,
@@ -24,13 +23,11 @@ pub(super) struct Breaker {
     round: u32,
 }
 
-/// Permission to make one call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CallPermit {
     round: u32,
 }
 
-/// The state of a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     /// All calls are allowed.

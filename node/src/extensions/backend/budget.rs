@@ -29,7 +29,6 @@ impl Budget {
         fits
     }
 
-    /// Releases the bytes of one item.
     pub(super) fn release(&self, bytes: usize) {
         self.of(bytes).0.fetch_sub(bytes, Ordering::Relaxed);
     }

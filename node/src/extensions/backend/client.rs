@@ -29,7 +29,6 @@ pub(super) struct BackendClient {
     secret: Secret,
     pub(super) node: String,
     generation: u64,
-    /// The number of ids generated so far.
     id_counter: AtomicU64,
     runtime: Handle,
     tasks: TaskTracker,

@@ -14,10 +14,8 @@ pub(crate) enum Failure {
     /// Not sent, because too many bytes of calls are in progress.
     #[error("too many bytes of calls are waiting for the backend")]
     Overloaded,
-    /// Not sent, because the circuit breaker is open.
     #[error("not called, because the last calls found the backend unavailable")]
     BreakerOpen,
-    /// Not completed, because the node is stopping.
     #[error("the node is stopping")]
     Stopping,
     #[error(transparent)]

@@ -77,7 +77,6 @@ impl HookReply {
         }
     }
 
-    /// Whether the reply refuses the client's request.
     pub(super) fn refuses(&self) -> bool {
         self.error.is_some()
     }

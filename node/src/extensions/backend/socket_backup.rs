@@ -63,7 +63,6 @@ struct Entry {
     references: u32,
 }
 
-/// One update sent to the backup node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct BackupUpdate {
     /// The generation of the sending node.

@@ -42,7 +42,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of a webhook response. The body is ignored.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// The queue of a node's webhook events.
 pub(crate) struct Webhooks {
     wanted: EnumSet<Webhook>,
     sender: Arc<BackendClient>,

@@ -38,7 +38,6 @@ const READ_BYTES: usize = 16 * 1024;
 /// Writes are split into chunks of this size, each of which Redis must accept within `IDLE_TIMEOUT`.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// Why a connection to Redis failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
     /// A network or TLS error.
@@ -47,13 +46,10 @@ pub(crate) enum LinkError {
     /// The server does not use the Redis protocol.
     #[error(transparent)]
     NotRedis(#[from] NotRedis),
-    /// Redis did not respond in time.
     #[error("no answer for {} s", IDLE_TIMEOUT.as_secs())]
     TimedOut,
-    /// Redis rejected a command that the bridge needs.
     #[error("Redis refuses: {0}")]
     Refused(String),
-    /// Redis closed the connection.
     #[error(
         "Redis closed the connection (it restarted, or a message or backlog exceeded its client-output-buffer-limit)"
     )]
@@ -70,7 +66,6 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// An open connection to Redis.
 pub(crate) struct Link {
     stream: Box<dyn Stream>,
     replies: Replies,
@@ -115,7 +110,6 @@ impl Link {
         self.query(args).await.map(drop)
     }
 
-    /// Sends one command and returns its reply.
     pub(crate) async fn query(&mut self, args: &[&[u8]]) -> Result<Reply, LinkError> {
         let mut command = Vec::new();
         put_command(&mut command, args);
@@ -137,12 +131,10 @@ impl Link {
         }
     }
 
-    /// Changes the size limit for each part of a reply.
     pub(crate) fn set_limit(&mut self, limit: usize) {
         self.replies.set_limit(limit);
     }
 
-    /// As [`Replies::allow_lists`].
     pub(crate) fn allow_lists(&mut self, parts: u16) {
         self.replies.allow_lists(parts);
     }

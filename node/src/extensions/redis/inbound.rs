@@ -73,7 +73,6 @@ impl<'b> Inbound<'b> {
         self.buffered.push_back((channel, payload));
     }
 
-    /// Processes all buffered messages.
     pub(super) async fn process_buffered(&mut self) {
         while let Some((channel, payload)) = self.buffered.pop_front() {
             self.buffered_bytes -= payload.len();

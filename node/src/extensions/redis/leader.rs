@@ -23,7 +23,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How often the leader sends a heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long followers wait for a heartbeat, and how long a new leader waits for its predecessor to finish.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,7 +54,6 @@ impl ElectionMessage {
         }
     }
 
-    /// Parses the text of an election message.
     pub(crate) fn parse(text: &str) -> Option<ElectionMessage> {
         ElectionMessage::ALL.into_iter().find(|message| message.as_str() == text)
     }
@@ -69,7 +67,6 @@ pub(crate) enum Output {
     /// Unsubscribe from the message channels. Once the messages already received are acknowledged, publish
     /// `ElectionMessage::Rests`.
     StepDown,
-    /// Publish an election message.
     Publish(ElectionMessage),
 }
 
@@ -125,12 +122,10 @@ impl Election {
         self.awaited.is_some()
     }
 
-    /// Whether this node is shutting down.
     pub(crate) fn is_leaving(&self) -> bool {
         self.leaving
     }
 
-    /// Returns the next action to perform.
     pub(crate) fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }

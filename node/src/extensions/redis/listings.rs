@@ -24,7 +24,6 @@ const CONCURRENCY: usize = 8;
 /// The most sockets in one response.
 const SOCKETS_MAX: usize = 100_000;
 
-/// A queued listing request.
 pub(super) struct Job {
     pub(super) command: Command,
     pub(super) sockets: Emitter,

@@ -31,7 +31,6 @@ impl Kind {
     }
 }
 
-/// The queue of commands for Redis.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     urgent: VecDeque<Bytes>,
@@ -98,17 +97,14 @@ impl Outbox {
         self.urgent_bytes = 0;
     }
 
-    /// The total size of the queued urgent commands.
     pub(crate) fn urgent_bytes(&self) -> usize {
         self.urgent_bytes
     }
 
-    /// The total size of the queued messages.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether nothing is queued.
     pub(crate) fn is_empty(&self) -> bool {
         self.urgent.is_empty() && self.messages.is_empty()
     }

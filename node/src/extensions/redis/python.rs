@@ -22,7 +22,6 @@ use crate::worker::command::{BulkAction, Change, Target};
 /// Starts the name that the Python package gives to a room that is not a string.
 const ROOM_PREFIX: &str = "python:";
 
-/// Why a message cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]

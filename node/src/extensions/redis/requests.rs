@@ -35,7 +35,6 @@ pub(crate) struct Request {
     pub(crate) rooms: Vec<ByteString>,
     /// The rooms whose sockets are excluded.
     pub(crate) except: Vec<ByteString>,
-    /// The requested operation.
     pub(crate) command: Command,
 }
 

@@ -21,16 +21,12 @@ const LINE_MAX: usize = 4_096;
 /// string.
 const REUSED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// One part of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// A bulk string or a status.
     Bytes(Bytes),
-    /// An integer.
     Integer(i64),
-    /// An error reply and its message.
     Error(Bytes),
-    /// A null bulk string.
     Null,
     /// A bulk string that exceeded the limit and was skipped, with its size.
     TooLarge(usize),
@@ -44,7 +40,6 @@ pub(crate) type Reply = Vec<Part>;
 #[error("the reply is not valid in the Redis protocol")]
 pub(crate) struct NotRedis;
 
-/// Encodes a command and appends it to `out`.
 pub(crate) fn put_command(out: &mut impl BufMut, args: &[&[u8]]) {
     out.put_slice(format!("*{}\r\n", args.len()).as_bytes());
     for word in args {
@@ -69,7 +64,6 @@ pub(crate) struct Replies {
 }
 
 impl Replies {
-    /// Creates a parser for parts of at most `limit` bytes.
     pub(crate) fn new(limit: usize) -> Replies {
         Replies { buffer: BytesMut::new(), limit, skip: 0, list: None, lengths: 1..=PARTS_MAX }
     }

@@ -14,7 +14,6 @@ use crate::{
 /// The most bytes of queued responses, in the mailbox and in the outbox each. Further responses are dropped.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A message for a response channel.
 pub(super) struct Response {
     channel: Arc<str>,
     body: Bytes,

@@ -60,7 +60,6 @@ impl Service<Uri> for Connector {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opened(pub(super) Instant);
 
-/// A connection, with the time when it was opened.
 pub(super) struct Stream {
     io: MaybeHttpsStream<TokioIo<TcpStream>>,
     opened: Opened,
@@ -104,7 +103,6 @@ impl Write for Stream {
     }
 }
 
-/// Resolves names with `mesh::dns`.
 #[derive(Clone, Copy, Debug)]
 struct Resolver;
 

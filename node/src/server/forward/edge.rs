@@ -52,11 +52,9 @@ enum ForwardError {
     Gone,
     /// Too many requests are already being forwarded to the node.
     Busy,
-    /// The node did not respond in time.
     TimedOut,
     /// The link failed, or the reply was malformed.
     Lost,
-    /// The client's request body was rejected.
     Body(PollReply),
 }
 

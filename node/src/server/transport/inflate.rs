@@ -39,16 +39,13 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Whether the reader must yield.
     fn is_spent(&self) -> bool {
         self.0 == 0
     }
 }
 
-/// Why a message cannot be decompressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InflateError {
-    /// The output exceeds the size limit.
     TooLarge,
     /// The input is not a complete DEFLATE stream.
     Corrupt,

@@ -38,10 +38,11 @@ const BYTES_PER_FRAGMENT: usize = 4_096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ParseError {
     /// The connection has ended, with a closing handshake if `clean`.
-    Closed { clean: bool },
+    Closed {
+        clean: bool,
+    },
     /// The client violated the protocol. Holds the close code (RFC 6455, 7.4.1).
     Violation(u16),
-    /// A message exceeds the size limit.
     TooLarge,
 }
 
@@ -80,7 +81,6 @@ impl From<InflateError> for ParseError {
 
 /// Lends a decompressor for the duration of one message.
 pub(super) trait Inflater {
-    /// Starts to decompress a message.
     fn begin(&self, compressed: Bytes) -> Inflation;
     /// Takes back the decompressor of a complete message, and returns the message.
     fn finish(&self, inflation: Inflation) -> Bytes;
@@ -92,7 +92,6 @@ pub(super) struct Parser {
     frames: FrameTracker,
     /// How each message that has begun is encoded, oldest first. Empty unless compression was negotiated.
     contents: VecDeque<Content>,
-    /// The message that is being decompressed.
     inflation: Option<(Inflation, Content)>,
     /// Input that waits for `inflation`, and whether it is late.
     suspended: (Vec<u8>, bool),
@@ -169,7 +168,6 @@ impl Parser {
         std::mem::take(&mut self.suspended)
     }
 
-    /// Sets the maximum message size in bytes.
     pub(super) fn set_max_size(&mut self, max: usize) {
         self.max = max;
     }
@@ -200,7 +198,6 @@ impl Parser {
         self.deadline
     }
 
-    /// Removes the deadline until more input arrives.
     pub(super) fn clear_deadline(&mut self) {
         self.deadline = None;
     }

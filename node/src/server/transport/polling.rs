@@ -142,13 +142,10 @@ impl BodySource for Incoming {
     }
 }
 
-/// Why a request body could not be read.
 pub(crate) enum BodyError {
-    /// The body was interrupted.
     Broken,
     /// The body exceeds this limit in bytes.
     TooLarge(usize),
-    /// The body arrived too slowly.
     TimedOut,
     /// The body is large and the node is under memory pressure.
     Memory,
@@ -199,7 +196,6 @@ impl<S: BodySource> LimitedBody<S> {
         Ok(LimitedBody { source, max, idle_timeout, start: Instant::from_std(clock::now()), received: 0 })
     }
 
-    /// Returns the next chunk, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         #[expect(clippy::cast_precision_loss, reason = "a body has far fewer than 2^52 bytes")]
         let earned = BODY_GRACE + Duration::from_secs_f64(self.received as f64 / RATE_MIN);
