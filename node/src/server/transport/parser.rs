@@ -38,11 +38,10 @@ const BYTES_PER_FRAGMENT: usize = 4_096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ParseError {
     /// The connection has ended, with a closing handshake if `clean`.
-    Closed {
-        clean: bool,
-    },
+    Closed { clean: bool },
     /// The client violated the protocol. Holds the close code (RFC 6455, 7.4.1).
     Violation(u16),
+    /// A message exceeds the size limit.
     TooLarge,
 }
 
