@@ -37,7 +37,10 @@ use crate::{
 /// The most uncommitted bytes per slot that are sent to the replica. This keeps a busy room from filling the lane,
 /// which would drop frames and delay other rooms. It also limits the frames that a new owner inherits and that members
 /// would have to fetch.
-const WINDOW_BYTES: usize = 512 * 1024;
+///
+/// A saturated room commits a whole window in one iteration of the shard's event loop, so other rooms wait about as
+/// long as that takes. A smaller window costs the room throughput, because fewer messages share a write.
+const WINDOW_BYTES: usize = 128 * 1024;
 
 impl Slots {
     /// Publishes a message from this node. The reply is `Answer::Published`.

@@ -174,7 +174,7 @@ fn replication_is_windowed_and_recovers_from_a_lost_frame() {
     let tokens = world.publish_numbers(0, &room, 0..3_000);
     world.perform(0);
     let to_replica = world.wires.values_mut().max_by_key(|wire| wire.len()).unwrap();
-    assert!((1_000..1_500).contains(&to_replica.len()), "{}", to_replica.len());
+    assert!((250..375).contains(&to_replica.len()), "{}", to_replica.len());
     to_replica.pop_front();
     world.pass(Duration::from_millis(300));
     assert!(tokens.iter().all(|token| matches!(world.published(0, *token), Some(Ok(_)))));
@@ -184,7 +184,7 @@ fn replication_is_windowed_and_recovers_from_a_lost_frame() {
 #[test]
 fn a_draining_owner_hands_over_and_the_epoch_continues() {
     let (mut world, room) = three(0);
-    world.drain(0);
+    world.drain(0, &[0, 1, 2]);
     for n in 0..40 {
         world.publish(n % 3, &room, &n.to_string());
         world.pass(Duration::from_millis(50));
