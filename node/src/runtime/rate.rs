@@ -94,9 +94,8 @@ mod tests {
         assert_eq!(Rate::per_second(0, 10), None);
         let mut bucket = Bucket::default();
         assert!(!bucket.take(Rate::per_second(10, 3).unwrap(), 4, clock::now()));
-        assert!(
-            !bucket.take(Rate::per_second(1, u64::MAX).unwrap(), u64::MAX, clock::now()) || bucket.full_at.is_some()
-        );
+        let (largest, now) = (Rate::per_second(1, u64::MAX).unwrap(), clock::now());
+        assert!(bucket.take(largest, u64::MAX, now) && !bucket.take(largest, 1, now), "the cost overflowed");
     }
 
     proptest! {

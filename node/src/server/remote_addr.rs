@@ -140,7 +140,7 @@ mod tests {
             (PROXY, &["1.1.1.1, unknown"], PROXY),
             (PROXY, &["1.1.1.1, 999.1.1.1"], PROXY),
             (PROXY, &["1.1.1.1,"], PROXY),
-            (PROXY, &["\u{1}"][..0], PROXY),
+            (PROXY, &["1.1.1.1é"], PROXY),
             ("fd00::1", &["1.1.1.1"], "1.1.1.1"),
         ];
         for (from, forwarded, expected) in cases {

@@ -26,7 +26,7 @@ impl Retention for Rules {
 #[test]
 fn a_full_store_removes_unreadable_records_before_those_of_a_quiet_room() {
     for (room, age_ms, readable) in [("busy", 0, 300), ("busy", 900_000, 10), ("brief", 900_000, 0)] {
-        let (rig, store) = Rig::started();
+        let (_rig, store) = Rig::started();
         store.set_retention(Arc::new(Rules));
         store.append((1..=5).map(|n| Record { time_ms: NOW - 1_800_000, ..record(n) }).collect()).unwrap();
         let large = Record { room: room.into(), time_ms: NOW - age_ms, body: vec![7; 20_000].into(), ..record(0) };

@@ -62,9 +62,11 @@ async fn requests_that_follow_each_other_share_a_connection() {
 
 #[tokio::test]
 async fn a_redirect_is_not_followed() {
-    let moved = "HTTP/1.1 302 Found\r\nLocation: http://169.254.169.254/\r\nContent-Length: 0\r\n\r\n";
-    let (url, _) = server(moved.to_owned()).await;
+    let (target, connections) = server(HELLO.to_owned()).await;
+    let moved = format!("HTTP/1.1 302 Found\r\nLocation: {}\r\nContent-Length: 0\r\n\r\n", target.uri());
+    let (url, _) = server(moved).await;
     assert_eq!(client(&url, LIMITS).get(HeaderMap::new()).await.unwrap().status, StatusCode::FOUND);
+    assert_eq!(connections.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test]
