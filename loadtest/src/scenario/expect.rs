@@ -230,7 +230,7 @@ fn milliseconds(text: &str) -> Option<f64> {
 }
 
 fn names() -> String {
-    let series = SERIES.iter().map(|(name, _)| format!("{name}.p50/p90/p99/p999/max"));
+    let series = SERIES.iter().map(|(name, _)| format!("{name}.p50/p90/p95/p99/p999/max"));
     let counters = COUNTERS.iter().map(|(name, _)| (*name).to_owned());
     series.chain(counters).collect::<Vec<_>>().join(", ")
 }
