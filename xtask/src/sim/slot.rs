@@ -5,7 +5,7 @@
 
 use crate::inject::{self, TreeCopy};
 use crate::run;
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 
 /// The test that runs the seeds named in its environment.
@@ -48,7 +48,9 @@ pub(crate) fn command(options: &Runs) -> Result<bool> {
     for (name, value) in [("SIM_FIRST", options.first), ("SIM_SEEDS", options.seeds), ("SIM_LINES", options.lines)] {
         cargo.env(name, value.to_string());
     }
-    Ok(run::tee(&mut cargo)?.success)
+    let finished = run::tee(&mut cargo)?;
+    ensure!(!finished.output.contains("running 0 tests"), "`mesh` has no test called {EXPLORE}");
+    Ok(finished.success)
 }
 
 /// Runs the simulation `which` in the repository copy, or a unit test if `which` is a module path. Returns the first
