@@ -201,9 +201,9 @@ fn serve_connection(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, tcp: TcpStream, 
 /// Waits briefly for the first bytes of a request, and returns the time waited. This delays allocating hyper's state,
 /// which takes many times the memory of a WebSocket and whose peak the allocator would retain.
 async fn wait_for_request(shard: &Shard, tcp: &TcpStream) -> Duration {
-    let (user_timeout, begin) = (shard.context().settings().config.limits.header_timeout / 10, clock::now());
-    let _ = timeout(user_timeout, tcp.readable()).await;
-    clock::now().saturating_duration_since(begin).min(user_timeout)
+    let (time_limit, begin) = (shard.context().settings().config.limits.header_timeout / 10, clock::now());
+    let _ = timeout(time_limit, tcp.readable()).await;
+    clock::now().saturating_duration_since(begin).min(time_limit)
 }
 
 /// The TCP user timeout for client sockets. It is never shorter than the heartbeat timeout.
@@ -227,8 +227,8 @@ async fn tls_handshake(shard: &Shard, acceptor: &Acceptor, tls: &Tls, tcp: TcpSt
         reject();
         return None;
     };
-    let user_timeout = shard.context().settings().config.limits.tls_timeout;
-    match timeout(user_timeout, tls.accept(tcp)).await {
+    let time_limit = shard.context().settings().config.limits.tls_timeout;
+    match timeout(time_limit, tls.accept(tcp)).await {
         Ok(Ok(Ok(stream))) => return Some(stream),
         Ok(Ok(Err(tcp))) => {
             send_refusal(acceptor, tcp, (400, "this port speaks TLS: use https:// or wss://\n")).await;
