@@ -7,7 +7,17 @@ import sys
 
 import pytest
 import socketio
-from harness import PACKAGE, TIMEOUT, WORKER_KEY, Worker, free_ports, linked, op, running, until
+from harness import (
+    PACKAGE,
+    TIMEOUT,
+    WORKER_KEY,
+    Worker,
+    free_ports,
+    linked,
+    op,
+    running,
+    until,
+)
 from starling_worker import Emitter, StarlingError, use_starling
 
 

@@ -9,7 +9,15 @@ import subprocess
 
 import pytest
 import socketio
-from harness import SERVERS, TIMEOUT, WORKER_KEY, Worker, running, running_cluster, until
+from harness import (
+    SERVERS,
+    TIMEOUT,
+    WORKER_KEY,
+    Worker,
+    running,
+    running_cluster,
+    until,
+)
 from starling_worker import Emitter, StarlingError, use_starling
 
 
