@@ -76,7 +76,7 @@ pub const LANES: u8 = 4;
 
 /// A node's ordinal in the cluster, as in a StatefulSet. A restarted node keeps its ordinal and gets a higher
 /// generation.
-#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, bincode::Encode, bincode::BorrowDecode)]
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeId(pub u16);
 
 impl std::fmt::Display for NodeId {

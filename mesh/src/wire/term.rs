@@ -11,7 +11,7 @@ use bincode::{BorrowDecode, Encode};
 use crate::NodeId;
 
 /// One incarnation of a node: a process from its start to its exit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, BorrowDecode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation {
     /// The node.
     pub node: NodeId,
@@ -131,6 +131,21 @@ impl ReplicaSet {
     /// Votes that the next term needs: two, or one where there is only one member.
     pub fn quorum(&self) -> usize {
         self.members().count().min(2)
+    }
+}
+
+impl Encode for Incarnation {
+    fn encode<E: bincode::enc::Encoder>(&self, encoder: &mut E) -> Result<(), bincode::error::EncodeError> {
+        (self.node.0, self.generation).encode(encoder)
+    }
+}
+
+impl<'de, C> BorrowDecode<'de, C> for Incarnation {
+    fn borrow_decode<D: bincode::de::BorrowDecoder<'de, Context = C>>(
+        decoder: &mut D,
+    ) -> Result<Incarnation, bincode::error::DecodeError> {
+        let (node, generation) = <(u16, u64)>::borrow_decode(decoder)?;
+        Ok(Incarnation { node: NodeId(node), generation })
     }
 }
 
