@@ -53,7 +53,8 @@ pub(crate) fn check_bugs(
     fs::create_dir_all(&copy.0)?;
     let lock = fs::File::create(copy.0.join("lock"))?;
     lock.try_lock().context("another process is already using the copy of the tree")?;
-    copy.fill()?;
+    let files = run::output(run::command("git").args(["ls-files", "--cached", "--others", "--exclude-standard"]))?;
+    copy.fill(&run::root(), &files)?;
     let bugs = read(folder, only)?;
     let mut broken = BTreeSet::new();
     for run in bugs.iter().map(|bug| bug.run.as_str()).collect::<BTreeSet<_>>() {
@@ -114,12 +115,18 @@ impl TreeCopy {
         cargo
     }
 
-    /// Copies all tracked and unignored files from the working tree.
-    fn fill(&self) -> Result<()> {
-        let tree = self.tree();
-        let listed = run::output(run::command("git").args(["ls-files", "--cached", "--others", "--exclude-standard"]))?;
-        for name in listed.lines() {
-            let (from, to) = (run::root().join(name), tree.join(name));
+    /// Copies `files`, one path per line, from `root`. Deletes earlier copies of files that `root` no longer has,
+    /// because cargo would still find a removed test or module.
+    fn fill(&self, root: &Path, files: &str) -> Result<()> {
+        let (tree, index) = (self.tree(), self.0.join("files"));
+        for name in fs::read_to_string(&index).unwrap_or_default().lines() {
+            if !root.join(name).is_file() && tree.join(name).is_file() {
+                fs::remove_file(tree.join(name))?;
+            }
+        }
+        fs::write(&index, files)?;
+        for name in files.lines() {
+            let (from, to) = (root.join(name), tree.join(name));
             // Skip a file that git still lists but that has been deleted from the working tree.
             let Ok(content) = fs::read(&from) else { continue };
             // An unchanged file keeps its modification time, so that cargo does not rebuild it.
@@ -210,6 +217,20 @@ mod tests {
             }
         }
         assert!(problems.is_empty(), "{}", problems.join("\n"));
+    }
+
+    #[test]
+    fn the_copy_loses_a_file_that_was_removed_from_the_tree() {
+        let (root, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let copy = TreeCopy(folder.path().to_owned());
+        for name in ["kept.rs", "removed.rs"] {
+            fs::write(root.path().join(name), name).unwrap();
+        }
+        copy.fill(root.path(), "kept.rs\nremoved.rs").unwrap();
+        assert!(copy.tree().join("removed.rs").exists());
+        fs::remove_file(root.path().join("removed.rs")).unwrap();
+        copy.fill(root.path(), "kept.rs").unwrap();
+        assert_eq!(run::list(&copy.tree()).unwrap(), [copy.tree().join("kept.rs")]);
     }
 
     #[test]
