@@ -71,13 +71,17 @@ struct Baseline {
 
 /// The `instructions` step of `cargo xtask test`: checks every case against the baseline.
 pub(crate) fn check() -> Result<Count> {
-    let failed = if command(&Options { write: false, only: String::new() })? { 0 } else { 1 };
+    let failed = count_regressions(&Options { write: false, only: String::new() })?;
     Ok(Count::of(CASES.len() as u64 - failed, failed))
 }
 
-/// Counts the instructions of each case and compares them with the baseline. Returns true if no count rose by more than
-/// the tolerance.
+/// `cargo xtask instructions`: returns true if no count rose by more than the tolerance.
 pub(crate) fn command(options: &Options) -> Result<bool> {
+    Ok(count_regressions(options)? == 0)
+}
+
+/// Counts the instructions of each case. Returns the number of counts that rose by more than the tolerance.
+fn count_regressions(options: &Options) -> Result<u64> {
     install::valgrind()?;
     let cases: Vec<&Case> = CASES.iter().filter(|case| case.what.contains(&options.only)).collect();
     ensure!(!cases.is_empty(), "no case matches; the cases are: {}", CASES.map(|case| case.what).join(", "));
@@ -95,14 +99,14 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         );
     }
     let programs = build(&cases)?;
-    let mut held = true;
+    let mut regressions = 0;
     for case in cases {
         let program = programs.get(&(case.package.to_owned(), case.kind.to_owned()));
         let now = count(case, program.with_context(|| format!("cargo built no tests of {}", case.package))?)?;
         let before = known.instructions.get(case.what).copied();
         let (verdict, good) = compare(before, now);
         println!("{:<38} {now:>10} {verdict}", case.what);
-        held &= good || !comparable;
+        regressions += u64::from(comparable && !good);
         if options.write {
             known.instructions.insert(case.what.to_owned(), now);
         }
@@ -113,12 +117,12 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
             "# Instructions of one call of the hot functions, written by `cargo xtask instructions --write`.\n\n";
         std::fs::write(&path, head.to_owned() + &toml::to_string(&known)?)?;
         println!("written to {FILE}");
-        return Ok(true);
+        return Ok(0);
     }
-    if !held {
+    if regressions > 0 {
         println!("a count rose by more than 10 %: reduce it, or justify it and update the baseline with --write");
     }
-    Ok(held)
+    Ok(regressions)
 }
 
 /// Times every case with divan, in the tests called `timed`.
