@@ -146,6 +146,17 @@ test("an idle connection of a trusted proxy lasts for keep_alive, any other for 
   }
 });
 
+test("a response announces the idle timeout of its connection, rounded down", async () => {
+  for (const [trusted, seconds] of [["127.0.0.1/32", 660], ["10.0.0.0/8", 5]]) {
+    await withNodes(1, `server.trusted_proxies = ["${trusted}"]`, async ([node]) => {
+      const response = await fetch(`${node.url}/socket.io/?EIO=4&transport=polling`);
+      await response.text();
+      // The wait for the first request counts against the timeout.
+      assert.match(response.headers.get("keep-alive"), new RegExp(`^timeout=(${seconds}|${seconds - 1})$`));
+    });
+  }
+});
+
 test("many refusals give one log line, which names the setting", () =>
   withNodes(1, "limits.per_ip = 1", async ([node]) => {
     await connect(node.url, WEBSOCKET);

@@ -13,7 +13,8 @@ import { until } from "./lib/wait.mjs";
 
 const BYTES = Number(process.env.LARGE_MESSAGE_BYTES ?? 17_000_000);
 const WAIT_MS = 120_000;
-const SETTINGS = `socketio.max_payload = "${Math.ceil(BYTES / 1e6) + 1}MB"`;
+// Decoding blocks this process for seconds, during which it cannot close its idle connections before the node does.
+const SETTINGS = `socketio.max_payload = "${Math.ceil(BYTES / 1e6) + 1}MB"\nlimits.header_timeout = "10m"`;
 // Node's default polling transport copies the whole response for every chunk, which takes minutes at the full size.
 const TRANSPORTS = ["websocket", Fetch];
 const text = randomBytes(BYTES / 2).toString("hex");

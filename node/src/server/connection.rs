@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, convert::Infallible, rc::Rc, time::Duration};
 
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Either;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -15,6 +15,7 @@ use super::{
     site,
     transport::Body,
     upstream::{Tunnel, Upstream},
+    websocket::items,
 };
 use crate::{
     metrics::RejectReason,
@@ -24,6 +25,8 @@ use crate::{
 
 /// The smallest header buffer that hyper accepts.
 const HEADER_BYTES_MIN: usize = 8 * 1024;
+
+const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 
 /// What a shard serves besides Engine.IO.
 #[derive(Clone, Copy)]
@@ -45,16 +48,23 @@ pub(super) async fn serve(
     // hyper's header timeout also covers the idle time between requests. A trusted proxy gets `keep_alive` instead, so
     // that the proxy, not this node, closes an idle connection.
     let is_proxy = settings.config.server.trusted_proxies.contains(remote.address);
-    let idle_timeout = if is_proxy { limits.keep_alive } else { limits.header_timeout };
+    let idle_timeout = if is_proxy { limits.keep_alive } else { limits.header_timeout }.saturating_sub(waited);
     let (served, tunnel) = (Cell::new(false), &Cell::new(None));
-    let service = service_fn(|request| {
+    let service = service_fn(|request: Request<Incoming>| {
         served.set(true);
         let shard = shard.clone();
-        async move { Ok::<_, Infallible>(handle_request(&shard, site, remote, request, tunnel).await) }
+        async move {
+            let is_last = asks_to_close(request.headers());
+            let mut response = handle_request(&shard, site, remote, request, tunnel).await;
+            // Close the connection during shutdown, so that the client's next request can reach another node.
+            let stays_open = !is_last && !asks_to_close(response.headers()) && shard.context().shutdown.is_accepting();
+            announce_reuse(&mut response, stays_open.then_some(idle_timeout));
+            Ok::<_, Infallible>(response)
+        }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(idle_timeout.saturating_sub(waited))
+        .header_read_timeout(idle_timeout)
         .max_headers(limits.headers)
         .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).with_upgrades().await {
@@ -88,7 +98,7 @@ async fn handle_request(
         cors::allow(&settings.config.server.allowed_origins, origin.as_ref(), response.headers_mut());
         response.map(Either::Left)
     };
-    let mut response = if let Some(response) = site::respond(context, site.assets, &request) {
+    if let Some(response) = site::respond(context, site.assets, &request) {
         own(response)
     } else if let Some(upstream) = site.upstream.filter(|_| site::is_for_application(request.uri(), path)) {
         match Box::pin(upstream.forward(context, remote, request)).await {
@@ -102,10 +112,21 @@ async fn handle_request(
         own(handle_engine_io(shard, remote, request).await)
     } else {
         own(plain(StatusCode::NOT_FOUND, "nothing is served at this path\n"))
-    };
-    // Close the connection during shutdown, so that the client's next request can reach another node.
-    if !context.shutdown.is_accepting() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    response
+}
+
+fn asks_to_close(headers: &HeaderMap) -> bool {
+    items(headers, header::CONNECTION).any(|item| item.eq_ignore_ascii_case("close"))
+}
+
+/// States in a response how long the connection may stay idle, or with `None` that it closes. A client can then close
+/// an idle connection first, instead of sending a request just as this node closes it.
+fn announce_reuse<B>(response: &mut Response<B>, idle_timeout: Option<Duration>) {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        return;
+    }
+    match idle_timeout.and_then(|idle| HeaderValue::try_from(format!("timeout={}", idle.as_secs())).ok()) {
+        Some(timeout) => response.headers_mut().insert(KEEP_ALIVE, timeout),
+        None => response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close")),
+    };
 }

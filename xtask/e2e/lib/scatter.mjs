@@ -8,6 +8,8 @@ import { connect } from "node:net";
 
 /** Engine.IO's packet that ends a session. */
 const CLOSE = "1";
+/** How long the balancer keeps an idle connection, on either side. */
+const IDLE_MS = 600_000;
 
 const elsewhere = ({ home, turn }) => home + turn;
 
@@ -17,7 +19,8 @@ const elsewhere = ({ home, turn }) => home + turn;
  */
 export async function scatter(nodes, choose = elsewhere) {
   const targets = nodes.map((node) => new URL(node.url));
-  const agent = new Agent({ keepAlive: true });
+  // Only an agent with a timeout follows the `Keep-Alive` header, and so closes an idle connection before the node does.
+  const agent = new Agent({ keepAlive: true, timeout: IDLE_MS });
   const turns = new Map();
   /** Sessions that their clients ended: some poll once more at that moment, and are rightly refused. */
   const ended = new Set();
@@ -75,6 +78,7 @@ export async function scatter(nodes, choose = elsewhere) {
       });
     }
   });
+  server.keepAliveTimeout = IDLE_MS;
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   proxy.url = `http://127.0.0.1:${server.address().port}`;
