@@ -249,7 +249,8 @@ pub(crate) fn everything(store: &Store) -> Vec<Record> {
 
 fn confirmation(store: &Store) -> mpsc::Receiver<bool> {
     let (reply, confirmed) = mpsc::channel();
-    store.confirm(move |durable| reply.send(durable).unwrap());
+    // A test may have stopped waiting for the reply.
+    store.confirm(move |durable| _ = reply.send(durable));
     confirmed
 }
 
