@@ -81,6 +81,8 @@ impl Cutoff {
 pub(crate) struct Index {
     /// Indexed by slot number, up to the highest slot used.
     slots: Vec<Slot>,
+    /// The sum of [`Slot::checkpoint_bytes`], which the writer needs for every batch.
+    slot_state_bytes: u64,
     segments: Segments,
     next_frame: u64,
     /// The next frame goes to this segment or a later one.
@@ -91,9 +93,9 @@ impl Index {
     /// An index with the slot states and the position of `checkpoint`, but no records yet.
     pub(crate) fn new(checkpoint: &Checkpoint, next_segment: u64) -> Index {
         let (segments, next_frame) = (Segments::new(next_segment), checkpoint.next_frame);
-        let mut index = Index { slots: Vec::new(), segments, next_frame, tail: next_segment };
+        let mut index = Index { segments, next_frame, tail: next_segment, ..Index::default() };
         for (number, state) in &checkpoint.slots {
-            *slot_mut(&mut index.slots, *number).state_mut() = state.clone();
+            index.update(*number, |slot, _| *slot.state_mut() = state.clone());
         }
         index
     }
@@ -134,16 +136,16 @@ impl Index {
                 Item::Record(header) => self.add(segment, &header, &mut late),
                 Item::Forget(slot, room) => {
                     self.merge(std::mem::take(&mut late));
-                    slot_mut(&mut self.slots, slot).forget(room, &mut self.segments);
+                    self.update(slot, |slot, segments| slot.forget(room, segments));
                     self.segments.schedule_erasure(slot);
                 }
                 Item::Marker(slot, value) => {
-                    slot_mut(&mut self.slots, slot).state_mut().marker = Some(Bytes::copy_from_slice(value));
+                    self.update(slot, |slot, _| slot.state_mut().marker = Some(Bytes::copy_from_slice(value)));
                 }
-                Item::Trimmed(slot, n) => {
-                    let state = slot_mut(&mut self.slots, slot).state_mut();
+                Item::Trimmed(slot, n) => self.update(slot, |slot, _| {
+                    let state = slot.state_mut();
                     (state.head, state.trimmed) = (state.head.max(n), state.trimmed.max(n));
-                }
+                }),
             }
         }
         self.merge(late);
@@ -178,9 +180,10 @@ impl Index {
     /// Moves the staged records into their slots.
     pub(crate) fn insert(&mut self, staged: &mut Staged) {
         staged.drain(|slot, records| {
-            let slot = slot_mut(&mut self.slots, slot);
-            let late = records.filter_map(|(header, place)| slot.insert(&header, place, &mut self.segments)).collect();
-            slot.merge(late, &mut self.segments);
+            self.update(slot, |slot, segments| {
+                let late = records.filter_map(|(header, place)| slot.insert(&header, place, segments)).collect();
+                slot.merge(late, segments);
+            });
         });
     }
 
@@ -237,6 +240,7 @@ impl Index {
 
     pub(crate) fn remove_markers(&mut self) {
         self.slots.iter_mut().for_each(|slot| slot.state_mut().marker = None);
+        self.slot_state_bytes = self.slots.iter().map(Slot::checkpoint_bytes).sum();
     }
 
     /// The place of the live message with exactly this header.
@@ -257,6 +261,7 @@ impl Index {
 
     /// A checkpoint of the current state, and the ids of the segments that it no longer needs.
     pub(crate) fn checkpoint(&self, run: Run) -> (Checkpoint, Vec<u64>) {
+        debug_assert_eq!(self.slot_state_bytes, self.slots.iter().map(Slot::checkpoint_bytes).sum::<u64>());
         let written = self.segments.iter().filter(|(_, segment)| segment.bytes() > 0);
         let (obsolete, needed): (Vec<_>, Vec<_>) = written.partition(|(id, _)| self.segments.is_obsolete(*id));
         let segments = needed.into_iter().map(|(id, segment)| (id, segment.state().clone())).collect();
@@ -268,33 +273,34 @@ impl Index {
 
     /// An estimate of the bytes in the rows of a checkpoint, which errs on the high side.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
-        let slot_bytes = |state: &SlotState| {
-            let marker = state.marker.as_ref().map_or(0, |marker| marker.len() as u64 + 6);
-            marker + if state.head > 0 { 16 } else { 0 }
-        };
-        let slots: u64 = self.slots.iter().map(|slot| slot_bytes(slot.state())).sum();
-        slots + self.segments.iter().len() as u64 * 48 + self.segments.totals().records / 8
+        self.slot_state_bytes + self.segments.iter().len() as u64 * 48 + self.segments.totals().records / 8
     }
 
     fn add(&mut self, segment: u64, header: &Header<'_>, late: &mut Late) {
-        let (place, slot) = (self.segments.add_record(segment, header), slot_mut(&mut self.slots, header.slot));
-        if slot.is_below_floor(header) {
-            self.segments.mark_dead(place, header);
-        } else if let Some(entry) = slot.insert(header, place, &mut self.segments) {
-            late.entry(header.slot).or_default().push(entry);
-        }
+        let place = self.segments.add_record(segment, header);
+        self.update(header.slot, |slot, segments| {
+            if slot.is_below_floor(header) {
+                segments.mark_dead(place, header);
+            } else if let Some(entry) = slot.insert(header, place, segments) {
+                late.entry(header.slot).or_default().push(entry);
+            }
+        });
     }
 
     fn merge(&mut self, late: Late) {
         for (slot, entries) in late {
-            slot_mut(&mut self.slots, slot).merge(entries, &mut self.segments);
+            self.update(slot, |slot, segments| slot.merge(entries, segments));
         }
     }
-}
 
-fn slot_mut(slots: &mut Vec<Slot>, number: u16) -> &mut Slot {
-    if let Some(first_missing) = u16::try_from(slots.len()).ok().filter(|len| *len <= number) {
-        slots.extend((first_missing..=number).map(Slot::new));
+    /// Changes a slot, which is created if it is new.
+    fn update(&mut self, number: u16, change: impl FnOnce(&mut Slot, &mut Segments)) {
+        if let Some(first_missing) = u16::try_from(self.slots.len()).ok().filter(|len| *len <= number) {
+            self.slots.extend((first_missing..=number).map(Slot::new));
+        }
+        let slot = &mut self.slots[usize::from(number)];
+        self.slot_state_bytes -= slot.checkpoint_bytes();
+        change(slot, &mut self.segments);
+        self.slot_state_bytes += slot.checkpoint_bytes();
     }
-    &mut slots[usize::from(number)]
 }

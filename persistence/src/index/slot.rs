@@ -39,6 +39,12 @@ impl Slot {
         &self.state
     }
 
+    /// An upper estimate of the bytes that the state takes in a checkpoint.
+    pub(super) fn checkpoint_bytes(&self) -> u64 {
+        let marker = self.state.marker.as_ref().map_or(0, |marker| marker.len() as u64 + 6);
+        marker + if self.state.head > 0 { 16 } else { 0 }
+    }
+
     pub(super) fn state_mut(&mut self) -> &mut SlotState {
         &mut self.state
     }
