@@ -28,8 +28,8 @@ mod rivals;
 mod state;
 mod votes;
 
-pub(crate) use active::ACK_TICKS;
 use active::ActiveSlots;
+pub(crate) use active::{ACK_TICKS, Activity, WAITING_TICKS};
 pub(crate) use owner::OwnerState;
 pub(crate) use replica::{BackfillStep, Durability, ReplicaState, Source};
 pub(crate) use state::{Role, TermState};

@@ -13,7 +13,7 @@ use super::{
     election::{check_owner, check_replica, rest},
     open_slots::Slot,
     pubsub::send_digests,
-    terms::{Role, Transition},
+    terms::{Role, Transition, WAITING_TICKS},
 };
 use crate::{NodeId, wire::message::Control};
 
@@ -45,7 +45,7 @@ impl Slots {
         }
     }
 
-    /// Runs the periodic checks of the slots that are not at rest, if a tick is due.
+    /// Runs the periodic checks of the slots that need one, if a tick is due.
     fn tick(&mut self, now: Instant, now_ms: u64) {
         self.cx.timers.set_time(now, now_ms);
         if !self.cx.begin_tick(now) {
@@ -54,9 +54,9 @@ impl Slots {
         if !self.cx.liveness.is_calm(now) || self.cx.stores.any_has_failed() || !self.cold_start.dormant().is_empty() {
             self.terms.active_mut().activate_all();
         }
-        let active = self.terms.active_mut().numbers();
+        let active = self.terms.active_mut().begin_tick(|number| self.cx.timers.every(WAITING_TICKS.into(), number));
         #[cfg(test)]
-        rest::assert_others_at_rest(&active, &self.terms, &self.slots, &self.backfill, &self.cx);
+        rest::assert_none_is_missed(&mut self.terms, &self.slots, &self.backfill, &self.cx);
         let numbers: Vec<u16> = active.iter().copied().filter(|number| self.terms.contains(*number)).collect();
         self.moves.recount(&numbers, &self.terms);
         for number in &numbers {
@@ -80,7 +80,7 @@ impl Slots {
             self.read_again(&room, requester, now, now_ms);
         }
         self.cx.timers.end_tick();
-        if rest::deactivate_resting(&active, &mut self.terms, &self.slots, &self.backfill, &self.cx) {
+        if rest::update_activity(&active, &mut self.terms, &self.slots, &self.backfill, &self.cx) {
             self.terms.note_owners_unsettled();
         }
         let is_recheck_due = self.cx.timers.every(PRESENCE_TICKS, 0) && self.terms.take_owners_unsettled();

@@ -34,8 +34,8 @@ pub(crate) struct Moves {
 }
 
 impl Moves {
-    /// Recounts the replica set changes in progress among the slots that a tick checks. It also clears `waiting`,
-    /// which the tick then refills.
+    /// Recounts the replica set changes in progress among the slots that a tick checks, which are in ascending order.
+    /// It also removes them from `waiting`, which the tick then refills.
     pub(crate) fn recount(&mut self, numbers: &[u16], terms: &Terms) {
         let is_running = |state: &TermState| {
             let replica = state.term.triple.replica;
@@ -44,8 +44,10 @@ impl Moves {
                 replaces || (replica.is_some() && !owner_state.progress().is_replica_in_sync())
             })
         };
-        self.running = numbers.iter().copied().filter(|number| terms.get(*number).is_some_and(is_running)).collect();
-        self.waiting.clear();
+        let is_skipped = |number: &u16| numbers.binary_search(number).is_err();
+        self.running.retain(is_skipped);
+        self.running.extend(numbers.iter().filter(|number| terms.get(**number).is_some_and(is_running)));
+        self.waiting.retain(is_skipped);
     }
 
     /// Returns whether the slot may start a backfill now. If not, the slot is queued.

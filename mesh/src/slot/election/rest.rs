@@ -3,6 +3,9 @@
 //! A slot is *at rest* when its check would do nothing as long as the cluster stays *calm*: no change of members or
 //! links, no silent or draining node, no failed store and no slot with history but without an owner.
 //!
+//! A slot is *waiting* when only a backfill or a planned move is outstanding. Replies drive those, so its check only
+//! repeats a failed step, and runs twice a second. Thousands of slots wait after a node has failed or joined.
+//!
 //! Invariant: as a safeguard, a slot at rest is still checked about once a minute, and its replica acknowledges then.
 
 use crate::{
@@ -10,31 +13,30 @@ use crate::{
         context::{Context, Due, Sweep},
         open_slots::OpenSlots,
         replication::Backfill,
-        terms::{OwnerState, Role, Terms},
+        terms::{Activity, OwnerState, Role, Source, Terms},
     },
     wire::term::ReplicaSet,
 };
 
-/// Ends a tick that checked these slots, and deactivates those at rest. Returns whether any of them stays active.
-pub(crate) fn deactivate_resting(
+/// Ends a tick that checked these slots, and sets their activity. Returns whether any of them is not at rest.
+pub(crate) fn update_activity(
     checked: &[u16],
     terms: &mut Terms,
     slots: &OpenSlots,
     backfill: &Backfill,
     cx: &Context,
 ) -> bool {
-    if !terms.active_mut().end_tick() {
+    let least = terms.active_mut().end_tick();
+    if least == Activity::Active {
         return true;
     }
-    let mut any_active = false;
+    let mut most = least;
     for number in checked {
-        if is_at_rest(*number, terms, slots, backfill, cx) {
-            terms.active_mut().deactivate(*number);
-        } else {
-            any_active = true;
-        }
+        let activity = activity(*number, terms, slots, backfill, cx).max(least);
+        terms.active_mut().set(*number, activity);
+        most = most.max(activity);
     }
-    any_active
+    most != Activity::AtRest
 }
 
 /// Has the next tick check the sweep's share of the slots, and makes their replicas acknowledge. The acks leave in the
@@ -49,59 +51,70 @@ pub(crate) fn audit(sweep: Sweep, terms: &mut Terms, cx: &mut Context) {
     }
 }
 
-/// Makes every test and simulation check that no change to a slot goes unnoticed. `active` is in ascending order.
+/// Makes every test and simulation check that no change to a slot goes unnoticed.
 #[cfg(test)]
-pub(crate) fn assert_others_at_rest(
-    active: &[u16],
-    terms: &Terms,
-    slots: &OpenSlots,
-    backfill: &Backfill,
-    cx: &Context,
-) {
+pub(crate) fn assert_none_is_missed(terms: &mut Terms, slots: &OpenSlots, backfill: &Backfill, cx: &Context) {
     let all = terms.iter().map(|(number, _)| *number).chain(slots.iter().map(|(number, _)| *number));
-    for number in all.filter(|number| active.binary_search(number).is_err()) {
-        let state = terms.get(number);
-        assert!(is_at_rest(number, terms, slots, backfill, cx), "the tick skips slot {number}: {state:?}");
+    for number in all.collect::<Vec<_>>() {
+        let recorded = terms.active_mut().get(number);
+        let is_enough = recorded == Activity::Active || recorded >= activity(number, terms, slots, backfill, cx);
+        assert!(is_enough, "the tick takes slot {number} for {recorded:?}: {:?}", terms.get(number));
     }
 }
 
-fn is_at_rest(number: u16, terms: &Terms, slots: &OpenSlots, backfill: &Backfill, cx: &Context) -> bool {
+fn activity(number: u16, terms: &Terms, slots: &OpenSlots, backfill: &Backfill, cx: &Context) -> Activity {
     let subscriber = slots.subscriber(number);
-    let Some(state) = terms.get(number) else { return subscriber.is_none() };
-    let owner = state.term.triple.owner;
+    let Some(state) = terms.get(number) else {
+        return if subscriber.is_none() { Activity::AtRest } else { Activity::Active };
+    };
+    let set = state.term.triple;
     if state.voted.is_some() || terms.rival(number).is_some() {
-        return false;
+        return Activity::Active;
     }
     let follows_owner = || {
-        cx.liveness.is_member(owner)
-            && cx.liveness.reaches(owner)
-            && subscriber.is_none_or(|subscriber| subscriber.owner() == Some(owner.node))
+        cx.liveness.is_member(set.owner)
+            && cx.liveness.reaches(set.owner)
+            && subscriber.is_none_or(|subscriber| subscriber.owner() == Some(set.owner.node))
     };
     match &state.role {
-        Role::Owner(owner_state) => {
-            is_owner_at_rest(number, state.term.triple, owner_state, cx)
-                && slots.log(number).is_some_and(|slot_log| slot_log.tail.is_empty())
+        Role::Owner(owner) if slots.log(number).is_some_and(|slot_log| slot_log.tail.is_empty()) => {
+            owner_activity(number, set, owner, cx)
         }
-        Role::Replica(copy) => {
-            follows_owner()
-                && copy.is_in_sync()
-                && !copy.ack_lost
-                && copy.merge.is_none()
-                && !backfill.is_rewriting(number)
+        Role::Replica(copy)
+            if follows_owner() && !copy.ack_lost && copy.merge.is_none() && !backfill.is_rewriting(number) =>
+        {
+            if copy.is_in_sync() {
+                Activity::AtRest
+            } else if copy.contacted && copy.source == Source::Owner {
+                Activity::Waiting
+            } else {
+                Activity::Active
+            }
         }
-        Role::Observer(kept) => follows_owner() && (kept.is_some() || !cx.disk.holds(number)),
+        Role::Observer(kept) if follows_owner() => {
+            if kept.is_some() || !cx.disk.holds(number) {
+                Activity::AtRest
+            } else if backfill.is_offering(number) {
+                Activity::Active
+            } else {
+                Activity::Waiting
+            }
+        }
+        Role::Owner(_) | Role::Replica(_) | Role::Observer(_) => Activity::Active,
     }
 }
 
-/// Whether an owned slot has the replica set that the ring assigns, and nothing waits for a member of that set.
-fn is_owner_at_rest(number: u16, set: ReplicaSet, owner: &OwnerState, cx: &Context) -> bool {
-    let liveness = &cx.liveness;
-    let members = [Some(set.owner), set.replica, set.witness];
-    let is_placed = liveness.table().map(|table| table.replica_set(number))
-        == Some(members.map(|member| member.map(|incarnation| incarnation.node)));
-    is_placed
-        && set.members().all(|member| liveness.is_member(member))
-        && owner.is_at_rest(set)
+/// An owned slot rests once it has the replica set that the ring assigns, and nothing waits for a member of that set.
+fn owner_activity(number: u16, set: ReplicaSet, owner: &OwnerState, cx: &Context) -> Activity {
+    let is_idle = set.members().all(|member| cx.liveness.is_member(member))
+        && owner.is_idle(set)
         && cx.disk.is_complete(number)
-        && cx.disk.is_sorted(number)
+        && cx.disk.is_sorted(number);
+    if !is_idle {
+        return Activity::Active;
+    }
+    let nodes = [Some(set.owner), set.replica, set.witness].map(|member| member.map(|incarnation| incarnation.node));
+    let is_placed = cx.liveness.table().is_some_and(|table| table.replica_set(number) == nodes);
+    let is_replicated = set.replica.is_none() || owner.progress().is_replica_in_sync();
+    if is_placed && is_replicated { Activity::AtRest } else { Activity::Waiting }
 }

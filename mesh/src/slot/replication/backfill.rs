@@ -5,7 +5,7 @@
 //! it was made.
 //!
 //! Invariants: the replica requests pages only as fast as its store writes them; a request that fails is repeated at
-//! the next tick; the replica reports that it is in sync only after its store has confirmed the last page.
+//! the slot's next check; the replica reports that it is in sync only after its store has confirmed the last page.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 

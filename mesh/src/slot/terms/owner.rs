@@ -125,8 +125,8 @@ impl OwnerState {
     }
 
     /// Whether no request, merge, scan or handover is waiting, and no member of `set` owes a reply.
-    pub(crate) fn is_at_rest(&self, set: ReplicaSet) -> bool {
-        self.progress.is_at_rest(set) && !self.is_suspended() && self.busy_ticks == 0 && self.backlog.is_empty()
+    pub(crate) fn is_idle(&self, set: ReplicaSet) -> bool {
+        self.progress.is_idle(set) && !self.is_suspended() && self.busy_ticks == 0 && self.backlog.is_empty()
     }
 }
 

@@ -73,10 +73,9 @@ impl Progress {
         replica.into_iter().chain(set.witness.filter(|_| !self.witness_confirmed))
     }
 
-    /// Whether every member has confirmed the term, and the replica has all that it needs.
-    pub(super) fn is_at_rest(&self, set: ReplicaSet) -> bool {
-        let is_replicated = self.replica_in_sync && self.acked.is_some_and(|acked| self.sent <= acked);
-        (set.replica.is_none() || is_replicated)
+    /// Whether every member has confirmed the term, and the replica has acknowledged all that was sent.
+    pub(super) fn is_idle(&self, set: ReplicaSet) -> bool {
+        (set.replica.is_none() || self.acked.is_some_and(|acked| self.sent <= acked))
             && (set.witness.is_none() || self.witness_confirmed)
             && !(self.deserted || self.frames_lost)
     }

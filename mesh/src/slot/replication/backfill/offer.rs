@@ -54,6 +54,10 @@ impl Backfill {
         self.requests.cancel(number);
     }
 
+    pub(crate) fn is_offering(&self, number: u16) -> bool {
+        self.offers.contains_key(&number)
+    }
+
     #[cfg(test)]
     pub(crate) fn offers(&self) -> usize {
         self.offers.len()
