@@ -15,7 +15,7 @@ use super::{
     site,
     transport::Body,
     upstream::{Tunnel, Upstream},
-    websocket::items,
+    websocket::has_item,
 };
 use crate::{
     metrics::RejectReason,
@@ -116,7 +116,7 @@ async fn handle_request(
 }
 
 fn asks_to_close(headers: &HeaderMap) -> bool {
-    items(headers, header::CONNECTION).any(|item| item.eq_ignore_ascii_case("close"))
+    has_item(headers, header::CONNECTION, "close")
 }
 
 /// States in a response how long the connection may stay idle, or with `None` that it closes. A client can then close

@@ -17,8 +17,7 @@ pub(super) enum Invalid {
 }
 
 pub(super) fn is_upgrade(headers: &HeaderMap) -> bool {
-    let has = |name, token: &str| items(headers, name).any(|item| item.eq_ignore_ascii_case(token));
-    has(header::CONNECTION, "upgrade") && has(header::UPGRADE, "websocket")
+    has_item(headers, header::CONNECTION, "upgrade") && has_item(headers, header::UPGRADE, "websocket")
 }
 
 /// The 101 response to an upgrade request.
@@ -70,6 +69,11 @@ fn subprotocol(headers: &HeaderMap) -> Option<HeaderValue> {
 pub(super) fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim)
+}
+
+/// Whether a list header has this item, in any case.
+pub(super) fn has_item(headers: &HeaderMap, name: HeaderName, item: &str) -> bool {
+    items(headers, name).any(|each| each.eq_ignore_ascii_case(item))
 }
 
 #[cfg(test)]
