@@ -70,6 +70,17 @@ test("frames of every size survive slab changes and any split into chunks", () =
   }
 });
 
+test("a numbered frame of any size follows its position, and later frames do not overwrite it", () => {
+  const writes = [0, 40_000, 40_000, 300_000, 1].map((size) =>
+    frames.write(1, 0, { ...packet, text: "x".repeat(size) }),
+  );
+  assert.deepEqual(
+    writes.map((frame) => frames.at(2 ** 32 + 2 ** 31, frame)),
+    writes.map((frame) => Buffer.concat([hex("00000009 5b 0000000180000000"), frame])),
+  );
+  assert.equal(new Reader(hex("0000000180000000")).u64(), 2 ** 32 + 2 ** 31);
+});
+
 test("values keep their binary parts", () => {
   const value = { list: [hex("01"), null, { deep: hex("0203") }], text: "a,b" };
   assert.deepEqual(argumentsOf(encodeValue(value)), [value]);

@@ -104,7 +104,9 @@ export class StarlingAdapter extends Adapter {
       socketInternals(direct).notifyOutgoingListeners(packet);
       return sessions.held.emit(direct, encoded);
     }
-    const [target, flags, encoded] = [targetOf(packet.nsp, options), flagsOf(options), encodePacket(packet)];
+    const target = targetOf(packet.nsp, options);
+    const flags = flagsOf(options);
+    const encoded = encodePacket(packet);
     this.#notifyOutgoing(packet, options);
     const seq = recovery && !(flags & VOLATILE) ? recovery.record(target, flags === LOCAL, encoded) : 0;
     broadcaster.broadcast(target, flags, seq, encoded);

@@ -139,9 +139,9 @@ export class Broadcaster {
 
   /** Warns about the first of the broadcasts and bulk operations that reach no node. */
   checkLinked(): void {
-    const [wasUnlinked, isUnlinked] = [this.#wasUnlinked, this.#cluster.links.length === 0];
-    this.#wasUnlinked = isUnlinked;
-    if (!isUnlinked || wasUnlinked) return;
+    const wasUnlinked = this.#wasUnlinked;
+    this.#wasUnlinked = !this.#cluster.isLinked;
+    if (wasUnlinked || !this.#wasUnlinked) return;
     const message =
       "broadcasts and bulk operations are lost while no node is linked: await useStarling first, or use an Emitter";
     this.#report(new StarlingError("node_unreachable", message));

@@ -111,6 +111,10 @@ export class Cluster {
     return new Set(this.preferred.flatMap((link) => this.#views.get(link)!.workers));
   }
 
+  get isLinked(): boolean {
+    return this.#views.size > 0;
+  }
+
   reaches(link: Link, worker: string): boolean {
     return this.#views.get(link)?.workers.includes(worker) ?? false;
   }
@@ -123,12 +127,10 @@ export class Cluster {
 
   /** As `sendToAll`, for an operation that a client must not miss. */
   sendNumbered(frame: Buffer, rooms: readonly string[] = []): void {
-    const [position, buckets] = [frames.position(this.positions.nextShared()), rooms.map(bucketOf)];
-    for (const link of this.#views.keys()) {
-      const lazy = !link.interest.mayHave(buckets);
-      if (link.revised) link.send(position, false, lazy);
-      link.send(frame, false, lazy);
-    }
+    const numbered = frames.at(this.positions.nextShared(), frame);
+    const buckets = rooms.map(bucketOf);
+    for (const link of this.#views.keys())
+      link.send(link.revised ? numbered : frame, false, !link.interest.mayHave(buckets));
   }
 
   async sync(): Promise<void> {

@@ -21,6 +21,7 @@ export class Interest {
 
   /** No buckets stand for a whole namespace. */
   mayHave(buckets: number[]): boolean {
-    return buckets.length === 0 || buckets.some((bucket) => this.#threads?.[bucket] !== 0);
+    for (let at = 0; at < buckets.length; at++) if (this.#threads?.[buckets[at]!] !== 0) return true;
+    return buckets.length === 0;
   }
 }

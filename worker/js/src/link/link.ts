@@ -123,8 +123,7 @@ export class Link {
 
   /** Sends an operation with its position among this worker's operations. */
   sendAt(position: number, frame: Buffer): void {
-    if (this.revised) this.send(frames.position(position));
-    this.send(frame);
+    this.send(this.revised ? frames.at(position, frame) : frame);
   }
 
   /** A `lazy` frame waits a little for others to share its write. */

@@ -57,8 +57,9 @@ export class HeldSessions {
   }
 
   emit(socket: Socket, packet: Packet): void {
-    const [held, { link, conn }] = [this.#sessions.get(socket), connectionOf(socket)];
+    const held = this.#sessions.get(socket);
     if (!held) return;
+    const { link, conn } = connectionOf(socket);
     const position = this.#cluster.positions.next();
     link.sendAt(position, frames.emit(conn, held.id, held.last, packet));
     held.emits.push({ position, previous: held.last, packet: copyOf(packet) });

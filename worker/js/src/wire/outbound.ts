@@ -129,7 +129,8 @@ export const frames = {
   released: (conn: number, kept: boolean) => w.begin(88).u64(conn).u8(Number(kept)).finish(),
   resumed: (conn: number, namespace: string) => w.begin(89).u64(conn).str(namespace).finish(),
   ready: () => w.begin(90).finish(),
-  position: (position: number) => w.begin(91).u64(position).finish(),
+  /** POSITION and the frame that it numbers, as one buffer. */
+  at: (position: number, frame: Buffer) => w.begin(91).u64(position).finishBefore(frame),
   emit: (conn: number, id: string, previous: number, packet: Packet) =>
     w.begin(92).u64(conn).str(id).u64(previous).packet(packet).finish(),
   park: (namespace: string, id: string, { claim, last, changes }: SessionReport, state: Buffer) =>

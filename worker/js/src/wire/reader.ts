@@ -3,6 +3,11 @@
 import { NO_ATTACHMENTS, type Packet } from "./packet.js";
 import { FRAME_BYTES_MAX } from "./writer.js";
 
+/** The caller has checked the bounds, which `readUInt32BE` would do again. */
+function u32At(buffer: Buffer, at: number): number {
+  return ((buffer[at]! << 24) | (buffer[at + 1]! << 16) | (buffer[at + 2]! << 8) | buffer[at + 3]!) >>> 0;
+}
+
 /** Reads the fields of one frame. Every method throws if the frame is too short. */
 export class Reader {
   readonly #buffer: Buffer;
@@ -20,11 +25,11 @@ export class Reader {
   }
 
   u8(): number {
-    return this.#buffer.readUInt8(this.#take(1));
+    return this.#buffer[this.#take(1)]!;
   }
 
   u32(): number {
-    return this.#buffer.readUInt32BE(this.#take(4));
+    return u32At(this.#buffer, this.#take(4));
   }
 
   u64(): number {
@@ -83,7 +88,7 @@ export class Splitter {
 
   next(): Reader | undefined {
     if (!this.#has(4)) return undefined;
-    const length = this.#buffer.readUInt32BE(this.#at);
+    const length = u32At(this.#buffer, this.#at);
     if (length > FRAME_BYTES_MAX) throw new RangeError(`a frame of ${length} bytes is too large`);
     if (!this.#has(4 + length)) return undefined;
     this.#at += 4 + length;

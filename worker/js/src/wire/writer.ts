@@ -19,14 +19,17 @@ export class Writer {
   }
 
   finish(): Buffer {
-    const frame = this.#slab.subarray(this.#start, this.#end);
-    if (this.#slab.length > SLAB_BYTES) {
-      this.#slab = Buffer.allocUnsafe(SLAB_BYTES);
-      this.#end = 0;
-    }
+    this.#putLength(this.#start);
+    const frame = this.#take();
     if (frame.length - 4 > FRAME_BYTES_MAX) throw new RangeError("a message to Starling may be at most 256 MiB");
-    frame.writeUInt32BE(frame.length - 4);
     return frame;
+  }
+
+  /** Returns this frame and a copy of `next` in one buffer. */
+  finishBefore(next: Buffer): Buffer {
+    this.#putLength(this.#start);
+    this.#append(next);
+    return this.#take();
   }
 
   u8(value: number): this {
@@ -37,7 +40,8 @@ export class Writer {
 
   u32(value: number): this {
     this.#reserve(4);
-    this.#end = this.#slab.writeUInt32BE(value, this.#end);
+    this.#put(this.#end, value);
+    this.#end += 4;
     return this;
   }
 
@@ -46,15 +50,15 @@ export class Writer {
   }
 
   bytes(value: Buffer): this {
-    this.u32(value.length).#reserve(value.length);
-    this.#end += value.copy(this.#slab, this.#end);
+    this.u32(value.length).#append(value);
     return this;
   }
 
   str(value: string): this {
     this.#reserve(4 + (value.length <= SHORT_STRING ? value.length * 3 : Buffer.byteLength(value)));
     const length = this.#slab.write(value, this.#end + 4);
-    this.#end = this.#slab.writeUInt32BE(length, this.#end) + length;
+    this.#put(this.#end, length);
+    this.#end += 4 + length;
     return this;
   }
 
@@ -76,14 +80,47 @@ export class Writer {
 
   /** Writes a `bytes` field that holds a packet. */
   nestedPacket(packet: Packet): this {
-    const offset = this.u32(0).#end - this.#start;
-    this.packet(packet);
-    this.#slab.writeUInt32BE(this.#end - this.#start - offset, this.#start + offset - 4);
+    const offset = this.#end - this.#start;
+    this.u32(0).packet(packet);
+    this.#putLength(this.#start + offset);
     return this;
   }
 
+  /** Fills the `u32` at `at` with the number of bytes that follow it. */
+  #putLength(at: number): void {
+    this.#put(at, this.#end - at - 4);
+  }
+
+  /** Not `writeUInt32BE`, whose argument checks V8 would compile into every caller. */
+  #put(at: number, value: number): void {
+    const slab = this.#slab;
+    slab[at] = value >>> 24;
+    slab[at + 1] = value >>> 16;
+    slab[at + 2] = value >>> 8;
+    slab[at + 3] = value;
+  }
+
+  #append(bytes: Buffer): void {
+    this.#reserve(bytes.length);
+    this.#slab.set(bytes, this.#end);
+    this.#end += bytes.length;
+  }
+
+  /** The bytes since `begin`. An oversized slab is not used again. */
+  #take(): Buffer {
+    const written = this.#slab.subarray(this.#start, this.#end);
+    if (this.#slab.length > SLAB_BYTES) {
+      this.#slab = Buffer.allocUnsafe(SLAB_BYTES);
+      this.#end = 0;
+    }
+    return written;
+  }
+
   #reserve(bytes: number): void {
-    if (this.#end + bytes <= this.#slab.length) return;
+    if (this.#end + bytes > this.#slab.length) this.#grow(bytes);
+  }
+
+  #grow(bytes: number): void {
     const written = this.#end - this.#start;
     const slab = Buffer.allocUnsafe(Math.max(SLAB_BYTES, 2 * written + bytes + 64));
     this.#slab.copy(slab, 0, this.#start, this.#end);
