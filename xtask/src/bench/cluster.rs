@@ -4,7 +4,7 @@
 
 use super::peers::{EMIT, Peer, Program};
 use super::servers;
-use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite, small_rooms};
+use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite, rooms, small_rooms};
 use super::wire::Wire;
 
 const SOCKET_IO: &str = "socket.io, Redis";
@@ -39,7 +39,8 @@ pub(super) static SUITE: Suite = Suite {
             each room and the publishers are spread over the servers. `starling` stores and replicates every message, \
             as does `JetStream` with a stream of three replicas. `workers` is the `socket.io` application with three \
             worker processes behind the nodes, instead of Redis. `orders` is the number of different message orders \
-            that members observed. CPU time includes Redis and the workers. The \
+            that members observed. CPU time includes Redis and the workers. Scenarios with workers \
+            follow five seconds of warm-up, in which Node.js compiles its code. The \
             two `µs` columns are the CPU time of Starling's mesh threads per message, and of one idle node's mesh \
             thread.\n\n\
             [The notation](benchmarks.md#method) is that of the other benchmarks.",
@@ -121,7 +122,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: SMALL_ROOMS,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
-        load: &small_rooms("30", ["--rate", "1000"], "5s"),
+        load: &rooms(["10000,10000", "1000", "30"], ["--rate", "1000"], "5s"),
         metrics: &[CPU, P50, P99, LOCAL, REMOTE, LOST, ORDERS],
     },
     Scenario {
@@ -130,7 +131,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: SMALL_ROOMS,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
-        load: &small_rooms("64", ["--outstanding", "1"], "5s"),
+        load: &rooms(["10000,10000", "1000", "64"], ["--outstanding", "1"], "5s"),
         metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
     },
     Scenario {
@@ -148,20 +149,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &SIZES,
         sharing: Sharing::Alone,
         wire: Wire::Plain,
-        load: &[
-            "run",
-            "broadcast",
-            "--members",
-            "120",
-            "--rooms",
-            "120",
-            "--publishers",
-            "120",
-            "--rate",
-            "1000",
-            "--duration",
-            "5s",
-        ],
+        load: &rooms(["120,120", "120", "120"], ["--rate", "1000"], "5s"),
         metrics: &[CPU, P50, P99, LOST],
     },
     Scenario {

@@ -63,7 +63,13 @@ pub(super) struct Scenario {
 
 /// The load of 1,000 rooms of 10 members. `pace` is the generator's option for the rate, with its value.
 pub(super) const fn small_rooms<'a>(publishers: &'a str, pace: [&'a str; 2], duration: &'a str) -> [&'a str; 12] {
-    let ([option, value], [members, rooms]) = (pace, ["10000", "1000"]);
+    rooms(["10000", "1000", publishers], pace, duration)
+}
+
+/// The load of that many members, rooms and publishers. With members such as `9,9` it runs twice, and only the second
+/// step is reported.
+pub(super) const fn rooms<'a>(sizes: [&'a str; 3], pace: [&'a str; 2], duration: &'a str) -> [&'a str; 12] {
+    let ([members, rooms, publishers], [option, value]) = (sizes, pace);
     [
         "run",
         "broadcast",
@@ -161,7 +167,7 @@ impl Scenario {
         for at in (1..arguments.len()).filter(|_| smoke) {
             let shrink = |number: &str| (number.parse().unwrap_or(0) / SMOKE_DIVISOR).max(1).to_string();
             arguments[at] = match self.load[at - 1] {
-                "--members" | "--rooms" => shrink(self.load[at]),
+                "--members" | "--rooms" => self.load[at].split(',').map(shrink).collect::<Vec<_>>().join(","),
                 "--duration" | "--each" => "1s".to_owned(),
                 "--plan" => "0..100@1ms, hold 1s".to_owned(),
                 _ => continue,
@@ -277,11 +283,13 @@ mod tests {
 
     #[test]
     fn a_scenario_overrides_the_default_options_and_a_smoke_test_shrinks_it() {
-        let load = &["run", "idle", "--members", "1000", "--payload", "2048", "--duration", "9s"];
+        let load = &["run", "idle", "--members", "1000,1000", "--payload", "2048", "--duration", "9s"];
         let (sharing, wire) = (Sharing::Alone, Wire::Plain);
         let scenario = Scenario { name: "", shows: "", peers: &[], sharing, wire, load, metrics: &[] };
         let line = |members, duration| {
-            format!("run idle --members {members} --payload 2048 --duration {duration} --procs 1 --arrivals 3000")
+            format!(
+                "run idle --members {members},{members} --payload 2048 --duration {duration} --procs 1 --arrivals 3000"
+            )
         };
         assert_eq!([false, true].map(|smoke| scenario.arguments(smoke).join(" ")), [line(1000, "9s"), line(20, "1s")]);
     }
