@@ -93,6 +93,8 @@ pub(crate) struct Hello {
     pub(crate) revision: u16,
     /// The worker's connections outlive it, and it accepts those of others.
     pub(crate) resume: bool,
+    /// The worker has the option `recover`: a session goes only to a client with equal credentials.
+    pub(crate) recover: bool,
     /// How long a disconnected session can be recovered, or 0.
     pub(crate) recovery_ms: u64,
     /// The position of the last operation that the worker sent to all nodes before this link.
