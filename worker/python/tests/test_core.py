@@ -12,7 +12,7 @@ from starling_worker._outgoing import read
 from starling_worker._wire import Packet, Reader, Splitter, Target, document, frame, u32
 from starling_worker._worker import Worker
 
-OPTIONS = Options(Address("127.0.0.1", 1), None, "test", False, 1 << 20, {})
+OPTIONS = Options((Address("127.0.0.1", 1),), None, "test", False, 1 << 20, {})
 READ_CHAT = partial(read, namespace="/", room="chat", query={"last": 1})
 UPGRADED = b"HTTP/1.1 101 Switching Protocols\r\n\r\n"
 PUBLISH, READ, SYNC = 78, 80, 82

@@ -20,7 +20,7 @@ DATA = bytes.fromhex("00000018 05 0000000000000007 00000002 3531 00000001 000000
 
 
 def new_link(address=SEED, node=None):
-    link = Link(address, Options(SEED, None, "test", False, 1000, {}), {})
+    link = Link(address, Options((SEED,), None, "test", False, 1000, {}), {})
     link.node = node
     return link
 
@@ -119,7 +119,7 @@ def test_silent_link_sends_pings_and_then_ends():
 
 
 def test_discovery_dials_each_node_once_and_backs_off():
-    discovery, seed = Discovery(SEED), new_link(node="a")
+    discovery, seed = Discovery([SEED]), new_link(node="a")
     first, second = Address("127.0.0.1", 2), Address("::1", 3)
     assert discovery.due([], 0) == [SEED]
     discovery.update(seed, {"nodes": [{"node": "a", "admin": str(first)}, {"node": "b", "admin": str(second)}]})

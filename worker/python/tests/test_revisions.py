@@ -38,7 +38,7 @@ class Rig:
     def __init__(self, revision, ports=(1, 2)):
         self.revision, self.sio = revision, socketio.Server(async_mode="threading")
         self.nodes = [{"node": n, "admin": f"127.0.0.1:{port}"} for n, port in enumerate(ports, 1)]
-        options = Options(Address("127.0.0.1", 1), None, "test", False, 1 << 20, {}, resume=True)
+        options = Options((Address("127.0.0.1", 1),), None, "test", False, 1 << 20, {}, resume=True)
         self.worker = Worker(Application.inspect(self.sio), options, None)
         self.worker.started.set_result(None)
         self.worker.serve()

@@ -2,7 +2,7 @@
 
 import os
 import socket
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Mapping, Sequence
 from ssl import SSLContext
 from typing import Any, Protocol, overload
 
@@ -12,7 +12,7 @@ from ._asyncio import AsyncStarling
 from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
 from ._jobs import Emitter
-from ._options import Address, Options, clean_key
+from ._options import Options, clean_key, parse_seeds, port_option
 from ._threaded import Starling
 from ._worker import Worker
 
@@ -30,7 +30,7 @@ class _Server(Protocol):
 @overload
 def use_starling(
     sio: _AsyncServer,
-    url: str,
+    url: str | Sequence[str] | None = ...,
     *,
     key: str | bytes | None = ...,
     tls: SSLContext | None = ...,
@@ -39,6 +39,7 @@ def use_starling(
     resume: bool = ...,
     serve_clients: bool | None = ...,
     path: str | None = ...,
+    http_port: int | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -48,7 +49,7 @@ def use_starling(
 @overload
 def use_starling(
     sio: _Server,
-    url: str,
+    url: str | Sequence[str] | None = ...,
     *,
     key: str | bytes | None = ...,
     tls: SSLContext | None = ...,
@@ -57,6 +58,7 @@ def use_starling(
     resume: bool = ...,
     serve_clients: bool | None = ...,
     path: str | None = ...,
+    http_port: int | None = ...,
     timeout: float | None = ...,
     max_buffer: int = ...,
     environ: Mapping[str, object] | None = ...,
@@ -65,7 +67,7 @@ def use_starling(
 
 def use_starling(
     sio: _AsyncServer | _Server,
-    url: str,
+    url: str | Sequence[str] | None = None,
     *,
     key: str | bytes | None = None,
     tls: SSLContext | None = None,
@@ -74,6 +76,7 @@ def use_starling(
     resume: bool = False,
     serve_clients: bool | None = None,
     path: str | None = None,
+    http_port: int | None = None,
     timeout: float | None = None,
     max_buffer: int = 256 << 20,
     environ: Mapping[str, object] | None = None,
@@ -84,8 +87,9 @@ def use_starling(
 
     Args:
         sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).
-        url: The admin address of any node, such as `http://127.0.0.1:3001`.
-        key: An admin key with the role `worker`.
+        url: The admin address of any node, such as `http://127.0.0.1:3001`, or several as a list or separated by
+            commas. The default is `STARLING_URL`.
+        key: An admin key with the role `worker`. The default is `STARLING_KEY`.
         tls: The context for an `https` url. The default trusts the system's authorities.
         name: The worker's name in the cluster's status. The default is the host name and the process id.
         standby: Receive connections only while no other worker is available.
@@ -94,6 +98,8 @@ def use_starling(
             cluster has had a worker with handlers.
         path: The path at which clients reach this server. The nodes refuse a worker whose path differs from the
             others'. Set it with Sanic, Tornado or a framework's mount prefix, where it cannot be detected.
+        http_port: The port of this process's pages, for nodes with `workers.serve_http`. The default is
+            `STARLING_HTTP_PORT`.
         timeout: How many seconds to wait for the first link. By default there is no limit.
         max_buffer: How many bytes of output may wait for one node before the worker ends that link.
         environ: Further entries for the environ of every connection.
@@ -102,9 +108,9 @@ def use_starling(
         StarlingError: The node refused the link or was unreachable, or the server is not supported.
     """
     name = name or f"{socket.gethostname()}-{os.getpid()}"
-    seed = Address.from_url(url)
+    seeds = parse_seeds(url)
     options = Options(
-        seed,
+        seeds,
         clean_key(key),
         name,
         standby,
@@ -112,9 +118,10 @@ def use_starling(
         environ or {},
         bool(resume),
         serve_clients,
-        tls=_tls.context_for(seed, tls),
+        tls=_tls.context_for(seeds[0], tls),
+        http_port=port_option("STARLING_HTTP_PORT", http_port),
     )
-    ready_port = _readiness.configured_port()
+    ready_port = port_option("STARLING_READY_PORT")
     application = Application.inspect(sio, path)
     worker = Worker(application, options, timeout)
     if ready_port:

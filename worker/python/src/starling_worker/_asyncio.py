@@ -17,7 +17,6 @@ from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
 
-_CONNECT_SECONDS = 5
 _EXIT_SECONDS = 5
 
 # The event loop holds only weak references to its tasks.
@@ -161,8 +160,7 @@ async def _run_link(worker: Worker, link: Link) -> None:
     reason = "the node closed the connection"
     try:
         name = link.server_name if link.tls else None
-        opening = asyncio.open_connection(link.address.host, link.address.port, ssl=link.tls, server_hostname=name)
-        reader, writer = await asyncio.wait_for(opening, _CONNECT_SECONDS)
+        reader, writer = await worker.dialer.open(link.address, ssl=link.tls, server_hostname=name)
         with _forks.private(writer.get_extra_info("socket")):
             await _exchange(worker, link, reader, writer)
     except OSError as error:

@@ -2,7 +2,7 @@
 
 import random
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 from ._errors import StarlingError
 from ._link import Link
@@ -19,8 +19,8 @@ _REMEDY = "Set server.admin_listen or server.admin_url on each node to an addres
 
 
 class Discovery:
-    def __init__(self, seed: Address) -> None:
-        self._seed = seed
+    def __init__(self, seeds: Sequence[Address]) -> None:
+        self._seeds = seeds
         self._views: dict[Link, tuple[set[tuple[Address, object]], list[str]]] = {}
         self._nodes: dict[Address, object] = {}
         self._peers: set[str] = set()
@@ -42,8 +42,8 @@ class Discovery:
         return set(self._nodes.values()) - set(self._reached.values())
 
     def node_at(self, address: Address) -> object:
-        """The node that a new link must reach. The seed may lead to any node while there is no link."""
-        return None if address == self._seed and not self._reached else self._nodes.get(address)
+        """The node that a new link must reach. A seed may lead to any node while there is no link."""
+        return None if address in self._seeds and not self._reached else self._nodes.get(address)
 
     def dialing(self, link: Link) -> None:
         self._expected[link] = self.node_at(link.address)
@@ -59,7 +59,7 @@ class Discovery:
     def update(self, link: Link, cluster: Json) -> None:
         """Records the nodes that one node reports. The worker links to every node that any node reports."""
         nodes = (node for node in cluster["nodes"] if node["admin"])
-        listed = {(self._seed.of_peer(node), node["node"]) for node in nodes}
+        listed = {(self._seeds[0].of_peer(node), node["node"]) for node in nodes}
         self._views[link] = listed, cluster.get("workers", [])
         self._delays.pop(link.address, None)
         self._merge()
@@ -70,16 +70,16 @@ class Discovery:
         self._not_before[link.address] = now + random.uniform(delay / 2, delay)
         for table in (self._views, self._expected, self._reached):
             table.pop(link, None)
-        # The last list outlives the last link, because the seed may be gone for good.
+        # The last list outlives the last link, because the seeds may be gone for good.
         if self._views:
             self._merge()
 
     def due(self, links: Collection[Link], now: float) -> list[Address]:
         linked = {link.node for link in links if link.node is not None}
         wanted = {address for address, node in self._nodes.items() if node not in linked}
-        # The seed can be a load balancer or a second name of a node, and a second link to a node replaces the first.
+        # A seed can be a load balancer or a second name of a node, and a second link to a node replaces the first.
         if not linked:
-            wanted.add(self._seed)
+            wanted.update(self._seeds)
         wanted -= {link.address for link in links}
         return [address for address in wanted if self._not_before.get(address, now) <= now]
 
@@ -110,6 +110,6 @@ class Discovery:
             if count > 1:
                 self._nodes.pop(address, None)
                 self._notices.once(f"Cannot link to every node: several have the address {address}. {_REMEDY}")
-        for address in self._not_before.keys() - self._nodes.keys() - {self._seed}:
+        for address in self._not_before.keys() - self._nodes.keys() - set(self._seeds):
             self._delays.pop(address, None)
             del self._not_before[address]

@@ -1,6 +1,6 @@
 """Emits from a process that serves no clients: a job, or a child that a worker has forked."""
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from ssl import SSLContext
 from typing import Any, Self
 
@@ -9,7 +9,7 @@ from socketio.packet import EVENT, Packet
 from . import _outgoing, _tls
 from ._convert import as_list, encode, is_socket_id, payload_of, room_name
 from ._errors import StarlingError
-from ._options import Address, clean_key
+from ._options import clean_key, parse_seeds
 from ._sender import TIMEOUT_SECONDS, Sender
 from ._wire import Target
 
@@ -70,22 +70,23 @@ class Emitter(Operations):
     """Emits to the clients of a cluster's workers, in the order of the calls. Threads and forked children can share it.
 
     Args:
-        url: The admin address of any node, or of a load balancer in front of the nodes.
-        key: An admin key with the role `worker`.
+        url: The admin address of any node, or of a load balancer in front of the nodes. Pass several, as a list or
+            separated by commas, so that a job can start while one is down. The default is `STARLING_URL`.
+        key: An admin key with the role `worker`. The default is `STARLING_KEY`.
         tls: For an `https` url. By default the system's authorities are trusted.
         timeout: For how many seconds a call retries while no node is reachable. It then raises `StarlingError`.
     """
 
     def __init__(
         self,
-        url: str,
+        url: str | Sequence[str] | None = None,
         *,
         key: str | bytes | None = None,
         tls: SSLContext | None = None,
         timeout: float = TIMEOUT_SECONDS,
     ) -> None:
-        seed = Address.from_url(url)
-        super().__init__(Sender(seed, clean_key(key), _tls.context_for(seed, tls), timeout), Packet)
+        seeds = parse_seeds(url)
+        super().__init__(Sender(seeds, clean_key(key), _tls.context_for(seeds[0], tls), timeout), Packet)
 
     def close(self) -> None:
         """Closes the connection. A later call opens a new one."""

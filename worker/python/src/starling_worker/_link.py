@@ -34,7 +34,7 @@ class Link:
     def __init__(self, address: Address, options: Options, hello: Json) -> None:
         self.address = address
         self.tls = options.tls
-        self.server_name = _tls.server_name(address, options.seed)
+        self.server_name = _tls.server_name(address, options.seeds)
         self.node: object = None
         self.revision: int | None = None
         self.resumes = False

@@ -1,6 +1,8 @@
-"""The validated options of `use_starling`."""
+"""The validated options of `use_starling`, and their defaults in the environment."""
 
-from collections.abc import Mapping
+import ipaddress
+import os
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from ssl import SSLContext
 from typing import NamedTuple
@@ -22,6 +24,14 @@ class Address(NamedTuple):
         secure = parts.scheme == "https"
         return cls(parts.hostname, parts.port or (443 if secure else 80), secure)
 
+    @property
+    def is_name(self) -> bool:
+        try:
+            ipaddress.ip_address(self.host)
+        except ValueError:
+            return True
+        return False
+
     def of_peer(self, node: Mapping[str, str]) -> "Address":
         """The address of a node that another has listed, with the scheme of this one."""
         scheme, url = "https://" if self.secure else "http://", node.get("url", "")
@@ -31,8 +41,30 @@ class Address(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
+def parse_seeds(url: str | Sequence[str] | None) -> tuple[Address, ...]:
+    """Accepts one URL, several that are separated by commas, or a list. The default is `STARLING_URL`."""
+    url = os.environ.get("STARLING_URL", "") if url is None else url
+    urls = (part.strip() for each in ([url] if isinstance(url, str) else url) for part in each.split(","))
+    seeds = tuple(dict.fromkeys(map(Address.from_url, filter(None, urls))))
+    if not seeds:
+        raise ValueError("pass url, set STARLING_URL, or start the application with `starling run`")
+    if len({seed.secure for seed in seeds}) > 1:
+        raise ValueError("the addresses in url must all start with http, or all with https")
+    return seeds
+
+
+def port_option(variable: str, given: int | None = None) -> int | None:
+    """A port that the application has passed, or else the one in an environment variable."""
+    value = os.environ.get(variable, "").strip() if given is None else str(given)
+    if value and not (value.isdecimal() and 0 < int(value) < 65536):
+        name = variable if given is None else variable.removeprefix("STARLING_").lower()
+        raise ValueError(f"{name} must be a port from 1 to 65535")
+    return int(value) if value else None
+
+
 def clean_key(key: str | bytes | None) -> str | None:
     """Accepts the content of a key file. The error must not show the key, as that of an HTTP library would."""
+    key = os.environ.get("STARLING_KEY") if key is None else key
     text = (key.decode("latin-1") if isinstance(key, bytes) else key or "").strip()
     if not (text.isascii() and text.isprintable()):
         raise ValueError("key must be one line of printable ASCII characters")
@@ -41,7 +73,7 @@ def clean_key(key: str | bytes | None) -> str | None:
 
 @dataclass(frozen=True)
 class Options:
-    seed: Address
+    seeds: tuple[Address, ...]
     key: str | None = field(repr=False)
     name: str
     standby: bool
@@ -50,9 +82,10 @@ class Options:
     resume: bool = False
     serve_clients: bool | None = None
     tls: SSLContext | None = field(default=None, kw_only=True)
+    http_port: int | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
-        if self.seed.secure and self.tls is None:
+        if self.seeds[0].secure and self.tls is None:
             raise ValueError("an https url needs a TLS context")
         if self.max_buffer <= 0:
             raise ValueError("max_buffer must be positive")

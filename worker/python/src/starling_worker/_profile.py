@@ -10,6 +10,7 @@ from ._application import Application
 from ._link import Link
 from ._mounts import mounted_path
 from ._notices import Notices
+from ._options import Options
 from ._wire import Json
 
 # An application may add handlers, and mount the server on a path, a little after it has linked.
@@ -25,9 +26,10 @@ _UNKNOWN_PATH = (
 
 
 class Profiler:
-    def __init__(self, application: Application, clients: bool | None) -> None:
+    def __init__(self, application: Application, options: Options) -> None:
         self._server = application.server
-        self._clients = clients
+        self._clients = options.serve_clients
+        self._http_port = options.http_port
         self._path = application.path or mounted_path(self._server)
         self._node_path: str | None = None
         self._guarded = False
@@ -38,7 +40,8 @@ class Profiler:
 
     def profile(self) -> Json:
         handlers = bool(self._server.handlers or self._server.namespace_handlers)
-        return {"handlers": handlers, "path": self._path, "clients": self._clients, "guarded": self._guarded}
+        profile = {"handlers": handlers, "path": self._path, "clients": self._clients, "guarded": self._guarded}
+        return profile | ({"http_port": self._http_port} if self._http_port else {})
 
     def note_hello(self, link: Link, profile: Json) -> None:
         self._sent[link] = profile

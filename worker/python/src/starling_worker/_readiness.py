@@ -2,7 +2,6 @@
 
 import contextlib
 import errno
-import os
 import socket
 import threading
 import time
@@ -14,13 +13,6 @@ _POLL_SECONDS = 0.25
 _REQUEST_SECONDS = 2
 _MAX_REQUEST = 8 << 10
 _MAX_CLIENTS = 32
-
-
-def configured_port() -> int | None:
-    value = os.environ.get("STARLING_READY_PORT", "").strip()
-    if value and not (value.isdecimal() and 0 < int(value) < 65536):
-        raise ValueError("STARLING_READY_PORT must be a port from 1 to 65535")
-    return int(value) if value else None
 
 
 class Probe:

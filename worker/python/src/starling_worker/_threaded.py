@@ -22,7 +22,6 @@ from ._worker import Worker
 
 log = logging.getLogger("starling_worker")
 
-_CONNECT_SECONDS = 5
 _EXIT_SECONDS = 5
 
 
@@ -186,8 +185,7 @@ def _run_job(worker: Worker, job: Job) -> None:
 def _run_link(worker: Worker, link: Link) -> None:
     reason = "the node closed the connection"
     try:
-        with socket.create_connection((link.address.host, link.address.port), _CONNECT_SECONDS) as tcp:
-            tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with worker.dialer.connect(link.address) as tcp:
             stream = TlsStream(tcp, link.tls, link.server_name) if link.tls else tcp
             stream.sendall(link.upgrade_request)
             tcp.settimeout(None)

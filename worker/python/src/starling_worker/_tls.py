@@ -1,10 +1,10 @@
 """TLS for a link: the name that a node's certificate must have, the remedies for failures, and a stream for threads."""
 
 import contextlib
-import ipaddress
 import socket
 import ssl
 import threading
+from collections.abc import Iterable
 
 from ._errors import StarlingError
 from ._options import Address
@@ -22,14 +22,9 @@ def context_for(seed: Address, given: ssl.SSLContext | None) -> ssl.SSLContext |
     return (given or ssl.create_default_context()) if seed.secure else None
 
 
-def server_name(address: Address, seed: Address) -> str:
-    """Certificates rarely list addresses, so a node that is dialed by its address must prove the name in `seed`."""
-    for host in (address.host, seed.host):
-        try:
-            ipaddress.ip_address(host)
-        except ValueError:
-            return host
-    return address.host
+def server_name(address: Address, seeds: Iterable[Address]) -> str:
+    """Certificates rarely list addresses, so a node that is dialed by its address must prove the first seed's name."""
+    return next((each.host for each in (address, *seeds) if each.is_name), address.host)
 
 
 def explain(error: OSError) -> StarlingError | None:

@@ -12,6 +12,7 @@ from functools import cache, partial
 
 from . import _outgoing, _seams
 from ._application import Application
+from ._dialer import Dialer
 from ._discovery import WRONG_NODE, Discovery
 from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
@@ -27,13 +28,14 @@ from ._options import Address, Options
 from ._outages import Outages
 from ._profile import Profiler
 from ._requests import new_future
+from ._seeds import SeedFailures
 from ._sender import TIMEOUT_SECONDS, Sender
 from ._sockets import Sockets
-from ._upgrade import Refused
 from ._wire import Json
 
 log = logging.getLogger("starling_worker")
 
+_CONNECT_SECONDS = 3
 _STOP_GRACE_SECONDS = 5
 _FIRST_REMINDER_SECONDS = 1
 _REMINDER_SECONDS = 30
@@ -56,7 +58,8 @@ class Worker:
         self.stopped: Future[None] = new_future()
         self.application = application
         self._links = Links(options)
-        self._discovery = Discovery(options.seed)
+        self._discovery = Discovery(options.seeds)
+        self.dialer = Dialer(_CONNECT_SECONDS)
         self.sockets = Sockets(application.server, self._links, self.lock)
         self._dispatcher = Dispatcher(
             application.server, self._links, self.sockets, {**application.environ, **options.environ}
@@ -64,20 +67,20 @@ class Worker:
         self._start_by = time.monotonic() + (math.inf if timeout is None else timeout)
         self._remind_at = time.monotonic() + _FIRST_REMINDER_SECONDS
         self._signalled = False
-        self._start_failure = StarlingError("timeout", f"cannot link to {options.seed}: no reply")
+        self._seed_failures = SeedFailures(options.seeds)
         self._stop_by: float | None = None
         self._flushes: list[Future[Reply]] | None = None
         self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
         self._resume = options.resume
-        self._profiler = Profiler(application, options.serve_clients)
+        self._profiler = Profiler(application, options)
         self._outages = Outages()
         self._notices = Notices()
         emitter = Emitter(application.server, self._links, self.sockets)
 
         @cache
         def in_child() -> Operations:
-            sender = Sender(options.seed, options.key, options.tls, TIMEOUT_SECONDS, self._discovery.addresses())
+            sender = Sender(options.seeds, options.key, options.tls, TIMEOUT_SECONDS, self._discovery.addresses())
             return Operations(sender, application.server.packet_class)
 
         self._restore_server = _seams.install(
@@ -201,8 +204,7 @@ class Worker:
         """Ends the links and restores the server, unless a failed start has done that."""
         with self.lock:
             if not self.serving.done():
-                self._start_failure = StarlingError("closed", "the start was interrupted")
-                self._fail_start()
+                self._fail_start(StarlingError("closed", "the start was interrupted"))
 
     def _dial(self, address: Address) -> Link:
         linked = self.started.done() and self._links.preferred() is not None
@@ -220,10 +222,10 @@ class Worker:
         if self._signalled or (linked and now >= self._start_by):
             self.started.set_result(None)
         elif now >= self._start_by:
-            self._fail_start()
+            self._fail_start(self._seed_failures.summary())
         elif not linked and now >= self._remind_at:
             self._remind_at = now + _REMINDER_SECONDS
-            log.warning("Waiting for a node: %s", self._start_failure)
+            log.warning("Waiting for a node: %s", self._seed_failures.summary())
 
     def _release_jobs(self) -> None:
         if not self.serving.done():
@@ -247,19 +249,19 @@ class Worker:
             if not any(self._links) and (overdue or not self.sockets.connections) and not self.stopped.done():
                 self.stopped.set_result(None)
 
-    def _fail_start(self) -> None:
+    def _fail_start(self, failure: StarlingError) -> None:
         self._stop_by = time.monotonic()
         self._continue_stop(overdue=True)
         self._restore_server()
         self._release_jobs()
         if not self.started.done():
-            self.started.set_exception(self._start_failure)
+            self.started.set_exception(failure)
 
     def _report(self, link: Link, failure: StarlingError) -> None:
         if not self._discovered and not self.started.done():
-            self._start_failure = StarlingError(failure.code, f"cannot link to {link.address}: {failure}")
-            if failure.code == "link_refused" or (isinstance(failure, Refused) and failure.permanent):
-                self._fail_start()
+            self._seed_failures.note(link.address, failure)
+            if self._seed_failures.are_final():
+                self._fail_start(self._seed_failures.summary())
         elif link.node is not None:
             log.warning("The link to %s ended, and this worker lost its clients there: %s", link.address, failure)
         elif failure.code != WRONG_NODE and not self._discovery.is_failing(link.address):
