@@ -11,10 +11,19 @@
 mod attempts;
 mod progress;
 
+use tokio::sync::oneshot;
+
 pub(crate) use self::attempts::Claimant;
 pub(super) use self::attempts::{Attempt, Attempts};
 use self::progress::Received;
-use crate::shard::socket_ref::SocketRef;
+use crate::{formats::positions::Positions, shard::socket_ref::SocketRef};
+
+/// An attempt that waits until this shard has applied the workers' operations up to `positions`.
+pub(super) struct Waiter {
+    pub(super) socket: SocketRef,
+    pub(super) positions: Positions,
+    pub(super) done: oneshot::Sender<()>,
+}
 
 /// A shard's state for the workers' sessions.
 #[derive(Default)]
@@ -23,9 +32,18 @@ pub(super) struct Sessions {
     pub(super) attempts: Attempts,
     /// The sockets whose records have changed in this turn.
     unwritten: Vec<SocketRef>,
+    waiters: Vec<Waiter>,
 }
 
 impl Sessions {
+    pub(super) fn add_waiter(&mut self, waiter: Waiter) {
+        self.waiters.push(waiter);
+    }
+
+    pub(super) fn take_waiters(&mut self) -> Vec<Waiter> {
+        std::mem::take(&mut self.waiters)
+    }
+
     pub(super) fn mark_unwritten(&mut self, socket: SocketRef) {
         self.unwritten.push(socket);
     }

@@ -29,7 +29,7 @@ use crate::{
     runtime::clock,
     shard::{
         recovery::{
-            JoinedRoom, Kind, Phase, Positions, Record, Session, is_workers_pid,
+            JoinedRoom, Kind, Phase, Positions, Record, RecoveryIntent, Session, is_workers_pid,
             missed::{Absence, Entries, Replay},
         },
         socket_ref::SocketRef,
@@ -56,6 +56,33 @@ pub(crate) struct Restorer<'a, G> {
 impl<'a, G: Host> Restorer<'a, G> {
     pub(crate) fn new(gateway: &'a mut G, now: Instant) -> Restorer<'a, G> {
         Restorer { gateway, now }
+    }
+
+    /// Passes a CONNECT to the connection's worker. If the client requests a session and `may_recover` is set, an
+    /// attempt to recover that session comes first.
+    pub(crate) fn connect(&mut self, socket: SocketRef, auth: Option<&str>, connect: Encoded, may_recover: bool) {
+        let Parts { env, workers, .. } = self.gateway.parts();
+        let Some(hello) = workers.connections.get(socket.key).map(|owned| owned.link.hello()) else { return };
+        if may_recover
+            && hello.recovery_ms > 0
+            && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth)
+        {
+            let window = env.settings.config.workers.recovery_window_for(hello.recovery_ms);
+            return self.begin(Claimant { socket, pid, token, window }, connect);
+        }
+        let SocketRef { key, namespace, socket } = &socket;
+        workers.connections.notify(*key, |conn| Event::Enter { conn, namespace, socket, packet: &connect });
+    }
+
+    /// Continues the attempts that have waited for this shard to apply the workers' operations.
+    pub(crate) fn wake_caught_up(&mut self) {
+        for waiter in self.gateway.parts().workers.sessions.take_waiters() {
+            match self.has_applied(&waiter.socket, &waiter.positions) {
+                Ok(true) => _ = waiter.done.send(()),
+                Ok(false) => self.gateway.parts().workers.sessions.add_waiter(waiter),
+                Err(_) => {}
+            }
+        }
     }
 
     pub(crate) fn begin(&mut self, claimant: Claimant, connect: Encoded) {
