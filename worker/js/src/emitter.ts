@@ -15,7 +15,7 @@ export class Emitter<Events extends EventMap<Events> = DefaultEvents> extends Br
   readonly nsp: string;
   readonly #queue: Queue;
 
-  constructor(options: EmitterOptions | Queue, namespace = "/") {
+  constructor(options: EmitterOptions | Queue = {}, namespace = "/") {
     const queue = options instanceof Queue ? options : new Queue(options);
     const nsp = namespace.startsWith("/") ? namespace : `/${namespace}`;
     super(queue, { namespace: nsp, rooms: [], except: [] }, 0);

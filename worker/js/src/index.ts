@@ -23,7 +23,7 @@ export type {
  * them.
  * Resolves when the worker is linked. After that it reconnects by itself until `close()` or `io.close()`.
  */
-export async function useStarling(io: Server, options: StarlingOptions): Promise<Starling> {
+export async function useStarling(io: Server, options: StarlingOptions = {}): Promise<Starling> {
   const worker = createWorker(io, options);
   await worker.start(options.connectTimeout, options.ready);
   return worker;

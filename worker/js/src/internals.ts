@@ -7,7 +7,8 @@ interface ServerInternals {
   _nsps: Map<string, Namespace>;
   parentNsps: Map<unknown, Namespace>;
   parentNamespacesFromRegExp?: Map<RegExp, Namespace>;
-  _opts: Partial<ServerOptions>;
+  opts: Partial<ServerOptions>;
+  readonly _opts: Partial<ServerOptions>;
   _parser: { Encoder: unknown };
   encoder: { encode(packet: object): unknown };
 }

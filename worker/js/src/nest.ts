@@ -37,7 +37,7 @@ export class StarlingIoAdapter extends IoAdapter {
   #worker: Starling | undefined;
   #stopping: Promise<void> | undefined;
 
-  constructor(app: object, options: StarlingIoAdapterOptions) {
+  constructor(app: object, options: StarlingIoAdapterOptions = {}) {
     super(app);
     this.#app = app;
     this.#options = options;

@@ -6,6 +6,7 @@ import { type Report, StarlingError } from "./errors.js";
 import { namespaceInternals, serverInternals } from "./internals.js";
 import type { Cluster } from "./link/cluster.js";
 import type { Link } from "./link/link.js";
+import type { StarlingOptions } from "./types.js";
 import { frames, type Profile } from "./wire/outbound.js";
 
 const DEFAULT_PATH = "/socket.io";
@@ -22,17 +23,19 @@ export class Profiler {
   readonly #engine: Engine;
   readonly #cluster: Cluster;
   readonly #clients: boolean | undefined;
+  readonly #httpPort: number | undefined;
   readonly #report: Report;
   readonly #sent = new WeakMap<Link, string>();
   #handlers = false;
   #inspectionsAsJob = 0;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(io: Server, engine: Engine, cluster: Cluster, clients: boolean | undefined, report: Report) {
+  constructor(io: Server, engine: Engine, cluster: Cluster, options: StarlingOptions, report: Report) {
     this.#io = io;
     this.#engine = engine;
     this.#cluster = cluster;
-    this.#clients = clients;
+    this.#clients = options.serveClients;
+    this.#httpPort = options.httpPort;
     this.#report = report;
   }
 
@@ -44,20 +47,23 @@ export class Profiler {
       path: path !== DEFAULT_PATH || this.#timer || this.#io.httpServer ? path : undefined,
       clients: this.#clients,
       guarded: this.#cluster.guarded,
+      http_port: this.#httpPort ?? portOf(this.#io),
     };
   }
 
   /** Sends the profile now, and whenever it changes. */
   start(): void {
     this.#timer = setInterval(() => this.#inspect(), INSPECT_MS).unref();
-    this.send();
+    this.update();
   }
 
   stop(): void {
     clearInterval(this.#timer);
   }
 
-  send(): void {
+  /** Sends the profile if it has changed since the start. */
+  update(): void {
+    if (!this.#timer) return;
     const { profile } = this;
     const text = JSON.stringify(profile);
     for (const link of this.#cluster.links) {
@@ -67,11 +73,17 @@ export class Profiler {
   }
 
   #inspect(): void {
-    this.send();
+    this.update();
     const isJob = !this.#handlers && this.#clients === undefined && this.#cluster.guarded;
     if (isJob && ++this.#inspectionsAsJob === WARN_INSPECTIONS)
       this.#report(new StarlingError("no_clients", NO_CLIENTS));
   }
+}
+
+/** Undefined unless the attached HTTP server listens on a TCP port. */
+function portOf({ httpServer }: Server): number | undefined {
+  const address = httpServer?.address?.();
+  return typeof address === "object" ? address?.port : undefined;
 }
 
 function hasHandlers(io: Server, engine: Engine): boolean {

@@ -8,12 +8,23 @@ import type { StarlingError } from "./errors.js";
 export type TlsOptions = Pick<SecureContextOptions, "ca" | "cert" | "key" | "passphrase" | "pfx">;
 
 export interface StarlingOptions {
-  /** The admin address of any node, such as `http://127.0.0.1:3001`. The worker finds the other nodes. */
-  url: string;
-  /** An admin key with the role `worker`. None is needed on loopback while the node has no keys. */
+  /**
+   * The admin address of any node, such as `http://127.0.0.1:3001`. The worker finds the other nodes. Default:
+   * `STARLING_URL`.
+   */
+  url?: string | undefined;
+  /**
+   * An admin key with the role `worker`. None is needed on loopback while the node has no keys. Default:
+   * `STARLING_KEY`.
+   */
   key?: string | Buffer | undefined;
   /** For an `https` url. Default: the authorities that Node.js trusts. */
   tls?: TlsOptions | undefined;
+  /**
+   * A client that reconnects with the same credentials gets its id, rooms, `data` and missed events back. This is
+   * socket.io's `connectionStateRecovery`, in which middleware always runs. Default: false.
+   */
+  recover?: boolean;
   /**
    * Clients stay connected when this worker stops or crashes. Another worker runs the middleware and `connection` for
    * them, with the same id, handshake, rooms and `data`, and with `socket.recovered` set. Default: false.
@@ -26,6 +37,8 @@ export interface StarlingOptions {
    * has had a worker with either.
    */
   serveClients?: boolean;
+  /** The port of this worker's pages, for `workers.serve_http`. Default: that of the attached HTTP server. */
+  httpPort?: number | undefined;
   /** The worker's name in the node's status and log. Default: host name and process id. */
   name?: string;
   /** How long `useStarling` retries while the node is unreachable or starting, in ms. Default: no limit. */

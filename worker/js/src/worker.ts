@@ -20,7 +20,7 @@ import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
 import { Profiler } from "./profile.js";
 import { serveReadiness } from "./readiness.js";
-import { Recovery } from "./recovery/recovery.js";
+import { LegacyRecovery } from "./upgrade/legacy_recovery.js";
 import { Releaser } from "./session/release.js";
 import { Sessions } from "./session/sessions.js";
 import { differences } from "./settings.js";
@@ -52,7 +52,7 @@ export class Worker implements Starling {
   readonly #broadcaster: Broadcaster;
   readonly #peers: Peers;
   readonly #migration: Migration;
-  readonly #recovery: Recovery | undefined;
+  readonly #recovery: LegacyRecovery | undefined;
   readonly #history: History;
   readonly #sessions: Sessions;
   readonly #releaser: Releaser | undefined;
@@ -76,14 +76,18 @@ export class Worker implements Starling {
     const peers = (this.#peers = new Peers(this.id, cluster, report));
     const duration = serverOptions.connectionStateRecovery?.maxDisconnectionDuration;
     this.#io = io;
-    this.#recovery = duration === undefined ? undefined : new Recovery(this.id, duration, cluster, peers, report);
+    this.#recovery = duration === undefined ? undefined : new LegacyRecovery(this.id, duration, cluster, peers, report);
     this.#engine = new Engine({ ...serverOptions }, () => void this.#unlink());
     const [engine, recovery, resume] = [this.#engine, this.#recovery, Boolean(options.resume)];
     const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, resume, report }));
     this.#releaser = resume ? new Releaser(engine, sessions.saver, () => this.#flush()) : undefined;
     this.#history = new History(cluster, broadcaster, sessions, report);
-    this.#profiler = new Profiler(io, engine, cluster, options.serveClients, report);
-    bindEngine(io, this.#engine, report, () => this.#compareSettings());
+    this.#profiler = new Profiler(io, engine, cluster, options, report);
+    bindEngine(io, this.#engine, report, () => {
+      this.#compareSettings();
+      this.#watchHttpServer();
+    });
+    this.#watchHttpServer();
     installAdapter(io, { id: this.id, cluster, broadcaster, peers, migration, recovery, sessions, report });
     const close = io.close.bind(io);
     io.close = (done) => this.#closeServer(close).then((error) => done?.(error));
@@ -184,7 +188,7 @@ export class Worker implements Starling {
     })());
   }
 
-  #handler({ name = `${hostname()}:${process.pid}`, standby = false }: StarlingOptions): ClusterHandler {
+  #handler({ name = `${hostname()}:${process.pid}`, standby = false, recover }: StarlingOptions): ClusterHandler {
     return {
       hello: () => {
         const position = { seq: this.#recovery?.seq ?? 0, number: this.#broadcaster.number };
@@ -194,6 +198,7 @@ export class Worker implements Starling {
           interest: true,
           profile: this.#profiler.profile,
           resume: Boolean(this.#releaser),
+          recover: Boolean(recover),
           recovery_ms: this.#recovery ? Math.max(1, milliseconds(duration)) : 0,
         };
         return { id: this.id, name, window: WINDOW, standby, ...features, ...position };
@@ -227,6 +232,10 @@ export class Worker implements Starling {
         this.#engine.removeAll(link, "transport close");
       },
     };
+  }
+
+  #watchHttpServer(): void {
+    this.#io.httpServer?.on("listening", () => this.#profiler.update());
   }
 
   #compareSettings(): void {

@@ -192,6 +192,13 @@ describe("a node with keys", () => {
     });
   }
 
+  test("key defaults to STARLING_KEY", async () => {
+    process.env.STARLING_KEY = key;
+    defer(() => delete process.env.STARLING_KEY);
+    await startWorker(nodes, echo);
+    assert.equal(await (await connect(nodes[0])).emitWithAck("echo", 1), 1);
+  });
+
   test("a key of two lines is refused at once", async () => {
     const options = { url: nodes[0].admin, key: `${key}\n# a comment` };
     const refusal = { message: "key must be one line of printable ASCII" };

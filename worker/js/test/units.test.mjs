@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { matches } from "../dist/adapter/rooms.js";
 import { Relay } from "../dist/link/relay.js";
-import { Log, parseToken } from "../dist/recovery/log.js";
+import { Log, parseToken } from "../dist/upgrade/log.js";
 import { differences } from "../dist/settings.js";
 import { frames } from "../dist/wire/outbound.js";
 import { argumentsOf, encodeValue, withId } from "../dist/wire/packet.js";

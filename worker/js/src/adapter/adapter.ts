@@ -11,7 +11,7 @@ import { type Report, StarlingError } from "../errors.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, rethrow } from "../link/link.js";
-import type { Recovery } from "../recovery/recovery.js";
+import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
 import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
 import { encodePacket } from "../wire/packet.js";
@@ -30,7 +30,7 @@ export interface Services {
   cluster: Cluster;
   broadcaster: Broadcaster;
   peers: Peers;
-  recovery: Recovery | undefined;
+  recovery: LegacyRecovery | undefined;
   sessions: Sessions;
 }
 

@@ -10,11 +10,11 @@ import type { Engine } from "../engine/engine.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
-import type { Recovery } from "../recovery/recovery.js";
+import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
 import { until } from "../wait.js";
 import type { Restoration } from "../wire/inbound.js";
 import { frames, REPLAY, SESSION } from "../wire/outbound.js";
-import { Adoption } from "./adoption.js";
+import { Adoption } from "../upgrade/adoption.js";
 import { HeldSessions } from "./held.js";
 import { hookSockets, workOf } from "./hooks.js";
 import { Saver } from "./saver.js";
@@ -33,7 +33,7 @@ export interface SessionOptions {
   cluster: Cluster;
   engine: Engine;
   /** Present with `connectionStateRecovery`. */
-  recovery: Recovery | undefined;
+  recovery: LegacyRecovery | undefined;
   resume: boolean;
   report: Report;
 }

@@ -28,6 +28,7 @@ export interface Hello {
   seq: number;
   number: number;
   resume: boolean;
+  recover: boolean;
   recovery_ms: number;
   profile: Profile;
 }
@@ -38,6 +39,7 @@ export interface Profile {
   path: string | undefined;
   clients: boolean | undefined;
   guarded: boolean;
+  http_port: number | undefined;
 }
 
 /** The part of HELLO that describes the worker's other links. */

@@ -31,7 +31,7 @@ interface Saved {
 /** Workers' clocks differ, so a time is relayed as an age. */
 const invert = <T extends { at: number }>(item: T): T => ({ ...item, at: performance.now() - item.at });
 
-export class Recovery {
+export class LegacyRecovery {
   readonly #id: string;
   readonly #duration: number;
   readonly #cluster: Cluster;

@@ -4,7 +4,7 @@ import type { Socket } from "socket.io";
 import { admittedConnection } from "../engine/connection.js";
 import { socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
-import type { Recovery } from "../recovery/recovery.js";
+import type { LegacyRecovery } from "./legacy_recovery.js";
 import { frames } from "../wire/outbound.js";
 
 /** Each adoption makes a node write a record, so they are paced. */
@@ -13,12 +13,12 @@ const STEP_SOCKETS = 100;
 
 export class Adoption {
   readonly #cluster: Cluster;
-  readonly #recovery: Recovery;
+  readonly #recovery: LegacyRecovery;
   readonly #adopted: (socket: Socket) => void;
   readonly #waiting = new Set<Socket>();
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(cluster: Cluster, recovery: Recovery, adopted: (socket: Socket) => void) {
+  constructor(cluster: Cluster, recovery: LegacyRecovery, adopted: (socket: Socket) => void) {
     this.#cluster = cluster;
     this.#recovery = recovery;
     this.#adopted = adopted;
