@@ -11,6 +11,7 @@
 //! | `link` | One link's output queue, credit and load |
 //! | `profile` | Which workers may serve clients |
 //! | `registry` | The links of this node |
+//! | `reconnects` | Orders a polling client's new connection behind its old one |
 //! | `journal` | The workers' recent operations, for connection state recovery |
 //! | `rooms` | The names under which the node knows the workers' rooms |
 //! | `route` | The worker for a key of `workers.route_by` |
@@ -27,6 +28,7 @@ pub(crate) mod journal;
 pub(crate) mod link;
 pub(crate) mod packet;
 pub(crate) mod profile;
+mod reconnects;
 pub(crate) mod registry;
 pub(crate) mod rooms;
 pub(crate) mod route;

@@ -28,6 +28,8 @@ use crate::{
 
 /// The extra time after the drain window for the last connections to close.
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
+/// The time that is added in worker mode, where a closed connection still receives what its client has written.
+const LAST_INPUT_MAX: Duration = Duration::from_secs(3);
 /// How long the node stays up after handing over its last slot, to reply to the new owners' presence queries, which
 /// arrive within a second.
 const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
@@ -146,11 +148,12 @@ async fn close_connections(context: &Context) {
     let mut shedder = Shedder::new(context, CloseReason::Draining).await;
     let mut pace = Pace::new(total, window, clock::now());
     let (mut ends, mut hurried) = (Instant::now() + window, false);
+    let grace = DRAIN_GRACE + if context.settings().config.workers.enabled { LAST_INPUT_MAX } else { Duration::ZERO };
     while remaining(context) > 0 {
         let left = ends.saturating_duration_since(Instant::now());
         context.shutdown.update_report(|report| report.eta_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
         let now = Instant::now();
-        if now >= ends + DRAIN_GRACE {
+        if now >= ends + grace {
             tracing::warn!(remaining = remaining(context), "some connections did not close in time and are dropped");
             return;
         }

@@ -1,19 +1,25 @@
 //! Lets a worker decide about a client's handshake.
 //!
-//! Invariant: without a worker the response is 503, which stock clients retry. They do not retry a CONNECT_ERROR.
+//! Invariant: if no worker decides in time, the response is 503, which stock clients retry. They do not retry a
+//! CONNECT_ERROR.
 
 use std::{rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Full;
+use prometheus_client::metrics::gauge::Gauge;
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep_until, timeout, timeout_at},
+};
 
 use super::{plain, remote_addr::ClientInfo, transport::Body, websocket::is_upgrade};
 use crate::{
     logging::log_limit::warn_limited,
     metrics::WorkerHandshake,
+    runtime::clock,
     shard::Shard,
     state::admission::NewSession,
     worker::{ConnId, command::Verdict, route::RouteKey},
@@ -21,6 +27,14 @@ use crate::{
 
 /// How long a handshake waits for the remaining workers to link to a node that has just started.
 const LINK_WAIT: Duration = Duration::from_secs(4);
+/// How long a handshake waits for any worker. The JavaScript client gives an attempt 20 s.
+const WORKER_WAIT: Duration = Duration::from_secs(10);
+/// The most handshakes that wait for that on a node.
+const WAITING_MAX: i64 = 10_000;
+/// How often they check for what no notification reports: a drain, or the end of a link's congestion.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A handshake that has outlived this many workers may be what ends them.
+const OFFERS_MAX: usize = 5;
 
 /// The headers that frame a response or a WebSocket handshake. A worker cannot set them.
 const RESERVED_HEADERS: [header::HeaderName; 6] = [
@@ -60,41 +74,86 @@ pub(super) async fn offer<B>(
         return Ok(None);
     }
     let count = |result| _ = shard.context().metrics.worker_handshakes.of(result).inc();
-    let workers = &shard.context().workers;
-    if !workers.is_complete() && !workers.links().is_empty() && timeout(LINK_WAIT, workers.completed()).await.is_err() {
-        count(WorkerHandshake::NoWorker);
-        warn_limited!("refusing a client with 503: some running workers have not linked to this node");
-        return Err(unavailable("some workers have not linked to this node\n"));
+    if !is_upgrade(request.headers())
+        && let Some(until) = shard.context().workers.reconnects().delayed_until(client.address, clock::now())
+    {
+        sleep_until(until.into()).await;
     }
     let route = settings.config.workers.route_by.as_ref().and_then(|by| RouteKey::of_request(by, request));
-    let description = describe(client, request, new_session.legacy_query.is_some());
-    let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&description, route)) else {
-        count(WorkerHandshake::NoWorker);
-        warn_limited!(
-            "refusing a client with 503: no worker that takes clients is linked to this node (workers.enabled is on)"
-        );
-        return Err(unavailable("no worker is linked to this node\n"));
-    };
-    drop(description);
-    let offer = Offer { shard: shard.clone(), conn };
-    match timeout(settings.config.socketio.connect_timeout, verdict).await {
-        Ok(Ok(Verdict::Accept(headers))) => {
-            count(WorkerHandshake::Accepted);
-            new_session.worker = Some(conn);
-            Ok(Some((offer, headers)))
+    let is_old = new_session.legacy_query.is_some();
+    let deadline = Instant::now() + settings.config.socketio.connect_timeout;
+    for _ in 0..OFFERS_MAX {
+        let begun = begin(shard, || describe(client, request, is_old), route, deadline).await;
+        let (offer, verdict) = begun.inspect_err(|_| count(WorkerHandshake::NoWorker))?;
+        match timeout_at(deadline, verdict).await {
+            Ok(Ok(Verdict::Accept(headers))) => {
+                count(WorkerHandshake::Accepted);
+                new_session.worker = Some(offer.conn);
+                return Ok(Some((offer, headers)));
+            }
+            Ok(Ok(Verdict::Refuse { status, headers, body })) => {
+                count(WorkerHandshake::Refused);
+                let mut response = Response::new(Full::new(Bytes::from(body)));
+                *response.status_mut() = status;
+                add_headers(&mut response, headers);
+                return Err(Box::new(response));
+            }
+            // The worker stops, is gone, or is no longer the one for this client.
+            Ok(Err(_)) => {}
+            Err(_) => break,
         }
-        Ok(Ok(Verdict::Refuse { status, headers, body })) => {
-            count(WorkerHandshake::Refused);
-            let mut response = Response::new(Full::new(Bytes::from(body)));
-            *response.status_mut() = status;
-            add_headers(&mut response, headers);
-            Err(Box::new(response))
+    }
+    count(WorkerHandshake::Unanswered);
+    warn_limited!("refusing a client with 503: its worker did not reply to the handshake");
+    Err(unavailable("the worker did not reply\n"))
+}
+
+/// Offers a handshake to a worker, as soon as there is one.
+async fn begin(
+    shard: &Rc<Shard>,
+    describe: impl Fn() -> Value,
+    route: Option<RouteKey>,
+    deadline: Instant,
+) -> Result<(Offer, oneshot::Receiver<Verdict>), Box<Response<Body>>> {
+    let (context, deadline) = (shard.context(), deadline.min(Instant::now() + WORKER_WAIT));
+    let (workers, mut waiting) = (&context.workers, None);
+    loop {
+        if !workers.is_complete()
+            && !workers.links().is_empty()
+            && timeout(LINK_WAIT, workers.completed()).await.is_err()
+        {
+            warn_limited!("refusing a client with 503: some running workers have not linked to this node");
+            return Err(unavailable("some workers have not linked to this node\n"));
         }
-        Ok(Err(_)) | Err(_) => {
-            count(WorkerHandshake::Unanswered);
-            warn_limited!("refusing a client with 503: its worker did not reply to the handshake");
-            Err(unavailable("the worker did not reply\n"))
+        if let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&describe, route)) {
+            return Ok((Offer { shard: shard.clone(), conn }, verdict));
         }
+        waiting = waiting.or_else(|| Waiting::begin(workers.waiting_handshakes()));
+        if waiting.is_none() || deadline <= Instant::now() || !context.shutdown.is_accepting() {
+            warn_limited!(
+                "refusing a client with 503: no worker that takes clients is linked to this node (workers.enabled is on)"
+            );
+            return Err(unavailable("no worker is linked to this node\n"));
+        }
+        let changed = shard.with(|gateway| gateway.workers_mut().peers_changed());
+        let _ = timeout_at(deadline.min(Instant::now() + RECHECK_INTERVAL), changed.notified()).await;
+    }
+}
+
+/// Counts a handshake that waits for a worker.
+struct Waiting<'a>(&'a Gauge);
+
+impl Waiting<'_> {
+    /// Returns `None` if too many are waiting.
+    fn begin(count: &Gauge) -> Option<Waiting<'_>> {
+        let (before, waiting) = (count.inc(), Waiting(count));
+        (before < WAITING_MAX).then_some(waiting)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
     }
 }
 

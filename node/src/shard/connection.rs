@@ -152,9 +152,8 @@ impl Connection {
     /// Stops or resumes the client's input, depending on whether its queue of delayed input is full.
     pub(crate) fn apply_backpressure(&mut self) {
         self.limiter.release_post();
-        let is_full = self.limiter.is_full();
-        if let Some(wire) = self.websocket() {
-            wire.handle().set_paused(is_full);
+        if let Some(wire) = self.wire.as_ref().filter(|_| !self.polls()) {
+            wire.handle().set_paused(self.limiter.is_full());
         }
     }
 
@@ -242,9 +241,10 @@ impl Connection {
     /// # Errors
     /// The frames are malformed. A polling client gets those before the malformed one.
     pub(crate) fn send_frames(&mut self, frames: &Bytes) -> Result<(), FrameError> {
-        let parser = self.parser();
+        let (parser, polls) = (self.parser(), self.polls());
         match self.websocket() {
             Some(wire) => wire.put_messages(|out| out.extend_from_slice(frames)),
+            None if !polls => {}
             None => {
                 for frame in frame::messages(frames) {
                     self.session.send(parser.polled(frame?));

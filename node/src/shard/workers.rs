@@ -63,13 +63,14 @@ pub(crate) mod uplink;
 
 use std::{
     collections::{BTreeMap, HashSet},
+    rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 use serde_json::Value;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use self::{
     acks::GroupAcks,
@@ -128,6 +129,8 @@ pub(crate) struct Workers {
     rotation: usize,
     routes_by_namespace: bool,
     peers: BTreeMap<LinkId, Peer>,
+    /// Wakes the handshakes that wait for a worker.
+    peers_changed: Rc<Notify>,
     connections: Connections,
     sequencer: Sequencer,
     output: Output,
@@ -178,7 +181,7 @@ impl Workers {
     /// [`Workers::end_handshake`].
     pub(crate) fn begin_handshake(
         &mut self,
-        request: &Value,
+        describe: impl FnOnce() -> Value,
         route: Option<RouteKey>,
     ) -> Option<(ConnId, oneshot::Receiver<Verdict>)> {
         let link = route.and_then(|route| self.worker_for(route)).or_else(|| {
@@ -188,7 +191,24 @@ impl Workers {
         let link = link.filter(|link| !link.is_congested())?.clone();
         // The connection may have to move once its first namespace is known.
         let may_move = link.hello().resume || self.routes_by_namespace;
-        Some(self.connections.offer(&link, request, route, may_move))
+        Some(self.connections.offer(&link, &describe(), route, may_move))
+    }
+
+    /// Is notified when [`Workers::begin_handshake`] may have found a worker.
+    pub(crate) fn peers_changed(&self) -> Rc<Notify> {
+        self.peers_changed.clone()
+    }
+
+    /// Passes on the handshakes that wait for a worker, or for one that should no longer get them.
+    fn review_handshakes(&mut self) {
+        let links = || self.peers.values().map(|peer| &peer.link);
+        let has_ready = links().any(|link| link.takes_clients() && !link.hello().standby);
+        self.connections.recall_handshakes(|link, route| {
+            let is_elsewhere = route.and_then(|it| it.worker(links())).is_some_and(|it| it.id() != link.id());
+            let may_take_clients = link.takes_clients() || (link.is_open() && link.is_starting() && !has_ready);
+            is_elsewhere || !may_take_clients
+        });
+        self.peers_changed.notify_waiters();
     }
 
     fn worker_for(&self, route: RouteKey) -> Option<&Arc<Link>> {
@@ -249,6 +269,7 @@ impl Workers {
             && self.output.is_idle()
             && self.acks.is_empty()
             && held == 0
+            && !self.connections.has_parking()
             && !self.interest.has_changes()
             && !self.interest.needs_sweep()
             && self.rebalance_at.is_none()

@@ -60,6 +60,8 @@ pub(crate) enum Input {
     Shared(Shared),
     /// The worker's operations up to this position have been passed on.
     Position(u64),
+    /// The worker has parked the session of this socket.
+    Parked(ByteString),
     /// Submits a message to its room's owner.
     Submit {
         request: u32,

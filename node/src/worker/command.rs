@@ -147,6 +147,7 @@ pub(crate) enum Action {
     Adopt { namespace: ByteString, pid: ByteString },
     Released { kept: bool },
     Resumed { namespace: ByteString },
+    Parked { namespace: ByteString },
     Emit { socket: ByteString, position: u64, previous: u64, packet: Packet },
 }
 

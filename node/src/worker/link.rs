@@ -226,6 +226,11 @@ impl Link {
         !self.is_stopping() && !self.has_ended()
     }
 
+    /// Whether the worker decides about new clients now.
+    pub(crate) fn takes_clients(&self) -> bool {
+        self.is_open() && self.is_serving() && !self.is_starting()
+    }
+
     /// Whether the worker can take the connections of other workers now.
     pub(crate) fn can_resume(&self) -> bool {
         self.hello.resume && self.ready.load(Relaxed) && self.is_open() && self.is_serving() && !self.is_silent()
@@ -276,7 +281,7 @@ pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize)
     active.sort_by_key(|link| &link.hello.id);
     let first = rotation % active.len();
     active.rotate_left(first);
-    active.into_iter().min_by_key(|link| (!link.is_responsive(), link.connections()))
+    active.into_iter().min_by_key(|link| (link.is_starting(), !link.is_responsive(), link.connections()))
 }
 
 #[cfg(test)]

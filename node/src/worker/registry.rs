@@ -7,6 +7,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -17,6 +18,7 @@ use super::{
     journal::Journal,
     link::{Link, LinkId},
     profile::Facts,
+    reconnects::Reconnects,
 };
 use crate::{
     logging::log_limit::warn_limited,
@@ -34,6 +36,8 @@ pub(crate) struct Registry {
     journal: Journal,
     facts: Facts,
     emitted: Inbox,
+    reconnects: Reconnects,
+    waiting_handshakes: Gauge,
 }
 
 impl Registry {
@@ -73,6 +77,15 @@ impl Registry {
 
     pub(crate) fn emitted(&self) -> &Inbox {
         &self.emitted
+    }
+
+    pub(crate) fn reconnects(&self) -> &Reconnects {
+        &self.reconnects
+    }
+
+    /// The number of handshakes that wait for a worker to link.
+    pub(crate) fn waiting_handshakes(&self) -> &Gauge {
+        &self.waiting_handshakes
     }
 
     pub(crate) fn remove(&self, id: LinkId) {

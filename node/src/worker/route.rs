@@ -42,7 +42,7 @@ impl RouteKey {
     /// The key's worker, or `None` if at most standbys are left. A silent worker keeps its keys, because it has their
     /// state, and the nodes may not agree that it is silent.
     pub(crate) fn worker<'a>(self, links: impl Iterator<Item = &'a Arc<Link>>) -> Option<&'a Arc<Link>> {
-        let eligible = links.filter(|it| it.is_open() && it.is_serving() && !it.is_starting() && !it.hello().standby);
+        let eligible = links.filter(|it| it.takes_clients() && !it.hello().standby);
         eligible.max_by_key(|link| xxh3_64_with_seed(link.hello().id.as_bytes(), self.0.get()))
     }
 }

@@ -37,6 +37,7 @@ const JOIN_HISTORY: u8 = 79;
 const RELAY: u8 = 81;
 const SYNC: u8 = 82;
 const CREDIT: u8 = 84;
+const STOP: u8 = 85;
 
 const WORKER_MODE: [(&str, &str); 2] = [("STARLING_WORKERS__ENABLED", "true"), ("STARLING_WORKERS__HISTORY", "chat:*")];
 const ONE_SHARD: [(&str, &str); 3] = [WORKER_MODE[0], WORKER_MODE[1], ("STARLING_SERVER__SHARDS", "1")];
@@ -85,6 +86,13 @@ struct Client {
 
 impl Worker {
     fn link(node: &Node, id: &str, window: u32) -> Worker {
+        let mut worker = Worker::greeted(node, id, window);
+        worker.sync();
+        worker
+    }
+
+    /// Returns a worker that the shards may not know yet.
+    fn greeted(node: &Node, id: &str, window: u32) -> Worker {
         let mut stream = wire::socket(node.admin).unwrap();
         stream.write_all(&upgrade_request("starling-worker/1", "")).unwrap();
         let mut response = Vec::new();
@@ -97,7 +105,6 @@ impl Worker {
         let mut worker = Worker { stream, output: Vec::new(), published: 0 };
         worker.queue(HELLO, &[&text(&json!({"id": id, "window": window}).to_string())]);
         worker.expect(WELCOME);
-        worker.sync();
         worker
     }
 
@@ -217,11 +224,15 @@ fn a_link_needs_worker_mode_a_known_version_and_the_worker_role() {
 }
 
 #[test]
-fn a_handshake_gets_503_without_a_worker_and_else_the_workers_response() {
-    let node = Node::start_with(&WORKER_MODE);
+fn a_handshake_gets_503_if_no_worker_links_in_time() {
+    let node = Node::start_with(&[WORKER_MODE[0], ("STARLING_SOCKETIO__CONNECT_TIMEOUT", "1s")]);
     assert_eq!(wire::exchange(node.clients, &wire::get("EIO=4&transport=polling")).unwrap().status, 503);
     assert_eq!(metric(&node, r#"starling_worker_handshakes_total{result="no_worker"}"#), 1.0);
+}
 
+#[test]
+fn a_handshake_gets_the_response_of_the_first_worker_that_stays() {
+    let node = Node::start_with(&WORKER_MODE);
     let mut worker = Worker::link(&node, "worker01", WINDOW);
     let (mut connection, conn) = worker.offered(&node);
     worker.queue(REFUSE, &[&conn, &text(r#"{"status":418,"headers":[["x-why","tea"]],"body":"no"}"#)]);
@@ -231,7 +242,18 @@ fn a_handshake_gets_503_without_a_worker_and_else_the_workers_response() {
 
     let (mut connection, _) = worker.offered(&node);
     drop(worker);
-    assert_eq!(connection.response().unwrap().status, 503);
+    for id in ["stopping", "worker02"] {
+        let mut worker = Worker::greeted(&node, id, WINDOW);
+        let conn = worker.expect(OPEN)[..8].to_vec();
+        if id == "stopping" {
+            worker.queue(STOP, &[&[0; 4]]);
+            worker.expect(CLOSED);
+        } else {
+            worker.queue(REFUSE, &[&conn, &text(r#"{"status":418}"#)]);
+            worker.flush();
+            assert_eq!(connection.response().unwrap().status, 418);
+        }
+    }
 }
 
 #[test]

@@ -164,7 +164,11 @@ impl<'a> Dispatcher<'a> {
                 return Ok(());
             }
             // The shards take the positions of other commands from the commands themselves.
-            Command::Park { .. } => batches.inputs.iter_mut().for_each(|inputs| inputs.push(Input::Position(position))),
+            Command::Park { socket, .. } => {
+                for inputs in &mut batches.inputs {
+                    inputs.extend([Input::Position(position), Input::Parked(socket.clone())]);
+                }
+            }
             Command::Ready => {
                 batches.link.set_ready();
                 Vetting(batches.context).review();

@@ -11,10 +11,7 @@ use mesh::{
     Pipe, PipeError,
     wire::forward::{What, Word},
 };
-use protocol::{
-    engine::session::{CloseReason, Refusal},
-    sid::Sid,
-};
+use protocol::{engine::session::Refusal, sid::Sid};
 use tokio::{
     sync::{Notify, oneshot},
     time::{sleep, timeout},
@@ -43,10 +40,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, window, pipe 
         What::Poll => poll(&shard, sid, &pipe).await,
         What::Post => post(&shard, sid, &pipe).await,
         What::Upgrade => upgrade(&shard, sid, window, &pipe).await,
-        What::Leave => shard.with(|gateway| {
-            let now = clock::now();
-            gateway.with_session(&sid, now, |session| session.close(CloseReason::Draining, now));
-        }),
+        What::Leave => shard.with(|gateway| gateway.shed_forwarded(&sid, clock::now())),
     }
 }
 

@@ -312,7 +312,7 @@ impl Clients {
     /// Queues bytes from the WebSocket layer itself: a pong, or the echo of a close frame.
     pub(crate) fn write_control(&mut self, key: ConnKey, handle: &Rc<WireHandle>, bytes: &[u8]) {
         if let Some(wire) = self.get_by_websocket(key, handle).and_then(|connection| connection.wire.as_mut()) {
-            wire.own().extend_from_slice(bytes);
+            wire.put_control(bytes);
             self.mark_dirty(key);
         }
     }

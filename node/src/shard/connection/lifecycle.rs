@@ -82,7 +82,10 @@ pub(crate) fn open(
 }
 
 /// Responds to the open poll. If its client has disconnected, the packets are lost, and so the session is closed.
-pub(crate) fn complete_poll(connection: &mut Connection, body: ByteString, tally: &mut Tally, now: Instant) {
+pub(crate) fn complete_poll(connection: &mut Connection, body: ByteString, env: &Env, tally: &mut Tally, now: Instant) {
+    if let Some(deadline) = connection.session.last_post_deadline() {
+        env.context.workers.reconnects().delay(connection.address, deadline);
+    }
     let Some(poll) = connection.polling.as_mut().and_then(|polling| polling.poll.take()) else { return };
     let bytes = body.len() as u64;
     match poll.send(PollReply::packets(body)) {
@@ -114,6 +117,10 @@ pub(crate) fn close_websocket(
     tally: &mut Tally,
     now: Instant,
 ) {
+    if let Some(reason) = connection.session.graceful_close_reason().filter(|_| !connection.polls()) {
+        // Without a FIN, at which a proxy would close both directions and discard what the client has written.
+        return connection.wire.iter_mut().for_each(|wire| wire.put_close(code, Some(reason)));
+    }
     let Some(wire) = connection.wire.take() else { return };
     wire.close(code, connection.session.closed_for(), rooms, tally);
     if connection.polls() {
@@ -158,10 +165,9 @@ pub(crate) fn end(mut connection: Connection, reason: CloseReason, env: &Env, ro
     }
 }
 
-/// Whether the client or its network ended the session, rather than this node.
-pub(crate) fn is_caused_by_client(reason: CloseReason) -> bool {
-    matches!(
-        reason,
-        CloseReason::ClientClose | CloseReason::TransportClose | CloseReason::TransportError | CloseReason::PingTimeout
-    )
+/// Whether a session's queued input is still processed after it has ended for this reason: the client or its network
+/// ended it, or the node did so gracefully.
+pub(crate) fn keeps_input(reason: CloseReason) -> bool {
+    use CloseReason::{ClientClose, Draining, PingTimeout, Rebalanced, TransportClose, TransportError};
+    matches!(reason, ClientClose | TransportClose | TransportError | PingTimeout | Draining | Rebalanced)
 }

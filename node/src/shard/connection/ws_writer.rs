@@ -36,6 +36,8 @@ pub(crate) struct WireHandle {
     window: Option<Window>,
     /// Whether this WebSocket is the transport. Duplicates the session's state, so that a fan-out avoids a cache miss.
     is_transport: Cell<bool>,
+    /// The close frame has been queued, so nothing more may be.
+    closed: Cell<bool>,
     ended: Cell<bool>,
     /// Whether the wire has a backlog that the kernel has not accepted.
     lags: Cell<bool>,
@@ -125,6 +127,7 @@ impl Wire {
             deflater: window.map(|_| deflater.clone()),
             window,
             is_transport: Cell::new(false),
+            closed: Cell::new(false),
             ended: Cell::new(false),
             lags: Cell::new(false),
             paused: Cell::new(false),
@@ -165,6 +168,24 @@ impl Wire {
     /// The buffer for frames that only this client gets. The next `flush` writes them.
     pub(crate) fn own(&mut self) -> &mut Vec<u8> {
         self.outbox.own()
+    }
+
+    /// Adds frames of the WebSocket layer itself, unless they would follow the close frame.
+    pub(crate) fn put_control(&mut self, frames: &[u8]) {
+        if !self.handle.closed.get() {
+            self.own().extend_from_slice(frames);
+        }
+    }
+
+    /// Adds the close frame, with the code and reason if there is a code. The WebSocket can still be read, but is no
+    /// longer the transport for output.
+    pub(crate) fn put_close(&mut self, code: Option<u16>, reason: Option<CloseReason>) {
+        self.handle.is_transport.set(false);
+        match code {
+            _ if self.handle.closed.replace(true) => {}
+            Some(code) => frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str)),
+            None => self.own().extend_from_slice(&[0x88, 0]),
+        }
     }
 
     /// Adds the messages that `put` encodes to the connection's own frames, compressed if that was negotiated.
@@ -234,10 +255,7 @@ impl Wire {
     ) {
         let reads = !matches!(reason, Some(CloseReason::SlowConsumer | CloseReason::PingTimeout));
         if reads || self.outbox.discard_backlog(&self.handle.tcp, rooms) {
-            match code {
-                Some(code) => frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str)),
-                None => self.own().extend_from_slice(&[0x88, 0]),
-            }
+            self.put_close(code, reason);
         }
         self.end(rooms, tally);
     }

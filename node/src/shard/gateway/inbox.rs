@@ -151,7 +151,7 @@ impl Gateway {
             AdminMessage::Shed { count, reason, reply: to } => {
                 let mut round = self.overload.begin_shedding(count, &self.clients);
                 while let Some(key) = self.overload.next_to_shed(&mut round, &mut self.clients, &self.pending) {
-                    self.close(key, reason, now);
+                    self.shed(key, reason, now);
                 }
                 reply(to, self.overload.end_shedding(round, reason, &self.clients, &mut self.outgoing));
             }

@@ -13,7 +13,7 @@ use std::{rc::Rc, time::Instant};
 use bytes::Bytes;
 use protocol::{
     engine::{
-        Message, frame,
+        Message,
         session::{CloseReason, Output, Refusal, Session, Transport},
     },
     sid::Sid,
@@ -192,8 +192,8 @@ impl Gateway {
         now: Instant,
     ) {
         let Some(connection) = self.clients.get_by_websocket(key, handle) else { return };
-        if let (Some(code), Some(wire)) = (code, &mut connection.wire) {
-            frame::put_close(wire.own(), code, "");
+        if let (Some(_), Some(wire)) = (code, &mut connection.wire) {
+            wire.put_close(code, None);
         }
         if lifecycle::lose_websocket(connection, clean, &self.env, &mut self.rooms, &mut self.tally, now) {
             self.drive(key, now);
@@ -202,13 +202,13 @@ impl Gateway {
 
     /// Performs a session's outputs until there are none. The session's own WebSocket packets are written at once, not
     /// at the end of the turn: the reply to a probe must not be overtaken by the response to a later poll.
-    fn drive(&mut self, key: ConnKey, now: Instant) {
+    pub(super) fn drive(&mut self, key: ConnKey, now: Instant) {
         let (mut wrote, mut upgraded) = (false, false);
         while let Some(connection) = self.clients.get_mut(key) {
             let Some(output) = connection.session.poll_output() else { break };
             match output {
                 Output::Message(message) => self.handle_message(key, message, now),
-                Output::PollAnswer(body) => lifecycle::complete_poll(connection, body, &mut self.tally, now),
+                Output::PollAnswer(body) => lifecycle::complete_poll(connection, body, &self.env, &mut self.tally, now),
                 Output::WebSocket(packet) => {
                     if let Some(wire) = &mut connection.wire {
                         wire.put_messages(|out| connection.sid.revision().put_packet(out, &packet));
@@ -222,11 +222,11 @@ impl Gateway {
                 }
                 Output::CloseWebSocket(code) => {
                     lifecycle::close_websocket(connection, code, &self.env, &mut self.rooms, &mut self.tally, now);
+                    wrote = true;
                 }
                 // Input that arrived before the client left is still processed.
-                Output::Closed(reason)
-                    if lifecycle::is_caused_by_client(reason) && connection.limiter.linger(reason, now) => {}
-                Output::Closed(reason) => return self.remove_connection(key, reason, now),
+                Output::Closed(reason) if lifecycle::keeps_input(reason) && connection.limiter.linger(reason, now) => {}
+                Output::Closed(reason) => return self.end_input(key, reason, now),
             }
         }
         // Only now, because the packets that the session had buffered precede those that its rooms still hold.
@@ -300,7 +300,7 @@ impl Gateway {
             input_limits::end_backlog(connection, &mut self.tally);
         }
         if let Some((reason, _)) = lingers {
-            self.remove_connection(key, reason, now);
+            self.end_input(key, reason, now);
         }
     }
 
@@ -336,8 +336,13 @@ impl Gateway {
             self.explain_close(key, RejectReason::Assembly);
             return self.close(key, CloseReason::ParseError, now);
         }
+        let graceful = connection.session.graceful_close_reason();
         connection.session.handle_timeout(now);
-        self.drive(key, now);
+        // A polling session may now wait for a client that has not fetched the close packet. Its worker must not.
+        match graceful.filter(|_| !connection.session.is_closing_gracefully() && !connection.session.is_closed()) {
+            Some(reason) => closing::close(self, key, reason, now),
+            None => self.drive(key, now),
+        }
     }
 
     /// Writes the queued output of all dirty connections, then closes the broken ones.
@@ -368,9 +373,11 @@ impl Gateway {
     /// Ends a session from the server's side.
     pub(super) fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
         let Some(connection) = self.clients.get_mut(key) else { return };
-        if let Some((first_reason, _)) = connection.limiter.lingers() {
+        let first_reason = connection.limiter.lingers().map(|(reason, _)| reason);
+        if let Some(first_reason) = first_reason.or_else(|| self.workers.connections().parks_after(key)) {
             return self.remove_connection(key, first_reason, now);
         }
+        self.workers.connections_mut().abort_graceful_close(key);
         // A closed polling session remains until its last poll, so clear its deadlines: an expired one would fire
         // repeatedly until then.
         connection.auth_deadline = None;
@@ -378,6 +385,29 @@ impl Gateway {
         connection.session.close(reason, now);
         input_limits::end_backlog(connection, &mut self.tally);
         self.drive(key, now);
+    }
+
+    /// Ends a session so that its client reconnects. A worker still receives what the client has written.
+    pub(super) fn shed(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        if self.workers.is_enabled() {
+            closing::close_gracefully(self, key, reason, now);
+        } else {
+            self.close(key, reason, now);
+        }
+    }
+
+    /// Sheds a session whose WebSocket passes through a node that is draining.
+    pub(crate) fn shed_forwarded(&mut self, sid: &Sid, now: Instant) {
+        if let Some(key) = self.clients.find_session(sid) {
+            self.shed(key, CloseReason::Draining, now);
+        }
+    }
+
+    /// Handles the end of a session, after its last input.
+    fn end_input(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        if !closing::await_park(self, key, reason, now) {
+            self.remove_connection(key, reason, now);
+        }
     }
 
     /// Removes a connection whose session has ended.

@@ -165,6 +165,13 @@ impl Host for Gateway {
     fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
         Gateway::close(self, key, reason, now);
     }
+
+    fn close_gracefully(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        if let Some(connection) = self.clients.get_mut(key) {
+            connection.session.close_gracefully(reason, now);
+            self.drive(key, now);
+        }
+    }
 }
 
 impl Gateway {

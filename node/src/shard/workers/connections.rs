@@ -5,6 +5,7 @@
 //! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse or release, and nothing after it.
 
 use std::{
+    collections::VecDeque,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -42,6 +43,15 @@ struct Handshake {
     route: Option<RouteKey>,
 }
 
+/// The steps of a graceful close.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// The transport is closing, and the client's last packets go to the worker.
+    Reading,
+    /// The worker has been sent `CLOSED`. The sockets stay until it has parked their sessions.
+    Parking(CloseReason),
+}
+
 /// A connection that belongs to a worker.
 pub(super) struct Owned {
     pub(super) id: ConnId,
@@ -56,6 +66,7 @@ pub(super) struct Owned {
     /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
     pub(super) saved: Option<Box<Saved>>,
     pub(super) route: Option<RouteKey>,
+    pub(super) ending: Option<Ending>,
 }
 
 impl Owned {
@@ -88,6 +99,8 @@ pub(crate) struct Connections {
     keys: OwnMap<ConnId, ConnKey>,
     owned: OwnMap<ConnKey, Owned>,
     moves: Moves,
+    /// When each wait for a `PARK` ends, earliest first.
+    parking: VecDeque<(Instant, ConnKey)>,
 }
 
 /// Handshakes.
@@ -122,15 +135,16 @@ impl Connections {
     pub(super) fn decide(&mut self, link: LinkId, id: ConnId, verdict: Verdict) {
         let Some(handshake) = self.handshakes.get_mut(&id).filter(|it| it.link.id() == link) else { return };
         let Some(to) = handshake.verdict.take() else { return };
+        // Without a decision, the handshake is offered to another worker.
+        let counts = handshake.link.is_open() && handshake.link.is_serving();
         if matches!(verdict, Verdict::Refuse { .. }) {
             handshake.link.remove_connection();
             self.handshakes.remove(&id);
-        } else if !handshake.link.is_serving() {
-            // The worker has turned out to be a job. Without a decision the client gets 503.
-            return;
         }
-        // If the client has left, its task has withdrawn the handshake or is about to.
-        let _ = to.send(verdict);
+        if counts {
+            // If the client has left, its task has withdrawn the handshake or is about to.
+            let _ = to.send(verdict);
+        }
     }
 
     /// Makes a connection close as soon as its session is opened.
@@ -140,9 +154,9 @@ impl Connections {
         }
     }
 
-    /// Fails the undecided handshakes of a link.
-    pub(super) fn fail_handshakes(&mut self, link: LinkId) {
-        self.handshakes.values_mut().filter(|it| it.link.id() == link).for_each(|it| it.verdict = None);
+    /// Has the undecided handshakes offered again that are at the wrong worker.
+    pub(super) fn recall_handshakes(&mut self, is_wrong: impl Fn(&Link, Option<RouteKey>) -> bool) {
+        self.handshakes.values_mut().filter(|it| is_wrong(&it.link, it.route)).for_each(|it| it.verdict = None);
     }
 
     pub(super) fn withdraw(&mut self, id: ConnId) {
@@ -157,8 +171,8 @@ impl Connections {
         let Some(Handshake { link, closed, saved, route, .. }) = self.handshakes.remove(&id) else { return false };
         let stays = !closed && (link.is_open() || saved.is_some());
         self.keys.insert(id, key);
-        let (reserved, outside_own_room) = Default::default();
-        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, recoverable: false, saved, route });
+        let (reserved, outside_own_room, recoverable, ending) = Default::default();
+        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, recoverable, saved, route, ending });
         stays
     }
 }
@@ -267,16 +281,46 @@ impl Connections {
 
     /// Ends the worker's ownership of a connection.
     pub(super) fn detach(&mut self, key: ConnKey, reason: CloseReason) {
-        if is_caused_by_node(reason) {
-            self.notify_cause(key, metrics::CloseReason::from(reason).description());
-        }
+        self.notify_closed(key, reason);
         self.moves.end(key);
         if let Some(Owned { id, link, .. }) = self.owned.remove(&key)
             && self.keys.remove(&id).is_some()
         {
             link.remove_connection();
-            link.queue(Event::Closed(id, reason_text(reason)));
         }
+    }
+
+    /// Reports the end of a connection to its worker, whose frames for it still apply until `deadline`.
+    pub(super) fn await_park(&mut self, key: ConnKey, reason: CloseReason, deadline: Instant) {
+        self.notify_closed(key, reason);
+        self.get_mut(key).into_iter().for_each(|owned| owned.ending = Some(Ending::Parking(reason)));
+        self.parking.push_back((deadline, key));
+    }
+
+    /// Why a connection has ended that only waits for its worker to park its sessions.
+    pub(crate) fn parks_after(&self, key: ConnKey) -> Option<CloseReason> {
+        if let Ending::Parking(reason) = self.get(key)?.ending? { Some(reason) } else { None }
+    }
+
+    pub(super) fn has_parking(&self) -> bool {
+        !self.parking.is_empty()
+    }
+
+    pub(super) fn take_overdue_park(&mut self, now: Instant) -> Option<ConnKey> {
+        self.parking.front().filter(|(deadline, _)| *deadline <= now)?;
+        self.parking.pop_front().map(|(_, key)| key)
+    }
+
+    /// Makes a connection that is closing gracefully end with its session.
+    pub(crate) fn abort_graceful_close(&mut self, key: ConnKey) {
+        self.get_mut(key).and_then(|owned| owned.ending.take_if(|ending| *ending == Ending::Reading));
+    }
+
+    fn notify_closed(&self, key: ConnKey, reason: CloseReason) {
+        if is_caused_by_node(reason) {
+            self.notify_cause(key, metrics::CloseReason::from(reason).description());
+        }
+        self.notify(key, |conn| Event::Closed(conn, reason_text(reason)));
     }
 
     /// Reports why the node is about to close a connection. The worker keeps the first cause.
@@ -319,7 +363,7 @@ impl Connections {
 
     /// Queues a frame for the connection's worker.
     pub(super) fn notify<'a>(&self, key: ConnKey, event: impl FnOnce(ConnId) -> Event<'a>) {
-        if let Some(owned) = self.assigned(key) {
+        if let Some(owned) = self.assigned(key).filter(|owned| !matches!(owned.ending, Some(Ending::Parking(_)))) {
             owned.link.queue(event(owned.id));
         }
     }

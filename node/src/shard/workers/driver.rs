@@ -14,7 +14,7 @@ use protocol::engine::session::CloseReason;
 use super::{
     Peer, Workers,
     admission::rooms_of,
-    closing::close,
+    closing::{close, close_gracefully},
     executor::{Executor, release_frames},
     host::{Host, Parts},
     membership::Membership,
@@ -30,6 +30,7 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     metrics::WorkerDrop,
+    shard::socket_ref::SocketRef,
     worker::{
         ConnId,
         batch::{Batch, Input, Share, Shared, WorkerMessage},
@@ -59,7 +60,10 @@ impl<'a, G: Host> Driver<'a, G> {
         match message {
             WorkerMessage::Linked(link) => self.link(link),
             WorkerMessage::Evict { socket, claim } => Restorer::new(self.gateway, self.now).evict(&socket, claim),
-            WorkerMessage::Reviewed => Mover::new(self.gateway, self.now).reroute(),
+            WorkerMessage::Reviewed => {
+                workers.review_handshakes();
+                Mover::new(self.gateway, self.now).reroute();
+            }
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
             WorkerMessage::Batch(Batch { link, inputs, turn, memory, .. }) => {
                 workers.turn_shares.push(turn);
@@ -68,7 +72,6 @@ impl<'a, G: Host> Driver<'a, G> {
             }
             WorkerMessage::Unlinked(id) => {
                 workers.sequencer.unlink(id);
-                workers.connections.fail_handshakes(id);
                 let Some(peer) = workers.peers.get_mut(&id) else { return };
                 peer.unlinked_at = Some(self.now);
                 let link = peer.link.clone();
@@ -114,7 +117,7 @@ impl<'a, G: Host> Driver<'a, G> {
                 worker = link.hello().name,
                 "closing the connections that missed broadcasts while a worker had no link"
             );
-            close(self.gateway, key, CloseReason::Rebalanced, self.now);
+            close_gracefully(self.gateway, key, CloseReason::Rebalanced, self.now);
         }
     }
 
@@ -127,6 +130,13 @@ impl<'a, G: Host> Driver<'a, G> {
                 None => workers.connections.decide(link.id(), conn, *verdict),
             },
             Input::Position(position) => workers.sessions.received.advance(link.hello().source(), position),
+            Input::Parked(id) => {
+                if workers.connections.has_parking()
+                    && let Some(SocketRef { key, namespace, .. }) = self.gateway.clients().find_socket(&id)
+                {
+                    self.schedule(link, Step::Connection(key, Action::Parked { namespace }, None), Some(memory));
+                }
+            }
             Input::Connection(conn, action, share) => self.receive_action(link, conn, action, share, memory),
             Input::Shared(shared) => {
                 if let Some((position, _)) = shared.numbered() {
@@ -219,6 +229,7 @@ impl<'a, G: Host> Driver<'a, G> {
                 self.break_cycle();
             }
         }
+        Restorer::new(self.gateway, self.now).wake_caught_up();
         Mover::new(self.gateway, self.now).place_held();
         Tracker::new(self.gateway, self.now).write_records();
         let Parts { workers, clients, env, .. } = self.gateway.parts();
@@ -266,6 +277,9 @@ impl<'a, G: Host> Driver<'a, G> {
                 warn_limited!("closing a recovered connection: its worker sent no replay within workers.timeout");
                 close(self.gateway, socket.key, CloseReason::Rebalanced, now);
             }
+        }
+        while let Some(key) = self.gateway.parts().workers.connections.take_overdue_park(now) {
+            close(self.gateway, key, CloseReason::Rebalanced, now);
         }
         let mut mover = Mover::new(self.gateway, now);
         due.into_iter().for_each(|key| mover.evacuate(key));

@@ -11,7 +11,7 @@ use protocol::{engine::session::CloseReason, socketio::OpenEvent};
 use super::{
     acks::Group,
     admission::Admission,
-    closing::close,
+    closing::{self, close},
     delivery::{Message, unordered_source},
     host::{Host, Parts, ShardState},
     membership::Membership,
@@ -101,6 +101,7 @@ impl<G: Host> Executor<'_, G> {
             }
             Action::Released { kept } => Mover::new(self.gateway, self.now).handle_released(key, kept),
             Action::Resumed { namespace } => Mover::new(self.gateway, self.now).handle_resumed(key, &namespace),
+            Action::Parked { namespace } => closing::handle_parked(self.gateway, key, &namespace, self.now),
             Action::Membership { namespace, change } => {
                 if let Some(socket) = socket_in(&namespace) {
                     Membership::new(self.gateway, self.now).apply(&socket, &change);

@@ -111,4 +111,6 @@ pub(crate) trait Host: RoomHost {
     fn remove_sockets(&mut self, key: ConnKey, why: DisconnectReason, now: Instant);
     /// Ends a connection's session.
     fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant);
+    /// Closes a connection's transport. Its session ends after the input that the client has already written.
+    fn close_gracefully(&mut self, key: ConnKey, reason: CloseReason, now: Instant);
 }

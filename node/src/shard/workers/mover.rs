@@ -13,7 +13,7 @@ use protocol::engine::session::CloseReason;
 use super::{
     Workers,
     admission::rooms_of,
-    closing::close,
+    closing::{close, close_gracefully},
     connections::Owned,
     host::{Host, Parts},
     restorer::Restorer,
@@ -93,17 +93,24 @@ impl<'a, G: Host> Mover<'a, G> {
     /// Moves or closes a connection if its worker stops, is gone, or is not the right one for it.
     pub(crate) fn evacuate(&mut self, key: ConnKey) {
         let workers = self.gateway.workers();
-        let Some(Owned { link, route, saved, .. }) = workers.connections.get(key) else { return };
+        let Some(Owned { link, route, saved, ending, .. }) = workers.connections.get(key) else { return };
         let must_close = !link.is_serving() || route.is_some_and(|route| self.is_split(key, route));
         if !must_close && link.is_open() && !route.is_some_and(|route| workers.is_elsewhere(route, link)) {
             return;
         }
         let peer = workers.peers.get(&link.id());
-        if must_close || saved.is_none() || !(link.hello().resume || workers.connections.is_moving(key)) {
+        let is_gone = peer.is_none_or(|peer| peer.unlinked_at.is_some() && peer.scheduler.is_empty());
+        if workers.connections.parks_after(key).is_some() {
+            if is_gone {
+                close(self.gateway, key, CloseReason::Rebalanced, self.now);
+            }
+        } else if !link.is_serving() {
             close(self.gateway, key, CloseReason::Rebalanced, self.now);
-        } else if peer.is_none_or(|peer| peer.unlinked_at.is_some() && peer.scheduler.is_empty()) {
+        } else if must_close || saved.is_none() || !(link.hello().resume || workers.connections.is_moving(key)) {
+            close_gracefully(self.gateway, key, CloseReason::Rebalanced, self.now);
+        } else if is_gone {
             self.hold(key);
-        } else if !workers.connections.is_moving(key) {
+        } else if !workers.connections.is_moving(key) && ending.is_none() {
             let left = peer.and_then(|peer| peer.stop_by).map(|by| by.saturating_duration_since(self.now));
             self.release(key, left.unwrap_or_default().max(RELEASE_TIME_MIN), false);
         }
@@ -300,7 +307,7 @@ impl<G: Host> Mover<'_, G> {
             return;
         };
         let mut keys: Vec<ConnKey> = workers.connections.of_link(link.id()).collect();
-        keys.retain(|key| workers.connections.get(*key).is_some_and(|owned| owned.route.is_none()));
+        keys.retain(|key| workers.connections.get(*key).is_some_and(|it| it.route.is_none() && it.ending.is_none()));
         if keys.is_empty() {
             workers.rebalance_at = None;
         }

@@ -138,6 +138,7 @@ fn changed_rooms(key: ConnKey, action: &Action, connections: &Connections) -> Ve
         | Action::Adopt { .. }
         | Action::Released { .. }
         | Action::Resumed { .. }
+        | Action::Parked { .. }
         | Action::Emit { .. } => Vec::new(),
     }
 }

@@ -12,7 +12,6 @@ use super::{
     closing::close,
     host::{Host, Parts},
     mover::Mover,
-    recovery::Claimant,
     restorer::Restorer,
 };
 use crate::{
@@ -20,7 +19,7 @@ use crate::{
     logging::log_limit::warn_limited,
     metrics::{PacketType, RejectReason, WorkerDrop},
     policy::refusal::{Code, Refused},
-    shard::{connection::socket_id, disconnect::DisconnectReason, recovery::RecoveryIntent, socket_ref::SocketRef},
+    shard::{connection::socket_id, disconnect::DisconnectReason, socket_ref::SocketRef},
     worker::{event::Event, route::RouteKey},
 };
 
@@ -133,7 +132,8 @@ impl<'a, G: Host> Uplink<'a, G> {
             return close(gateway, key, CloseReason::ParseError, self.now);
         }
         let Parts { env, clients, tally, workers, .. } = gateway.parts();
-        let Some(connection) = clients.get(key) else { return };
+        // A closing connection could not deliver the reply. Its client sends the CONNECT again on the next one.
+        let Some(connection) = clients.get(key).filter(|it| !it.session.is_closing_gracefully()) else { return };
         let route = workers.routes_by_namespace.then(|| RouteKey::of(namespace.as_bytes()));
         let is_elsewhere =
             route.zip(workers.connections.get(key)).is_some_and(|(route, it)| workers.is_elsewhere(route, &it.link));
@@ -152,9 +152,8 @@ impl<'a, G: Host> Uplink<'a, G> {
         let Some(socket) = socket_id::new_socket_id(env, &connection.sid, &namespace) else {
             return gateway.close(key, CloseReason::ServerClose, self.now);
         };
-        let (socket, recovery_ms) = (SocketRef { key, namespace, socket }, owned.link.hello().recovery_ms);
-        let may_recover =
-            recovery_ms > 0 && !owned.has_reserved(&socket.namespace) && connection.socket(&socket.namespace).is_none();
+        let socket = SocketRef { key, namespace, socket };
+        let may_recover = !owned.has_reserved(&socket.namespace) && connection.socket(&socket.namespace).is_none();
         owned.reserved.push(socket.clone());
         if let Some(saved) = &mut owned.saved {
             saved.insert(socket.socket.clone(), auth);
@@ -166,11 +165,6 @@ impl<'a, G: Host> Uplink<'a, G> {
             }
             owned.settle();
         }
-        if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth) {
-            let window = env.settings.config.workers.recovery_window_for(recovery_ms);
-            return Restorer::new(gateway, self.now).begin(Claimant { socket, pid, token, window }, packet.encode());
-        }
-        let (SocketRef { namespace, socket, .. }, packet) = (&socket, &packet.encode());
-        workers.connections.notify(key, |conn| Event::Enter { conn, namespace, socket, packet });
+        Restorer::new(gateway, self.now).connect(socket, auth, packet.encode(), may_recover);
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
 
-use super::{CloseReason, Session, SessionConfig};
+use super::{CloseReason, Phase, Session, SessionConfig};
 use crate::engine::{Packet, Revision};
 
 #[derive(Clone, Copy)]
@@ -60,6 +60,9 @@ impl Session {
     /// pong and its upgrade packet wait behind that input, so their deadlines are extended.
     pub fn handle_upload_progress(&mut self, now: Instant) {
         self.uploading = true;
+        if let Phase::Graceful(close) = &mut self.phase {
+            close.extend(now);
+        }
         if let Some(candidate) = &mut self.candidate {
             candidate.extend(now + self.config.upgrade_timeout);
         }

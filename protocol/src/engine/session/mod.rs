@@ -5,6 +5,7 @@
 //! - Every accepted request gets a response. A pending poll gets one at the latest when the session ends.
 //! - `Output::Closed` is produced exactly once, as the last output.
 
+mod graceful;
 mod handshake;
 mod heartbeat;
 mod output;
@@ -18,17 +19,18 @@ use std::{collections::VecDeque, sync::Arc, time::Instant};
 use bytes::Bytes;
 use bytestring::ByteString;
 
+use self::{
+    graceful::GracefulClose,
+    heartbeat::Heartbeat,
+    polling::Polling,
+    upgrade::{Candidate, Step},
+};
 pub use self::{
     handshake::{SessionConfig, Transport},
     output::Output,
     reason::CloseReason,
     refusal::Refusal,
     upgrade::UpgradeRefused,
-};
-use self::{
-    heartbeat::Heartbeat,
-    polling::Polling,
-    upgrade::{Candidate, Step},
 };
 use super::{Message, Packet, Revision, payload::Limits};
 use crate::sid::Sid;
@@ -40,6 +42,8 @@ const BUFFERED_BYTES_MAX: usize = 8 << 20;
 // A node has thousands of sessions, so what an open WebSocket session does not need is boxed, here and in `Session`.
 enum Phase {
     Open,
+    /// The server closed the session, but still receives the client's last messages.
+    Graceful(Box<GracefulClose>),
     /// The server closed the session. The remaining packets wait for a poll until this deadline.
     Closing(CloseReason, Box<Instant>),
     Closed,
@@ -91,6 +95,12 @@ impl Session {
     /// closed.
     pub fn handle_get(&mut self, now: Instant) -> Result<(), Refusal> {
         self.admit_request()?;
+        if let Phase::Graceful(close) = &mut self.phase {
+            if close.is_sent() {
+                return Err(Refusal::UNKNOWN_SID);
+            }
+            close.note_poll(now);
+        }
         if self.polling.get_open {
             self.finish(CloseReason::TransportError);
             return Err(Refusal::EMPTY);
@@ -124,7 +134,7 @@ impl Session {
     pub fn handle_post(&mut self, body: Bytes, now: Instant) -> Result<(), Refusal> {
         self.polling.post_open = false;
         match self.phase {
-            Phase::Open => {}
+            Phase::Open | Phase::Graceful(_) => {}
             Phase::Closing(..) => return Ok(()),
             Phase::Closed => return Err(Refusal::UNKNOWN_SID),
         }
@@ -148,7 +158,7 @@ impl Session {
     pub fn handle_websocket_opened(&mut self, now: Instant) -> Result<(), UpgradeRefused> {
         match self.phase {
             Phase::Open => {}
-            Phase::Closing(..) | Phase::Closed => return Err(UpgradeRefused::Closed),
+            Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed => return Err(UpgradeRefused::Closed),
         }
         if self.has_websocket() {
             return Err(UpgradeRefused::Occupied);
@@ -163,9 +173,10 @@ impl Session {
     /// Handles one WebSocket message: a packet in text form, or binary data.
     pub fn handle_websocket_packet(&mut self, message: Message, now: Instant) {
         match (&self.phase, self.transport) {
-            (Phase::Open, Transport::WebSocket) => {}
-            (Phase::Open | Phase::Closing(..), Transport::Polling) => {
-                return self.handle_candidate_packet(&message, now);
+            (Phase::Open | Phase::Graceful(_), Transport::WebSocket) => {}
+            (Phase::Open | Phase::Graceful(_) | Phase::Closing(..), Transport::Polling) => {
+                self.handle_candidate_packet(&message, now);
+                return self.send_close_unless_upgrading(now);
             }
             (Phase::Closing(..), Transport::WebSocket) | (Phase::Closed, _) => return,
         }
@@ -175,17 +186,22 @@ impl Session {
     }
 
     /// Handles the end of the session's WebSocket. `clean` is true if there was a closing handshake.
-    pub fn handle_websocket_closed(&mut self, clean: bool, _now: Instant) {
+    pub fn handle_websocket_closed(&mut self, clean: bool, now: Instant) {
         self.candidate = None;
         if self.transport == Transport::WebSocket {
             self.end(if clean { CloseReason::TransportClose } else { CloseReason::TransportError });
         }
+        self.send_close_unless_upgrading(now);
     }
 
     /// Runs the timers that are due at `now`. Calling it early or twice is harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         match &self.phase {
             Phase::Open => {}
+            Phase::Graceful(close) if close.deadline(self.polling.post_open) <= now => {
+                return self.end_graceful_close(true, now);
+            }
+            Phase::Graceful(_) => {}
             Phase::Closing(reason, deadline) if **deadline <= now => return self.finish(*reason),
             Phase::Closing(..) | Phase::Closed => return,
         }
@@ -193,19 +209,22 @@ impl Session {
             self.drop_candidate();
         }
         self.release_poll_for_candidate(now);
-        self.run_heartbeat(now);
+        if self.is_closing_gracefully() {
+            self.send_close_unless_upgrading(now);
+        } else {
+            self.run_heartbeat(now);
+        }
     }
 
     /// When `handle_timeout` is due next; `None` once closed.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        match &self.phase {
-            Phase::Open => {
-                let candidate = self.candidate.as_ref().map(|it| it.poll_timeout(self.polling.has_idle_poll()));
-                candidate.into_iter().chain([self.heartbeat.poll_timeout()]).min()
-            }
-            Phase::Closing(_, deadline) => Some(**deadline),
-            Phase::Closed => None,
-        }
+        let own = match &self.phase {
+            Phase::Open => self.heartbeat.poll_timeout(),
+            Phase::Graceful(close) => close.deadline(self.polling.post_open),
+            Phase::Closing(_, deadline) => return Some(**deadline),
+            Phase::Closed => return None,
+        };
+        Some(self.candidate.as_ref().map_or(own, |it| own.min(it.poll_timeout(self.polling.has_idle_poll()))))
     }
 
     /// The current transport.
@@ -215,10 +234,7 @@ impl Session {
 
     /// Sends one message, or drops it after `close`. The caller applies backpressure using `buffered_bytes`.
     pub fn send(&mut self, message: Message) {
-        match self.phase {
-            Phase::Open => self.emit_bounded(Packet::Message(message)),
-            Phase::Closing(..) | Phase::Closed => {}
-        }
+        self.emit_bounded(Packet::Message(message));
     }
 
     /// The memory used by packets that wait for a poll, in bytes.
@@ -242,6 +258,7 @@ impl Session {
                 self.phase = Phase::Closing(reason, Box::new(now + self.config.polling_close_wait));
             }
             (Phase::Open, Transport::Polling | Transport::WebSocket) => self.finish(reason),
+            (Phase::Graceful(_), _) => self.end_graceful_close(reason.lets_client_poll(), now),
             (Phase::Closing(..) | Phase::Closed, Transport::Polling | Transport::WebSocket) => {}
         }
     }
@@ -261,10 +278,12 @@ impl Session {
         if self.outputs.is_empty()
             && let Some(body) = self.polling.take_response(self.revision, self.config.max_payload)
         {
-            if let Phase::Closing(reason, _) = self.phase
-                && self.polling.is_empty()
-            {
-                self.finish(reason);
+            match &mut self.phase {
+                &mut Phase::Closing(reason, _) if self.polling.is_empty() => self.finish(reason),
+                Phase::Graceful(close) if self.polling.is_empty() && !close.is_upgrading() => {
+                    close.note_close_packet_fetched();
+                }
+                Phase::Open | Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed => {}
             }
             return Some(Output::PollAnswer(body));
         }
@@ -345,8 +364,13 @@ impl Session {
     }
 
     /// Sends a packet, or closes the session as a slow consumer if the polling buffer is full. Used for packets whose
-    /// number is unbounded.
+    /// number is unbounded. Does nothing behind the close packet or frame.
     fn emit_bounded(&mut self, packet: Packet) {
+        match &self.phase {
+            Phase::Open => {}
+            Phase::Graceful(close) if close.is_upgrading() => {}
+            Phase::Graceful(_) | Phase::Closing(..) | Phase::Closed => return,
+        }
         if self.is_buffered_beyond(BUFFERED_BYTES_MAX) {
             self.finish(CloseReason::SlowConsumer);
         } else {
@@ -362,8 +386,8 @@ impl Session {
     fn admit_request(&self) -> Result<(), Refusal> {
         match (&self.phase, self.transport) {
             (Phase::Closed, Transport::Polling | Transport::WebSocket) => Err(Refusal::UNKNOWN_SID),
-            (Phase::Open | Phase::Closing(..), Transport::WebSocket) => Err(Refusal::BAD_REQUEST),
-            (Phase::Open | Phase::Closing(..), Transport::Polling) => Ok(()),
+            (Phase::Open | Phase::Graceful(_) | Phase::Closing(..), Transport::WebSocket) => Err(Refusal::BAD_REQUEST),
+            (Phase::Open | Phase::Graceful(_) | Phase::Closing(..), Transport::Polling) => Ok(()),
         }
     }
 
@@ -378,9 +402,10 @@ impl Session {
 
     /// The final step of every close. A session that was already closing keeps its original reason.
     fn end(&mut self, reason: CloseReason) {
-        let reason = match self.phase {
+        let reason = match &self.phase {
             Phase::Open => reason,
-            Phase::Closing(first, _) => first,
+            Phase::Graceful(close) => close.reason(),
+            Phase::Closing(first, _) => *first,
             Phase::Closed => return,
         };
         self.phase = Phase::Closed;

@@ -17,7 +17,8 @@ pub enum Output {
     WebSocket(Packet),
     /// The WebSocket is now the transport. Buffered packets follow as `WebSocket` outputs.
     Upgraded,
-    /// Close the session's WebSocket, with this close code if any, and report no further events from it.
+    /// Close the session's WebSocket, with this close code if any, and report no further events from it. For the
+    /// exception, see `Session::close_gracefully`.
     CloseWebSocket(Option<u16>),
     /// The session has ended and can be dropped.
     Closed(CloseReason),

@@ -1,6 +1,7 @@
 //! Session tests, one file per part of the protocol. `Rig` acts as both driver and client.
 
 mod closing;
+mod graceful;
 mod heartbeat;
 mod polling;
 mod properties;

@@ -1,0 +1,40 @@
+//! Delays the handshake of a polling client that reconnects while its old connection still receives its last POST.
+//!
+//! The application then runs the old socket's `disconnect` handlers before the new one's `connection` handlers, as on a
+//! stock server. A client is known only by a hash of its address, so others can be delayed too, for under a second.
+
+use std::{
+    hash::BuildHasher as _,
+    net::IpAddr,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Instant,
+};
+
+const BUCKETS: usize = 1024;
+
+/// For each bucket of addresses, when the last of their closed polling connections ends.
+#[derive(Debug)]
+pub(crate) struct Reconnects(Box<[Mutex<Option<Instant>>]>);
+
+impl Default for Reconnects {
+    fn default() -> Reconnects {
+        Reconnects((0..BUCKETS).map(|_| Mutex::default()).collect())
+    }
+}
+
+impl Reconnects {
+    pub(crate) fn delay(&self, address: IpAddr, until: Instant) {
+        let mut bucket = self.bucket(address);
+        *bucket = bucket.max(Some(until));
+    }
+
+    /// Until when a polling handshake from this address has to wait, if it does.
+    pub(crate) fn delayed_until(&self, address: IpAddr, now: Instant) -> Option<Instant> {
+        self.bucket(address).filter(|until| now < *until)
+    }
+
+    fn bucket(&self, address: IpAddr) -> MutexGuard<'_, Option<Instant>> {
+        let hash = foldhash::fast::FixedState::default().hash_one(address);
+        self.0[(hash % BUCKETS as u64) as usize].lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
