@@ -142,6 +142,7 @@ async fn run(config: NodeConfig, handler: Arc<dyn Handler>, set_filter: SetFilte
         () = anti_entropy::run_anti_entropy(&context, &vetting) => Ok(()),
         () = api::workers::emitters::hub::run(&context) => Ok(()),
         () = journals::expire(&context) => Ok(()),
+        () = context.old_peers.watch(context.mesh.as_ref(), context.node) => Ok(()),
         () = anti_entropy::run_anti_entropy(&context, context.tombstones.marks()) => Ok(()),
         () = memory::watch(&context) => Ok(()),
         () = admin_ui::serve_pages(&context, &services.visits, &services.api_keys) => Ok(()),
@@ -160,7 +161,7 @@ async fn serve_until_shutdown(node: Node) -> anyhow::Result<()> {
         () = join::wait(&context, &node.listeners) => {}
         () = context.shutdown.reaches(Urgency::Paced) => return stop_waiting(&context, node).await,
     }
-    key::retired::fetch(&context).await;
+    tokio::join!(key::retired::fetch(&context), context.old_peers.update(context.mesh.as_ref(), context.node));
     context.handler.on_start(&handler::Node::new(context.clone()));
     auth::issuer::wait_for_first_keys(&context.authenticator).await;
     let serving = start::serve_clients(node)?;

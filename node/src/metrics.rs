@@ -29,8 +29,8 @@ use prometheus_client::registry::Registry;
 
 pub use by::{By, ByThread, ByTwo, Highest};
 pub use label::{
-    ApiResult, BridgeDrop, CloseReason, Direction, DropReason, ForwardKind, ForwardResult, HandshakeError, Hook,
-    HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
+    ApiResult, BridgeDrop, CloseReason, Credential, Direction, DropReason, ForwardKind, ForwardResult, HandshakeError,
+    Hook, HookResult, Label, Lane, LinkState, MemberEvent, MemberState, MeshRefusal, PacketType, Path, Purpose, Queue,
     RecoveryResult, RejectReason, ReloadResult, Replay, Sent, SlotRole, Source, TokenResult, Transport, UpgradeResult,
     UpstreamResult, Webhook, WebhookResult, WorkerDrop, WorkerHandshake, WorkerLinkEnd, WorkerMove, WorkerWait,
 };
@@ -154,6 +154,7 @@ metrics! {
     tokens: By<TokenResult, Counter> = "Tokens presented by clients, by result";
     token_key_reloads: By<ReloadResult, Counter> = "Token key reloads, by result";
     recoveries: By<RecoveryResult, Counter> = "Session recovery attempts, by result";
+    recovery_mismatches: By<Credential, Counter> = "Session recoveries refused as `other_user`, by the credential that differs";
     recoverable_sockets: Gauge = "Sockets on this node with connection state recovery enabled";
     panics: Counter = "Panics of the embedding program's handler; each closed a connection";
     dropped: By<DropReason, Counter> = "Events dropped before delivery, by reason";
@@ -171,6 +172,10 @@ metrics! {
     worker_dropped: By<WorkerDrop, Counter> = "Packets and connections dropped between clients and workers";
     worker_connections_held: Gauge = "Connections that wait for a worker to resume them";
     worker_moves: By<WorkerMove, Counter> = "Moves of connections between workers, by result";
+    workers_refusing: Gauge = "Workers that refuse every new client of this node";
+    worker_handshakes_waiting: Gauge = "Client handshakes that wait for a worker to link";
+    worker_trials_refused: Counter = "Connections that stayed with their worker because a new worker refused them in a trial";
+    worker_handovers_forced: Counter = "Times a worker got a key of workers.route_by that another had not given up in time";
     worker_packets_unconfirmed: Counter = "Client packets sent to a worker that sent nothing more before its link ended";
     worker_journal_bytes: Gauge = "Bytes of the workers' recent operations that are kept for connection state recovery";
     worker_order_skipped: By<WorkerWait, Counter> =

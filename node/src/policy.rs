@@ -27,6 +27,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 mod capability;
+pub(crate) mod credentials;
 mod namespaces;
 pub(crate) mod recovery;
 pub(crate) mod refusal;

@@ -16,7 +16,7 @@
 //! - Shared by the folders: `env`, `audience`, `socket_ref`, `disconnect`, `emit_error` and `counters`.
 //! - Between threads and nodes: `context`, `message`, `commands`, `cluster_commands`, `export`, `stored_history` and
 //!   `deletion`.
-//! - `worker_recovery` is a task that drives a recovery in `workers` through the [`Shard`].
+//! - `recovery_task` drives a recovery in `gateway` or `workers` through the [`Shard`].
 //!
 //! Invariants:
 //! - The gateway is never borrowed across an await.
@@ -39,11 +39,11 @@ pub(crate) mod gateway;
 pub mod handler;
 pub(crate) mod message;
 pub(crate) mod recovery;
+pub(crate) mod recovery_task;
 pub(crate) mod room;
 pub(crate) mod socket_ref;
 pub(crate) mod stored_history;
 pub(crate) mod transport;
-pub(crate) mod worker_recovery;
 pub(crate) mod workers;
 
 use std::{

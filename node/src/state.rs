@@ -15,6 +15,7 @@ pub(crate) mod health;
 pub(crate) mod ip_limits;
 pub(crate) mod memory;
 pub(crate) mod node;
+pub(crate) mod old_peers;
 pub(crate) mod peers;
 pub(crate) mod repair;
 pub(crate) mod repair_queue;

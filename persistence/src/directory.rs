@@ -86,7 +86,7 @@ impl Directory {
         }
         // Close the old lock file first: an open file would prevent its file system from being remounted.
         self.lock = None;
-        fs::create_dir_all(&self.config.dir)?;
+        fsutil::create_private_dir(&self.config.dir)?;
         let lock = File::create(path)?;
         match lock.try_lock() {
             Ok(()) => self.lock = Some(lock),

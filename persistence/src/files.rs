@@ -51,7 +51,7 @@ impl Files {
     /// Opens the store in `root`, a directory of the current schema within `data_dir`.
     pub(crate) fn open(data_dir: &Path, root: &Path, options: Options) -> Result<Files, Fault> {
         let segments = root.join(SEGMENTS_DIR);
-        fs::create_dir_all(&segments)?;
+        fsutil::create_private_dir(&segments)?;
         let (found, catalog) = (fs::metadata(&segments)?, Catalog::new(root, options)?);
         let fixed = SMALL_FILES_BYTES + fsutil::size(&root.join(MAIN_FILE));
         let overhead =

@@ -1,8 +1,9 @@
 //! Small operations on files and directories that several modules need.
 
 use std::{
-    fs::{self, File},
+    fs::{self, DirBuilder, File},
     io::{self, Write},
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
 
@@ -32,6 +33,12 @@ pub(crate) fn numbered(dir: &Path, prefix: &str) -> io::Result<Vec<(u64, PathBuf
     }
     found.sort();
     Ok(found)
+}
+
+/// Creates a directory and its missing parents for this user only, because the store holds the clients' messages. A
+/// directory that exists keeps its mode.
+pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
 /// Deletes a file or a directory, if it exists.

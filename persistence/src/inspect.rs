@@ -59,7 +59,7 @@ pub fn copy_store(dir: &Path, to: &Path) -> io::Result<()> {
             return Ok(());
         }
         let target = to.join(file.strip_prefix(dir).unwrap_or(file));
-        fs::create_dir_all(target.parent().unwrap_or(to))?;
+        crate::fsutil::create_private_dir(target.parent().unwrap_or(to))?;
         fs::copy(file, target).map(drop)
     })?;
     match fs::copy(dir.join(GENERATION_FILE), to.join(GENERATION_FILE)) {

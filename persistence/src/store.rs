@@ -70,7 +70,8 @@ fn open_kind(kind: Kind, rooms: Option<Arc<dyn Retention>>, now_ms: u64) -> Resu
     match kind {
         Kind::Sled(config) => {
             let dir = config.dir.clone();
-            std::fs::create_dir_all(&dir).map_err(|source| OpenError::Directory { dir: dir.clone(), source })?;
+            crate::fsutil::create_private_dir(&dir)
+                .map_err(|source| OpenError::Directory { dir: dir.clone(), source })?;
             let budget = Budget::new(config.retention, config.max_bytes);
             let settings =
                 Settings { budget, commit_interval: config.commit_interval, queue_bytes: config.queue_bytes, tick };

@@ -156,6 +156,7 @@ impl Peers {
                     Vetting::KIND => replicated_set::handle(&Vetting(&self.context), update),
                     zones::KIND => Some(zones::reply(&self.context)),
                     journals::KIND => journals::reply(&self.context, update),
+                    crate::state::old_peers::KIND => Some(Vec::new()),
                     key::PROOFS_KIND => self.context.mesh.as_ref().map(|mesh| mesh.key_proofs(from)),
                     key::retired::KIND => Some(self.context.sid_keys.retired()),
                     Tombstones::KIND => replicated_set::handle(&*self.context.tombstones, update),

@@ -40,7 +40,7 @@ use crate::{
         counters::log_refusals,
         gateway::{Awaited, CommandTask, ReplyTo, Task},
         message::Message,
-        worker_recovery,
+        recovery_task,
     },
     state::health::Condition,
 };
@@ -163,7 +163,7 @@ fn start(shard: &Rc<Shard>, readers: &mut Readers, task: Task) {
         Task::Serve(forwarded) => shard.spawn(forward::owner::serve(shard.clone(), forwarded)),
         Task::Execute(carry) => shard.spawn(execute_command(shard.clone(), carry)),
         Task::Evict { node, command } => shard.spawn(evict(shard.clone(), node, command)),
-        Task::Recover(claimant) => shard.spawn(worker_recovery::run(shard.clone(), claimant)),
+        Task::Recover(claimant) => shard.spawn(recovery_task::run(shard.clone(), claimant)),
         Task::Fetch { read, from, request } => shard.spawn(fetch(shard.clone(), read, from, request)),
     }
 }

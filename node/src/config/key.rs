@@ -171,6 +171,7 @@ keys! {
             Workers whose own URL has another scheme use the address of `admin_listen`.";
         server.upstream in upstream: "URL of your application, such as \"http://127.0.0.1:8080\". The client port forwards to it every request\n\
             that it does not serve itself.";
+        server.upstream_wait in upstream_wait: "How long a request waits while server.upstream is unreachable, or while no worker serves HTTP.";
 
         admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\". Sign in with a key of \
              admin.keys.";
@@ -183,6 +184,8 @@ keys! {
         socketio.max_payload: "Largest message, including all attachments.";
         socketio.transports: "Transports that are offered: \"polling\", \"websocket\" or both.";
         socketio.allow_eio3: "Also serve Socket.IO 1 and 2 clients (Engine.IO v3), including JSONP polling.";
+        socketio.recovery_ignored_cookies in recovery_ignored_cookies: "Cookies that may change without keeping a client from recovering its session, as patterns.\n\
+            The default has those of common analytics services and load balancers. Give every node the same setting.";
         socketio.builtin_prefix: "Prefix of the built-in events join, leave, publish and history.";
         socketio.serve_client: "Serve the stock client bundle below `path`.";
 
@@ -317,6 +320,8 @@ keys! {
         workers.recovery_window: "The upper limit for the maxDisconnectionDuration of the workers' connection state recovery.";
         workers.route_by: "Connections with the same value share a worker: \"query:NAME\", \"cookie:NAME\", \"header:NAME\" or\n\
             \"namespace\". Give every node the same setting.";
+        workers.serve_http: "Forward the requests that the client port does not serve to the HTTP ports of the ready workers,\n\
+            instead of server.upstream.";
         workers.client_buffer: "The most output that may wait for a worker's client that keeps reading.";
     [[server.certificates in certificates]]: "A further certificate of the client port, for clients that request one of its names (SNI).\n\
          All others get that of server.tls. Repeat the table for more.";

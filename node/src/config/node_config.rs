@@ -6,9 +6,15 @@
 use std::{
     collections::BTreeMap,
     ops::{Deref, DerefMut},
+    time::Duration,
 };
 
 use super::{Config, Loaded, Origin, Problem, Size, Sources, TlsFiles, Url, advertise::Advertise, workers::Workers};
+
+/// The cookies of Engine.IO, and of common analytics services and load balancers. They change without a sign-in.
+const IGNORED_COOKIES: &str = "io _ga _ga_* _gid _gat* _gcl_* _fbp _fbc _uet* _clck _clsk _hj* _pk_* _dd_s __hs* ajs_* \
+    amp_* AMP_* mp_* ph_* OptanonConsent __stripe_* __cf* _cfuvid cf_clearance AWSALB* AWSELB* GCLB ARRAffinity* \
+    ApplicationGatewayAffinity* INGRESSCOOKIE SERVERID";
 
 /// The complete configuration of a node, and where it came from.
 ///
@@ -19,6 +25,8 @@ pub struct NodeConfig {
     pub(super) base: Config,
     /// The application that receives the requests which the client port does not serve itself.
     pub(crate) upstream: Option<Url>,
+    /// How long a request waits for the application.
+    pub(crate) upstream_wait: Duration,
     /// Further certificates of the client port.
     pub(crate) certificates: Vec<TlsFiles>,
     /// The certificate of the admin port.
@@ -35,6 +43,8 @@ pub struct NodeConfig {
     pub(crate) advertise: Option<Advertise>,
     /// The patterns of the namespaces whose publishes are acknowledged only when they are on disk.
     pub(crate) sync_namespaces: Vec<String>,
+    /// The patterns of the cookies that are no credentials of a recoverable session.
+    pub(crate) recovery_ignored_cookies: Vec<String>,
     pub(crate) compression: Compression,
     pub(crate) workers: Workers,
     /// The origin of each value by key path. Keys that are absent have their default.
@@ -66,6 +76,7 @@ impl NodeConfig {
         NodeConfig {
             base,
             upstream: None,
+            upstream_wait: Duration::from_secs(15),
             certificates: Vec::new(),
             admin_tls: TlsFiles::default(),
             admin_url: None,
@@ -74,6 +85,7 @@ impl NodeConfig {
             zone: String::new(),
             advertise: None,
             sync_namespaces: Vec::new(),
+            recovery_ignored_cookies: IGNORED_COOKIES.split_whitespace().map(str::to_owned).collect(),
             compression: Compression { enabled: false, threshold: Size(1 << 10) },
             workers: Workers::default(),
             origins: BTreeMap::new(),

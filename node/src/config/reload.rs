@@ -48,6 +48,8 @@ pub(crate) fn merge_reloadable(running: &NodeConfig, found: &NodeConfig) -> Resu
         base,
         expected_nodes: found.expected_nodes,
         sync_namespaces: found.sync_namespaces.clone(),
+        recovery_ignored_cookies: found.recovery_ignored_cookies.clone(),
+        upstream_wait: found.upstream_wait,
         compression: found.compression.clone(),
         workers: running.workers.merge_reloadable(&found.workers),
         origins: found.origins.clone(),

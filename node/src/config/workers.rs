@@ -22,6 +22,8 @@ pub(crate) struct Workers {
     pub(crate) recovery_window: Duration,
     /// Connections with the same key share a worker.
     pub(crate) route_by: Option<RouteBy>,
+    /// The client port forwards other requests to the workers' HTTP ports.
+    pub(crate) serve_http: bool,
     /// The most output that may wait for a client that keeps reading.
     pub(crate) client_buffer: Size,
     /// The files of the `[[admin.keys]]` with the role `worker`, each with the number of its row.
@@ -37,6 +39,7 @@ impl Default for Workers {
             resume_timeout: Duration::from_secs(30),
             recovery_window: Duration::from_secs(600),
             route_by: None,
+            serve_http: false,
             client_buffer: Size(128 << 20),
             keys: Vec::new(),
         }
@@ -61,6 +64,7 @@ impl Workers {
             history: self.history.clone(),
             recovery_window: self.recovery_window,
             route_by: self.route_by.clone(),
+            serve_http: self.serve_http,
             ..found.clone()
         }
     }
@@ -160,6 +164,8 @@ mod tests {
         for (text, problem) in [
             ("workers.route_by = 'namespace'", "\"workers.route_by\" has no effect"),
             ("workers = { enabled = true, route_by = 'query:' }", "needs \"query:NAME\""),
+            ("workers.serve_http = true", "\"workers.serve_http\" has no effect"),
+            ("workers = { enabled = true, serve_http = true }\nserver.upstream = 'http://a'", "cannot both"),
             ("workers.history = ['a']", "\"workers.history\" has no effect"),
             ("workers.enabled = true\nauth.anonymous = false", "\"auth.anonymous\" has no effect"),
             ("workers = { enabled = true, timeout = '1s' }", "\"workers.timeout\""),

@@ -219,7 +219,7 @@ label! {
         Ended = "ended", "The session was ended on purpose, by either side.";
         Expired = "expired", "The connection ended before the recovery window.";
         Taken = "taken", "Another client claimed the session later.";
-        OtherUser = "other_user", "The session belongs to another user.";
+        OtherUser = "other_user", "The session belongs to another user, or to a client with other credentials.";
         Unfenced = "unfenced", "The socket was joining a room when its node failed.";
         Lineage = "lineage", "One of the session's rooms has a new epoch, so its history does not continue.";
         NotRetained = "not_retained", "The missed events of a room are no longer retained, or exceed the limit per room.";
@@ -227,6 +227,18 @@ label! {
         TooManyRooms = "too_many_rooms", "The session is in too many rooms to be recovered.";
         BadToken = "bad_token", "The client's recovery offset was not issued by this cluster.";
         Unreachable = "unreachable", "The node that holds the record or a room did not reply in time.";
+    }
+}
+
+label! {
+    /// What a client must have in common with the client of the session that it requests.
+    #[non_exhaustive]
+    Credential as "credential" {
+        User = "user", "The user that the node has authenticated.";
+        Auth = "auth", "The `auth` object.";
+        Query = "query", "The query of the handshake.";
+        Cookie = "cookie", "The cookies, other than those of `socketio.recovery_ignored_cookies`.";
+        Authorization = "authorization", "The `Authorization` header.";
     }
 }
 

@@ -21,8 +21,8 @@ pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(240);
 /// Maximum number of missed messages that a recovery replays.
 pub(crate) const MISSED_MAX: u32 = 5_000;
 
-/// The name prefix of the internal room that stores a session's record. The session's private id follows it. Clients
-/// cannot use it in a room name.
+/// The name prefix of the internal room that stores a session's record. A hash of the session's private id follows
+/// it. Clients cannot use it in a room name.
 pub(crate) const RECORDS: char = '\u{2}';
 
 /// Whether a room holds the record of a session.

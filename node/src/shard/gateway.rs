@@ -95,6 +95,7 @@ mod presence_lists;
 mod publish;
 mod reconnect;
 mod records;
+mod recoverable;
 mod sessions;
 mod slots;
 mod sockets;
@@ -105,6 +106,7 @@ mod worker_host;
 pub(crate) use awaited::Awaited;
 pub(crate) use commands::{CommandTask, ReplyTo};
 pub(crate) use outgoing::Task;
+pub(crate) use reconnect::Rejoiner;
 
 /// The maximum number of passes of polling slots, delivering and flushing in one turn. Each pass does the work that the
 /// previous one caused; the rest waits for the next turn.
@@ -306,7 +308,9 @@ impl Gateway {
             (Request::Join(join), Answer::Joined(result)) => {
                 return self.complete_join(socket_ref, then, token, join, result);
             }
-            (Request::Recovery(step), answer) => return self.handle_record_reply(&socket_ref, step, answer),
+            (Request::WriteRecord, Answer::Published(result)) => {
+                return self.handle_written(&socket_ref, result, clock::now());
+            }
             (Request::Task(to), answer) => return reply(to, answer),
             // A reply of the wrong kind is a bug, and must not look like success.
             (_, _) => Err(Refusal::Internal.into()),

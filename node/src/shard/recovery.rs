@@ -1,16 +1,18 @@
 //! Connection state recovery: the stored state of a session, and the decision whether it can be recovered completely.
 //!
-//! A session's record is the newest frame of an internal room ([`room_of`]). That room is ordered, replicated, handed
+//! A session's record is the newest frame of an internal room ([`SessionId::room`]). That room is ordered, replicated, handed
 //! over and failed over like any other, and so is the record. The record of a worker's socket also has a `trail`, from
 //! which `missed` finds the session's part of the workers' journal.
 //!
 //! Invariants:
 //! - Nothing here depends on a connection, a clock or the mesh.
 //! - A session is recovered only if every room is provably complete. Every other outcome has its own
-//!   [`RecoveryResult`](crate::metrics::RecoveryResult).
+//!   [`RecoveryResult`].
 
 mod attempt;
+mod claimant;
 mod decide;
+mod id;
 pub(crate) mod missed;
 mod record;
 mod schedule;
@@ -18,11 +20,12 @@ mod session;
 mod trail;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use mesh::room::RoomKey;
 use serde::Deserialize;
 
 pub(crate) use attempt::{Backlog, PendingConnect, RecoveryAttempt};
-pub(crate) use decide::{RejoinPlan, StoredRecord, choose};
+pub(crate) use claimant::{Claimant, Mode};
+pub(crate) use decide::{RejoinPlan, StoredRecord, check_complete, choose, current, plan};
+pub(crate) use id::SessionId;
 pub(crate) use record::{Fence, Kind, Record, RecordedRoom};
 pub(crate) use schedule::{Operation, RecordSchedule, Timer};
 pub(crate) use session::{JoinedRoom, Phase, Session};
@@ -30,7 +33,10 @@ pub(crate) use trail::{Checkpoint, Departure, RoomMark, Trail, unordered_key};
 
 pub(crate) use crate::formats::positions::{Positions, room_hash};
 pub(crate) use crate::policy::recovery::{MISSED_MAX, RECORDS_KEPT, is_record};
-use crate::{config::Recovery, policy::recovery::RECORDS};
+use crate::{config::Recovery, metrics::RecoveryResult};
+
+/// The result of a step whose attempt has been cancelled. It is not counted.
+pub(crate) const CANCELLED: RecoveryResult = RecoveryResult::Taken;
 
 /// Maximum number of rooms of a recoverable session. A session with more is not recovered.
 pub(crate) const ROOMS_MAX: usize = 32;
@@ -43,11 +49,6 @@ pub(crate) const MISSED_BYTES_MAX: usize = 4 << 20;
 const PID_BYTES: usize = 16;
 /// The same for a session that began in a worker's memory, whose id is from socket.io.
 const WORKERS_PID_BYTES: usize = 15;
-
-/// The room that holds a session's record.
-pub(crate) fn room_of(namespace: &str, pid: &str) -> RoomKey {
-    RoomKey::new(namespace, &format!("{RECORDS}{pid}"))
-}
 
 /// Encodes random bytes as a session's private id.
 pub(crate) fn pid(random: [u8; PID_BYTES]) -> String {

@@ -20,6 +20,7 @@ use crate::{
     auth::handshake::Headers,
     metrics::RejectReason,
     net::query::Query,
+    policy::credentials::HandshakeCredentials,
     state::{
         ip_limits::{Addresses, Client, Excess, Kind},
         settings::SharedSettings,
@@ -34,8 +35,10 @@ pub(crate) const BARRED: &str = "clients from your address were refused too ofte
 pub(crate) struct SessionPermit {
     permits: Arc<Permits>,
     client: Option<Client>,
-    /// The fingerprint of any credentials in the session's first request.
-    credentials: u64,
+    /// The fingerprint of any credentials in the session's first request, for counting failed authentications.
+    fingerprint: u64,
+    /// The credentials in that request, for connection state recovery.
+    credentials: HandshakeCredentials,
 }
 
 /// An admitted client: its permit, the random part of its session id and the details of its first request.
@@ -135,7 +138,12 @@ impl Permits {
         now: Instant,
     ) -> Result<NewSession, AdmissionError> {
         let before = self.connections.fetch_add(1, Ordering::Relaxed);
-        let mut permit = SessionPermit { permits: self.clone(), client: None, credentials: 0 };
+        let mut permit = SessionPermit {
+            permits: self.clone(),
+            client: None,
+            fingerprint: 0,
+            credentials: HandshakeCredentials::default(),
+        };
         if before >= self.live.load().config.limits.connections {
             return Err(AdmissionError::Full);
         }
@@ -147,8 +155,9 @@ impl Permits {
         if permit.client.is_some() {
             let headers: Vec<_> = self.headers.iter().flat_map(|name| request.headers().get_all(name)).collect();
             let parameters: Vec<_> = query.split('&').filter(|pair| !pair.starts_with("t=")).collect();
-            permit.credentials = self.addresses.fingerprint((headers, parameters));
+            permit.fingerprint = self.addresses.fingerprint((headers, parameters));
         }
+        permit.credentials = HandshakeCredentials::of(request, &self.live.load().ignored_cookies);
         let long_responses = accepts_long_responses(query);
         Ok(NewSession {
             worker: None,
@@ -195,10 +204,14 @@ fn is_python(query: &str, headers: &HeaderMap) -> bool {
 }
 
 impl SessionPermit {
+    pub(crate) fn credentials(&self) -> &HandshakeCredentials {
+        &self.credentials
+    }
+
     /// Records a failed authentication with this `auth` object against the client's address.
     pub(crate) fn record_auth_failure(&self, auth: Option<&str>, now: Instant) {
         if let Some(client) = self.client {
-            self.permits.addresses.fail(client, (self.credentials, auth), now);
+            self.permits.addresses.fail(client, (self.fingerprint, auth), now);
         }
     }
 

@@ -15,6 +15,7 @@ use protocol::socket_id;
 use super::{
     admission::{AdmissionError, NewSession, Permits},
     health::Health,
+    old_peers::OldPeers,
     repair_queue::Repairs,
     settings::{Settings, SharedSettings},
     shutdown::Shutdown,
@@ -52,6 +53,7 @@ pub(crate) struct NodeState {
     pub(crate) repairs: Repairs,
     pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) mesh: Option<Mesh>,
+    pub(crate) old_peers: OldPeers,
     pub(crate) workers: Registry,
 
     // Monitoring.

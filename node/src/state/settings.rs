@@ -38,6 +38,8 @@ pub(crate) struct Settings {
     pub(crate) policy: Policy,
     /// `store.sync_namespaces`
     pub(crate) sync_namespaces: Vec<Pattern>,
+    /// `socketio.recovery_ignored_cookies`
+    pub(crate) ignored_cookies: Vec<Pattern>,
 }
 
 /// A shared handle to the current settings.
@@ -51,6 +53,7 @@ impl Settings {
             client_limits: client_limits::Limits::new(&config),
             policy: policy(&config),
             sync_namespaces: config.sync_namespaces.iter().map(|name| Pattern::new(name)).collect(),
+            ignored_cookies: config.recovery_ignored_cookies.iter().map(|name| Pattern::new(name)).collect(),
             config,
         }
     }

@@ -80,6 +80,14 @@ impl Packet {
         self.body().bytes().take_while(u8::is_ascii_digit).count()
     }
 
+    /// A CONNECT packet with `pid` as the private id of its session.
+    pub(crate) fn with_pid(&self, pid: &str) -> Packet {
+        let mut body: serde_json::Map<_, _> = serde_json::from_str(self.body()).unwrap_or_default();
+        body.insert("pid".to_owned(), pid.into());
+        let text = format!("{}{}", &self.text[..self.body_at], serde_json::Value::Object(body));
+        Packet { frames: encode(&[b"4", text.as_bytes()], &[]), text: text.into(), ..self.clone() }
+    }
+
     /// The frames of an event, with `id` as its ack id.
     pub(crate) fn frames_with_ack_id(&self, id: u64) -> Bytes {
         let (header, body) = self.text.as_bytes().split_at(self.body_at);

@@ -122,6 +122,7 @@ pub(super) fn assemble(
         repairs: Repairs::default(),
         tombstones: Arc::new(forgotten),
         mesh,
+        old_peers: Default::default(),
         workers,
         metrics,
         health,

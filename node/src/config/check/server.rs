@@ -1,6 +1,8 @@
 //! Rules for the certificates and the URLs of `[server]`.
 
-use super::Checker;
+use std::time::Duration;
+
+use super::{Checker, HOUR};
 use crate::{
     config::{Code, TlsFiles},
     files::tls_pair::CertificatePair,
@@ -15,6 +17,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
             checker.refuse(Code::Value, path, message, "give only the scheme, the host and the port");
         }
     }
+    checker.within("server.upstream_wait", &config.upstream_wait, &Duration::ZERO, &HOUR);
     let Some(upstream) = &config.upstream else { return };
     for (path, listener) in [("server.listen", server.listen), ("server.admin_listen", server.admin_listen)] {
         if upstream.leads_to(listener) {

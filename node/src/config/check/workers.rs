@@ -25,13 +25,21 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         checker.refuse(Code::Value, "workers.history", message, "for example [\"chat:*\"]");
     }
     if !workers.enabled {
-        let needing =
-            [("workers.history", !workers.history.is_empty()), ("workers.route_by", workers.route_by.is_some())];
+        let needing = [
+            ("workers.history", !workers.history.is_empty()),
+            ("workers.route_by", workers.route_by.is_some()),
+            ("workers.serve_http", workers.serve_http),
+        ];
         for (path, _) in needing.into_iter().filter(|(_, is_set)| *is_set) {
             let message = format!("\"{path}\" has no effect while \"workers.enabled\" is false");
             checker.refuse(Code::Conflict, path, message, "set workers.enabled = true");
         }
         return;
+    }
+    let pages = [("server.upstream", config.upstream.is_some()), ("server.demo", config.server.demo)];
+    for (path, _) in pages.into_iter().filter(|(_, is_set)| *is_set && workers.serve_http) {
+        let message = format!("\"workers.serve_http\" and \"{path}\" cannot both serve the pages");
+        checker.refuse(Code::Conflict, "workers.serve_http", message, "remove one of them");
     }
     let unused = [
         ("auth.jwt", config.auth.jwt.is_on()),

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     auth::identity::Identity,
     formats::conn_key::ConnKey,
+    policy::credentials::Credentials,
     shard::{
         counters::Tally,
         env::Env,
@@ -188,6 +189,11 @@ impl Clients {
         let Some(socket) = self.socket_mut(socket_ref) else { return };
         let identity = Identity { data, ..socket.identity.take().map(|identity| *identity).unwrap_or_default() };
         socket.identity = (!identity.is_anonymous()).then(|| Box::new(identity));
+    }
+
+    /// The credentials of a CONNECT with this `auth` on a connection.
+    pub(crate) fn credentials(&self, key: ConnKey, auth: Option<&str>) -> Credentials {
+        self.get(key).map(|connection| connection.permit.credentials().with_auth(auth)).unwrap_or_default()
     }
 
     /// The recovery state of a socket, if it is recoverable.

@@ -8,9 +8,10 @@ use std::{
     task::Poll,
 };
 
+use tokio::sync::oneshot;
+
 use crate::shard::{
-    handler::{Admission, Completion, Decision, Deferred, Handled},
-    recovery::RejoinPlan,
+    handler::{Admission, Completion, Decision, Deferred, Handled, Refused},
     socket_ref::SocketRef,
 };
 
@@ -21,7 +22,7 @@ pub(crate) struct Awaited(pub(crate) Pin<Box<dyn Future<Output = Resume>>>);
 pub(crate) enum Resume {
     Event { socket_ref: SocketRef, name: String, finish: Completion<Handled> },
     Connect { socket_ref: SocketRef, auth: Option<String>, finish: Completion<Admission> },
-    Rejoin { socket_ref: SocketRef, plan: RejoinPlan, finish: Completion<Decision> },
+    Rejoin { socket_ref: SocketRef, to: oneshot::Sender<Result<(), Refused>>, finish: Completion<Decision> },
 }
 
 impl Awaited {

@@ -22,6 +22,7 @@ use super::{
     broadcast_acks::Purpose,
     outgoing::Task,
     pending::{PendingRequest, Then},
+    reconnect::send_decision,
 };
 use crate::{
     formats::conn_key::ConnKey,
@@ -29,6 +30,7 @@ use crate::{
     shard::{
         handler::{Ack, Answers, AskError, Code, Deferred, Event, Handled, Handler, Outcome, Refused, Socket},
         message::broadcast_ack::AckReport,
+        message::reply,
         socket_ref::SocketRef,
     },
 };
@@ -79,9 +81,9 @@ impl Gateway {
                     self.handle_admission(socket_ref, auth, admission, now);
                 }
             }
-            Resume::Rejoin { socket_ref, plan, finish } => {
+            Resume::Rejoin { socket_ref, to, finish } => {
                 if let Some(decision) = self.call_handler(socket_ref.clone(), now, |_, socket| finish(socket)) {
-                    self.handle_rejoin_decision(&socket_ref, plan, decision, now);
+                    send_decision(self, socket_ref, decision, to);
                 }
             }
         }
@@ -124,7 +126,11 @@ impl Gateway {
             Then::Command(command) => self.commands.complete_join(command, outcome.is_err()),
             Then::Barrier(barrier) => self.arrive_at_barrier(barrier, clock::now()),
             Then::Worker(subscription) => self.complete_subscription(*subscription, outcome),
-            Then::Rejoin => self.handle_rejoined(&socket_ref, outcome),
+            Then::Rejoin(to) => {
+                if let Ok(Outcome::Joined(joined)) = outcome {
+                    reply(to, joined.history);
+                }
+            }
         }
     }
 

@@ -175,11 +175,11 @@ impl Gateway {
             JoinRequest { .. } => HistoryMode::Nothing,
         };
         // A rejoin during session recovery has its own metric.
-        if join.history && !matches!(then, Then::Rejoin) {
+        if join.history && !matches!(then, Then::Rejoin(_)) {
             self.env.context.metrics.history_replays.of(Replay::of(&history)).inc();
         }
         // Sessions need the slot's epoch rather than the one that clients see.
-        if !matches!(then, Then::Rejoin | Then::Worker(_)) {
+        if !matches!(then, Then::Rejoin(_) | Then::Worker(_)) {
             history = epochs::public_history(&self.env, &room, history);
         }
         self.resolve(

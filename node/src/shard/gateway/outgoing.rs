@@ -19,8 +19,8 @@ use crate::{
         env::Env,
         export::{self, Export, Outbound},
         message::Message,
+        recovery::Claimant,
         transport::forwarded::Forwarded,
-        workers::recovery::Claimant,
     },
 };
 
@@ -37,7 +37,7 @@ pub(crate) enum Task {
     Fetch { read: u64, from: NodeId, request: Bytes },
     /// Makes the session's node disconnect a client whose WebSocket this node forwards.
     DisconnectForwarded(Sid),
-    /// Prepares the recovery of a worker's session.
+    /// Recovers a session.
     Recover(Claimant),
     /// Serves a client request that another node forwarded.
     Serve(Forwarded),

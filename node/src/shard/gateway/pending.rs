@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
-    slot::{Answer, Position, RequestId},
+    slot::{Answer, History, Position, RequestId},
     wire::message::Refusal,
 };
 use slab::Slab;
@@ -66,8 +66,8 @@ pub(super) enum Then {
     Command(usize),
     /// The barrier with this id, at which a command waits for a room's earlier messages to be delivered.
     Barrier(u64),
-    /// A session recovery, which is rejoining the room.
-    Rejoin,
+    /// A session recovery, which is rejoining the room. It receives nothing if the join fails.
+    Rejoin(oneshot::Sender<History>),
 }
 
 /// The kind of a request, with the state that its reply needs.
@@ -85,8 +85,8 @@ pub(super) enum Request {
         left: usize,
         refused: Option<Refused>,
     },
-    /// An operation on the record of a recoverable session.
-    Recovery(Step),
+    /// A write of the record of a connected socket's session.
+    WriteRecord,
     /// A request whose reply goes to a task as it is.
     Task(oneshot::Sender<Answer>),
     /// A request that needs no reply from a slot.
@@ -116,19 +116,6 @@ pub(super) struct JoinRequest {
     pub(super) cancelled: bool,
 }
 
-/// An operation on the record of a recoverable session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    /// Writes the record.
-    Write,
-    /// Writes the last record of a socket that has disconnected.
-    End,
-    /// Claims the session for a reconnecting client.
-    Claim,
-    /// Reads the record and the claims on it.
-    Read,
-}
-
 impl Request {
     pub(super) fn weight(&self) -> usize {
         match self {
@@ -136,7 +123,7 @@ impl Request {
             Request::Publish(_) | Request::Join(_) => 1,
             Request::History(_) | Request::Presence | Request::List => HISTORY_WEIGHT,
             Request::Bulk => BULK_WEIGHT,
-            Request::Group { .. } | Request::Recovery(_) | Request::Task(_) | Request::Decided => 0,
+            Request::Group { .. } | Request::WriteRecord | Request::Task(_) | Request::Decided => 0,
         }
     }
 }

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::{
     outgoing::Outgoing,
-    pending::{PendingRequests, Request, Step},
+    pending::{PendingRequests, Request},
     slots::SlotDriver,
 };
 use crate::{
@@ -28,8 +28,8 @@ use crate::{
         env::Env,
         handler::{DisconnectReason, Identity},
         recovery::{
-            self, Fence, JoinedRoom, Kind, Operation, PendingConnect, Phase, RECORDS_KEPT, ROOMS_MAX, Record,
-            RecordSchedule, RecoveryAttempt, Session, Timer,
+            Fence, JoinedRoom, Kind, Operation, Phase, RECORDS_KEPT, ROOMS_MAX, Record, RecordSchedule, SessionId,
+            Timer,
         },
         room::{JoinParams, RoomId, Rooms},
         socket_ref::SocketRef,
@@ -52,60 +52,26 @@ pub(crate) struct Records<'a> {
 }
 
 impl Records<'_> {
-    /// Starts a new session for a socket by writing its first record.
-    pub(super) fn open(&mut self, socket_ref: &SocketRef, pid: ByteString, connect: PendingConnect, now: Instant) {
-        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
-        socket.recovery = Some(Box::new(Session::new(pid, Phase::Opening(connect))));
-        self.rewrite(socket_ref, now);
-    }
-
-    /// Starts the recovery of the session `pid` by publishing a claim on it.
-    pub(super) fn claim(
-        &mut self,
-        socket_ref: &SocketRef,
-        connect: PendingConnect,
-        pid: &str,
-        token: Option<String>,
-        now: Instant,
-    ) {
-        let attempt = RecoveryAttempt::new(connect, socket_ref.socket.clone(), token);
-        let Some(socket) = self.clients.socket_mut(socket_ref) else { return };
-        socket.recovery = Some(Box::new(Session::new(pid.into(), Phase::Recovering(Box::new(attempt)))));
-        self.publish(socket_ref, pid, &Record::claim(self.env.context.node.0), Request::Recovery(Step::Claim), now);
-    }
-
-    /// Requests the session's newest records and claims.
-    pub(super) fn read(&mut self, socket_ref: &SocketRef) {
-        let Some(session) = self.clients.recovery_mut(socket_ref) else { return };
-        let pid = session.pid.clone();
-        self.request_records(socket_ref, &pid, Request::Recovery(Step::Read));
-    }
-
-    /// As `read`, for a session that has no socket here.
-    pub(crate) fn read_for_task(&mut self, socket_ref: &SocketRef, pid: &str) -> oneshot::Receiver<Answer> {
+    /// Requests the newest records and claims of a session.
+    pub(crate) fn read_for_task(&mut self, socket_ref: &SocketRef, id: &SessionId) -> oneshot::Receiver<Answer> {
         let (to, reply) = oneshot::channel();
-        self.request_records(socket_ref, pid, Request::Task(to));
+        let ask = self.pending.insert(socket_ref, Request::Task(to));
+        let want = Want::Page { limit: u32::try_from(RECORDS_KEPT).unwrap_or(u32::MAX), since: None, reverse: false };
+        self.slots.read_history(&id.room(&socket_ref.namespace), want, ask, self.outgoing);
         reply
     }
 
-    /// Publishes a record or a claim of a session that has no socket here.
+    /// Publishes a record or a claim of a session that has no connected socket here.
     pub(crate) fn write_for_task(
         &mut self,
         socket_ref: &SocketRef,
-        pid: &str,
+        id: &SessionId,
         record: &Record,
         now: Instant,
     ) -> oneshot::Receiver<Answer> {
         let (to, reply) = oneshot::channel();
-        self.publish(socket_ref, pid, record, Request::Task(to), now);
+        self.publish(socket_ref, id.room(&socket_ref.namespace), record, Request::Task(to), now);
         reply
-    }
-
-    fn request_records(&mut self, socket_ref: &SocketRef, pid: &str, request: Request) {
-        let room = recovery::room_of(&socket_ref.namespace, pid);
-        let ask = self.pending.insert(socket_ref, request);
-        let want = Want::Page { limit: u32::try_from(RECORDS_KEPT).unwrap_or(u32::MAX), since: None, reverse: false };
-        self.slots.read_history(&room, want, ask, self.outgoing);
     }
 
     /// Counts a session that has become live, and schedules the renewal of its record.
@@ -206,7 +172,7 @@ impl Records<'_> {
         };
         let user = socket.identity.as_deref().and_then(Identity::name);
         let record = session.record(kind, &socket.id, self.env.context.node.0, user, self.rooms);
-        self.publish(socket_ref, &session.pid, &record, Request::Recovery(Step::End), now);
+        drop(self.write_for_task(socket_ref, &session.id, &record, now));
         true
     }
 
@@ -231,13 +197,12 @@ impl Records<'_> {
         };
         let user = identity.and_then(Identity::name);
         let record = session.record(Kind::Live, &socket.id, self.env.context.node.0, user, self.rooms);
-        let pid = session.pid.clone();
-        self.publish(socket_ref, &pid, &record, Request::Recovery(Step::Write), now);
+        let room = session.id.room(&socket_ref.namespace);
+        self.publish(socket_ref, room, &record, Request::WriteRecord, now);
     }
 
     /// Publishes a record or a claim to the session's room.
-    fn publish(&mut self, socket_ref: &SocketRef, pid: &str, record: &Record, request: Request, now: Instant) {
-        let room = recovery::room_of(&socket_ref.namespace, pid);
+    fn publish(&mut self, socket_ref: &SocketRef, room: RoomKey, record: &Record, request: Request, now: Instant) {
         let ask = self.pending.insert(socket_ref, request);
         let (none, payload) = (ByteString::new(), record.encode());
         let publish = Publish { room, flags: 0, id: none.clone(), from: none, except: Vec::new(), payload };

@@ -182,9 +182,7 @@ impl Gateway {
         self.tally.sockets += 1;
         match intent {
             Some(RecoveryIntent::Begin) => self.begin_session(&socket_ref, connect, now),
-            Some(RecoveryIntent::Recover { pid, token }) => {
-                self.records().claim(&socket_ref, connect, &pid, token, now);
-            }
+            Some(RecoveryIntent::Recover { pid, token }) => self.begin_recovery(socket_ref, connect, pid, token),
             None => self.accept_socket(&socket_ref, None, connect, now),
         }
     }

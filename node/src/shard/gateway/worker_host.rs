@@ -27,14 +27,13 @@ use crate::{
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
         handler::Outcome,
-        recovery::{Record, Timer},
+        recovery::{Claimant, Record, SessionId, Timer},
         room::{JoinOptions, JoinParams, RoomId, Rooms},
         socket_ref::{Requester, SocketRef},
         workers::{
             Workers,
             host::{Host, Parts, RoomHost, ShardState},
             membership::Membership,
-            recovery::Claimant,
             storage::Request,
             subscription::Subscription,
         },
@@ -114,8 +113,8 @@ impl RoomHost for Gateway {
         self.records().write(socket, now);
     }
 
-    fn write_last_record(&mut self, socket: &SocketRef, pid: &str, record: &Record, now: Instant) {
-        drop(self.records().write_for_task(socket, pid, record, now));
+    fn write_last_record(&mut self, socket: &SocketRef, id: &SessionId, record: &Record, now: Instant) {
+        drop(self.records().write_for_task(socket, id, record, now));
     }
 
     fn schedule_checkpoint(&mut self, at: Instant, socket: &SocketRef) {

@@ -1,16 +1,13 @@
-//! The state of one recovery in progress: its claim, the rooms that it waits for, and the messages to replay.
+//! The messages that a recovering socket of the built-in rooms has missed, and those that arrive meanwhile.
 //!
 //! Invariant: the missed messages are bounded in number and bytes, and those that arrive meanwhile in bytes.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytestring::ByteString;
-use mesh::{
-    slot::{History, Position},
-    wire::message::Frame,
-};
+use mesh::{slot::Position, wire::message::Frame};
 
-use super::{Fence, MISSED_BYTES_MAX, MISSED_MAX, Record, RejoinPlan, StoredRecord, choose, decide::plan};
+use super::{MISSED_BYTES_MAX, MISSED_MAX};
 use crate::{
     auth::identity::Identity,
     metrics::RecoveryResult,
@@ -20,9 +17,6 @@ use crate::{
         room::{QueuedMessage, RoomId},
     },
 };
-
-/// Maximum attempts to read a session's record.
-const READS_MAX: u32 = 20;
 
 /// The data of an admitted CONNECT, retained until the reply can be sent.
 pub(crate) struct PendingConnect {
@@ -36,12 +30,6 @@ pub(crate) struct RecoveryAttempt {
     connect: PendingConnect,
     /// The socket id to use if the recovery fails.
     fallback_id: ByteString,
-    token: Option<String>,
-    /// The position of this attempt's claim in the internal room that stores the session's records.
-    claim: Option<Position>,
-    reads: u32,
-    /// The number of the session's rooms that have not yet been rejoined or refused.
-    left: usize,
     missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
     /// Messages that arrived in the session's rooms during the recovery.
     held: Vec<(RoomId, QueuedMessage)>,
@@ -58,20 +46,13 @@ pub(crate) struct Backlog {
 }
 
 impl RecoveryAttempt {
-    pub(crate) fn new(connect: PendingConnect, fallback_id: ByteString, token: Option<String>) -> RecoveryAttempt {
+    pub(crate) fn new(connect: PendingConnect, fallback_id: ByteString) -> RecoveryAttempt {
         let (missed, held, removed) = Default::default();
-        RecoveryAttempt {
-            connect,
-            fallback_id,
-            token,
-            claim: None,
-            reads: 0,
-            left: 0,
-            missed,
-            held,
-            held_bytes: 0,
-            removed,
-        }
+        RecoveryAttempt { connect, fallback_id, missed, held, held_bytes: 0, removed }
+    }
+
+    pub(crate) fn fallback_id(&self) -> &ByteString {
+        &self.fallback_id
     }
 
     /// The identity with which the client was admitted.
@@ -79,46 +60,9 @@ impl RecoveryAttempt {
         &self.connect.identity
     }
 
-    pub(crate) fn set_claim(&mut self, claim: Position) {
-        self.claim = Some(claim);
-    }
-
-    /// Counts a read of the record. Returns `false` if there have been too many.
-    pub(crate) fn begin_read(&mut self) -> bool {
-        self.reads += 1;
-        self.reads <= READS_MAX
-    }
-
-    /// Decides from the session's records whether the client can recover it. Returns the offset of the claim, the
-    /// record and the rooms to rejoin.
-    ///
-    /// The caller calls `count_room` for each room, and once more when it has started all rejoins.
-    pub(crate) fn decide(
-        &mut self,
-        namespace: &str,
-        records: &History,
-        window: Duration,
-    ) -> Result<(u64, Record, Vec<RejoinPlan>), RecoveryResult> {
-        let claim = self.claim.ok_or(RecoveryResult::Unknown)?;
-        let record = choose(&StoredRecord::all(records, claim)?, claim.n, window)?;
-        let (user, own) = (self.identity().name(), self.identity().room());
-        let plans = plan(namespace, &record, user, own.as_deref(), self.token.as_deref())?;
-        self.left = plans.len() + 1;
-        Ok((claim.n, record, plans))
-    }
-
-    /// Adds the missed messages of a room that the session joined at `fence`. Fails unless they are provably all.
-    pub(crate) fn add_missed(
-        &mut self,
-        room: RoomId,
-        fence: Option<Fence>,
-        history: History,
-    ) -> Result<(), RecoveryResult> {
-        if history.recovered != Some(true) {
-            let same = fence.is_some_and(|fence| fence.lineage == history.lineage);
-            return Err(if same { RecoveryResult::NotRetained } else { RecoveryResult::Lineage });
-        }
-        self.missed.push((room, history.frames));
+    /// Adds the missed messages of a room.
+    pub(crate) fn add_missed(&mut self, room: RoomId, frames: Vec<Arc<Frame>>) -> Result<(), RecoveryResult> {
+        self.missed.push((room, frames));
         let missed = self.missed.iter().flat_map(|(_, frames)| frames);
         let (count, bytes) = missed.fold((0, 0), |(count, bytes), frame| (count + 1, bytes + frame.payload.len()));
         if count > MISSED_MAX || bytes > MISSED_BYTES_MAX { Err(RecoveryResult::TooMuch) } else { Ok(()) }
@@ -127,12 +71,6 @@ impl RecoveryAttempt {
     /// Notes a room that the client may no longer join.
     pub(crate) fn remove_room(&mut self, room: &str, why: Refused) {
         self.removed.push((room.to_owned(), why));
-    }
-
-    /// Counts a room that was rejoined or refused. Returns whether it was the last.
-    pub(crate) fn count_room(&mut self) -> bool {
-        self.left = self.left.saturating_sub(1);
-        self.left == 0
     }
 
     /// Buffers a message that arrived during the recovery. Beyond `MISSED_BYTES_MAX` the recovery will fail, so the

@@ -5,10 +5,7 @@
 
 use std::time::Duration;
 
-use mesh::{
-    room::RoomKey,
-    slot::{History, Position},
-};
+use mesh::{room::RoomKey, slot::History};
 
 use super::{Kind, Positions, Record, room_hash};
 use crate::{metrics::RecoveryResult, shard::room::JoinOptions};
@@ -23,40 +20,54 @@ pub(crate) struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// Decodes the history of a session's room, without the frames that an incompatible version wrote. Fails if the
-    /// room changed epoch after `claim`, whose offset then cannot be compared with those of the records.
-    pub(crate) fn all(history: &History, claim: Position) -> Result<Vec<StoredRecord>, RecoveryResult> {
-        if history.lineage != claim.lineage {
-            return Err(RecoveryResult::Unknown);
-        }
+    /// Decodes the history of a session's room, without the frames that an incompatible version wrote.
+    pub(crate) fn all(history: &History) -> Vec<StoredRecord> {
         let stored = history.frames.iter().filter_map(|frame| {
             Some(StoredRecord { n: frame.n, time_ms: frame.time_ms, record: Record::decode(&frame.payload)? })
         });
-        Ok(stored.collect())
+        stored.collect()
     }
 }
 
 /// Selects the record that the claim at offset `mine` recovers. `stored` is sorted by offset.
 ///
-/// The newest claim wins. The room's order decides that, so all claimants agree. Records are ranked by the claim under
-/// which they were written, so late writes of an earlier holder are ignored.
+/// The newest claim wins. The room's order decides that, so all claimants agree.
 pub(crate) fn choose(stored: &[StoredRecord], mine: u64, window: Duration) -> Result<Record, RecoveryResult> {
-    let (claims, records): (Vec<&StoredRecord>, Vec<&StoredRecord>) =
-        stored.iter().partition(|stored| stored.record.kind == Kind::Claim);
-    let Some(claim) = claims.iter().find(|claim| claim.n == mine) else { return Err(RecoveryResult::Unknown) };
-    if claims.iter().any(|other| other.n > mine) {
+    let mut claims = stored.iter().filter(|stored| stored.record.kind == Kind::Claim);
+    let Some(claim) = claims.find(|claim| claim.n == mine) else { return Err(RecoveryResult::Unknown) };
+    if claims.any(|other| other.n > mine) {
         return Err(RecoveryResult::Taken);
     }
-    let before = records.iter().filter(|record| record.n < mine);
-    let Some(newest) = before.max_by_key(|stored| (stored.record.claim, stored.n)) else {
+    current(stored.iter().filter(|stored| stored.n < mine), claim.time_ms, window)
+}
+
+/// Selects the record of a session that can be recovered at `now_ms`.
+///
+/// Records are ranked by the claim under which they were written, so late writes of an earlier holder are ignored.
+pub(crate) fn current<'a>(
+    stored: impl IntoIterator<Item = &'a StoredRecord>,
+    now_ms: u64,
+    window: Duration,
+) -> Result<Record, RecoveryResult> {
+    let records = stored.into_iter().filter(|stored| stored.record.kind != Kind::Claim);
+    let Some(newest) = records.max_by_key(|stored| (stored.record.claim, stored.n)) else {
         return Err(RecoveryResult::Unknown);
     };
-    let away = Duration::from_millis(claim.time_ms.saturating_sub(newest.time_ms));
+    let away = Duration::from_millis(now_ms.saturating_sub(newest.time_ms));
     match newest.record.kind {
         Kind::Ended => Err(RecoveryResult::Ended),
         Kind::Away if away > window => Err(RecoveryResult::Expired),
         Kind::Live | Kind::Away | Kind::Claim if newest.record.crowded => Err(RecoveryResult::TooManyRooms),
         Kind::Live | Kind::Away | Kind::Claim => Ok(newest.record.clone()),
+    }
+}
+
+/// Fails unless `history` has all messages of a room after a position in the epoch `lineage`.
+pub(crate) fn check_complete(lineage: u64, history: &History) -> Result<(), RecoveryResult> {
+    match history.recovered {
+        _ if history.lineage != lineage => Err(RecoveryResult::Lineage),
+        Some(true) => Ok(()),
+        Some(false) | None => Err(RecoveryResult::NotRetained),
     }
 }
 
@@ -72,18 +83,14 @@ pub(crate) struct RejoinPlan {
     pub(crate) options: JoinOptions,
 }
 
-/// Plans the rejoin of each room in a record, for a client with this `user` and recovery `token`. `own` is the user's
-/// room, which the record must contain.
+/// Plans the rejoin of each room in a record, for a client with this recovery `token`. `own` is the user's room,
+/// which the record must contain.
 pub(crate) fn plan(
     namespace: &str,
     record: &Record,
-    user: Option<&str>,
     own: Option<&str>,
     token: Option<&str>,
 ) -> Result<Vec<RejoinPlan>, RecoveryResult> {
-    if record.user.as_deref() != user {
-        return Err(RecoveryResult::OtherUser);
-    }
     if own.is_some_and(|own| record.rooms.iter().all(|room| room.name != own)) {
         return Err(RecoveryResult::Unfenced);
     }

@@ -14,6 +14,6 @@ mod replay;
 mod tests;
 mod timeline;
 
-pub(crate) use proof::{Absence, Entries};
+pub(crate) use proof::{ClaimedSession, Entries};
 pub(crate) use replay::Replay;
 pub(crate) use timeline::publisher_of;

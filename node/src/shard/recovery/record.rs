@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Trail;
-use crate::shard::room::JoinOptions;
+use crate::{policy::credentials::CredentialsHash, shard::room::JoinOptions};
 
 /// The kind of a session record: the session's state, or a claim on the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +53,8 @@ pub(crate) struct Record {
     pub(crate) node: u16,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) credentials: Option<CredentialsHash>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rooms: Vec<RecordedRoom>,
     /// Whether the session has too many rooms to be recovered.
@@ -72,6 +74,7 @@ impl Record {
             socket: String::new(),
             node,
             user: None,
+            credentials: None,
             rooms: Vec::new(),
             crowded: false,
             trail: None,

@@ -22,8 +22,6 @@ pub(crate) enum Timer {
     Checkpoint,
     /// Repeats a failed write.
     Retry,
-    /// Repeats a failed read during recovery.
-    ReadAgain,
 }
 
 /// A request that waits until a version of its socket's record is written.

@@ -7,13 +7,16 @@
 
 use std::fmt;
 
-use bytestring::ByteString;
 use mesh::{room::RoomKey, slot::Position};
 
 use super::{
-    Fence, Kind, PendingConnect, Positions, Record, RecordedRoom, RecoveryAttempt, RejoinPlan, Trail, room_hash,
+    Fence, Kind, PendingConnect, Positions, Record, RecordedRoom, RecoveryAttempt, RejoinPlan, SessionId, Trail,
+    room_hash,
 };
-use crate::shard::room::{JoinOptions, RoomId, Rooms};
+use crate::{
+    policy::credentials::CredentialsHash,
+    shard::room::{JoinOptions, RoomId, Rooms},
+};
 
 /// A room that the socket has joined or is joining.
 #[derive(Clone, Debug)]
@@ -35,7 +38,9 @@ pub(crate) enum Phase {
 
 /// The recovery state of one socket: its private id, rooms, positions and record version.
 pub(crate) struct Session {
-    pub(crate) pid: ByteString,
+    pub(crate) id: SessionId,
+    /// `None` if the node did not see the CONNECT that began the session.
+    credentials: Option<CredentialsHash>,
     /// The offset of the claim under which this socket holds the session, or 0 if it started the session.
     pub(crate) claim: u64,
     pub(crate) phase: Phase,
@@ -56,9 +61,10 @@ pub(crate) struct Session {
 
 impl Session {
     /// Creates a session whose record has not been written.
-    pub(crate) fn new(pid: ByteString, phase: Phase) -> Session {
+    pub(crate) fn new(id: SessionId, credentials: Option<CredentialsHash>, phase: Phase) -> Session {
         Session {
-            pid,
+            id,
+            credentials,
             claim: 0,
             phase,
             recovered: false,
@@ -101,9 +107,10 @@ impl Session {
         self.version
     }
 
-    /// Returns whether a write must start now, and if so marks it as in flight.
+    /// Returns whether a write must start now, and if so marks it as in flight. During a recovery only its task
+    /// writes the record.
     pub(crate) fn begin_write(&mut self) -> bool {
-        let due = self.sent.is_none() && self.written < self.version;
+        let due = !matches!(self.phase, Phase::Recovering(_)) && self.sent.is_none() && self.written < self.version;
         if due {
             self.sent = Some(self.version);
         }
@@ -187,6 +194,7 @@ impl Session {
             socket: socket.to_owned(),
             node,
             user: user.map(str::to_owned),
+            credentials: self.credentials,
             rooms: if self.crowded { Vec::new() } else { recorded.collect() },
             crowded: self.crowded,
             trail: self.trail.as_ref().map(|trail| trail.for_record(kind == Kind::Away)),

@@ -7,8 +7,12 @@ use std::time::Duration;
 
 use mesh::room::RoomKey;
 
-use super::{decide::plan, *};
-use crate::{metrics::RecoveryResult, shard::room::JoinOptions};
+use super::*;
+use crate::{
+    metrics::Credential,
+    policy::credentials::HandshakeCredentials,
+    shard::{room::JoinOptions, socket_ref::Requester},
+};
 
 const WINDOW: Duration = Duration::from_secs(120);
 
@@ -124,26 +128,23 @@ fn a_room_resumes_from_the_token_and_never_before_the_fence() {
     let record = record(Kind::Live, 0, vec![fenced("a", 10), fenced("b", 10), fenced("c", 10)]);
     // The position in room b is from before the join, and the one in room c is from another epoch.
     let token = token(&[("a", 7, 15), ("b", 7, 4), ("c", 6, 99), ("left", 7, 3)]);
-    let after: Vec<u64> =
-        plan("/", &record, Some("ada"), None, Some(&token)).unwrap().iter().map(|plan| plan.after).collect();
+    let after: Vec<u64> = plan("/", &record, None, Some(&token)).unwrap().iter().map(|plan| plan.after).collect();
     assert_eq!(after, [15, 10, 10]);
-    let none: Vec<u64> = plan("/", &record, Some("ada"), None, None).unwrap().iter().map(|plan| plan.after).collect();
+    let none: Vec<u64> = plan("/", &record, None, None).unwrap().iter().map(|plan| plan.after).collect();
     assert_eq!(none, [10, 10, 10], "nothing was sent to a client without a token");
 }
 
 #[test]
-fn a_plan_is_refused_for_another_user_a_bad_token_or_a_pending_join() {
+fn a_plan_is_refused_for_a_bad_token_or_a_pending_join() {
     let good = record(Kind::Live, 0, vec![fenced("user:ada", 1)]);
-    let tried = |record: &Record, user, own, token| plan("/", record, user, own, token).map(|_| ());
-    assert_eq!(tried(&good, Some("ada"), Some("user:ada"), None), Ok(()));
-    assert_eq!(tried(&good, Some("bob"), Some("user:bob"), None), Err(RecoveryResult::OtherUser));
-    assert_eq!(tried(&good, None, None, None), Err(RecoveryResult::OtherUser));
-    assert_eq!(tried(&good, Some("ada"), Some("user:ada"), Some("hello")), Err(RecoveryResult::BadToken));
+    let tried = |record: &Record, own, token| plan("/", record, own, token).map(|_| ());
+    assert_eq!(tried(&good, Some("user:ada"), None), Ok(()));
+    assert_eq!(tried(&good, Some("user:ada"), Some("hello")), Err(RecoveryResult::BadToken));
     let entering = RecordedRoom { fence: None, ..fenced("a", 1) };
     let entering = record(Kind::Live, 0, vec![fenced("user:ada", 1), entering]);
-    assert_eq!(tried(&entering, Some("ada"), Some("user:ada"), None), Err(RecoveryResult::Unfenced));
+    assert_eq!(tried(&entering, Some("user:ada"), None), Err(RecoveryResult::Unfenced));
     let early = record(Kind::Live, 0, vec![]);
-    assert_eq!(tried(&early, Some("ada"), Some("user:ada"), None), Err(RecoveryResult::Unfenced));
+    assert_eq!(tried(&early, Some("user:ada"), None), Err(RecoveryResult::Unfenced));
 }
 
 #[test]
@@ -174,4 +175,41 @@ fn a_client_requests_recovery_in_its_auth_if_the_namespace_allows_it() {
         unreadable,
         "an invalid token differs from a missing one"
     );
+}
+
+#[test]
+fn a_session_goes_only_to_its_own_user() {
+    let hash = |auth| HandshakeCredentials::default().with_auth(Some(auth)).hash_for("pid");
+    let (same, other) = (hash(r#"{"token":1}"#), hash(r#"{"token":2}"#));
+    let check = |owner: Option<&str>, stored, mode, credentials, has_ended| {
+        let record = Record { user: owner.map(str::to_owned), credentials: stored, ..record(Kind::Live, 0, vec![]) };
+        let socket = Requester::Program.socket_ref();
+        Claimant { socket, pid: "pid".into(), token: None, window: WINDOW, credentials, mode }
+            .check(&record, || has_ended)
+    };
+    let built_in = |user: Option<&str>| Mode::BuiltIn { user: user.map(str::to_owned) };
+    let refused = Err(Credential::Auth);
+    assert_eq!(check(Some("ada"), Some(same), built_in(Some("ada")), other, false), Ok(()), "a refreshed token");
+    for (owner, user) in [(Some("ada"), Some("bob")), (Some("ada"), None), (None, Some("bob"))] {
+        assert_eq!(check(owner, Some(same), built_in(user), same, true), Err(Credential::User));
+    }
+    for (mode, after_the_end) in
+        [(built_in(None), Ok(())), (Mode::Worker { recover: false }, Ok(())), (Mode::Worker { recover: true }, refused)]
+    {
+        assert_eq!(check(None, Some(same), mode.clone(), same, false), Ok(()));
+        assert_eq!(check(None, Some(same), mode.clone(), other, false), refused);
+        assert_eq!(check(None, Some(same), mode.clone(), other, true), after_the_end);
+        assert_eq!(check(None, None, mode, other, false), Ok(()), "a record from before an upgrade");
+    }
+}
+
+#[test]
+fn the_name_of_a_record_cannot_be_presented_as_a_private_id() {
+    let pid = pid([7; 16]);
+    let [hashed, plain] = SessionId::candidates(&pid).map(|id| id.room("/").room()[1..].to_owned());
+    assert_eq!(plain, pid);
+    // Stored sessions depend on this name.
+    assert_eq!(hashed, "U0ecVxFb0UtVND-84jnZUz4T");
+    let auth = format!(r#"{{"pid":"{hashed}"}}"#);
+    assert_eq!(RecoveryIntent::of_worker_client(Some(&auth)), Some(RecoveryIntent::Begin));
 }

@@ -20,11 +20,12 @@ use crate::{
     formats::conn_key::ConnKey,
     logging::log_limit::warn_limited,
     metrics::RejectReason,
+    policy::credentials::Credentials,
     runtime::clock,
     shard::{
         audience::EVERYONE,
         disconnect::DisconnectReason,
-        recovery::{Phase, RecoveryIntent, Session, Trail, is_workers_pid},
+        recovery::{Phase, RecoveryIntent, Session, SessionId, Trail, is_workers_pid},
         socket_ref::SocketRef,
     },
     worker::{
@@ -58,11 +59,12 @@ impl<'a, G: Host> Admission<'a, G> {
         }
         let reserved = connections.get_mut(key).and_then(|owned| owned.take_reserved(namespace, admit.packet.body()));
         let Some(socket) = reserved else { return };
+        let credentials = self.gateway.parts().workers.sessions.take_credentials(&socket);
         let mut restorer = Restorer::new(self.gateway, self.now);
         if restorer.check(&socket).is_ok() {
-            restorer.admit(&socket, &admit);
+            restorer.admit(&socket, admit);
         } else if self.create(&socket, &admit) {
-            self.start(&socket, link, admit);
+            self.start(&socket, link, admit, credentials);
         }
     }
 
@@ -92,11 +94,12 @@ impl<'a, G: Host> Admission<'a, G> {
     }
 
     /// Gives a new socket its session and its rooms.
-    fn start(&mut self, socket: &SocketRef, link: &Link, admit: Admit) {
+    fn start(&mut self, socket: &SocketRef, link: &Link, admit: Admit, credentials: Option<Credentials>) {
         let intent = admit.session.then(|| RecoveryIntent::of(Recovery::Always, Some(admit.packet.body()))).flatten();
         if let Some(RecoveryIntent::Recover { pid, .. }) = intent {
-            let (mut session, mut tracker) =
-                (Session::new(pid.into(), Phase::Live), Tracker::new(self.gateway, self.now));
+            let id = SessionId::new(&self.gateway.env().context, &pid);
+            let mut session = Session::new(id, credentials.map(|it| it.hash_for(&pid)), Phase::Live);
+            let mut tracker = Tracker::new(self.gateway, self.now);
             session.trail = Some(Box::default());
             tracker.open(socket, session);
             tracker.note_owner(socket, link.hello().source());
@@ -118,7 +121,8 @@ impl<'a, G: Host> Admission<'a, G> {
             return;
         }
         self.gateway.parts().delivery().take_from_rooms(socket.key);
-        let (mut session, mut tracker) = (Session::new(pid.into(), Phase::Live), Tracker::new(self.gateway, self.now));
+        let mut session = Session::new(SessionId::new(&self.gateway.env().context, pid), None, Phase::Live);
+        let mut tracker = Tracker::new(self.gateway, self.now);
         session.trail = Some(Box::new(Trail::adopted(clock::wall_us(), &mut session.positions)));
         tracker.open(socket, session);
         tracker.note_owner(socket, link.hello().source());

@@ -15,7 +15,7 @@ use protocol::{
     socketio::{Args, Packet},
 };
 
-use super::{Workers, delivery::Delivery, recovery::Claimant, storage::Request, subscription::Subscription};
+use super::{Workers, delivery::Delivery, storage::Request, subscription::Subscription};
 use crate::{
     formats::conn_key::ConnKey,
     policy::refusal::Refused,
@@ -25,7 +25,7 @@ use crate::{
         delivery::{fanout::Fanout, members::Members},
         disconnect::{DisconnectReason, DisconnectScope},
         env::Env,
-        recovery::Record,
+        recovery::{Claimant, Record, SessionId},
         room::{JoinOptions, RoomId, Rooms},
         socket_ref::SocketRef,
     },
@@ -84,7 +84,7 @@ pub(crate) trait RoomHost: ShardState {
     /// Writes a session's record if it has changed and no write is in flight.
     fn write_record(&mut self, socket: &SocketRef, now: Instant);
     /// Writes the record of a session that has no socket here, and ignores the reply.
-    fn write_last_record(&mut self, socket: &SocketRef, pid: &str, record: &Record, now: Instant);
+    fn write_last_record(&mut self, socket: &SocketRef, id: &SessionId, record: &Record, now: Instant);
     /// Calls `Tracker::renew` at this time.
     fn schedule_checkpoint(&mut self, at: Instant, socket: &SocketRef);
 }

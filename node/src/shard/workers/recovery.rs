@@ -11,12 +11,20 @@
 mod attempts;
 mod progress;
 
+use bytestring::ByteString;
 use tokio::sync::oneshot;
 
-pub(crate) use self::attempts::Claimant;
+pub(crate) use self::attempts::Taken;
 pub(super) use self::attempts::{Attempt, Attempts};
 use self::progress::Received;
-use crate::{formats::positions::Positions, shard::socket_ref::SocketRef};
+use crate::{
+    formats::{
+        conn_key::{ConnKey, OwnMap},
+        positions::Positions,
+    },
+    policy::credentials::Credentials,
+    shard::socket_ref::SocketRef,
+};
 
 /// An attempt that waits until this shard has applied the workers' operations up to `positions`.
 pub(super) struct Waiter {
@@ -33,9 +41,28 @@ pub(super) struct Sessions {
     /// The sockets whose records have changed in this turn.
     unwritten: Vec<SocketRef>,
     waiters: Vec<Waiter>,
+    /// The reserved id and the credentials of each CONNECT that may become a session, until its worker has replied.
+    connecting: OwnMap<ConnKey, Vec<(ByteString, Credentials)>>,
 }
 
 impl Sessions {
+    pub(super) fn keep_credentials(&mut self, socket: &SocketRef, credentials: Credentials) {
+        self.connecting.entry(socket.key).or_default().push((socket.socket.clone(), credentials));
+    }
+
+    pub(super) fn take_credentials(&mut self, socket: &SocketRef) -> Option<Credentials> {
+        let own = self.connecting.get_mut(&socket.key)?;
+        let (_, credentials) = own.swap_remove(own.iter().position(|(id, _)| *id == socket.socket)?);
+        if own.is_empty() {
+            self.forget_credentials(socket.key);
+        }
+        Some(credentials)
+    }
+
+    pub(super) fn forget_credentials(&mut self, key: ConnKey) {
+        self.connecting.remove(&key);
+    }
+
     pub(super) fn add_waiter(&mut self, waiter: Waiter) {
         self.waiters.push(waiter);
     }

@@ -19,7 +19,7 @@ use super::{
     delivery::Message,
     host::{Host, Parts},
     membership::Membership,
-    recovery::{Attempt, Claimant},
+    recovery::{Attempt, Taken, Waiter},
     tracker::Tracker,
 };
 use crate::{
@@ -29,22 +29,19 @@ use crate::{
     runtime::clock,
     shard::{
         recovery::{
-            JoinedRoom, Kind, Phase, Positions, Record, RecoveryIntent, Session, is_workers_pid,
-            missed::{Absence, Entries, Replay},
+            CANCELLED, Claimant, JoinedRoom, Kind, Mode, Phase, Positions, Record, RecoveryIntent, Session,
+            is_workers_pid,
+            missed::{Entries, Replay},
         },
         socket_ref::SocketRef,
     },
     worker::{
         command::Admit,
         event::{Event, Restore},
-        journal::Excerpt,
     },
 };
 
 type Result<T> = std::result::Result<T, RecoveryResult>;
-
-/// The result of a step whose attempt has been cancelled. It is not counted.
-const CANCELLED: RecoveryResult = RecoveryResult::Taken;
 
 /// A view for recovering sessions. A `socket` is the reservation for a client's CONNECT.
 pub(crate) struct Restorer<'a, G> {
@@ -61,14 +58,19 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// Passes a CONNECT to the connection's worker. If the client requests a session and `may_recover` is set, an
     /// attempt to recover that session comes first.
     pub(crate) fn connect(&mut self, socket: SocketRef, auth: Option<&str>, connect: Encoded, may_recover: bool) {
-        let Parts { env, workers, .. } = self.gateway.parts();
+        let Parts { env, clients, workers, .. } = self.gateway.parts();
         let Some(hello) = workers.connections.get(socket.key).map(|owned| owned.link.hello()) else { return };
-        if may_recover
-            && hello.recovery_ms > 0
-            && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth)
-        {
-            let window = env.settings.config.workers.recovery_window_for(hello.recovery_ms);
-            return self.begin(Claimant { socket, pid, token, window }, connect);
+        if hello.recovery_ms > 0 {
+            let credentials = clients.credentials(socket.key, auth);
+            workers.sessions.keep_credentials(&socket, credentials);
+            if may_recover && let Some(RecoveryIntent::Recover { pid, token }) = RecoveryIntent::of_worker_client(auth)
+            {
+                let window = env.settings.config.workers.recovery_window_for(hello.recovery_ms);
+                let (credentials, mode) = (credentials.hash_for(&pid), Mode::Worker { recover: hello.recover });
+                let claimant = Claimant { socket, pid, token, window, credentials, mode };
+                workers.sessions.attempts.insert(claimant.clone(), connect);
+                return self.gateway.spawn_recovery(claimant);
+            }
         }
         let SocketRef { key, namespace, socket } = &socket;
         workers.connections.notify(*key, |conn| Event::Enter { conn, namespace, socket, packet: &connect });
@@ -83,11 +85,6 @@ impl<'a, G: Host> Restorer<'a, G> {
                 Err(_) => {}
             }
         }
-    }
-
-    pub(crate) fn begin(&mut self, claimant: Claimant, connect: Encoded) {
-        self.gateway.parts().workers.sessions.attempts.insert(claimant.clone(), connect);
-        self.gateway.spawn_recovery(claimant);
     }
 
     /// Fails if the attempt has been cancelled.
@@ -123,28 +120,34 @@ impl<'a, G: Host> Restorer<'a, G> {
         Ok(Membership::new(self.gateway, self.now).read_for_recovery(socket, room, want))
     }
 
-    /// Whether this shard has applied the operations on the watched rooms up to `frontier`, as far as it ever will.
-    pub(crate) fn has_applied(&self, socket: &SocketRef, frontier: &Positions) -> Result<bool> {
+    /// Completes when [`Restorer::has_applied`] holds, and fails when the attempt is cancelled.
+    pub(crate) fn catch_up(&mut self, socket: &SocketRef, positions: Positions) -> oneshot::Receiver<()> {
+        let (done, reply) = oneshot::channel();
+        self.gateway.parts().workers.sessions.add_waiter(Waiter { socket: socket.clone(), positions, done });
+        reply
+    }
+
+    /// Whether this shard has applied the operations on the watched rooms up to `positions`, as far as it ever will.
+    fn has_applied(&self, socket: &SocketRef, positions: &Positions) -> Result<bool> {
         let (attempt, received) = (self.attempt(socket)?, &self.gateway.workers().sessions.received);
         let (applied, linked) = (self.gateway.workers().applied(|room| attempt.watches(room)), received.linked());
         let is_final = |source, position| position == received.of(source) && !linked.contains(&source);
-        Ok(applied.iter().all(|(source, position)| position >= frontier.of(source) || is_final(source, position)))
+        Ok(applied.iter().all(|(source, position)| position >= positions.of(source) || is_final(source, position)))
     }
 
     /// Gives the session to this attempt, and returns the record that states that.
     pub(crate) fn take_over(
         &mut self,
         socket: &SocketRef,
-        mut absence: Absence,
+        mut taken: Taken,
         entries: &Entries,
-        remote: Vec<Excerpt>,
         claim: u64,
     ) -> Result<Record> {
         let Parts { workers, env, .. } = self.gateway.parts();
         let source = workers.connections.get(socket.key).ok_or(CANCELLED)?.link.hello().source();
-        absence.take_over(entries, claim, env.context.node.0, (source, workers.sessions.received.of(source)));
-        let record = absence.to_record(Kind::Live);
-        workers.sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.taken = Some((absence, remote));
+        taken.session.take_over(entries, claim, env.context.node.0, (source, workers.sessions.received.of(source)));
+        let record = taken.session.to_record(Kind::Live);
+        workers.sessions.attempts.get_mut(socket).ok_or(CANCELLED)?.taken = Some(taken);
         Ok(record)
     }
 
@@ -155,8 +158,8 @@ impl<'a, G: Host> Restorer<'a, G> {
         let Some(Attempt { connect, taken, offered, .. }) = workers.sessions.attempts.get_mut(socket) else { return };
         let namespace = &socket.namespace;
         match result.and_then(|replay| Ok((replay, taken.as_ref().ok_or(CANCELLED)?))) {
-            Ok((replay, (absence, _))) => {
-                let (id, claim, state) = (&absence.query().socket, absence.claim(), replay.trail.state());
+            Ok((replay, Taken { session: claimed, .. })) => {
+                let (id, claim, state) = (&claimed.query().socket, claimed.claim(), replay.trail.state());
                 *offered = admission::for_worker(replay.rooms.keys().map(String::as_str), id);
                 let restore = Restore { namespace, socket: id, claim, rooms: offered, state, connect };
                 workers.connections.notify(socket.key, |conn| Event::Restore(conn, &restore));
@@ -180,17 +183,17 @@ impl<'a, G: Host> Restorer<'a, G> {
     /// What the session has missed up to this moment on this shard.
     fn replay(&self, attempt: &Attempt) -> Result<Replay> {
         let (workers, env) = (self.gateway.workers(), self.gateway.env());
-        let (absence, remote) = attempt.taken.as_ref().ok_or(CANCELLED)?;
-        let local = env.context.workers.journal().excerpt(absence.query()).ok_or(RecoveryResult::TooMuch)?;
-        let entries = absence.prove([&local].into_iter().chain(remote))?;
+        let Taken { session: claimed, remote, .. } = attempt.taken.as_ref().ok_or(CANCELLED)?;
+        let local = env.context.workers.journal().excerpt(claimed.query()).ok_or(RecoveryResult::TooMuch)?;
+        let entries = claimed.prove([&local].into_iter().chain(remote))?;
         let applied = workers.applied(|room| attempt.watches(room));
         // The journal is ahead of the shard.
         let unfinished =
             local.spans.iter().filter(|span| span.ended_us.is_none() || applied.of(span.source) < span.upto);
         let limit = unfinished.map(|span| (span.source, applied.of(span.source))).collect();
         let replay =
-            Replay::of(absence, &entries, &attempt.frames(|room| workers.sequencer.oldest_offset(room))?, &limit)?;
-        let is_watched = |name: &String| attempt.watches(&RoomKey::new(&absence.query().namespace, name));
+            Replay::of(claimed, &entries, &attempt.frames(|room| workers.sequencer.oldest_offset(room))?, &limit)?;
+        let is_watched = |name: &String| attempt.watches(&RoomKey::new(&claimed.query().namespace, name));
         if replay.visited.keys().all(is_watched) { Ok(replay) } else { Err(RecoveryResult::Unfenced) }
     }
 }
@@ -198,12 +201,15 @@ impl<'a, G: Host> Restorer<'a, G> {
 /// The ends of an attempt.
 impl<G: Host> Restorer<'_, G> {
     /// Creates the socket that a worker has admitted with its session, and sends the missed events.
-    pub(crate) fn admit(&mut self, reserved: &SocketRef, admit: &Admit) {
-        let Ok(attempt @ Attempt { taken: Some((absence, _)), .. }) = self.attempt(reserved) else { return };
-        let socket = SocketRef { socket: absence.query().socket.as_str().into(), ..reserved.clone() };
+    pub(crate) fn admit(&mut self, reserved: &SocketRef, admit: Admit) {
+        let Ok(attempt @ Attempt { taken: Some(Taken { id, session: claimed, .. }), .. }) = self.attempt(reserved)
+        else {
+            return;
+        };
+        let socket = SocketRef { socket: claimed.query().socket.as_str().into(), ..reserved.clone() };
         let (mut session, offered) =
-            (Session::new(attempt.claimant.pid.as_str().into(), Phase::Live), attempt.offered.clone());
-        (session.claim, session.recovered) = (absence.claim(), true);
+            (Session::new(id.clone(), Some(attempt.claimant.credentials), Phase::Live), attempt.offered.clone());
+        (session.claim, session.recovered) = (claimed.claim(), true);
         let result = self.replay(attempt);
         self.evict(&socket.socket, session.claim);
         let is_free = self.gateway.clients().connection_of_socket(&socket.socket).is_none();
@@ -212,6 +218,8 @@ impl<G: Host> Restorer<'_, G> {
                 if let Some(saved) = self.gateway.parts().workers.connections.saved_mut(socket.key) {
                     saved.rename(&reserved.socket, socket.socket.clone());
                 }
+                // The worker may not know the private id, which is in no saved state.
+                let admit = &Admit { packet: admit.packet.with_pid(session.id.pid()), ..admit };
                 if Admission::new(self.gateway, self.now).create(&socket, admit) {
                     self.restore(&socket, session, replay);
                     Admission::new(self.gateway, self.now).reconcile(&socket, &offered, &admit.rooms);
@@ -264,31 +272,32 @@ impl<G: Host> Restorer<'_, G> {
         }
     }
 
-    /// Ends an attempt, and leaves its session to the client's next one.
+    /// Forgets a CONNECT that will not be admitted. Its session is left to the client's next attempt.
     pub(crate) fn cancel(&mut self, socket: &SocketRef) {
+        self.gateway.parts().workers.sessions.take_credentials(socket);
         self.end(socket, Some(Kind::Away));
     }
 
     pub(crate) fn cancel_all(&mut self, key: ConnKey) {
         let sockets: Vec<SocketRef> = self.gateway.workers().sessions.attempts.of_connection(key).cloned().collect();
         sockets.iter().for_each(|socket| self.cancel(socket));
+        self.gateway.parts().workers.sessions.forget_credentials(key);
     }
 
     fn fail(&mut self, socket: &SocketRef, why: RecoveryResult) {
         // The workers may still hold this session.
-        if why == RecoveryResult::Unknown && self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
-            return self.cancel(socket);
+        if why != RecoveryResult::Unknown || !self.attempt(socket).is_ok_and(|it| is_workers_pid(&it.claimant.pid)) {
+            self.gateway.env().context.metrics.recoveries.of(why).inc();
+            warn_limited!(why = why.as_str(), "a worker's session could not be recovered; its client gets a new one");
         }
-        self.gateway.env().context.metrics.recoveries.of(why).inc();
-        warn_limited!(why = why.as_str(), "a worker's session could not be recovered; its client gets a new one");
-        self.cancel(socket);
+        self.end(socket, Some(Kind::Away));
     }
 
     /// Removes an attempt. If it holds its session, writes a last record of this kind.
     fn end(&mut self, socket: &SocketRef, last_record: Option<Kind>) {
         let Some(attempt) = self.gateway.parts().workers.sessions.attempts.remove(socket) else { return };
-        if let Some(((absence, _), kind)) = attempt.taken.as_ref().zip(last_record) {
-            self.gateway.write_last_record(socket, &attempt.claimant.pid, &absence.to_record(kind), self.now);
+        if let Some((Taken { id, session, .. }, kind)) = attempt.taken.as_ref().zip(last_record) {
+            self.gateway.write_last_record(socket, id, &session.to_record(kind), self.now);
         }
         for room in attempt.rooms() {
             let Some(id) = self.gateway.rooms().find(room) else { continue };

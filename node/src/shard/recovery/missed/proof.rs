@@ -20,9 +20,9 @@ const UNNUMBERED_MARGIN_US: u64 = 2_000_000;
 /// Operations by source and position.
 pub(crate) type Entries = BTreeMap<(u64, u64), Arc<Entry>>;
 
-/// A session whose client has returned.
+/// A session that a reconnecting client has claimed.
 #[derive(Clone, Debug)]
-pub(crate) struct Absence {
+pub(crate) struct ClaimedSession {
     /// Without its trail.
     pub(super) record: Record,
     pub(super) trail: Trail,
@@ -33,8 +33,12 @@ pub(crate) struct Absence {
     pub(super) departures: BTreeMap<String, Departure>,
 }
 
-impl Absence {
-    pub(crate) fn new(namespace: &str, mut record: Record, token: Option<&str>) -> Result<Absence, RecoveryResult> {
+impl ClaimedSession {
+    pub(crate) fn new(
+        namespace: &str,
+        mut record: Record,
+        token: Option<&str>,
+    ) -> Result<ClaimedSession, RecoveryResult> {
         // A client without a token has received no events.
         let token = token.map_or(Some(Positions::default()), Positions::from_token).ok_or(RecoveryResult::BadToken)?;
         let trail = *record.trail.take().ok_or(RecoveryResult::Unknown)?;
@@ -77,7 +81,7 @@ impl Absence {
             changes_after,
             emits_after: token.clone(),
         };
-        Ok(Absence { record, trail, last, token, query, departures })
+        Ok(ClaimedSession { record, trail, last, token, query, departures })
     }
 
     pub(crate) fn query(&self) -> &Query {
@@ -176,7 +180,7 @@ impl Absence {
     }
 
     /// The positions that a shard must have applied before it takes the socket, or it would repeat operations.
-    pub(crate) fn frontier(&self, entries: &Entries) -> Positions {
+    pub(crate) fn positions_to_apply(&self, entries: &Entries) -> Positions {
         // Only the socket's old node has received the position of an `EMIT`.
         let is_shared = |at: &(u64, u64)| at.0 != self.trail.owner() && !self.trail.has_emit(at.0, at.1);
         let parked = self.park(entries.values()).map(|(entry, _)| (entry.source, entry.position));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mesh::{room::RoomKey, slot::Position, wire::message::Frame};
 
 use super::{
-    proof::{Absence, Entries},
+    proof::{ClaimedSession, Entries},
     timeline::{self, Step, publisher_of},
 };
 use crate::{
@@ -49,28 +49,28 @@ impl Replay {
     /// Applies `entries` and the stored messages of `rooms`. A worker's operations after its position in `limit` are
     /// left out, because the socket will receive them live. Without `rooms`, the result only shows which to read.
     pub(crate) fn of(
-        absence: &Absence,
+        claimed: &ClaimedSession,
         entries: &Entries,
         rooms: &[Vec<Arc<Frame>>],
         limit: &Positions,
     ) -> Result<Replay, RecoveryResult> {
-        let recorded = absence.record.rooms.iter();
-        let visited = recorded.clone().map(|room| &room.name).chain(absence.departures.keys());
+        let recorded = claimed.record.rooms.iter();
+        let visited = recorded.clone().map(|room| &room.name).chain(claimed.departures.keys());
         let replay = Replay {
             events: Vec::new(),
             rooms: recorded.map(|room| (room.name.clone(), room.clone())).collect(),
-            visited: visited.map(|name| (name.clone(), absence.joined_us(name))).collect(),
-            trail: absence.trail.clone(),
-            token: absence.token.clone(),
+            visited: visited.map(|name| (name.clone(), claimed.joined_us(name))).collect(),
+            trail: claimed.trail.clone(),
+            token: claimed.token.clone(),
         };
         let edited = rooms.iter().flatten().filter(|frame| frame.revision() > 0);
         let edited = edited.filter_map(|frame| Some((publisher_of(frame)?, &frame.payload))).collect();
         let mut run =
-            Run { absence, limit, edited, replay, applied: absence.last.applied.clone(), sent: absence.token.clone() };
+            Run { claimed, limit, edited, replay, applied: claimed.last.applied.clone(), sent: claimed.token.clone() };
         // The journal may already have an `EMIT` of the session's new worker.
         let is_past = |entry: &&Entry| {
             if matches!(entry.effect, Effect::Emit { .. }) {
-                return absence.trail.has_emit(entry.source, entry.position);
+                return claimed.trail.has_emit(entry.source, entry.position);
             }
             limit.at(entry.source).is_none_or(|last| entry.position <= last)
         };
@@ -85,13 +85,13 @@ impl Replay {
         if replay.events.len() > MISSED_MAX as usize || bytes > MISSED_BYTES_MAX {
             return Err(RecoveryResult::TooMuch);
         }
-        let has_stored = rooms.is_empty() || absence.departures.values().all(|it| sent.of(it.key) >= it.last);
-        if has_stored && sent.covers(&absence.last.sent) { Ok(replay) } else { Err(RecoveryResult::NotRetained) }
+        let has_stored = rooms.is_empty() || claimed.departures.values().all(|it| sent.of(it.key) >= it.last);
+        if has_stored && sent.covers(&claimed.last.sent) { Ok(replay) } else { Err(RecoveryResult::NotRetained) }
     }
 }
 
 struct Run<'a> {
-    absence: &'a Absence,
+    claimed: &'a ClaimedSession,
     limit: &'a Positions,
     /// The payloads that replace those in the journal, by worker and position. That of a removed message is empty.
     edited: BTreeMap<(u64, u64), &'a Bytes>,
@@ -127,22 +127,22 @@ impl Run<'_> {
 
     fn came_unordered(&self, entry: &Entry) -> bool {
         let [room] = &entry.rooms[..] else { return false };
-        self.absence.token.of(unordered_key(&self.key(room), entry.source)) >= entry.position
+        self.claimed.token.of(unordered_key(&self.key(room), entry.source)) >= entry.position
     }
 
     fn apply_frame(&mut self, frame: &Frame) -> Result<(), RecoveryResult> {
         let (name, time_us) = (frame.room.room(), timeline::time_us(frame));
         let is_member = match self.replay.rooms.get(name) {
             Some(room) => room.fence.is_some() || self.replay.visited.get(name).is_none_or(|at| time_us >= *at),
-            None => self.absence.departures.get(name).is_some_and(|departure| frame.n <= departure.last),
+            None => self.claimed.departures.get(name).is_some_and(|departure| frame.n <= departure.last),
         };
-        if !is_member || frame.n <= self.absence.token.of(room_hash(&frame.room, frame.lineage)) {
+        if !is_member || frame.n <= self.claimed.token.of(room_hash(&frame.room, frame.lineage)) {
             return Ok(());
         }
         if let Some((source, position)) = publisher_of(frame) {
-            let after = self.absence.query.broadcasts_after.at(source);
+            let after = self.claimed.query.broadcasts_after.at(source);
             // A worker that the session does not list had ended before its last checkpoint, or started later.
-            if after.map_or(time_us < self.absence.last.time_us, |after| position <= after) {
+            if after.map_or(time_us < self.claimed.last.time_us, |after| position <= after) {
                 return Ok(());
             }
             if self.limit.at(source).is_some_and(|last| position > last) {
@@ -150,7 +150,7 @@ impl Run<'_> {
             }
         }
         let (at, digests) = (self.checkpoint(|it| it.time_us <= time_us), Digests::among(&frame.except));
-        let known = self.replay.rooms.keys().chain(&self.absence.query.rooms).map(String::as_str);
+        let known = self.replay.rooms.keys().chain(&self.claimed.query.rooms).map(String::as_str);
         let hashed = known.take_while(|_| !digests.is_empty()).filter(|name| digests.contains(name));
         if !frame.except.iter().map(|name| &**name).chain(hashed).any(|name| self.was_in(name, at)) {
             let source = publisher_of(frame).map(|(source, position)| (unordered_key(&frame.room, source), position));
@@ -174,9 +174,9 @@ impl Run<'_> {
     }
 
     fn change(&mut self, entry: &Entry, join: &[String], leave: &[String]) -> Result<(), RecoveryResult> {
-        let (last, mut next) = (&self.absence.last, Checkpoint::default());
+        let (last, mut next) = (&self.claimed.last, Checkpoint::default());
         for name in join {
-            if self.absence.departures.contains_key(name) {
+            if self.claimed.departures.contains_key(name) {
                 return Err(RecoveryResult::NotRetained);
             }
             self.replay.visited.entry(name.clone()).or_insert(entry.time_us);
@@ -228,6 +228,6 @@ impl Run<'_> {
     }
 
     fn key(&self, room: &str) -> RoomKey {
-        RoomKey::new(&self.absence.query.namespace, room)
+        RoomKey::new(&self.claimed.query.namespace, room)
     }
 }

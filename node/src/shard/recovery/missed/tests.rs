@@ -113,14 +113,15 @@ impl World {
 
     /// Recovers a client that has the first `received` events.
     fn recover(&self, record: Record, received: usize, frames: &[Vec<Arc<Frame>>]) -> Result<Replay, RecoveryResult> {
-        let mut absence = Absence::new("/", record, self.events[..received].last().map(|(_, token)| token.as_str()))?;
-        let excerpt = serde_json::to_vec(&self.journal.excerpt(absence.query())).unwrap();
-        let mut entries = absence.prove([&serde_json::from_slice(&excerpt).unwrap()].into_iter())?;
+        let mut claimed =
+            ClaimedSession::new("/", record, self.events[..received].last().map(|(_, token)| token.as_str()))?;
+        let excerpt = serde_json::to_vec(&self.journal.excerpt(claimed.query())).unwrap();
+        let mut entries = claimed.prove([&serde_json::from_slice(&excerpt).unwrap()].into_iter())?;
         let (source, position) = (source_of(WORKERS[0]), self.clock + 1);
-        absence.take_over(&entries, 1, 0, (source, self.clock));
+        claimed.take_over(&entries, 1, 0, (source, self.clock));
         let live = Entry::new(&["id".into()], &[], Effect::Emit { previous: 0, frames: "from the new socket".into() });
         entries.insert((source, position), Arc::new(Entry { source, position, ..live }));
-        Replay::of(&absence, &entries, frames, &Positions::default())
+        Replay::of(&claimed, &entries, frames, &Positions::default())
     }
 }
 
@@ -205,6 +206,7 @@ fn a_room_is_read_from_the_last_mark_whose_messages_the_client_has() {
     let at = |n| Positions::from_iter([(room_hash(&room, 0), n)]);
     world.trail.mark_rooms(RoomMark { heads: at(50), sent: at(3) });
     world.trail.mark_rooms(RoomMark { heads: at(90), sent: at(60) });
-    let start = |n| Absence::new("/", world.record(), Some(&at(n).to_token())).unwrap().position_in(&room).unwrap().n;
+    let start =
+        |n| ClaimedSession::new("/", world.record(), Some(&at(n).to_token())).unwrap().position_in(&room).unwrap().n;
     assert_eq!([2, 3, 55, 60, 95].map(start), [2, 50, 55, 90, 95]);
 }

@@ -5,9 +5,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    fmt,
     sync::Arc,
-    time::Duration,
 };
 
 use bytestring::ByteString;
@@ -18,35 +16,26 @@ use crate::{
     formats::conn_key::{ConnKey, OwnMap},
     metrics::RecoveryResult,
     shard::{
-        recovery::{MISSED_BYTES_MAX, missed::Absence},
+        recovery::{Claimant, MISSED_BYTES_MAX, SessionId, missed::ClaimedSession},
         socket_ref::SocketRef,
     },
     worker::journal::Excerpt,
 };
 
-/// A client that requests its session.
-#[derive(Clone)]
-pub(crate) struct Claimant {
-    /// With the id that is reserved for a new session.
-    pub(crate) socket: SocketRef,
-    pub(crate) pid: String,
-    pub(crate) token: Option<String>,
-    pub(crate) window: Duration,
-}
-
-/// Omits the private id, which is secret.
-impl fmt::Debug for Claimant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Claimant").field("socket", &self.socket).finish_non_exhaustive()
-    }
+/// A session that an attempt holds.
+pub(crate) struct Taken {
+    pub(crate) id: SessionId,
+    pub(crate) session: ClaimedSession,
+    /// The excerpts of other nodes that the replay needs.
+    pub(crate) remote: Vec<Excerpt>,
 }
 
 /// One recovery, from the client's CONNECT to the worker's reply.
 pub(crate) struct Attempt {
     pub(crate) claimant: Claimant,
     pub(crate) connect: Encoded,
-    /// The session and the excerpts of other nodes, once this node holds the session.
-    pub(crate) taken: Option<(Absence, Vec<Excerpt>)>,
+    /// Present once this node holds the session.
+    pub(crate) taken: Option<Taken>,
     /// The rooms with which the socket was sent to the worker.
     pub(crate) offered: Vec<ByteString>,
     /// The stored messages of each watched room, by offset.
@@ -116,7 +105,9 @@ impl Attempts {
     /// The connection whose attempt holds the session of this socket under a claim before `claim`.
     pub(crate) fn holder_of(&self, socket: &str, claim: u64) -> Option<ConnKey> {
         let holds = |it: &&Attempt| {
-            it.taken.as_ref().is_some_and(|(session, _)| session.query().socket == socket && session.claim() < claim)
+            it.taken
+                .as_ref()
+                .is_some_and(|Taken { session, .. }| session.query().socket == socket && session.claim() < claim)
         };
         Some(self.attempts.values().flatten().find(holds)?.claimant.socket.key)
     }

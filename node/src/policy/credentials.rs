@@ -1,0 +1,150 @@
+//! Digests of a client's credentials, which decide whether it may take over a session.
+//!
+//! The credentials are the `auth` of a CONNECT, and the query, the cookies and the `Authorization` header of the
+//! handshake. The fields that client libraries add by themselves, and the cookies that the configuration ignores, are
+//! left out.
+//!
+//! Invariant: only a [`CredentialsHash`] is stored. It is keyed with the session's private id, so a reader of the store
+//! cannot test guessed passwords against it.
+
+use std::{collections::BTreeMap, fmt};
+
+use http::{HeaderName, Request, header};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
+
+use crate::{config::pattern::Pattern, metrics::Credential, net::query::ENGINE_PARAMETERS};
+
+/// The fields that a client library adds to `auth` when it requests a session.
+const RECOVERY_FIELDS: [&str; 2] = ["pid", "offset"];
+/// The order of the digests in [`Credentials`] and [`CredentialsHash`].
+const PARTS: [Credential; 4] = [Credential::Auth, Credential::Query, Credential::Cookie, Credential::Authorization];
+
+/// The digests of a handshake's query, cookies and `Authorization` header. Allocates nothing if it has none of them.
+#[derive(Default)]
+pub(crate) struct HandshakeCredentials(Option<Box<[u64; 3]>>);
+
+impl HandshakeCredentials {
+    pub(crate) fn of<T>(request: &Request<T>, ignored_cookies: &[Pattern]) -> HandshakeCredentials {
+        let lines = |name: HeaderName| request.headers().get_all(name).into_iter().map(|line| line.as_bytes());
+        let query = request.uri().query().unwrap_or_default().as_bytes().split(|byte| *byte == b'&');
+        let cookies = lines(header::COOKIE).flat_map(|line| line.split(|byte| *byte == b';'));
+        let digests = [
+            digest_pairs(query, |name| ENGINE_PARAMETERS.contains(&name)),
+            digest_pairs(cookies, |name| ignored_cookies.iter().any(|pattern| pattern.matches_shape(name))),
+            digest(lines(header::AUTHORIZATION)),
+        ];
+        HandshakeCredentials((digests != [0; 3]).then(|| Box::new(digests)))
+    }
+
+    /// The credentials of a CONNECT with this `auth` on the handshake's connection.
+    pub(crate) fn with_auth(&self, auth: Option<&str>) -> Credentials {
+        let auth = auth.unwrap_or("{}");
+        let auth = match serde_json::from_str::<BTreeMap<String, &RawValue>>(auth) {
+            Ok(fields) => {
+                let own = fields.iter().filter(|(name, _)| !RECOVERY_FIELDS.contains(&name.as_str()));
+                digest(own.flat_map(|(name, value)| [name.as_bytes(), value.get().as_bytes()]))
+            }
+            Err(_) => digest([auth.as_bytes()]),
+        };
+        let [query, cookies, authorization] = self.0.as_deref().copied().unwrap_or_default();
+        Credentials([auth, query, cookies, authorization])
+    }
+}
+
+/// The digests of all credentials of one CONNECT.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Credentials([u64; 4]);
+
+impl Credentials {
+    /// The form in which the record of the session `pid` holds these credentials.
+    pub(crate) fn hash_for(&self, pid: &str) -> CredentialsHash {
+        let keyed = |at: usize| digest([pid.as_bytes(), &at.to_be_bytes()[7..], &self.0[at].to_be_bytes()]);
+        CredentialsHash(std::array::from_fn(keyed))
+    }
+}
+
+/// Omits the digests, against which a reader of a log could test guessed passwords.
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Credentials")
+    }
+}
+
+/// The credentials of a session's client, as its record holds them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CredentialsHash([u64; 4]);
+
+impl CredentialsHash {
+    /// The first credential that differs between two hashes for the same session.
+    pub(crate) fn difference(&self, other: &CredentialsHash) -> Option<Credential> {
+        (0..PARTS.len()).find(|at| self.0[*at] != other.0[*at]).map(|at| PARTS[at])
+    }
+}
+
+/// The digest of `name=value` pairs. The order of different names does not matter.
+fn digest_pairs<'a>(pairs: impl Iterator<Item = &'a [u8]>, is_ignored: impl Fn(&str) -> bool) -> u64 {
+    let name = |pair: &'a [u8]| pair.split(|byte| *byte == b'=').next().unwrap_or_default();
+    let counts = |pair: &&'a [u8]| !pair.is_empty() && !str::from_utf8(name(pair)).is_ok_and(&is_ignored);
+    let mut pairs: Vec<&[u8]> = pairs.map(<[u8]>::trim_ascii).filter(counts).collect();
+    pairs.sort_by_key(|pair| name(pair));
+    digest(pairs)
+}
+
+/// The first 64 bits of the SHA-256 hash of a list, or 0 if the list is empty.
+fn digest<'a>(items: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    let mut hash = None;
+    for item in items {
+        let hash = hash.get_or_insert_with(Sha256::new);
+        hash.update((item.len() as u64).to_be_bytes());
+        hash.update(item);
+    }
+    hash.and_then(|hash| hash.finalize().first_chunk().copied()).map_or(0, u64::from_be_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash(query: &str, headers: &[(&str, &str)], auth: Option<&str>) -> CredentialsHash {
+        let request = Request::get(format!("/socket.io/?{query}"));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let ignored = ["_ga*", "io"].map(Pattern::new);
+        HandshakeCredentials::of(&request.body(()).unwrap(), &ignored).with_auth(auth).hash_for("pid")
+    }
+
+    #[test]
+    fn what_changes_between_two_connections_of_one_user_is_left_out() {
+        let first = hash("EIO=4&transport=polling&t=a&x=1&y=2", &[("cookie", "a=1; b=2")], Some(r#"{"m":1,"n":2}"#));
+        let second = hash(
+            "y=2&x=1&EIO=4&transport=websocket&b64=1",
+            &[("cookie", "b=2;_ga_X=9"), ("cookie", "io=s; a=1"), ("user-agent", "other")],
+            Some(r#"{"pid":"p","offset":"o","n":2, "m":1}"#),
+        );
+        assert_eq!(first.difference(&second), None);
+        assert_eq!(hash("", &[], None), hash("EIO=4", &[("cookie", "io=s")], Some(r#"{"pid":"p"}"#)));
+    }
+
+    #[test]
+    fn each_credential_counts() {
+        let plain = hash("", &[], None);
+        for (other, credential) in [
+            (hash("", &[], Some(r#"{"token":"t"}"#)), Credential::Auth),
+            (hash("", &[], Some("[1]")), Credential::Auth),
+            (hash("token=t", &[], None), Credential::Query),
+            (hash("", &[("cookie", "session=s")], None), Credential::Cookie),
+            (hash("", &[("authorization", "Bearer t")], None), Credential::Authorization),
+        ] {
+            assert_eq!(plain.difference(&other), Some(credential));
+        }
+        assert_ne!(hash("u=a&u=b", &[], None), hash("u=b&u=a", &[], None), "an application may read only the first");
+        assert_ne!(hash("", &[], Some(r#"{"a":12}"#)), hash("", &[], Some(r#"{"a1":2}"#)));
+    }
+
+    #[test]
+    fn equal_credentials_have_different_hashes_in_two_sessions() {
+        let (first, second) = (Credentials::default().hash_for("a"), Credentials::default().hash_for("b"));
+        assert!(first.0.iter().all(|part| !second.0.contains(part)));
+    }
+}

@@ -1,0 +1,58 @@
+//! A client that requests a session, and the rule for whether it may have it.
+//!
+//! Invariant: the rule needs only the session's record, so it is checked before anything is written or evicted.
+
+use std::{fmt, time::Duration};
+
+use super::Record;
+use crate::{metrics::Credential, policy::credentials::CredentialsHash, shard::socket_ref::SocketRef};
+
+/// A client that requests a session.
+#[derive(Clone)]
+pub(crate) struct Claimant {
+    /// With the id that is reserved for a new session.
+    pub(crate) socket: SocketRef,
+    pub(crate) pid: String,
+    pub(crate) token: Option<String>,
+    pub(crate) window: Duration,
+    pub(crate) credentials: CredentialsHash,
+    pub(crate) mode: Mode,
+}
+
+/// What serves the client's socket.
+#[derive(Clone, Debug)]
+pub(crate) enum Mode {
+    /// The built-in rooms. The node has authenticated the client as this user.
+    BuiltIn { user: Option<String> },
+    /// A worker. If it has the option `recover`, the credentials must also match after the old socket has ended.
+    Worker { recover: bool },
+}
+
+impl Claimant {
+    /// Fails with the credential that differs unless the session is this client's. `has_ended` returns whether the
+    /// session's socket is certainly disconnected.
+    ///
+    /// A user name decides alone. Without one, the credentials must be equal while the old socket may be connected: a
+    /// page keeps the private id when its user changes, and the next CONNECT can overtake the DISCONNECT.
+    pub(crate) fn check(&self, record: &Record, has_ended: impl FnOnce() -> bool) -> Result<(), Credential> {
+        let (user, is_strict) = match &self.mode {
+            Mode::BuiltIn { user } => (user.as_deref(), false),
+            Mode::Worker { recover } => (None, *recover),
+        };
+        if record.user.as_deref() != user {
+            return Err(Credential::User);
+        }
+        // The records of release 0.2.0 have no credentials.
+        match record.credentials.and_then(|stored| stored.difference(&self.credentials)) {
+            Some(credential) if user.is_none() && (is_strict || !has_ended()) => Err(credential),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// Omits the private id, which is secret.
+impl fmt::Debug for Claimant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Claimant").field("socket", &self.socket).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,74 @@
+//! The task that recovers a session, from the client's CONNECT until the reply can be sent. It serves the built-in
+//! rooms and the workers.
+//!
+//! 1. It reads the session's record, and checks that the session is this client's.
+//! 2. It publishes a claim on the session, and reads the record again.
+//! 3. The [`Target`] ends the previous socket, and collects the messages that the client has missed.
+//! 4. The task records this node as the session's holder, and checks that no later claim exists.
+//! 5. The target gives the client its session or, after any failure, a new one.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `records` | Reads and writes the session's records and claims |
+//! | `built_in`, `worker` | Steps 3 and 5 for each kind of socket |
+//!
+//! Invariants:
+//! - Nothing is written or evicted for a session that does not exist or is another client's.
+//! - The newest claim wins.
+//! - The CONNECT is concluded exactly once, unless its client has left.
+
+mod built_in;
+mod records;
+mod worker;
+
+use std::{rc::Rc, time::Duration};
+
+use tokio::time::timeout;
+
+use self::{
+    built_in::BuiltIn,
+    records::{Claim, Records, Target},
+    worker::Worker,
+};
+use super::{
+    Shard,
+    recovery::{Claimant, Kind, Mode},
+};
+use crate::{
+    logging::log_limit::warn_limited,
+    metrics::{Label as _, RecoveryResult},
+};
+
+/// The time for the whole task. It outlasts a failover, and ends well within the default `socketio.connect_timeout`.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Runs one attempt.
+pub(crate) async fn run(shard: Rc<Shard>, claimant: Claimant) {
+    let (shard, claimant) = (&*shard, &claimant);
+    match claimant.mode {
+        Mode::BuiltIn { .. } => recover(shard, claimant, &BuiltIn::new(shard, claimant)).await,
+        Mode::Worker { .. } => recover(shard, claimant, &Worker::new(shard, claimant)).await,
+    }
+}
+
+async fn recover(shard: &Shard, claimant: &Claimant, target: &impl Target) {
+    let result = timeout(TIMEOUT, prepare(shard, claimant, target)).await;
+    target.conclude(result.unwrap_or(Err(RecoveryResult::Unreachable)));
+}
+
+async fn prepare(shard: &Shard, claimant: &Claimant, target: &impl Target) -> Result<(), RecoveryResult> {
+    let (records, record) = Records::find(shard, claimant, target).await?;
+    if let Err(credential) = claimant.check(&record, || record.kind == Kind::Away || target.has_ended(&record)) {
+        shard.context().metrics.recovery_mismatches.of(credential).inc();
+        warn_limited!(
+            credential = credential.as_str(),
+            "refusing to recover a session: a credential of the client differs from that of the session"
+        );
+        return Err(RecoveryResult::OtherUser);
+    }
+    let claim = Claim::publish(&records, target).await?;
+    let record = target.take_over(&claim).await?;
+    records.write(&record, target).await?;
+    // A later claimant either finds that record and evicts this attempt, or its claim shows here.
+    claim.read(target).await.map(drop)
+}

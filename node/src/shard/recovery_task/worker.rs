@@ -1,0 +1,162 @@
+//! The steps of a recovery for a worker's socket.
+//!
+//! 1. The previous socket is ended, at its worker and at its node. One of them has to report the final state.
+//! 2. The missed operations come from this node's journal and, if that is not enough, from the others.
+//! 3. The missed messages of the session's rooms come from their owners.
+//!
+//! Invariant: the worker receives the CONNECT exactly once, with the session or without.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, future::try_join_all};
+use mesh::{NodeId, room::RoomKey, slot::Want};
+use tokio::time::{sleep, timeout};
+
+use super::records::{Claim, RETRY, Result, Target};
+use crate::{
+    metrics::RecoveryResult,
+    runtime::clock,
+    shard::{
+        Shard,
+        gateway::Gateway,
+        recovery::{
+            self, CANCELLED, Claimant, Fence, MISSED_MAX, Positions, Record,
+            missed::{ClaimedSession, Entries, Replay},
+        },
+        workers::{journals, recovery::Taken, restorer::Restorer},
+    },
+    worker::journal::Excerpt,
+};
+
+/// How long the socket's old worker, and then its old node, may take to report its final state.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One attempt.
+pub(super) struct Worker<'a> {
+    shard: &'a Shard,
+    claimant: &'a Claimant,
+}
+
+impl Target for Worker<'_> {
+    fn check(&self) -> Result<()> {
+        self.with(|restorer| restorer.check(&self.claimant.socket))
+    }
+
+    fn has_ended(&self, record: &Record) -> bool {
+        self.session(record.clone()).and_then(|claimed| self.is_parked(&claimed)) == Ok(true)
+    }
+
+    async fn take_over(&self, claim: &Claim<'_>) -> Result<Record> {
+        let socket = &self.claimant.socket;
+        let mut claimed = self.session(claim.read(self).await?)?;
+        self.evict(&claimed, claim.offset()).await?;
+        let deadline = clock::now() + REPORT_TIMEOUT;
+        let (entries, remote) = loop {
+            match self.collect(&claimed).await {
+                // The socket's node may be about to write a newer record.
+                Err(why) if why != RecoveryResult::Ended && claimed.live_at().is_some() && clock::now() < deadline => {
+                    sleep(RETRY).await;
+                }
+                result => break result?,
+            }
+            claimed = self.session(claim.read(self).await?)?;
+        };
+        let expired_us = clock::wall_us().saturating_sub(clock::micros(self.claimant.window));
+        if claimed.park(entries.values()).is_some_and(|(entry, _)| entry.time_us < expired_us) {
+            return Err(RecoveryResult::Expired);
+        }
+        let visited = Replay::of(&claimed, &entries, &[], &Positions::default())?.visited;
+        let rooms: Vec<(RoomKey, u64)> =
+            visited.iter().map(|(name, at)| (RoomKey::new(&socket.namespace, name), *at)).collect();
+        let mut positions = claimed.positions_to_apply(&entries);
+        positions.merge(&self.with(|restorer| restorer.watch(socket, rooms.iter().map(|(room, _)| room)))?);
+        try_join_all(rooms.iter().map(|(room, joined_us)| self.read_room(room, claimed.position_in(room), *joined_us)))
+            .await?;
+        self.with(|restorer| restorer.catch_up(socket, positions)).await.map_err(|_| CANCELLED)?;
+        let taken = Taken { id: claim.id().clone(), session: claimed, remote };
+        self.with(|restorer| restorer.take_over(socket, taken, &entries, claim.offset()))
+    }
+
+    fn conclude(&self, result: Result<()>) {
+        self.with(|restorer| restorer.conclude(&self.claimant.socket, result));
+    }
+}
+
+impl<'a> Worker<'a> {
+    pub(super) fn new(shard: &'a Shard, claimant: &'a Claimant) -> Worker<'a> {
+        Worker { shard, claimant }
+    }
+
+    fn with<T>(&self, step: impl FnOnce(&mut Restorer<'_, Gateway>) -> T) -> T {
+        self.shard.with(|gateway| step(&mut Restorer::new(gateway, clock::now())))
+    }
+
+    fn session(&self, record: Record) -> Result<ClaimedSession> {
+        ClaimedSession::new(&self.claimant.socket.namespace, record, self.claimant.token.as_deref())
+    }
+
+    /// Whether the socket's worker has reported its disconnect to this node.
+    fn is_parked(&self, claimed: &ClaimedSession) -> Result<bool> {
+        Ok(claimed.park(&self.local(claimed)?.entries).is_some())
+    }
+
+    async fn evict(&self, claimed: &ClaimedSession, claim: u64) -> Result<()> {
+        let (context, query) = (self.shard.context(), claimed.query());
+        if let Some(node) = claimed.live_at() {
+            let (context, socket) = (context.clone(), query.socket.clone());
+            self.shard.spawn(async move { journals::evict(&context, NodeId(node), socket, claim).await });
+        }
+        let mut links = context.workers.links().into_iter();
+        if !self.is_parked(claimed)?
+            && let Some(link) = links.find(|link| link.hello().source() == claimed.trail().owner() && !link.is_silent())
+        {
+            // A worker that does not reply is treated as one that has crashed.
+            let _ = timeout(REPORT_TIMEOUT, link.evict(&query.namespace, &query.socket, claim)).await;
+        }
+        Ok(())
+    }
+
+    fn local(&self, claimed: &ClaimedSession) -> Result<Excerpt> {
+        self.shard.context().workers.journal().excerpt(claimed.query()).ok_or(RecoveryResult::TooMuch)
+    }
+
+    /// Returns the missed operations, and the excerpts of other nodes that were needed for them.
+    async fn collect(&self, claimed: &ClaimedSession) -> Result<(Entries, Vec<Excerpt>)> {
+        let (local, mut remote) = (self.local(claimed)?, Vec::new());
+        let mut proof = claimed.prove([&local].into_iter());
+        if proof.is_err() || claimed.lacks_link(&local) {
+            let mut replies = journals::excerpts(self.shard.context(), claimed.query());
+            while let Some(reply) = replies.next().await {
+                remote.extend(reply);
+                proof = claimed.prove([&local].into_iter().chain(&remote));
+                // Without the worker's report, any node may have the last events that it sent to the socket.
+                if !remote.is_empty() && proof.as_ref().is_ok_and(|entries| claimed.park(entries.values()).is_some()) {
+                    break;
+                }
+            }
+        }
+        Ok((proof?, remote))
+    }
+
+    /// Subscribes to a room, and reads its messages after a position or, without one, since the socket joined.
+    async fn read_room(&self, room: &RoomKey, after: Option<Fence>, joined_us: u64) -> Result<()> {
+        let want = after.map_or(Want::Last(MISSED_MAX), |Fence { lineage, n }| Want::Missed { after: n, lineage });
+        let history = loop {
+            let Some(reply) = self.with(|restorer| restorer.subscribe(&self.claimant.socket, room, want))? else {
+                return Ok(());
+            };
+            match reply.await {
+                Ok(history) => break history,
+                Err(_) => sleep(RETRY).await,
+            }
+        };
+        if let Some(after) = after {
+            return recovery::check_complete(after.lineage, &history);
+        }
+        let limits = self.shard.context().settings().policy.history(room.namespace(), room.room());
+        let has_all = history.complete && history.frames.len() < limits.size.min(MISSED_MAX as usize);
+        let is_complete = history.frames.first().is_some_and(|oldest| oldest.time_ms < joined_us / 1_000)
+            || (has_all && clock::wall_us() < joined_us.saturating_add(clock::micros(limits.ttl)));
+        if is_complete { Ok(()) } else { Err(RecoveryResult::NotRetained) }
+    }
+}
