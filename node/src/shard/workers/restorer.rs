@@ -211,7 +211,9 @@ impl<G: Host> Restorer<'_, G> {
             (Session::new(id.clone(), Some(attempt.claimant.credentials), Phase::Live), attempt.offered.clone());
         (session.claim, session.recovered) = (claimed.claim(), true);
         let result = self.replay(attempt);
-        self.evict(&socket.socket, session.claim);
+        if let Some(key) = self.holder_of(&socket.socket, session.claim) {
+            close(self.gateway, key, CloseReason::TransportClose, self.now);
+        }
         let is_free = self.gateway.clients().connection_of_socket(&socket.socket).is_none();
         match result.and_then(|replay| if is_free { Ok(replay) } else { Err(RecoveryResult::Taken) }) {
             Ok(replay) => {
@@ -262,14 +264,22 @@ impl<G: Host> Restorer<'_, G> {
         Tracker::new(gateway, self.now).note_owner(socket, owner);
     }
 
-    /// Closes the connection that has a socket, or is about to get it, under a claim before `claim`.
+    /// Closes the connection that has a socket under a claim before `claim`. One that only waits for its worker's last
+    /// report ends by itself, and closing it would drop the joins of a handler that still runs.
     pub(crate) fn evict(&mut self, id: &ByteString, claim: u64) {
+        if let Some(key) = self.holder_of(id, claim)
+            && self.gateway.workers().connections.parks_after(key).is_none()
+        {
+            close(self.gateway, key, CloseReason::TransportClose, self.now);
+        }
+    }
+
+    /// The connection that has a socket, or is about to get it, under a claim before `claim`.
+    fn holder_of(&mut self, id: &ByteString, claim: u64) -> Option<ConnKey> {
         let Parts { clients, workers, .. } = self.gateway.parts();
         let socket =
             clients.find_socket(id).filter(|socket| clients.recovery_mut(socket).is_some_and(|it| it.claim < claim));
-        if let Some(key) = socket.map(|socket| socket.key).or_else(|| workers.sessions.attempts.holder_of(id, claim)) {
-            close(self.gateway, key, CloseReason::TransportClose, self.now);
-        }
+        socket.map(|socket| socket.key).or_else(|| workers.sessions.attempts.holder_of(id, claim))
     }
 
     /// Forgets a CONNECT that will not be admitted. Its session is left to the client's next attempt.
