@@ -3,6 +3,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { check, coverage } from "./workers/check.mjs";
+import { Options } from "./workers/options.mjs";
+import { workerOptions } from "./workers/setup.mjs";
 import { STEPS, randomPlan, upgradePlan } from "./workers/steps.mjs";
 
 const SOURCES = {
@@ -16,9 +18,10 @@ const SOURCES = {
 /** A correct record of one client, and functions that extend it. Its second step starts at 10 s. */
 function scene() {
   const first = { at: 100, joinedAt: 100, id: "id", node: "gw-0", fresh: true, recovered: false, received: [], sent: [] };
-  const client = { name: "c0", group: 0, connections: [first] };
+  const client = { name: "c0", group: 0, refusals: [], connections: [first] };
   const steps = [{ from: 0 }, { from: 10_000 }];
-  const record = { recovery: true, inFlight: 500, start: 0, end: 60_000, steps, faults: [], failures: [], journal: [], clients: [client] };
+  const lists = { faults: [], additions: [{ target: "w0", from: -20_000 }], newcomers: [], failures: [], journal: [] };
+  const record = { resume: true, recovery: true, inFlight: 500, start: 0, end: 60_000, steps, ...lists, clients: [client] };
   const write = (type, at, fields) => record.journal.push({ type, source: "w0", at, n: at, client: "c0", id: "id", ...fields });
   const fault = (kind, target, from) => record.faults.push({ kind, target, from, to: from + 10 });
   const emit = (at, kind = "broadcast", more = {}) => {
@@ -26,7 +29,7 @@ function scene() {
     return { source: SOURCES[kind].source, n: at, at };
   };
   const request = (at, ack, ...handledAt) => {
-    first.sent.push({ n: at, at, ack });
+    first.sent.push({ n: at, at, written: true, ack });
     for (const time of handledAt) write("handled", time, { n: at });
   };
   /** The client is offline from 11 s to 15 s. */
@@ -42,7 +45,7 @@ function scene() {
     if (ms !== undefined) write("returned", 11_000 + ms, { n: 11_000, error });
   };
   write("connection", 90, { recovered: false });
-  return { record, first, write, fault, emit, request, reconnect, receive, resume, call };
+  return { record, client, first, write, fault, emit, request, reconnect, receive, resume, call };
 }
 
 function finds(kind, title, ...changes) {
@@ -60,6 +63,10 @@ const killWorker = (s) => s.fault("kill", "w0", 11_000);
 const stopWorker = (s) => s.fault("stop", "w0", 11_000);
 const double = (s) => (s.record.steps[1].double = true);
 const mixed = (s) => (s.record.steps[1].mixed = true);
+const released = (s) => s.record.steps.forEach((step) => (step.released = true));
+const withoutResume = (s) => (s.record.resume = false);
+const routed = (s) => (s.record.routed = true);
+const recoverAfter = (...cause) => (s) => s.reconnect(true, cause);
 
 for (const kind of Object.keys(SOURCES)) {
   const receiveOne = (s) => s.receive(s.emit(2000, kind));
@@ -81,7 +88,7 @@ finds("lost", "a gap before a session ends", (s) => s.emit(10_100), (s) => s.rec
 
 function diverge(s) {
   s.receive(s.emit(2000, "history"), s.emit(2001, "HTTP API to history"));
-  s.record.clients.push({ name: "c1", group: 0, connections: [{ ...s.first, received: s.first.received.toReversed() }] });
+  s.record.clients.push({ name: "c1", group: 0, refusals: [], connections: [{ ...s.first, received: s.first.received.toReversed() }] });
 }
 finds("divergence", "two orders of a history room", diverge);
 allows("two orders during a failover", diverge, (s) => s.fault("freeze", "gw-2", 1900));
@@ -95,6 +102,19 @@ finds("recovered-with-gap", "an inexact recovery after two faults", double, reco
 allows("a new session without recovery", startAgain, (s) => (s.record.recovery = false));
 finds("identity", "a recovery with another id", (s) => s.reconnect(true, undefined, "other"));
 
+allows("a disconnect by its worker without resume", withoutResume, recoverAfter("stop", "w0"));
+finds("disconnected", "a disconnect by another worker without resume", withoutResume, recoverAfter("stop", "w1"));
+finds("not-recovered", "a new session after a deploy with recover", withoutResume, (s) => s.reconnect(false, ["stop", "w0"]));
+finds("recovered-with-gap", "an event missed in a deploy with recover", withoutResume, recoverAfter("stop", "w0"), (s) => s.emit(12_000));
+
+function disconnectByNewWorker(s) {
+  s.record.additions.push({ target: "w1", from: 10_500 });
+  s.reconnect(true, ["stop", "gw-2"]);
+}
+finds("disconnected", "a disconnect by a new worker", withoutResume, disconnectByNewWorker);
+finds("disconnected", "a key's move that disconnects despite resume", routed, disconnectByNewWorker);
+allows("a key's move without resume", routed, withoutResume, disconnectByNewWorker);
+
 const [kick, leave] = ["kick", "leave"].map((kind) => (s) => s.fault(kind, "c0", 12_000));
 allows("a new session after disconnectSockets", kick, startAgain);
 finds("not-removed", "a recovery after disconnectSockets", kick, recover);
@@ -107,6 +127,17 @@ finds("no-ack", "an ack lost in a graceful stop", stopWorker, (s) => s.request(1
 allows("a request and an ack lost in a crash", killWorker, (s) => s.request(10_800, undefined, 10_801), (s) => s.request(10_900));
 finds("not-handled", "a held request lost after a crash", killWorker, (s) => s.request(11_500), (s) => s.resume());
 allows("a request lost with its connection", (s) => s.request(10_900), recover);
+const lastRequest = (s) => s.request(10_950);
+const closeByWorker = [withoutResume, recoverAfter("stop", "w0")];
+finds("lost-at-close", "a request written before its worker's close", lastRequest, ...closeByWorker);
+finds("lost-at-close", "a request written before its node's drain", lastRequest, recoverAfter("stop", "gw-0"));
+finds("lost-at-close", "a request written before its key's move", lastRequest, routed, withoutResume, disconnectByNewWorker);
+allows("a request that the client had not written", lastRequest, (s) => (s.first.sent[0].written = false), ...closeByWorker);
+allows("a pending ack at a close", (s) => s.request(10_950, undefined, 11_050), ...closeByWorker);
+allows("a request written before a crash without resume", lastRequest, withoutResume, recoverAfter("kill", "w0"));
+allows("a request written before a close and a crash", lastRequest, ...closeByWorker, (s) => s.fault("kill", "gw-0", 11_100));
+allows("a request written before a released worker's close", lastRequest, released, ...closeByWorker);
+finds("not-handled", "a buffered request lost after a reconnect", recover, (s) => s.client.connections[1].sent.push({ n: 1, at: 15_000, buffered: true }));
 finds("handled-twice", "a request repeated after a crash", killWorker, handleTwice);
 finds("handled-out-of-order", "swapped requests", (s) => s.request(200, 200, 400), (s) => s.request(300, 300, 301));
 finds("wrong-ack", "a client gets another ack", (s) => s.request(200, 1, 201));
@@ -117,8 +148,56 @@ allows("current data after a stop", changeData, stopWorker, (s) => s.resume({ la
 finds("stale-data", "recent data after a stop", changeData, stopWorker, (s) => s.resume({ last: 9000 }));
 allows("recent data after a crash", changeData, killWorker, (s) => s.resume({ last: 9000 }));
 finds("stale-data", "old data after a crash", changeData, killWorker, (s) => s.resume({ last: 2000 }));
+finds("stale-data", "recent data after a graceful close", changeData, ...closeByWorker, (s) => s.resume({ last: 9000 }));
+allows("recent data after a network loss", changeData, recover, (s) => s.resume({ last: 9000 }));
 finds("identity", "a resumed socket that looks new", (s) => s.resume({ recovered: false }));
 finds("no-middleware", "skipped middleware", (s) => s.resume({ middleware: false }));
+
+const unavailable = (waited, status = 503) => (s) => s.client.refusals.push({ from: 11_000, at: 11_000 + waited, node: "gw-0", status });
+finds("unavailable", "503 while the workers restart", stopWorker, unavailable(10));
+finds("unavailable", "503 while another node restarts", (s) => s.fault("stop", "gw-1", 10_500), unavailable(10));
+allows("503 after a long wait", stopWorker, unavailable(6000));
+allows("503 of a node that restarts", (s) => s.fault("stop", "gw-0", 10_500), unavailable(10));
+allows("503 for a handshake that a killed worker had", killWorker, unavailable(10));
+allows("503 of a released node", released, stopWorker, unavailable(10));
+
+const refusing = (refused) => (s) => s.record.newcomers.push({ at: 11_000, nodes: 3, workers: 4, total: 36, refused });
+allows("a broken worker gets its share", refusing(9));
+finds("over-share", "a broken worker gets more", refusing(10));
+
+/** Another user signs in on the first one's page. */
+const nextUser = (fields) => (s) => {
+  s.record.clients.push({ name: "c0.1", group: 1, refusals: [], connections: [] });
+  s.write("connection", 12_000, { client: "c0.1", id: "next", recovered: false, rooms: ["next"], ...fields });
+};
+allows("the next user's own session", nextUser({ user: "c0.1", rooms: ["next", "room:1", "chat:1", "user:c0.1"] }));
+finds("other-user", "the previous user's session", nextUser({ id: "id", rooms: ["id"] }));
+finds("other-user", "the previous user's data", nextUser({ user: "c0" }));
+finds("other-user", "the previous user's room", nextUser({ rooms: ["next", "user:c0"] }));
+finds("other-user", "a request served as another user", (s) => s.request(200, 200, 201), (s) => (s.first.sent[0].user = "c1"));
+
+const open = (source, at, handover, key = 0) => (s) => s.write("open", at, { source, key, handover });
+const close = (source, at) => (s) => s.write("close", at, { source, key: 0 });
+const usedByFirst = [open("w0", 100, 5), close("w0", 11_000)];
+allows("a document handed over", ...usedByFirst, open("w1", 11_001, 6));
+allows("two documents in two workers", open("w0", 100, 5), open("w1", 200, 1, 1));
+allows("a document opened again by its worker", ...usedByFirst, open("w0", 11_001, 5));
+allows("a killed worker's document", open("w0", 100, 5), killWorker, open("w1", 11_005, 6));
+allows("a document in two released workers", released, open("w0", 100), open("w1", 200));
+finds("open-twice", "a document opened before it is saved", ...usedByFirst, open("w1", 10_999, 6));
+finds("open-twice", "a stopped worker's document that is never closed", open("w0", 100, 5), stopWorker, open("w1", 12_000, 6));
+finds("stale-handover", "a handover with the same number", ...usedByFirst, open("w1", 11_001, 5));
+finds("stale-handover", "a lower number in the same worker", ...usedByFirst, open("w0", 11_001, 4));
+finds("stale-handover", "no handover number", open("w0", 100, null));
+
+const editAndSave = (...edits) => (s) => {
+  s.request(200, 200, 201);
+  s.record.documents = { savedAt: 50_000, edits: [edits] };
+};
+allows("a saved edit", editAndSave("c0#200"));
+allows("an unsaved edit in a killed worker", open("w0", 100, 5), killWorker, editAndSave());
+finds("edit-lost", "an acknowledged edit that is not saved", editAndSave("c1#200"));
+finds("edit-lost", "an edit of a document that was closed before a crash", open("w0", 100, 5), close("w0", 300), killWorker, editAndSave());
 
 const freezeNode = (s) => s.fault("freeze", "gw-2", 11_000);
 finds("call-rejected", "a call rejects", freezeNode, (s) => s.call("fetchSockets", 10, "timeout"));
@@ -132,6 +211,21 @@ finds("handled-twice", "a repeat while an old worker is replaced", mixed, handle
 finds("lost", "a loss between replacements", mixed, (s) => s.emit(2000));
 finds("exit", "a crash during an upgrade", mixed, (s) => s.record.failures.push({ kind: "exit", at: 11_000 }));
 
+finds("not-recovered", "a released worker's session lost in an upgrade", released, (s) => (s.record.releasedRecovery = true), startAgain);
+allows("a new session where the released worker had no recovery", released, startAgain);
+
+test("coverage requires edits, refusals and upgraded sessions where the trial is about them", () => {
+  const s = scene();
+  const extra = () => ["saved edits", "refusals by a broken worker", "recoveries of released sessions"].map((name) => coverage(s.record)[name]);
+  assert.deepEqual(extra(), [undefined, undefined, undefined]);
+  [routed, refusing(0)].forEach((change) => change(s));
+  s.record.releasedRecovery = s.record.steps[0].released = true;
+  assert.deepEqual(extra(), [0, 0, 0]);
+  [editAndSave("c0#200"), recover].forEach((change) => change(s));
+  s.write("refused", 11_000);
+  assert.deepEqual(extra(), [1, 1, 1]);
+});
+
 test("coverage counts only what arrived", () => {
   const s = scene();
   s.receive(s.emit(2000, "history"));
@@ -140,9 +234,26 @@ test("coverage counts only what arrived", () => {
 });
 
 test("a plan depends only on its seed, and has every kind of step", () => {
-  const names = (seed) => randomPlan(seed, undefined, true).map(({ name }) => name);
+  const names = (seed) => randomPlan(seed, undefined, new Options([]).setup()).map(({ name }) => name);
   assert.deepEqual(names(1), names(1));
   assert.notDeepEqual(names(1), names(2));
   assert.deepEqual(names(1).sort(), Object.keys(STEPS).sort());
-  assert.deepEqual(["nodes-first", "workers-first"].map((order) => upgradePlan(order)[0].name), ["upgrade-node", "upgrade-worker"]);
+  assert.deepEqual(["nodes-first", "workers-first"].map((order) => upgradePlan(order, "be47f4b")[0].name), ["upgrade-node", "upgrade-worker"]);
+});
+
+test("an upgrade exempts replacements only from a release that cannot resume, and ends with every check", () => {
+  const mixedSteps = (release) => upgradePlan("nodes-first", release).filter((step) => step.mixed).length;
+  assert.deepEqual(["be47f4b", "9366ae7"].map(mixedSteps), [6, 0]);
+  assert.equal(upgradePlan("nodes-first", "9366ae7").at(-1).released, false);
+  const setup = new Options([]).setup();
+  assert.deepEqual(workerOptions(setup, "9366ae7"), { resume: true, recover: false, ownRecovery: true });
+  assert.deepEqual(workerOptions(setup), { resume: true, recover: true, ownRecovery: false });
+});
+
+test("options expand into one trial for each level and order, and refuse what cannot work", () => {
+  const trials = (words) => new Options(words).expand()?.flatMap(trials) ?? [new Options(words)];
+  const found = trials(["--upgrade", "--level", "default,both"]).map((options) => `${options.get("level")} ${options.get("order")}`);
+  assert.deepEqual(found, ["default nodes-first", "default workers-first", "both nodes-first", "both workers-first"]);
+  assert.throws(() => new Options(["--sign-in", "event"]).setup(), /does not resume/);
+  assert.throws(() => new Options(["--own-recovery", "--language", "python"]).setup(), /needs Node.js/);
 });

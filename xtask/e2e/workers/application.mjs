@@ -2,45 +2,92 @@
 //
 // It writes each action to its journal before it performs it, without buffering, so the journal is complete after SIGKILL.
 // `check/record.mjs` describes the entries. Commands arrive as lines on standard input, and each gets a line in reply.
+// It links only at the command `link`, so that a restart is short however long the process takes to load.
 
 import { openSync, writeSync } from "node:fs";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { now } from "./clock.mjs";
+import { Documents } from "./documents.mjs";
+import { namespaceOf } from "./setup.mjs";
 
-const { name, url, journal, groups, packages, closeWindow } = JSON.parse(process.argv[2]);
+const settings = JSON.parse(process.argv[2]);
+const { name, journal, groups, packages, closeWindow, resume, recover, ownRecovery, signIn, routeBy, broken, dir } = settings;
 const require = createRequire(`${packages}/js/package.json`);
 const { Server } = require("socket.io");
 const { useStarling } = require("starling-worker");
 
 const file = openSync(journal, "a");
 const write = (type, fields) => writeSync(file, `${JSON.stringify({ type, source: name, at: now(), ...fields })}\n`);
+const documents = new Documents(dir, write);
+const authorized = new WeakSet();
+/** The group of each connected socket whose user has signed in. */
+const members = new Map();
 let [counter, ticks, emitting, closing] = [0, 0, true, false];
+let starling;
 
-const io = new Server({ connectionStateRecovery: { skipMiddlewares: false } });
+const io = new Server(ownRecovery ? { connectionStateRecovery: { skipMiddlewares: false } } : {});
+const namespaceFor = (group) => io.of(namespaceOf(settings, group));
 // Other workers can send this as soon as the first link is open.
 io.on("probe", (ack) => ack(name));
-const starling = await useStarling(io, { url, name, resume: true, onWarning: ({ code, message }) => console.error(code, message) });
 
-const authorized = new WeakSet();
-io.use((socket, next) => {
+/** @type {(text: string) => {client: string, group: number | null}} */
+function parseUser(text) {
+  const [client, group] = text.split("_");
+  return { client, group: group ? Number(group) : null };
+}
+
+const userOf = ({ auth, query, headers }) => parseUser(auth.user ?? query.user ?? (headers.cookie ?? headers.authorization).split(/[= ]/)[1]);
+
+function authorize(socket, next) {
   authorized.add(socket);
-  next();
-});
-io.on("connection", async (socket) => {
-  const { id, recovered } = socket;
-  const { client, group } = socket.handshake.auth;
-  write("connection", { client, id, recovered, last: socket.data.last, middleware: authorized.has(socket) });
-  socket.on("request", (n, _client, ack) => {
+  if (!broken) return next();
+  write("refused", {});
+  setTimeout(next, 5, new Error("the database is unreachable"));
+}
+
+function onConnection(socket) {
+  const { id, recovered, handshake, data } = socket;
+  const client = handshake.query.label ?? userOf(handshake).client;
+  write("connection", { client, id, recovered, last: data.last, user: data.user, rooms: [...socket.rooms], middleware: authorized.has(socket) });
+  // A client sends what it has buffered before its `connect` listener runs, so requests can precede the sign-in, and wait for it.
+  const signedIn = signIn === "event" ? signInByEvent(socket) : signInByHandshake(socket);
+  socket.on("disconnect", () => members.delete(socket));
+  socket.on("request", async (n, _client, ack) => {
     write("handled", { client, id, n });
-    socket.data.last = n;
-    setTimeout(ack, n % 2 ? 0 : 100, n);
+    data.last = n;
+    const { user, edit } = await signedIn;
+    await edit?.(client, n);
+    setTimeout(ack, n % 2 ? 0 : 100, n, user);
   });
-  if (group === null) return;
-  if (!recovered) socket.join([`room:${group}`, `user:${client}`]);
-  await starling.join(socket, `chat:${group}`, { last: 5 });
-  socket.emit("joined");
-});
+}
+
+function signInByHandshake(socket) {
+  const { client, group } = userOf(socket.handshake);
+  socket.data.user ??= client;
+  return { user: socket.data.user, edit: enterGroup(socket, client, group, !socket.recovered) };
+}
+
+/** The user is only in this promise, so the client must sign in again on each connection. */
+function signInByEvent(socket) {
+  return new Promise((resolve) => {
+    socket.once("disconnect", () => resolve({}));
+    socket.once("sign_in", (text) => {
+      const { client, group } = parseUser(text);
+      resolve({ user: client, edit: enterGroup(socket, client, group, true) });
+    });
+  });
+}
+
+/** Returns the function that edits the group's document, if there is one. */
+function enterGroup(socket, client, group, isNew) {
+  if (group === null) return undefined;
+  members.set(socket, group);
+  if (isNew) socket.join([`room:${group}`, `user:${client}`]);
+  starling.join(socket, `chat:${group}`, { last: 5 }).then(() => socket.emit("joined"));
+  // The packages from which an upgrade starts have no `handover`.
+  return routeBy && documents.enter(group, socket, starling.handover?.(socket));
+}
 
 function emit(target, to) {
   write("emit", { to, n: ++counter });
@@ -58,33 +105,40 @@ async function call(method, run) {
   write("returned", { n, error: await run().then(() => undefined, String) });
 }
 
-setInterval(() => {
-  const sockets = [...io.sockets.sockets.values()];
+function sendTraffic() {
   // A closing worker ends its links when its last socket has left.
-  if (!emitting || (closing && sockets.length === 0)) return;
+  if (!emitting || (closing && members.size === 0)) return;
   const group = ++ticks % groups;
-  for (const room of [`room:${group}`, `chat:${group}`]) emit(io.to(room), room);
-  for (const socket of sockets.filter(({ handshake }) => handshake.auth.group === group)) {
+  const namespace = namespaceFor(group);
+  for (const room of [`room:${group}`, `chat:${group}`]) emit(namespace.to(room), room);
+  for (const [socket] of [...members].filter(([, own]) => own === group)) {
     emit(socket, socket.id);
     if (Math.floor(ticks / groups) % 3 === 0) requestAck(socket);
   }
   if (closing || ticks % 5 !== 0) return;
-  call("fetchSockets", () => io.in(`room:${group}`).fetchSockets());
+  call("fetchSockets", () => namespace.in(`room:${group}`).fetchSockets());
   call("serverSideEmitWithAck", () => io.serverSideEmitWithAck("probe"));
-  call("history", () => starling.history(`chat:${group}`, { last: 1 }));
-}, 100);
+  call("history", () => starling.history(`chat:${group}`, { last: 1, namespace: namespace.name }));
+}
 
-process.once("SIGTERM", async () => {
-  closing = true;
-  await starling.close({ window: closeWindow });
-  process.exit(0);
-});
+async function link(url) {
+  starling = await useStarling(io, { url, name, resume, recover, onWarning: ({ code, message }) => console.error(code, message) });
+  for (const namespace of new Set([null, ...Array(groups).keys()].map(namespaceFor))) namespace.use(authorize).on("connection", onConnection);
+  setInterval(sendTraffic, 100);
+  process.once("SIGTERM", async () => {
+    closing = true;
+    await starling.close({ window: closeWindow });
+    process.exit(0);
+  });
+}
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const { command, client, room } = JSON.parse(line);
+  const { command, url, client, group } = JSON.parse(line);
+  if (command === "link") await link(url);
   if (command === "quiet") emitting = false;
-  if (command === "leave") io.in(`user:${client}`).socketsLeave(room);
-  if (command === "kick") io.in(`user:${client}`).disconnectSockets();
+  if (command === "save") documents.saveAll();
+  if (command === "leave") namespaceFor(group).in(`user:${client}`).socketsLeave(`room:${group}`);
+  if (command === "kick") namespaceFor(group).in(`user:${client}`).disconnectSockets();
   console.log("done");
 }
 process.exit(1);

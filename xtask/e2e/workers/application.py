@@ -1,125 +1,206 @@
 """The Python worker of the chaos trial. `application.mjs` describes the journal and the commands."""
 
 import asyncio
-import inspect
 import itertools
 import json
 import os
+import re
 import signal
 import sys
 import time
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import parse_qsl
 
 import socketio
+from documents import Document, Documents
 from starling_worker import StarlingError, use_starling
 
 SETTINGS = json.loads(sys.argv[1])
 NAME = SETTINGS["name"]
 JOURNAL = os.open(SETTINGS["journal"], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
-sio = socketio.AsyncServer()
-counter = itertools.count(1)
-sockets = {}
-linked, quiet, closing = asyncio.Event(), asyncio.Event(), asyncio.Event()
-starling = None
 
-
-def write(kind, **fields):
+def write(kind: str, **fields: object) -> None:
     entry = {"type": kind, "source": NAME, "at": time.monotonic() * 1000, **fields}
     os.write(JOURNAL, f"{json.dumps(entry)}\n".encode())
 
 
-@sio.event
-async def connect(sid, environ, auth):
-    resumed = bool(environ.get("starling.resumed"))
-    session = await sio.get_session(sid)
-    write("connection", client=auth["client"], id=sid, recovered=resumed, last=session.get("last"))
-    sockets[sid] = auth
-    if auth["group"] is None:
-        return
-    if not resumed:
-        await sio.enter_room(sid, f"room:{auth['group']}")
-    await linked.wait()
-    try:
-        await starling.join(sid, f"chat:{auth['group']}", last=5)
-    except StarlingError as error:
-        print(f"{auth['client']} joins without history: {error}", file=sys.stderr)
-        if sid not in sockets:
+@dataclass
+class Member:
+    """What only this process knows about a connected socket."""
+
+    signed_in: asyncio.Event = field(default_factory=asyncio.Event)
+    user: str | None = None
+    group: int | None = None
+    document: Document | None = None
+
+
+sio = socketio.AsyncServer()
+counter = itertools.count(1)
+members: dict[str, Member] = {}
+documents = Documents(SETTINGS["dir"], write)
+linked, quiet, closing = asyncio.Event(), asyncio.Event(), asyncio.Event()
+starling: Any = None
+
+
+def namespace_of(group: int | None) -> str:
+    return f"/document-{group}" if SETTINGS.get("routeBy") == "namespace" and group is not None else "/"
+
+
+def parse_user(text: str) -> tuple[str, int | None]:
+    client, group = text.split("_")
+    return client, int(group) if group else None
+
+
+def user_of(environ: dict[str, Any], auth: dict[str, str] | None, query: dict[str, str]) -> tuple[str, int | None]:
+    header = environ.get("HTTP_COOKIE") or environ.get("HTTP_AUTHORIZATION", "")
+    return parse_user((auth or {}).get("user") or query.get("user") or re.split("[= ]", header)[1])
+
+
+class Application(socketio.AsyncNamespace):
+    async def on_connect(self, sid: str, environ: dict[str, Any], auth: dict[str, str] | None = None) -> None:
+        if SETTINGS["broken"]:
+            write("refused")
+            await asyncio.sleep(0.005)
+            raise socketio.exceptions.ConnectionRefusedError("the database is unreachable")
+        if environ.get("starling.trial"):
             return
-        await sio.enter_room(sid, f"chat:{auth['group']}")
-    await sio.emit("joined", to=sid)
+        query = dict(parse_qsl(environ["QUERY_STRING"]))
+        client, group = (query["label"], None) if "label" in query else user_of(environ, auth, query)
+        restored = bool(environ.get("starling.resumed") or environ.get("starling.recovered"))
+        session = await self.get_session(sid)
+        state = {"last": session.get("last"), "user": session.get("user"), "rooms": self.rooms(sid)}
+        write("connection", client=client, id=sid, recovered=restored, **state)
+        members[sid] = Member()
+        if SETTINGS["signIn"] == "handshake":
+            user = session.setdefault("user", client)
+            await self.save_session(sid, session)
+            await self.enter_group(sid, user, group, is_new=not restored)
+
+    async def on_sign_in(self, sid: str, text: str) -> None:
+        await self.enter_group(sid, *parse_user(text), is_new=True)
+
+    async def enter_group(self, sid: str, user: str, group: int | None, *, is_new: bool) -> None:
+        await linked.wait()
+        if (member := members.get(sid)) is None:
+            return
+        member.user, member.group = user, group
+        member.signed_in.set()
+        if group is None:
+            return
+        if SETTINGS.get("routeBy"):
+            # The packages from which an upgrade starts have no `handover`.
+            handover = starling.handover(sid, namespace=self.namespace) if hasattr(starling, "handover") else None
+            member.document = documents.enter(group, handover)
+        if is_new:
+            await self.enter_room(sid, f"room:{group}")
+            await self.enter_room(sid, f"user:{user}")
+        try:
+            await starling.join(sid, f"chat:{group}", last=5, namespace=self.namespace)
+        except StarlingError as error:
+            print(f"{user} joins without history: {error}", file=sys.stderr)
+            if sid not in members:
+                return
+            await self.enter_room(sid, f"chat:{group}")
+        await self.emit("joined", to=sid)
+
+    async def on_disconnect(self, sid: str, _reason: str) -> None:
+        if (member := members.pop(sid, None)) is None:
+            return
+        member.signed_in.set()
+        if member.document:
+            await documents.leave(member.document)
+
+    async def on_request(self, sid: str, n: int, client: str) -> tuple[int, str | None] | None:
+        write("handled", client=client, id=sid, n=n)
+        if (member := members.get(sid)) is None:
+            return None
+        async with self.session(sid) as session:
+            session["last"] = n
+        await member.signed_in.wait()
+        if member.document:
+            await member.document.edit(client, n)
+        await asyncio.sleep(0 if n % 2 else 0.1)
+        return n, member.user
 
 
-@sio.event
-async def disconnect(sid, _reason):
-    sockets.pop(sid, None)
-
-
-@sio.event
-async def request(sid, n, client):
-    write("handled", client=client, id=sid, n=n)
-    await sio.save_session(sid, {"last": n})
-    await asyncio.sleep(0 if n % 2 else 0.1)
-    return n
-
-
-async def emit(to):
+async def emit(to: str, namespace: str) -> None:
     n = next(counter)
     write("emit", to=to, n=n)
-    await sio.emit("event", (NAME, n), to=to)
+    await sio.emit("event", (NAME, n), to=to, namespace=namespace)
 
 
-async def request_ack(sid):
+async def request_ack(sid: str, namespace: str) -> None:
     expected = f"{NAME}#{next(counter)}"
-    await sio.emit("echo", expected, to=sid, callback=lambda value: write("ack", expected=expected, value=value))
+
+    def on_ack(value: str) -> None:
+        write("ack", expected=expected, value=value)
+
+    await sio.emit("echo", expected, to=sid, namespace=namespace, callback=on_ack)
 
 
-async def read_history(room):
+async def read_history(room: str, namespace: str) -> None:
     n = next(counter)
     write("call", method="history", n=n)
     try:
-        await starling.history(room, last=1)
+        await starling.history(room, last=1, namespace=namespace)
         write("returned", n=n)
     except StarlingError as error:
         write("returned", n=n, error=str(error))
 
 
-async def send_traffic(tasks):
+async def send_traffic(tasks: asyncio.TaskGroup) -> None:
+    await linked.wait()
     for tick in itertools.count(1):
         await asyncio.sleep(0.1)
         # A closing worker ends its links when its last socket has left.
-        if quiet.is_set() or (closing.is_set() and not sockets):
+        if quiet.is_set() or (closing.is_set() and not members):
             return
         cycle, group = divmod(tick, SETTINGS["groups"])
-        await emit(f"room:{group}")
-        await emit(f"chat:{group}")
-        for sid in list(sockets):
-            if sid in sockets and sockets[sid]["group"] == group:
-                await emit(sid)
+        namespace = namespace_of(group)
+        await emit(f"room:{group}", namespace)
+        await emit(f"chat:{group}", namespace)
+        for sid in list(members):
+            if sid in members and members[sid].group == group:
+                await emit(sid, namespace)
                 if cycle % 3 == 0:
-                    await request_ack(sid)
+                    await request_ack(sid, namespace)
         if tick % 5 == 0 and not closing.is_set():
-            tasks.create_task(read_history(f"chat:{group}"))
+            tasks.create_task(read_history(f"chat:{group}", namespace))
 
 
-def read_command():
-    line = sys.stdin.readline()
-    if not line:
-        os._exit(1)
-    if json.loads(line)["command"] == "quiet":
+async def run_command(command: str, url: str = "", group: int | None = None, **target: str) -> None:
+    global starling
+    if command == "link":
+        # The packages from which an upgrade starts lack some of these options.
+        options = {option: True for option in ("resume", "recover") if SETTINGS[option]}
+        starling = await use_starling(sio, url=url, name=NAME, **options)
+        linked.set()
+    elif command == "quiet":
         quiet.set()
+    elif command == "save":
+        documents.save_all()
+    elif command == "leave":
+        await sio.leave_room(target["id"], f"room:{group}", namespace=namespace_of(group))
+    elif command == "kick":
+        await sio.disconnect(target["id"], namespace=namespace_of(group))
     print("done", flush=True)
 
 
-async def main():
-    global starling
-    # The package from which an upgrade starts has no `resume`.
-    options = {"resume": True} if "resume" in inspect.signature(use_starling).parameters else {}
-    starling = await use_starling(sio, url=SETTINGS["url"], name=NAME, **options)
-    linked.set()
+async def main() -> None:
+    for namespace in {namespace_of(group) for group in [None, *range(SETTINGS["groups"])]}:
+        sio.register_namespace(Application(namespace))
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, closing.set)
-    loop.add_reader(sys.stdin, read_command)
     async with asyncio.TaskGroup() as tasks:
+
+        def read_command() -> None:
+            if not (line := sys.stdin.readline()):
+                os._exit(1)
+            tasks.create_task(run_command(**json.loads(line)))
+
+        loop.add_reader(sys.stdin, read_command)
         tasks.create_task(send_traffic(tasks))
         await closing.wait()
         await starling.close(window=SETTINGS["closeWindow"] / 1000)

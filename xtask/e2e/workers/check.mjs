@@ -2,24 +2,30 @@
 
 import { calls } from "./check/calls.mjs";
 import { deliveries, historyOrder, sourceKindOf } from "./check/deliveries.mjs";
+import { documents, edits, handovers } from "./check/documents.mjs";
+import { handshakes, shares } from "./check/handshakes.mjs";
 import { indexed } from "./check/record.mjs";
 import { requests } from "./check/requests.mjs";
 import { admissions, connections } from "./check/sessions.mjs";
+import { users } from "./check/users.mjs";
 
-/** What even the released version, which cannot resume, must not do while it is replaced. */
-const NEVER = ["exit", "stuck", "foreign", "handled-twice", "handled-out-of-order", "wrong-ack"];
+/** What even a released version that cannot resume must not do while it is replaced. */
+const NEVER = ["exit", "stuck", "foreign", "handled-twice", "handled-out-of-order", "wrong-ack", "other-user"];
+/** What no released version guarantees. */
+const NEW = ["unavailable", "open-twice", "stale-handover", "edit-lost"];
 const MISSING = ["lost", "not-handled", "no-ack"];
 
 export function check(raw) {
   const record = indexed(raw);
-  const found = [...record.failures, ...calls(record), ...historyOrder(record)];
+  const found = [...record.failures, ...calls(record), ...historyOrder(record), ...documents(record), ...shares(record)];
   for (const client of record.clients) {
-    for (const find of [connections, admissions, deliveries, requests]) {
+    for (const find of [connections, admissions, deliveries, requests, users, handshakes, edits]) {
       for (const violation of find(record, client)) found.push({ client, ...violation });
     }
   }
   const isMixed = (at) => record.stepAt(at).mixed || record.stepAt(at + record.inFlight).mixed;
-  return found.filter(({ kind, at }) => NEVER.includes(kind) || !isMixed(at)).sort((a, b) => a.at - b.at);
+  const applies = ({ kind, at }) => NEVER.includes(kind) || !(isMixed(at) || (NEW.includes(kind) && record.stepAt(at).released));
+  return found.filter(applies).sort((a, b) => a.at - b.at);
 }
 
 /** Whether an event or ack of the last step has not arrived yet. */
@@ -33,5 +39,28 @@ export function coverage(raw) {
     for (const emit of received.map(record.emitOf)) if (emit && !emit.unconfirmed) counts[sourceKindOf(emit)] += 1;
   }
   const count = (type) => record.entries(type).length;
+  if (record.routed) counts["saved edits"] = record.documents?.edits.flat().length ?? 0;
+  if (record.newcomers.length > 0) counts["refusals by a broken worker"] = count("refused");
+  if (record.releasedRecovery && record.steps[0].released && !record.steps[0].mixed) counts["recoveries of released sessions"] = upgraded(record);
   return { ...counts, requests: count("handled"), "client acks": count("ack"), calls: count("returned") };
+}
+
+/** How often a session that began before an upgrade was recovered after it. */
+function upgraded(record) {
+  const connections = record.clients.flatMap((client) => client.connections);
+  const old = new Set(connections.filter(({ at }) => record.stepAt(at) === record.steps[0]).map(({ id }) => id));
+  return connections.filter(({ id, at, recovered }) => recovered && old.has(id) && !record.stepAt(at).released).length;
+}
+
+/** How often the situations arose that only some plans, and some timings, produce. */
+export function situations(raw) {
+  const record = indexed(raw);
+  const sentOn = (isChosen) => record.clients.flatMap((client) => client.connections.filter((own) => isChosen(client, own))).flatMap(({ sent }) => sent);
+  return {
+    "requests in flight at a graceful close": sentOn(record.endedGracefully).filter(({ written, ack }) => written && ack === undefined).length,
+    "buffered requests": sentOn(() => true).filter(({ buffered }) => buffered).length,
+    "user switches": record.clients.filter(({ name }) => name.includes(".")).length,
+    handovers: [...handovers(record)].length,
+    "new clients refused": record.newcomers.reduce((sum, { refused }) => sum + refused, 0),
+  };
 }

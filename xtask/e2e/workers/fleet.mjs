@@ -10,12 +10,14 @@ import { Node, formed, freePorts } from "../lib/cluster.mjs";
 import { freeze } from "../lib/freeze.mjs";
 import { until } from "../lib/wait.mjs";
 import { now } from "./clock.mjs";
+import { workerOptions } from "./setup.mjs";
 
 export const WAIT_MS = 60_000;
 /** A node's report on its peers can be this old. */
 const REPORT_AGE_MS = 2500;
-const SETTINGS = `
-workers = { enabled = true, history = ["chat:*"], timeout = "12s" }
+const ROUTE_BY = { query: "query:document", namespace: "namespace" };
+const settingsFor = ({ routeBy }) => `
+workers = { enabled = true, history = ["chat:*"], timeout = "12s", route_by = "${ROUTE_BY[routeBy] ?? ""}" }
 socketio = { ping_interval = "3s", ping_timeout = "10s" }
 limits = { per_ip = 0, per_ip_rate = 0 }
 drain.window = "1s"
@@ -54,9 +56,9 @@ export class Fleet {
     return join(this.#options.dir, name);
   }
 
-  /** Starts three workers and three nodes at once, so that the workers have to wait. A version is `{binary, packages}`. */
+  /** Starts three workers and three nodes at once, so that the workers have to wait. A version is `{binary, packages, release}`. */
   async start(version) {
-    writeFileSync(this.#path("starling.toml"), SETTINGS);
+    writeFileSync(this.#path("starling.toml"), settingsFor(this.#options));
     writeFileSync(this.#path("cluster.key"), randomBytes(32).toString("hex"), { mode: 0o600 });
     const ports = await freePorts(4);
     this.#nodes = ports.map((own, index) => {
@@ -67,7 +69,7 @@ export class Fleet {
       for (const other of ports.slice(0, 3)) if (other !== own) flags.push("--seed", `127.0.0.1:${other.mesh}`);
       return new Node(name, flags, own, {});
     });
-    await Promise.all(this.#nodes.slice(0, 3).flatMap((node) => [this.startWorker(version, node), this.startNode(node, version)]));
+    await Promise.all(this.#nodes.slice(0, 3).flatMap((node) => [this.#startWorkerAt(node, version), this.startNode(node, version)]));
   }
 
   async startNode(node, { binary } = this.#options.current) {
@@ -81,25 +83,45 @@ export class Fleet {
     this.#healthy.add(node);
   }
 
-  async startWorker({ packages } = this.#options.current, node = this.nodes[this.#workers.length % this.nodes.length]) {
-    const { language, python, groups, closeWindow } = this.#options;
-    const name = `w${this.#workers.length}`;
+  /** Starts a worker and links it. The middleware of a `broken` version refuses every client. */
+  async startWorker(version = this.#options.current) {
+    return this.linkWorker(await this.loadWorker(version));
+  }
+
+  async #startWorkerAt(node, version) {
+    return this.linkWorker(await this.loadWorker(version), node);
+  }
+
+  /** Starts a worker's process, which then waits for `linkWorker`. */
+  async loadWorker({ packages, release, broken = false } = this.#options.current) {
+    const { language, python, groups, closeWindow, signIn, routeBy, dir } = this.#options;
+    const [index, name] = [this.#workers.length, `w${this.#workers.length}`];
     const journal = this.#path(`${name}.jsonl`);
     writeFileSync(journal, "");
     const [program, script] = language === "python" ? [python, "application.py"] : [process.execPath, "application.mjs"];
-    const settings = JSON.stringify({ name, url: node.admin, journal, groups, packages, closeWindow });
-    const child = spawn(program, [fileURLToPath(new URL(script, import.meta.url)), settings], {
+    const settings = { name, journal, groups, packages, closeWindow, signIn, routeBy, dir, broken, ...workerOptions(this.#options, release) };
+    const child = spawn(program, [fileURLToPath(new URL(script, import.meta.url)), JSON.stringify(settings)], {
       stdio: ["pipe", "pipe", openSync(this.#path(`${name}.log`), "w")],
       env: { ...process.env, PYTHONPATH: join(packages, "python/src"), PYTHONDONTWRITEBYTECODE: "1" },
     });
-    const worker = { name, child, journal };
+    const worker = { index, name, child, journal };
     // `#watch` reports a worker that has exited.
     child.stdin.on("error", () => {});
     this.#workers.push(worker);
     this.#watch(worker);
     await this.command(worker, { command: "ping" });
+    return worker;
+  }
+
+  async linkWorker(worker, node = this.nodes[worker.index % this.nodes.length]) {
+    this.#record.additions.push({ target: worker.name, from: now() });
+    await this.command(worker, { command: "link", url: node.admin });
     this.#healthy.add(worker);
     return worker;
+  }
+
+  startBrokenWorker() {
+    return this.startWorker({ ...this.#options.current, broken: true });
   }
 
   #watch(member) {

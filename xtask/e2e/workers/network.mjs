@@ -1,18 +1,55 @@
-// The network of one client: an HTTP agent that leads to one node, and can fail.
+// The network of one client: an HTTP agent that relays its connections to one node over loopback, and can delay or fail.
 
 import { Agent } from "node:http";
 import { connect } from "node:net";
 import { Duplex } from "node:stream";
+import { now } from "./clock.mjs";
+
+/**
+ * Returns a function that runs actions in the order of its calls, each after the delay that applied at its call.
+ * @param {() => number} delay in milliseconds
+ * @returns {(action: () => void) => void}
+ */
+function delayLine(delay) {
+  const queue = [];
+  const runDue = () => {
+    while (queue[0]?.due <= now()) queue.shift().action();
+    if (queue.length > 0) setTimeout(runDue, queue[0].due - now());
+  };
+  return (action) => {
+    const ms = delay();
+    if (ms === 0 && queue.length === 0) action();
+    else if (queue.push({ due: now() + ms, action }) === 1) setTimeout(runDue, ms);
+  };
+}
 
 export class Network extends Agent {
   #port;
+  #oneWayMs;
+  #stalledUntil = 0;
   #offline = false;
   #silent = false;
-  #streams = new Set();
+  /** For each open connection, a function that breaks it. */
+  #breakers = new Set();
+
+  /** @param {number} roundTrip in milliseconds */
+  constructor(roundTrip = 0) {
+    super();
+    this.#oneWayMs = roundTrip / 2;
+  }
+
+  get isDown() {
+    return this.#offline || this.#silent;
+  }
 
   /** Sends later connections to this URL. */
   route(url) {
     this.#port = Number(new URL(url).port);
+  }
+
+  /** Holds back the client's bytes for this many milliseconds, as an upload on a slow link does. */
+  stall(ms) {
+    this.#stalledUntil = now() + ms;
   }
 
   /** Discards all bytes. The node will not see the open connections end. */
@@ -23,7 +60,7 @@ export class Network extends Agent {
   /** Breaks the open connections, and refuses new ones. */
   cut() {
     this.#offline = true;
-    for (const stream of this.#streams) stream.destroy(new Error("the network is down"));
+    for (const breakConnection of this.#breakers) breakConnection();
   }
 
   restore() {
@@ -32,28 +69,39 @@ export class Network extends Agent {
 
   createConnection(_options, done) {
     if (this.#offline) return void setImmediate(done, new Error("the network is down"));
-    const tcp = connect({ host: "127.0.0.1", port: this.#port, noDelay: true });
+    // Without `allowHalfOpen`, the node's FIN would end this side before the delayed bytes have left.
+    const tcp = connect({ host: "127.0.0.1", port: this.#port, noDelay: true, allowHalfOpen: true });
+    let broken = false;
+    const passes = () => !this.#silent && !broken;
+    const uplink = delayLine(() => Math.max(this.#oneWayMs, this.#stalledUntil - now()));
+    const downlink = delayLine(() => this.#oneWayMs);
+    const send = (action) => passes() && uplink(() => passes() && action());
+    const receive = (action) => passes() && downlink(() => passes() && !stream.destroyed && action());
+    const breakConnection = () => {
+      if (passes()) tcp.destroy();
+      broken = true;
+      stream.destroy(new Error("the network is down"));
+    };
     const stream = new Duplex({
       read() {},
       writev: (parts, written) => {
-        if (passes() && tcp.writable) tcp.write(Buffer.concat(parts.map(({ chunk }) => chunk)));
+        send(() => tcp.writable && tcp.write(Buffer.concat(parts.map(({ chunk }) => chunk))));
         written();
       },
       final: (ended) => {
-        if (passes()) tcp.end();
+        send(() => tcp.end());
         ended();
       },
       destroy: (error, destroyed) => {
-        this.#streams.delete(stream);
-        if (!this.#silent) tcp.destroy();
+        this.#breakers.delete(breakConnection);
+        send(() => tcp.destroySoon());
         destroyed(error);
       },
     });
-    const passes = () => !this.#silent && !stream.destroyed;
-    tcp.on("data", (bytes) => passes() && stream.push(bytes));
-    tcp.on("end", () => passes() && stream.push(null));
-    tcp.on("error", (error) => passes() && stream.destroy(error));
-    this.#streams.add(stream);
+    tcp.on("data", (bytes) => receive(() => stream.push(bytes)));
+    tcp.on("end", () => receive(() => stream.push(null)));
+    tcp.on("error", (error) => receive(() => stream.destroy(error)));
+    this.#breakers.add(breakConnection);
     // The HTTP client removes its own listener when a response is complete.
     return stream.on("error", () => {});
   }

@@ -1,6 +1,6 @@
 // Prints the violations of a trial by step and kind, with the faults and the client's history that explain them.
 
-import { check, coverage } from "./check.mjs";
+import { check, coverage, situations } from "./check.mjs";
 import { indexBy, indexed } from "./check/record.mjs";
 
 /** Prints examples from `examples` clients for each kind. Returns whether the trial passed. */
@@ -24,6 +24,8 @@ export function report(raw, examples) {
   const recovered = reconnects.filter((connection) => connection.recovered).length;
   const restored = record.entries("connection").filter((admission) => admission.recovered).length;
   console.log(`\nchecked: ${counts.map(([name, count]) => `${count} ${name}`).join(", ")}`);
+  const arisen = Object.entries(situations(raw)).filter(([, count]) => count > 0);
+  if (arisen.length > 0) console.log(`including: ${arisen.map(([name, count]) => `${count} ${name}`).join(", ")}`);
   console.log(`${reconnects.length} reconnects, ${recovered} recovered; workers resumed or recovered ${restored} sockets; ${violations.length} violations`);
   console.log(`${record.steps.length} rounds, ${record.steps.length - failed.length} clean`);
   return failed.length === 0;

@@ -3,6 +3,10 @@
 import { createHash } from "node:crypto";
 import { pause, until } from "../lib/wait.mjs";
 import { WAIT_MS } from "./fleet.mjs";
+import { RELEASES } from "./setup.mjs";
+
+/** How long a user's DISCONNECT waits behind an upload, so that the next user's CONNECT overtakes it. */
+const UPLOAD_MS = 1500;
 
 /** Returns a function that shuffles a list, in a sequence that depends only on the seed. */
 export function shuffler(seed) {
@@ -38,6 +42,25 @@ async function replaceNode(trial, end, node = trial.oneOf(trial.fleet.nodes)) {
   await startNode(trial, node);
 }
 
+const restartNode = (trial, node) => replaceNode(trial, (own) => trial.fleet.stop(own), node);
+
+/** Stops a node and a worker at nearly the same time, and replaces both. */
+async function restartNodeAndWorker(trial, node = trial.oneOf(trial.fleet.nodes), worker = trial.oneOf(trial.fleet.workers)) {
+  const { fleet } = trial;
+  await fleet.startWorker();
+  const stopSoon = (member) => pause(trial.oneOf([0, 300, 700])).then(() => fleet.stop(member));
+  await replaceNode(trial, () => Promise.all([stopSoon(node), stopSoon(worker)]), node);
+}
+
+/** Calls `restart` for each node and one of the workers, each time as soon as the cluster is safe. */
+const roll = (restart) => async (trial) => {
+  const { nodes, workers } = trial.fleet;
+  for (const [index, node] of nodes.entries()) {
+    await trial.settle();
+    await restart(trial, node, workers[index]);
+  }
+};
+
 /** Keeps clients offline while `during` runs. With `silent`, their nodes do not see the connections end. */
 async function offline(trial, clients, during, silent = false) {
   const outage = async () => {
@@ -60,7 +83,8 @@ async function removeOffline(trial) {
   await offline(trial, clients, async () => {
     await pause(300);
     for (const [index, client] of clients.entries()) {
-      const command = { command: index % 2 ? "kick" : "leave", client: client.name, room: `room:${client.record.group}` };
+      const { name, group, connections } = client.record;
+      const command = { command: index % 2 ? "kick" : "leave", client: name, id: connections.at(-1).id, group };
       await fleet.fault(command.command, client, () => fleet.command(trial.oneOf(fleet.workers), command));
     }
     await pause(trial.inFlight);
@@ -71,7 +95,9 @@ async function scaleWorkers(trial) {
   const { fleet } = trial;
   const [old, added] = [trial.oneOf(fleet.workers), await fleet.startWorker()];
   const hasClients = async () => (await fleet.linksOf(added)).some(({ connections }) => connections > 0);
-  await until(hasClients, WAIT_MS, () => `connections to move to ${added.name}`).catch((error) => trial.fail("not-spread", error));
+  // Only resumed connections move for balance, and a new worker may get none of a few keys.
+  if (!trial.setup.resume || trial.setup.routeBy) await pause(7000);
+  else await until(hasClients, WAIT_MS, () => `connections to move to ${added.name}`).catch((error) => trial.fail("not-spread", error));
   await fleet.stop(old);
 }
 
@@ -83,11 +109,42 @@ async function loseWorker(trial) {
   await fleet.startWorker();
 }
 
-async function restartAllWorkers({ fleet }) {
+/** Stops all workers, calls `meanwhile`, and links new ones a second later. */
+async function restartAllWorkers({ fleet }, meanwhile = () => {}) {
   const { workers } = fleet;
+  const loaded = await Promise.all(workers.map(() => fleet.loadWorker()));
   await Promise.all(workers.map((worker) => fleet.stop(worker)));
+  meanwhile();
   await pause(1000);
-  await Promise.all(workers.map(() => fleet.startWorker()));
+  await Promise.all(loaded.map((worker) => fleet.linkWorker(worker)));
+}
+
+/** Runs a worker that refuses every client beside the others, beyond the time after which connections spread, and rolls it back. */
+async function brokenVersion(trial) {
+  const worker = await trial.fleet.startBrokenWorker();
+  await trial.fleet.settled();
+  await trial.countRefusals();
+  await trial.fleet.stop(worker);
+}
+
+async function switchUsersOnline(trial) {
+  for (const [index, client] of trial.someClients().entries()) {
+    if (index % 4 !== 3) client.network.stall(UPLOAD_MS);
+    client.switchUser();
+  }
+  await pause(UPLOAD_MS);
+}
+
+async function switchUsersOffline(trial, silent) {
+  const clients = trial.someClients();
+  await offline(trial, clients, () => clients.forEach((client) => client.switchUser()), silent);
+}
+
+async function switchUsersInDeploy(trial) {
+  const { fleet } = trial;
+  const old = trial.oneOf(fleet.workers);
+  await fleet.startWorker();
+  await Promise.all([fleet.stop(old), pause(trial.oneOf([0, 100, 500])).then(() => switchUsersOnline(trial))]);
 }
 
 async function scaleNodes(trial) {
@@ -99,7 +156,12 @@ async function scaleNodes(trial) {
 
 const killNodeAnd = (other) => (trial) => replaceNode(trial, (node) => Promise.all([trial.fleet.kill(node), other(trial)]));
 
-/** `double` marks two faults at once, after which a session need not recover. `recovery` steps need Node.js workers. */
+/** The handshakes of an application that signs users in by an event are equal for all users of a page. */
+const hasCredentials = ({ signIn }) => signIn === "handshake";
+/** socket.io's own option gives a session that has ended to any client with its id, as on a stock server. */
+const protectsEndedSessions = (setup) => hasCredentials(setup) && !setup.ownRecovery;
+
+/** `double` marks two faults at once, after which a session need not recover. A step applies to the setups that its `needs` accepts. */
 export const STEPS = {
   traffic: { run: (trial) => pause(2000 + trial.inFlight) },
   deploy: { run: deploy },
@@ -109,14 +171,24 @@ export const STEPS = {
   "lose-worker": { run: loseWorker },
   "scale-workers": { run: scaleWorkers },
   "no-worker": { run: (trial) => offline(trial, trial.someClients(), () => restartAllWorkers(trial)) },
-  "restart-node": { run: (trial) => replaceNode(trial, (node) => trial.fleet.stop(node)) },
+  "restart-workers": { run: (trial) => restartAllWorkers(trial, () => trial.someClients().forEach((client) => client.open())) },
+  "broken-version": { needs: ({ routeBy }) => !routeBy, run: brokenVersion },
+  "restart-node": { run: restartNode },
+  "restart-node+replace-worker": { run: restartNodeAndWorker },
+  roll: { run: roll(restartNode) },
+  "roll+deploy": { run: roll(restartNodeAndWorker) },
   "kill-node": { run: (trial) => replaceNode(trial, (node) => trial.fleet.kill(node)) },
   "freeze-node": { run: (trial) => trial.fleet.freeze(trial.oneOf(trial.fleet.nodes), () => pause(trial.oneOf([1500, 4000, 7000]))) },
   "lose-node": { run: (trial) => replaceNode(trial, (node) => trial.fleet.lose(node, () => trial.served())) },
   "scale-nodes": { run: scaleNodes },
   drop: { run: (trial) => offline(trial, trial.someClients(), () => pause(1000)) },
   "silent-drop": { run: (trial) => offline(trial, trial.someClients(), () => {}, true) },
-  "remove-offline": { recovery: true, run: removeOffline },
+  "remove-offline": { needs: (setup) => setup.recovery && hasCredentials(setup), run: removeOffline },
+  "switch-user": { needs: hasCredentials, run: switchUsersOnline },
+  "switch-user+replace-worker": { needs: protectsEndedSessions, run: switchUsersInDeploy },
+  "drop+switch-user": { needs: protectsEndedSessions, run: (trial) => switchUsersOffline(trial, false) },
+  "silent-drop+switch-user": { needs: protectsEndedSessions, run: (trial) => switchUsersOffline(trial, true) },
+  "drop+deploy": { run: (trial) => offline(trial, trial.someClients(), () => deploy(trial)) },
   "drop+kill-worker": { run: (trial) => offline(trial, trial.someClients(), () => killWorker(trial)) },
   "drop+kill-node": { run: (trial) => replaceNode(trial, (node) => offline(trial, trial.someClients(), () => trial.fleet.kill(node))) },
   "kill-node+kill-worker": { double: true, run: killNodeAnd(killWorker) },
@@ -127,27 +199,30 @@ export const STEPS = {
   },
 };
 
-/** The steps with these names that apply to the workers' language. */
-export function named(names, recovery) {
+/** The steps with these names that apply to the setup. */
+export function named(names, setup) {
   const unknown = names.find((name) => !STEPS[name]);
   if (unknown !== undefined) throw new Error(`no step is called "${unknown}": use ${Object.keys(STEPS).join(", ")}`);
-  return names.map((name) => ({ name, ...STEPS[name] })).filter((step) => recovery || !step.recovery);
+  return names.map((name) => ({ name, ...STEPS[name] })).filter((step) => step.needs?.(setup) ?? true);
 }
 
 /** `count` random steps. No kind repeats until every kind has run. */
-export function randomPlan(seed, count, recovery) {
-  const [shuffle, kinds, plan] = [shuffler(seed), named(Object.keys(STEPS), recovery), []];
+export function randomPlan(seed, count, setup) {
+  const [shuffle, kinds, plan] = [shuffler(seed), named(Object.keys(STEPS), setup), []];
   while (plan.length < (count ?? kinds.length)) plan.push(...shuffle(kinds));
   return plan.slice(0, count);
 }
 
-/** Replaces each released process in a `mixed` step, and then checks the traffic of that mix of versions. */
-export function upgradePlan(order) {
-  const nodes = [0, 1, 2].map((index) => ({
-    name: "upgrade-node",
-    run: (trial) => replaceNode(trial, (node) => trial.fleet.stop(node), trial.fleet.nodes[index]),
-  }));
-  const workers = Array(3).fill({ name: "upgrade-worker", run: (trial) => replaceWorker(trial, trial.fleet.workers[0]) });
+/**
+ * Replaces each process of a release while a quarter of the clients are offline, and then checks the traffic of that mix of versions.
+ * A step is `released` while such a process runs, and `mixed` while it replaces one that cannot resume.
+ */
+export function upgradePlan(order, release) {
+  const nodes = [0, 1, 2].map((index) => ["upgrade-node", (trial) => restartNode(trial, trial.fleet.nodes[index])]);
+  const workers = Array(3).fill(["upgrade-worker", (trial) => replaceWorker(trial, trial.fleet.workers[0])]);
   const steps = order === "nodes-first" ? [...nodes, ...workers] : [...workers, ...nodes];
-  return steps.flatMap((step) => [{ ...step, mixed: true }, ...named(["traffic"])]);
+  return steps.flatMap(([name, replace], index) => [
+    { name, released: true, mixed: !RELEASES[release].canResume, run: (trial) => offline(trial, trial.someClients(), () => replace(trial)) },
+    { name: "traffic", released: index < steps.length - 1, ...STEPS.traffic },
+  ]);
 }

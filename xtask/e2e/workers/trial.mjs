@@ -4,12 +4,17 @@ import { pause, until } from "../lib/wait.mjs";
 import { isInFlight } from "./check.mjs";
 import { Client } from "./client.mjs";
 import { now } from "./clock.mjs";
+import { savedEdits } from "./documents.mjs";
 import { Fleet, WAIT_MS } from "./fleet.mjs";
+import { sendNewcomers } from "./newcomers.mjs";
+import { namespaceOf } from "./setup.mjs";
 import { shuffler } from "./steps.mjs";
 
 const TICK_MS = 100;
 /** How long the last events may take to arrive before they count as lost. */
 const DRAIN_MS = 15_000;
+/** On a slow network this many clients send in every tick, so that some request is on its way at each close. */
+const BUSY_CLIENTS = 10;
 
 export class Trial {
   #options;
@@ -21,14 +26,24 @@ export class Trial {
   #sending = true;
 
   constructor(options) {
-    const { recovery, inFlight } = (this.#options = options);
-    this.#record = { recovery, inFlight, start: now(), startedOn: Date.now(), steps: [], faults: [], failures: [] };
+    const { language, resume, recovery, routeBy, inFlight } = (this.#options = options);
+    const setup = { resume, recovery, releasedRecovery: recovery && language === "js", routed: Boolean(routeBy), inFlight };
+    this.#record = { ...setup, start: now(), startedOn: Date.now(), steps: [], faults: [], additions: [], newcomers: [], failures: [] };
     this.#fleet = new Fleet(options, this.#record);
     this.#shuffle = shuffler(`targets ${options.seed}`);
   }
 
   get fleet() {
     return this.#fleet;
+  }
+
+  /** @returns {import("./setup.mjs").Setup} */
+  get setup() {
+    return this.#options;
+  }
+
+  get #onlineClients() {
+    return this.#clients.filter(({ network }) => !network.isDown);
   }
 
   get inFlight() {
@@ -39,20 +54,26 @@ export class Trial {
     return this.#shuffle(list)[0];
   }
 
-  /** A quarter of the clients. */
+  /** A quarter of the clients, of those whose network works. */
   someClients() {
-    return this.#shuffle(this.#clients).slice(0, Math.ceil(this.#clients.length / 4));
+    return this.#shuffle(this.#onlineClients).slice(0, Math.ceil(this.#clients.length / 4));
   }
 
   fail(kind, error) {
     this.#record.failures.push({ kind, at: now(), text: error.message });
   }
 
-  /** Waits until each client has had an ack for a new request. */
+  /** Waits until each client whose network works has had an ack for a new request. */
   async served() {
     const since = now();
-    const waiting = () => this.#clients.filter((client) => !client.isServedSince(since));
+    const waiting = () => this.#onlineClients.filter((client) => !client.isServedSince(since));
     await until(() => waiting().length === 0, WAIT_MS, () => `acks to ${waiting().length} clients: ${waiting().slice(0, 5).join(", ")}`);
+  }
+
+  /** Sends new clients to the nodes, and records how many were refused. */
+  async countRefusals() {
+    const [at, { nodes, workers }] = [now(), this.#fleet];
+    this.#record.newcomers.push({ at, nodes: nodes.length, workers: workers.length, ...(await sendNewcomers(nodes)) });
   }
 
   async settle() {
@@ -62,28 +83,36 @@ export class Trial {
 
   async run(version, plan) {
     try {
-      await this.#step({ name: "start", mixed: plan[0]?.mixed, run: () => this.#start(version) });
+      await this.#step({ name: "start", mixed: plan[0]?.mixed, released: plan[0]?.released, run: () => this.#start(version) });
       for (const step of plan) await this.#step(step);
       this.#sending = false;
       for (const worker of this.#fleet.workers) await this.#fleet.command(worker, { command: "quiet" });
       const deadline = now() + DRAIN_MS;
       do await pause(1000);
       while (isInFlight(this.#snapshot()) && now() < deadline);
+      if (this.#record.routed) await this.#collectDocuments();
     } catch (error) {
       this.fail("stuck", error);
     }
     return this.#snapshot();
   }
 
-  #snapshot() {
-    const journal = [...this.#fleet.journals(), ...this.#published];
-    return { ...this.#record, end: now(), journal, clients: this.#clients.map(({ record }) => record) };
+  async #collectDocuments() {
+    const { dir, groups } = this.#options;
+    const savedAt = now();
+    for (const worker of this.#fleet.workers) await this.#fleet.command(worker, { command: "save" });
+    this.#record.documents = { savedAt, edits: Array.from({ length: groups }, (_, key) => savedEdits(dir, key)) };
   }
 
-  async #step({ name, double, mixed, run }) {
+  #snapshot() {
+    const journal = [...this.#fleet.journals(), ...this.#published];
+    return { ...this.#record, end: now(), journal, clients: this.#clients.flatMap(({ records }) => records) };
+  }
+
+  async #step({ name, double, mixed, released, run }) {
     const { steps, start } = this.#record;
     console.log(`${((now() - start) / 1000).toFixed(1).padStart(6)} s  step ${steps.length}: ${name}`);
-    steps.push({ name, double, mixed, from: now() });
+    steps.push({ name, double, mixed, released, from: now() });
     await run(this);
     await this.settle();
     await pause(1000);
@@ -91,22 +120,23 @@ export class Trial {
   }
 
   async #start(version) {
-    const { clients, groups } = this.#options;
+    const { clients, groups, roundTrip } = this.#options;
     await this.#fleet.start(version);
     await this.#fleet.settled();
     let turn = 0;
     const nextNode = () => this.#fleet.nodes[turn++ % this.#fleet.nodes.length] ?? this.#fleet.spare;
     for (let index = 0; index < clients; index += 1) {
-      const client = new Client(index, groups, nextNode);
+      const client = new Client(index, this.#options, nextNode);
       client.open();
       this.#clients.push(client);
       if (index % 20 === 19) await pause(TICK_MS);
     }
     this.#everyTick((tick) => {
-      // Two requests in a row, so that their order is at stake.
-      for (const client of this.#clients.filter((_, index) => index % groups === tick % groups)) {
-        client.request();
-        client.request();
+      for (const [index, client] of this.#clients.entries()) {
+        const hasTurn = index % groups === tick % groups;
+        if (hasTurn || (roundTrip > 0 && index < BUSY_CLIENTS)) client.request();
+        // Two requests in a row, so that their order is at stake.
+        if (hasTurn) client.request();
       }
     });
     for (const kind of ["room", "chat"]) this.#everyTick((tick) => this.#publish(nextNode(), kind, tick));
@@ -117,10 +147,11 @@ export class Trial {
   }
 
   async #publish(node, kind, tick) {
-    const [source, to, n] = [node.name, `${kind}:${tick % this.#options.groups}`, this.#published.length];
+    const group = tick % this.#options.groups;
+    const [source, to, n] = [node.name, `${kind}:${group}`, this.#published.length];
     const entry = { type: "emit", source, to, n, at: now(), api: true, unconfirmed: true };
     this.#published.push(entry);
-    const body = JSON.stringify({ room: to, event: "event", args: [source, n] });
+    const body = JSON.stringify({ namespace: namespaceOf(this.#options, group), room: to, event: "event", args: [source, n] });
     const request = { method: "POST", headers: { "content-type": "application/json" }, body, signal: AbortSignal.timeout(2000) };
     try {
       const response = await fetch(`${node.admin}/api/publish`, request);

@@ -3,15 +3,36 @@
 //! Invariant: a program that an option or an environment variable names is used as it is, and not built.
 
 use super::{Options, count_rounds};
-use crate::released::{self, LATEST};
-use crate::{binaries, counts::Count, install, run};
+use crate::{binaries, counts::Count, install, released, run};
 use anyhow::Result;
 use std::process::Command;
 
-/// Runs the trial with these arguments. Returns true if every guarantee held.
+/// The releases that have workers, newest first. `xtask/e2e/workers/setup.mjs` lists what each supports.
+const RELEASES: [&str; 2] = ["9366ae7", "be47f4b"];
+
+/// Runs the trial with these arguments, and an upgrade that names no release once from each. Returns true if every guarantee held.
 pub(super) fn command(options: &Options, arguments: &[String]) -> Result<bool> {
-    let has = |word: &str| arguments.iter().any(|argument| argument.split('=').any(|part| part == word));
-    let is_unset = |name: &str| std::env::var_os(name).is_none();
+    let names_release = has(arguments, "--from") || !is_unset("RELEASED_BIN") || !is_unset("RELEASED_WORKERS");
+    if names_release || !has(arguments, "--upgrade") || has(arguments, "--help") {
+        return run_trial(options, arguments);
+    }
+    let mut passed = true;
+    for release in RELEASES {
+        passed &= run_trial(options, &[arguments, &["--from".to_owned(), release.to_owned()]].concat())?;
+    }
+    Ok(passed)
+}
+
+fn has(arguments: &[String], word: &str) -> bool {
+    arguments.iter().any(|argument| argument.split('=').any(|part| part == word))
+}
+
+fn is_unset(variable: &str) -> bool {
+    std::env::var_os(variable).is_none()
+}
+
+fn run_trial(options: &Options, arguments: &[String]) -> Result<bool> {
+    let has = |word: &str| has(arguments, word);
     let mut trial = script();
     if let Some(dir) = &options.dir {
         trial.arg("--dir").arg(dir);
@@ -31,19 +52,22 @@ pub(super) fn command(options: &Options, arguments: &[String]) -> Result<bool> {
     if !has("python") && is_unset("WORKER_PACKAGES") {
         install::worker_js()?;
     }
-    if has("--upgrade") && is_unset("RELEASED_BIN") {
-        trial.env("RELEASED_BIN", released::build(LATEST, options.debug)?);
-    }
-    if has("--upgrade") && is_unset("RELEASED_WORKERS") {
-        let tree = released::tree(LATEST);
-        released::export(LATEST, &tree)?;
-        install::npm_build(tree.join("worker/js"))?;
-        trial.env("RELEASED_WORKERS", tree.join("worker"));
+    // The script reports an upgrade that names no known release.
+    if let Some(release) = RELEASES.into_iter().find(|release| has("--upgrade") && has(release)) {
+        if is_unset("RELEASED_BIN") {
+            trial.env("RELEASED_BIN", released::build(release, options.debug)?);
+        }
+        if is_unset("RELEASED_WORKERS") {
+            let tree = released::tree(release);
+            released::export(release, &tree)?;
+            install::npm_build(tree.join("worker/js"))?;
+            trial.env("RELEASED_WORKERS", tree.join("worker"));
+        }
     }
     Ok(trial.status()?.success())
 }
 
-/// Runs the short trial of `cargo xtask test` in both languages. Each of its steps counts as one test.
+/// Runs the short trials of `cargo xtask test` in both languages. Each of their steps counts as one test.
 pub(crate) fn short() -> Result<Count> {
     install::npm()?;
     install::worker_js()?;

@@ -1,14 +1,22 @@
 // Indexes the record of a trial for the checks. Times are milliseconds on one clock.
 //
-// recovery  whether the application has connection state recovery
-// inFlight  how long an event may be on its way; a fault may destroy what was sent this long before it
-// steps     {name, from, double, mixed}; a step lasts until the next one starts
-// faults    {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client
-// failures  {kind, at, text}: what the trial itself has found
-// clients   {name, group, transports, connections: [{at, id, node, fresh, recovered, joinedAt, endedAt, reason,
-//           received: [{source, n, at}], sent: [{n, at, ack}]}]}
-// journal   {type, source, at}, and by type: emit {to, n, api, unconfirmed}, connection {client, id, recovered, last,
-//           middleware}, handled {client, id, n}, ack {expected, value}, call {method, n}, returned {n, error}
+// resume, recovery   the workers' level; `releasedRecovery` is `recovery` for the workers from which an upgrade starts
+// routed     whether the nodes have `route_by`; a client's group is then its key
+// inFlight   how long an event may be on its way; a fault may destroy what was sent this long before it
+// steps      {name, from, double, mixed, released}; a step lasts until the next one starts
+// faults     {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client
+// additions  {target, from}: a worker begins to link
+// newcomers  {at, nodes, workers, total, refused}: new clients that arrived while one of the workers was broken
+// documents  {savedAt, edits}: the saved edits of each key at the end
+// failures   {kind, at, text}: what the trial itself has found
+// clients    one for each user: {name, group, transports, refusals: [{from, at, node, status}], connections: [{at, id, node, fresh,
+//            recovered, joinedAt, endedAt, reason, received: [{source, n, at}], sent: [{n, at, buffered, written, ack, user}]}]}
+// journal    {type, source, at}, and by type: emit {to, n, api, unconfirmed}, connection {client, id, recovered, last, user, rooms,
+//            middleware}, handled {client, id, n}, ack {expected, value}, call {method, n}, returned {n, error}, refused,
+//            open {key, handover}, close {key}
+
+/** How long after a worker's start its keys may still move to it. */
+const KEYS_MOVE_MS = 15_000;
 
 /** Returns a function from a key to the items that have it. */
 export function indexBy(items, keyOf) {
@@ -29,24 +37,42 @@ export function indexed(record) {
   const faultsOf = indexBy(record.faults, ({ target }) => target);
   const emits = new Map(entries("emit").map((emit) => [labelOf(emit), emit]));
   const stepAt = (at) => record.steps.findLast(({ from }) => from <= at) ?? record.steps[0];
-  /** The fault of the client's node or network that explains why this connection ended. */
-  const causeOfEnd = (client, { node, at, endedAt }) =>
-    [...faultsOf(client.name).filter(({ kind }) => kind === "drop"), ...faultsOf(node)].find(
+  const admissionsOf = indexBy(entries("connection"), ({ client }) => client);
+  /** Whether a fault of one of these kinds hit the process while something sent at this time was on its way. */
+  const isHit = (target, kinds, at) => faultsOf(target).some(({ kind, from, to }) => kinds.includes(kind) && at >= from - record.inFlight && at <= to);
+  const lastWorkerOf = (client, { id, endedAt }) => admissionsOf(client.name).findLast((entry) => entry.id === id && entry.at <= endedAt)?.source;
+  /** The faults that explain why this connection ended: of its network or node, and without `resume` of its worker, or a move of its key. */
+  const causesOfEnd = (client, connection) => {
+    const { node, at, endedAt } = connection;
+    const ofWorker = record.resume ? [] : faultsOf(lastWorkerOf(client, connection)).filter(({ kind }) => kind !== "freeze");
+    const faults = [...faultsOf(client.name).filter(({ kind }) => kind === "drop"), ...faultsOf(node), ...ofWorker].filter(
       ({ kind, from, to }) => from <= endedAt && (at <= to || kind === "freeze") && stepAt(from) === stepAt(endedAt),
     );
+    const moves = record.routed && !record.resume ? record.additions.filter(({ from }) => from <= endedAt && endedAt < from + KEYS_MOVE_MS) : [];
+    return [...faults, ...moves.map((addition) => ({ ...addition, kind: "move" }))];
+  };
+  /** Whether a node of this version closed the connection on purpose, and nothing on its path failed then. */
+  const endedGracefully = (client, connection) => {
+    const { node, endedAt, reason } = connection;
+    if (endedAt === undefined || reason === "io client disconnect" || stepAt(endedAt).released) return false;
+    const causes = causesOfEnd(client, connection);
+    const hasFailed = (target) => isHit(target, ["kill", "freeze", "drop"], endedAt);
+    const isPlanned = ({ kind }) => kind === "stop" || kind === "move";
+    return causes.length > 0 && causes.every(isPlanned) && ![client.name, node, lastWorkerOf(client, connection)].some(hasFailed);
+  };
   return {
     ...record,
     entries,
     faultsOf,
     stepAt,
-    causeOfEnd,
+    admissionsOf,
+    isHit,
+    endedGracefully,
+    causeOfEnd: (client, connection) => causesOfEnd(client, connection)[0],
     emitOf: (event) => emits.get(labelOf(event)),
     emitsTo: indexBy(entries("emit"), ({ to }) => to),
-    admissionsOf: indexBy(entries("connection"), ({ client }) => client),
     handledOf: indexBy(entries("handled"), ({ client }) => client),
     time: (at) => `${((at - record.start) / 1000).toFixed(3)} s`,
-    /** Whether a fault of one of these kinds hit the process while something sent at this time was on its way. */
-    isHit: (target, kinds, at) => faultsOf(target).some(({ kind, from, to }) => kinds.includes(kind) && at >= from - record.inFlight && at <= to),
     /** The time until which this connection was sure to carry events. A failover may delay them, so it is the start of a step. */
     reliableUntil: ({ endedAt }) => (endedAt === undefined ? Infinity : stepAt(endedAt).from - record.inFlight),
   };

@@ -3,12 +3,18 @@
 /** How often a worker saves `data`. */
 const SAVE_MS = 1000;
 
+/** A session that began beside released workers without recovery never gains it. */
+function isRecoverable(record, client, id) {
+  const { at } = client.connections.find((connection) => connection.id === id);
+  return record.stepAt(at).released ? record.releasedRecovery : record.recovery;
+}
+
 export function* connections(record, client) {
   for (const [index, connection] of client.connections.entries()) {
     const { endedAt, reason, node, id } = connection;
     if (endedAt === undefined || reason === "io client disconnect") continue;
     if (!record.causeOfEnd(client, connection)) {
-      yield { kind: "disconnected", at: endedAt, text: `"${reason}", although neither ${node} nor the network had failed` };
+      yield { kind: "disconnected", at: endedAt, text: `"${reason}", although no fault of ${node}, the network or a worker explains it` };
     }
     const next = client.connections[index + 1];
     if (!next || next.fresh) continue;
@@ -16,7 +22,7 @@ export function* connections(record, client) {
     const kick = record.faultsOf(client.name).find(({ kind, from }) => kind === "kick" && from > endedAt && from < at);
     if (recovered && kick) yield { kind: "not-removed", at, text: `recovered despite disconnectSockets at ${record.time(kick.to)}` };
     if (recovered && next.id !== id) yield { kind: "identity", at, text: `recovered ${id} as ${next.id}` };
-    if (!recovered && !kick && record.recovery && !record.stepAt(endedAt).double) {
+    if (!recovered && !kick && isRecoverable(record, client, id) && !record.stepAt(endedAt).double) {
       yield { kind: "not-recovered", at, text: `lost its session on the way from ${node} to ${next.node}` };
     }
   }
@@ -36,7 +42,8 @@ export function* admissions(record, client) {
     const crash = record.faultsOf(previous.source).find(({ kind, from }) => kind === "kill" && from < at);
     // After a recovery, the old worker may still handle requests that were on their way.
     const broken = client.connections.find((old) => old.id === id && old.endedAt > previous.at && old.endedAt < at);
-    const failedAt = Math.min(crash?.from ?? Infinity, broken ? (record.causeOfEnd(client, broken)?.from ?? broken.endedAt) : Infinity);
+    const brokenAt = broken && !record.endedGracefully(client, broken) ? (record.causeOfEnd(client, broken)?.from ?? broken.endedAt) : Infinity;
+    const failedAt = Math.min(crash?.from ?? Infinity, brokenAt);
     const savedUntil = Math.min(at, failedAt - SAVE_MS - record.inFlight / 2);
     const saved = record.handledOf(client.name).findLast((entry) => entry.id === id && entry.at > previous.at && entry.at < savedUntil);
     if (saved && (last ?? 0) < saved.n) {

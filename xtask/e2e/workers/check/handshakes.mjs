@@ -1,0 +1,22 @@
+// Checks what new connections meet: no 503 in a short restart of the workers, and a broken worker only for its share of them.
+
+/** A handshake must wait at least this long for a worker. */
+const SHORT_RESTART_MS = 5000;
+
+export function* handshakes(record, client) {
+  for (const { from, at, node, status } of client.refusals) {
+    if (status !== 503 || at - from >= SHORT_RESTART_MS) continue;
+    // A node refuses handshakes while it stops or starts, and a handshake can be lost with the worker that has it.
+    const isNodeDown = record.faultsOf(node).some((fault) => record.stepAt(fault.from) === record.stepAt(at));
+    const isWorkerLost = record.additions.some(({ target }) => record.isHit(target, ["kill"], from));
+    if (!isNodeDown && !isWorkerLost) yield { kind: "unavailable", at, text: `${node} replied 503 after ${Math.round(at - from)} ms` };
+  }
+}
+
+export function* shares(record) {
+  for (const { at, nodes, workers, total, refused } of record.newcomers) {
+    // Each node assigns its own clients, and may round up.
+    const share = nodes * Math.ceil(total / nodes / workers);
+    if (refused > share) yield { kind: "over-share", at, text: `one broken worker of ${workers} refused ${refused} of ${total} new clients` };
+  }
+}

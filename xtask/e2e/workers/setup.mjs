@@ -1,0 +1,40 @@
+// What a trial runs: the workers' level, the kind of application, and the released versions from which it can upgrade.
+
+/**
+ * @typedef {object} Setup
+ * @property {"js" | "python"} language
+ * @property {boolean} resume
+ * @property {boolean} recovery whether sessions can be recovered
+ * @property {boolean} ownRecovery whether that is by socket.io's `connectionStateRecovery` instead of `recover`
+ * @property {"handshake" | "event"} signIn
+ * @property {"query" | "namespace" | undefined} routeBy with it, each group of clients edits one document
+ * @property {number} roundTrip of the clients' networks, in milliseconds
+ * @property {number} groups
+ */
+
+export const LEVELS = {
+  both: { resume: true, recovery: true },
+  default: { resume: false, recovery: false },
+  recover: { resume: false, recovery: true },
+  resume: { resume: true, recovery: false },
+};
+
+/** Neither release has `recover`, so their Node.js workers use socket.io's own option. */
+export const RELEASES = {
+  "9366ae7": { canResume: true },
+  be47f4b: { canResume: false },
+};
+
+/** @type {(setup: Pick<Setup, "routeBy">, group: number | null) => string} */
+export const namespaceOf = ({ routeBy }, group) => (routeBy === "namespace" && group !== null ? `/document-${group}` : "/");
+
+/**
+ * The options with which a worker of this release, or of this tree, runs at the setup's level.
+ * @param {Setup} setup
+ * @param {string} [release]
+ * @returns {{resume: boolean, recover: boolean, ownRecovery: boolean}}
+ */
+export function workerOptions({ language, resume, recovery, ownRecovery }, release = undefined) {
+  if (release) return { resume: resume && RELEASES[release].canResume, recover: false, ownRecovery: recovery && language === "js" };
+  return { resume, recover: recovery && !ownRecovery, ownRecovery: recovery && ownRecovery };
+}
