@@ -233,14 +233,42 @@ class Client(socketio.AsyncClient):
         return self.events
 
 
+class RecoveringClient(Client):
+    """Sends `pid` and `offset` as the JavaScript client does, and removes the token from each event."""
+
+    def __init__(self, reconnection):
+        super().__init__(reconnection)
+        self.recovery, self.connects = {}, []
+        self.on("*", self._record)
+
+    def _record(self, *event):
+        self.recovery["offset"] = event[-1]
+        self.events.append(event[:-1])
+
+    async def _handle_connect(self, namespace, data):
+        self.connects.append("recovered" if data.get("pid", "") == self.recovery.get("pid") else "new")
+        self.recovery["pid"] = data.get("pid")
+        await super()._handle_connect(namespace, data)
+
+    async def open(self, url, auth=None, **options):
+        options = {"transports": ["websocket"], "namespaces": ["/"], "wait_timeout": TIMEOUT, **options}
+        await self.connect(url, auth=lambda: {**self.recovery, **(auth or {})}, **options)
+        return self
+
+    async def lose_network(self):
+        """Ends the transport without a DISCONNECT packet."""
+        self.eio.ws._response.connection.transport.abort()
+        await until(lambda: self.eio.state == "disconnected")
+
+
 class Clients:
     """Creates the clients of one test and closes them."""
 
     def __init__(self):
         self._all = []
 
-    def create(self, reconnection=False):
-        self._all.append(Client(reconnection))
+    def create(self, reconnection=False, kind=Client):
+        self._all.append(kind(reconnection))
         return self._all[-1]
 
     async def connect(self, url, worker=None, reconnection=False, **options):

@@ -6,7 +6,7 @@ import time
 import pytest
 import socketio
 from harness import TIMEOUT, until
-from starling_worker import Starling, StarlingError
+from starling_worker import Starling, StarlingError, _threaded
 from starling_worker._application import Application
 from starling_worker._options import Address, Options
 from starling_worker._wire import (
@@ -35,10 +35,10 @@ def sent(link, *kinds):
 class Rig:
     """A started worker that is linked to node 1. Node n is listed with the nth of `ports`."""
 
-    def __init__(self, revision, ports=(1, 2)):
+    def __init__(self, revision, ports=(1, 2), recover=False):
         self.revision, self.sio = revision, socketio.Server(async_mode="threading")
         self.nodes = [{"node": n, "admin": f"127.0.0.1:{port}"} for n, port in enumerate(ports, 1)]
-        options = Options((Address("127.0.0.1", 1),), None, "test", False, 1 << 20, {}, resume=True)
+        options = Options((Address("127.0.0.1", 1),), None, "test", False, 1 << 20, {}, resume=True, recover=recover)
         self.worker = Worker(Application.inspect(self.sio), options, None)
         self.worker.started.set_result(None)
         self.worker.serve()
@@ -53,20 +53,24 @@ class Rig:
 
     def link(self, node, link=None):
         (link,) = [link] if link else self.dial()
-        headers = f"Starling-Node: {node}\r\nStarling-Revision: 2\r\n" if self.revision == 2 else ""
+        headers = f"Starling-Node: {node}\r\nStarling-Revision: {self.revision}\r\n" if self.revision > 1 else ""
         welcome = frame(1, document({"node": node, "name": "gw", "settings": SETTINGS}))
         cluster = frame(2, document({"nodes": self.nodes, "workers": ["PEER0001"]}))
         self.worker.receive(link, f"HTTP/1.1 101 OK\r\n{headers}\r\n".encode() + welcome + cluster)
         return link
 
     def receive(self, *frames):
-        for job in self.worker.receive(self.first, b"".join(frames)):
-            for call in job:
-                call()
+        self.run(self.worker.receive(self.first, b"".join(frames)))
 
-    def connect(self):
+    def run(self, jobs):
+        for job in jobs:
+            _threaded._run_job(self.worker, job)
+
+    def connect(self, conn=1, sid="id"):
         request = {"method": "GET", "url": "/", "headers": [], "address": "", "secure": False, "transport": "polling"}
-        self.receive(frame(3, u64(1), document(request)), frame(4, u64(1), text("/"), text("id"), packet(Packet("0"))))
+        self.receive(
+            frame(3, u64(conn), document(request)), frame(4, u64(conn), text("/"), text(sid), packet(Packet("0")))
+        )
 
 
 @pytest.mark.parametrize("revision", [1, 2])

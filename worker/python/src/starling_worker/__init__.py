@@ -6,13 +6,13 @@ from collections.abc import Coroutine, Mapping, Sequence
 from ssl import SSLContext
 from typing import Any, Protocol, overload
 
-from . import _asyncio, _readiness, _threaded, _tls
+from . import _asyncio, _readiness, _supervisor, _threaded, _tls
 from ._application import Application
 from ._asyncio import AsyncStarling
 from ._errors import StarlingError
 from ._history import History, Joined, StoredEvent
 from ._jobs import Emitter
-from ._options import Options, clean_key, parse_seeds, port_option
+from ._options import Options, clean_key, parse_seeds, port_option, switch_option
 from ._threaded import Starling
 from ._worker import Worker
 
@@ -36,7 +36,9 @@ def use_starling(
     tls: SSLContext | None = ...,
     name: str | None = ...,
     standby: bool = ...,
-    resume: bool = ...,
+    resume: bool | None = ...,
+    recover: bool | None = ...,
+    recovery_window: float = ...,
     serve_clients: bool | None = ...,
     path: str | None = ...,
     http_port: int | None = ...,
@@ -55,7 +57,9 @@ def use_starling(
     tls: SSLContext | None = ...,
     name: str | None = ...,
     standby: bool = ...,
-    resume: bool = ...,
+    resume: bool | None = ...,
+    recover: bool | None = ...,
+    recovery_window: float = ...,
     serve_clients: bool | None = ...,
     path: str | None = ...,
     http_port: int | None = ...,
@@ -73,7 +77,9 @@ def use_starling(
     tls: SSLContext | None = None,
     name: str | None = None,
     standby: bool = False,
-    resume: bool = False,
+    resume: bool | None = None,
+    recover: bool | None = None,
+    recovery_window: float = 120,
     serve_clients: bool | None = None,
     path: str | None = None,
     http_port: int | None = None,
@@ -84,6 +90,7 @@ def use_starling(
     """Links a server to every node of a cluster. Clients arrive at once, so register the handlers first.
 
     Registering a connect handler later, for a namespace that already admits clients, raises `StarlingError`.
+    Under `starling run` the supervisor's node applies, and `url`, `key` and `tls` are ignored.
 
     Args:
         sio: A `socketio.Server`, a `flask_socketio.SocketIO`, or a `socketio.AsyncServer` (await the result).
@@ -94,6 +101,10 @@ def use_starling(
         name: The worker's name in the cluster's status. The default is the host name and the process id.
         standby: Receive connections only while no other worker is available.
         resume: Connections outlive this worker: another one continues them with the same id, rooms and session.
+            The default is `STARLING_RESUME`.
+        recover: A client that reconnects gets its id, rooms and session back, and the events that it has missed. Every
+            event without an ack then has one more argument. The default is `STARLING_RECOVER`.
+        recovery_window: For how many seconds after a disconnect a client can recover.
         serve_clients: Whether this worker gets clients. By default a server without handlers gets none, once the
             cluster has had a worker with handlers.
         path: The path at which clients reach this server. The nodes refuse a worker whose path differs from the
@@ -108,6 +119,9 @@ def use_starling(
         StarlingError: The node refused the link or was unreachable, or the server is not supported.
     """
     name = name or f"{socket.gethostname()}-{os.getpid()}"
+    supervised = _supervisor.is_supervised()
+    if supervised:
+        url = key = tls = None
     seeds = parse_seeds(url)
     options = Options(
         seeds,
@@ -116,14 +130,23 @@ def use_starling(
         standby,
         max_buffer,
         environ or {},
-        bool(resume),
+        switch_option("STARLING_RESUME", resume),
         serve_clients,
         tls=_tls.context_for(seeds[0], tls),
         http_port=port_option("STARLING_HTTP_PORT", http_port),
+        recover=switch_option("STARLING_RECOVER", recover),
+        recovery_window=recovery_window,
+        supervised=supervised,
     )
     ready_port = port_option("STARLING_READY_PORT")
     application = Application.inspect(sio, path)
     worker = Worker(application, options, timeout)
+    if supervised:
+        try:
+            _supervisor.attach(worker, options.http_port)
+        except BaseException:
+            worker.abandon_start()
+            raise
     if ready_port:
         _readiness.Probe(ready_port, worker.is_ready, worker.stopped.done).start()
     return _asyncio.start(worker) if application.server.is_asyncio_based() else _threaded.start(worker)

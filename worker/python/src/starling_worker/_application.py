@@ -31,6 +31,7 @@ _SEAMS = (
     "manager.basic_enter_room",
     "manager.basic_leave_room",
     "manager.callbacks",
+    "manager.pre_disconnect",
     "manager.rooms",
 )
 

@@ -6,6 +6,7 @@ import inspect
 import logging
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
+from contextvars import Context
 
 from . import _forks, _signals
 from ._dispatch import Job
@@ -87,8 +88,19 @@ class AsyncStarling:
         reply = self._worker.edit_history(namespace, room, epoch, offset, (event, data))
         return bool((await asyncio.wrap_future(reply)).result["found"])
 
-    async def close(self, window: float = 5) -> None:
-        """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
+    def handover(self, sid: str, *, namespace: str = "/") -> int | None:
+        """A number that rises each time that the socket's key of `workers.route_by` passes to a worker.
+
+        Store it with what you save for the key, and refuse a save with a lower one. It is None without a key, and once
+        the socket's disconnect handler has returned.
+        """
+        return self._worker.sockets.handover(sid, namespace)
+
+    async def close(self, window: float | None = None) -> None:
+        """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks.
+
+        The default is 5 s. Without `resume`, and with at most one other worker, all clients leave at once.
+        """
         if not self._worker.lock.inherited:
             self._worker.stop(window)
             await self.wait()
@@ -114,8 +126,8 @@ async def start(worker: Worker) -> AsyncStarling:
     return AsyncStarling(worker)
 
 
-def _spawn(coroutine: Coroutine[object, None, None]) -> None:
-    task = asyncio.create_task(coroutine)
+def _spawn(coroutine: Coroutine[object, None, None], context: Context | None = None) -> None:
+    task = asyncio.create_task(coroutine, context=context)
     _tasks.add(task)
     task.add_done_callback(_tasks.discard)
 
@@ -124,25 +136,25 @@ def _advance(worker: Worker, jobs: list[Job]) -> None:
     for link in worker.new_links():
         _spawn(_run_link(worker, link))
     for job in jobs:
-        _spawn(_run_job(worker, job))
+        _spawn(_run_job(worker, job), job.scope.context)
 
 
 async def _tick(worker: Worker) -> None:
+    _advance(worker, [])
     while not worker.stopped.done():
-        _advance(worker, [])
         try:
             await asyncio.sleep(TICK_SECONDS)
         except asyncio.CancelledError:
             if worker.is_ready() and worker.sockets.connections:
                 log.warning("The event loop ended without `await starling.close()`: client events may be lost")
             raise
-        worker.tick()
+        _advance(worker, worker.tick())
 
 
 async def _run_job(worker: Worker, job: Job) -> None:
     if not worker.serving.done():
         await asyncio.wrap_future(worker.serving)
-    for call in job:
+    for call in job.calls:
         try:
             result = call()
             if inspect.iscoroutine(result):

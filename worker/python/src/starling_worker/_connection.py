@@ -2,14 +2,19 @@
 
 import threading
 from collections import deque
-from collections.abc import Hashable
-from contextvars import ContextVar
+from collections.abc import Hashable, Sequence
+from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Any
+from typing import Any, NamedTuple
 
-from ._incoming import Closed, Data, Disconnected, Open, Release, Restore
+from ._flask_session import CookieSession
+from ._incoming import Closed, Data, Disconnected, Moved, Open, Release, Restore
+from ._keys import Hold
 from ._link import Link
+from ._wire import Packet
+
+Queued = Open | Data | Restore | Disconnected | Closed | Moved
 
 
 class Admission(Enum):
@@ -20,6 +25,52 @@ class Admission(Enum):
     DONE = auto()
 
 
+class Emitted(NamedTuple):
+    position: int
+    previous: int
+    packet: Packet
+
+
+@dataclass(eq=False, slots=True)
+class Recoverable:
+    """The worker's part of a session that the nodes hold for recovery."""
+
+    claim: int
+    pid: str | None = field(repr=False)
+    """The private id, which is a secret. A resumed socket has none, because its CONNECT packet is not written."""
+    last: int = 0
+    """The position of the last `EMIT`."""
+    last_at_pong: int = 0
+    changes: int = 0
+    """The number of joins and leaves that were sent to the socket's node."""
+    early: list[tuple[Packet, bool]] = field(default_factory=list)
+    """The events for a new socket that wait for its admission, each with whether it requests an ack."""
+    unconfirmed: list[Emitted] = field(default_factory=list)
+    size: int = 0
+    """The bytes in those two lists."""
+    parked: bool = False
+    """The socket has disconnected, and its client can recover the session."""
+
+
+class Snapshot(NamedTuple):
+    """A released connection as it was before its disconnect handlers ran."""
+
+    environ: dict[str, Any]
+    sessions: dict[str, Any]
+    sockets: dict[str, tuple[str, list[Hashable]]]
+    """The id and the rooms, by namespace."""
+
+
+class Scope:
+    """The context variables of one connection. Two threads cannot be in a context at once, so they take the lock."""
+
+    __slots__ = ("context", "lock")
+
+    def __init__(self) -> None:
+        self.context: Context = copy_context()
+        self.lock = threading.Lock()
+
+
 @dataclass(eq=False, slots=True)
 class Socket:
     sid: str
@@ -28,11 +79,16 @@ class Socket:
     admission: Admission = Admission.PENDING
     early_rooms: list[Hashable] = field(default_factory=list)
     restored_rooms: set[str] = field(default_factory=set)
-    """The rooms that the socket was resumed with and has not left since."""
+    """The rooms that the socket was restored with and has not left since."""
     state: bytes | None = None
     """What the last `SAVE` contained."""
     kicked: bool = False
-    """The application disconnected the socket while it was being resumed."""
+    """The application disconnected the socket while it was being restored."""
+    recoverable: Recoverable | None = None
+
+    @property
+    def parked(self) -> bool:
+        return self.recoverable is not None and self.recoverable.parked
 
     @property
     def restoring(self) -> Restore | None:
@@ -48,15 +104,29 @@ class Connection:
     conn: int
     eio_sid: str
     upgraded: bool
+    stand_in: bool = False
+    """The node has no sockets for it here: it is a trial, or it runs the last disconnect handlers of a moved client."""
+    scope: Scope = field(default_factory=Scope)
+    ended: bool = False
+    """The node has closed it. The inbox can still have earlier frames."""
     closing: bool = False
     running: bool = False
-    inbox: deque[Open | Data | Restore | Disconnected | Closed] = field(default_factory=deque)
+    inbox: deque[Queued] = field(default_factory=deque)
     sockets: dict[str, Socket] = field(default_factory=dict)
     sessions: dict[str, Any] = field(default_factory=dict)
     handlers: int = 0
-    """The number of event handlers that run outside the job. Only a worker with `resume` counts them."""
+    """The number of event handlers that run outside the job."""
+    last_start: float = 0
+    """When the newest of those was started."""
     restoring: Restore | None = None
-    """Set while the connect handler of a resumed socket runs."""
+    """Set while the connect handler of a resumed or recovered socket runs."""
+    next_recoverable: Recoverable | None = None
+    """The session of the socket that the current CONNECT packet creates."""
+    cookie_session: CookieSession | None = None
+    environ_size: int = 0
+    """The number of entries in the environ after the last connect handler."""
+    holds: Sequence[tuple[str, Hold]] = ()
+    """The keys of `workers.route_by` that it has claimed, each with its namespace, or with "" for all."""
     last_handler: threading.Event | None = None
     """The newest handler thread sets this when it finishes."""
     resumed: bool = False
@@ -65,7 +135,12 @@ class Connection:
     release: tuple[Release, float] | None = None
     """The `RELEASE` that has no reply yet, and the time of its arrival."""
     released: bool = False
+    snapshot: Snapshot | None = None
+    unplaced: bool = False
+    """It has been released, and no worker can take it now."""
 
 
-# The sockets whose disconnect handlers run in this context although their clients stay connected.
+# The sockets whose disconnect handlers run in this context although their sessions go on.
 released_sids: ContextVar[frozenset[str]] = ContextVar("released_sids", default=frozenset())
+# The stand-in connection whose handlers run in this context.
+current_stand_in: ContextVar[Connection | None] = ContextVar("current_stand_in", default=None)

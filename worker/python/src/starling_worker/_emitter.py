@@ -29,7 +29,7 @@ def _first_call_only(callback: Callback) -> Callback:
 
 
 def _is_held_in(socket: Socket, rooms: list[Hashable]) -> bool:
-    """Whether the socket is being resumed and its node has it in one of the rooms."""
+    """Whether the socket is being restored and the nodes have it in one of the rooms."""
     frame = socket.restoring
     return frame is not None and any(room in (None, frame.sid) or room_name(room) in frame.rooms for room in rooms)
 
@@ -97,7 +97,7 @@ class Emitter:
         return [socket for socket in members if socket.sid not in skipped and not _is_held_in(socket, rooms)]
 
     def _former_members(self, namespace: str, rooms: list[Hashable]) -> list[str]:
-        """The resuming sockets that have left the rooms. Their nodes learn that only at their admission."""
+        """The sockets being restored that have left the rooms. Their nodes learn that only at their admission."""
         held = (each for each in self._sockets.pending() if each.namespace == namespace and _is_held_in(each, rooms))
         left = (each for each in held if each.restored_rooms.isdisjoint(map(room_name, rooms)))
         return [each.sid for each in left if not any(self._sockets.is_member(each, room) for room in rooms)]
@@ -107,7 +107,7 @@ class Emitter:
             if callback:
                 ack_id = self._server.manager._generate_ack_id(socket.sid, callback)
                 packet = encode(self._server.packet_class(EVENT, namespace=socket.namespace, data=payload, id=ack_id))
-            socket.connection.link.send(_outgoing.write(socket.connection.conn, packet))
+            self._sockets.recovery.write(socket, packet, has_ack=callback is not None)
 
     def _broadcast_with_ack(self, target: Target, packet: Packet, callback: Callback) -> None:
         packet_class = self._server.packet_class

@@ -18,16 +18,16 @@ class _EngineSocket:
         self._server = server
         self._connection = connection
         self._lock = sockets.lock
-        self._sessions = sockets.sessions
+        self._sockets = sockets
 
     @property
     def session(self) -> dict[str, Any]:
-        self._sessions.touch(self._connection)
+        self._sockets.sessions.touch(self._connection)
         return self._connection.sessions
 
     @session.setter
     def session(self, value: dict[str, Any]) -> None:
-        self._sessions.touch(self._connection)
+        self._sockets.sessions.touch(self._connection)
         self._connection.sessions = value
 
     @property
@@ -39,6 +39,7 @@ class _EngineSocket:
 
     def _begin_close(self) -> bool:
         with self._lock:
+            self._sockets.park(self._connection)
             was_closing, self._connection.closing = self._connection.closing, True
             return not was_closing
 

@@ -8,6 +8,8 @@ from urllib.parse import unquote
 from ._wire import Json
 
 RESUMED = "starling.resumed"
+RECOVERED = "starling.recovered"
+TRIAL = "starling.trial"
 
 
 def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
@@ -40,6 +42,7 @@ def build_environ(request: Json, async_mode: str) -> dict[str, Any]:
         "SERVER_PROTOCOL": "HTTP/1.1",
         "SERVER_SOFTWARE": "starling",
         RESUMED: False,
+        RECOVERED: False,
         "wsgi.version": (1, 0),
         "wsgi.url_scheme": scheme,
         "wsgi.input": io.BytesIO(),

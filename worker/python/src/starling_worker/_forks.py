@@ -7,7 +7,8 @@ would read the parent's input.
 import contextlib
 import os
 import socket
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from typing import Protocol
 
 
@@ -26,6 +27,23 @@ def private(stream: _Socket) -> Iterator[None]:
         yield
     finally:
         _sockets.discard(stream)
+
+
+def spawn(target: Callable[..., None], *args: object) -> threading.Thread:
+    """Starts a daemon thread, which does nothing more in a child."""
+    pid = os.getpid()
+
+    def run() -> None:
+        try:
+            target(*args)
+        finally:
+            # A greenlet survives `fork`, and then fails at the worker's lock. Ending it would fail in `threading`.
+            if os.getpid() != pid:
+                threading.Event().wait()
+
+    thread = threading.Thread(target=run, name="starling-worker", daemon=True)
+    thread.start()
+    return thread
 
 
 def _detach() -> None:

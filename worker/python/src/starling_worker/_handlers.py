@@ -1,10 +1,12 @@
-"""Counts each connection's running event handlers, and starts them in order, also in the burst after a move."""
+"""Counts each connection's running event handlers. With `resume` it starts them in order, also after a move."""
 
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 
 from ._connection import Connection
+from ._endings import Endings
 from ._sockets import Sockets
 
 # The head start of a thread. Unlike one long wait, several short ones cannot all expire while the process is paused.
@@ -16,9 +18,10 @@ _EXTRA_TURNS = 2000
 
 
 class Handlers:
-    def __init__(self, server: Any, sockets: Sockets) -> None:
+    def __init__(self, server: Any, sockets: Sockets, endings: Endings) -> None:
         self._server = server
         self._sockets = sockets
+        self._endings = endings
         self._start = server.start_background_task
 
     def start_background_task(self, target: Callable[..., object], *args: Any, **kwargs: Any) -> Any:
@@ -27,6 +30,7 @@ class Handlers:
             return self._start(target, *args, **kwargs)
         _server, _sid, eio_sid, *_ = args
         connection = self._sockets.connections[eio_sid]
+        connection.last_start = time.monotonic()
         if self._server.is_asyncio_based():
             task = self._start(target, *args, **kwargs)
             self._count(connection, 1)
@@ -45,7 +49,7 @@ class Handlers:
             with self._sockets.lock:
                 pass
         finished = threading.Event()
-        if self._server.async_mode == "threading":
+        if self._server.async_mode == "threading" and connection.link.resumes:
             connection.last_handler = finished
 
         def run() -> None:
@@ -63,3 +67,4 @@ class Handlers:
     def _count(self, connection: Connection, change: int) -> None:
         with self._sockets.lock:
             connection.handlers += change
+            self._endings.check(connection)

@@ -1,5 +1,6 @@
 """The arguments and results of `join`, `history`, `remove` and `replace`."""
 
+from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
@@ -87,6 +88,14 @@ def replacement(packet_class: Any, namespace: str, event: str, data: object) -> 
 
 def parse_joined(reply: Reply) -> Joined:
     return Joined(reply.result["epoch"], reply.result["offset"], reply.result["count"], reply.result["complete"])
+
+
+def position_of(page: "Future[Reply]") -> Joined:
+    """The result of a join without old events, from a read of the room's last event."""
+    if page.exception():
+        return UNCONFIRMED_JOIN
+    reply = page.result()
+    return Joined(reply.result["epoch"], reply.events[-1][0] if reply.events else 0, 0, complete=True)
 
 
 def parse_history(reply: Reply, packet_class: Any) -> History:

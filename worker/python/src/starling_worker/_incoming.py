@@ -38,11 +38,54 @@ class Restore(NamedTuple):
     state: bytes
     packet: Packet
 
+    @property
+    def recovers(self) -> bool:
+        """Whether the client has reconnected. Otherwise it has stayed connected, and is resumed."""
+        return self.claim > 0
+
 
 class Release(NamedTuple):
     conn: int
     timeout_ms: int
     optional: bool
+
+
+class Moved(NamedTuple):
+    """How the move of a released connection has ended. `ended` has the namespaces that no worker has admitted."""
+
+    conn: int
+    pending: bool
+    ended: tuple[str, ...]
+    reason: str
+
+
+class Evict(NamedTuple):
+    request: int
+    namespace: str
+    sid: str
+    claim: int
+
+
+class Claim(NamedTuple):
+    """The namespace is empty if the key is that of all the connection's sockets."""
+
+    conn: int
+    key: str
+    namespace: str
+
+
+class Vacate(NamedTuple):
+    request: int
+    key: str
+
+
+class Grant(NamedTuple):
+    key: str
+    number: int
+
+
+class Pong(NamedTuple):
+    conn: int
 
 
 class Upgraded(NamedTuple):
@@ -97,8 +140,9 @@ class Error(NamedTuple):
     message: str
 
 
-ConnectionFrame = Open | Data | Restore | Release | Upgraded | Closed | Membership | Disconnected
-Frame = Welcome | Cluster | Reply | Ack | Error | Cause | InterestChange | ConnectionFrame
+ConnectionFrame = Open | Data | Restore | Release | Moved | Pong | Upgraded | Closed | Membership | Disconnected
+KeyFrame = Claim | Vacate | Grant
+Frame = Welcome | Cluster | Reply | Ack | Error | Cause | InterestChange | Evict | KeyFrame | ConnectionFrame
 
 
 def _enter(fields: Reader, length: int) -> Data:
@@ -113,6 +157,7 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     4: _enter,
     5: lambda r, length: Data(r.u64(), None, r.packet(), length),
     6: lambda r, _: Upgraded(r.u64()),
+    7: lambda r, _: Pong(r.u64()),
     8: lambda r, _: Closed(r.u64(), r.text()),
     9: lambda r, _: Membership(r.u64(), r.text(), r.items(r.text), joined=True),
     10: lambda r, _: Membership(r.u64(), r.text(), r.items(r.text), joined=False),
@@ -123,12 +168,17 @@ _DECODERS: dict[int, Callable[[Reader, int], Frame]] = {
     18: lambda r, _: Error(r.text()),
     19: lambda r, _: Restore(r.u64(), r.text(), r.text(), r.u64(), r.items(r.text), r.blob(), r.packet()),
     20: lambda r, _: Release(r.u64(), r.u32(), bool(r.u8())),
+    21: lambda r, _: Evict(r.u32(), r.text(), r.text(), r.u64()),
+    22: lambda r, _: Moved(r.u64(), bool(r.u8()), r.items(r.text), r.text()),
+    23: lambda r, _: Claim(r.u64(), r.text(), r.text()),
+    24: lambda r, _: Vacate(r.u32(), r.text()),
+    25: lambda r, _: Grant(r.text(), r.u64()),
     31: lambda r, _: Cause(r.u64(), r.text()),
     32: lambda r, _: InterestChange(r.items(r.u32), r.items(r.u32)),
 }
 
-# PONG, RELAYED and ADMITTED serve features that python-socketio does not have. PING only keeps the link alive.
-_IGNORED = frozenset({7, 12, 16, 17})
+# RELAYED and ADMITTED serve features that python-socketio does not have. PING only keeps the link alive.
+_IGNORED = frozenset({12, 16, 17})
 
 
 def decode(body: bytes) -> Frame | None:

@@ -38,6 +38,7 @@ class Link:
         self.node: object = None
         self.revision: int | None = None
         self.resumes = False
+        self.recovers = False
         self.interest = Interest()
         self.urgent = True
         self.failure: StarlingError | None = None
@@ -46,6 +47,7 @@ class Link:
         self.on_upgrade: Callable[[int], object] = lambda _: None
         self.upgrade_request = _upgrade.request(address, options.key)
         self._resume = options.resume
+        self._recover = options.recover
         self._limit = options.max_buffer
         self._response: bytes | None = b""
         self._splitter = Splitter()
@@ -62,6 +64,11 @@ class Link:
     def silent(self) -> bool:
         """Whether requests must avoid the node. It still gets every broadcast, because it may only be paused."""
         return self._ticks - self._last_input > (_AVOID_TICKS_OF_REVISION_1 if self.revision == 1 else _AVOID_TICKS)
+
+    @property
+    def reports_moves(self) -> bool:
+        """Whether the node sends `MOVED`."""
+        return (self.revision or 1) >= 3
 
     def send_revised(self, frame: bytes, lazy: bool = False) -> None:
         """Sends a frame of revision 2, unless the node has revision 1."""
@@ -136,6 +143,7 @@ class Link:
             self.on_upgrade(accepted.node)
         self.revision = accepted.revision
         self.resumes = self._resume and self.revision > 1
+        self.recovers = self._recover and self.revision > 1
         if self.revision == 1:
             bodies = Splitter().feed(bytes(self._output))
             known = (body for body in bodies if body[0] < _outgoing.FIRST_KIND_OF_REVISION_2)

@@ -38,10 +38,13 @@ class Links:
         self.requests = Requests()
         self.on_ack_request: Callable[[], None] = lambda: None
         self._options = options
-        self._id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
+        self.id = "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(8))
         self._links: list[Link] = []
         self._history: list[re.Pattern[str]] = []
         self._position = 0
+        # The positions of the last frame for all nodes, and of the last such frame that a connected client could miss.
+        self._shared = 0
+        self._visible = 0
         self._published = 0
         self._was_unlinked = False
         self._submitter: Link | None = None
@@ -53,20 +56,28 @@ class Links:
         return iter(self._links)
 
     def add(
-        self, address: Address, peers: Iterable[str] = (), partial: bool = False, profile: Json | None = None
+        self,
+        address: Address,
+        peers: Iterable[str] = (),
+        partial: bool = False,
+        profile: Json | None = None,
+        closing: bool = False,
     ) -> Link:
         hello = {
-            "id": self._id,
+            "id": self.id,
             "name": self._options.name,
-            "standby": self._options.standby,
-            "pongs": False,
+            "standby": self._options.standby or closing,
+            "pongs": self._options.recover,
             "interest": True,
             "seq": 0,
             "number": self._published,
-            "revision": 2,
+            "revision": 3,
             "resume": self._options.resume,
-            "position": self._position,
-            "peers": [peer for peer in peers if peer != self._id],
+            "recover": self._options.recover,
+            "recovery_ms": round(self._options.recovery_window * 1000) if self._options.recover else 0,
+            "position": self._shared,
+            "visible": self._visible,
+            "peers": [peer for peer in peers if peer != self.id],
             "partial": partial,
             "profile": profile,
         }
@@ -130,6 +141,17 @@ class Links:
             link.send_revised(position, lazy)
             link.send(frame, lazy)
 
+    def send_one(self, link: Link, frame: bytes) -> int:
+        """Sends an `EMIT`, and returns its position."""
+        self._position += 1
+        link.send(_outgoing.position(self._position) + frame)
+        return self._position
+
+    def send_park(self, frame: bytes) -> None:
+        self._shared = self._position = self._position + 1
+        for link in self._links:
+            link.send_revised(_outgoing.position(self._position) + frame)
+
     def broadcast(self, to: Target, packet: Packet) -> None:
         if len(to.rooms) == 1 and self.has_history(*to.rooms):
             self._publish(to, packet)
@@ -189,7 +211,7 @@ class Links:
         was_unlinked, self._was_unlinked = self._was_unlinked, not any(link.ready for link in self._links)
         if self._was_unlinked and not was_unlinked:
             log.warning(_UNLINKED)
-        self._position += 1
+        self._shared = self._visible = self._position = self._position + 1
         return _outgoing.position(self._position)
 
     def _send_due_requests(self) -> None:

@@ -43,6 +43,11 @@ class _Manager(socketio.base_manager.BaseManager):  # type: ignore[misc]
                 # A room that is not a literal, such as a UUID, was restored under its name on the nodes.
                 super().basic_leave_room(sid, namespace, name)
 
+    def pre_disconnect(self, sid: str, namespace: str) -> Any:
+        with self._sockets.lock:
+            self._sockets.end_session(sid, namespace)
+            return super().pre_disconnect(sid, namespace)
+
     def basic_disconnect(self, sid: str, namespace: str, **kwargs: Any) -> None:
         with self._sockets.lock:
             self._sockets.remove(sid, namespace)

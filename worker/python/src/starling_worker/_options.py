@@ -62,6 +62,16 @@ def port_option(variable: str, given: int | None = None) -> int | None:
     return int(value) if value else None
 
 
+def switch_option(variable: str, given: bool | None) -> bool:
+    """A switch that the application has passed, or else the one in an environment variable."""
+    if given is not None:
+        return bool(given)
+    value = os.environ.get(variable, "").strip().lower()
+    if value not in ("", "0", "false", "1", "true"):
+        raise ValueError(f"{variable} must be 1, true, 0 or false")
+    return value in ("1", "true")
+
+
 def clean_key(key: str | bytes | None) -> str | None:
     """Accepts the content of a key file. The error must not show the key, as that of an HTTP library would."""
     key = os.environ.get("STARLING_KEY") if key is None else key
@@ -83,9 +93,14 @@ class Options:
     serve_clients: bool | None = None
     tls: SSLContext | None = field(default=None, kw_only=True)
     http_port: int | None = field(default=None, kw_only=True)
+    supervised: bool = field(default=False, kw_only=True)
+    recover: bool = field(default=False, kw_only=True)
+    recovery_window: float = field(default=120, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.seeds[0].secure and self.tls is None:
             raise ValueError("an https url needs a TLS context")
         if self.max_buffer <= 0:
             raise ValueError("max_buffer must be positive")
+        if not 0.001 <= self.recovery_window <= 86_400:
+            raise ValueError("recovery_window must be a number of seconds, at most a day")

@@ -1,6 +1,6 @@
 """The frames that a worker sends to a node.
 
-python-socketio has neither volatile emits nor connection state recovery, so those flags and every `seq` are zero.
+python-socketio has no volatile emits, so that flag is never set. Only the nodes hold sessions, so every `seq` is zero.
 """
 
 from collections.abc import Collection
@@ -22,6 +22,7 @@ from ._wire import (
 )
 
 OWN_SOCKETS = 2
+RECOVERABLE = 2
 SUBMIT = 4
 RESUBMIT = 8
 
@@ -51,8 +52,8 @@ def write(conn: int, message: Packet) -> bytes:
     return frame(68, u64(conn), u8(0), packet(message))
 
 
-def admit(conn: int, namespace: str, rooms: Collection[str], connect: Packet) -> bytes:
-    return frame(69, u64(conn), text(namespace), u8(0), texts(rooms), packet(connect))
+def admit(conn: int, namespace: str, flags: int, rooms: Collection[str], connect: Packet) -> bytes:
+    return frame(69, u64(conn), text(namespace), u8(flags), texts(rooms), packet(connect))
 
 
 def join(conn: int, namespace: str, room: str) -> bytes:
@@ -133,3 +134,27 @@ def resumed(conn: int, namespace: str) -> bytes:
 
 def position(value: int) -> bytes:
     return frame(91, u64(value))
+
+
+def emit(conn: int, sid: str, previous: int, message: Packet) -> bytes:
+    return frame(92, u64(conn), text(sid), u64(previous), packet(message))
+
+
+def park(namespace: str, sid: str, claim: int, last: int, changes: int, state: bytes) -> bytes:
+    return frame(93, text(namespace), text(sid), u64(claim), u64(last), u32(changes % 2**32), blob(state))
+
+
+def evicted(request: int) -> bytes:
+    return frame(94, u32(request))
+
+
+def tried(conn: int, namespace: str, accepted: bool) -> bytes:
+    return frame(95, u64(conn), text(namespace), u8(accepted))
+
+
+def claimed(conn: int, key: str, granted: bool) -> bytes:
+    return frame(96, u64(conn), text(key), u8(granted))
+
+
+def vacated(request: int, highest: int) -> bytes:
+    return frame(97, u32(request), u64(highest))

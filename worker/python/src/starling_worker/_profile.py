@@ -2,11 +2,12 @@
 
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from weakref import WeakKeyDictionary
 
 from . import _outgoing
 from ._application import Application
+from ._convert import as_list
 from ._link import Link
 from ._mounts import mounted_path
 from ._notices import Notices
@@ -27,6 +28,9 @@ _UNKNOWN_PATH = (
 
 class Profiler:
     def __init__(self, application: Application, options: Options) -> None:
+        self.on_path: Callable[[], None] = lambda: None
+        self._application = application
+        self._is_supervised = options.supervised
         self._server = application.server
         self._clients = options.serve_clients
         self._http_port = options.http_port
@@ -43,12 +47,31 @@ class Profiler:
         profile = {"handlers": handlers, "path": self._path, "clients": self._clients, "guarded": self._guarded}
         return profile | ({"http_port": self._http_port} if self._http_port else {})
 
+    def settings(self) -> Json:
+        """What the node of `starling run` adopts. The worker itself applies a function that checks origins."""
+        eio = self._server.eio
+        origins = eio.cors_allowed_origins
+        if origins is not None:
+            origins = ["*"] if callable(origins) or not origins else as_list(origins)
+        return {
+            "path": self._path and "/" + self._path.strip("/"),
+            "origins": origins,
+            "max_payload": int(min(eio.max_http_buffer_size, 2**53)),
+            "ping_interval_ms": round(eio.ping_interval * 1000),
+            "ping_timeout_ms": round(eio.ping_timeout * 1000),
+        }
+
     def note_hello(self, link: Link, profile: Json) -> None:
         self._sent[link] = profile
 
     def note_settings(self, node: Json) -> None:
+        # The supervisor reports the settings that its node does not adopt.
+        if self._is_supervised:
+            return
         self._node_path = node.get("path")
         self._compare_paths()
+        for difference in self._application.differences(node):
+            self._notices.once(f"A setting differs from that of a node: {difference}")
 
     def note_cluster(self, cluster: Json) -> None:
         self._guarded |= bool(cluster.get("guarded"))
@@ -58,7 +81,10 @@ class Profiler:
         self._serving_since = self._serving_since or time.monotonic()
         if not self._is_set_up and time.monotonic() > self._serving_since + _SETUP_SECONDS:
             self._is_set_up = True
-            self._path = self._path or mounted_path(self._server)
+            if self._path is None:
+                self._path = mounted_path(self._server)
+                if self._path:
+                    self.on_path()
             self._compare_paths()
             # Without any web framework, python-socketio still selects one of these modes.
             if self._path is None and self._server.async_mode in sys.modules.keys() & {"sanic", "tornado"}:

@@ -26,9 +26,9 @@ def install(
     emitter: Emitter,
     in_child: Callable[[], Operations],
     dispatcher: Dispatcher,
-    resume: bool,
+    on_test_client: Callable[[], None],
 ) -> Callable[[], None]:
-    """Returns a function that restores the server."""
+    """Returns a function that restores the server. After a test client has attached, the server is a stock one."""
     server = application.server
     if isinstance(server.manager, (Manager, AsyncManager)):
         raise StarlingError("unsupported", "use_starling has already been called for this server")
@@ -52,14 +52,27 @@ def install(
         (server, "instrument", lambda *_, **__: log.warning(_NO_INSTRUMENT)),
         (server, "packet_class", packet_class),
         (server, "_send_packet", send_packet if is_async else sockets.send_packet),
-        (server.eio, "generate_id", dispatcher.generate_id),
+        (server.eio, "generate_id", dispatcher.steps.generate_id),
         (server.eio, "handlers", {**server.eio.handlers, "connect": _refuse_direct_client}),
+        (server, "start_background_task", Handlers(server, sockets, dispatcher.endings).start_background_task),
     ]
-    if resume:
-        changes.append((server, "start_background_task", Handlers(server, sockets).start_background_task))
     originals = [(owner, name, getattr(owner, name)) for owner, name, _ in changes]
     _assign(changes)
     server.manager.set_server(server)
+    own_send_packet = server._send_packet
+
+    def initialize() -> None:
+        """Flask-SocketIO's test client calls this after it has replaced `_send_packet`."""
+        if is_async or server._send_packet is own_send_packet:
+            return
+        on_test_client()
+        _assign([original for original in originals if original[1] not in ("manager", "_send_packet")])
+        for name in ("on", "register_namespace"):
+            vars(server).pop(name, None)
+        server.manager = socketio.Manager()
+        server.manager.set_server(server)
+
+    server.manager.initialize = initialize
     return lambda: _assign(originals)
 
 

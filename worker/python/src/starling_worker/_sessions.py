@@ -1,18 +1,20 @@
-"""Keeps each socket's session saved on its node, and restores it for a resumed socket."""
+"""Keeps each socket's session saved on its node, and restores it for a resumed or recovered socket."""
 
-import importlib
 from collections.abc import Iterable
 from typing import Any
 
-from . import _outgoing, _state
-from ._connection import Admission, Connection
+from . import _flask_session, _outgoing, _state
+from ._connection import Admission, Connection, Socket
 from ._incoming import Restore
 from ._notices import Notices
 
-# The entry of the environ in which Flask-SocketIO keeps a connection's copy of `flask.session`.
-_FLASK_SESSION = "saved_session"
 # A task can keep a session and change it at any time, so each tick also compares this many idle connections.
 _SWEEP = 250
+_MAX_REPORTED = 20
+
+
+def is_saved(connection: Connection) -> bool:
+    return connection.link.resumes or connection.link.recovers
 
 
 class Sessions:
@@ -22,11 +24,12 @@ class Sessions:
         self._server = server
         self._touched: set[Connection] = set()
         self._sweep: list[Connection] = []
+        self._reported: set[str] = set()
         self._notices = Notices()
 
     def touch(self, connection: Connection) -> None:
         """Makes the next tick look for a change."""
-        if connection.link.resumes:
+        if is_saved(connection):
             self._touched.add(connection)
 
     def tick(self, connections: Iterable[Connection]) -> None:
@@ -40,35 +43,62 @@ class Sessions:
 
     def save(self, connection: Connection) -> None:
         """Sends each state that has changed. What a disconnect handler does to a session is not saved."""
-        if not connection.link.resumes or connection.closing or connection.released:
+        if not is_saved(connection) or connection.closing or connection.released or connection.stand_in:
             return
+        if connection.link.resumes and connection.environ_size:
+            self._report_additions(connection)
         for socket in connection.sockets.values():
-            if socket.admission is Admission.DONE:
-                state = self._encode(connection, socket.namespace)
+            if socket.admission is Admission.DONE and not socket.parked:
+                state = self.encode(socket)
                 if state != socket.state:
                     socket.state = state
                     connection.link.send(_outgoing.save(connection.conn, socket.namespace, state))
 
-    def restore(self, connection: Connection, frame: Restore) -> bool:
-        try:
-            sessions = _state.decode(frame.state)
-        except ValueError as error:
-            self._notices.count(f"A saved session cannot be restored, so its client must reconnect: {error}")
-            return False
-        connection.sessions[frame.namespace] = sessions.get("socketio", {})
-        environ = self._server.environ[connection.eio_sid]
-        if "flask" in sessions and "flask.app" in environ:
-            managed = importlib.import_module("flask_socketio")._ManagedSession
-            environ.setdefault(_FLASK_SESSION, managed(sessions["flask"]))
-        return True
-
-    def _encode(self, connection: Connection, namespace: str) -> bytes:
-        sessions = {"socketio": connection.sessions.get(namespace, {})}
-        flask = self._server.environ.get(connection.eio_sid, {}).get(_FLASK_SESSION)
+    def encode(self, socket: Socket) -> bytes:
+        """The state has no private id, because the nodes write it to disk. It is empty if it cannot be saved."""
+        connection = socket.connection
+        saved = {"socketio": connection.sessions.get(socket.namespace, {})}
+        flask = self._server.environ.get(connection.eio_sid, {}).get(_flask_session.COPY)
         if isinstance(flask, dict):
-            sessions["flask"] = dict(flask)
+            saved["flask"] = dict(flask)
+        if connection.cookie_session:
+            saved["cookie"] = connection.cookie_session.digests
+        if socket.recoverable:
+            saved["claim"] = socket.recoverable.claim
         try:
-            return _state.encode(sessions)
+            return _state.encode(saved)
         except ValueError as error:
-            self._notices.once(f"A session cannot be saved, so its client must reconnect if this worker stops: {error}")
+            self._notices.once(f"A session cannot be saved, so its client will reconnect with a new one: {error}")
             return b""
+
+    def restore(self, connection: Connection, frame: Restore) -> int | None:
+        """Returns the claim of a recoverable session. Raises `ValueError` if the client needs a new session."""
+        saved, environ = _state.decode(frame.state), self._server.environ[connection.eio_sid]
+        claim: int | None = frame.claim or saved.get("claim")
+        if claim is not None and not connection.link.recovers:
+            raise ValueError("it is recoverable, and this worker does not have the option recover")
+        if _flask_session.APP in environ:
+            cookie = connection.cookie_session
+            if cookie is None or cookie.is_void(saved.get("cookie")):
+                raise ValueError("the application no longer accepts its Flask session cookie")
+            if "flask" in saved:
+                environ.setdefault(_flask_session.COPY, cookie.merge(saved["flask"], saved.get("cookie")))
+        connection.sessions[frame.namespace] = saved.get("socketio", {})
+        return claim
+
+    def undo_restore(self, connection: Connection, namespace: str) -> None:
+        """After a refusal the client can connect on the same transport again, perhaps as another user."""
+        connection.sessions.pop(namespace, None)
+        if not connection.sockets:
+            self._server.environ.get(connection.eio_sid, {}).pop(_flask_session.COPY, None)
+
+    def _report_additions(self, connection: Connection) -> None:
+        """Warns about entries that event handlers have put in the environ. Frameworks give theirs a dotted name."""
+        environ = self._server.environ.get(connection.eio_sid, {})
+        if len(environ) <= connection.environ_size:
+            return
+        names, connection.environ_size = list(environ)[connection.environ_size :], len(environ)
+        for name in map(str, names):
+            if "." not in name and name != _flask_session.COPY and len(self._reported) < _MAX_REPORTED:
+                self._reported.add(name)
+                self._notices.once(f"environ[{name!r}] will not move to another worker: keep it in the session")

@@ -2,24 +2,29 @@
 
 python-socketio's manager holds the room tables. A change of those tables and the frame that reports it happen under
 one lock, so that the nodes see changes in the same order as the worker.
+
+The socket of a stand-in connection is only in the manager's tables, and is never admitted. To all code but its own
+handlers, its id is that of another worker's socket.
 """
 
 import contextlib
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable
 from concurrent.futures import Future
+from functools import partial
 from typing import Any
 
 from socketio.packet import CONNECT, CONNECT_ERROR, DISCONNECT
 
 from . import _outgoing
-from ._connection import Admission, Connection, Socket, released_sids
+from ._connection import Admission, Connection, Socket, current_stand_in, released_sids
 from ._convert import encode, is_socket_id, room_from_name, room_name
 from ._errors import StarlingError
-from ._history import UNCONFIRMED_JOIN, Joined, parse_joined, unsupported
+from ._history import UNCONFIRMED_JOIN, Joined, parse_joined, position_of, unsupported
 from ._incoming import Membership, Reply
 from ._links import Links
 from ._lock import Lock
+from ._recovery import Recovery
 from ._requests import LINK_LOST, Until, new_future
 from ._sessions import Sessions
 from ._wire import Json, Target
@@ -32,9 +37,11 @@ class Sockets:
         self.connections: dict[str, Connection] = {}
         self.lock = lock
         self.sessions = Sessions(server)
+        self.recovery = Recovery(links)
         self._server = server
         self._links = links
         self._by_sid: dict[Hashable, Socket] = {}
+        self._stand_ins: dict[tuple[Hashable, str], Socket] = {}
         self._pending: set[Socket] = set()
         self._leaving: dict[tuple[Hashable, str], Connection] = {}
         self._released: OrderedDict[Hashable, None] = OrderedDict()
@@ -42,6 +49,10 @@ class Sockets:
     def find(self, sid: Hashable, namespace: str) -> Socket | None:
         socket = self._by_sid.get(sid)
         return socket if socket and socket.namespace == namespace else None
+
+    def is_taken(self, sid: str, namespace: str) -> bool:
+        """Whether the manager has the id, so that no other socket can get it."""
+        return (sid, namespace) in self._stand_ins or self.find(sid, namespace) is not None
 
     def was_released(self, sid: Hashable) -> bool:
         return sid in self._released
@@ -57,9 +68,13 @@ class Sockets:
 
     def add(self, sid: str, namespace: str, eio_sid: str) -> None:
         connection = self.connections[eio_sid]
-        socket = connection.sockets[namespace] = self._by_sid[sid] = Socket(sid, namespace, connection)
-        self._pending.add(socket)
-        self._released.pop(sid, None)
+        socket = connection.sockets[namespace] = Socket(sid, namespace, connection)
+        if connection.stand_in:
+            self._stand_ins[sid, namespace] = socket
+        else:
+            self._by_sid[sid], socket.recoverable = socket, connection.next_recoverable
+            self._pending.add(socket)
+            self._released.pop(sid, None)
         if socket.restoring:
             socket.restored_rooms.update(socket.restoring.rooms)
             for name in socket.restoring.rooms:
@@ -68,7 +83,11 @@ class Sockets:
                     self.enter_room(sid, namespace, room_from_name(name))
 
     def remove(self, sid: str, namespace: str) -> None:
-        if socket := self.find(sid, namespace):
+        if socket := self._stand_ins.pop((sid, namespace), None):
+            del socket.connection.sockets[namespace]
+        elif socket := self.find(sid, namespace):
+            self.end_session(sid, namespace)
+            self.recovery.forget(socket)
             del self._by_sid[sid], socket.connection.sockets[namespace]
             self._pending.discard(socket)
             if socket.connection.released:
@@ -77,31 +96,50 @@ class Sockets:
                 if len(self._released) > _MAX_RELEASED:
                     self._released.popitem(last=False)
 
+    def park(self, connection: Connection) -> None:
+        """Lets the client of a connection that has ended recover its sessions."""
+        for socket in connection.sockets.values():
+            if socket.recoverable and not socket.parked:
+                self.recovery.park(socket, self.sessions.encode(socket))
+
+    def end_session(self, sid: str, namespace: str) -> None:
+        """Prevents the recovery of a socket that the client or the application disconnects."""
+        if socket := self.find(sid, namespace):
+            self.recovery.park(socket, b"")
+
+    def handover(self, sid: str, namespace: str) -> int | None:
+        with self.lock:
+            socket = self._own_stand_in(sid, namespace) or self.find(sid, namespace)
+            holds = dict(socket.connection.holds if socket else ())
+            hold = holds.get(namespace) or holds.get("")
+            return hold.number if hold else None
+
     def send_packet(self, eio_sid: str, packet: Any) -> None:
         """Replaces `Server._send_packet`."""
         encoded = encode(packet)
         with self.lock:
             connection = self.connections.get(eio_sid)
-            if connection is None:
+            if connection is None or connection.stand_in:
                 return
             socket = connection.sockets.get(packet.namespace or "/")
             if socket and packet.packet_type == CONNECT:
-                self._admit(socket, Admission.DONE)
-                self.sessions.save(connection)
-                return
-            is_refusal = packet.packet_type == CONNECT_ERROR or (packet.packet_type == DISCONNECT and packet.data)
-            if is_refusal and socket and socket.restoring and socket.admission is not Admission.PENDING:
-                # The credentials may only have expired, and a client does not reconnect after a DISCONNECT packet.
-                connection.link.send(_outgoing.close(connection.conn))
-                return
-            if socket and packet.packet_type == CONNECT_ERROR and socket.admission is Admission.EARLY:
-                # The client is already connected, so the refusal becomes a disconnect, as with `always_connect`.
-                encoded = encode(self._server.packet_class(DISCONNECT, namespace=socket.namespace))
-            connection.link.send(_outgoing.write(connection.conn, encoded))
+                # The missed events follow the admission, so even with `always_connect` the handler decides first.
+                if not (socket.restoring and socket.restoring.recovers):
+                    self.admit(socket)
+            elif socket and packet.packet_type in (CONNECT_ERROR, DISCONNECT):
+                self._dismiss(socket, packet)
+            else:
+                connection.link.send(_outgoing.write(connection.conn, encoded))
+
+    def admit(self, socket: Socket) -> None:
+        """Completes the admission of a socket that the server has accepted."""
+        self._admit(socket, Admission.DONE)
+        socket.connection.environ_size = len(self._server.environ.get(socket.connection.eio_sid, ()))
+        self.sessions.save(socket.connection)
 
     def enter_room(self, sid: str, namespace: str, room: Hashable) -> None:
         with self.lock:
-            socket = self.find(sid, namespace)
+            socket = self._own_stand_in(sid, namespace) or self.find(sid, namespace)
             if socket is None:
                 self._send_for_remote(sid, namespace, lambda to: _outgoing.bulk_join(to, room_name(room)))
                 return
@@ -109,20 +147,21 @@ class Sockets:
             if socket.admission is Admission.PENDING:
                 socket.early_rooms.append(room)
             elif room is not None:
-                socket.connection.link.send(_outgoing.join(socket.connection.conn, namespace, room_name(room)))
+                self.recovery.change_room(socket, room_name(room), joins=True)
 
     def leave_room(self, sid: str, namespace: str, room: Hashable) -> None:
         with self.lock:
-            socket = self.find(sid, namespace)
-            if socket:
+            socket, is_old = self._own_stand_in(sid, namespace) or self.find(sid, namespace), sid in released_sids.get()
+            # A task that a disconnect handler has started must not change the socket's successor.
+            if socket and not (is_old and self._server.manager.is_connected(sid, namespace)):
                 self._server.manager.basic_leave_room(sid, namespace, room)
             # On the node a socket stays in its own room: `skip_sid` and other workers address it by that room.
-            if room == sid or sid in released_sids.get():
+            if room == sid or is_old:
                 return
             if socket is None:
                 self._send_for_remote(sid, namespace, lambda to: _outgoing.bulk_leave(to, room_name(room)))
             elif socket.admission is not Admission.PENDING:
-                socket.connection.link.send(_outgoing.leave(socket.connection.conn, namespace, room_name(room)))
+                self.recovery.change_room(socket, room_name(room), joins=False)
 
     def close_room(self, room: Hashable, namespace: str) -> None:
         with self.lock:
@@ -135,7 +174,12 @@ class Sockets:
         with self.lock:
             if sid in released_sids.get():
                 return False
+            if stand_in := self._own_stand_in(sid, namespace):
+                stand_in.kicked = True
+                return False
             socket = self.find(sid, namespace)
+            if socket and socket.parked:
+                self._send_for_remote(sid, namespace, _outgoing.bulk_disconnect)
             if socket is None and (leaving := self._leaving.get((sid, namespace))):
                 # Until `RELEASED` the node leaves it to this worker to disconnect the socket.
                 self.send_packet(leaving.eio_sid, self._server.packet_class(DISCONNECT, namespace=namespace))
@@ -164,12 +208,12 @@ class Sockets:
                 manager.basic_enter_room(socket.sid, socket.namespace, room)
             except ValueError:
                 # python-socketio refuses to add a socket to the room of another socket.
-                connection.link.send(_outgoing.leave(connection.conn, socket.namespace, room_name(room)))
+                self.recovery.change_room(socket, room_name(room), joins=False)
 
     def join_with_history(self, sid: str, namespace: str, room: str, query: Json, positions: bool) -> "Future[Joined]":
         joined: Future[Joined] = new_future()
         with self.lock:
-            socket = self.find(sid, namespace)
+            socket = self._own_stand_in(sid, namespace) or self.find(sid, namespace)
             if socket is None:
                 raise StarlingError("not_connected", f"{sid!r} is not connected to {namespace} on this worker")
             if not self._links.has_history(room):
@@ -177,10 +221,17 @@ class Sockets:
             link, conn = socket.connection.link, socket.connection.conn
             if positions and link.revision == 1:
                 raise unsupported("positions")
-            if link.failure:
+            if socket.connection.stand_in:
+                self._server.manager.basic_enter_room(sid, namespace, room)
+                read = partial(_outgoing.read, namespace=namespace, room=room, query={"last": 1})
+                self._links.call_history(read, None).add_done_callback(
+                    lambda page: joined.set_result(position_of(page))
+                )
+                return joined
+            if link.failure or socket.parked:
                 joined.set_result(UNCONFIRMED_JOIN)
                 return joined
-            # A resumed socket has never left its rooms, so it already has their events.
+            # A restored socket has never left its rooms, so it does not miss their events.
             query = ({"last": 0} if room in socket.restored_rooms else query) | (
                 {"positions": True} if positions else {}
             )
@@ -203,7 +254,33 @@ class Sockets:
             request = self._links.requests.next_id()
             frame = _outgoing.join_history(request, conn, namespace, room, query)
             self._links.requests.send(link, request, frame, on_reply, Until.SILENCE)
+            self.recovery.count_change(socket)
             return joined
+
+    def _own_stand_in(self, sid: Hashable, namespace: str) -> Socket | None:
+        socket = self._stand_ins.get((sid, namespace))
+        return socket if socket and socket.connection is current_stand_in.get() else None
+
+    def _dismiss(self, socket: Socket, packet: Any) -> None:
+        """Sends a refusal or a DISCONNECT packet."""
+        connection, frame, packet_class = socket.connection, socket.restoring, self._server.packet_class
+        is_refusal, is_pending = (
+            packet.packet_type == CONNECT_ERROR or packet.data,
+            socket.admission is Admission.PENDING,
+        )
+        if frame and not frame.recovers and is_refusal and not is_pending:
+            # The credentials may only have expired, and a client does not reconnect after a DISCONNECT packet.
+            connection.link.send(_outgoing.close(connection.conn))
+            return
+        if frame and frame.recovers and is_pending:
+            # Despite `always_connect`, the client has no CONNECT packet.
+            reason = packet.data or {"message": "Connection rejected by server"}
+            packet = packet_class(CONNECT_ERROR, reason, namespace=socket.namespace)
+        elif packet.packet_type == CONNECT_ERROR and socket.admission is Admission.EARLY:
+            # The client is already connected, so the refusal becomes a disconnect, as with `always_connect`.
+            packet = packet_class(DISCONNECT, namespace=socket.namespace)
+        self.recovery.refused(socket)
+        connection.link.send(_outgoing.write(connection.conn, encode(packet)))
 
     def _send_for_remote(self, sid: str, namespace: str, frame: Callable[[Target], bytes]) -> None:
         """A frame addresses another worker's socket by its room, so any other name would select a whole room."""
@@ -211,10 +288,15 @@ class Sockets:
             self._links.send_all(frame(Target(namespace, [sid])))
 
     def _admit(self, socket: Socket, admission: Admission) -> None:
-        if socket.admission is Admission.PENDING:
-            rooms = [room_name(room) for room in dict.fromkeys(socket.early_rooms) if self.is_member(socket, room)]
-            connect = encode(self._server.packet_class(CONNECT, {"sid": socket.sid}, namespace=socket.namespace))
-            socket.connection.link.send(_outgoing.admit(socket.connection.conn, socket.namespace, rooms, connect))
-            socket.early_rooms.clear()
-            self._pending.discard(socket)
-        socket.admission = admission
+        was_pending, socket.admission = socket.admission is Admission.PENDING, admission
+        if not was_pending:
+            return
+        connection, session = socket.connection, socket.recoverable
+        rooms = [room_name(room) for room in dict.fromkeys(socket.early_rooms) if self.is_member(socket, room)]
+        ids = {"sid": socket.sid} | ({"pid": session.pid} if session and session.pid else {})
+        connect = encode(self._server.packet_class(CONNECT, ids, namespace=socket.namespace))
+        flags = _outgoing.RECOVERABLE if session else 0
+        connection.link.send(_outgoing.admit(connection.conn, socket.namespace, flags, rooms, connect))
+        socket.early_rooms.clear()
+        self._pending.discard(socket)
+        self.recovery.admitted(socket)

@@ -4,15 +4,14 @@ import atexit
 import contextlib
 import logging
 import multiprocessing.util
-import os
 import socket
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent import futures
 from functools import partial
 
-from . import _forks, _signals
+from . import _forks, _reloader, _signals
 from ._dispatch import Job
 from ._history import History, Joined, parse_history, query
 from ._link import LAZY_SECONDS, TICK_SECONDS, Link
@@ -89,8 +88,19 @@ class Starling:
         reply = self._worker.edit_history(namespace, room, epoch, offset, (event, data))
         return bool(reply.result().result["found"])
 
-    def close(self, window: float = 5) -> None:
-        """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks."""
+    def handover(self, sid: str, *, namespace: str = "/") -> int | None:
+        """A number that rises each time that the socket's key of `workers.route_by` passes to a worker.
+
+        Store it with what you save for the key, and refuse a save with a lower one. It is None without a key, and once
+        the socket's disconnect handler has returned.
+        """
+        return self._worker.sockets.handover(sid, namespace)
+
+    def close(self, window: float | None = None) -> None:
+        """Moves the clients to other workers within `window` seconds, runs their disconnect handlers, and unlinks.
+
+        The default is 5 s. Without `resume`, and with at most one other worker, all clients leave at once.
+        """
         if not self._worker.lock.inherited:
             self._worker.stop(window)
             self.wait()
@@ -101,7 +111,7 @@ class Starling:
 
 
 def start(worker: Worker) -> Starling:
-    _spawn(_tick, worker)
+    _forks.spawn(_tick, worker)
     try:
         futures.wait([worker.started], _signals.AFTER_SECONDS)
         with contextlib.nullcontext() if worker.started.done() else _signals.observe(worker.stop_waiting):
@@ -114,8 +124,11 @@ def start(worker: Worker) -> Starling:
     if multiprocessing.parent_process():
         # Such a child ends without running the handlers of `atexit`.
         multiprocessing.util.Finalize(None, flush, exitpriority=0)
+    starling = Starling(worker)
+    cancel = _reloader.close_in_watcher(partial(starling.close, window=0))
+    worker.stopped.add_done_callback(lambda _: cancel())
     worker.serve()
-    return Starling(worker)
+    return starling
 
 
 def _wait(future: "futures.Future[None]") -> None:
@@ -140,39 +153,28 @@ def _flush_at_exit(worker: Worker) -> None:
         log.warning("The process ends without `starling.close()`: its clients' last events may not be handled")
 
 
-def _spawn(target: Callable[..., None], *args: object) -> threading.Thread:
-    pid = os.getpid()
-
-    def run() -> None:
-        try:
-            target(*args)
-        finally:
-            # A greenlet survives `fork`, and then fails at the worker's lock. Ending it would fail in `threading`.
-            if os.getpid() != pid:
-                threading.Event().wait()
-
-    thread = threading.Thread(target=run, name="starling-worker", daemon=True)
-    thread.start()
-    return thread
-
-
 def _advance(worker: Worker, jobs: list[Job]) -> None:
     for link in worker.new_links():
-        _spawn(_run_link, worker, link)
+        _forks.spawn(_run_link, worker, link)
     for job in jobs:
-        _spawn(_run_job, worker, job)
+        _forks.spawn(_run_job, worker, job)
 
 
 def _tick(worker: Worker) -> None:
+    _advance(worker, [])
     while not worker.stopped.done():
-        _advance(worker, [])
         time.sleep(TICK_SECONDS)
-        worker.tick()
+        _advance(worker, worker.tick())
 
 
 def _run_job(worker: Worker, job: Job) -> None:
     worker.serving.result()
-    for call in job:
+    with job.scope.lock:
+        job.scope.context.run(_make_calls, job)
+
+
+def _make_calls(job: Job) -> None:
+    for call in job.calls:
         try:
             call()
         except BaseException:
@@ -230,7 +232,7 @@ def _exchange(worker: Worker, link: Link, stream: socket.socket | TlsStream) -> 
 
     with worker.lock:
         link.on_output, link.on_failure = wake.set, interrupt
-    writer = _spawn(write)
+    writer = _forks.spawn(write)
     try:
         while link.failure is None and (data := stream.recv(1 << 16)):
             _advance(worker, worker.receive(link, data))

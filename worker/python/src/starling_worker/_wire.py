@@ -18,6 +18,10 @@ class Packet(NamedTuple):
     text: str
     attachments: tuple[bytes, ...] = ()
 
+    @property
+    def size(self) -> int:
+        return len(self.text) + sum(map(len, self.attachments))
+
 
 class Target(NamedTuple):
     """The sockets in any of `rooms` (the whole namespace if there is none) and in none of `skipped`."""

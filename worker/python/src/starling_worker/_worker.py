@@ -6,19 +6,20 @@ One lock guards all state, including that of the links and sockets.
 import logging
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import cache, partial
 
 from . import _outgoing, _seams
 from ._application import Application
+from ._closing import Closing
 from ._dialer import Dialer
 from ._discovery import WRONG_NODE, Discovery
 from ._dispatch import Dispatcher, Job
 from ._emitter import Emitter
 from ._errors import ProtocolError, StarlingError
 from ._history import check_position, replacement
-from ._incoming import Ack, Cause, Cluster, Error, Frame, InterestChange, Reply, Welcome
+from ._incoming import Ack, Cause, Claim, Cluster, Error, Evict, Frame, Grant, InterestChange, Reply, Vacate, Welcome
 from ._jobs import Operations
 from ._link import Link
 from ._links import Links
@@ -36,9 +37,13 @@ from ._wire import Json
 log = logging.getLogger("starling_worker")
 
 _CONNECT_SECONDS = 3
-_STOP_GRACE_SECONDS = 5
+_WINDOW_SECONDS = 5
 _FIRST_REMINDER_SECONDS = 1
 _REMINDER_SECONDS = 30
+_NO_CREDENTIALS = (
+    "Nodes with revision 2 of the worker protocol recover a session without comparing the client's credentials: "
+    "upgrade them"
+)
 _NO_ACKS_FROM_REDIS = (
     "A callback does not run for a client of a server on Redis: emit it there, "
     'or set bridge.redis.mode to "in" if no such server is left'
@@ -55,9 +60,10 @@ class Worker:
         self.lock = Lock()
         self.started: Future[None] = new_future()
         self.serving: Future[None] = new_future()
-        self.stopped: Future[None] = new_future()
         self.application = application
         self._links = Links(options)
+        self.id = self._links.id
+        self._is_held = False
         self._discovery = Discovery(options.seeds)
         self.dialer = Dialer(_CONNECT_SECONDS)
         self.sockets = Sockets(application.server, self._links, self.lock)
@@ -68,12 +74,12 @@ class Worker:
         self._remind_at = time.monotonic() + _FIRST_REMINDER_SECONDS
         self._signalled = False
         self._seed_failures = SeedFailures(options.seeds)
-        self._stop_by: float | None = None
-        self._flushes: list[Future[Reply]] | None = None
+        self._closing = Closing(self._links, self._dispatcher)
+        self.stopped = self._closing.stopped
         self._start_syncs: list[Future[Reply]] = []
         self._discovered = False
-        self._resume = options.resume
-        self._profiler = Profiler(application, options)
+        self._options = options
+        self.profiler = Profiler(application, options)
         self._outages = Outages()
         self._notices = Notices()
         emitter = Emitter(application.server, self._links, self.sockets)
@@ -84,13 +90,13 @@ class Worker:
             return Operations(sender, application.server.packet_class)
 
         self._restore_server = _seams.install(
-            application, self.sockets, emitter, in_child, self._dispatcher, options.resume
+            application, self.sockets, emitter, in_child, self._dispatcher, self._yield_to_test_client
         )
 
     def new_links(self) -> list[Link]:
         """The links that the driver must open now. It calls this after each other event, before it starts jobs."""
         with self.lock:
-            if self._stop_by is not None or not self._outages.settle(self._discovery.unlinked()):
+            if self._closing.is_unlinking or not self._outages.settle(self._discovery.unlinked()):
                 return []
             links = [self._dial(address) for address in self._discovery.due([*self._links], time.monotonic())]
             if not self.started.done() and self._discovered:
@@ -104,14 +110,22 @@ class Worker:
         """Lets the jobs run. The driver calls this once, after `started`."""
         with self.lock:
             _seams.forbid_late_connect_handlers(self.application.server)
-            self._profiler.send_changes(self._links)
+            self.profiler.send_changes(self._links)
             self._release_jobs()
-            for link in self._links:
-                link.send_revised(_outgoing.READY)
+            self._send_ready(self._links)
+
+    def hold_ready(self) -> None:
+        """Delays `READY` until `release_ready`."""
+        self._is_held = True
+
+    def release_ready(self) -> None:
+        with self.lock:
+            self._is_held = False
+            self._send_ready(self._links)
 
     def is_ready(self) -> bool:
         with self.lock:
-            return self.serving.done() and self._stop_by is None and self._links.preferred() is not None
+            return self._takes_clients() and self._links.preferred() is not None
 
     def stop_waiting(self) -> None:
         """Makes the next tick complete `started` without a link. A signal handler calls this, so it takes no lock."""
@@ -133,27 +147,28 @@ class Worker:
         with self.lock:
             failure = link.failure or StarlingError("unreachable", reason)
             link.fail(failure)
-            if self._stop_by is None:
+            if not self._closing.has_begun:
                 self._report(link, failure)
             self._discovery.link_ended(link, time.monotonic())
             self._links.remove(link)
-            if link.node is not None and self._stop_by is None:
+            if link.node is not None and not self._closing.is_unlinking:
                 self._outages.link_ended(self._links.sync())
             return self._dispatcher.link_ended(link)
 
-    def tick(self) -> None:
+    def tick(self) -> list[Job]:
         with self.lock:
             now = time.monotonic()
             self._links.tick()
-            if self._resume:
+            if self._options.resume or self._options.recover:
                 self.sockets.sessions.tick(self.sockets.connections.values())
             self._links.requests.expire_acks(now)
-            if self._stop_by is not None:
-                self._continue_stop(overdue=now >= self._stop_by)
+            if self._closing.has_begun:
+                self._closing.advance()
             elif not self.started.done():
                 self._continue_start(now)
             elif self.serving.done():
-                self._profiler.send_changes(self._links)
+                self.profiler.send_changes(self._links)
+            return self._dispatcher.tick()
 
     def flush(self) -> "list[Future[Reply]]":
         """Saves the sessions. The results complete when the nodes have applied all output."""
@@ -191,14 +206,20 @@ class Worker:
                 raise StarlingError("no_history", f"room {room!r} does not match the nodes' workers.history")
             return self._links.call_history(frame, feature)
 
-    def stop(self, window: float) -> None:
+    def stop(self, window: float | None) -> None:
         """Makes the nodes move this worker's clients within `window` seconds. Later ticks complete the stop."""
-        frame = _outgoing.stop(round(window * 1000))
         with self.lock:
-            if self._stop_by is None:
-                self._stop_by = time.monotonic() + window + _STOP_GRACE_SECONDS
-                for link in self._links:
-                    link.send(frame)
+            if window is None:
+                # An application that runs as one process must not have its clients split between two versions.
+                is_alone = not self._options.resume and len(set(self._discovery.peers()) - {self.id}) <= 1
+                window = 0 if is_alone else _WINDOW_SECONDS
+            self._closing.begin(window, ends_links=True)
+
+    def drain(self, window: float) -> "Future[None]":
+        """As `stop`, but the links stay open, so that the application can still emit."""
+        with self.lock:
+            self._closing.begin(window, ends_links=False)
+            return self._closing.drained
 
     def abandon_start(self) -> None:
         """Ends the links and restores the server, unless a failed start has done that."""
@@ -209,13 +230,22 @@ class Worker:
     def _dial(self, address: Address) -> Link:
         linked = self.started.done() and self._links.preferred() is not None
         is_partial = linked and self._outages.is_partial(self._discovery.node_at(address))
-        profile = self._profiler.profile()
-        link = self._links.add(address, self._discovery.peers(), is_partial, profile)
-        self._profiler.note_hello(link, profile)
+        profile = self.profiler.profile()
+        link = self._links.add(address, self._discovery.peers(), is_partial, profile, self._closing.has_begun)
+        self.profiler.note_hello(link, profile)
         self._discovery.dialing(link)
-        if self.serving.done():
-            link.send_revised(_outgoing.READY)
+        if self._closing.has_begun:
+            link.send(_outgoing.stop(0))
+        self._send_ready([link])
         return link
+
+    def _takes_clients(self) -> bool:
+        return self.serving.done() and not self._is_held and not self._closing.has_begun
+
+    def _send_ready(self, links: Iterable[Link]) -> None:
+        if self._takes_clients():
+            for link in links:
+                link.send_revised(_outgoing.READY)
 
     def _continue_start(self, now: float) -> None:
         linked = self._links.preferred() is not None
@@ -231,27 +261,13 @@ class Worker:
         if not self.serving.done():
             self.serving.set_result(None)
 
-    def _continue_stop(self, overdue: bool) -> None:
-        """Waits for the disconnect handlers, then for the nodes to apply their output, and then ends the links."""
-        busy = {connection.link for connection in self.sockets.connections.values()}
-        if all(link.silent for link in busy):
-            for link in self._links:
-                if link.silent and link.ready:
-                    log.warning("Closing without the silent node at %s, which may miss the last events", link.address)
-                    link.fail(StarlingError("timeout", "the node is silent"))
-        if busy:
-            self._flushes = None
-        elif self._flushes is None:
-            self._flushes = self._links.sync()
-        if overdue or (self._flushes is not None and all(flush.done() for flush in self._flushes)):
-            for link in self._links:
-                link.fail(StarlingError("closed", "the worker has stopped"))
-            if not any(self._links) and (overdue or not self.sockets.connections) and not self.stopped.done():
-                self.stopped.set_result(None)
+    def _yield_to_test_client(self) -> None:
+        log.warning("A test client uses this server, so it leaves the cluster and continues as a stock server")
+        with self.lock:
+            self._closing.abort()
 
     def _fail_start(self, failure: StarlingError) -> None:
-        self._stop_by = time.monotonic()
-        self._continue_stop(overdue=True)
+        self._closing.abort()
         self._restore_server()
         self._release_jobs()
         if not self.started.done():
@@ -274,16 +290,20 @@ class Worker:
             case Cluster():
                 self._discovery.update(link, frame.details)
                 self._discovered = True
-                self._profiler.note_cluster(frame.details)
+                self.profiler.note_cluster(frame.details)
             case Reply():
                 self._links.requests.on_reply(link, frame)
             case Ack():
                 if on_ack := self._links.requests.take_ack(frame):
-                    return [iter([partial(on_ack, frame.packet)])]
+                    return [Job(iter([partial(on_ack, frame.packet)]))]
             case Cause():
                 self._notices.count(f"A node is closing a client's connection: {frame.cause}")
             case InterestChange():
                 link.interest.update(frame.added, frame.removed)
+            case Evict():
+                self._dispatcher.evict(link, frame)
+            case Claim() | Vacate() | Grant():
+                self._dispatcher.receive_key(link, frame)
             case Error():
                 raise StarlingError("link_refused" if link.node is None else "node_error", frame.message)
             case _:
@@ -294,8 +314,13 @@ class Worker:
         link.node = details["node"]
         self._discovery.welcomed(link)
         self._outages.linked(link.node)
-        if self._resume and not link.resumes:
-            self._notices.once("resume has no effect on nodes with revision 1 of the worker protocol: upgrade them")
+        for option, is_set in (("resume", self._options.resume), ("recover", self._options.recover)):
+            if is_set and link.revision == 1:
+                self._notices.once(
+                    f"{option} has no effect on nodes with revision 1 of the worker protocol: upgrade them"
+                )
+        if self._options.recover and link.revision == 2:
+            self._notices.once(_NO_CREDENTIALS)
         if not self.started.done():
             # A node assigns connections to the worker only after all its shards have processed the link.
             self._start_syncs.append(self._links.requests.call(link, _outgoing.sync))
@@ -303,6 +328,4 @@ class Worker:
         if details["settings"].get("redis"):
             self._links.on_ack_request = partial(self._notices.once, _NO_ACKS_FROM_REDIS)
         log.info("Linked to node %s at %s", details["name"], link.address)
-        self._profiler.note_settings(details["settings"])
-        for difference in self.application.differences(details["settings"]):
-            self._notices.once(f"A setting differs from that of a node: {difference}")
+        self.profiler.note_settings(details["settings"])

@@ -1,0 +1,49 @@
+"""Flask-SocketIO's copy of `flask.session`, which handlers change, and the cookie from which it was made.
+
+Invariant: a saved copy is restored only if the application still accepts the cookie. A new `SECRET_KEY`, an expired
+cookie or a deleted server-side session therefore signs out a resumed or recovered client too.
+"""
+
+import hashlib
+import importlib
+from collections.abc import Mapping
+from typing import Any
+
+APP = "flask.app"
+# The entry of the environ in which Flask-SocketIO keeps a connection's copy.
+COPY = "saved_session"
+
+# Server-side sessions have this entry from the start.
+_PERMANENT = "_permanent"
+
+
+class CookieSession:
+    """What the handshake's cookie opens now. The constructor runs application code."""
+
+    __slots__ = ("_has_cookie", "_values", "digests")
+
+    def __init__(self, environ: Mapping[str, Any]) -> None:
+        flask, app = importlib.import_module("flask"), environ[APP]
+        with app.request_context(dict(environ)):
+            self._values = dict(flask.session)
+            self._has_cookie = app.config["SESSION_COOKIE_NAME"] in flask.request.cookies
+        self.digests = {
+            repr(name): hashlib.sha256(repr(value).encode()).hexdigest()[:16]
+            for name, value in self._values.items()
+            if name != _PERMANENT
+        }
+
+    def is_void(self, earlier: Mapping[str, str] | None) -> bool:
+        """Whether the cookie no longer opens a session. `earlier` has the saved digests; older workers saved none."""
+        return not self.digests and (self._has_cookie if earlier is None else bool(earlier))
+
+    def merge(self, saved: Mapping[Any, Any], earlier: Mapping[str, str] | None) -> Any:
+        """The saved copy, with the changes that a server-side session has had since `earlier`."""
+        merged = dict(saved)
+        if earlier is not None:
+            for name in {*saved, *self._values}:
+                if earlier.get(repr(name)) != self.digests.get(repr(name)):
+                    merged.pop(name, None)
+                    if name in self._values:
+                        merged[name] = self._values[name]
+        return importlib.import_module("flask_socketio")._ManagedSession(merged)

@@ -1,0 +1,38 @@
+"""The private id with which a client recovers its session, and its removal from `auth`.
+
+A client sends the id whenever it reconnects, also to a version of the application that no longer has `recover`. The
+ids of this package therefore end in two fixed bytes, which distinguish them from an application's own `auth.pid`.
+"""
+
+import base64
+import re
+import secrets
+from typing import Any
+
+from ._convert import encode
+from ._wire import Packet
+
+_SHAPE = re.compile(r"[A-Za-z0-9_-]{21}[AQgw]")
+_MARK = b"\x5a\x71"
+
+
+def new_private_id() -> str:
+    return base64.urlsafe_b64encode(secrets.token_bytes(16 - len(_MARK)) + _MARK).decode().rstrip("=")
+
+
+def split_private_id(packet_class: Any, connect: Packet, recover: bool) -> tuple[str | None, Packet]:
+    """Returns the id in a CONNECT packet, and the packet without `pid` and `offset`."""
+    if '"pid"' not in connect.text:
+        return None, connect
+    try:
+        decoded = packet_class(encoded_packet=connect.text)
+    except (ValueError, RecursionError):
+        # The server reports the error when it decodes the packet.
+        return None, connect
+    pid = decoded.data.get("pid") if isinstance(decoded.data, dict) else None
+    if not (isinstance(pid, str) and _SHAPE.fullmatch(pid)):
+        return None, connect
+    if not (recover or base64.urlsafe_b64decode(pid + "==").endswith(_MARK)):
+        return None, connect
+    decoded.data = {name: value for name, value in decoded.data.items() if name not in ("pid", "offset")} or None
+    return pid, encode(decoded)

@@ -1,0 +1,190 @@
+"""The steps that pass a connection's handshake, packets and end to python-socketio.
+
+Application code never runs here. A step yields each call into the application, and the driver makes that call, or
+awaits it, without the lock.
+"""
+
+import time
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextvars import ContextVar
+from functools import partial
+from typing import Any
+
+from . import _flask_session, _outgoing
+from ._connection import Admission, Connection, Recoverable, released_sids
+from ._endings import Endings
+from ._engine import AsyncEngineSocket, EngineSocket
+from ._environ import RECOVERED, RESUMED, TRIAL, build_environ
+from ._incoming import Data
+from ._private_id import new_private_id, split_private_id
+from ._sessions import is_saved
+from ._sockets import Sockets
+from ._wire import Json, Packet
+
+Call = Callable[[], object]
+Calls = Iterator[Call]
+
+SERVER_DISCONNECT = "server disconnect"
+MOVE_REASON = "server shutting down"
+POLL_SECONDS = 0.02
+
+_HANDLER_WAIT_SECONDS = 5
+# How long after its start the handler of a client's last event delays the disconnect, which deletes its session.
+_HEAD_START_SECONDS = 0.25
+
+_REASONS = {
+    "parse error": "transport error",
+    "forced close": SERVER_DISCONNECT,
+    "server namespace disconnect": SERVER_DISCONNECT,
+    "client namespace disconnect": "client disconnect",
+}
+
+_reserved_sid: ContextVar[str | None] = ContextVar("reserved_sid", default=None)
+
+
+def python_reason(reason: str) -> str:
+    """python-socketio's name for a node's disconnect reason."""
+    return _REASONS.get(reason, reason)
+
+
+class Steps:
+    def __init__(self, server: Any, sockets: Sockets, endings: Endings, environ: Mapping[str, object]) -> None:
+        self.random_id: Callable[[], str] = server.eio.generate_id
+        self._server = server
+        self._sockets = sockets
+        self._lock = sockets.lock
+        self._endings = endings
+        self._environ = environ
+
+    def generate_id(self) -> str:
+        """Replaces `eio.generate_id`, so that a new socket gets the id that its node has reserved."""
+        sid = _reserved_sid.get()
+        _reserved_sid.set(None)
+        return sid or self.random_id()
+
+    def handshake(self, connection: Connection, request: Json) -> Calls:
+        server = self._server
+        environ: dict[str, Any] = {}
+        # This refusal stands if the check raises an exception.
+        refusal: str | None = "Bad Request"
+
+        def check() -> None:
+            nonlocal refusal
+            environ.update(build_environ(request, server.async_mode), **self._environ)
+            environ[TRIAL] = connection.stand_in
+            refusal = self._refusal(environ, request["transport"])
+            if not refusal and _flask_session.APP in environ and is_saved(connection):
+                connection.cookie_session = _flask_session.CookieSession(environ)
+
+        yield check
+        if refusal:
+            with self._lock:
+                connection.link.send(_outgoing.refuse(connection.conn, 400, f'"{refusal}"'))
+                self.forget(connection)
+            return
+        yield self.register(connection, environ)
+        with self._lock:
+            connection.link.send(_outgoing.accept(connection.conn))
+
+    def register(self, connection: Connection, environ: dict[str, Any]) -> Call:
+        """Returns the call that gives the connection to the server."""
+        engine_socket = AsyncEngineSocket if self._server.is_asyncio_based() else EngineSocket
+        self._server.eio.sockets[connection.eio_sid] = engine_socket(self._server, connection, self._sockets)
+        return partial(self._server._handle_eio_connect, connection.eio_sid, environ)
+
+    def deliver(self, connection: Connection, frame: Data) -> Calls:
+        server, eio_sid = self._server, connection.eio_sid
+        if connection.closing:
+            pass
+        elif frame.reserved_sid:
+            yield from self.connect(
+                connection, frame.reserved_sid, frame.packet, 0 if connection.link.recovers else None
+            )
+        else:
+            yield partial(server._handle_eio_message, eio_sid, frame.packet.text)
+            for attachment in frame.packet.attachments:
+                # If the server has rejected the packet, it would parse an attachment as the next packet.
+                if eio_sid in server._binary_packet:
+                    yield partial(server._handle_eio_message, eio_sid, attachment)
+        with self._lock:
+            connection.link.consume(frame.cost)
+
+    def connect(
+        self, connection: Connection, sid: str, packet: Packet, claim: int | None
+    ) -> Generator[Call, None, bool]:
+        """Runs the connect handler. Returns false after an exception. With a `claim` the socket is recoverable."""
+        server, frame = self._server, connection.restoring
+        pid, packet = split_private_id(server.packet_class, packet, connection.link.recovers)
+        is_recovered = frame is not None and frame.recovers
+        if claim is not None:
+            connection.next_recoverable = Recoverable(
+                claim, pid if is_recovered else None if frame else new_private_id()
+            )
+        environ = server.environ.get(connection.eio_sid, {})
+        environ.update({RESUMED: frame is not None and not is_recovered, RECOVERED: is_recovered})
+        connection.environ_size = 0
+        returned = False
+
+        def call() -> None:
+            nonlocal returned
+            server._handle_eio_message(connection.eio_sid, packet.text)
+            returned = True
+
+        async def call_async() -> None:
+            nonlocal returned
+            await server._handle_eio_message(connection.eio_sid, packet.text)
+            returned = True
+
+        _reserved_sid.set(sid)
+        yield call_async if server.is_asyncio_based() else call
+        _reserved_sid.set(None)
+        connection.next_recoverable, connection.environ_size = None, len(environ)
+        return returned
+
+    def close(self, connection: Connection, reason: str, on_parked: Callable[[], None]) -> Calls:
+        until = connection.last_start + _HEAD_START_SECONDS
+        yield from self.wait_while(lambda: connection.handlers and time.monotonic() < until)
+        with self._lock:
+            was_closing, connection.closing = connection.closing, True
+            if reason != "parse error":
+                self._sockets.park(connection)
+            on_parked()
+            parked = frozenset(socket.sid for socket in connection.sockets.values() if socket.parked)
+        # A client closes its transport when the server disconnects it. The disconnect handler, which may still be
+        # running in another task, needs the session and the rooms.
+        yield from self.wait_while(lambda: self.is_disconnecting(connection))
+        if not was_closing:
+            released_sids.set(parked)
+            yield partial(self._server._handle_eio_disconnect, connection.eio_sid, python_reason(reason))
+        with self._lock:
+            self.forget(connection)
+
+    def wait_while(self, condition: Callable[[], object]) -> Calls:
+        for _ in range(round(_HANDLER_WAIT_SECONDS / POLL_SECONDS)):
+            if not condition():
+                return
+            yield partial(self._server.sleep, POLL_SECONDS)
+
+    def is_disconnecting(self, connection: Connection) -> bool:
+        with self._lock:
+            admitted = (socket for socket in connection.sockets.values() if socket.admission is Admission.DONE)
+            return not all(self._server.manager.is_connected(socket.sid, socket.namespace) for socket in admitted)
+
+    def forget(self, connection: Connection) -> None:
+        server = self._server
+        # Sockets remain if a connect or disconnect handler has raised an exception.
+        for socket in list(connection.sockets.values()):
+            server.manager.basic_disconnect(socket.sid, socket.namespace)
+        connection.closing = True
+        self._endings.add(connection)
+        for table in (self._sockets.connections, server.eio.sockets, server.environ, server._binary_packet):
+            table.pop(connection.eio_sid, None)
+
+    def _refusal(self, environ: dict[str, Any], transport: str) -> str | None:
+        """Applies the restrictions that the application has configured. The node has applied its own."""
+        eio, origin = self._server.eio, environ.get("HTTP_ORIGIN")
+        if origin and eio.cors_allowed_origins:
+            allowed = eio._cors_allowed_origins(environ)
+            if allowed is not None and origin not in allowed:
+                return "Not an accepted origin."
+        return None if transport in eio.transports else "Invalid transport"
