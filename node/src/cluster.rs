@@ -229,6 +229,8 @@ impl Sampler {
         metrics.connections_limit.set(bytes(limit as u64));
         let queued: usize = context.workers.links().iter().map(|link| link.queued_bytes()).sum();
         metrics.worker_queue_bytes.set(bytes(queued as u64));
+        let refusing = context.workers.links().iter().filter_map(|link| context.workers.refusals_of(link)).count();
+        metrics.workers_refusing.set(bytes(refusing as u64));
         metrics.slots_owned.set(bytes(node_stats(context).slots));
         self.threads.sample(&context.threads, &metrics.runtime_busy_ratio, clock::now());
         let census = Census::of(context);

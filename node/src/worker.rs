@@ -9,6 +9,7 @@
 //! | `event` | Encodes the frames that a node sends |
 //! | `packet` | A Socket.IO packet from a worker, encoded once for all recipients |
 //! | `link` | One link's output queue, credit and load |
+//! | `admissions` | Whether a worker admits its new clients |
 //! | `profile` | Which workers may serve clients |
 //! | `registry` | The links of this node |
 //! | `reconnects` | Orders a polling client's new connection behind its old one |
@@ -18,6 +19,7 @@
 //! | `batch` | What a link passes to a shard |
 //! | `emitted` | The batches of emitters |
 
+pub(crate) mod admissions;
 pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod decode;
@@ -37,7 +39,7 @@ pub(crate) mod route;
 pub(crate) const PROTOCOL: &str = "starling-worker/1";
 
 /// The newest revision of the protocol. A link uses the frames that both of its ends know.
-pub(crate) const REVISION: u16 = 2;
+pub(crate) const REVISION: u16 = 3;
 
 /// Starts the deduplication id of a worker's publish. In worker mode no other publisher may use it.
 pub(crate) const PUBLISH_ID_PREFIX: char = '\u{1}';
@@ -68,6 +70,22 @@ impl ConnId {
 
     pub(crate) fn shard(self) -> usize {
         (self.0 % ConnId::SHARDS) as usize
+    }
+}
+
+/// Identifies a `VACATE` on a link. It contains the number of the shard that sent it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct VacateId(u32);
+
+impl VacateId {
+    const SHARDS: u32 = 64;
+
+    pub(crate) fn new(shard: u8, serial: u32) -> VacateId {
+        VacateId(serial.wrapping_mul(VacateId::SHARDS) + u32::from(shard))
+    }
+
+    pub(crate) fn shard(self) -> usize {
+        (self.0 % VacateId::SHARDS) as usize
     }
 }
 

@@ -267,6 +267,15 @@ spec:
             summary: "workers of {{ $labels.instance }} do not reply to handshakes"
             runbook: docs/how-to/runbook.md#starlingworkerslow
 
+        - alert: StarlingWorkerRefusesAll
+          # The node compares each worker with the others, so the bad logins that any worker refuses do not count.
+          expr: starling_workers_refusing > 0
+          for: 2m
+          labels: {severity: warning}
+          annotations:
+            summary: "a worker of {{ $labels.instance }} refuses every new client"
+            runbook: docs/how-to/runbook.md#starlingworkerrefusesall
+
         - alert: StarlingWorkerLinksFail
           # The other reasons occur in every deploy or restart.
           expr: increase(starling_worker_links_ended_total{reason=~"timeout|overflow|malformed"}[15m]) > 0

@@ -317,6 +317,20 @@ tests:
     promql_expr_test: &none_at_20m
       - {expr: *firing, eval_time: 20m, exp_samples: []}
 
+  - name: "StarlingWorkerRefusesAll fires: a worker has lost its database"
+    interval: 1m
+    input_series:
+      - {series: 'starling_workers_refusing{namespace="chat",instance="a"}', values: '0x5 1x20'}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="StarlingWorkerRefusesAll"}', value: 1}]}
+
+  - name: "StarlingWorkerRefusesAll is quiet: bad logins are refused, and a new worker needed a moment"
+    interval: 1m
+    input_series:
+      - {series: 'starling_workers_refusing{namespace="chat",instance="a"}', values: '0x9 1 0x10'}
+      - {series: 'starling_worker_handshakes_total{namespace="chat",instance="a",result="refused"}', values: '0+90x20'}
+    promql_expr_test: *none_at_10m
+
   - name: "StarlingWorkerLinksFail fires: a worker froze"
     interval: 1m
     input_series:

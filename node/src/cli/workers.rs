@@ -32,6 +32,9 @@ struct Worker {
     /// The nodes that it is linked to.
     links: usize,
     connections: usize,
+    /// The new clients that it has refused in a row, if it evidently refuses all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refusing: Option<u64>,
 }
 
 /// Fetches the workers. Returns `None` if the node is not in worker mode or does not list them, as an older release.
@@ -47,7 +50,7 @@ impl Summary {
         let (held, moved) =
             report.nodes.iter().fold((0, 0), |(held, moved), node| (held + node.held, moved + node.moved));
         let problem = |node: &NodeWorkers| Some(format!("{} admits no clients: {}", node.node, node.waiting.as_ref()?));
-        let problems = report.nodes.iter().filter_map(problem).collect();
+        let mut problems: Vec<String> = report.nodes.iter().filter_map(problem).collect();
         for node in report.nodes {
             if node.workers.iter().all(|link| link.state == "stopping") {
                 nodes_without_worker.push(node.node);
@@ -60,12 +63,18 @@ impl Summary {
                 (worker.id, worker.name) = (link.id, link.name);
                 worker.links += 1;
                 worker.connections += link.connections;
+                if let Some(refused) = link.refusing {
+                    *worker.refusing.get_or_insert(0) += u64::from(refused);
+                }
             }
         }
+        problems.extend(workers.values().filter_map(|Worker { id, name, refusing, .. }| {
+            Some(format!("the worker {id} ({name}) refuses every new client: {} in a row", (*refusing)?))
+        }));
         Summary { workers: workers.into_values().collect(), nodes_without_worker, held, moved, problems, nodes }
     }
 
-    /// One sentence for each node that running workers have not reached.
+    /// One sentence for each node that running workers have not reached, and for each worker that refuses all clients.
     pub(super) fn problems(&self) -> Vec<String> {
         self.problems.clone()
     }
@@ -76,7 +85,8 @@ impl Summary {
         if !self.workers.is_empty() {
             lines.push("WORKER    STATE     NODES  CONNECTIONS  NAME".to_owned());
         }
-        for Worker { id, name, state, links, connections } in &self.workers {
+        for Worker { id, name, state, links, connections, refusing } in &self.workers {
+            let state = if refusing.is_some() { "refusing" } else { state };
             let nodes = format!("{links}/{}", self.nodes);
             lines.push(format!("{id:<8}  {state:<8}  {nodes:>5}  {connections:>11}  {name}"));
         }
@@ -84,7 +94,8 @@ impl Summary {
             lines.push(format!("connections: {} held for a worker, {} moved between workers", self.held, self.moved));
         }
         if !self.nodes_without_worker.is_empty() {
-            lines.push(format!("no worker at {}: clients receive 503", self.nodes_without_worker.join(", ")));
+            lines
+                .push(format!("no worker at {}: clients wait, then receive 503", self.nodes_without_worker.join(", ")));
         }
         lines
     }
@@ -105,7 +116,7 @@ mod tests {
         let expected = [
             "WORKER    STATE     NODES  CONNECTIONS  NAME",
             "w         slow        2/3            5  chat",
-            "no worker at c: clients receive 503",
+            "no worker at c: clients wait, then receive 503",
         ];
         assert_eq!(Summary::of(report).lines(), expected);
     }

@@ -128,7 +128,7 @@ async fn begin(
         if let Some((conn, verdict)) = shard.with(|gateway| gateway.workers_mut().begin_handshake(&describe, route)) {
             return Ok((Offer { shard: shard.clone(), conn }, verdict));
         }
-        waiting = waiting.or_else(|| Waiting::begin(workers.waiting_handshakes()));
+        waiting = waiting.or_else(|| Waiting::begin(&context.metrics.worker_handshakes_waiting));
         if waiting.is_none() || deadline <= Instant::now() || !context.shutdown.is_accepting() {
             warn_limited!(
                 "refusing a client with 503: no worker that takes clients is linked to this node (workers.enabled is on)"

@@ -16,6 +16,7 @@
 //! | `storage`, `subscription` | The requests to the owners of rooms |
 //! | `acks` | The acks for a worker's broadcasts |
 //! | `resume` | The connections that move between workers |
+//! | `claims` | The connections that wait until their worker alone has their key |
 //! | `recovery` | The sessions that the cluster holds for the workers' sockets |
 //!
 //! These act on that state, and reach the rest of the shard through the traits in `host`:
@@ -26,8 +27,10 @@
 //! | `driver` | Receives a worker's commands, and runs them when their order allows |
 //! | `executor` | Applies one operation |
 //! | `mover` | The steps of a move between workers |
+//! | `balancer` | Tries connections at a new worker, and moves them there |
+//! | `handover` | Continues the connections whose key was granted |
 //! | `admission` | Creates the sockets that a worker admits |
-//! | `restorer` | The steps of a recovery. `shard::worker_recovery` runs them |
+//! | `restorer` | The steps of a recovery. `shard::recovery_task` runs them |
 //! | `closing` | Ends a connection |
 //! | `membership` | Joins and leaves, with and without history |
 //! | `tracker` | Keeps the session of a connected socket up to date |
@@ -39,11 +42,14 @@
 mod acks;
 mod admission;
 mod backlogs;
+mod balancer;
+mod claims;
 pub(crate) mod closing;
 mod connections;
 mod delivery;
 pub(crate) mod driver;
 mod executor;
+mod handover;
 pub(crate) mod host;
 mod interest;
 pub(crate) mod journals;
@@ -80,7 +86,7 @@ use self::{
     operation::{Operation, Step},
     order::Scheduler,
     recovery::Sessions,
-    resume::Departures,
+    resume::{Balance, Departures},
     sequencer::Sequencer,
     subscription::HistoryJoin,
 };
@@ -137,8 +143,7 @@ pub(crate) struct Workers {
     acks: GroupAcks,
     interest: Interest,
     sessions: Sessions,
-    /// When the workers' loads are compared next.
-    rebalance_at: Option<Instant>,
+    balance: Balance,
     /// This shard's part of the gauge of held connections.
     reported_held: i64,
     /// Rooms whose oldest frame may no longer have to wait.
@@ -189,9 +194,12 @@ impl Workers {
             Some(&self.peers.get(&link::choose(links, self.rotation)?.id())?.link)
         });
         let link = link.filter(|link| !link.is_congested())?.clone();
+        if route.is_none() {
+            link::note_choice(self.peers.values().map(|peer| &*peer.link), link.id());
+        }
         // The connection may have to move once its first namespace is known.
         let may_move = link.hello().resume || self.routes_by_namespace;
-        Some(self.connections.offer(&link, &describe(), route, may_move))
+        Some(self.connections.offer(&link, describe(), route, may_move, clock::now()))
     }
 
     /// Is notified when [`Workers::begin_handshake`] may have found a worker.
@@ -209,6 +217,11 @@ impl Workers {
             is_elsewhere || !may_take_clients
         });
         self.peers_changed.notify_waiters();
+    }
+
+    /// The links that have not ended, oldest first.
+    fn links(&self) -> Vec<Arc<Link>> {
+        self.peers.values().map(|peer| &peer.link).filter(|link| !link.has_ended()).cloned().collect()
     }
 
     fn worker_for(&self, route: RouteKey) -> Option<&Arc<Link>> {
@@ -272,7 +285,8 @@ impl Workers {
             && !self.connections.has_parking()
             && !self.interest.has_changes()
             && !self.interest.needs_sweep()
-            && self.rebalance_at.is_none()
+            && self.balance.is_idle()
+            && self.connections.claims().is_empty()
             && !self.sessions.has_unwritten();
         if !is_idle || !self.unsubscribed.is_empty() || self.peers.values().any(Peer::needs_ticks) {
             self.next_tick.get_or_insert(now + TICK);

@@ -17,7 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     ConnId,
-    command::{Action, Broadcast, Bulk, Publish, Range, Target, Verdict},
+    command::{Action, Broadcast, Bulk, HandoverReply, Publish, Range, Target, Verdict},
     event::Event,
     link::{Link, LinkId},
 };
@@ -58,6 +58,7 @@ pub(crate) enum Input {
     /// The share is present if the action reads history.
     Connection(ConnId, Action, Option<Share>),
     Shared(Shared),
+    Handover(HandoverReply),
     /// The worker's operations up to this position have been passed on.
     Position(u64),
     /// The worker has parked the session of this socket.

@@ -9,10 +9,11 @@ use mesh::room::RoomKey;
 use serde::Deserialize;
 
 use super::{
-    ConnId,
+    ConnId, VacateId,
     journal::{self, Park},
     packet::Packet,
     profile::Profile,
+    route::RouteKey,
 };
 
 /// One frame of a worker.
@@ -59,6 +60,24 @@ pub(crate) enum Command {
     Evicted {
         request: u32,
     },
+    Handover(HandoverReply),
+}
+
+/// A reply in a trial or in the handover of a key. It does not wait for the worker's earlier operations.
+#[derive(Debug)]
+pub(crate) enum HandoverReply {
+    Tried { conn: ConnId, accepted: bool },
+    Claimed { conn: ConnId, key: RouteKey, granted: bool },
+    Vacated { request: VacateId, highest: u64 },
+}
+
+impl HandoverReply {
+    pub(crate) fn shard(&self) -> usize {
+        match self {
+            HandoverReply::Tried { conn, .. } | HandoverReply::Claimed { conn, .. } => conn.shard(),
+            HandoverReply::Vacated { request, .. } => request.shard(),
+        }
+    }
 }
 
 /// A request to remove or replace one stored message.
@@ -113,6 +132,11 @@ impl Hello {
     /// Whether the worker knows the frames of revision 2.
     pub(crate) fn is_revised(&self) -> bool {
         self.revision >= 2
+    }
+
+    /// Whether the worker knows the frames of revision 3: trials, `MOVED`, and the handover of keys.
+    pub(crate) fn knows_handovers(&self) -> bool {
+        self.revision >= 3
     }
 
     /// The worker's key in journals and recovery tokens.

@@ -13,11 +13,15 @@ use mesh::room::RoomKey;
 use serde::Deserialize;
 
 use super::{
-    ProtocolError,
-    command::{Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, Hello, Publish, Target, Verdict},
+    ProtocolError, VacateId,
+    command::{
+        Action, Admit, Broadcast, Bulk, BulkAction, Change, Command, Edit, HandoverReply, Hello, Publish, Target,
+        Verdict,
+    },
     fields::{FieldError, Fields},
     journal::Park,
     packet::{Kind, Packet},
+    route::RouteKey,
 };
 
 /// The largest `length` of a frame.
@@ -129,6 +133,7 @@ fn command(kind: u8, fields: &mut Fields) -> Result<Option<Command>, FieldError>
             Command::Park { namespace, socket, park }
         }
         94 => Command::Evicted { request: fields.u32()? },
+        95..=97 => Command::Handover(handover(kind, fields)?),
         111 => Command::Profile(fields.json()?),
         120 | 121 => Command::Edit(edit(fields, kind == 121)?),
         _ => return Ok(None),
@@ -154,6 +159,21 @@ fn action(kind: u8, fields: &mut Fields) -> Result<Action, FieldError> {
         110 => Action::Adopt { namespace: fields.namespace()?, pid: fields.str()? },
         112 => Action::Drain,
         _ => Action::Close,
+    })
+}
+
+fn handover(kind: u8, fields: &mut Fields) -> Result<HandoverReply, FieldError> {
+    Ok(match kind {
+        95 => {
+            let (conn, _namespace) = (fields.conn()?, fields.namespace()?);
+            HandoverReply::Tried { conn, accepted: fields.u8()? == 1 }
+        }
+        96 => {
+            let (conn, key) = (fields.conn()?, RouteKey::parse(&fields.str()?));
+            let key = key.ok_or(FieldError::Invalid("the key must be that of a CLAIM"))?;
+            HandoverReply::Claimed { conn, key, granted: fields.u8()? == 1 }
+        }
+        _ => HandoverReply::Vacated { request: VacateId(fields.u32()?), highest: fields.u64()? },
     })
 }
 

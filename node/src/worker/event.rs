@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use protocol::{engine::Message, socketio::Encoded};
 use serde_json::Value;
 
-use super::ConnId;
+use super::{ConnId, VacateId, route::RouteKey};
 
 /// One frame of a node.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +36,10 @@ pub(crate) enum Event<'a> {
     Restore(ConnId, &'a Restore<'a>),
     Release { conn: ConnId, timeout: Duration, optional: bool },
     Evict { request: u32, namespace: &'a str, socket: &'a str, claim: u64 },
+    Moved { conn: ConnId, pending: bool, ended: &'a [ByteString], reason: &'a str },
+    Claim { conn: ConnId, key: RouteKey, namespace: &'a str },
+    Vacate(VacateId, RouteKey),
+    Grant(RouteKey, u64),
 }
 
 /// A socket that a worker is to resume or recover.
@@ -108,6 +112,12 @@ impl Event<'_> {
             Event::Evict { request, namespace, socket, claim } => {
                 frame.kind(21).u32(request).str(namespace).str(socket).u64(claim)
             }
+            Event::Moved { conn, pending, ended, reason } => {
+                frame.kind(22).u64(conn.0).flag(pending).names(ended).str(reason)
+            }
+            Event::Claim { conn, key, namespace } => frame.kind(23).u64(conn.0).str(&key.to_string()).str(namespace),
+            Event::Vacate(request, key) => frame.kind(24).u32(request.0).str(&key.to_string()),
+            Event::Grant(key, number) => frame.kind(25).str(&key.to_string()).u64(number),
         };
         let length = out.len() - start - 4;
         out[start..start + 4].copy_from_slice(&narrow(length).to_be_bytes());

@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{command::Hello, event::Event, profile::Profile};
+use super::{admissions::Admissions, command::Hello, event::Event, profile::Profile};
 use crate::metrics::WorkerLinkEnd;
 
 /// The most credit that a worker can have, whatever it grants.
@@ -36,6 +36,7 @@ pub(crate) struct Link {
     flushed: Notify,
     credit: AtomicI64,
     connections: AtomicUsize,
+    admissions: Admissions,
     silent: AtomicBool,
     stopping: AtomicBool,
     ready: AtomicBool,
@@ -177,6 +178,10 @@ impl Link {
         self.connections.fetch_sub(1, Relaxed);
     }
 
+    pub(crate) fn admissions(&self) -> &Admissions {
+        &self.admissions
+    }
+
     /// Sets whether the worker has missed its pings.
     pub(crate) fn set_silent(&self, silent: bool) {
         self.silent.store(silent, Relaxed);
@@ -281,12 +286,20 @@ pub(crate) fn choose<'a>(links: impl Iterator<Item = &'a Link>, rotation: usize)
     active.sort_by_key(|link| &link.hello.id);
     let first = rotation % active.len();
     active.rotate_left(first);
-    active.into_iter().min_by_key(|link| (link.is_starting(), !link.is_responsive(), link.connections()))
+    let is_unfit = |link: &Link| (link.is_starting(), !link.is_responsive(), link.admissions.has_had_its_share());
+    active.into_iter().min_by_key(|link| (is_unfit(link), link.connections()))
+}
+
+/// Records that a new connection went to `chosen`.
+pub(crate) fn note_choice<'a>(links: impl Iterator<Item = &'a Link> + Clone, chosen: LinkId) {
+    let workers = links.clone().filter(|link| link.takes_clients() && !link.hello.standby).count();
+    links.for_each(|link| link.admissions.note_turn(link.id == chosen, workers));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::worker::admissions::Totals;
 
     fn link(id: &str, standby: bool, connections: usize) -> Link {
         let link = Link::new(LinkId(0), Hello { id: id.into(), standby, window: 1, ..Hello::default() }, 0);
@@ -305,6 +318,20 @@ mod tests {
         links[1].set_silent(true);
         links[2].set_stopping();
         assert_eq!(chosen(&links, 0), Some("a"));
+    }
+
+    #[test]
+    fn a_worker_that_admits_nobody_gets_only_its_share() {
+        let links = [(0, 900), (1, 900), (2, 0)].map(|(id, load)| Link { id: LinkId(id), ..link("a", false, load) });
+        links[..2].iter().for_each(|link| link.admissions.note_admitted(&Totals::default()));
+        let take = |_: &u32| {
+            let id = choose(links.iter(), 0).unwrap().id;
+            note_choice(links.iter(), id);
+            id == LinkId(2)
+        };
+        assert_eq!((0..30).filter(take).count(), 10);
+        links[2].admissions.note_admitted(&Totals::default());
+        assert_eq!((0..30).filter(take).count(), 30);
     }
 
     #[test]

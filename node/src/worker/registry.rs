@@ -7,11 +7,11 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
+    admissions::Totals,
     command::Hello,
     emitted::Inbox,
     event::Event,
@@ -23,6 +23,7 @@ use super::{
 use crate::{
     logging::log_limit::warn_limited,
     metrics::{Metrics, WorkerDrop, WorkerLinkEnd},
+    runtime::clock,
 };
 
 /// The links of this node, and the tasks that serve them.
@@ -37,7 +38,7 @@ pub(crate) struct Registry {
     facts: Facts,
     emitted: Inbox,
     reconnects: Reconnects,
-    waiting_handshakes: Gauge,
+    admissions: Totals,
 }
 
 impl Registry {
@@ -83,9 +84,13 @@ impl Registry {
         &self.reconnects
     }
 
-    /// The number of handshakes that wait for a worker to link.
-    pub(crate) fn waiting_handshakes(&self) -> &Gauge {
-        &self.waiting_handshakes
+    pub(crate) fn admissions(&self) -> &Totals {
+        &self.admissions
+    }
+
+    /// The number of clients that a worker has refused in a row, if it evidently refuses all and still gets some.
+    pub(crate) fn refusals_of(&self, link: &Link) -> Option<u32> {
+        link.admissions().refuses_all(&self.admissions, clock::now()).filter(|_| link.takes_clients())
     }
 
     pub(crate) fn remove(&self, id: LinkId) {

@@ -3,12 +3,12 @@
 //! Invariant: the result depends only on the key and on the workers' ids. So all nodes agree, and a worker that comes or
 //! goes moves only its own keys.
 
-use std::{num::NonZeroU64, sync::Arc};
+use std::{cmp::Reverse, fmt, num::NonZeroU64, sync::Arc};
 
 use http::{Request, header};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::link::Link;
+use super::{command::Hello, link::Link};
 use crate::config::route_by::RouteBy;
 
 /// The hash of the value that `workers.route_by` names.
@@ -18,6 +18,11 @@ pub(crate) struct RouteKey(NonZeroU64);
 impl RouteKey {
     pub(crate) fn of(value: &[u8]) -> RouteKey {
         RouteKey(NonZeroU64::new(xxh3_64(value)).unwrap_or(NonZeroU64::MIN))
+    }
+
+    /// Reads a key as it is displayed.
+    pub(crate) fn parse(text: &str) -> Option<RouteKey> {
+        NonZeroU64::new(u64::from_str_radix(text, 16).ok()?).map(RouteKey)
     }
 
     /// Returns `None` if the handshake has no such value.
@@ -39,10 +44,21 @@ impl RouteKey {
         }
     }
 
-    /// The key's worker, or `None` if at most standbys are left. A silent worker keeps its keys, because it has their
-    /// state, and the nodes may not agree that it is silent.
+    /// The key's worker. A silent worker keeps its keys, because it has their state, and the nodes may not agree that
+    /// it is silent.
     pub(crate) fn worker<'a>(self, links: impl Iterator<Item = &'a Arc<Link>>) -> Option<&'a Arc<Link>> {
-        let eligible = links.filter(|it| it.takes_clients() && !it.hello().standby);
-        eligible.max_by_key(|link| xxh3_64_with_seed(link.hello().id.as_bytes(), self.0.get()))
+        links.filter(|link| link.takes_clients()).max_by_key(|link| self.rank(link))
+    }
+
+    /// The worker with the highest rank has the key. Among standbys that is the one which gets all other clients too.
+    pub(crate) fn rank(self, link: &Link) -> impl Ord {
+        let Hello { id, standby, .. } = link.hello();
+        ((!standby).then(|| xxh3_64_with_seed(id.as_bytes(), self.0.get())), Reverse(id.as_str()))
+    }
+}
+
+impl fmt::Display for RouteKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
     }
 }

@@ -16,10 +16,9 @@ describe("failures", () => {
   const workersOf = (clients) => Promise.all(clients.map((each) => each.timeout(20_000).emitWithAck("worker")));
   const reconnects = (clients) => Promise.all(clients.map((each) => next(each, "connect")));
 
-  test("without a worker the handshake gets 503, and a client connects once there is one", async () => {
-    assert.equal((await fetch(`${nodes[0].url}/socket.io/?EIO=4&transport=polling`)).status, 503);
-    const ann = client(nodes[0], { reconnection: true });
-    await next(ann, "connect_error");
+  test("without a worker the handshake waits, and a client connects once there is one", async () => {
+    const ann = client(nodes[0]);
+    await eventually(async () => (await nodes[0].metric("starling_worker_handshakes_waiting")) === 1);
     await startWorker(nodes);
     await eventually(() => ann.connected);
   });

@@ -25,7 +25,7 @@ describe("a server without handlers", () => {
     await next(member, "invoice");
     await eventually(() => job.warnings.some(({ code }) => code === "no_clients"));
     await application.starling.close({ window: 0 });
-    await assert.rejects(connect(nodes[0]), /503/);
+    await harness.assertNoWorker(nodes[0]);
   });
 
   test("gets no clients after all nodes have crashed and one has lost its disk", async () => {
@@ -34,7 +34,7 @@ describe("a server without handlers", () => {
     rmSync(nodes[0].flags[nodes[0].flags.indexOf("--data-dir") + 1], { recursive: true });
     await Promise.all(nodes.map((node) => node.start()));
     await start(nodes);
-    for (const node of nodes) await assert.rejects(connect(node), /503/);
+    for (const node of nodes) await harness.assertNoWorker(node);
     await start(nodes, undefined, { serveClients: true });
     await connect(nodes[0]);
   });
@@ -47,7 +47,7 @@ describe("a server without handlers", () => {
       (io) => io.of((_name, auth, decide) => decide(null, auth.token === "secret")),
     ]) {
       const { io, starling } = await start(nodes);
-      await assert.rejects(connect(nodes[0]), /503/);
+      await harness.assertNoWorker(nodes[0]);
       add(io);
       const client = harness.client(nodes[0], { reconnection: true });
       await next(client, "connect");

@@ -67,10 +67,13 @@ pub(crate) struct WorkerReport {
     pub(crate) connections: usize,
     /// Bytes that wait to be sent to it.
     pub(crate) queued_bytes: usize,
+    /// The number of this node's new clients that it has refused in a row. Present only if it evidently refuses all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) refusing: Option<u32>,
 }
 
 impl WorkerReport {
-    fn of(link: &Link) -> WorkerReport {
+    fn of(link: &Link, node: &NodeState) -> WorkerReport {
         let hello = link.hello();
         let states = [
             (link.is_stopping(), "stopping"),
@@ -84,6 +87,7 @@ impl WorkerReport {
             state: states.iter().find(|(applies, _)| *applies).map_or("active", |(_, state)| state).to_owned(),
             connections: link.connections(),
             queued_bytes: link.queued_bytes(),
+            refusing: node.workers.refusals_of(link),
         }
     }
 }
@@ -96,7 +100,7 @@ fn own(node: &NodeState, reachable: Option<IpAddr>) -> NodeWorkers {
         ordinal: node.node.0,
         admin: settings.config.server.admin_listen,
         url: settings.config.admin_url.as_ref().map(|url| url.uri().to_string()),
-        workers: node.workers.links().iter().map(|link| WorkerReport::of(link)).collect(),
+        workers: node.workers.links().iter().map(|link| WorkerReport::of(link, node)).collect(),
         held: node.metrics.worker_connections_held.get().unsigned_abs(),
         moved: node.metrics.worker_moves.of(WorkerMove::Resumed).get(),
         waiting: node.health.missing_workers(),

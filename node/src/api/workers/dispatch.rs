@@ -186,6 +186,7 @@ impl<'a> Dispatcher<'a> {
                 batches.context.workers.relay(&batches.link.hello().id, &receiver, &message, &batches.context.metrics);
             }
             Command::Verdict(conn, verdict) => batches.push(conn.shard(), Input::Verdict(conn, verdict)),
+            Command::Handover(reply) => batches.push(reply.shard(), Input::Handover(reply)),
             Command::Connection(conn, action) => {
                 let reads_history = matches!(action, Action::JoinHistory { .. });
                 let share = if reads_history { Some(batches.take_share(&self.joins, 1).await) } else { None };

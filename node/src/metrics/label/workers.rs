@@ -19,8 +19,8 @@ label! {
     WorkerHandshake as "result" {
         Accepted = "accepted", "The worker accepted the client.";
         Refused = "refused", "The worker refused the client.";
-        NoWorker = "no_worker", "No worker was available; the client received 503.";
-        Unanswered = "unanswered", "The worker's link ended, or it did not reply in time; the client received 503.";
+        NoWorker = "no_worker", "No worker became available in time; the client received 503.";
+        Unanswered = "unanswered", "No worker replied in time; the client received 503.";
     }
 }
 

@@ -4,9 +4,9 @@
 //! Invariants:
 //! - After every input, the session's outputs are performed until there are none.
 //! - A connection's messages are processed in arrival order, even if they were delayed and its client has since left.
-//! - A connection is removed only by `remove_connection`, which leaves its rooms, ends its WebSocket, frees its permit
-//!   and completes its poll.
 //! - Input from a WebSocket counts only while that WebSocket belongs to the connection.
+
+mod ending;
 
 use std::{rc::Rc, time::Instant};
 
@@ -31,7 +31,6 @@ use crate::{
             input_limits, lifecycle,
             ws_writer::{Wire, WireHandle},
         },
-        handler::DisconnectReason,
         message::reply,
         transport::{deflate::Window, poll_reply::PollReply, tcp::Tcp},
         workers::{closing, mover},
@@ -363,62 +362,6 @@ impl Gateway {
                 self.drive(key, now);
             }
         }
-    }
-
-    /// Reports to the connection's worker, if it has one, the limit for which the connection is about to be closed.
-    pub(crate) fn explain_close(&self, key: ConnKey, why: RejectReason) {
-        self.workers.connections().notify_cause(key, why.description());
-    }
-
-    /// Ends a session from the server's side.
-    pub(super) fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
-        let Some(connection) = self.clients.get_mut(key) else { return };
-        let first_reason = connection.limiter.lingers().map(|(reason, _)| reason);
-        if let Some(first_reason) = first_reason.or_else(|| self.workers.connections().parks_after(key)) {
-            return self.remove_connection(key, first_reason, now);
-        }
-        self.workers.connections_mut().abort_graceful_close(key);
-        // A closed polling session remains until its last poll, so clear its deadlines: an expired one would fire
-        // repeatedly until then.
-        connection.auth_deadline = None;
-        connection.limiter.end_assembly();
-        connection.session.close(reason, now);
-        input_limits::end_backlog(connection, &mut self.tally);
-        self.drive(key, now);
-    }
-
-    /// Ends a session so that its client reconnects. A worker still receives what the client has written.
-    pub(super) fn shed(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
-        if self.workers.is_enabled() {
-            closing::close_gracefully(self, key, reason, now);
-        } else {
-            self.close(key, reason, now);
-        }
-    }
-
-    /// Sheds a session whose WebSocket passes through a node that is draining.
-    pub(crate) fn shed_forwarded(&mut self, sid: &Sid, now: Instant) {
-        if let Some(key) = self.clients.find_session(sid) {
-            self.shed(key, CloseReason::Draining, now);
-        }
-    }
-
-    /// Handles the end of a session, after its last input.
-    fn end_input(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
-        if !closing::await_park(self, key, reason, now) {
-            self.remove_connection(key, reason, now);
-        }
-    }
-
-    /// Removes a connection whose session has ended.
-    fn remove_connection(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
-        let Some(connection) = self.clients.get_mut(key) else { return };
-        input_limits::end_backlog(connection, &mut self.tally);
-        self.remove_sockets(key, DisconnectReason::Closed(reason), now);
-        let Some(removed) = self.clients.remove(key) else { return };
-        self.queues.remove_connection(key);
-        closing::detach(self, key, reason, now);
-        lifecycle::end(removed, reason, &self.env, &mut self.rooms, &mut self.tally);
     }
 }
 

@@ -37,6 +37,9 @@ pub(crate) fn close_gracefully(gateway: &mut impl Host, key: ConnKey, reason: Cl
     }
     queue_output(gateway, key);
     gateway.parts().workers.connections.get_mut(key).map(|owned| owned.ending.get_or_insert(Ending::Reading));
+    if !gateway.workers().connections.is_moving(key) {
+        gateway.parts().workers.connections.cancel_claims(key);
+    }
     gateway.close_gracefully(key, reason, now);
 }
 

@@ -4,6 +4,8 @@
 //! - A connection belongs to one link at a time, or is held between two. Each link knows it by an id of its own.
 //! - The worker receives exactly one `CLOSED` for each `OPEN` that it does not refuse or release, and nothing after it.
 
+mod handshakes;
+
 use std::{
     collections::VecDeque,
     sync::Arc,
@@ -11,18 +13,20 @@ use std::{
 };
 
 use bytestring::ByteString;
-use protocol::engine::session::CloseReason;
+use protocol::{engine::session::CloseReason, socketio::Packet};
 use serde_json::Value;
-use tokio::sync::oneshot;
 
-use super::resume::{Moves, Phase, Saved};
+use self::handshakes::Handshake;
+use super::{
+    claims::Claims,
+    resume::{Moves, Origins, Phase, Saved},
+};
 use crate::{
     formats::conn_key::{ConnKey, OwnMap},
     metrics,
     shard::{connection::input_limits, socket_ref::SocketRef},
     worker::{
         ConnId,
-        command::Verdict,
         event::Event,
         link::{Link, LinkId},
         route::RouteKey,
@@ -32,15 +36,14 @@ use crate::{
 /// How often the input of a moving connection is looked at. The end of the move releases it at once.
 const MOVING_RETRY: Duration = Duration::from_secs(1);
 
-/// A handshake for which there is no session yet.
-struct Handshake {
-    link: Arc<Link>,
-    /// Present until the worker has decided.
-    verdict: Option<oneshot::Sender<Verdict>>,
-    /// The worker has already closed the connection.
-    closed: bool,
-    saved: Option<Box<Saved>>,
-    route: Option<RouteKey>,
+/// A step that waits until the connection's worker has its keys.
+pub(super) enum Deferred {
+    /// The `OPEN` of a new client.
+    Handshake(Value),
+    /// The `OPEN` of a connection that moves.
+    Move,
+    /// The CONNECT for a reserved socket.
+    Connect { socket: SocketRef, packet: Packet, may_recover: bool },
 }
 
 /// The steps of a graceful close.
@@ -66,6 +69,8 @@ pub(super) struct Owned {
     /// Present if the connection outlives its worker, or waits for the CONNECT that selects its worker.
     pub(super) saved: Option<Box<Saved>>,
     pub(super) route: Option<RouteKey>,
+    /// The keys of the namespaces that it has claimed at its worker, which holds them until the connection leaves.
+    pub(super) claimed: Vec<RouteKey>,
     pub(super) ending: Option<Ending>,
 }
 
@@ -99,81 +104,47 @@ pub(crate) struct Connections {
     keys: OwnMap<ConnId, ConnKey>,
     owned: OwnMap<ConnKey, Owned>,
     moves: Moves,
+    origins: Origins,
+    claims: Claims<Deferred>,
     /// When each wait for a `PARK` ends, earliest first.
     parking: VecDeque<(Instant, ConnKey)>,
 }
 
-/// Handshakes.
 impl Connections {
     pub(super) fn new(shard: u8) -> Connections {
-        Connections { shard, ..Connections::default() }
+        Connections { shard, claims: Claims::new(shard), ..Connections::default() }
     }
 
-    pub(super) fn offer(
-        &mut self,
-        link: &Arc<Link>,
-        request: &Value,
-        route: Option<RouteKey>,
-        may_move: bool,
-    ) -> (ConnId, oneshot::Receiver<Verdict>) {
-        let (id, (verdict, decided)) = (self.open(link, request), oneshot::channel());
-        let saved = may_move.then(|| Box::new(Saved::new(request)));
-        self.handshakes
-            .insert(id, Handshake { link: link.clone(), verdict: Some(verdict), closed: false, saved, route });
-        (id, decided)
-    }
-
-    fn open(&mut self, link: &Link, request: &Value) -> ConnId {
+    pub(super) fn next_id(&mut self) -> ConnId {
         self.next_serial += 1;
-        let id = ConnId::new(self.shard, self.next_serial);
-        link.add_connection();
-        link.queue(Event::Open(id, request));
-        id
+        ConnId::new(self.shard, self.next_serial)
     }
 
-    /// Passes a worker's decision to the task that serves the handshake.
-    pub(super) fn decide(&mut self, link: LinkId, id: ConnId, verdict: Verdict) {
-        let Some(handshake) = self.handshakes.get_mut(&id).filter(|it| it.link.id() == link) else { return };
-        let Some(to) = handshake.verdict.take() else { return };
-        // Without a decision, the handshake is offered to another worker.
-        let counts = handshake.link.is_open() && handshake.link.is_serving();
-        if matches!(verdict, Verdict::Refuse { .. }) {
-            handshake.link.remove_connection();
-            self.handshakes.remove(&id);
-        }
-        if counts {
-            // If the client has left, its task has withdrawn the handshake or is about to.
-            let _ = to.send(verdict);
+    pub(super) fn claims(&self) -> &Claims<Deferred> {
+        &self.claims
+    }
+
+    pub(super) fn claims_mut(&mut self) -> &mut Claims<Deferred> {
+        &mut self.claims
+    }
+
+    /// Claims keys at the connection's worker, and defers `step` until that has them.
+    pub(super) fn claim(&mut self, key: ConnKey, keys: &[(RouteKey, &str)], step: Deferred, now: Instant) {
+        if let Some(Owned { id, link, claimed, .. }) = self.owned.get_mut(&key) {
+            claimed.extend(keys.iter().filter(|(_, namespace)| !namespace.is_empty()).map(|(key, _)| *key));
+            self.claims.insert(*id, link, keys, step, now);
         }
     }
 
-    /// Makes a connection close as soon as its session is opened.
-    pub(super) fn close_handshake(&mut self, link: LinkId, id: ConnId) {
-        if let Some(handshake) = self.handshakes.get_mut(&id).filter(|it| it.link.id() == link) {
-            handshake.closed = true;
+    pub(super) fn awaits_keys(&self, key: ConnKey) -> bool {
+        self.get(key).is_some_and(|owned| self.claims.is_waiting(owned.id))
+    }
+
+    /// Ends the connection's wait for keys, because it is about to leave its worker.
+    pub(super) fn cancel_claims(&mut self, key: ConnKey) {
+        if let Some(owned) = self.owned.get(&key) {
+            self.claims.cancel(owned.id);
         }
-    }
-
-    /// Has the undecided handshakes offered again that are at the wrong worker.
-    pub(super) fn recall_handshakes(&mut self, is_wrong: impl Fn(&Link, Option<RouteKey>) -> bool) {
-        self.handshakes.values_mut().filter(|it| is_wrong(&it.link, it.route)).for_each(|it| it.verdict = None);
-    }
-
-    pub(super) fn withdraw(&mut self, id: ConnId) {
-        if let Some(Handshake { link, .. }) = self.handshakes.remove(&id) {
-            link.remove_connection();
-            link.queue(Event::Closed(id, reason_text(CloseReason::TransportClose)));
-        }
-    }
-
-    /// Assigns a new session to the worker that accepted its handshake. Returns false if it has to be closed at once.
-    pub(super) fn attach(&mut self, id: ConnId, key: ConnKey) -> bool {
-        let Some(Handshake { link, closed, saved, route, .. }) = self.handshakes.remove(&id) else { return false };
-        let stays = !closed && (link.is_open() || saved.is_some());
-        self.keys.insert(id, key);
-        let (reserved, outside_own_room, recoverable, ending) = Default::default();
-        self.owned.insert(key, Owned { id, link, reserved, outside_own_room, recoverable, saved, route, ending });
-        stays
     }
 }
 
@@ -196,24 +167,40 @@ impl Connections {
         &mut self.moves
     }
 
+    pub(super) fn origins_mut(&mut self) -> &mut Origins {
+        &mut self.origins
+    }
+
+    /// Requests that the worker gives up a connection.
+    pub(super) fn release(&mut self, key: ConnKey, timeout: Duration, optional: bool, now: Instant) {
+        let Some(Owned { id, link, .. }) = self.owned.get(&key) else { return };
+        link.queue(Event::Release { conn: *id, timeout, optional });
+        self.claims.cancel(*id);
+        self.origins.insert(key, link, *id);
+        self.moves.set(key, Phase::Releasing, now);
+    }
+
     pub(super) fn saved_mut(&mut self, key: ConnKey) -> Option<&mut Saved> {
         self.get_mut(key)?.saved.as_deref_mut()
     }
 
     /// Takes a connection from its worker, which has released it or is gone.
     pub(super) fn hold(&mut self, key: ConnKey, now: Instant) {
-        if let Some(Owned { id, link, .. }) = self.owned.get(&key)
+        if let Some(Owned { id, link, claimed, .. }) = self.owned.get_mut(&key)
             && self.keys.remove(id).is_some()
         {
+            claimed.clear();
+            self.claims.cancel(*id);
             link.remove_connection();
             self.moves.set(key, Phase::Held, now);
         }
     }
 
-    /// Offers a held connection to a worker.
-    pub(super) fn assign(&mut self, key: ConnKey, link: &Arc<Link>, request: &Value, now: Instant) {
-        let id = self.open(link, request);
+    /// Gives a held connection to a worker. Its `OPEN` or its claims must follow.
+    pub(super) fn assign(&mut self, key: ConnKey, link: &Arc<Link>, now: Instant) {
+        let id = self.next_id();
         if let Some(owned) = self.owned.get_mut(&key) {
+            link.add_connection();
             (owned.id, owned.link) = (id, link.clone());
             self.keys.insert(id, key);
             self.moves.set(key, Phase::Offered, now);
@@ -224,6 +211,7 @@ impl Connections {
     pub(crate) fn forget_socket(&mut self, socket: &SocketRef) {
         if let Some(saved) = self.saved_mut(socket.key) {
             saved.remove(&socket.socket);
+            self.origins.note_socket_ended(socket.key, &socket.namespace);
         }
     }
 
@@ -271,9 +259,12 @@ impl Connections {
 
     /// When to try the connection's input again, if it has to wait for a worker.
     pub(crate) fn delays_input(&self, key: ConnKey, now: Instant) -> Option<Instant> {
-        let Owned { link, saved, .. } = self.get(key)?;
+        let Owned { id, link, saved, .. } = self.get(key)?;
         // What a silent worker receives is lost if it never returns.
-        if self.is_moving(key) || (saved.is_some() && (link.has_ended() || link.is_silent())) {
+        if self.is_moving(key)
+            || self.claims.is_waiting(*id)
+            || (saved.is_some() && (link.has_ended() || link.is_silent()))
+        {
             return Some(now + MOVING_RETRY);
         }
         (!link.has_credit() && !link.has_ended()).then(|| now + input_limits::RETRY)
@@ -282,7 +273,9 @@ impl Connections {
     /// Ends the worker's ownership of a connection.
     pub(super) fn detach(&mut self, key: ConnKey, reason: CloseReason) {
         self.notify_closed(key, reason);
+        self.cancel_claims(key);
         self.moves.end(key);
+        self.origins.close(key, reason_text(reason));
         if let Some(Owned { id, link, .. }) = self.owned.remove(&key)
             && self.keys.remove(&id).is_some()
         {

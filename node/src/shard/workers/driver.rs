@@ -14,8 +14,10 @@ use protocol::engine::session::CloseReason;
 use super::{
     Peer, Workers,
     admission::rooms_of,
+    balancer::Balancer,
     closing::{close, close_gracefully},
     executor::{Executor, release_frames},
+    handover,
     host::{Host, Parts},
     membership::Membership,
     mover::Mover,
@@ -34,7 +36,7 @@ use crate::{
     worker::{
         ConnId,
         batch::{Batch, Input, Share, Shared, WorkerMessage},
-        command::Action,
+        command::{Action, HandoverReply, Verdict},
         link::{Link, LinkId},
     },
 };
@@ -62,6 +64,8 @@ impl<'a, G: Host> Driver<'a, G> {
             WorkerMessage::Evict { socket, claim } => Restorer::new(self.gateway, self.now).evict(&socket, claim),
             WorkerMessage::Reviewed => {
                 workers.review_handshakes();
+                let links = workers.links();
+                workers.connections.claims_mut().note_workers(&links, self.now);
                 Mover::new(self.gateway, self.now).reroute();
             }
             WorkerMessage::RenewSessions => Tracker::new(self.gateway, self.now).renew_all(),
@@ -80,7 +84,7 @@ impl<'a, G: Host> Driver<'a, G> {
                 {
                     workers.sessions.received.unlink(source, self.now);
                 }
-                Mover::new(self.gateway, self.now).note_workers_changed();
+                Balancer::new(self.gateway, self.now).note_workers_changed();
                 let window = CLOSE_INTERVAL.saturating_mul(u32::try_from(link.connections()).unwrap_or(u32::MAX));
                 self.schedule(&link, Step::Shared(Shared::Stop(window.min(CLOSE_WINDOW_MAX))), None);
             }
@@ -101,7 +105,7 @@ impl<'a, G: Host> Driver<'a, G> {
         workers.interest.greet(&link);
         let (seq, scheduler) = (hello.seq, Scheduler::default());
         workers.peers.insert(id, Peer { link, scheduler, seq, closing: None, stop_by: None, unlinked_at: None });
-        Mover::new(self.gateway, self.now).note_workers_changed();
+        Balancer::new(self.gateway, self.now).note_workers_changed();
     }
 
     /// Handles a worker that has sent operations while it had no link to this node.
@@ -125,10 +129,16 @@ impl<'a, G: Host> Driver<'a, G> {
         let (workers, request) =
             (self.gateway.parts().workers, |id, share| Request { link: link.clone(), id, _share: share });
         match input {
-            Input::Verdict(conn, verdict) => match workers.connections.find(link.id(), conn) {
-                Some(key) => Mover::new(self.gateway, self.now).handle_verdict(key, link, &verdict),
-                None => workers.connections.decide(link.id(), conn, *verdict),
-            },
+            Input::Verdict(conn, verdict) => self.receive_verdict(link, conn, *verdict),
+            Input::Handover(HandoverReply::Tried { conn, accepted }) => {
+                Balancer::new(self.gateway, self.now).handle_tried(link.id(), conn, accepted);
+            }
+            Input::Handover(HandoverReply::Claimed { conn, key, granted }) => {
+                workers.connections.claims_mut().handle_claimed(link.id(), conn, key, granted);
+            }
+            Input::Handover(HandoverReply::Vacated { request, highest }) => {
+                workers.connections.claims_mut().handle_vacated(link.id(), request, highest);
+            }
             Input::Position(position) => workers.sessions.received.advance(link.hello().source(), position),
             Input::Parked(id) => {
                 if workers.connections.has_parking()
@@ -161,9 +171,22 @@ impl<'a, G: Host> Driver<'a, G> {
         }
     }
 
+    fn receive_verdict(&mut self, link: &Link, conn: ConnId, verdict: Verdict) {
+        if let Some(key) = self.gateway.workers().connections.find(link.id(), conn) {
+            Mover::new(self.gateway, self.now).handle_verdict(key, link, &verdict);
+        } else if !Balancer::new(self.gateway, self.now).handle_verdict(link, conn, &verdict) {
+            let Parts { workers, env, .. } = self.gateway.parts();
+            workers.connections.decide(link.id(), conn, verdict, env.context.workers.admissions(), self.now);
+        }
+    }
+
     fn receive_action(&mut self, link: &Arc<Link>, conn: ConnId, action: Action, share: Option<Share>, memory: &Share) {
         let connections = &mut self.gateway.parts().workers.connections;
-        let Some(key) = connections.find(link.id(), conn) else {
+        let key = connections.find(link.id(), conn);
+        if let Action::Released { kept: false } = action {
+            connections.origins_mut().note_released(key, conn);
+        }
+        let Some(key) = key else {
             if let Action::JoinHistory { request, .. } = action {
                 link.send_error(request, "not_found", "the socket has disconnected");
             } else if let Action::Close = action {
@@ -231,6 +254,7 @@ impl<'a, G: Host> Driver<'a, G> {
         }
         Restorer::new(self.gateway, self.now).wake_caught_up();
         Mover::new(self.gateway, self.now).place_held();
+        handover::run_granted(self.gateway, self.now);
         Tracker::new(self.gateway, self.now).write_records();
         let Parts { workers, clients, env, .. } = self.gateway.parts();
         workers.output.backlogs().check(clients, &workers.connections, env);
@@ -258,6 +282,7 @@ impl<'a, G: Host> Driver<'a, G> {
         workers.stale = true;
         workers.unsettled.extend(workers.sequencer.sweep(now));
         workers.acks.expire(now);
+        workers.connections.claims_mut().tick();
         let mut due = Vec::new();
         for peer in workers.peers.values_mut() {
             if let Some(departures) = &mut peer.closing {
@@ -284,6 +309,7 @@ impl<'a, G: Host> Driver<'a, G> {
         let mut mover = Mover::new(self.gateway, now);
         due.into_iter().for_each(|key| mover.evacuate(key));
         mover.handle_timeout();
+        Balancer::new(self.gateway, now).handle_timeout();
         Membership::new(self.gateway, now).retry();
         if self.gateway.workers().interest.needs_sweep() {
             let gateway = &*self.gateway;

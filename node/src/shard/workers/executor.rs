@@ -9,6 +9,7 @@ use mesh::{room::RoomKey, wire::message::Frame};
 use protocol::{engine::session::CloseReason, socketio::OpenEvent};
 
 use super::{
+    Workers,
     acks::Group,
     admission::Admission,
     closing::{self, close},
@@ -74,7 +75,14 @@ impl<G: Host> Executor<'_, G> {
         let socket_in = |namespace: &str| self.gateway.clients().socket_in(key, namespace);
         match action {
             Action::Write { volatile, packet } => self.write(key, &packet, volatile),
-            Action::Admit(admit) => Admission::new(self.gateway, self.now).admit(key, self.link, admit),
+            Action::Admit(admit) => {
+                let Parts { workers: Workers { connections, .. }, env, .. } = self.gateway.parts();
+                self.link.admissions().note_admitted(env.context.workers.admissions());
+                if connections.moves().is_offered(key, &admit.namespace) {
+                    connections.origins_mut().note_admitted(key, &admit.namespace, self.link);
+                }
+                Admission::new(self.gateway, self.now).admit(key, self.link, admit);
+            }
             Action::Emit { socket: id, position, previous, packet } => {
                 if let Some(socket) = socket_in(packet.namespace()).filter(|socket| socket.socket == id) {
                     let source = self.link.hello().source();
@@ -139,7 +147,7 @@ impl<G: Host> Executor<'_, G> {
         let connections = &mut workers.connections;
         // The client is connected, and would not reconnect with fresh credentials after an error packet.
         if packet.kind() == Kind::ConnectError && !connections.is_at_worker(key, namespace) {
-            return Mover::new(gateway, self.now).fail(key, WorkerMove::Refused);
+            return Mover::new(gateway, self.now).handle_refused_socket(key, namespace);
         }
         let translated = packet.requested_ack().and_then(|id| {
             let acks = connections.saved_mut(key)?.acks(&connection.socket(namespace)?.id)?;
@@ -154,6 +162,8 @@ impl<G: Host> Executor<'_, G> {
             && let Some(socket) =
                 gateway.parts().workers.connections.get_mut(key).and_then(|it| it.take_reserved(namespace, ""))
         {
+            let route = gateway.workers().connections.get(key).and_then(|owned| owned.route);
+            self.link.admissions().note_refused(gateway.env().context.workers.admissions(), route, self.now);
             gateway.parts().workers.connections.forget_socket(&socket);
             Restorer::new(gateway, self.now).cancel(&socket);
         } else if packet.kind() == Kind::Disconnect

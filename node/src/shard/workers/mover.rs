@@ -14,7 +14,7 @@ use super::{
     Workers,
     admission::rooms_of,
     closing::{close, close_gracefully},
-    connections::Owned,
+    connections::{Deferred, Owned},
     host::{Host, Parts},
     restorer::Restorer,
     resume::{Phase, placement},
@@ -41,13 +41,8 @@ const OFFERS_MAX: u32 = 5;
 const RELEASE_TIME_MIN: Duration = Duration::from_secs(1);
 /// How long a connection is held while a worker without `resume` could serve its client after a reconnect.
 const HOLD_BESIDE_OTHERS: Duration = Duration::from_secs(5);
-/// The load is evened out when no worker has come or gone for this long.
-const REBALANCE_DELAY: Duration = Duration::from_secs(5);
-/// The most connections that a shard moves at a time for that, and how long each may wait for its handlers.
-const REBALANCE_BATCH: usize = 16;
-const REBALANCE_RELEASE_TIME: Duration = Duration::from_millis(100);
-/// The pause after a worker has kept a connection, whose input was held in vain.
-const REBALANCE_PAUSE: Duration = Duration::from_secs(1);
+/// The most workers that may refuse a connection within one move.
+const REFUSALS_MAX: usize = 3;
 
 /// A view for moving connections.
 pub(crate) struct Mover<'a, G> {
@@ -74,19 +69,21 @@ impl<'a, G: Host> Mover<'a, G> {
         keys.into_iter().for_each(|key| self.evacuate(key));
     }
 
-    /// Moves a connection that has no socket yet to the worker of its key.
+    /// Takes a connection from a worker that has none of its sockets.
     pub(crate) fn redirect(&mut self, key: ConnKey) {
         self.gateway.workers().connections.notify(key, |conn| Event::Closed(conn, "transport close"));
         self.hold(key);
     }
 
-    /// Whether a connection has namespaces that belong to different workers.
+    /// Whether a connection has, or has had, namespaces that belong to different workers.
     fn is_split(&self, key: ConnKey, route: RouteKey) -> bool {
         let workers = self.gateway.workers();
         workers.routes_by_namespace
             && workers.worker_for(route).is_some_and(|link| {
                 let sockets = self.gateway.clients().sockets_of(key);
-                sockets.iter().any(|it| workers.is_elsewhere(RouteKey::of(it.namespace.as_bytes()), link))
+                let claimed = workers.connections.get(key).into_iter().flat_map(|owned| owned.claimed.iter().copied());
+                let mut keys = sockets.iter().map(|socket| RouteKey::of(socket.namespace.as_bytes())).chain(claimed);
+                keys.any(|key| workers.is_elsewhere(key, link))
             })
     }
 
@@ -104,29 +101,27 @@ impl<'a, G: Host> Mover<'a, G> {
             if is_gone {
                 close(self.gateway, key, CloseReason::Rebalanced, self.now);
             }
-        } else if !link.is_serving() {
+        } else if !link.is_serving() || (must_close && (is_gone || workers.connections.is_moving(key))) {
             close(self.gateway, key, CloseReason::Rebalanced, self.now);
         } else if must_close || saved.is_none() || !(link.hello().resume || workers.connections.is_moving(key)) {
             close_gracefully(self.gateway, key, CloseReason::Rebalanced, self.now);
         } else if is_gone {
             self.hold(key);
+        } else if workers.connections.moves().phase(key) == Some(Phase::Offered) && workers.connections.awaits_keys(key)
+        {
+            self.redirect(key);
         } else if !workers.connections.is_moving(key) && ending.is_none() {
             let left = peer.and_then(|peer| peer.stop_by).map(|by| by.saturating_duration_since(self.now));
-            self.release(key, left.unwrap_or_default().max(RELEASE_TIME_MIN), false);
+            let timeout = left.unwrap_or_default().max(RELEASE_TIME_MIN);
+            self.gateway.parts().workers.connections.release(key, timeout, false, self.now);
         }
-    }
-
-    fn release(&mut self, key: ConnKey, timeout: Duration, optional: bool) {
-        let connections = &mut self.gateway.parts().workers.connections;
-        connections.notify(key, |conn| Event::Release { conn, timeout, optional });
-        connections.moves_mut().set(key, Phase::Releasing, self.now);
     }
 
     pub(crate) fn handle_released(&mut self, key: ConnKey, kept: bool) {
         match self.gateway.workers().connections.moves().phase(key) {
             Some(Phase::Releasing) if kept => {
-                self.gateway.parts().workers.rebalance_at =
-                    self.gateway.workers().rebalance_at.max(Some(self.now + REBALANCE_PAUSE));
+                self.gateway.parts().workers.balance.pause(self.now);
+                self.gateway.parts().workers.connections.origins_mut().complete(key);
                 self.release_input(key);
             }
             Some(Phase::Releasing) => self.hold(key),
@@ -162,7 +157,7 @@ impl<G: Host> Mover<'_, G> {
         if self.gateway.workers().connections.moves().count(Phase::Held) == 0 {
             return;
         }
-        let links = self.links();
+        let links = self.gateway.workers().links();
         let (can_resume, mut waiting) = (placement::successor(&links, None).is_some(), Vec::new());
         let routes = self.gateway.env().settings.config.workers.route_by.is_some()
             && links.iter().any(|link| link.is_open() && link.is_serving());
@@ -177,31 +172,79 @@ impl<G: Host> Mover<'_, G> {
 
     /// Returns `None` if the connection has to stay held.
     fn place(&mut self, key: ConnKey, links: &[Arc<Link>]) -> Option<()> {
-        let (Owned { link: from, route, saved, .. }, client) =
-            self.gateway.workers().connections.get(key).zip(self.gateway.clients().get(key))?;
-        let link = route.and_then(|it| it.worker(links.iter())).or_else(|| placement::successor(links, Some(from)))?;
-        if link.is_silent() || link.is_congested() {
-            return None;
-        }
-        let has_sockets = !client.sockets.is_empty();
-        if has_sockets && !link.hello().resume {
-            self.fail(key, WorkerMove::Timeout);
+        let workers = self.gateway.workers();
+        let (Owned { link: from, route, .. }, plan) =
+            workers.connections.get(key).zip(workers.connections.moves().plan(key))?;
+        let (route, sockets) = (*route, self.gateway.clients().sockets_of(key));
+        let link = match route {
+            Some(route) => route.worker(links.iter()),
+            None if plan.balance.is_none() && plan.refused_by.is_empty() => placement::successor(links, Some(from)),
+            None => placement::planned(links, plan),
+        };
+        let keys: Vec<(RouteKey, &str)> = if workers.routes_by_namespace {
+            sockets.iter().map(|socket| (RouteKey::of(socket.namespace.as_bytes()), &*socket.namespace)).collect()
         } else {
-            let request = saved.as_ref()?.handshake(client.polls(), has_sockets);
-            self.gateway.parts().workers.connections.assign(key, link, &request, self.now);
+            route.map(|route| (route, "")).into_iter().collect()
+        };
+        match link {
+            None if !plan.refused_by.is_empty() => self.fail(key, WorkerMove::Refused),
+            None => return None,
+            Some(link) if link.is_silent() || link.is_congested() => return None,
+            Some(link) if !sockets.is_empty() && !link.hello().resume => self.fail(key, WorkerMove::Timeout),
+            Some(_) if route.is_some_and(|route| self.is_split(key, route)) => {
+                close(self.gateway, key, CloseReason::Rebalanced, self.now);
+            }
+            Some(link) => {
+                let connections = &mut self.gateway.parts().workers.connections;
+                connections.assign(key, link, self.now);
+                if keys.is_empty() {
+                    self.open(key);
+                } else {
+                    connections.claim(key, &keys, Deferred::Move, self.now);
+                }
+            }
         }
         Some(())
     }
 
+    /// Sends the handshake of a moving connection to its new worker.
+    pub(super) fn open(&mut self, key: ConnKey) {
+        let Parts { workers: Workers { connections, .. }, clients, .. } = self.gateway.parts();
+        let Some((saved, client)) = connections.saved_mut(key).zip(clients.get(key)) else { return };
+        let request = saved.handshake(client.polls(), !client.sockets.is_empty());
+        connections.notify(key, |conn| Event::Open(conn, &request));
+        connections.moves_mut().restart(key, self.now);
+    }
+
+    /// Records that the new worker has refused the connection, and returns whether another worker can be tried.
+    fn note_refusal(&mut self, key: ConnKey) -> bool {
+        let workers = self.gateway.parts().workers;
+        let links = workers.links();
+        let link = workers.connections.get(key).filter(|owned| owned.route.is_none()).map(|owned| owned.link.id());
+        let Some((link, plan)) = link.zip(workers.connections.moves_mut().plan_mut(key)) else { return false };
+        if !plan.refused_by.contains(&link) {
+            plan.refused_by.push(link);
+        }
+        plan.refused_by.len() < REFUSALS_MAX && placement::planned(&links, plan).is_some()
+    }
+
+    /// Handles a CONNECT_ERROR for a socket that was to be resumed.
+    pub(crate) fn handle_refused_socket(&mut self, key: ConnKey, namespace: &str) {
+        if self.gateway.workers().connections.moves().phase(key) != Some(Phase::Restoring) || !self.note_refusal(key) {
+            self.fail(key, WorkerMove::Refused);
+        } else if self.gateway.parts().workers.connections.moves_mut().note_refused(key, namespace) {
+            self.complete(key);
+        }
+    }
+
     /// Handles the new worker's decision about the handshake.
     pub(crate) fn handle_verdict(&mut self, key: ConnKey, link: &Link, verdict: &Verdict) {
-        let connections = &mut self.gateway.parts().workers.connections;
         match verdict {
-            _ if connections.moves().phase(key) != Some(Phase::Offered) => {}
+            _ if self.gateway.workers().connections.moves().phase(key) != Some(Phase::Offered) => {}
             Verdict::Accept(_) => self.restore(key),
-            Verdict::Refuse { .. } if !link.is_open() => self.hold(key),
+            Verdict::Refuse { .. } if !link.is_open() || self.note_refusal(key) => self.hold(key),
             Verdict::Refuse { .. } => {
-                connections.hold(key, self.now);
+                self.gateway.parts().workers.connections.hold(key, self.now);
                 self.fail(key, WorkerMove::Refused);
             }
         }
@@ -235,7 +278,20 @@ impl<G: Host> Mover<'_, G> {
     }
 
     fn complete(&mut self, key: ConnKey) {
-        self.gateway.env().context.metrics.worker_moves.of(WorkerMove::Resumed).inc();
+        let Parts { workers: Workers { connections, balance, .. }, env, .. } = self.gateway.parts();
+        let Some((owned, plan)) = connections.get(key).zip(connections.moves().plan(key)) else { return };
+        if plan.refused_by.contains(&owned.link.id()) {
+            return if connections.moves().has_admitted(key) {
+                connections.release(key, RELEASE_TIME_MIN, false, self.now);
+            } else {
+                self.redirect(key);
+            };
+        }
+        if plan.balance.is_some_and(|(_, to)| to == owned.link.id()) {
+            balance.note_moved_to(owned.link.id());
+        }
+        connections.origins_mut().complete(key);
+        env.context.metrics.worker_moves.of(WorkerMove::Resumed).inc();
         let Some(owned) = self.gateway.parts().workers.connections.get_mut(key) else { return };
         for socket in std::mem::take(&mut owned.reserved) {
             let connections = &mut self.gateway.parts().workers.connections;
@@ -260,15 +316,11 @@ impl<G: Host> Mover<'_, G> {
     }
 }
 
-/// Timeouts and rebalancing.
+/// Timeouts.
 impl<G: Host> Mover<'_, G> {
-    /// Schedules a comparison of the workers' loads, because one has come or gone.
-    pub(crate) fn note_workers_changed(&mut self) {
-        self.gateway.parts().workers.rebalance_at = Some(self.now + REBALANCE_DELAY);
-    }
-
     pub(crate) fn handle_timeout(&mut self) {
-        let (links, timeout) = (self.links(), self.gateway.env().settings.config.workers.resume_timeout);
+        let (links, timeout) =
+            (self.gateway.workers().links(), self.gateway.env().settings.config.workers.resume_timeout);
         let has_successor = placement::successor(&links, None).is_some();
         let mut open = links.iter().filter(|link| link.is_open() && link.is_serving()).peekable();
         let hold = if open.peek().is_some() && open.all(|link| !link.hello().resume) {
@@ -281,45 +333,24 @@ impl<G: Host> Mover<'_, G> {
             let is_silent = || connections.get(key).is_some_and(|owned| owned.link.is_silent());
             match phase {
                 Phase::Held if !has_successor && since + hold <= self.now => self.fail(key, WorkerMove::Timeout),
+                Phase::Held if !has_successor => self.gateway.parts().workers.connections.origins_mut().note_held(key),
                 Phase::Offered if has_successor && is_silent() => self.redirect(key),
+                // That wait has a limit of its own.
+                Phase::Offered if connections.awaits_keys(key) => {}
                 Phase::Offered | Phase::Restoring if since + timeout <= self.now && !is_silent() => {
-                    self.fail(key, WorkerMove::Timeout);
+                    let moves = connections.moves();
+                    let is_optional = moves.plan(key).is_some_and(|plan| plan.balance.is_some());
+                    if is_optional && !moves.has_admitted(key) && self.note_refusal(key) {
+                        self.redirect(key);
+                    } else {
+                        self.fail(key, WorkerMove::Timeout);
+                    }
                 }
                 // The link of a worker that stays silent ends, and the move then starts again.
                 Phase::Releasing | Phase::Held | Phase::Offered | Phase::Restoring => {}
             }
         }
-        self.rebalance(&links);
-    }
-
-    fn rebalance(&mut self, links: &[Arc<Link>]) {
-        let Parts { workers, env, .. } = self.gateway.parts();
-        if workers.connections.moves().len() > 0 || workers.rebalance_at.is_none_or(|at| self.now < at) {
-            return;
-        }
-        let Some((link, surplus)) = placement::surplus(links) else {
-            // A worker that is not ready yet, or is silent, may need its share later.
-            workers.rebalance_at.take_if(|_| {
-                links
-                    .iter()
-                    .all(|link| link.can_resume() || !link.hello().resume || !(link.is_serving() || link.is_starting()))
-            });
-            return;
-        };
-        let mut keys: Vec<ConnKey> = workers.connections.of_link(link.id()).collect();
-        keys.retain(|key| workers.connections.get(*key).is_some_and(|it| it.route.is_none() && it.ending.is_none()));
-        if keys.is_empty() {
-            workers.rebalance_at = None;
-        }
-        // A worker keeps a busy connection, so each round starts elsewhere.
-        let first = getrandom::u32().unwrap_or(0) as usize % keys.len().max(1);
-        keys.rotate_left(first);
-        keys.truncate((surplus / env.context.shards.len()).clamp(1, REBALANCE_BATCH));
-        keys.into_iter().for_each(|key| self.release(key, REBALANCE_RELEASE_TIME, true));
-    }
-
-    fn links(&self) -> Vec<Arc<Link>> {
-        self.gateway.workers().peers.values().map(|peer| &peer.link).filter(|link| !link.has_ended()).cloned().collect()
+        self.gateway.parts().workers.connections.origins_mut().expire(self.now);
     }
 }
 

@@ -5,20 +5,26 @@
 //! | `saved` | What the next worker needs to know about a connection |
 //! | `departures` | How fast connections leave a worker that stops |
 //! | `moves` | The phase of each move |
-//! | `placement` | Which worker takes a connection, and when the load is evened out |
+//! | `placement` | Which worker takes a connection, and which one has too many |
+//! | `balance` | When the load is evened out, and the trials before that |
+//! | `origins` | The old workers that wait for the result of a move |
 //!
 //! Invariants:
 //! - A moving connection's sockets stay in their rooms, and its input waits.
 //! - No packet of a client reaches two workers.
 //! - The old worker's output to the client precedes the new worker's.
 
+mod balance;
 mod departures;
 mod moves;
+mod origins;
 pub(super) mod placement;
 mod saved;
 
 pub(super) use self::{
+    balance::{Balance, Trial},
     departures::Departures,
-    moves::{Moves, Phase},
+    moves::{Moves, Phase, Plan},
+    origins::Origins,
     saved::Saved,
 };

@@ -9,10 +9,11 @@ use std::time::Instant;
 use protocol::{engine::session::CloseReason, socketio::Packet};
 
 use super::{
-    closing::close,
+    closing::{close, close_gracefully},
+    connections::Deferred,
+    handover,
     host::{Host, Parts},
     mover::Mover,
-    restorer::Restorer,
 };
 use crate::{
     formats::conn_key::ConnKey,
@@ -25,6 +26,9 @@ use crate::{
 
 const OTHER_WORKER: &str =
     "this namespace belongs to another worker (workers.route_by): connect to it with the option forceNew";
+
+/// The most keys that a connection may claim beyond `limits.namespaces`. Its worker holds them until it ends.
+const FORMER_KEYS_MAX: usize = 256;
 
 /// A view for handling one packet of a client in worker mode.
 pub(crate) struct Uplink<'a, G> {
@@ -149,6 +153,10 @@ impl<'a, G: Host> Uplink<'a, G> {
             let why = Refused::new(Code::LimitReached, "too many namespaces on one connection");
             return gateway.refuse_connect(key, namespace, &why);
         }
+        if owned.claimed.len() >= env.settings.config.limits.namespaces.saturating_add(FORMER_KEYS_MAX) {
+            warn_limited!("closing a connection that has used too many namespaces as keys of workers.route_by");
+            return close_gracefully(gateway, key, CloseReason::Rebalanced, self.now);
+        }
         let Some(socket) = socket_id::new_socket_id(env, &connection.sid, &namespace) else {
             return gateway.close(key, CloseReason::ServerClose, self.now);
         };
@@ -165,6 +173,10 @@ impl<'a, G: Host> Uplink<'a, G> {
             }
             owned.settle();
         }
-        Restorer::new(gateway, self.now).connect(socket, auth, packet.encode(), may_recover);
+        let Some(route) = route else { return handover::connect(gateway, socket, packet, may_recover, self.now) };
+        let namespace = socket.namespace.clone();
+        let new = (!owned.claimed.contains(&route)).then_some((route, &*namespace));
+        let step = Deferred::Connect { socket, packet: packet.clone(), may_recover };
+        workers.connections.claim(key, new.as_slice(), step, self.now);
     }
 }

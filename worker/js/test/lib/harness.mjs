@@ -145,6 +145,17 @@ export async function connect(node, options) {
   return socket;
 }
 
+/** Fails unless a new client's handshake waits, because the node has no worker that takes clients. */
+export async function assertNoWorker(node) {
+  const aborter = new AbortController();
+  const waiting = () => node.metric("starling_worker_handshakes_waiting");
+  const handshake = fetch(`${node.url}/socket.io/?EIO=4&transport=polling`, { signal: aborter.signal });
+  const responded = handshake.then(({ status }) => assert.fail(`the handshake got ${status}`));
+  await Promise.race([responded, eventually(async () => (await waiting()) > 0)]);
+  aborter.abort();
+  await eventually(async () => (await waiting()) === 0);
+}
+
 /**
  * Returns a client of this worker and its socket there. A node chooses the worker with the fewest connections, so the
  * clients that go to other workers stay connected until one reaches this worker.

@@ -7,7 +7,10 @@ use std::{
 
 use bytestring::ByteString;
 
-use crate::formats::conn_key::{ConnKey, OwnMap};
+use crate::{
+    formats::conn_key::{ConnKey, OwnMap},
+    worker::link::LinkId,
+};
 
 /// A release that takes longer waits for a handler, not for the CPU.
 const QUICK_RELEASE: Duration = Duration::from_millis(150);
@@ -19,10 +22,18 @@ pub(crate) enum Phase {
     Releasing,
     /// The connection has no worker.
     Held,
-    /// The new worker decides about the handshake.
+    /// The new worker gets the connection's keys, and decides about the handshake.
     Offered,
     /// The new worker runs the sockets' middleware and `connection` handlers.
     Restoring,
+}
+
+/// What a move remembers from one phase to the next.
+#[derive(Default)]
+pub(crate) struct Plan {
+    /// For a move that is only for balance: the old worker, and the one that has accepted the trial.
+    pub(crate) balance: Option<(LinkId, LinkId)>,
+    pub(crate) refused_by: Vec<LinkId>,
 }
 
 struct Move {
@@ -30,6 +41,9 @@ struct Move {
     since: Instant,
     /// The number of workers that the connection was offered to.
     offers: u32,
+    plan: Plan,
+    /// The new worker has admitted a socket.
+    has_admitted: bool,
     /// The namespaces that the new worker has not resumed. Until its `ADMIT`, each has the rooms that were sent to it.
     pending: Vec<(ByteString, Option<Vec<ByteString>>)>,
 }
@@ -72,6 +86,23 @@ impl Moves {
         self.moves.get(&key).map_or(0, |it| it.offers)
     }
 
+    pub(crate) fn plan(&self, key: ConnKey) -> Option<&Plan> {
+        Some(&self.moves.get(&key)?.plan)
+    }
+
+    pub(crate) fn plan_mut(&mut self, key: ConnKey) -> Option<&mut Plan> {
+        Some(&mut self.moves.get_mut(&key)?.plan)
+    }
+
+    pub(crate) fn has_admitted(&self, key: ConnKey) -> bool {
+        self.moves.get(&key).is_some_and(|it| it.has_admitted)
+    }
+
+    /// Gives the present phase its whole time again.
+    pub(crate) fn restart(&mut self, key: ConnKey, now: Instant) {
+        self.moves.get_mut(&key).into_iter().for_each(|it| it.since = now);
+    }
+
     /// Each move, with the time at which it entered its phase.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ConnKey, Phase, Instant)> {
         self.moves.iter().map(|(key, it)| (*key, it.phase, it.since))
@@ -79,8 +110,9 @@ impl Moves {
 
     pub(crate) fn set(&mut self, key: ConnKey, phase: Phase, now: Instant) {
         let offers = self.offers(key) + u32::from(phase == Phase::Offered);
+        let plan = self.plan_mut(key).map(std::mem::take).unwrap_or_default();
         self.end(key);
-        self.moves.insert(key, Move { phase, since: now, offers, pending: Vec::new() });
+        self.moves.insert(key, Move { phase, since: now, offers, plan, has_admitted: false, pending: Vec::new() });
         self.counts[phase as usize] += 1;
         self.held.extend((phase == Phase::Held).then_some(key));
     }
@@ -118,9 +150,18 @@ impl Moves {
             .is_some_and(|it| it.pending.iter().any(|(name, rooms)| *name == namespace && rooms.is_some()))
     }
 
-    /// Takes the rooms with which a socket was offered.
+    /// Takes the rooms with which a socket was offered, because the new worker has admitted it.
     pub(crate) fn take_offer(&mut self, key: ConnKey, namespace: &str) -> Option<Vec<ByteString>> {
-        self.moves.get_mut(&key)?.pending.iter_mut().find(|(name, _)| *name == namespace)?.1.take()
+        let Move { pending, has_admitted, .. } = self.moves.get_mut(&key)?;
+        pending.iter_mut().find(|(name, _)| *name == namespace)?.1.take().inspect(|_| *has_admitted = true)
+    }
+
+    /// Records that the new worker has refused a socket. Returns whether it has then dealt with all.
+    pub(crate) fn note_refused(&mut self, key: ConnKey, namespace: &str) -> bool {
+        self.moves.get_mut(&key).is_some_and(|it| {
+            it.pending.retain(|(name, _)| *name != namespace);
+            it.pending.is_empty()
+        })
     }
 
     /// Records that the new worker has resumed a socket. Returns whether that completes the move.

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use super::Plan;
 use crate::worker::link::{self, Link};
 
 /// The worker for a connection that `from` has given up. `links` are sorted from old to new.
@@ -19,13 +20,31 @@ pub(crate) fn successor<'a>(links: &'a [Arc<Link>], from: Option<&Link>) -> Opti
     newest.or_else(|| newest_first.min_by_key(|link| link.connections()))
 }
 
-/// The worker that has clearly more connections than a newer one, and how many it should give up.
-pub(crate) fn surplus(links: &[Arc<Link>]) -> Option<(&Arc<Link>, usize)> {
+/// The worker for a connection that moves for balance, or that a worker has refused.
+///
+/// After a refusal that is its old worker, or else the oldest one, which is least likely to run the same version.
+pub(crate) fn planned<'a>(links: &'a [Arc<Link>], plan: &Plan) -> Option<&'a Arc<Link>> {
+    let preferred = link::choose(links.iter().map(Arc::as_ref), 0)?;
+    let is_eligible = |link: &&Arc<Link>| !link.hello().standby || link.id() == preferred.id();
+    let mut left = links.iter().filter(|it| it.can_resume() && !plan.refused_by.contains(&it.id())).filter(is_eligible);
+    let mut named = plan.balance.into_iter().flat_map(|(from, to)| [to, from]);
+    named.find_map(|id| left.clone().find(|link| link.id() == id)).or_else(|| left.next())
+}
+
+/// A worker that has clearly more connections than a newer one.
+pub(crate) struct Surplus<'a> {
+    pub(crate) from: &'a Arc<Link>,
+    pub(crate) to: &'a Arc<Link>,
+    pub(crate) connections: usize,
+}
+
+/// The largest surplus over a worker for which `may_receive` holds.
+pub(crate) fn surplus(links: &[Arc<Link>], may_receive: impl Fn(&Link) -> bool) -> Option<Surplus<'_>> {
     let active = links.iter().filter(|link| link.can_resume() && !link.hello().standby);
-    let least = active.clone().rev().min_by_key(|link| link.connections())?;
-    let most = active.filter(|link| link.id() < least.id()).max_by_key(|link| link.connections())?;
-    let difference = most.connections().saturating_sub(least.connections());
-    (difference > (most.connections() / 10).max(1)).then_some((most, difference / 2))
+    let to = active.clone().rev().filter(|link| may_receive(link)).min_by_key(|link| link.connections())?;
+    let from = active.filter(|link| link.id() < to.id()).max_by_key(|link| link.connections())?;
+    let difference = from.connections().saturating_sub(to.connections());
+    (difference > (from.connections() / 10).max(1)).then_some(Surplus { from, to, connections: difference / 2 })
 }
 
 #[cfg(test)]
@@ -54,8 +73,18 @@ mod tests {
     }
 
     #[test]
+    fn a_refused_connection_returns_to_its_old_worker_or_goes_to_the_oldest() {
+        let links = links(&[5, 9, 0]);
+        let worker = |refused_by: &[u64]| {
+            let refused_by = refused_by.iter().copied().map(LinkId).collect();
+            planned(&links, &Plan { balance: Some((LinkId(1), LinkId(2))), refused_by }).map(|link| link.id().0)
+        };
+        assert_eq!([&[][..], &[2], &[2, 1], &[2, 1, 0]].map(worker), [Some(2), Some(1), Some(0), None]);
+    }
+
+    #[test]
     fn load_moves_only_to_a_newer_worker_and_only_if_it_differs_clearly() {
-        let surplus_of = |loads: &[usize]| surplus(&links(loads)).map(|(link, count)| (link.id().0, count));
+        let surplus_of = |loads: &[usize]| surplus(&links(loads), |_| true).map(|it| (it.from.id().0, it.connections));
         assert_eq!(surplus_of(&[90, 100, 0]), Some((1, 50)));
         assert_eq!([&[0, 100], &[100, 95], &[1, 0]].map(|loads| surplus_of(loads)), [None; 3]);
     }

@@ -62,8 +62,13 @@ impl Saved {
 
     /// A socket's CONNECT packet and its state, which is empty if there is none.
     pub(crate) fn restore(&mut self, socket: &SocketRef) -> Option<(Packet, Bytes)> {
-        let SavedSocket { auth, state, acks, .. } = self.socket_mut(&socket.socket)?;
-        acks.change_worker();
+        self.socket_mut(&socket.socket)?.acks.change_worker();
+        self.copy(socket)
+    }
+
+    /// As [`Saved::restore`], for a socket that stays with its worker.
+    pub(crate) fn copy(&self, socket: &SocketRef) -> Option<(Packet, Bytes)> {
+        let SavedSocket { auth, state, .. } = self.sockets.iter().find(|saved| saved.id == socket.socket)?;
         Some((Packet::Connect { nsp: socket.namespace.clone(), auth: auth.as_deref().map(Into::into) }, state.clone()))
     }
 

@@ -1,0 +1,250 @@
+//! The connections that wait until their worker is the only one with their keys of `workers.route_by`.
+//!
+//! A connection first claims a key at its own worker, which then holds it. Unless that worker already has a grant, the
+//! node waits until no other worker holds the key, and grants it. The workers keep this state, so the nodes need no
+//! agreement: of two workers with claims for one key, each makes the other wait.
+//!
+//! Invariant: every wait ends. A worker that is cut off or never gives up a key can therefore hold it beside another.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use crate::{
+    formats::conn_key::OwnMap,
+    runtime::clock,
+    worker::{
+        ConnId, VacateId,
+        event::Event,
+        link::{Link, LinkId},
+        route::RouteKey,
+    },
+};
+
+/// How long a running worker has to give up a key, after its closing window if it stops. The JavaScript client gives a
+/// handshake 20 s.
+const VACATE_WAIT: Duration = Duration::from_secs(15);
+/// The longest wait for a worker that is silent time and again, but keeps its link.
+const EXTENDED_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long after a worker's arrival an earlier one may still have its keys: a handover, and then a silence until
+/// the link ends by default.
+const ARRIVAL_TIME: Duration = Duration::from_secs(45);
+/// Numbers in frames lie below this.
+const NUMBER_MAX: u64 = (1 << 53) - 1;
+
+/// A linked worker, with the end of its closing window if it stops.
+pub(super) type Worker<'a> = (&'a Arc<Link>, Option<Instant>);
+
+enum Stage {
+    /// The worker has not replied to the `CLAIM`.
+    Claimed,
+    /// It has no grant for the key.
+    Ungranted,
+    Vacating(Vacating),
+}
+
+/// The other workers' replies to one `VACATE`.
+struct Vacating {
+    request: VacateId,
+    /// The workers that were sent it, and whether each has replied.
+    replies: BTreeMap<LinkId, bool>,
+    highest: u64,
+}
+
+struct Wait<T> {
+    link: Arc<Link>,
+    keys: Vec<(RouteKey, Stage)>,
+    /// What the connection does once it has all its keys.
+    steps: Vec<T>,
+    since: Instant,
+    deadline: Instant,
+}
+
+/// The steps of a connection whose wait has ended.
+pub(super) struct Granted<T> {
+    pub(super) conn: ConnId,
+    pub(super) link: Arc<Link>,
+    pub(super) steps: Vec<T>,
+    /// Another worker may still hold one of the keys.
+    pub(super) is_forced: bool,
+}
+
+/// The waiting connections of one shard.
+pub(super) struct Claims<T> {
+    shard: u8,
+    next_request: u32,
+    waits: OwnMap<ConnId, Wait<T>>,
+    requests: OwnMap<VacateId, ConnId>,
+    /// The waits that may be able to go on.
+    changed: Vec<ConnId>,
+    /// For each worker, when it began to take clients, and the workers that had connections then.
+    arrivals: BTreeMap<LinkId, (Instant, Vec<LinkId>)>,
+}
+
+impl<T> Default for Claims<T> {
+    fn default() -> Claims<T> {
+        Claims::new(0)
+    }
+}
+
+impl<T> Claims<T> {
+    pub(super) fn new(shard: u8) -> Claims<T> {
+        let (next_request, waits, requests, changed, arrivals) = Default::default();
+        Claims { shard, next_request, waits, requests, changed, arrivals }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waits.is_empty()
+    }
+
+    pub(super) fn is_waiting(&self, conn: ConnId) -> bool {
+        !self.is_empty() && self.waits.contains_key(&conn)
+    }
+
+    /// Claims keys, each for one namespace or for all (""), and keeps `step` until the connection has all its keys.
+    pub(super) fn insert(&mut self, conn: ConnId, link: &Arc<Link>, keys: &[(RouteKey, &str)], step: T, now: Instant) {
+        let (since, deadline) = (now, now + VACATE_WAIT);
+        let new = || Wait { link: link.clone(), keys: Vec::new(), steps: Vec::new(), since, deadline };
+        let wait = self.waits.entry(conn).or_insert_with(new);
+        for &(key, namespace) in keys {
+            if link.hello().knows_handovers() {
+                link.queue(Event::Claim { conn, key, namespace });
+                wait.keys.push((key, Stage::Claimed));
+            } else {
+                wait.keys.push((key, Stage::Ungranted));
+            }
+        }
+        wait.steps.push(step);
+        self.changed.push(conn);
+    }
+
+    /// Ends a wait without its steps. The worker holds the keys until the connection has ended there.
+    pub(super) fn cancel(&mut self, conn: ConnId) {
+        for (_, stage) in self.waits.remove(&conn).into_iter().flat_map(|wait| wait.keys) {
+            if let Stage::Vacating(Vacating { request, .. }) = stage {
+                self.requests.remove(&request);
+            }
+        }
+    }
+
+    pub(super) fn handle_claimed(&mut self, link: LinkId, conn: ConnId, key: RouteKey, granted: bool) {
+        let Some(Wait { keys, .. }) = self.waits.get_mut(&conn).filter(|wait| wait.link.id() == link) else { return };
+        match keys.iter().position(|(claimed, stage)| *claimed == key && matches!(stage, Stage::Claimed)) {
+            Some(index) if granted => _ = keys.swap_remove(index),
+            Some(index) => keys[index].1 = Stage::Ungranted,
+            None => return,
+        }
+        self.changed.push(conn);
+    }
+
+    pub(super) fn handle_vacated(&mut self, link: LinkId, request: VacateId, highest: u64) {
+        let Some(&conn) = self.requests.get(&request) else { return };
+        for (_, stage) in self.waits.get_mut(&conn).into_iter().flat_map(|wait| &mut wait.keys) {
+            if let Stage::Vacating(vacating) = stage
+                && vacating.request == request
+            {
+                vacating.replies.insert(link, true);
+                vacating.highest = vacating.highest.max(highest);
+                self.changed.extend(vacating.replies.values().all(|replied| *replied).then_some(conn));
+            }
+        }
+    }
+
+    /// Records which workers have begun to take clients.
+    pub(super) fn note_workers(&mut self, links: &[Arc<Link>], now: Instant) {
+        self.arrivals.retain(|id, _| links.iter().any(|link| link.id() == *id));
+        let loaded = || links.iter().filter(|link| link.connections() > 0).map(|link| link.id()).collect();
+        for link in links.iter().filter(|link| link.takes_clients()) {
+            self.arrivals.entry(link.id()).or_insert_with(|| (now, loaded()));
+        }
+    }
+
+    /// Has every wait examined again, because time has passed.
+    pub(super) fn tick(&mut self) {
+        self.changed.extend(self.waits.keys());
+    }
+
+    /// Advances the waits that have changed, up to the first that ends.
+    pub(super) fn next_granted<'a>(
+        &mut self,
+        workers: &(impl Iterator<Item = Worker<'a>> + Clone),
+        now: Instant,
+    ) -> Option<Granted<T>> {
+        while let Some(conn) = self.changed.pop() {
+            let Some(mut wait) = self.waits.remove(&conn) else { continue };
+            let (mut keys, mut is_forced) = (std::mem::take(&mut wait.keys), false);
+            keys.retain_mut(|(key, stage)| {
+                if matches!(stage, Stage::Ungranted) || (matches!(stage, Stage::Claimed) && wait.deadline <= now) {
+                    *stage = Stage::Vacating(self.begin_vacating(conn));
+                }
+                let Stage::Vacating(vacating) = stage else { return true };
+                let Some(is_late) = self.await_others(*key, vacating, &mut wait, workers.clone(), now) else {
+                    return true;
+                };
+                is_forced |= is_late;
+                self.requests.remove(&vacating.request);
+                if wait.link.hello().knows_handovers() {
+                    let number = (clock::wall_us() / 1_000).max(vacating.highest.saturating_add(1));
+                    wait.link.queue(Event::Grant(*key, number.min(NUMBER_MAX)));
+                }
+                false
+            });
+            if keys.is_empty() {
+                return Some(Granted { conn, link: wait.link, steps: wait.steps, is_forced });
+            }
+            self.waits.insert(conn, Wait { keys, ..wait });
+        }
+        None
+    }
+
+    fn begin_vacating(&mut self, conn: ConnId) -> Vacating {
+        self.next_request = self.next_request.wrapping_add(1);
+        let request = VacateId::new(self.shard, self.next_request);
+        self.requests.insert(request, conn);
+        Vacating { request, replies: BTreeMap::new(), highest: 0 }
+    }
+
+    /// Sends `VACATE` to the workers that have not had it. Returns `None` while the key has to wait for any of them,
+    /// and then whether one was late.
+    fn await_others<'a>(
+        &self,
+        key: RouteKey,
+        vacating: &mut Vacating,
+        wait: &mut Wait<T>,
+        workers: impl Iterator<Item = Worker<'a>>,
+        now: Instant,
+    ) -> Option<bool> {
+        let (mut waits, mut is_late) = (false, false);
+        for (other, stop_by) in workers.filter(|(it, _)| it.hello().knows_handovers() && !it.has_ended()) {
+            let send = || {
+                other.queue(Event::Vacate(vacating.request, key));
+                false
+            };
+            if other.id() == wait.link.id() || *vacating.replies.entry(other.id()).or_insert_with(send) {
+                continue;
+            }
+            if !other.is_silent() {
+                let is_overdue = wait.deadline <= now && stop_by.is_none_or(|by| by + VACATE_WAIT <= now);
+                (waits, is_late) = (waits || !is_overdue, is_late || is_overdue);
+            } else if self.may_hold(other, key, &wait.link, now) {
+                // Its link ends after `workers.timeout`. If it returns before, it needs time for its handlers.
+                wait.deadline = (now + VACATE_WAIT).min(wait.since + EXTENDED_WAIT_MAX);
+                waits = true;
+            }
+        }
+        (!waits).then_some(is_late)
+    }
+
+    /// Whether a silent worker can have had a key that now belongs to `owner`. It must not delay all other keys.
+    fn may_hold(&self, silent: &Link, key: RouteKey, owner: &Link, now: Instant) -> bool {
+        let is_predecessor =
+            |(at, loaded): &(Instant, Vec<LinkId>)| now < *at + ARRIVAL_TIME && loaded.contains(&silent.id());
+        (silent.is_stopping() && key.rank(silent) > key.rank(owner))
+            || self.arrivals.get(&owner.id()).is_some_and(is_predecessor)
+    }
+}

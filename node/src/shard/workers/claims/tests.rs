@@ -1,0 +1,112 @@
+//! Tests of the wait for a key, with links that have no worker behind them.
+
+use super::*;
+use crate::worker::command::Hello;
+
+const CLAIM: u8 = 23;
+const VACATE: u8 = 24;
+const GRANT: u8 = 25;
+
+/// One connection that has claimed a key at the new worker, beside an old one.
+struct Rig {
+    claims: Claims<()>,
+    links: [Arc<Link>; 2],
+    start: Instant,
+    stop_by: Option<Instant>,
+}
+
+fn conn() -> ConnId {
+    ConnId::new(0, 1)
+}
+
+fn key() -> RouteKey {
+    RouteKey::of(b"document")
+}
+
+impl Rig {
+    fn new(revisions: [u16; 2], old_connections: usize) -> Rig {
+        let links = [0, 1].map(|id: u8| {
+            let hello = Hello { id: id.to_string(), revision: revisions[usize::from(id)], ..Hello::default() };
+            Arc::new(Link::new(LinkId(id.into()), hello, 0))
+        });
+        (0..old_connections).for_each(|_| links[0].add_connection());
+        let (mut claims, start) = (Claims::default(), clock::now());
+        claims.note_workers(&links, start);
+        claims.insert(conn(), &links[1], &[(key(), "")], (), start);
+        Rig { claims, links, start, stop_by: None }
+    }
+
+    fn ungranted(old_connections: usize) -> Rig {
+        let mut rig = Rig::new([3, 3], old_connections);
+        rig.claims.handle_claimed(LinkId(1), conn(), key(), false);
+        assert_eq!((rig.at(0), rig.sent()), (None, [Some(VACATE), Some(CLAIM)]));
+        rig
+    }
+
+    /// Whether the grant was forced, if there is one after so many seconds.
+    fn at(&mut self, seconds: u64) -> Option<bool> {
+        self.claims.tick();
+        let workers = self.links.iter().zip([self.stop_by, None]);
+        self.claims.next_granted(&workers, self.start + Duration::from_secs(seconds)).map(|granted| granted.is_forced)
+    }
+
+    fn output(&self, link: usize) -> Vec<u8> {
+        let mut output = Vec::new();
+        self.links[link].take_output(&mut output);
+        output
+    }
+
+    /// The kind of the first frame that each worker was sent since the last call.
+    fn sent(&self) -> [Option<u8>; 2] {
+        [0, 1].map(|link| self.output(link).get(4).copied())
+    }
+}
+
+#[test]
+fn a_key_that_the_worker_already_has_concerns_no_other_worker() {
+    let mut rig = Rig::new([3, 3], 1);
+    assert_eq!(rig.at(0), None);
+    rig.claims.handle_claimed(LinkId(1), conn(), key(), true);
+    assert_eq!((rig.at(0), rig.sent()), (Some(false), [None, Some(CLAIM)]));
+}
+
+#[test]
+fn the_grant_follows_the_last_reply_and_has_a_higher_number() {
+    let (mut rig, highest) = (Rig::ungranted(1), 1u64 << 50);
+    rig.claims.handle_vacated(LinkId(0), VacateId::new(0, 1), highest);
+    assert_eq!(rig.at(0), Some(false));
+    let grant = rig.output(1);
+    assert!(grant[4] == GRANT && grant.ends_with(&(highest + 1).to_be_bytes()));
+    assert!(rig.claims.is_empty() && rig.claims.requests.is_empty());
+}
+
+#[test]
+fn a_worker_that_keeps_a_key_is_passed_over_after_its_window_and_a_wait() {
+    let mut rig = Rig::ungranted(1);
+    assert_eq!([rig.at(14), rig.at(15)], [None, Some(true)]);
+    let mut rig = Rig::ungranted(1);
+    rig.stop_by = Some(rig.start + Duration::from_secs(30));
+    assert_eq!([rig.at(44), rig.at(45)], [None, Some(true)]);
+}
+
+#[test]
+fn a_silent_worker_delays_a_key_only_if_it_can_have_had_it() {
+    let (mut predecessor, mut bystander) = (Rig::ungranted(1), Rig::ungranted(0));
+    [&predecessor, &bystander].iter().for_each(|rig| rig.links[0].set_silent(true));
+    assert_eq!([predecessor.at(25), bystander.at(5)], [None, Some(false)]);
+    predecessor.links[0].set_silent(false);
+    assert_eq!(predecessor.at(26), None);
+    predecessor.links[0].end(crate::metrics::WorkerLinkEnd::Closed, "");
+    assert_eq!(predecessor.at(26), Some(false));
+}
+
+#[test]
+fn workers_of_revision_2_get_no_new_frames() {
+    let mut from_old = Rig::new([2, 3], 1);
+    from_old.claims.handle_claimed(LinkId(1), conn(), key(), false);
+    assert_eq!((from_old.at(0), from_old.sent()), (Some(false), [None, Some(CLAIM)]));
+    let mut to_old = Rig::new([3, 2], 1);
+    assert_eq!((to_old.at(0), to_old.sent()), (None, [Some(VACATE), None]));
+    to_old.claims.handle_vacated(LinkId(0), VacateId::new(0, 1), 0);
+    assert_eq!((to_old.at(0), to_old.sent()), (Some(false), [None, None]));
+}
