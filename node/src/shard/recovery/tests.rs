@@ -213,3 +213,11 @@ fn the_name_of_a_record_cannot_be_presented_as_a_private_id() {
     let auth = format!(r#"{{"pid":"{hashed}"}}"#);
     assert_eq!(RecoveryIntent::of_worker_client(Some(&auth)), Some(RecoveryIntent::Begin));
 }
+
+#[test]
+fn the_record_of_a_workers_session_from_release_0_2_0_is_read_whole() {
+    let stored = include_str!("tests/worker-record-0.2.0.json").trim_end();
+    let record = Record::decode(stored.as_bytes()).unwrap();
+    assert!(record.credentials.is_none() && !record.trail.as_ref().unwrap().state().is_empty());
+    assert_eq!(record.encode(), stored);
+}
