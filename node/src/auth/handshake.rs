@@ -83,7 +83,7 @@ impl SavedHandshake {
 
     /// The bytes of headers and `auth` that the copy holds.
     pub(crate) fn bytes(&self) -> usize {
-        let headers: usize = self.headers.0.iter().flatten().map(|line| line.text.len()).sum();
+        let headers: usize = self.headers.all().iter().map(|line| line.text.len()).sum();
         headers + self.auth.as_ref().map_or(0, String::len)
     }
 
@@ -102,7 +102,11 @@ impl fmt::Debug for Handshake<'_> {
 
 /// The retained headers and query of the request that opened a connection. Allocates nothing if there are none.
 #[derive(Clone, Default)]
-pub(crate) struct Headers(Option<Box<[Line]>>);
+pub(crate) struct Headers(Option<Box<Lines>>);
+
+/// Behind a box of its own, so that [`Headers`] takes only one word of every connection.
+#[derive(Clone)]
+struct Lines(Box<[Line]>);
 
 /// One line of a header, or the query string.
 #[derive(Clone)]
@@ -124,9 +128,9 @@ impl Headers {
         if query.is_empty() {
             return headers;
         }
-        let mut kept = headers.0.map(Vec::from).unwrap_or_default();
+        let mut kept = headers.0.map(|lines| Vec::from(lines.0)).unwrap_or_default();
         kept.push(Line { name: None, text: query.join("&").into() });
-        Headers(Some(kept.into()))
+        Headers::new(kept)
     }
 
     /// Copies the wanted headers. Bytes that are not UTF-8 are replaced, so that one such cookie does not hide the
@@ -142,17 +146,25 @@ impl Headers {
             }
             kept.extend(texts.into_iter().map(|text| Line { name: Some(name.clone()), text: text.into() }));
         }
-        Headers((!kept.is_empty()).then(|| kept.into_boxed_slice()))
+        Headers::new(kept)
+    }
+
+    fn new(lines: Vec<Line>) -> Headers {
+        Headers((!lines.is_empty()).then(|| Box::new(Lines(lines.into()))))
+    }
+
+    fn all(&self) -> &[Line] {
+        self.0.as_ref().map_or(&[], |lines| &lines.0)
     }
 
     fn lines<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
-        let kept = self.0.as_deref().unwrap_or_default().iter();
+        let kept = self.all().iter();
         kept.filter(move |line| line.name.as_ref().is_some_and(|own| own.as_str().eq_ignore_ascii_case(name)))
             .map(|line| &*line.text)
     }
 
     fn query(&self) -> &str {
-        self.0.iter().flatten().find(|line| line.name.is_none()).map_or("", |line| &line.text)
+        self.all().iter().find(|line| line.name.is_none()).map_or("", |line| &line.text)
     }
 }
 
