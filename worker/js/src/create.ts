@@ -1,9 +1,10 @@
 // Checks a server and the options, and makes the server a worker that has not linked yet.
 
 import type { Server } from "socket.io";
+import { checkEngine } from "./engine/bind.js";
 import { StarlingError } from "./errors.js";
 import { checkInternals, serverInternals } from "./internals.js";
-import { seedOf } from "./link/address.js";
+import { seedsOf } from "./link/address.js";
 import { adoptParser } from "./parser.js";
 import type { StarlingOptions } from "./types.js";
 import { Worker } from "./worker.js";
@@ -15,13 +16,14 @@ const RECOVERY_MS = 120_000;
 
 export function createWorker(io: Server, options: StarlingOptions): Worker {
   checkInternals(io);
-  const url = seedOf(options);
+  const seeds = seedsOf(options);
+  checkEngine(io.engine);
   if (IN_USE in io) throw new StarlingError("invalid_argument", "useStarling was already called for this server");
   checkPort(options.httpPort);
   adoptParser(io);
   if (options.recover) enableRecovery(io);
   Object.defineProperty(io, IN_USE, { value: true });
-  return new Worker(io, url, options);
+  return new Worker(io, seeds, options);
 }
 
 function checkPort(port: number | undefined): void {

@@ -1,5 +1,7 @@
 // The package's error type, and the default way to report problems that no caller awaits.
 
+import { performance } from "./timers.js";
+
 export type ErrorCode =
   | "unsupported"
   | "invalid_argument"

@@ -1,6 +1,5 @@
 // Reads and edits the history of a room, and joins a socket to a room with its history.
 
-import { setTimeout as sleep } from "node:timers/promises";
 import type { Socket } from "socket.io";
 import { PacketType } from "socket.io-parser";
 import { adapterOf } from "./adapter/adapter.js";
@@ -9,11 +8,13 @@ import { admittedConnection, isInMiddleware } from "./engine/connection.js";
 import { type Report, StarlingError } from "./errors.js";
 import type { Cluster } from "./link/cluster.js";
 import { nextRequest } from "./link/link.js";
+import type { Codec } from "./parser.js";
 import type { Sessions } from "./session/sessions.js";
+import { performance, sleep } from "./timers.js";
 import type { HistoryPage, HistoryPosition, HistoryQuery, HistoryRange, JoinOptions, JoinResult } from "./types.js";
 import type { ResponseFrame } from "./wire/inbound.js";
 import { frames } from "./wire/outbound.js";
-import { argumentsOf, copyOf, encodePacket } from "./wire/packet.js";
+import { copyOf } from "./wire/packet.js";
 
 const NOTHING: JoinResult = Object.freeze({ count: 0, complete: false });
 /** How long a request is repeated while nodes fail over. */
@@ -25,9 +26,11 @@ export class History {
   readonly #cluster: Cluster;
   readonly #broadcaster: Broadcaster;
   readonly #sessions: Sessions;
+  readonly #codec: Codec;
   readonly #report: Report;
 
-  constructor(cluster: Cluster, broadcaster: Broadcaster, sessions: Sessions, report: Report) {
+  constructor(cluster: Cluster, broadcaster: Broadcaster, sessions: Sessions, codec: Codec, report: Report) {
+    this.#codec = codec;
     this.#sessions = sessions;
     this.#cluster = cluster;
     this.#broadcaster = broadcaster;
@@ -74,7 +77,7 @@ export class History {
     const response = await this.#request(encode, before === undefined ? undefined : "the history option before");
     if (response.kind !== "history") throw new StarlingError("protocol_error", "a node replied without history");
     const events = response.events.map(({ offset, time, packet }) => {
-      const [event, ...args] = argumentsOf(packet);
+      const [event, ...args] = this.#codec.decode(packet);
       return { offset, time, event: event as string, args };
     });
     const { epoch, more, gap } = response.body;
@@ -87,7 +90,7 @@ export class History {
     this.#requireHistory(room);
     if (!isCount(offset) || !isPrintable(epoch) || typeof namespace !== "string" || !/^\/[^,\0]*$/.test(namespace))
       throw invalid("a position is { epoch, offset }, with an optional namespace");
-    const packet = data && copyOf(encodePacket({ type: PacketType.EVENT, nsp: namespace, data }));
+    const packet = data && copyOf(this.#codec.encode({ type: PacketType.EVENT, nsp: namespace, data }));
     const encode = (request: number) => frames.edit(request, namespace, room, epoch, offset, packet);
     const response = await this.#request(encode, data ? "starling.replace" : "starling.remove");
     return ((response as { body: unknown }).body as { found: boolean }).found;

@@ -1,6 +1,8 @@
 // Every member of socket.io that this package uses although it is not public.
 
 import type { Namespace, Server, ServerOptions, Socket } from "socket.io";
+import type { Adapter } from "socket.io-adapter";
+import type { Decoder, Encoder } from "socket.io-parser";
 import { StarlingError } from "./errors.js";
 
 interface ServerInternals {
@@ -9,13 +11,16 @@ interface ServerInternals {
   parentNamespacesFromRegExp?: Map<RegExp, Namespace>;
   opts: Partial<ServerOptions>;
   readonly _opts: Partial<ServerOptions>;
-  _parser: { Encoder: unknown };
-  encoder: { encode(packet: object): unknown };
+  _parser: { Decoder: new () => Decoder };
+  encoder: Pick<Encoder, "encode">;
+  onconnection(connection: object): void;
 }
 
 interface NamespaceInternals {
   /** The middleware of `use`. */
   _fns: unknown[];
+  _add(client: Socket["client"], auth: Record<string, unknown>, added: unknown): Promise<void>;
+  _remove(socket: Pick<Socket, "id">): void;
   _createSocket(client: Socket["client"], auth: Record<string, unknown>): Promise<Socket>;
   _onServerSideEmit(args: unknown[]): void;
   run(socket: Socket, done: (error?: Error) => void): void;
@@ -26,6 +31,7 @@ export interface SocketInternals {
   id: string;
   pid: string | undefined;
   recovered: boolean;
+  adapter: Adapter;
   /** The callbacks that wait for the client's acks. */
   acks: Map<number, unknown>;
   /** The middleware of `socket.use`. */
@@ -33,6 +39,7 @@ export interface SocketInternals {
   ack(id: number): (...args: unknown[]) => void;
   dispatch(event: unknown[]): void;
   run(event: unknown[], done: (error?: Error) => void): void;
+  emitReserved(event: string, ...args: unknown[]): boolean;
   _cleanup(): void;
   _onerror(error: Error): void;
   _onclose(reason: string, description?: unknown): void;

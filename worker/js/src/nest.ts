@@ -1,27 +1,49 @@
 // The WebSocket adapter for NestJS. Only this entry point needs `@nestjs/platform-socket.io`.
 
-import { setTimeout as sleep } from "node:timers/promises";
 import { IoAdapter } from "@nestjs/platform-socket.io";
 import type { Server, ServerOptions, Socket } from "socket.io";
 import { createWorker } from "./create.js";
+import { type Connection, connectionOf } from "./engine/connection.js";
 import { StarlingError } from "./errors.js";
-import { workOf } from "./session/hooks.js";
-import { Work } from "./session/work.js";
+import { sleep } from "./timers.js";
 import type { Starling, StarlingOptions } from "./types.js";
-import { until } from "./wait.js";
 
 export interface StarlingIoAdapterOptions extends StarlingOptions {
-  /** The time over which clients move to other workers when the application closes, in ms. Default: 5,000. */
+  /** The time over which clients move to other workers when the application closes, in ms, as in `close`. */
   closeWindow?: number;
 }
 
 const INIT_POLL_MS = 10;
-/** How long the shutdown hooks wait for handlers whose clients have left. */
-const HANDLERS_MS = 5000;
 
 /** Resolves when NestJS has run its startup hooks, which may add middleware. NestJS has no event for that. */
 async function initialized(app: { isInitialized?: boolean }): Promise<void> {
   while (app.isInitialized === false) await sleep(INIT_POLL_MS, undefined, { ref: false });
+}
+
+type Gateway = Partial<Record<"handleConnection" | "handleDisconnect", (...args: unknown[]) => unknown>>;
+
+interface NestInternals {
+  container?: { getModules(): Map<unknown, { providers: Map<unknown, { instance: unknown; metatype: unknown }> }> };
+}
+
+/** NestJS discards what a gateway's `handleConnection` and `handleDisconnect` return, but a move must wait for it. */
+function watchGateways({ container }: NestInternals): void {
+  const { getMetadata } = Reflect as { getMetadata?: (key: string, target: unknown) => unknown };
+  const providers = [...(container?.getModules().values() ?? [])].flatMap((module) => [...module.providers.values()]);
+  for (const { instance, metatype } of providers) {
+    if (!instance || typeof metatype !== "function" || !getMetadata?.("websockets:is_gateway", metatype)) continue;
+    const gateway = instance as Gateway;
+    for (const name of ["handleConnection", "handleDisconnect"] as const) {
+      const original = gateway[name];
+      if (!original) continue;
+      gateway[name] = (...args) => {
+        const result = original.apply(gateway, args);
+        // The application's tests may call the method with a stand-in for the socket.
+        (args[0] as { conn?: Partial<Connection> } | undefined)?.conn?.work?.watch(result);
+        return result;
+      };
+    }
+  }
 }
 
 /** Use it as `app.useWebSocketAdapter(new StarlingIoAdapter(app, { url }))`. */
@@ -30,12 +52,9 @@ export class StarlingIoAdapter extends IoAdapter {
   readonly starling: Promise<Starling>;
   readonly #app: object;
   readonly #options: StarlingIoAdapterOptions;
-  /** The running handlers of all sockets, including their guards and pipes. */
-  readonly #work = new Work();
   #resolve!: (starling: Promise<Starling>) => void;
   #server: Server | undefined;
   #worker: Starling | undefined;
-  #stopping: Promise<void> | undefined;
 
   constructor(app: object, options: StarlingIoAdapterOptions = {}) {
     super(app);
@@ -62,6 +81,7 @@ export class StarlingIoAdapter extends IoAdapter {
       throw new StarlingError("unsupported", message);
     }
     this.#server = super.createIOServer(port, options) as Server;
+    watchGateways(this.#app);
     const ready = Promise.all([initialized(this.#app), this.#options.ready]);
     const worker = (this.#worker = createWorker(this.#server, this.#options));
     this.#resolve(worker.start(this.#options.connectTimeout, ready).then(() => worker));
@@ -70,13 +90,10 @@ export class StarlingIoAdapter extends IoAdapter {
 
   /** NestJS runs handlers through RxJS, which hides from the socket that they are still running. */
   override bindMessageHandlers(...[socket, handlers, transform]: Parameters<IoAdapter["bindMessageHandlers"]>): void {
-    const work = workOf(socket as unknown as Socket);
+    const { work } = connectionOf(socket as unknown as Socket);
     const track = (handler: (typeof handlers)[number]) => ({
       ...handler,
-      callback: (...args: unknown[]) => {
-        const result = this.#work.track(handler.callback(...args));
-        return (work ? work.track(result) : result) as Promise<unknown>;
-      },
+      callback: (...args: unknown[]) => work.track(handler.callback(...args)) as Promise<unknown>,
     });
     super.bindMessageHandlers(socket, handlers.map(track), transform);
   }
@@ -87,10 +104,7 @@ export class StarlingIoAdapter extends IoAdapter {
   }
 
   /** Moves the clients to other workers, and waits for the handlers that are still running. */
-  #stop(): Promise<void> {
-    return (this.#stopping ??= (async () => {
-      await this.#worker?.close({ window: this.#options.closeWindow });
-      await until(() => !this.#work.busy, HANDLERS_MS);
-    })());
+  async #stop(): Promise<void> {
+    await this.#worker?.close({ window: this.#options.closeWindow });
   }
 }

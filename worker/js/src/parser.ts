@@ -1,22 +1,60 @@
-// Links carry the default parser's encoding. A node also serves MessagePack clients, but no other parser.
+// Links carry the default parser's encoding. A node also serves MessagePack clients, but no other format.
 
 import type { Server } from "socket.io";
 import * as defaultParser from "socket.io-parser";
 import { StarlingError } from "./errors.js";
 import { serverInternals } from "./internals.js";
+import { argumentsOf, encodePacket, hasHeader, type Packet } from "./wire/packet.js";
 
-const PROBE = { type: 2, nsp: "/", data: [] };
-const PROBE_IN_MESSAGEPACK = Buffer.from("83a47479706502a36e7370a12fa46461746190", "hex");
+type Event = Parameters<typeof encodePacket>[0];
 
-/** Replaces a MessagePack parser with the default one, and throws for any other custom parser. */
+/** How the application's values become packets, and back. */
+export interface Codec {
+  encode(event: Event): Packet;
+  /** The payload of an event or an ack. Throws if it is invalid. */
+  decode(packet: Packet): unknown[];
+}
+
+const EMPTY = { type: 2, nsp: "/", data: [] };
+const EMPTY_IN_MESSAGEPACK = Buffer.from("83a47479706502a36e7370a12fa46461746190", "hex");
+const PROBE = { type: 2, nsp: "/probe", id: 7, data: ["event", { text: "a", list: [1, null] }] };
+const UNSUPPORTED =
+  "the application has a custom parser, and Starling supports only the default format, also with a replacer and a " +
+  "reviver, and MessagePack: remove the option parser from the server and its clients";
+
+/** Replaces a MessagePack parser with the default one, and throws for one with any other format. */
 export function adoptParser(io: Server): void {
   const server = serverInternals(io);
-  if (!server._opts.parser || server._parser.Encoder === defaultParser.Encoder) return;
-  const [encoded] = server.encoder.encode({ ...PROBE }) as unknown[];
-  if (!(encoded instanceof Uint8Array && PROBE_IN_MESSAGEPACK.equals(encoded))) {
-    const message = "the application has a custom parser, and Starling supports only the default one and MessagePack";
-    throw new StarlingError("unsupported", message);
-  }
+  if (!hasCustomParser(io) || server.encoder.encode({ ...PROBE })[0] === encodePacket({ ...PROBE }).text) return;
+  const [encoded] = server.encoder.encode({ ...EMPTY });
+  if (!ArrayBuffer.isView(encoded) || !EMPTY_IN_MESSAGEPACK.equals(encoded as Uint8Array))
+    throw new StarlingError("unsupported", UNSUPPORTED);
   server._parser = defaultParser;
   server.encoder = new defaultParser.Encoder();
+}
+
+export function codecOf(io: Server): Codec {
+  if (!hasCustomParser(io)) return { encode: encodePacket, decode: argumentsOf };
+  const { encoder, _parser: parser } = serverInternals(io);
+  return {
+    encode(event) {
+      const packet = encodePacket(event, encoder);
+      // A node would end the link, with all its clients.
+      if (typeof packet.text !== "string" || !hasHeader(packet.text))
+        throw new StarlingError("unsupported", UNSUPPORTED);
+      return packet;
+    },
+    decode({ text, attachments }) {
+      let payload: unknown;
+      const decoder = new parser.Decoder().on("decoded", (packet) => (payload = packet.data));
+      for (const part of [text, ...attachments]) decoder.add(part);
+      if (!Array.isArray(payload)) throw new TypeError("the packet's payload is not an array");
+      return payload;
+    },
+  };
+}
+
+function hasCustomParser(io: Server): boolean {
+  const { _opts, _parser } = serverInternals(io);
+  return Boolean(_opts.parser) && _parser !== defaultParser;
 }

@@ -6,6 +6,7 @@ import { type Report, StarlingError } from "./errors.js";
 import { namespaceInternals, serverInternals } from "./internals.js";
 import type { Cluster } from "./link/cluster.js";
 import type { Link } from "./link/link.js";
+import { clearInterval, setInterval } from "./timers.js";
 import type { StarlingOptions } from "./types.js";
 import { frames, type Profile } from "./wire/outbound.js";
 

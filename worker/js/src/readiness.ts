@@ -2,6 +2,7 @@
 
 import { createServer } from "node:http";
 import { type Report, StarlingError } from "./errors.js";
+import { clearTimeout, setTimeout } from "./timers.js";
 
 const RETRY_MS = 1000;
 

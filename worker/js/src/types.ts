@@ -9,10 +9,10 @@ export type TlsOptions = Pick<SecureContextOptions, "ca" | "cert" | "key" | "pas
 
 export interface StarlingOptions {
   /**
-   * The admin address of any node, such as `http://127.0.0.1:3001`. The worker finds the other nodes. Default:
-   * `STARLING_URL`.
+   * The admin address of any node, such as `http://127.0.0.1:3001`. The worker finds the other nodes. With a list, or
+   * several addresses separated by commas, it can start while one of them is down. Default: `STARLING_URL`.
    */
-  url?: string | undefined;
+  url?: string | readonly string[] | undefined;
   /**
    * An admin key with the role `worker`. None is needed on loopback while the node has no keys. Default:
    * `STARLING_KEY`.
@@ -132,8 +132,15 @@ export interface Starling {
   /** Like `remove`, but another event takes the position and the time. A removed event cannot be replaced. */
   replace(room: string | number, position: HistoryPosition, event: string, ...args: unknown[]): Promise<boolean>;
   /**
+   * With `workers.route_by`, a number that rises each time that the socket's key passes to a worker. Store it with what
+   * the key stands for, and refuse a save with a lower one: in a partition two workers can hold one key. Undefined
+   * without a key.
+   */
+  handover(socket: Socket): number | undefined;
+  /**
    * Stops the worker gracefully: it gets no new clients, and its clients move to other workers over `window` ms
-   * (default: 5,000). Resolves when their `disconnect` handlers have been called and the links are closed.
+   * (default: 5,000, or 0 without `resume` if there is at most one other worker). Resolves when their handlers have
+   * finished, or are 10 s old, and the links are closed.
    */
   close(options?: { window?: number }): Promise<void>;
 }

@@ -1,6 +1,6 @@
 // Bounded waits.
 
-import { setTimeout as sleep } from "node:timers/promises";
+import { clearTimeout, performance, setTimeout, sleep } from "./timers.js";
 import { milliseconds } from "./wire/outbound.js";
 
 const POLL_MS_MAX = 25;

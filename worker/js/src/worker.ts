@@ -2,28 +2,33 @@
 
 import { randomInt } from "node:crypto";
 import { hostname } from "node:os";
-import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Server, Socket } from "socket.io";
 import { adapterOf } from "./adapter/adapter.js";
 import { Broadcaster } from "./adapter/broadcaster.js";
 import { installAdapter } from "./adapter/install.js";
 import { Migration } from "./adapter/migration.js";
 import { Peers } from "./adapter/peers.js";
+import { CLOSE_GRACE_MS, Closer } from "./closing.js";
 import { bindEngine } from "./engine/bind.js";
-import type { Connection } from "./engine/connection.js";
+import { type Connection, connectionOf } from "./engine/connection.js";
 import { Engine } from "./engine/engine.js";
 import { type Report, StarlingError, warningPrinter } from "./errors.js";
 import { History } from "./history.js";
+import { HttpServers } from "./http_servers.js";
 import { serverInternals, socketInternals } from "./internals.js";
-import { credentialsOf } from "./link/address.js";
+import { credentialsOf, type Seeds } from "./link/address.js";
 import { Cluster, type ClusterHandler } from "./link/cluster.js";
 import { type Link, rethrow, WINDOW } from "./link/link.js";
+import { codecOf } from "./parser.js";
 import { Profiler } from "./profile.js";
 import { serveReadiness } from "./readiness.js";
-import { LegacyRecovery } from "./upgrade/legacy_recovery.js";
+import { Scopes } from "./scopes.js";
+import { Endings } from "./session/ending.js";
+import { Keys } from "./session/keys.js";
 import { Releaser } from "./session/release.js";
 import { Sessions } from "./session/sessions.js";
 import { differences } from "./settings.js";
+import { setImmediate } from "./timers.js";
 import type {
   HistoryPage,
   HistoryPosition,
@@ -33,15 +38,14 @@ import type {
   Starling,
   StarlingOptions,
 } from "./types.js";
-import { atMost, until } from "./wait.js";
-import type { ConnectionFrame, NodeSettings } from "./wire/inbound.js";
+import { LegacyRecovery } from "./upgrade/legacy_recovery.js";
+import { atMost } from "./wait.js";
+import type { ConnectionFrame, Handshake, NodeSettings } from "./wire/inbound.js";
 import { frames, milliseconds } from "./wire/outbound.js";
 
 const ID_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 const BUFFER_BYTES = 256 * 1024 * 1024;
 const CLOSE_WINDOW_MS = 5000;
-/** How long each step of closing waits for the nodes beyond the window. */
-const CLOSE_GRACE_MS = 5000;
 
 export class Worker implements Starling {
   readonly id = Array.from({ length: 8 }, () => ID_ALPHABET[randomInt(ID_ALPHABET.length)]).join("");
@@ -57,38 +61,55 @@ export class Worker implements Starling {
   readonly #sessions: Sessions;
   readonly #releaser: Releaser | undefined;
   readonly #profiler: Profiler;
-  readonly #stopProbe: () => void;
+  readonly #endings: Endings;
+  readonly #closer: Closer;
+  readonly #keys = new Keys();
+  readonly #scopes = new Scopes();
+  readonly #recover: boolean;
   readonly #reportedDifferences = new Set<string>();
   #settings: NodeSettings | undefined;
-  #closing: Promise<void> | undefined;
-  #unlinking: Promise<void> | undefined;
 
   /** Takes over the server's engine and adapter at once, so the application may go on before the links are open. */
-  constructor(io: Server, url: URL, options: StarlingOptions) {
+  constructor(io: Server, seeds: Seeds, options: StarlingOptions) {
     const serverOptions = serverInternals(io)._opts;
     const report = (this.#report = options.onWarning ?? warningPrinter());
-    this.#stopProbe = serveReadiness(() => this.#engine.started && this.nodes.length > 0 && !this.#closing, report);
+    const isReady = () => this.#engine.started && this.nodes.length > 0 && !this.#closer.isClosing;
+    const stopProbe = serveReadiness(isReady, report);
+    const [codec, keys, flush] = [codecOf(io), this.#keys, () => this.flush()];
     const bufferMax = options.maxBufferSize ?? BUFFER_BYTES;
-    const access = { url, credentials: credentialsOf(options.key), tls: options.tls };
+    const access = { seeds, credentials: credentialsOf(options.key), tls: options.tls };
     const cluster = (this.#cluster = new Cluster({ ...access, bufferMax, report }, this.#handler(options)));
-    const broadcaster = (this.#broadcaster = new Broadcaster(cluster, report));
+    const broadcaster = (this.#broadcaster = new Broadcaster(cluster, codec, report));
     const migration = (this.#migration = new Migration(cluster, report));
     const peers = (this.#peers = new Peers(this.id, cluster, report));
     const duration = serverOptions.connectionStateRecovery?.maxDisconnectionDuration;
+    const recovery = duration === undefined ? undefined : new LegacyRecovery(this.id, duration, cluster, peers, report);
     this.#io = io;
-    this.#recovery = duration === undefined ? undefined : new LegacyRecovery(this.id, duration, cluster, peers, report);
-    this.#engine = new Engine({ ...serverOptions }, () => void this.#unlink());
-    const [engine, recovery, resume] = [this.#engine, this.#recovery, Boolean(options.resume)];
-    const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, resume, report }));
-    this.#releaser = resume ? new Releaser(engine, sessions.saver, () => this.#flush()) : undefined;
-    this.#history = new History(cluster, broadcaster, sessions, report);
+    this.#recovery = recovery;
+    const engine = (this.#engine = new Engine({ ...serverOptions }, this.#scopes, {
+      trial: (connection) => serverInternals(io).onconnection(connection),
+      removed: (connection) => keys.finish(connection),
+      closed: () => void this.#closer.unlink(),
+    }));
+    const [recover, resume] = [(this.#recover = Boolean(options.recover)), Boolean(options.resume)];
+    const sessions = (this.#sessions = new Sessions({ cluster, engine, recovery, recover, resume, report }));
+    const releaser = (this.#releaser = resume ? new Releaser(engine, sessions.saver, flush) : undefined);
+    this.#endings = new Endings(engine, sessions, recover);
+    this.#history = new History(cluster, broadcaster, sessions, codec, report);
     this.#profiler = new Profiler(io, engine, cluster, options, report);
-    bindEngine(io, this.#engine, report, () => {
+    const stop = () => {
+      stopProbe();
+      this.#profiler.stop();
+      recovery?.close();
+    };
+    this.#closer = new Closer({ cluster, engine, keys, releaser, flush, stop });
+    const followHttpServer = this.#followHttpServers();
+    followHttpServer();
+    bindEngine(io, engine, report, () => {
       this.#compareSettings();
-      this.#watchHttpServer();
+      followHttpServer();
     });
-    this.#watchHttpServer();
-    installAdapter(io, { id: this.id, cluster, broadcaster, peers, migration, recovery, sessions, report });
+    installAdapter(io, { id: this.id, codec, cluster, broadcaster, peers, migration, recovery, sessions, report });
     const close = io.close.bind(io);
     io.close = (done) => this.#closeServer(close).then((error) => done?.(error));
   }
@@ -101,7 +122,7 @@ export class Worker implements Starling {
     try {
       await this.#cluster.start(timeout);
     } catch (error) {
-      await this.#unlink();
+      await this.#closer.unlink();
       throw error;
     }
     // The application registers its middleware and handlers after the `await`, and no client may get past them.
@@ -109,7 +130,7 @@ export class Worker implements Starling {
   }
 
   #open(): void {
-    if (!this.#unlinking) this.#profiler.start();
+    if (!this.#closer.isUnlinking) this.#profiler.start();
     this.#engine.start();
     for (const link of this.#cluster.links) if (link.revised) link.send(frames.ready());
   }
@@ -134,41 +155,45 @@ export class Worker implements Starling {
     return this.#history.edit(String(room), position, [event, ...args]);
   }
 
-  close({ window = CLOSE_WINDOW_MS } = {}): Promise<void> {
-    return (this.#closing ??= this.#drain(milliseconds(window)));
+  handover(socket: Socket): number | undefined {
+    return this.#keys.handover(connectionOf(socket), socket.nsp.name);
+  }
+
+  close({ window = this.#defaultWindow }: { window?: number } = {}): Promise<void> {
+    return this.#closer.close(milliseconds(window));
+  }
+
+  /** As `close`, but the links stay open, so that the process can still emit. */
+  drain(window = this.#defaultWindow): Promise<void> {
+    return this.#closer.drain(milliseconds(window));
+  }
+
+  /**
+   * An application with one process may keep its state in memory. Its clients must then not be split between that
+   * process and its replacement, so they all reconnect at once, as they do when a stock server stops.
+   */
+  get #defaultWindow(): number {
+    return !this.#releaser && this.#peers.count <= 1 ? 0 : CLOSE_WINDOW_MS;
   }
 
   /** Resolves when the nodes have all output, so that the process can exit, to the HTTP server's error, if any. */
   async #closeServer(close: Server["close"]): Promise<Error | undefined> {
-    if (this.#releaser) await this.close();
+    if (this.#releaser) {
+      await this.close();
+    } else if (this.#recover) {
+      this.#endings.shutDown();
+      await this.close({ window: 0 });
+    }
     // Before socket.io 4.8, `close` returns no promise.
     const error = await new Promise<Error | undefined>((resolve, reject) => {
       Promise.resolve(close(resolve)).catch(reject);
     });
-    await this.#unlink();
+    await this.#closer.unlink();
     return error;
   }
 
-  async #drain(window: number): Promise<void> {
-    this.#cluster.stopDialling();
-    this.#cluster.sendToAll(frames.stop(window));
-    const end = performance.now() + window;
-    // After the sync no handshake for this worker is still on its way.
-    await atMost(window + CLOSE_GRACE_MS, this.#cluster.sync());
-    // A silent node has until the end of the window to return.
-    const isDone = (link: Link) => !this.#engine.has(link) || (!link.responsive && performance.now() > end);
-    await until(() => this.#cluster.links.every(isDone), end + CLOSE_GRACE_MS - performance.now());
-    for (const link of this.#cluster.links.filter((each) => each.revised)) {
-      // The clients of a silent node may reconnect elsewhere, and then need their sessions.
-      if (!link.responsive) this.#engine.removeAll(link, "transport close");
-      for (const connection of this.#engine.of(link)) this.#releaser?.abandon(connection);
-    }
-    this.#engine.close();
-    await this.#unlink();
-  }
-
   /** Resolves when this worker's operations so far have taken effect on all nodes. */
-  #flush(): Promise<void> {
+  flush(): Promise<void> {
     const sent = Promise.all([this.#peers.flushed(), this.#broadcaster.confirmed()]);
     return atMost(
       CLOSE_GRACE_MS,
@@ -176,19 +201,7 @@ export class Worker implements Starling {
     );
   }
 
-  #unlink(): Promise<void> {
-    this.#cluster.stopDialling();
-    return (this.#unlinking ??= (async () => {
-      await nextTurn();
-      await this.#flush();
-      this.#stopProbe();
-      this.#profiler.stop();
-      this.#recovery?.close();
-      await this.#cluster.close();
-    })());
-  }
-
-  #handler({ name = `${hostname()}:${process.pid}`, standby = false, recover }: StarlingOptions): ClusterHandler {
+  #handler({ name = `${hostname()}:${process.pid}`, standby = false }: StarlingOptions): ClusterHandler {
     return {
       hello: () => {
         const position = { seq: this.#recovery?.seq ?? 0, number: this.#broadcaster.number };
@@ -198,30 +211,24 @@ export class Worker implements Starling {
           interest: true,
           profile: this.#profiler.profile,
           resume: Boolean(this.#releaser),
-          recover: Boolean(recover),
+          recover: this.#recover,
           recovery_ms: this.#recovery ? Math.max(1, milliseconds(duration)) : 0,
         };
         return { id: this.id, name, window: WINDOW, standby, ...features, ...position };
       },
+      linked: (link) => this.#closer.linked(link),
       welcome: (link, settings) => {
-        if (link.revised && this.#engine.started) link.send(frames.ready());
-        if (!link.revised && this.#releaser) {
-          this.#report(
-            new StarlingError("unsupported", `resume has no effect for the clients of ${link.name}: upgrade that node`),
-          );
-        }
+        if (link.revised && this.#engine.started && !this.#closer.isClosing) link.send(frames.ready());
+        this.#checkRevision(link);
         this.#settings = settings;
         this.#broadcaster.historyRooms = settings.history;
         this.#migration.active = Boolean(settings.redis);
         this.#compareSettings();
       },
       connectionFrame: (link, frame) => this.#route(link, frame),
-      evict: (link, { number, id, claim }) => {
-        const socket = this.#sessions.held.outdated(id, claim);
-        if (socket) this.#sessions.evict(socket);
-        link.send(frames.evicted(number));
-      },
-      relayed: (sender, bytes) => this.#peers.receive(sender, bytes),
+      evict: (link, eviction) => this.#endings.evict(link, eviction),
+      keyFrame: (link, frame) => this.#keys.receive(link, frame),
+      relayed: (sender, bytes) => this.#scopes.create().runInAsyncScope(() => this.#peers.receive(sender, bytes)),
       workersChanged: () => {
         this.#broadcaster.linksChanged();
         this.#recovery?.workersChanged();
@@ -230,12 +237,29 @@ export class Worker implements Starling {
       closed: (link) => {
         this.#broadcaster.linksChanged();
         this.#engine.removeAll(link, "transport close");
+        this.#keys.withdrawAll(link);
+        if (!link.wasEnded) this.#releaser?.departures.linkLost(link);
       },
     };
   }
 
-  #watchHttpServer(): void {
-    this.#io.httpServer?.on("listening", () => this.#profiler.update());
+  /** Returns the function that starts to follow the HTTP server that was attached last. */
+  #followHttpServers(): () => void {
+    const reopened = "the HTTP server listens again, but closing it has ended the worker: create a new Server for it";
+    const servers = new HttpServers({
+      listening: () => {
+        if (this.#closer.isClosing) this.#report(new StarlingError("unsupported", reopened));
+        this.#profiler.update();
+      },
+      closed: () => void this.close(),
+    });
+    return () => servers.add(this.#io.httpServer);
+  }
+
+  #checkRevision(link: Link): void {
+    const warn = (message: string) => this.#report(new StarlingError("unsupported", `${message}: upgrade that node`));
+    if (this.#releaser && link.revision < 2) warn(`resume has no effect for the clients of ${link.name}`);
+    if (this.#recover && link.revision === 2) warn(`${link.name} recovers sessions without comparing credentials`);
   }
 
   #compareSettings(): void {
@@ -248,17 +272,27 @@ export class Worker implements Starling {
 
   #route(link: Link, frame: ConnectionFrame): boolean {
     if (frame.kind === "open") {
-      if (this.#unlinking) link.send(frames.refuse(frame.conn, 503, [], ""));
-      else this.#engine.open(link, frame.conn, frame.handshake);
-      return true;
+      this.#openConnection(link, frame.conn, frame.handshake);
+    } else if (frame.kind === "claim") {
+      this.#keys.claim(link, frame.conn, frame.key, frame.namespace);
+    } else if (frame.kind === "moved") {
+      this.#releaser?.departures.moved(link, frame);
+    } else {
+      const connection = this.#engine.find(link, frame.conn);
+      if (connection?.mustWait("packet" in frame ? frame.packet : undefined)) return false;
+      if (connection) connection.inScope(() => this.#apply(connection, frame));
+      else if (frame.kind === "closed") this.#keys.withdraw(link, frame.conn);
     }
-    const connection = this.#engine.find(link, frame.conn);
-    if (connection?.mustWait("packet" in frame ? frame.packet : undefined)) return false;
-    if (connection) this.#apply(connection, frame);
     return true;
   }
 
-  #apply(connection: Connection, frame: Exclude<ConnectionFrame, { kind: "open" }>): void {
+  #openConnection(link: Link, conn: number, handshake: Handshake): void {
+    if (!this.#closer.isUnlinking) return this.#engine.open(link, conn, handshake);
+    link.send(frames.refuse(conn, 503, [], ""));
+    this.#keys.withdraw(link, conn);
+  }
+
+  #apply(connection: Connection, frame: Exclude<ConnectionFrame, { kind: "open" | "claim" | "moved" }>): void {
     switch (frame.kind) {
       case "data":
         return connection.receive(frame.packet);
@@ -278,7 +312,7 @@ export class Worker implements Starling {
       case "upgraded":
         return connection.upgrade();
       case "closed":
-        return this.#engine.remove(connection, frame.reason);
+        return this.#endings.closed(connection, frame.reason);
       case "admitted":
         return this.#recovery?.replay(connection, frame.namespace, frame.token);
     }

@@ -130,7 +130,7 @@ describe("emitter", () => {
       });`);
     await eventually(() => clients.every(({ events }) => events.length === 1050));
     for (const client of clients) assert.deepEqual(received(client, "n"), range(1050));
-    assert.match((await script(`${create} io.emit("n"); process.exit();`)).stderr, /await emitter.close/);
+    await assert.rejects(script(`${create} io.emit("n"); process.exit();`), { code: 1, stderr: /await emitter.close/ });
   });
 
   for (const end of ["await io.close(); process.exit();", "io.close(() => process.exit());"]) {

@@ -7,47 +7,14 @@ import { test } from "node:test";
 import { Server } from "socket.io";
 import { listen } from "../../../xtask/e2e/lib/ports.mjs";
 import { useStarling } from "../dist/index.js";
-import { Splitter } from "../dist/wire/reader.js";
 import { Writer } from "../dist/wire/writer.js";
 import { codes, eventually } from "./lib/harness.mjs";
+import { scripted } from "./lib/scripted.mjs";
 
-const [HELLO, ACCEPT, REFUSE, ADMIT, PUBLISH, READ, SYNC] = [65, 66, 67, 69, 78, 80, 82];
-const SETTINGS = { path: "/socket.io/", max_payload: 1e6, allow_eio3: false, parser: "default", history: ["chat"] };
+const [HELLO, ACCEPT, REFUSE, ADMIT, PUBLISH, READ] = [65, 66, 67, 69, 78, 80];
 const w = new Writer();
 const OPEN = w.begin(3).u64(1).json({ method: "GET", url: "/", headers: [], transport: "websocket" }).finish();
 const text = (packet) => ({ text: packet, attachments: [] });
-
-/** Links a worker to a node that replies to HELLO and SYNC. `script(kind, reader, socket)` gets all but SYNC. */
-async function scripted(t, script = () => {}) {
-  const links = [];
-  const server = createServer().on("upgrade", (_request, socket) => {
-    const splitter = new Splitter();
-    links.push(socket);
-    socket.write("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: starling-worker/1\r\n\r\n");
-    socket.on("error", () => {}).on("end", () => socket.end());
-    socket.on("data", (chunk) => {
-      splitter.push(chunk);
-      for (let reader; (reader = splitter.next());) {
-        const kind = reader.u8();
-        if (kind === SYNC) socket.write(w.begin(13).u32(reader.u32()).json({}).finish());
-        else if (kind !== HELLO) script(kind, reader, socket);
-        else {
-          socket.write(w.begin(1).json({ node: 1, name: "mock", settings: SETTINGS }).finish());
-          socket.write(w.begin(2).json({ nodes: [], workers: [] }).finish());
-          script(kind, reader, socket);
-        }
-      }
-    });
-  });
-  const [io, warnings] = [new Server(), []];
-  const url = await listen(server);
-  const starling = await useStarling(io, { url, onWarning: (warning) => warnings.push(warning) });
-  t.after(async () => {
-    await starling.close({ window: 0 });
-    server.close();
-  });
-  return { io, starling, links, warnings };
-}
 
 test("a malformed frame ends the link with a reason, and the worker links again", async (t) => {
   const { links, warnings } = await scripted(t);

@@ -87,8 +87,11 @@ describe("setting up a server", () => {
     assert.deepEqual(codes(worker), []);
   });
 
-  test("any other custom parser is refused", async () => {
-    const parser = { Encoder: class extends Encoder {}, Decoder };
+  test("a parser with another format is refused", async () => {
+    class JsonEncoder extends Encoder {
+      encode = (packet) => [JSON.stringify(packet)];
+    }
+    const parser = { Encoder: JsonEncoder, Decoder };
     await assert.rejects(useStarling(new Server({ parser }), { url: nodes[0].admin }), /custom parser/);
   });
 

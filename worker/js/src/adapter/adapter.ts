@@ -3,6 +3,7 @@
 // Invariant: an operation sends its frame before it returns and before the tables emit their events, so the frames are
 // in the order in which a stock server would apply the operations.
 
+import { AsyncResource } from "node:async_hooks";
 import type { Namespace, Socket } from "socket.io";
 import { Adapter, type BroadcastOptions, type Room, type Session } from "socket.io-adapter";
 import type { Packet as SocketPacket } from "socket.io-parser";
@@ -12,9 +13,9 @@ import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, rethrow } from "../link/link.js";
 import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
+import type { Codec } from "../parser.js";
 import type { Sessions } from "../session/sessions.js";
 import { frames, LOCAL, type Target, VOLATILE } from "../wire/outbound.js";
-import { encodePacket } from "../wire/packet.js";
 import type { Broadcaster } from "./broadcaster.js";
 import type { Migration } from "./migration.js";
 import { forgetOutgoingListeners, hasOutgoingListeners, trackOutgoingListeners } from "./outgoing.js";
@@ -27,6 +28,7 @@ export interface Services {
   id: string;
   report: Report;
   migration: Migration;
+  codec: Codec;
   cluster: Cluster;
   broadcaster: Broadcaster;
   peers: Peers;
@@ -96,17 +98,17 @@ export class StarlingAdapter extends Adapter {
 
   override broadcast(packet: SocketPacket, options: BroadcastOptions): void {
     packet.nsp = this.nsp.name;
-    const { broadcaster, recovery, sessions } = this.#services;
+    const { broadcaster, codec, recovery, sessions } = this.#services;
     const direct = sessions.takeEmitting();
     if (packet.id !== undefined || (direct && options.flags?.volatile)) return this.#write(packet, options);
     if (direct) {
-      const encoded = encodePacket(packet);
+      const encoded = codec.encode(packet);
       socketInternals(direct).notifyOutgoingListeners(packet);
       return sessions.held.emit(direct, encoded);
     }
     const target = targetOf(packet.nsp, options);
     const flags = flagsOf(options);
-    const encoded = encodePacket(packet);
+    const encoded = codec.encode(packet);
     this.#notifyOutgoing(packet, options);
     const seq = recovery && !(flags & VOLATILE) ? recovery.record(target, flags === LOCAL, encoded) : 0;
     broadcaster.broadcast(target, flags, seq, encoded);
@@ -119,15 +121,16 @@ export class StarlingAdapter extends Adapter {
     ack: (...args: unknown[]) => void,
   ): void {
     packet.nsp = this.nsp.name;
-    const { broadcaster, peers } = this.#services;
-    const [target, encoded] = [targetOf(packet.nsp, options), encodePacket(packet)];
+    const { broadcaster, codec, peers } = this.#services;
+    const [target, encoded] = [targetOf(packet.nsp, options), codec.encode(packet)];
     this.#notifyOutgoing(packet, options);
     if (!options.flags?.local) this.#services.migration.noteRequest("a broadcast with acks");
     // socket.io waits for one count per worker, but the nodes count the clients of all workers together.
     for (let peer = 0; peer < peers.count; peer++) countClients(0);
     const recipientsAt = (link: Link) =>
       this.select(options).filter((socket) => connectionOf(socket).link === link).length;
-    const listener = { counted: countClients, ack, recipientsAt };
+    // The callback runs in the caller's asynchronous context instead of that of a link.
+    const listener = { counted: AsyncResource.bind(countClients), ack: AsyncResource.bind(ack), recipientsAt };
     broadcaster.broadcastWithAck(target, flagsOf(options), encoded, options.flags?.timeout ?? 0, listener);
   }
 
@@ -186,7 +189,7 @@ export class StarlingAdapter extends Adapter {
   override persistSession(session: Omit<Session, "missedPackets">): void {
     const socket = this.nsp.sockets.get(session.sid);
     if (socket && (connectionOf(socket).released || this.#services.sessions.held.claimOf(socket) !== undefined)) return;
-    this.#services.recovery?.save(this.nsp.name, session);
+    this.#services.recovery?.save(this.nsp.name, session, socket);
   }
 
   override restoreSession(pid: string, offset: string): Promise<Session> {
@@ -221,14 +224,14 @@ export class StarlingAdapter extends Adapter {
   }
 
   #sendChange(id: string, change: "join" | "leave", rooms: Iterable<Room>): void {
-    const [socket, { held }] = [this.nsp.sockets.get(id), this.#services.sessions];
+    const [socket, { sessions }] = [this.nsp.sockets.get(id), this.#services];
     if (!socket) return;
     const connection = admittedConnection(socket);
-    if (connection) {
+    if (connection && !sessions.mayEndAnyTime(socket)) {
       connection.link.send(frames[change](connection.conn, this.nsp.name, namesOf(rooms)));
-      held.countChange(socket);
-    } else if (held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
-      // A `disconnecting` handler changes the rooms of the session.
+      sessions.held.countChange(socket);
+    } else if (sessions.held.claimOf(socket) !== undefined && !connectionOf(socket).released) {
+      // Unlike JOIN and LEAVE, these change the rooms of the session if its node no longer has the socket.
       const bulk = change === "join" ? frames.bulkJoin : frames.bulkLeave;
       this.#sendBulk(bulk({ namespace: this.nsp.name, rooms: [id], except: [] }, 0, namesOf(rooms)));
     }

@@ -6,8 +6,10 @@
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
 import { type Link, nextRequest } from "../link/link.js";
+import type { Codec } from "../parser.js";
+import { clearTimeout, setTimeout } from "../timers.js";
 import { frames, milliseconds, type Publication, RESUBMIT, SUBMIT, type Target, VOLATILE } from "../wire/outbound.js";
-import { argumentsOf, type Packet } from "../wire/packet.js";
+import type { Packet } from "../wire/packet.js";
 import { matches } from "./rooms.js";
 
 export interface AckListener {
@@ -22,6 +24,7 @@ export class Broadcaster {
   /** The patterns of `workers.history`. */
   historyRooms: readonly string[] = [];
   readonly #cluster: Cluster;
+  readonly #codec: Codec;
   readonly #report: Report;
   #number = 0;
   #wasUnlinked = false;
@@ -32,7 +35,8 @@ export class Broadcaster {
   /** The running calls of `stored`, each for the messages with numbers in `after + 1` to `upTo`. */
   readonly #receipts = new Set<Receipt>();
 
-  constructor(cluster: Cluster, report: Report) {
+  constructor(cluster: Cluster, codec: Codec, report: Report) {
+    this.#codec = codec;
     this.#cluster = cluster;
     this.#report = report;
   }
@@ -150,7 +154,7 @@ export class Broadcaster {
   #ackArguments(packet: Packet): unknown[] | undefined {
     try {
       // socket.io reads only the first argument.
-      return argumentsOf(packet).slice(0, 1);
+      return this.#codec.decode(packet).slice(0, 1);
     } catch (error) {
       this.#report(new StarlingError("protocol_error", `a client's ack was ignored: ${messageOf(error)}`));
       return undefined;

@@ -5,13 +5,20 @@ import { StarlingError } from "../errors.js";
 import { serverInternals } from "../internals.js";
 import { servePeers, type Services, StarlingAdapter } from "./adapter.js";
 
-const BUILT_IN = ["Adapter", "SessionAwareAdapter"];
+/**
+ * Whether this is socket.io's `Adapter` or `SessionAwareAdapter`. A bundler renames classes, and the application may
+ * have another copy of them, so their members decide.
+ */
+function isBuiltIn(adapter: object): boolean {
+  const defines = (method: string) => Object.hasOwn(Object.getPrototypeOf(adapter) as object, method);
+  return defines("computeExceptSids") || (defines("restoreSession") && "sessions" in adapter && "packets" in adapter);
+}
 
 export function installAdapter(io: Server, services: Services): void {
   const namespaces = serverInternals(io)._nsps;
   const previous = [...namespaces.values()].map((namespace) => ({ namespace, adapter: namespace.adapter }));
   const name = io.sockets.adapter.constructor.name;
-  if (!BUILT_IN.includes(name)) {
+  if (!isBuiltIn(io.sockets.adapter)) {
     services.report(
       new StarlingError("adapter_replaced", `Starling replaces the adapter ${name}: remove it from the application`),
     );

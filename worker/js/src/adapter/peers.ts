@@ -8,6 +8,7 @@ import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
 import { rethrow } from "../link/link.js";
 import { Relay } from "../link/relay.js";
+import { clearTimeout, setTimeout } from "../timers.js";
 import { frames, milliseconds } from "../wire/outbound.js";
 import { argumentsOf, encodeValue, type Packet } from "../wire/packet.js";
 import { Reader } from "../wire/reader.js";

@@ -1,9 +1,11 @@
 // Collects an emitter's operations into batches, and sends one batch at a time.
 //
-// Invariant: every operation is confirmed by a node, or reported as failed.
+// Invariant: every operation is confirmed by a node, or reported as failed. A process whose operations were not
+// delivered does not exit with 0, unless a call of `flush` or `close` has rejected with the failure.
 
 import { type Report, StarlingError, warningPrinter } from "../errors.js";
 import { rethrow } from "../link/link.js";
+import { soon } from "../timers.js";
 import { Sender, type SenderOptions } from "./sender.js";
 
 const BUFFER_BYTES = 64 * 1024 * 1024;
@@ -22,11 +24,15 @@ interface Batch {
   readonly waiters: (() => void)[];
 }
 
-let busyQueues = 0;
+const UNSENT = "the last events were not sent: `await emitter.close()` before process.exit()";
 
-/** `process.emitWarning` would print nothing by now. */
-function warnAtExit(): void {
-  console.error("StarlingWarning: the last events were not sent: `await emitter.close()` before process.exit()");
+/** What each queue would lose if the process exited now. */
+const losses = new Map<Queue, string>();
+
+function failAtExit(code: number): void {
+  // `process.emitWarning` would print nothing by now.
+  for (const message of new Set(losses.values())) console.error(`StarlingWarning: ${message}`);
+  if (code === 0) process.exitCode = 1;
 }
 
 export class Queue {
@@ -38,6 +44,8 @@ export class Queue {
   #sending: Batch | undefined;
   #bytes = 0;
   #failure: StarlingError | undefined;
+  /** The first failure of operations that reached no client, until the application has received it from `flush`. */
+  #undelivered: StarlingError | undefined;
   #closed = false;
 
   constructor(options: EmitterOptions) {
@@ -53,13 +61,16 @@ export class Queue {
       throw new StarlingError("overflow", message);
     }
     let batch = this.#batches.at(-1);
-    if (!batch) this.#start();
+    const isIdle = !batch;
     if (!batch || batch === this.#sending || !hasRoom(batch, frame)) {
       this.#batches.push((batch = { frames: [], bytes: 0, waiters: [] }));
     }
     batch.frames.push(frame);
     batch.bytes += frame.length;
     this.#bytes += frame.length;
+    if (!isIdle) return;
+    this.#noteLosses();
+    soon(() => this.#drain().catch(rethrow));
   }
 
   async flush(): Promise<void> {
@@ -68,7 +79,9 @@ export class Queue {
     const failure = this.#failure;
     if (!failure) return;
     // All calls that waited for the same batch get the failure.
-    queueMicrotask(() => (this.#failure = undefined));
+    soon(() => (this.#failure = undefined));
+    this.#undelivered = undefined;
+    this.#noteLosses();
     throw failure;
   }
 
@@ -77,9 +90,12 @@ export class Queue {
     return this.flush().finally(() => this.#sender.close());
   }
 
-  #start(): void {
-    if (busyQueues++ === 0) process.on("exit", warnAtExit);
-    process.nextTick(() => void this.#drain().catch(rethrow));
+  #noteLosses(): void {
+    const message = this.#undelivered?.message ?? (this.#batches.length > 0 ? UNSENT : undefined);
+    process.off("exit", failAtExit);
+    if (message) losses.set(this, message);
+    else losses.delete(this);
+    if (losses.size > 0) process.on("exit", failAtExit);
   }
 
   async #drain(): Promise<void> {
@@ -90,14 +106,15 @@ export class Queue {
       if (failure) {
         failure.message += ` (operations affected: ${ended.reduce((sum, { frames }) => sum + frames.length, 0)})`;
         this.#failure ??= failure;
-        queueMicrotask(() => this.#report(failure));
+        if (failure.code !== "publish_failed") this.#undelivered ??= failure;
+        soon(() => this.#report(failure));
       }
       for (const { bytes, waiters } of ended) {
         this.#bytes -= bytes;
         for (const resolve of waiters) resolve();
       }
     }
-    if (--busyQueues === 0) process.off("exit", warnAtExit);
+    this.#noteLosses();
   }
 }
 

@@ -17,11 +17,19 @@ interface StockEngine extends EventEmitter {
 
 const DIRECT = "This application runs behind Starling: clients must connect to a node's client port";
 
+/** Throws for an engine that is not one of Engine.IO, such as Bun's, whose options and hooks have other meanings. */
+export function checkEngine(engine: unknown): void {
+  if (!engine || Array.isArray((engine as Partial<StockEngine>).middlewares)) return;
+  const remedy = "remove io.bind(engine), and pass the engine's options, such as allowRequest, to new Server";
+  throw new StarlingError("unsupported", `Starling replaces the server's engine: ${remedy}`);
+}
+
 /** Calls `reconfigured` when a later `io.attach` has brought new options. */
 export function bindEngine(io: Server, engine: Engine, report: Report, reconfigured: () => void): void {
   if (io.engine) retire(io.engine as unknown as StockEngine, engine, report);
   io.bind(engine as never);
   io.bind = (stock: unknown) => {
+    checkEngine(stock);
     retire(stock as StockEngine, engine, report);
     reconfigured();
     return io;

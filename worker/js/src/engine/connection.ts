@@ -1,14 +1,17 @@
 // A client connection that a node holds, with the interface that socket.io expects of an Engine.IO socket.
 
+import type { AsyncResource } from "node:async_hooks";
 import { EventEmitter } from "node:events";
 import type { Socket } from "socket.io";
 import { PacketType } from "socket.io-parser";
 import { StarlingError } from "../errors.js";
 import type { Link } from "../link/link.js";
-import type { Restoration } from "../wire/inbound.js";
+import { setImmediate } from "../timers.js";
+import type { Handshake, Restoration } from "../wire/inbound.js";
 import { frames, VOLATILE } from "../wire/outbound.js";
 import * as packets from "../wire/packet.js";
-import type { EngineRequest, RequestHead } from "./request.js";
+import { type EngineRequest, RequestHead } from "./request.js";
+import { Work } from "./work.js";
 
 /** The connection's membership of one namespace. */
 export interface Entry {
@@ -45,6 +48,10 @@ export class Connection extends EventEmitter {
   upgraded = false;
   /** Whether the worker has given the connection up, so that its client is still connected. */
   released = false;
+  /** Whether another worker has the client, and only this one's middleware is tried. */
+  readonly isTrial: boolean;
+  readonly work = new Work();
+  readonly #scope: AsyncResource;
   readonly #head: RequestHead;
   #request: EngineRequest | undefined;
   #entries: readonly Entry[] = [];
@@ -60,12 +67,14 @@ export class Connection extends EventEmitter {
   constructor(
     readonly link: Link,
     readonly conn: number,
-    head: RequestHead,
-    transport: string,
+    handshake: Handshake,
+    scope: AsyncResource,
   ) {
     super();
-    this.#head = head;
-    this.transport = transport === "websocket" ? WEBSOCKET : POLLING;
+    this.#head = new RequestHead(handshake);
+    this.#scope = scope;
+    this.isTrial = Boolean(handshake.trial);
+    this.transport = handshake.transport === "websocket" ? WEBSOCKET : POLLING;
   }
 
   /** The node converts the packets of older clients, so socket.io must treat every client as a current one. */
@@ -80,6 +89,11 @@ export class Connection extends EventEmitter {
   /** Created on first use, because most applications never read it. */
   get request(): EngineRequest {
     return (this.#request ??= this.#head.toRequest());
+  }
+
+  /** Runs code of the application in this connection's asynchronous context. */
+  inScope(work: () => void): void {
+    this.#scope.runInAsyncScope(work);
   }
 
   /** Runs code that reads only the request's head, without creating the request. */
@@ -165,8 +179,19 @@ export class Connection extends EventEmitter {
 
   close(): void {
     if (this.readyState !== "open") return;
+    if (this.isTrial) {
+      for (const { namespace } of this.#entries) this.concludeTrial(namespace, false);
+      return;
+    }
     this.readyState = "closing";
     this.link.send(frames.close(this.conn));
+  }
+
+  /** The first verdict for a namespace counts. */
+  concludeTrial(namespace: string, accepted: boolean): void {
+    if (this.readyState !== "open" || !this.entry(namespace)) return;
+    this.exit(namespace);
+    this.link.send(frames.tried(this.conn, namespace, accepted));
   }
 
   /**
@@ -211,11 +236,11 @@ export class Connection extends EventEmitter {
     if (this.readyState === "closed") return;
     this.readyState = "closed";
     Connection.#idleListeners.delete(this);
-    this.emit("close", reason, this.#cause);
+    this.inScope(() => this.emit("close", reason, this.#cause));
   }
 
   #requestDrain(): void {
-    if (this.#draining || this.readyState !== "open") return;
+    if (this.#draining || this.readyState !== "open" || this.isTrial) return;
     this.#draining = true;
     Connection.#idleListeners.delete(this);
     process.nextTick(() => {
@@ -233,6 +258,10 @@ export class Connection extends EventEmitter {
 
   #send(packet: packets.Packet, flags: number): void {
     const type = packets.typeOf(packet.text);
+    if (this.isTrial) {
+      if (type === PacketType.CONNECT_ERROR) this.concludeTrial(packets.namespaceOf(packet.text), false);
+      return;
+    }
     if (type === PacketType.CONNECT) return this.#admit(packet);
     if (type === PacketType.DISCONNECT || type === PacketType.CONNECT_ERROR)
       this.exit(packets.namespaceOf(packet.text));

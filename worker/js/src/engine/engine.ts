@@ -5,31 +5,47 @@ import { EventEmitter } from "node:events";
 import type { IncomingMessage } from "node:http";
 import type { ServerOptions } from "socket.io";
 import { type Link, rethrow } from "../link/link.js";
+import type { Scopes } from "../scopes.js";
 import type { Handshake } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { Connection } from "./connection.js";
 import { acceptsUnseen, decide, type Middleware, type Verdict } from "./handshake.js";
-import { RequestHead } from "./request.js";
+import { AFTER_END } from "./work.js";
 
 const ACCEPTED: Verdict = { accepted: true, headers: [] };
 
 const randomId = () => randomBytes(15).toString("base64url");
+
+export interface EngineEvents {
+  /** Takes the place of the event `connection` for a trial, which the application's listeners do not get. */
+  trial(connection: Connection): void;
+  /** A connection has ended, and its `disconnect` handlers have been called. */
+  removed(connection: Connection): void;
+  closed(): void;
+}
 
 export class Engine extends EventEmitter {
   readonly clients: Record<string, Connection> = Object.create(null) as Record<string, Connection>;
   clientsCount = 0;
   readonly middlewares: Middleware[] = [];
   readonly #connections = new Map<Link, Map<number, Connection>>();
-  readonly #onClose: () => void;
+  /** Whether the worker has sent STOP, so that a node may close any connection at any time. */
+  stopping = false;
+  /** The connections that have ended while the application still works for them. */
+  readonly #finishing = new Set<Connection>();
+  readonly #scopes: Scopes;
+  readonly #events: EngineEvents;
   /** The handshakes that wait for `start`. */
   #held: (() => void)[] | undefined = [];
 
   constructor(
     readonly opts: Partial<ServerOptions>,
-    onClose: () => void,
+    scopes: Scopes,
+    events: EngineEvents,
   ) {
     super();
-    this.#onClose = onClose;
+    this.#scopes = scopes;
+    this.#events = events;
   }
 
   use(middleware: Middleware): void {
@@ -47,6 +63,11 @@ export class Engine extends EventEmitter {
     return !this.#held;
   }
 
+  /** Whether the application still works for a connection that has ended. */
+  get hasWork(): boolean {
+    return this.#finishing.size > 0;
+  }
+
   /** Begins to decide about handshakes. */
   start(): void {
     for (const resume of this.#held ?? []) resume();
@@ -55,12 +76,16 @@ export class Engine extends EventEmitter {
 
   /** Called by `io.close()`. */
   close(): this {
+    this.closeAll();
+    this.#events.closed();
+    return this;
+  }
+
+  closeAll(): void {
     for (const link of this.#connections.keys()) {
       for (const connection of this.#connections.get(link)!.values()) connection.close();
       this.removeAll(link, "forced close");
     }
-    this.#onClose();
-    return this;
   }
 
   find(link: Link, conn: number): Connection | undefined {
@@ -68,27 +93,40 @@ export class Engine extends EventEmitter {
   }
 
   open(link: Link, conn: number, handshake: Handshake): void {
-    const connection = new Connection(link, conn, new RequestHead(handshake), handshake.transport);
+    const connection = new Connection(link, conn, handshake, this.#scopes.create());
     const ofLink = this.#connections.get(link) ?? new Map<number, Connection>();
     this.#connections.set(link, ofLink.set(conn, connection));
-    this.#handshake(connection).catch((error: unknown) => {
+    const fail = (error: unknown) => {
       if (connection.readyState === "opening") {
         link.send(frames.refuse(conn, 500, [], ""));
         this.remove(connection, "forced close");
       }
       rethrow(error);
-    });
+    };
+    connection.inScope(() => void this.#handshake(connection).catch(fail));
   }
 
   remove(connection: Connection, reason: string): void {
     const ofLink = this.#connections.get(connection.link);
     if (!ofLink?.delete(connection.conn)) return;
     if (ofLink.size === 0) this.#connections.delete(connection.link);
-    if (connection.readyState !== "opening") {
+    if (connection.readyState !== "opening" && !connection.isTrial) {
       delete this.clients[connection.id];
       this.clientsCount--;
     }
-    connection.closed(reason);
+    try {
+      connection.closed(reason);
+    } finally {
+      this.awaitWork(connection);
+      this.#events.removed(connection);
+    }
+  }
+
+  /** Makes the work for a connection that has ended count in `hasWork`. */
+  awaitWork(connection: Connection): void {
+    if (this.#finishing.has(connection) || !connection.work.has(AFTER_END)) return;
+    this.#finishing.add(connection);
+    void connection.work.idle(AFTER_END).then(() => this.#finishing.delete(connection));
   }
 
   removeAll(link: Link, reason: string): void {
@@ -123,6 +161,7 @@ export class Engine extends EventEmitter {
     }
     link.send(frames.accept(conn, verdict.headers));
     connection.readyState = "open";
+    if (connection.isTrial) return this.#events.trial(connection);
     this.clients[connection.id] = connection;
     this.clientsCount++;
     this.emit("connection", connection);

@@ -1,15 +1,15 @@
 // The links to all nodes: discovery, and reconnects with backoff.
 //
 // Invariant: a node never gets a second HELLO while it has a link, because that would replace the link and close its
-// clients. The configured URL may lead to any node, so it is used only while there is no link at all.
+// clients. A configured URL may lead to any node, so it is used only while there is no link at all.
 
 import { setMaxListeners } from "node:events";
-import { setTimeout as sleep } from "node:timers/promises";
 import { messageOf, type Report, StarlingError } from "../errors.js";
+import { performance, sleep } from "../timers.js";
 import type { TlsOptions } from "../types.js";
-import type { ConnectionFrame, Eviction, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
+import type { ConnectionFrame, Eviction, KeyFrame, Member, NodeFrame, NodeSettings } from "../wire/inbound.js";
 import { frames, type Hello } from "../wire/outbound.js";
-import { originOf } from "./address.js";
+import { everyAddress, originOf, type Seeds } from "./address.js";
 import { dial } from "./dial.js";
 import { bucketOf } from "./interest.js";
 import { Link, TICK_MS } from "./link.js";
@@ -23,7 +23,7 @@ const START_TICKS = 8;
 const REPORT_ATTEMPTS = 30;
 
 export interface ClusterOptions {
-  url: URL;
+  seeds: Seeds;
   credentials: Record<string, string>;
   tls?: TlsOptions | undefined;
   bufferMax: number;
@@ -32,8 +32,11 @@ export interface ClusterOptions {
 
 export interface ClusterHandler {
   hello(): Hello;
+  /** HELLO has been sent. */
+  linked(link: Link): void;
   welcome(link: Link, settings: NodeSettings): void;
   evict(link: Link, eviction: Eviction): void;
+  keyFrame(link: Link, frame: KeyFrame): void;
   /** Returns false to get the same frame again in the next turn of the event loop. */
   connectionFrame(link: Link, frame: ConnectionFrame): boolean;
   relayed(sender: string, bytes: Buffer): void;
@@ -67,6 +70,7 @@ export class Cluster {
   #lastWorkers: string[] = [];
   #guarded = false;
   #started = false;
+  #silenced = false;
   #bootstrapping = false;
   #onEmpty: (() => void)[] = [];
 
@@ -90,6 +94,11 @@ export class Cluster {
   /** Whether all nodes and workers have revision 2 of the protocol. */
   get revised(): boolean {
     return [...this.#views].every(([link, view]) => link.revised && view.revised.length === view.workers.length);
+  }
+
+  /** Whether all linked nodes have at least this revision of the protocol. */
+  nodesHave(revision: number): boolean {
+    return this.links.every((link) => link.revision >= revision);
   }
 
   /** Whether the cluster has ever had a worker with middleware or handlers. */
@@ -146,8 +155,14 @@ export class Cluster {
     this.#started = true;
   }
 
+  /** Reports no more problems with links, because the worker is closing. */
+  silence(): void {
+    this.#silenced = true;
+  }
+
   /** Keeps the open links but opens no more. */
   stopDialling(): void {
+    this.silence();
     this.#stopped.abort();
   }
 
@@ -162,20 +177,22 @@ export class Cluster {
   /** Gets a first link. Without a deadline it retries until the worker closes. */
   async #bootstrap(deadline?: number): Promise<void> {
     this.#bootstrapping = true;
+    const seeds = this.#options.seeds.map(({ origin }) => origin);
     for (let attempt = 0; !this.#stopped.signal.aborted; attempt++) {
-      const origins = [this.#options.url.origin, ...this.#lastMembers.map((member) => this.#originOf(member))];
+      const origins = [...seeds, ...this.#lastMembers.map((member) => this.#originOf(member))];
+      const round = Math.floor(attempt / origins.length);
       try {
-        await this.#link(origins[attempt % origins.length]!, undefined);
+        await this.#link(origins[attempt % origins.length]!, undefined, round);
         this.#bootstrapping = false;
         return this.#discover();
       } catch (error) {
         if (deadline !== undefined && isPermanent(error)) throw error;
-        const failure = unreachable(`Starling at ${this.#options.url.origin}`, error);
-        if (deadline !== undefined && performance.now() >= deadline) throw failure;
+        const failure = unreachable(`Starling at ${seeds.join(", ")}`, error);
+        if (deadline !== undefined && performance.now() >= deadline && attempt + 1 >= seeds.length) throw failure;
         failure.message += "; waiting for it";
         if (attempt % (REPORT_ATTEMPTS * origins.length) === origins.length) this.#warn(failure);
       }
-      await this.#backoff(Math.floor(attempt / origins.length));
+      await this.#backoff(round);
     }
   }
 
@@ -191,7 +208,7 @@ export class Cluster {
   async #redial(node: Member["node"], tried: () => void): Promise<void> {
     for (let attempt = 0, member; (member = this.#missing(node)); attempt++) {
       try {
-        await this.#link(this.#originOf(member), node);
+        await this.#link(this.#originOf(member), node, attempt);
       } catch (error) {
         if (attempt === 0) this.#warn(unreachable(`${member.name} at ${this.#originOf(member)}`, error));
         tried();
@@ -214,19 +231,19 @@ export class Cluster {
   }
 
   /** Resolves when the node has listed the cluster and is ready to assign clients. */
-  async #link(origin: string, node: Member["node"] | undefined): Promise<void> {
-    const { credentials, bufferMax, report } = this.#options;
-    const tls = tlsFor(origin, this.#options.url, this.#options.tls);
+  async #link(origin: string, node: Member["node"] | undefined, round: number): Promise<void> {
+    const { seeds, tls, credentials, bufferMax, report } = this.#options;
+    const options = { ...tlsFor(origin, seeds, tls), ...everyAddress(round) };
     // If all links have ended at once, that must show before HELLO describes the others.
     if (this.#started) await this.sync();
-    const { socket, node: reached, revised = false } = await dial(origin, credentials, this.#stopped.signal, tls);
+    const { socket, node: reached, revision } = await dial(origin, credentials, this.#stopped.signal, options);
     if (this.#stopped.signal.aborted || (node !== undefined && !this.#missing(node))) return void socket.destroy();
-    if (node !== undefined && (revised ? reached !== node : this.#isShared(origin, node))) {
+    if (node !== undefined && (revision >= 2 ? reached !== node : this.#isShared(origin, node))) {
       socket.destroy();
       throw new Error("the address leads to another node; give each its own server.admin_listen or server.admin_url");
     }
     const handler = { frame: this.#frame, responsivenessChanged: this.#responsivenessChanged, closed: this.#closed };
-    const link = Object.assign(new Link(socket, origin, handler, bufferMax, report), { revised });
+    const link = Object.assign(new Link(socket, origin, handler, bufferMax, report), { revision });
     const partial = this.positions.linked(reached ?? node, this.links) && this.#started;
     const history = {
       position: this.positions.shared,
@@ -237,6 +254,7 @@ export class Cluster {
     await new Promise<void>((resolve, reject) => {
       // HELLO names the last broadcast before this link, so the link must get every later one.
       link.send(frames.hello({ ...this.#handler.hello(), ...history }));
+      this.#handler.linked(link);
       this.#views.set(link, {
         node,
         members: [],
@@ -270,6 +288,8 @@ export class Cluster {
       this.#handler.relayed(frame.sender, frame.bytes);
     } else if (frame.kind === "evict") {
       this.#handler.evict(link, frame);
+    } else if (frame.kind === "vacate" || frame.kind === "grant") {
+      this.#handler.keyFrame(link, frame);
     } else if (frame.kind === "welcome") {
       view.node = frame.body.node;
       link.name = frame.body.name;
@@ -302,11 +322,11 @@ export class Cluster {
   };
 
   #originOf(member: Member): string {
-    return originOf(member, this.#options.url);
+    return originOf(member, this.#options.seeds);
   }
 
   #warn(warning: StarlingError): void {
-    if (!this.#stopped.signal.aborted) this.#options.report(warning);
+    if (!this.#silenced) this.#options.report(warning);
   }
 
   /** Ends early when the worker closes. */

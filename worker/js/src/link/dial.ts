@@ -5,7 +5,7 @@ import { request as httpsRequest } from "node:https";
 import type { Socket } from "node:net";
 import type { ConnectionOptions } from "node:tls";
 import { StarlingError } from "../errors.js";
-import { REVISION } from "../wire/outbound.js";
+import { clearTimeout, setTimeout } from "../timers.js";
 import { explainTls } from "./tls.js";
 
 const TIMEOUT_MS = 5000;
@@ -16,7 +16,7 @@ export interface Dialled {
   socket: Socket;
   /** The node's number. A node with revision 1 of the protocol states it only after HELLO. */
   node?: number | undefined;
-  revised?: boolean;
+  revision: number;
 }
 
 /** Rejects with the code `link_refused` if a retry cannot succeed, as with a wrong key. */
@@ -24,12 +24,13 @@ export function dial(
   origin: string,
   credentials: Record<string, string>,
   signal: AbortSignal,
-  tls: ConnectionOptions = {},
+  options: ConnectionOptions,
 ): Promise<Dialled> {
   return new Promise((resolve, reject) => {
     const url = new URL("/api/workers/link", origin);
     const headers = { connection: "Upgrade", upgrade: "starling-worker/1", ...credentials };
-    const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { ...tls, headers, agent: false });
+    const send = url.protocol === "https:" ? httpsRequest : httpRequest;
+    const request = send(url, { ...options, headers, agent: false });
     const abort = () => request.destroy(new Error("the worker is closing"));
     const timer = setTimeout(() => request.destroy(new Error(`no response in ${TIMEOUT_MS} ms`)), TIMEOUT_MS);
     signal.addEventListener("abort", abort);
@@ -41,9 +42,9 @@ export function dial(
     request.on("response", (response) => refusal(origin, response).then(reject, reject));
     request.on("upgrade", (response, socket, head) => {
       if (head.length > 0) socket.unshift(head);
-      const revised = Number(response.headers["starling-revision"]) >= REVISION;
-      const node = revised ? Number(response.headers["starling-node"]) : undefined;
-      resolve({ socket: socket.setNoDelay(true), node, revised });
+      const revision = Number(response.headers["starling-revision"]) || 1;
+      const node = revision >= 2 ? Number(response.headers["starling-node"]) : undefined;
+      resolve({ socket: socket.setNoDelay(true), node, revision });
     });
     request.end();
   });

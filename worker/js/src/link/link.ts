@@ -5,6 +5,7 @@
 
 import type { Socket } from "node:net";
 import { messageOf, type Report, StarlingError } from "../errors.js";
+import { clearInterval, setImmediate, setInterval, setTimeout, soon } from "../timers.js";
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
@@ -54,8 +55,8 @@ export class Link {
 
   /** The node's name, or its address until it has sent WELCOME. */
   name: string;
-  /** Whether the node has revision 2 of the protocol. */
-  revised = false;
+  /** The node's revision of the protocol. */
+  revision = 1;
   readonly interest = new Interest();
   readonly #socket: Socket;
   readonly #handler: LinkHandler;
@@ -70,6 +71,7 @@ export class Link {
   #lazyTimer: NodeJS.Timeout | undefined;
   #turn = 0;
   #welcomed = false;
+  #wasEnded = false;
   #scheduled = false;
   #deferred: NodeFrame | undefined;
   #consumed = 0;
@@ -104,6 +106,11 @@ export class Link {
     });
   }
 
+  /** Whether the node has at least revision 2 of the protocol. */
+  get revised(): boolean {
+    return this.revision >= 2;
+  }
+
   /** Changes after all callbacks that the frames handled so far have queued with `process.nextTick`. */
   get turn(): number {
     return this.#turn;
@@ -114,10 +121,15 @@ export class Link {
     return this.#responsive;
   }
 
+  /** Whether this worker has ended the link in order, so that the node and its clients are still there. */
+  get wasEnded(): boolean {
+    return this.#wasEnded;
+  }
+
   /** Calls `listener` once if the node is or falls silent. Returns the function that cancels that. */
   whenSilent(listener: () => void): () => void {
     this.#onSilent.add(listener);
-    if (!this.#responsive) queueMicrotask(() => this.#onSilent.delete(listener) && listener());
+    if (!this.#responsive) soon(() => this.#onSilent.delete(listener) && listener());
     return () => this.#onSilent.delete(listener);
   }
 
@@ -148,7 +160,7 @@ export class Link {
 
   /** Passes the responses to a request to `responder` until `forget` is called. */
   expect(request: number, responder: Responder): void {
-    if (this.#state === "closed") queueMicrotask(() => responder(this.#reason()));
+    if (this.#state === "closed") soon(() => responder(this.#reason()));
     else this.#requests.set(request, responder);
   }
 
@@ -184,6 +196,7 @@ export class Link {
 
   /** Ends the link after the frames that were sent. */
   end(): void {
+    this.#wasEnded = true;
     this.#flush();
     this.#socket.end();
     this.whenSilent(() => this.#socket.destroy());

@@ -4,6 +4,7 @@
 // number, by which the receiver drops the second copy and keeps the order. A worker with revision 1 of the protocol
 // does not do that, and gets one copy.
 
+import { clearTimeout, performance, setTimeout } from "../timers.js";
 import { frames } from "../wire/outbound.js";
 import { idOf, type Packet, withId } from "../wire/packet.js";
 import type { Cluster } from "./cluster.js";

@@ -7,9 +7,9 @@ import type { TlsOptions } from "../types.js";
 
 const hasName = (url: URL) => !url.hostname.startsWith("[") && !isIP(url.hostname);
 
-/** Certificates rarely list addresses, so a node that is dialled by its address must prove the name in `seed`. */
-export function tlsFor(origin: string, seed: URL, options: TlsOptions = {}): ConnectionOptions {
-  const named = [new URL(origin), seed].find(hasName);
+/** Certificates rarely list addresses, so a node that is dialled by its address must prove the name of a seed. */
+export function tlsFor(origin: string, seeds: readonly URL[], options: TlsOptions = {}): ConnectionOptions {
+  const named = [new URL(origin), ...seeds].find(hasName);
   return { ...options, ...(named && { servername: named.hostname }) };
 }
 

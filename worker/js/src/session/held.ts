@@ -50,6 +50,14 @@ export class HeldSessions {
     return socket && this.#sessions.get(socket)?.claim;
   }
 
+  /**
+   * Whether states may leave out the private id. An earlier release of this package takes it from there when it recovers
+   * a session, and only a node with revision 3 puts the right one into the CONNECT packet in its place.
+   */
+  get omitsPids(): boolean {
+    return this.#cluster.nodesHave(3);
+  }
+
   /** Counts a join or a leave that was sent to the socket's node. */
   countChange(socket: Socket): void {
     const held = this.#sessions.get(socket);

@@ -1,43 +1,34 @@
-// Observes a socket that is resumable or recoverable, through a prototype between it and socket.io's own.
+// Observes a socket through a prototype between it and socket.io's own.
 
 import type { Socket } from "socket.io";
+import { connectionOf } from "../engine/connection.js";
+import type { Group, Work } from "../engine/work.js";
 import type { SocketInternals } from "../internals.js";
-import { ACK_MS, type Group, Work } from "./work.js";
 
-export interface SocketHooks {
+/** For a socket that is resumable or recoverable. */
+export interface SessionHooks {
   /** Runs `socket.emit`, which `proceed` calls. */
   emit(socket: Socket, args: [string, ...unknown[]], proceed: () => boolean): boolean;
   /** Runs the `disconnect` handlers and the clean-up, which `proceed` calls. */
   close(socket: Socket, reason: string, proceed: () => void): void;
 }
 
-const WORK = Symbol("work");
-type Hooked = SocketInternals & Pick<Socket, "connected" | "emit"> & { [WORK]: Work };
+type Hooked = SocketInternals & Pick<Socket, "connected" | "emit">;
 
 const outer = (socket: Hooked) => socket as unknown as Socket;
+const workOf = (socket: Hooked): Work => connectionOf(outer(socket)).work;
 
-/** Undefined for a socket without hooks. */
-export function workOf(socket: Socket): Work | undefined {
-  return (socket as unknown as Partial<Hooked>)[WORK];
-}
-
-/** Returns the function that adds the hooks to a socket. With `tracksWork`, its handlers and acks count as work. */
-export function hookSockets(hooks: SocketHooks, tracksWork: boolean): (socket: Socket) => void {
+/** Returns the function that makes a socket's handlers and acks count as work of its connection, and adds `hooks`. */
+export function hookSockets(hooks?: SessionHooks): (socket: Socket) => void {
   let prototype: object | undefined;
   return (socket) => {
     const base = Object.getPrototypeOf(socket) as Hooked;
-    prototype ??= Object.assign(
-      Object.create(base) as object,
-      lifecycle(base, hooks),
-      tracksWork ? tracking(base) : {},
-    );
-    // In the other order, V8 reads the socket's properties more slowly.
-    (socket as unknown as Hooked)[WORK] = new Work();
+    prototype ??= Object.assign(Object.create(base) as object, tracking(base), hooks && lifecycle(base, hooks));
     Object.setPrototypeOf(socket, prototype);
   };
 }
 
-function lifecycle(base: Hooked, hooks: SocketHooks): Partial<Hooked> & ThisType<Hooked> {
+function lifecycle(base: Hooked, hooks: SessionHooks): Partial<Hooked> & ThisType<Hooked> {
   return {
     emit(...args: [string, ...unknown[]]) {
       return hooks.emit(outer(this), args, () => base.emit.apply(this, args));
@@ -51,29 +42,34 @@ function lifecycle(base: Hooked, hooks: SocketHooks): Partial<Hooked> & ThisType
 function tracking(base: Hooked): Partial<Hooked> & ThisType<Hooked> {
   return {
     ack(id) {
-      const send = base.ack.call(this, id);
-      let group: Group | undefined = this[WORK].begin(ACK_MS);
+      const [send, work] = [base.ack.call(this, id), workOf(this)];
+      let group: Group | undefined = work.begin("ack");
       return (...args) => {
-        this[WORK].end(group);
+        work.end(group);
         group = undefined;
         send(...args);
       };
     },
     dispatch(event) {
       if (this.fns.length === 0) return process.nextTick(runHandlers, this, event);
-      let group: Group | undefined = this[WORK].begin();
+      let group: Group | undefined = workOf(this).begin("delivery");
       this.run(event, (error) =>
         process.nextTick(() => {
-          this[WORK].end(group);
+          workOf(this).end(group);
           group = undefined;
           if (error) this._onerror(error);
           else runHandlers(this, event);
         }),
       );
     },
+    emitReserved(event, ...args) {
+      if (event === "error") return base.emitReserved.call(this, event, ...args);
+      workOf(this).emit(outer(this), event, args);
+      return true;
+    },
   };
 }
 
 function runHandlers(socket: Hooked, event: unknown[]): void {
-  if (socket.connected) socket[WORK].emit(outer(socket), event[0] as string, event.slice(1));
+  if (socket.connected) workOf(socket).emit(outer(socket), event[0] as string, event.slice(1));
 }

@@ -1,20 +1,24 @@
 // Gives up a connection, so that its node can move it to another worker.
 
-import { setImmediate as nextTurn } from "node:timers/promises";
-import type { Socket } from "socket.io";
 import type { Connection } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
+import { BEFORE_MOVE, HANDLER_MS } from "../engine/work.js";
 import { socketInternals } from "../internals.js";
 import { rethrow } from "../link/link.js";
+import { nextTurn, performance } from "../timers.js";
 import { until } from "../wait.js";
 import { frames } from "../wire/outbound.js";
-import { workOf } from "./hooks.js";
+import { Departures } from "./departures.js";
+import { forwardCalls } from "./forwarding.js";
 import type { Saver } from "./saver.js";
 
 /** How long a move waits for acks that the client owes, if no handler waits for them. */
 const CLIENT_ACKS_MS = 1000;
+/** How long it waits for `disconnect` handlers. The node holds the client's input meanwhile. */
+export const DISCONNECT_HANDLERS_MS = 5000;
 
 export class Releaser {
+  readonly departures: Departures;
   readonly #engine: Engine;
   readonly #saver: Saver;
   readonly #flush: () => Promise<void>;
@@ -23,6 +27,7 @@ export class Releaser {
 
   /** `flush` resolves when this worker's operations have taken effect on all nodes. */
   constructor(engine: Engine, saver: Saver, flush: () => Promise<void>) {
+    this.departures = new Departures(engine);
     this.#engine = engine;
     this.#saver = saver;
     this.#flush = flush;
@@ -30,49 +35,39 @@ export class Releaser {
 
   /** Waits for the connection's handlers. If they take longer than `timeout`, an optional move is declined. */
   async release(connection: Connection, timeout: number, optional: boolean): Promise<void> {
-    const { link, conn } = connection;
+    const { link, conn, work } = connection;
     const acksUntil = performance.now() + CLIENT_ACKS_MS;
-    const isIdle = () =>
-      connection.sockets.every(
-        (socket) => !workOf(socket)?.busy && (socketInternals(socket).acks.size === 0 || performance.now() > acksUntil),
-      );
+    const awaitsAcks = () =>
+      performance.now() <= acksUntil && connection.sockets.some((socket) => socketInternals(socket).acks.size > 0);
+    const isIdle = () => !work.has(BEFORE_MOVE) && !awaitsAcks();
     const finished = await until(() => connection.readyState !== "open" || isIdle(), timeout);
     if (connection.readyState !== "open") return;
     const canMove = () => finished && connection.sockets.every((socket) => this.#saver.encode(socket) !== "");
     if (optional && !canMove()) return link.send(frames.released(conn, true));
+    const release = work.begin("release");
+    this.departures.add(connection);
     this.abandon(connection);
+    // Otherwise what they store could overwrite what the next worker's `connection` handlers store.
+    await work.idle({ handler: HANDLER_MS }, DISCONNECT_HANDLERS_MS);
     // Otherwise the next worker's broadcasts for this client could overtake this one's.
     await (this.#sharedFlush ??= nextTurn().then(() => {
       this.#sharedFlush = undefined;
       return this.#flush();
     }));
     link.send(frames.released(conn, false));
+    work.end(release);
   }
 
-  /** Saves the connection's sockets and runs their `disconnect` handlers. */
+  /** Saves the connection's sockets and calls their `disconnect` handlers. */
   abandon(connection: Connection): void {
     const connected = connection.sockets.filter((socket) => socket.connected);
-    for (const socket of connected) this.#saver.save(socket);
+    for (const socket of connected) this.#saver.saveLast(socket);
     connection.released = true;
     try {
       this.#engine.remove(connection, "server shutting down");
     } catch (error) {
       rethrow(error);
     }
-    for (const socket of connected) Object.assign(socket, FORWARDED);
+    for (const socket of connected) forwardCalls(socket);
   }
 }
-
-/** Code that still refers to a released socket, such as a result of `fetchSockets`, then acts on its successor. */
-const FORWARDED: Pick<Socket, "join" | "leave" | "disconnect"> & ThisType<Socket> = {
-  join(rooms) {
-    this.nsp.in(this.id).socketsJoin(rooms);
-  },
-  leave(room) {
-    this.nsp.in(this.id).socketsLeave(room);
-  },
-  disconnect(close) {
-    this.nsp.in(this.id).disconnectSockets(close);
-    return this;
-  },
-};

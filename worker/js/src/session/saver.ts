@@ -5,8 +5,10 @@ import type { Socket } from "socket.io";
 import { admittedConnection, connectionOf } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { socketInternals } from "../internals.js";
+import { clearInterval, setInterval } from "../timers.js";
 import { frames } from "../wire/outbound.js";
 import type { HeldSessions } from "./held.js";
+import type { Properties } from "./properties.js";
 import { decodeState, encodeState, isSameData } from "./state.js";
 
 /** A round over all sockets takes this many steps, so that none blocks the event loop for long. */
@@ -23,14 +25,17 @@ const STALE = Symbol("stale");
 
 export class Saver {
   readonly #held: HeldSessions;
+  readonly #properties: Properties | undefined;
   readonly #report: Report;
   readonly #saved = new Map<Socket, Saved>();
   readonly #reported = new Set<string>();
   #round = this.#saved.values();
   #timer: NodeJS.Timeout | undefined;
+  #omittedPids = true;
 
-  constructor(held: HeldSessions, report: Report) {
+  constructor(held: HeldSessions, properties: Properties | undefined, report: Report) {
     this.#held = held;
+    this.#properties = properties;
     this.#report = report;
   }
 
@@ -44,6 +49,12 @@ export class Saver {
     if (state === last?.state) return;
     this.#timer ??= setInterval(() => this.#step(), STEP_MS).unref();
     connection.link.send(frames.save(connection.conn, socket.nsp.name, Buffer.from(state)));
+  }
+
+  /** Saves a socket that is about to move. */
+  saveLast(socket: Socket): void {
+    this.#properties?.check(socket, true);
+    this.save(socket);
   }
 
   /** Notes a change of the state outside `socket.data`. */
@@ -62,13 +73,15 @@ export class Saver {
   /** Returns an empty state if the socket's data cannot be saved. */
   encode(socket: Socket, rooms: Iterable<unknown> = socket.rooms): string {
     const numbers = [...rooms].filter((room) => typeof room === "number");
+    const claim = this.#held.claimOf(socket);
     const state = {
       data: socket.data as unknown,
       issued: socket.handshake.issued,
-      pid: socketInternals(socket).pid,
-      claim: this.#held.claimOf(socket),
+      pid: claim !== undefined && this.#held.omitsPids ? "" : socketInternals(socket).pid,
+      claim,
       id: connectionOf(socket).entry(socket.nsp.name)?.id === socket.id ? undefined : socket.id,
       numbers: numbers.length > 0 ? numbers : undefined,
+      properties: this.#properties?.ofMiddleware(socket),
     };
     try {
       return encodeState(state, this.#flattened);
@@ -91,9 +104,13 @@ export class Saver {
   }
 
   #step(): void {
+    if (this.#omittedPids !== this.#held.omitsPids) for (const saved of this.#saved.values()) saved.data = STALE;
+    this.#omittedPids = this.#held.omitsPids;
     for (let left = Math.ceil(this.#saved.size / STEPS); left > 0; left--) {
       const saved = this.#round.next().value ?? (this.#round = this.#saved.values()).next().value;
-      if (saved && !isSameData(saved.socket.data, saved.data)) this.save(saved.socket);
+      if (!saved) return;
+      this.#properties?.check(saved.socket, false);
+      if (!isSameData(saved.socket.data, saved.data)) this.save(saved.socket);
     }
   }
 }

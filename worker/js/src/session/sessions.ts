@@ -7,18 +7,22 @@ import { randomBytes } from "node:crypto";
 import type { Namespace, Socket } from "socket.io";
 import { admittedConnection, Connection, connectionOf, type Entry } from "../engine/connection.js";
 import type { Engine } from "../engine/engine.js";
+import { BEFORE_MOVE, type Group } from "../engine/work.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import { namespaceInternals, socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
+import { Adoption } from "../upgrade/adoption.js";
+import { digestCredentials } from "../upgrade/credentials.js";
 import type { LegacyRecovery } from "../upgrade/legacy_recovery.js";
-import { until } from "../wait.js";
 import type { Restoration } from "../wire/inbound.js";
 import { frames, REPLAY, SESSION } from "../wire/outbound.js";
-import { Adoption } from "../upgrade/adoption.js";
+import { cleanUp } from "./forwarding.js";
 import { HeldSessions } from "./held.js";
-import { hookSockets, workOf } from "./hooks.js";
+import { hookSockets } from "./hooks.js";
+import { Properties } from "./properties.js";
 import { Saver } from "./saver.js";
-import { decodeState } from "./state.js";
+import { decodeState, type State } from "./state.js";
+import { runTrial } from "./trial.js";
 
 /** How long a resumed socket's input waits for `connection` handlers that add their listeners after an `await`. */
 const CONNECTION_HANDLERS_MS = 5000;
@@ -34,8 +38,17 @@ export interface SessionOptions {
   engine: Engine;
   /** Present with `connectionStateRecovery`. */
   recovery: LegacyRecovery | undefined;
+  recover: boolean;
   resume: boolean;
   report: Report;
+}
+
+/** A socket with a session that is in middleware. */
+interface Entering {
+  claim: number | undefined;
+  resumed: boolean;
+  /** What the previous worker's middleware has put on a resumed socket. */
+  properties?: string[] | undefined;
 }
 
 export class Sessions {
@@ -43,50 +56,77 @@ export class Sessions {
   readonly saver: Saver;
   readonly #options: SessionOptions;
   readonly #adoption: Adoption | undefined;
-  readonly #hook: (socket: Socket) => void;
-  /** The sockets that are in middleware, with the claim of their session. */
-  readonly #entering = new WeakMap<Socket, { claim: number | undefined; resumed: boolean }>();
+  readonly #properties: Properties | undefined;
+  readonly #hookPlain = hookSockets();
+  readonly #hookSession: (socket: Socket) => void;
+  readonly #entering = new WeakMap<Socket, Entering>();
   readonly #restoredRooms = new WeakMap<Socket, Set<string>>();
   #emitting: Socket | undefined;
 
   constructor(options: SessionOptions) {
     this.#options = options;
     this.held = new HeldSessions(options.cluster);
-    this.saver = new Saver(this.held, options.report);
+    this.#properties = options.resume ? new Properties(options.report) : undefined;
+    this.saver = new Saver(this.held, this.#properties, options.report);
     this.#adoption =
       options.recovery &&
       new Adoption(options.cluster, options.recovery, (socket) => {
         this.held.open(socket, 0);
         this.saver.save(socket);
       });
-    this.#hook = hookSockets({ emit: this.#emit, close: this.#close }, options.resume);
+    this.#hookSession = hookSockets({ emit: this.#emit, close: this.#close });
   }
 
   /** `created` receives each socket before any middleware runs. */
   install(namespace: Namespace, created: (socket: Socket) => void): void {
     const internals = namespaceInternals(namespace);
-    const { _createSocket: createSocket, run, emitReserved } = internals;
+    const { _add: add, _createSocket: createSocket, run, emitReserved } = internals;
+    internals._add = async (client, auth, added) => {
+      const connection: unknown = client.conn;
+      if (!(connection instanceof Connection && connection.isTrial)) return add.call(namespace, client, auth, added);
+      const socket = await createSocket.call(namespace, client, {});
+      const entry = connection.entry(namespace.name);
+      socket.handshake.auth = auth;
+      if (entry?.from) runTrial(socket, () => this.#restoreForTrial(socket, entry.id, entry.from!));
+    };
     internals._createSocket = async (client, auth) => {
       const connection: unknown = client.conn;
       if (!(connection instanceof Connection)) return createSocket.call(namespace, client, auth);
       const entry = connection.entry(namespace.name);
       // Without `auth`, socket.io does not look for a session among the workers.
       const isForNode = entry?.from || (typeof auth.pid === "string" && auth.pid.length === PID_LENGTH);
-      const socket = await connection.withHeadOnly(() => createSocket.call(namespace, client, isForNode ? {} : auth));
+      const create = () => createSocket.call(namespace, client, isForNode ? {} : auth);
+      const socket = await connection.withHeadOnly(() => this.#create(connection, auth, create));
       socket.handshake.auth = auth;
       if (entry) this.#prepare(socket, entry, created);
       return socket;
     };
-    if (!this.#options.resume && !this.#options.recovery) return;
     internals.run = (socket, done) => {
       if (this.#entering.get(socket)?.resumed) socketInternals(socket).recovered = true;
-      run.call(namespace, socket, done);
+      if (internals._fns.length === 0 || !(socket.conn instanceof Connection)) return run.call(namespace, socket, done);
+      const { work } = connectionOf(socket);
+      let group: Group | undefined = work.begin("middleware");
+      run.call(namespace, socket, (error) => {
+        work.end(group);
+        group = undefined;
+        done(error);
+      });
     };
     internals.emitReserved = (event, socket) => {
-      if (!this.#entering.has(socket)) return emitReserved.call(namespace, event, socket);
-      this.#announce(socket, event);
+      if (!(socket?.conn instanceof Connection)) return emitReserved.call(namespace, event, socket);
+      if (this.#entering.has(socket)) this.#announce(socket, event);
+      else connectionOf(socket).work.emit(namespace, event, [socket]);
       return true;
     };
+  }
+
+  /**
+   * Whether a JOIN could reach the socket's node after its end, which would fail its recovery. A node with revision 3
+   * keeps a socket that it has closed until PARK.
+   */
+  mayEndAnyTime(socket: Socket): boolean {
+    if (!this.#options.engine.stopping || connectionOf(socket).link.revision >= 3) return false;
+    return this.held.claimOf(socket) !== undefined && socket.rooms.has(socket.id);
   }
 
   /** The socket whose `emit` has caused the current broadcast, if the cluster holds its session. */
@@ -111,14 +151,25 @@ export class Sessions {
     this.#options.engine.remove(connectionOf(socket), "transport close");
   }
 
+  /** Nodes with revision 1 do not compare a client's credentials with those of its session, so the workers do. */
+  #create(connection: Connection, auth: Record<string, unknown>, create: () => Promise<Socket>): Promise<Socket> {
+    const { cluster, recovery, recover } = this.#options;
+    if (!recovery || !recover) return create();
+    const mayBeLegacy = !cluster.revised || (typeof auth.pid === "string" && auth.pid.length !== PID_LENGTH);
+    const request = connection.request as unknown as Parameters<typeof digestCredentials>[1];
+    return recovery.createSocket(mayBeLegacy ? digestCredentials(auth, request) : undefined, create);
+  }
+
   #prepare(socket: Socket, entry: Entry, created: (socket: Socket) => void): void {
     const { cluster, recovery, resume } = this.#options;
     const [connection, internals, { from }] = [connectionOf(socket), socketInternals(socket), entry];
     created(socket);
+    this.#properties?.created(socket);
     Object.assign(entry, { socket, from: undefined });
     let claim: number | undefined;
+    const restored = from && this.#restore(socket, entry.id, from);
     if (from) {
-      claim = this.#restore(socket, entry.id, from);
+      claim = restored && (from.claim || restored.claim);
     } else if (socket.recovered) {
       const { pid, offset } = socket.handshake.auth;
       recovery?.resume(connection, entry.namespace, String(pid), String(offset));
@@ -130,28 +181,36 @@ export class Sessions {
     if (from || socket.recovered) this.#restoredRooms.set(socket, new Set(Array.from(socket.rooms, String)));
     if (claim !== undefined) entry.flags = SESSION;
     else recovery?.track(socket);
-    if (claim === undefined && !((resume || recovery) && connection.link.revised)) return;
-    this.#hook(socket);
-    this.#entering.set(socket, { claim, resumed: from?.claim === 0 });
+    if (claim === undefined && !((resume || recovery) && connection.link.revised)) return this.#hookPlain(socket);
+    this.#hookSession(socket);
+    const resumed = from?.claim === 0;
+    this.#entering.set(socket, { claim, resumed, properties: resumed ? restored?.properties : undefined });
   }
 
-  /** Returns the claim of the socket's session, if the cluster holds one. */
-  #restore(socket: Socket, nodeId: string, from: Restoration): number | undefined {
-    const [connection, internals] = [connectionOf(socket), socketInternals(socket)];
+  /** Throws if this worker cannot serve the session. */
+  #decode(from: Restoration): State {
+    const state = decodeState(from.state.toString());
+    // Its events would be missing from the session.
+    if (state.pid !== undefined && !this.#options.recovery)
+      throw new Error("this worker has no connectionStateRecovery");
+    return state;
+  }
+
+  #restoreForTrial(socket: Socket, nodeId: string, from: Restoration): void {
+    applyState(socket, nodeId, from, this.#decode(from));
+    socketInternals(socket).recovered = true;
+  }
+
+  #restore(socket: Socket, nodeId: string, from: Restoration): State | undefined {
+    const connection = connectionOf(socket);
     if (connection.readyState !== "open") return undefined;
     try {
-      const { data, issued, pid, claim, id = nodeId, numbers = [] } = decodeState(from.state.toString());
-      // Its events would be missing from the session.
-      if (pid !== undefined && !this.#options.recovery) throw new Error("this worker has no connectionStateRecovery");
-      const previous = socket.nsp.sockets.get(id);
+      const state = this.#decode(from);
+      const previous = socket.nsp.sockets.get(state.id ?? nodeId);
       if (previous) this.evict(previous);
-      Object.assign(internals, { id, pid, data, recovered: from.claim > 0 });
-      if (from.claim === 0) Object.assign(socket.handshake, { issued, time: String(new Date(issued)) });
-      void socket.join(
-        [id, ...from.rooms].map((room) => numbers.find((number) => String(number) === room) ?? room) as string[],
-      );
+      applyState(socket, nodeId, from, state);
       if (connection.listenerCount("close", dropUnadmitted) === 0) connection.once("close", dropUnadmitted);
-      return from.claim || claim;
+      return state;
     } catch (cause) {
       const message = `a socket could not be restored, so its client must reconnect: ${messageOf(cause)}`;
       this.#options.report(new StarlingError("recovery_failed", message, { cause }));
@@ -162,8 +221,9 @@ export class Sessions {
 
   /** Emits `connect` or, after that, `connection`. */
   #announce(socket: Socket, event: string): void {
-    const [{ claim, resumed }, work] = [this.#entering.get(socket)!, workOf(socket)!];
+    const [{ claim, resumed, properties }, { link, conn, work }] = [this.#entering.get(socket)!, connectionOf(socket)];
     if (event === "connect") {
+      this.#properties?.admitted(socket, properties);
       if (claim !== undefined) this.held.open(socket, claim);
       else if (socketInternals(socket).pid) this.#adoption?.add(socket);
       return work.emit(socket.nsp, event, [socket]);
@@ -173,11 +233,8 @@ export class Sessions {
       work.emit(socket.nsp, event, [socket]);
     } finally {
       this.saver.save(socket);
-      const { link, conn } = connectionOf(socket);
-      if (resumed)
-        void until(() => !work.busy, CONNECTION_HANDLERS_MS).then(() =>
-          link.send(frames.resumed(conn, socket.nsp.name)),
-        );
+      const report = () => link.send(frames.resumed(conn, socket.nsp.name));
+      if (resumed) void work.idle(BEFORE_MOVE, CONNECTION_HANDLERS_MS).then(report);
     }
   }
 
@@ -199,9 +256,12 @@ export class Sessions {
     const entry = connection.entry(socket.nsp.name);
     if (entry?.socket === socket) entry.admitted = false;
     try {
-      proceed();
+      if (connection.released) cleanUp(socket, proceed);
+      else proceed();
     } finally {
       if (!connection.released && this.held.claimOf(socket) !== undefined) {
+        // A late call would act on a recovered socket with the same id.
+        socket.leave = doNothing;
         this.held.park(socket, FINAL_REASONS.includes(reason) ? "" : this.saver.encode(socket, rooms));
       }
       this.held.forget(socket);
@@ -209,6 +269,19 @@ export class Sessions {
       this.saver.forget(socket);
     }
   };
+}
+
+function doNothing(): void {}
+
+function applyState(socket: Socket, nodeId: string, from: Restoration, state: State): void {
+  const { data, issued, id = nodeId, numbers = [] } = state;
+  const recovered = from.claim > 0;
+  // The node has found a recovered session by the private id in the client's CONNECT.
+  const pid: unknown = recovered ? (socket.handshake.auth.pid ?? state.pid) : state.pid;
+  Object.assign(socket, { id, pid, data, recovered });
+  if (!recovered) Object.assign(socket.handshake, { issued, time: String(new Date(issued)) });
+  const rooms = [id, ...from.rooms].map((room) => numbers.find((number) => String(number) === room) ?? room);
+  void socket.join(rooms as string[]);
 }
 
 /** socket.io cleans up only when a socket's middleware ends, and by then its successor may have the same id. */

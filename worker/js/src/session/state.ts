@@ -12,6 +12,7 @@ export interface State {
   data: unknown;
   /** `handshake.issued` */
   issued: number;
+  /** Present with recovery. Empty if the cluster holds the session, because the node writes its state to disk. */
   pid?: string | undefined;
   /** Present if the cluster holds the socket's session. */
   claim?: number | undefined;
@@ -19,6 +20,8 @@ export interface State {
   id?: string | undefined;
   /** The rooms that the application has named by numbers. */
   numbers?: number[] | undefined;
+  /** The names of the properties that middleware has put on the socket. */
+  properties?: string[] | undefined;
 }
 
 /**

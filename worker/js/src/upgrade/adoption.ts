@@ -4,6 +4,7 @@ import type { Socket } from "socket.io";
 import { admittedConnection } from "../engine/connection.js";
 import { socketInternals } from "../internals.js";
 import type { Cluster } from "../link/cluster.js";
+import { clearInterval, setInterval } from "../timers.js";
 import type { LegacyRecovery } from "./legacy_recovery.js";
 import { frames } from "../wire/outbound.js";
 

@@ -2,7 +2,7 @@
 // saved sessions and recent broadcasts, until the cluster has adopted the last of those sessions.
 //
 // Invariants: a broadcast is relayed on each link before it is sent there, so a worker has every entry that a node's
-// token names; a session is restored only if no missed event is unknown.
+// token names; a session is restored only after its socket has ended, and only if no missed event is unknown.
 
 import type { Socket } from "socket.io";
 import type { Session } from "socket.io-adapter";
@@ -11,6 +11,7 @@ import { namesOf } from "../adapter/rooms.js";
 import type { Connection } from "../engine/connection.js";
 import { messageOf, type Report, StarlingError } from "../errors.js";
 import type { Cluster } from "../link/cluster.js";
+import { clearInterval, performance, setInterval } from "../timers.js";
 import { frames, type Target } from "../wire/outbound.js";
 import { copyOf, type Packet, withLastArgument } from "../wire/packet.js";
 import { formatToken, Log, type LogEntry, parseToken, type Token } from "./log.js";
@@ -26,6 +27,8 @@ interface Saved {
   at: number;
   /** Undefined once the session has been restored. */
   state: { worker: string; namespace: string; sid: string; rooms: string[]; data: unknown } | undefined;
+  /** Present if the session goes only to a client with the same credentials. */
+  credentials?: string | undefined;
 }
 
 /** Workers' clocks differ, so a time is relayed as an age. */
@@ -41,6 +44,9 @@ export class LegacyRecovery {
   readonly #sessions = new Map<string, Saved>();
   /** By namespace, the restored sessions of a connection that wait for the node's token. */
   readonly #resuming = new WeakMap<Connection, Map<string, { saved: Saved; token: Token }>>();
+  readonly #credentials = new WeakMap<Socket, string>();
+  /** Those of the client for which socket.io is about to call `restore`. */
+  #claimant: string | undefined;
   readonly #sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
   #seq = 0;
   /** The connections that have such sessions. */
@@ -101,16 +107,25 @@ export class LegacyRecovery {
     return entry.seq;
   }
 
-  save(namespace: string, { pid, sid, rooms, data }: Omit<Session, "missedPackets">): void {
-    this.#update(pid, { worker: this.#id, namespace, sid, rooms, data });
+  /** Runs socket.io's `create` for a client whose session is bound to its `credentials`, if there are any. */
+  async createSocket(credentials: string | undefined, create: () => Promise<Socket>): Promise<Socket> {
+    this.#claimant = credentials;
+    const socket = await create();
+    if (credentials) this.#credentials.set(socket, credentials);
+    return socket;
+  }
+
+  save(namespace: string, { pid, sid, rooms, data }: Omit<Session, "missedPackets">, socket: Socket | undefined): void {
+    this.#update(pid, { worker: this.#id, namespace, sid, rooms, data }, socket && this.#credentials.get(socket));
   }
 
   /** The missed events are not returned here: they follow in `replay`, once the node delivers live events. */
   async restore(namespace: string, pid: string, offset: string): Promise<Session | null> {
-    const token = parseToken(offset);
+    const [token, claimant] = [parseToken(offset), this.#claimant];
     if (!token) return null;
     await this.#flush();
-    const { state, at = 0 } = this.#sessions.get(pid) ?? {};
+    const { state, at = 0, credentials } = this.#sessions.get(pid) ?? {};
+    if (credentials && claimant && credentials !== claimant) return null;
     if (state?.namespace !== namespace || performance.now() - at > this.#duration) return null;
     if (!this.#log.missed(token, this.#isLive, () => undefined)) return null;
     return { pid, sid: state.sid, rooms: state.rooms, data: state.data, missedPackets: [] };
@@ -191,9 +206,9 @@ export class LegacyRecovery {
     return (this.#lastFlush = this.#nextFlush);
   }
 
-  #update(pid: string, state: Saved["state"]): void {
+  #update(pid: string, state: Saved["state"], credentials?: string): void {
     const version = Math.max(Date.now(), (this.#sessions.get(pid)?.version ?? 0) + 1);
-    const saved = { pid, version, at: performance.now(), state };
+    const saved = { pid, version, at: performance.now(), state, credentials };
     this.#sessions.set(pid, saved);
     this.#share(() => this.#peers.flood("session", invert(saved)));
   }

@@ -32,6 +32,8 @@ export interface Handshake {
   secure: boolean;
   transport: string;
   protocol: number;
+  /** Another worker has the connection, and the node only requests whether this one would admit it. */
+  trial?: boolean;
 }
 
 export interface StoredEvent {
@@ -56,6 +58,24 @@ export interface Eviction {
   claim: number;
 }
 
+/** The outcome of a move, for the worker that has released the connection. */
+export interface Moved {
+  kind: "moved";
+  conn: number;
+  /** No worker can take the connection now, and the final outcome follows. */
+  pending: boolean;
+  /** The namespaces whose sessions have ended before another worker admitted them. */
+  ended: string[];
+  reason: string;
+}
+
+/** `number` is that of the request to vacate, or of the handover. */
+export interface KeyFrame {
+  kind: "vacate" | "grant";
+  key: string;
+  number: number;
+}
+
 /** `size` is the credit that the frame used. */
 export type ConnectionFrame =
   | { kind: "open"; conn: number; handshake: Handshake }
@@ -68,7 +88,9 @@ export type ConnectionFrame =
   | { kind: "closed"; conn: number; reason: string }
   | { kind: "joined" | "left"; conn: number; namespace: string; rooms: string[] }
   | { kind: "disconnected"; conn: number; namespace: string }
-  | { kind: "admitted"; conn: number; namespace: string; token: string };
+  | { kind: "admitted"; conn: number; namespace: string; token: string }
+  | { kind: "claim"; conn: number; key: string; namespace: string }
+  | Moved;
 
 export type ResponseFrame =
   | { kind: "reply"; request: number; body: { error?: { code: string; message: string } } }
@@ -79,6 +101,7 @@ export type NodeFrame =
   | ConnectionFrame
   | ResponseFrame
   | Eviction
+  | KeyFrame
   | { kind: "welcome"; body: { node: Member["node"]; name: string; settings: NodeSettings } }
   | { kind: "cluster"; body: { nodes: Member[]; workers: string[]; revised?: string[]; guarded?: boolean } }
   | { kind: "relayed"; sender: string; bytes: Buffer }
@@ -144,6 +167,14 @@ function decodeFields(r: Reader): NodeFrame {
       return { kind: "release", conn: r.u64(), timeout: r.u32(), optional: r.u8() === 1 };
     case 21:
       return { kind: "evict", number: r.u32(), namespace: r.str(), id: r.str(), claim: r.u64() };
+    case 22:
+      return { kind: "moved", conn: r.u64(), pending: r.u8() === 1, ended: r.strings(), reason: r.str() };
+    case 23:
+      return { kind: "claim", conn: r.u64(), key: r.str(), namespace: r.str() };
+    case 24:
+      return { kind: "vacate", number: r.u32(), key: r.str() };
+    case 25:
+      return { kind: "grant", key: r.str(), number: r.u64() };
     case 30:
       return { kind: "drained", conn: r.u64() };
     case 31:

@@ -10,7 +10,7 @@ export const RESUBMIT = 8;
 /** The flags of `admit`, for a session that the workers have restored and for one that the cluster holds. */
 export const REPLAY = 1;
 export const SESSION = 2;
-export const REVISION = 2;
+const REVISION = 3;
 
 export interface Target {
   namespace: string;
@@ -149,6 +149,10 @@ export const frames = {
   profile: (profile: Profile) => w.begin(111).json(profile).finish(),
   drain: (conn: number) => w.begin(112).u64(conn).finish(),
   evicted: (number: number) => w.begin(94).u32(number).finish(),
+  tried: (conn: number, namespace: string, accepted: boolean) =>
+    w.begin(95).u64(conn).str(namespace).u8(Number(accepted)).finish(),
+  claimed: (conn: number, key: string, granted: boolean) => w.begin(96).u64(conn).str(key).u8(Number(granted)).finish(),
+  vacated: (number: number, highest: number) => w.begin(97).u32(number).u64(highest).finish(),
 };
 
 /** Clamps a duration to what a `u32` field and `setTimeout` accept. */

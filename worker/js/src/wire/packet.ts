@@ -14,9 +14,12 @@ const HEADER = /^\d(?:(\d+)-)?(?:(\/[^,]*),?)?(\d*)/;
 
 const RETAINED_OVERHEAD = 200;
 
-const encoder = new Encoder();
+const defaultEncoder = new Encoder();
 
-export function encodePacket(packet: { type: PacketType; nsp: string; data?: unknown; id?: number }): Packet {
+export function encodePacket(
+  packet: { type: PacketType; nsp: string; data?: unknown; id?: number },
+  encoder: Pick<Encoder, "encode"> = defaultEncoder,
+): Packet {
   const parts = encoder.encode(packet) as [string, ...Binary[]];
   const attachments = parts.length === 1 ? NO_ATTACHMENTS : (parts.slice(1) as Binary[]).map(toBuffer);
   return { text: parts[0], attachments };

@@ -1,0 +1,115 @@
+// Ends a worker: its clients leave, its handlers finish, their output reaches the nodes, and then the links end.
+//
+// Invariant: until then the worker links to every node that starts, whose clients would otherwise miss its broadcasts.
+
+import type { Engine } from "./engine/engine.js";
+import { HANDLER_MS } from "./engine/work.js";
+import type { Cluster } from "./link/cluster.js";
+import type { Link } from "./link/link.js";
+import type { Keys } from "./session/keys.js";
+import { DISCONNECT_HANDLERS_MS, type Releaser } from "./session/release.js";
+import { nextTurn, performance } from "./timers.js";
+import { atMost, until } from "./wait.js";
+import { frames, milliseconds } from "./wire/outbound.js";
+
+/** How long each step of closing waits for the nodes beyond the window. */
+export const CLOSE_GRACE_MS = 5000;
+/** How long handlers delay an `io.close()` that closes all clients at once. On a stock server they do not. */
+const ABRUPT_HANDLERS_MS = 2000;
+
+export interface ClosingParts {
+  cluster: Cluster;
+  engine: Engine;
+  keys: Keys;
+  releaser: Releaser | undefined;
+  /** Resolves when the worker's operations so far have taken effect on all nodes. */
+  flush(): Promise<void>;
+  /** Stops the worker's timers. */
+  stop(): void;
+}
+
+export class Closer {
+  readonly #parts: ClosingParts;
+  /** When the window of STOP ends. */
+  #end: number | undefined;
+  #draining: Promise<void> | undefined;
+  #unlinking: Promise<void> | undefined;
+  #isUnlinking = false;
+
+  constructor(parts: ClosingParts) {
+    this.#parts = parts;
+  }
+
+  get isClosing(): boolean {
+    return this.#end !== undefined;
+  }
+
+  /** Whether the worker has given up all its connections. */
+  get isUnlinking(): boolean {
+    return this.#isUnlinking;
+  }
+
+  /** Moves or closes the connections over `window` ms, and waits for their handlers. The links stay open. */
+  drain(window: number): Promise<void> {
+    return (this.#draining ??= this.#unlinking ?? this.#drain(window));
+  }
+
+  async close(window: number): Promise<void> {
+    await this.drain(window);
+    await this.unlink();
+  }
+
+  /** Ends the links of a worker that has no connections left. */
+  unlink(): Promise<void> {
+    this.#isUnlinking = true;
+    return (this.#unlinking ??= this.#unlink());
+  }
+
+  /** Keeps a node from assigning clients on a link that was opened while the worker closes. */
+  linked(link: Link): void {
+    if (this.#end !== undefined) link.send(frames.stop(milliseconds(this.#end - performance.now())));
+  }
+
+  #stop(window: number): number {
+    const { cluster, engine } = this.#parts;
+    this.#end = performance.now() + window;
+    engine.stopping = true;
+    cluster.silence();
+    for (const link of cluster.links) this.linked(link);
+    return this.#end;
+  }
+
+  async #drain(window: number): Promise<void> {
+    const { cluster, engine, releaser } = this.#parts;
+    const end = this.#stop(window);
+    // After the sync no handshake for this worker is still on its way.
+    await atMost(window + CLOSE_GRACE_MS, cluster.sync());
+    // A silent node has until the end of the window to return.
+    const isGivenUp = (link: Link) => !link.responsive && performance.now() > end;
+    const hasAny = (has: (link: Link) => boolean | undefined) =>
+      !this.#isUnlinking && cluster.links.some((link) => has(link) && !isGivenUp(link));
+    await until(() => !hasAny((link) => engine.has(link)), end + CLOSE_GRACE_MS - performance.now());
+    const isMoving = (link: Link) => releaser?.departures.awaits(link);
+    await until(() => !hasAny(isMoving), DISCONNECT_HANDLERS_MS + CLOSE_GRACE_MS);
+    for (const link of cluster.links.filter((each) => each.revised)) {
+      // The clients of a silent node may reconnect elsewhere, and then need their sessions.
+      if (!link.responsive) engine.removeAll(link, "transport close");
+      for (const connection of engine.of(link)) releaser?.abandon(connection);
+    }
+    engine.closeAll();
+    await until(() => !engine.hasWork, HANDLER_MS);
+    await this.#parts.flush();
+  }
+
+  async #unlink(): Promise<void> {
+    const { cluster, engine, keys } = this.#parts;
+    if (!this.isClosing) this.#stop(0);
+    if (!cluster.isLinked) cluster.stopDialling();
+    await nextTurn();
+    await until(() => !engine.hasWork, keys.holdsAny ? HANDLER_MS : ABRUPT_HANDLERS_MS);
+    cluster.stopDialling();
+    await this.#parts.flush();
+    this.#parts.stop();
+    await cluster.close();
+  }
+}

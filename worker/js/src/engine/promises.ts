@@ -1,0 +1,53 @@
+// Finds out when a promise has settled, without a reaction on it.
+//
+// A reaction would mark a rejection as handled, and passing the rejection on would end the process although the
+// application may have handled it. `inspect` is the only way that Node.js offers to read a promise's state.
+
+import { inspect, type InspectOptions } from "node:util";
+import { clearInterval, performance, setInterval } from "../timers.js";
+
+const STEP_MS = 10;
+const PAUSE_MS_MAX = 250;
+/** The result itself is of no interest, and may be large. */
+const BRIEFLY: InspectOptions = { depth: 0, colors: false, customInspect: false, maxStringLength: 0, showProxy: true };
+
+interface Watch {
+  readonly promise: Promise<unknown>;
+  readonly since: number;
+  readonly deadline: number;
+  readonly done: () => void;
+  due: number;
+}
+
+const watches = new Set<Watch>();
+let timer: NodeJS.Timeout | undefined;
+
+/** Calls `done` once: soon after the promise has settled, or after `ms`. */
+export function watchPromise(promise: Promise<unknown>, ms: number, done: () => void): void {
+  const since = performance.now();
+  watches.add({ promise, since, deadline: since + ms, done, due: since });
+  timer ??= setInterval(step, STEP_MS).unref();
+}
+
+function step(): void {
+  const now = performance.now();
+  for (const watch of watches) {
+    if (now < watch.due) continue;
+    watch.due = now + Math.min((now - watch.since) / 4, PAUSE_MS_MAX);
+    if (now < watch.deadline && isPending(watch.promise)) continue;
+    watches.delete(watch);
+    watch.done();
+  }
+  if (watches.size > 0) return;
+  clearInterval(timer);
+  timer = undefined;
+}
+
+function isPending(promise: Promise<unknown>): boolean {
+  try {
+    return /^[^{]*\{\s*<pending>/.test(inspect(promise, BRIEFLY));
+  } catch {
+    // Only a result's getters can throw.
+    return false;
+  }
+}

@@ -1,0 +1,118 @@
+// The application's unfinished work for one connection, for which a move, a handover of a key and a close wait.
+
+import { EventEmitter } from "node:events";
+import { isAsyncFunction, isPromise } from "node:util/types";
+import { clearTimeout, performance, setTimeout } from "../timers.js";
+import { watchPromise } from "./promises.js";
+
+/**
+ * A `delivery` is an event in the middleware of `socket.use`, and `middleware` is a socket in that of its namespace.
+ * A `release` lasts until RELEASED is sent.
+ */
+export type WorkKind = "handler" | "ack" | "delivery" | "middleware" | "release";
+
+/** The kinds of work that a caller waits for, each until it is this many ms old. */
+export type Ages = Readonly<Partial<Record<WorkKind, number>>>;
+
+/** A handler may run for as long as its socket is connected, so one that is older than this is not waited for. */
+export const HANDLER_MS = 10_000;
+/** No work counts for longer. The application may never send an ack. */
+const AGE_MS_MAX = 60_000;
+/** Work that starts within this time is counted together, because a table entry for each event would be slow. */
+const GROUP_MS = 250;
+
+/** What a connection must finish before it moves. */
+export const BEFORE_MOVE: Ages = { handler: HANDLER_MS, delivery: HANDLER_MS, ack: AGE_MS_MAX };
+/** What still counts after its end. An open ack is the only sign of a handler that uses callbacks. */
+export const AFTER_END: Ages = { handler: HANDLER_MS, ack: 2000, release: AGE_MS_MAX };
+
+/** Pieces of work of one kind that started at about the same time. */
+export interface Group {
+  readonly kind: WorkKind;
+  since: number;
+  unfinished: number;
+}
+
+type Listener = (...args: unknown[]) => unknown;
+
+const NO_GROUPS: readonly Group[] = [];
+
+export class Work {
+  /** Newest first. */
+  #groups = NO_GROUPS;
+  #waiters: Set<() => void> | undefined;
+
+  has(ages: Ages): boolean {
+    return this.#remaining(ages) > 0;
+  }
+
+  /** Resolves when there is no such work, or after `ms`. It does not keep the process alive. */
+  async idle(ages: Ages, ms = AGE_MS_MAX): Promise<void> {
+    const deadline = performance.now() + ms;
+    for (let left; (left = Math.min(this.#remaining(ages), deadline - performance.now())) > 0;) {
+      await new Promise<void>((resolve) => {
+        const wake = () => {
+          clearTimeout(timer);
+          this.#waiters!.delete(wake);
+          resolve();
+        };
+        const timer = setTimeout(wake, Math.ceil(left)).unref();
+        (this.#waiters ??= new Set()).add(wake);
+      });
+    }
+  }
+
+  /** Counts a piece of work. The caller must pass the result to `end` at most once. */
+  begin(kind: WorkKind): Group {
+    const now = performance.now();
+    let group = this.#groups.find((it) => it.kind === kind && (it.unfinished === 0 || now - it.since < GROUP_MS));
+    if (!group) {
+      const kept = this.#groups.filter((it) => now - it.since < AGE_MS_MAX);
+      this.#groups = [(group = { kind, since: now, unfinished: 0 }), ...kept];
+    }
+    if (group.unfinished++ === 0) group.since = now;
+    return group;
+  }
+
+  end(group: Group | undefined): void {
+    if (group && --group.unfinished === 0) for (const wake of this.#waiters ?? []) wake();
+  }
+
+  /** Emits an event, and counts the listeners that return a promise. */
+  emit(emitter: EventEmitter, event: string, args: unknown[]): void {
+    if (EventEmitter.captureRejections) return void EventEmitter.prototype.emit.call(emitter, event, ...args);
+    // `rawListeners` copies the list, even if it has one listener.
+    const only = (emitter as { _events?: Record<string, unknown> })._events?.[event];
+    if (typeof only === "function") return this.#call(only as Listener, emitter, args);
+    for (const listener of emitter.rawListeners(event)) this.#call(listener as Listener, emitter, args);
+  }
+
+  /** Counts a result that only the caller has, if it is a promise. Returns what takes its place, and rejects like it. */
+  track(result: unknown): unknown {
+    if (!isPromise(result)) return result;
+    const group = this.begin("handler");
+    return result.finally(() => this.end(group));
+  }
+
+  /** Counts a result that other code may have too, without a change to whether its rejection is handled. */
+  watch(result: unknown): void {
+    if (!isPromise(result)) return;
+    const group = this.begin("handler");
+    watchPromise(result, HANDLER_MS + GROUP_MS, () => this.end(group));
+  }
+
+  #call(listener: Listener, emitter: EventEmitter, args: unknown[]): void {
+    const result = listener.apply(emitter, args);
+    if (result === undefined) return;
+    if (isAsyncFunction(listener)) this.track(result);
+    else this.watch(result);
+  }
+
+  #remaining(ages: Ages): number {
+    let end = 0;
+    for (const { kind, since, unfinished } of this.#groups) {
+      if (unfinished > 0) end = Math.max(end, since + (ages[kind] ?? -Infinity));
+    }
+    return end && end - performance.now();
+  }
+}

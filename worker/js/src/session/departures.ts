@@ -1,0 +1,91 @@
+// The connections that this worker has released, until their node reports how each move has ended.
+//
+// Invariant: a session that ends between two workers gets one `disconnect` here with its real reason, because no other
+// worker has a socket for it.
+
+import type { Socket } from "socket.io";
+import type { Connection } from "../engine/connection.js";
+import type { Engine } from "../engine/engine.js";
+import { socketInternals } from "../internals.js";
+import { type Link, rethrow } from "../link/link.js";
+import type { Moved } from "../wire/inbound.js";
+import { cleanUp } from "./forwarding.js";
+
+/** A socket as it was before the `disconnect` handlers of its move, which may have cleared its `data`. */
+interface Snapshot {
+  readonly socket: Socket;
+  readonly rooms: Set<string>;
+  readonly data: unknown;
+}
+
+interface Departure {
+  readonly connection: Connection;
+  readonly sockets: Snapshot[];
+}
+
+export class Departures {
+  readonly #engine: Engine;
+  readonly #links = new Map<Link, { all: Map<number, Departure>; awaited: Set<number> }>();
+
+  constructor(engine: Engine) {
+    this.#engine = engine;
+  }
+
+  /** Whether the node is still looking for the next worker of a connection. */
+  awaits(link: Link): boolean {
+    return Boolean(this.#links.get(link)?.awaited.size);
+  }
+
+  add(connection: Connection): void {
+    const { link, conn } = connection;
+    if (link.revision < 3) return;
+    const ofLink = this.#links.get(link) ?? { all: new Map<number, Departure>(), awaited: new Set<number>() };
+    this.#links.set(link, ofLink);
+    ofLink.all.set(conn, { connection, sockets: connection.sockets.filter((it) => it.connected).map(snapshotOf) });
+    ofLink.awaited.add(conn);
+  }
+
+  moved(link: Link, { conn, pending, ended, reason }: Moved): void {
+    const ofLink = this.#links.get(link);
+    const departure = ofLink?.all.get(conn);
+    if (!ofLink || !departure) return;
+    ofLink.awaited.delete(conn);
+    if (pending) return;
+    ofLink.all.delete(conn);
+    const sockets = departure.sockets.filter(({ socket }) => ended.includes(socket.nsp.name));
+    this.#end({ ...departure, sockets }, reason);
+  }
+
+  /** Ends the sessions of a node that is gone. */
+  linkLost(link: Link): void {
+    const departures = this.#links.get(link)?.all.values() ?? [];
+    this.#links.delete(link);
+    for (const departure of departures) this.#end(departure, "transport close");
+  }
+
+  #end({ connection, sockets }: Departure, reason: string): void {
+    for (const snapshot of sockets) {
+      try {
+        connection.inScope(() => cleanUp(snapshot.socket, () => disconnect(snapshot, reason)));
+      } catch (error) {
+        rethrow(error);
+      }
+    }
+    this.#engine.awaitWork(connection);
+  }
+}
+
+function snapshotOf(socket: Socket): Snapshot {
+  const data: unknown = socket.data;
+  const isPlain = typeof data === "object" && data !== null && Object.getPrototypeOf(data) === Object.prototype;
+  return { socket, rooms: new Set(socket.rooms), data: isPlain ? { ...data } : data };
+}
+
+/** The adapter no longer has the socket, and may have a recovered one with its id. */
+function disconnect({ socket, rooms, data }: Snapshot, reason: string): void {
+  socket.data = data;
+  Object.defineProperty(socket, "rooms", { value: rooms, configurable: true });
+  socketInternals(socket).emitReserved("disconnecting", reason);
+  Object.defineProperty(socket, "rooms", { value: new Set() });
+  socketInternals(socket).emitReserved("disconnect", reason);
+}
