@@ -15,6 +15,7 @@ from starling_worker._wire import Packet, blob, document, frame, packet, text, t
 from test_revisions import BROADCAST, HELLO, RELEASED, SAVE, SYNC, Rig, sent
 
 ACCEPT, ADMIT, CLOSE, STOP, PARK, EVICTED, TRIED, CLAIMED, VACATED = 66, 69, 72, 85, 93, 94, 95, 96, 97
+JOIN, BULK_JOIN = 70, 75
 REQUEST = {"method": "GET", "url": "/", "headers": [], "address": "", "secure": False, "transport": "polling"}
 KEY, MOVE = "0123456789abcdef", "server shutting down"
 
@@ -191,3 +192,21 @@ def test_server_side_session_keeps_the_changes_of_both_sides():
     assert merged == {"user": "ann", "cart": 2, "draft": "x", "theme": "dark", "_permanent": True}
     store = {"_permanent": True}
     assert CookieSession(environ).is_void(earlier)
+
+
+def test_user_from_a_remember_me_cookie_is_not_restored():
+    app = flask.Flask(__name__)
+    environ = flask.testing.EnvironBuilder(app, headers={"Cookie": "remember_token=7|digest"}).get_environ()
+    assert CookieSession({**environ, "flask.app": app}).merge({"_user_id": "7", "draft": "x"}, {}) == {"draft": "x"}
+
+
+def test_join_that_could_cross_the_close_applies_to_the_session():
+    rig = serving(recover=True)
+    rig.connect()
+    rig.sio.enter_room("id", "first")
+    rig.receive(frame(31, u64(1), text("The node shuts down.")))
+    rig.sio.enter_room("id", "second")
+    rig.receive(closed())
+    (join, bulk, park) = sent(rig.first, JOIN, BULK_JOIN, PARK)
+    assert (join[0], bulk[0]) == (JOIN, BULK_JOIN)
+    assert (park[1].text(), park[1].text(), park[1].u64(), park[1].u64(), park[1].u32()) == ("/", "id", 0, 0, 1)

@@ -180,3 +180,15 @@ async def test_flask_session_lasts_as_long_as_its_cookie(cluster, urls, clients,
             await until(lambda connects=connects: client.connected and len(client.connects) == connects)
             replies.append(await client.call("count", timeout=TIMEOUT))
     assert replies == [("ann", 1, 2), ("ann", 2, 3), (None, 1, 2)]
+
+
+async def test_other_user_gets_a_new_session(cluster, urls, clients):
+    sio = socketio.AsyncServer()
+    async with linked(cluster, sio, **OPTIONS):
+        client = await recovering(clients).open(urls[1], {"user": "ann"})
+        await sio.save_session(sid := client.id, {"user": "ann"})
+        await client.lose_network()
+        await sio.emit("private", to=sid)
+        await client.open(urls[1], {"user": "bob"})
+        await sio.emit("end", to=client.id)
+        assert (await client.received(1), await sio.get_session(client.id)) == ([("end",)], {})

@@ -153,3 +153,29 @@ async def test_client_that_cannot_resume_connects_again(cluster, urls, clients, 
             await until(lambda: fresh == causes)
     assert not any(client.refusals for client in by_cause.values())
     assert caplog.text.count("it contains a value of type object") == 1
+
+
+async def test_worker_that_refuses_costs_no_client_until_the_old_one_closes(cluster, urls, clients):
+    old, new, token, tried, ends = socketio.AsyncServer(), socketio.AsyncServer(), {"refused": 1}, [], {}
+    old.on("connect", lambda sid, environ, auth: auth == token)
+    old.on("ping", lambda sid: "old")
+
+    @old.event
+    async def disconnect(sid, reason):
+        ends.setdefault(sid, []).append((reason == "server shutting down", await old.get_session(sid)))
+
+    @new.event
+    def connect(sid, environ, auth):
+        tried.append(environ["starling.trial"] and auth == token)
+        return False
+
+    async with linked(cluster, old) as starling:
+        everyone = [await clients.connect(urls[1], auth=token) for _ in range(24)]
+        sids = [client.id for client in everyone]
+        for sid in sids:
+            await old.save_session(sid, {"id": sid})
+        async with linked(cluster, new):
+            await until(lambda: any(tried))
+            assert {await client.call("ping", timeout=TIMEOUT) for client in everyone} == {"old"} and not ends
+            await starling.close(window=3)
+    assert ends == {sid: [(True, {"id": sid}), (False, {"id": sid})] for sid in sids}

@@ -107,6 +107,8 @@ class Connection:
     stand_in: bool = False
     """The node has no sockets for it here: it is a trial, or it runs the last disconnect handlers of a moved client."""
     scope: Scope = field(default_factory=Scope)
+    has_cause: bool = False
+    """The node has sent `CAUSE`, so it is about to close it."""
     ended: bool = False
     """The node has closed it. The inbox can still have earlier frames."""
     closing: bool = False

@@ -14,6 +14,7 @@ from . import _outgoing
 from ._connection import Connection, Queued, Scope
 from ._endings import Endings
 from ._incoming import (
+    Cause,
     Claim,
     Closed,
     ConnectionFrame,
@@ -90,6 +91,8 @@ class Dispatcher:
                 self._release_unopened(link, [frame.conn])
         elif isinstance(frame, Upgraded):
             connection.upgraded = True
+        elif isinstance(frame, Cause):
+            connection.has_cause = True
         elif isinstance(frame, Pong):
             self._sockets.recovery.confirm(connection)
         elif isinstance(frame, Membership):

@@ -15,18 +15,20 @@ COPY = "saved_session"
 
 # Server-side sessions have this entry from the start.
 _PERMANENT = "_permanent"
+_LOGIN_USER = "_user_id"
 
 
 class CookieSession:
     """What the handshake's cookie opens now. The constructor runs application code."""
 
-    __slots__ = ("_has_cookie", "_values", "digests")
+    __slots__ = ("_has_cookie", "_is_remembered", "_values", "digests")
 
     def __init__(self, environ: Mapping[str, Any]) -> None:
         flask, app = importlib.import_module("flask"), environ[APP]
         with app.request_context(dict(environ)):
             self._values = dict(flask.session)
             self._has_cookie = app.config["SESSION_COOKIE_NAME"] in flask.request.cookies
+            self._is_remembered = app.config.get("REMEMBER_COOKIE_NAME", "remember_token") in flask.request.cookies
         self.digests = {
             repr(name): hashlib.sha256(repr(value).encode()).hexdigest()[:16]
             for name, value in self._values.items()
@@ -46,4 +48,7 @@ class CookieSession:
                     merged.pop(name, None)
                     if name in self._values:
                         merged[name] = self._values[name]
+        if self._is_remembered and _LOGIN_USER not in self._values:
+            # Flask-Login has copied the user from its own cookie, and now checks that one again.
+            merged.pop(_LOGIN_USER, None)
         return importlib.import_module("flask_socketio")._ManagedSession(merged)

@@ -140,9 +140,9 @@ class Error(NamedTuple):
     message: str
 
 
-ConnectionFrame = Open | Data | Restore | Release | Moved | Pong | Upgraded | Closed | Membership | Disconnected
+ConnectionFrame = Open | Data | Restore | Release | Moved | Pong | Upgraded | Cause | Closed | Membership | Disconnected
 KeyFrame = Claim | Vacate | Grant
-Frame = Welcome | Cluster | Reply | Ack | Error | Cause | InterestChange | Evict | KeyFrame | ConnectionFrame
+Frame = Welcome | Cluster | Reply | Ack | Error | InterestChange | Evict | KeyFrame | ConnectionFrame
 
 
 def _enter(fields: Reader, length: int) -> Data:

@@ -5,6 +5,7 @@ ids of this package therefore end in two fixed bytes, which distinguish them fro
 """
 
 import base64
+import contextlib
 import re
 import secrets
 from typing import Any
@@ -24,15 +25,15 @@ def split_private_id(packet_class: Any, connect: Packet, recover: bool) -> tuple
     """Returns the id in a CONNECT packet, and the packet without `pid` and `offset`."""
     if '"pid"' not in connect.text:
         return None, connect
-    try:
+    # The server reports a malformed packet when it decodes it.
+    with contextlib.suppress(ValueError, RecursionError):
         decoded = packet_class(encoded_packet=connect.text)
-    except (ValueError, RecursionError):
-        # The server reports the error when it decodes the packet.
-        return None, connect
-    pid = decoded.data.get("pid") if isinstance(decoded.data, dict) else None
-    if not (isinstance(pid, str) and _SHAPE.fullmatch(pid)):
-        return None, connect
-    if not (recover or base64.urlsafe_b64decode(pid + "==").endswith(_MARK)):
-        return None, connect
-    decoded.data = {name: value for name, value in decoded.data.items() if name not in ("pid", "offset")} or None
-    return pid, encode(decoded)
+        pid = decoded.data.get("pid") if isinstance(decoded.data, dict) else None
+        if isinstance(pid, str) and _SHAPE.fullmatch(pid) and (recover or _is_marked(pid)):
+            decoded.data = {name: each for name, each in decoded.data.items() if name not in ("pid", "offset")} or None
+            return pid, encode(decoded)
+    return None, connect
+
+
+def _is_marked(pid: str) -> bool:
+    return base64.urlsafe_b64decode(pid + "==").endswith(_MARK)

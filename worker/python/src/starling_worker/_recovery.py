@@ -51,7 +51,8 @@ class Recovery:
 
     def change_room(self, socket: Socket, room: str, joins: bool) -> None:
         session, connection = socket.recoverable, socket.connection
-        if session and (session.parked or connection.ended or connection.link.failure):
+        if session and (session.parked or connection.has_cause or connection.ended or connection.link.failure):
+            # A `JOIN` or `LEAVE` that arrives after the socket's end would prevent the recovery.
             bulk = _outgoing.bulk_join if joins else _outgoing.bulk_leave
             self._links.send_all(bulk(Target(socket.namespace, [socket.sid]), room))
             return

@@ -298,6 +298,7 @@ class Worker:
                     return [Job(iter([partial(on_ack, frame.packet)]))]
             case Cause():
                 self._notices.count(f"A node is closing a client's connection: {frame.cause}")
+                return self._dispatcher.receive(link, frame)
             case InterestChange():
                 link.interest.update(frame.added, frame.removed)
             case Evict():
