@@ -5,7 +5,7 @@ import timers from "node:timers";
 import promises from "node:timers/promises";
 
 export { performance } from "node:perf_hooks";
-export const { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } = timers;
+export const { clearImmediate, clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } = timers;
 export const { setImmediate: nextTurn, setTimeout: sleep } = promises;
 
 /** As `queueMicrotask`, which is faked too. */

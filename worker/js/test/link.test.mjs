@@ -39,6 +39,31 @@ test("events that arrive in one chunk with the close are handled before the disc
   assert.deepEqual(seen, [1, 2, 3, "ping timeout"]);
 });
 
+test("an async handler that waits for no I/O finishes before the next client's starts", async (t) => {
+  const conns = Array.from({ length: 600 }, (_, at) => at + 1);
+  const handshake = { url: "/", headers: [], transport: "websocket" };
+  const { io, links } = await scripted(t);
+  const sendAll = (frameOf) => links[0].write(Buffer.concat(conns.flatMap(frameOf)));
+  let [counter, calls] = [0, 0];
+  async function add() {
+    calls++;
+    const value = await counter;
+    await new Promise(process.nextTick);
+    counter = value + 1;
+  }
+  io.on("connection", (socket) => add(socket.on("add", add).on("disconnect", add)));
+  sendAll((conn) => w.begin(3).u64(conn).json(handshake).finish());
+  await eventually(() => io.engine.clientsCount === conns.length);
+  sendAll((conn) => w.begin(4).u64(conn).str("/").str(`id${conn}`).packet(text("0")).finish());
+  await eventually(() => calls === conns.length);
+  sendAll((conn) => [
+    w.begin(5).u64(conn).packet(text('2["add"]')).finish(),
+    w.begin(8).u64(conn).str("transport close").finish(),
+  ]);
+  await eventually(() => calls === 3 * conns.length);
+  assert.equal(counter, calls);
+});
+
 test("a client that arrives while the worker links meets the middleware that is added after the await", async (t) => {
   let verdict;
   const { io } = await scripted(t, (kind, _reader, socket) => {

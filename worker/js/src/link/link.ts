@@ -1,11 +1,14 @@
 // One link to one node: batching, flow control, heartbeats and requests.
 //
-// Invariants: frames are sent and handled in order; the frames of one event-loop turn leave in one write unless they
-// are many; `closed` is called once, after the last frame was handled, and never from within `send`.
+// Invariants: frames are sent and handled in order; the frames of one pass of the event loop leave in one write unless
+// they are many; `closed` is called once, after the last frame was handled, and never from within `send`.
+//
+// A turn is one callback of the event loop, with its ticks and microtasks. It handles the frames of one connection
+// only, as a stock server's read does, so an `async` handler that waits for no I/O finishes before another client's.
 
 import type { Socket } from "node:net";
 import { messageOf, type Report, StarlingError } from "../errors.js";
-import { clearInterval, setImmediate, setInterval, setTimeout, soon } from "../timers.js";
+import { clearImmediate, clearInterval, setImmediate, setInterval, setTimeout, soon } from "../timers.js";
 import { decodeFrame, type NodeFrame, type ResponseFrame } from "../wire/inbound.js";
 import { frames } from "../wire/outbound.js";
 import { Splitter } from "../wire/reader.js";
@@ -23,9 +26,11 @@ const PING_TICKS = 8;
 /** A node that has been silent for this long is avoided. With revision 1 it pings only every 2 s. */
 const SUSPECT_TICKS = { revised: 6, unrevised: 12 };
 const SILENT_TICKS_MAX = 40;
+/** The most turns in one pass of the event loop for frames that are left over from the previous one. */
+const TURNS_MAX = 256;
 
 export interface LinkHandler {
-  /** Returns false to get the same frame again in the next turn of the event loop. */
+  /** Returns false to get the same frame again in the next turn. */
   frame(link: Link, frame: NodeFrame): boolean;
   responsivenessChanged(link: Link): void;
   closed(link: Link, reason: StarlingError): void;
@@ -70,10 +75,14 @@ export class Link {
   #batchBytes = 0;
   #lazyTimer: NodeJS.Timeout | undefined;
   #turn = 0;
+  /** The connection whose frames have been handled in this turn. */
+  #turnConn: number | undefined;
   #welcomed = false;
   #wasEnded = false;
-  #scheduled = false;
-  #deferred: NodeFrame | undefined;
+  #lastTurn: NodeJS.Immediate | undefined;
+  /** The frames that were read, of which the first `#handled` are done. */
+  readonly #inbox: NodeFrame[] = [];
+  #handled = 0;
   #consumed = 0;
   #ticks = 0;
   #responsive = true;
@@ -92,9 +101,7 @@ export class Link {
     socket.on("data", (chunk: Buffer) => {
       this.#silentTicks = 0;
       this.#setResponsive(true);
-      this.#splitter.push(chunk);
-      this.#schedule();
-      if (!this.#deferred) this.#receive();
+      this.#read(chunk);
     });
     socket.on("error", (error) => this.fail("link_lost", error.message));
     socket.on("end", () => socket.destroy());
@@ -208,24 +215,41 @@ export class Link {
     this.#socket.destroy();
   }
 
-  #schedule(): void {
-    if (this.#scheduled) return;
-    this.#scheduled = true;
-    setImmediate(() => this.#endTurn());
+  /** Makes sure that the output is flushed, after `turns` more turns for the frames that wait. */
+  #schedule(turns = 0): void {
+    if (this.#lastTurn && turns === 0) return;
+    clearImmediate(this.#lastTurn);
+    // Callbacks that are queued together run in one pass of the event loop, with all ticks and microtasks in between.
+    for (let turn = 0; turn < turns; turn++) setImmediate(this.#nextTurn);
+    this.#lastTurn = setImmediate(this.#endPass);
   }
 
+  readonly #nextTurn = (): void => {
+    this.#endTurn();
+    this.#receive();
+  };
+
   #endTurn(): void {
-    this.#scheduled = false;
     this.#turn++;
+    this.#turnConn = undefined;
+  }
+
+  readonly #endPass = (): void => {
+    this.#lastTurn = undefined;
+    this.#endTurn();
     this.#flush();
-    if (this.#deferred) {
-      this.#schedule();
-      this.#socket.resume();
-      this.#receive();
+    const waiting = this.#inbox.length - this.#handled;
+    if (waiting > 0) {
+      // The node cannot be judged silent while this worker does not read.
+      this.#silentTicks = 0;
+      this.#socket.pause();
+      this.#schedule(Math.min(waiting, TURNS_MAX));
     } else if (this.#state === "ended") {
       this.#close();
+    } else if (this.#socket.isPaused()) {
+      this.#socket.resume();
     }
-  }
+  };
 
   #flush(): void {
     const batch = this.#batch;
@@ -235,17 +259,28 @@ export class Link {
     this.#batchBytes = 0;
   }
 
+  #read(chunk: Buffer): void {
+    const wasEmpty = this.#inbox.length === 0;
+    let [turns, conn] = [0, this.#turnConn];
+    this.#splitter.push(chunk);
+    for (let frame; (frame = this.#decode());) {
+      this.#inbox.push(frame);
+      if (!("conn" in frame)) continue;
+      if (conn !== undefined && conn !== frame.conn) turns++;
+      conn = frame.conn;
+    }
+    this.#schedule(turns);
+    if (wasEmpty) this.#receive();
+  }
+
+  /** Handles frames up to the first one that must wait for the next turn. */
   #receive(): void {
-    let frame = this.#deferred ?? this.#decode();
-    this.#deferred = undefined;
-    for (; frame; frame = this.#decode()) {
-      if (!this.#handle(frame)) {
-        this.#deferred = frame;
-        this.#socket.pause();
-        break;
-      }
+    for (let frame; (frame = this.#inbox[this.#handled]); this.#handled++) {
+      if ("conn" in frame && (this.#turnConn ??= frame.conn) !== frame.conn) break;
+      if (!this.#handle(frame)) break;
       if (frame.kind === "data" || frame.kind === "enter") this.#consumed += frame.size;
     }
+    if (this.#handled === this.#inbox.length) this.#handled = this.#inbox.length = 0;
     if (this.#consumed >= WINDOW / 4) {
       this.send(frames.credit(this.#consumed));
       this.#consumed = 0;
