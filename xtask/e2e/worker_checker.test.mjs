@@ -20,7 +20,7 @@ function scene() {
   const first = { at: 100, joinedAt: 100, id: "id", node: "gw-0", fresh: true, recovered: false, received: [], sent: [] };
   const client = { name: "c0", group: 0, refusals: [], connections: [first] };
   const steps = [{ from: 0 }, { from: 10_000 }];
-  const lists = { faults: [], additions: [{ target: "w0", from: -20_000 }], newcomers: [], failures: [], journal: [] };
+  const lists = { faults: [], additions: [{ target: "w0", from: -20_000 }], newcomers: [], lags: [], failures: [], journal: [] };
   const record = { resume: true, recovery: true, inFlight: 500, start: 0, end: 60_000, steps, ...lists, clients: [client] };
   const write = (type, at, fields) => record.journal.push({ type, source: "w0", at, n: at, client: "c0", id: "id", ...fields });
   const fault = (kind, target, from) => record.faults.push({ kind, target, from, to: from + 10 });
@@ -29,13 +29,13 @@ function scene() {
     return { source: SOURCES[kind].source, n: at, at };
   };
   const request = (at, ack, ...handledAt) => {
-    first.sent.push({ n: at, at, written: true, ack });
+    first.sent.push({ n: at, at, writtenAt: at, ack });
     for (const time of handledAt) write("handled", time, { n: at });
   };
   /** The client is offline from 11 s to 15 s. */
   const reconnect = (recovered, cause = ["drop", "c0"], id = recovered ? "id" : "new") => {
     fault(...cause, 10_900);
-    Object.assign(first, { endedAt: 11_000, reason: "transport close" });
+    Object.assign(first, { endedAt: 11_000, reason: "transport close", transport: "polling" });
     client.connections.push({ at: 15_000, id, node: "gw-1", recovered, received: [], sent: [] });
   };
   const receive = (...events) => client.connections.at(-1).received.push(...events);
@@ -132,7 +132,10 @@ const closeByWorker = [withoutResume, recoverAfter("stop", "w0")];
 finds("lost-at-close", "a request written before its worker's close", lastRequest, ...closeByWorker);
 finds("lost-at-close", "a request written before its node's drain", lastRequest, recoverAfter("stop", "gw-0"));
 finds("lost-at-close", "a request written before its key's move", lastRequest, routed, withoutResume, disconnectByNewWorker);
-allows("a request that the client had not written", lastRequest, (s) => (s.first.sent[0].written = false), ...closeByWorker);
+allows("a request that the client had not written", lastRequest, (s) => delete s.first.sent[0].writtenAt, ...closeByWorker);
+const lag = (from, to) => (s) => s.record.lags.push({ from, to });
+allows("a request of a client that could not run", lastRequest, lag(10_500, 10_700), lag(10_750, 10_950), ...closeByWorker);
+finds("lost-at-close", "a request after a short or earlier lag", lastRequest, lag(8000, 10_000), lag(10_750, 10_950), ...closeByWorker);
 allows("a pending ack at a close", (s) => s.request(10_950, undefined, 11_050), ...closeByWorker);
 allows("a request written before a crash without resume", lastRequest, withoutResume, recoverAfter("kill", "w0"));
 allows("a request written before a close and a crash", lastRequest, ...closeByWorker, (s) => s.fault("kill", "gw-0", 11_100));

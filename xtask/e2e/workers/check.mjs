@@ -5,7 +5,7 @@ import { deliveries, historyOrder, sourceKindOf } from "./check/deliveries.mjs";
 import { documents, edits, handovers } from "./check/documents.mjs";
 import { handshakes, shares } from "./check/handshakes.mjs";
 import { indexed } from "./check/record.mjs";
-import { requests } from "./check/requests.mjs";
+import { hasLagged, requests } from "./check/requests.mjs";
 import { admissions, connections } from "./check/sessions.mjs";
 import { users } from "./check/users.mjs";
 
@@ -55,10 +55,13 @@ function upgraded(record) {
 /** How often the situations arose that only some plans, and some timings, produce. */
 export function situations(raw) {
   const record = indexed(raw);
-  const sentOn = (isChosen) => record.clients.flatMap((client) => client.connections.filter((own) => isChosen(client, own))).flatMap(({ sent }) => sent);
+  const closes = record.clients.flatMap((client) => client.connections.filter((connection) => record.endedGracefully(client, connection)));
+  const checked = closes.filter((connection) => !hasLagged(record, connection));
+  const count = (connections, holds) => connections.flatMap(({ sent }) => sent).filter(holds).length;
   return {
-    "requests in flight at a graceful close": sentOn(record.endedGracefully).filter(({ written, ack }) => written && ack === undefined).length,
-    "buffered requests": sentOn(() => true).filter(({ buffered }) => buffered).length,
+    "requests in flight at a graceful close": count(checked, ({ writtenAt, ack }) => writtenAt && ack === undefined),
+    "closes not checked because the machine was too slow": closes.length - checked.length,
+    "buffered requests": count(record.clients.flatMap(({ connections }) => connections), ({ buffered }) => buffered),
     "user switches": record.clients.filter(({ name }) => name.includes(".")).length,
     handovers: [...handovers(record)].length,
     "new clients refused": record.newcomers.reduce((sum, { refused }) => sum + refused, 0),

@@ -142,8 +142,8 @@ export class Client {
       const own = (unwritten = []);
       // The library discards what it passes to a WebSocket that has received the server's close frame.
       engine.on("flush", () => {
-        const written = engine.transport.name === "polling" || engine.transport.ws.readyState === engine.transport.ws.OPEN;
-        for (const request of own.splice(0)) request.written = written;
+        const isOpen = engine.transport.name === "polling" || engine.transport.ws.readyState === engine.transport.ws.OPEN;
+        for (const request of own.splice(0)) if (isOpen) request.writtenAt = now();
       });
     });
     socket.onAnyOutgoing((event, n) => {
@@ -159,10 +159,11 @@ export class Client {
       this.#fresh = false;
       if (this.#setup.signIn === "event") socket.emit("sign_in", this.#user);
     });
-    socket.on("disconnect", (reason) => {
+    socket.on("disconnect", (reason, error) => {
       // The library also reports the end of a transport whose CONNECT had no reply yet.
       if (traffic === this.#connection) {
-        Object.assign(traffic, { endedAt: now(), reason });
+        const detail = error?.message && `${error.message} ${statusOf(error) ?? ""}`.trim();
+        Object.assign(traffic, { endedAt: now(), reason, detail, transport: socket.io.engine.transport.name });
         traffic = { received: [], sent: [] };
       }
       if (reason === "io server disconnect") setImmediate(() => this.open());

@@ -49,9 +49,9 @@ function printViolations(record, violations, examples) {
 
 function historyAround(record, client, time) {
   const events = [
-    ...client.connections.flatMap(({ at, node, recovered, endedAt, reason }) => [
+    ...client.connections.flatMap(({ at, node, recovered, endedAt, reason, detail }) => [
       [at, `${recovered ? "recovered" : "connected"} on ${node}`],
-      [endedAt, reason],
+      [endedAt, detail ? `${reason} (${detail})` : reason],
     ]),
     ...record.admissionsOf(client.name).map(({ at, source, id, recovered }) => [at, `${source} ${recovered ? "restored" : "admitted"} ${id}`]),
     ...record.faultsOf(client.name).map(({ from, kind }) => [from, kind]),

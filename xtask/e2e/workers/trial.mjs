@@ -11,6 +11,7 @@ import { namespaceOf } from "./setup.mjs";
 import { shuffler } from "./steps.mjs";
 
 const TICK_MS = 100;
+const LAG_PROBE_MS = 20;
 /** How long the last events may take to arrive before they count as lost. */
 const DRAIN_MS = 15_000;
 /** On a slow network this many clients send in every tick, so that some request is on its way at each close. */
@@ -28,7 +29,7 @@ export class Trial {
   constructor(options) {
     const { language, resume, recovery, routeBy, inFlight } = (this.#options = options);
     const setup = { resume, recovery, releasedRecovery: recovery && language === "js", routed: Boolean(routeBy), inFlight };
-    this.#record = { ...setup, start: now(), startedOn: Date.now(), steps: [], faults: [], additions: [], newcomers: [], failures: [] };
+    this.#record = { ...setup, start: now(), startedOn: Date.now(), steps: [], faults: [], additions: [], newcomers: [], lags: [], failures: [] };
     this.#fleet = new Fleet(options, this.#record);
     this.#shuffle = shuffler(`targets ${options.seed}`);
   }
@@ -140,10 +141,20 @@ export class Trial {
       }
     });
     for (const kind of ["room", "chat"]) this.#everyTick((tick) => this.#publish(nextNode(), kind, tick));
+    this.#recordLags();
   }
 
   async #everyTick(send) {
     for (let tick = 0; this.#sending; tick += 1) await Promise.all([send(tick), pause(TICK_MS)]);
+  }
+
+  /** Records when this process runs late. Its clients are then slower than their networks. */
+  async #recordLags() {
+    while (this.#sending) {
+      const from = now() + LAG_PROBE_MS;
+      await pause(LAG_PROBE_MS);
+      if (now() > from + LAG_PROBE_MS) this.#record.lags.push({ from, to: now() });
+    }
   }
 
   async #publish(node, kind, tick) {

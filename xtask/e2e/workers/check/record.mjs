@@ -7,10 +7,12 @@
 // faults     {kind, target, from, to}: stop, kill or freeze of a process; drop, leave or kick of a client
 // additions  {target, from}: a worker begins to link
 // newcomers  {at, nodes, workers, total, refused}: new clients that arrived while one of the workers was broken
+// lags       {from, to}: the clients' process did not run
 // documents  {savedAt, edits}: the saved edits of each key at the end
 // failures   {kind, at, text}: what the trial itself has found
 // clients    one for each user: {name, group, transports, refusals: [{from, at, node, status}], connections: [{at, id, node, fresh,
-//            recovered, joinedAt, endedAt, reason, received: [{source, n, at}], sent: [{n, at, buffered, written, ack, user}]}]}
+//            recovered, joinedAt, endedAt, reason, detail, transport, received: [{source, n, at}],
+//            sent: [{n, at, buffered, writtenAt, ack, user}]}]}
 // journal    {type, source, at}, and by type: emit {to, n, api, unconfirmed}, connection {client, id, recovered, last, user, rooms,
 //            middleware}, handled {client, id, n}, ack {expected, value}, call {method, n}, returned {n, error}, refused,
 //            open {key, handover}, close {key}

@@ -3,13 +3,22 @@
 
 import { indexBy } from "./record.mjs";
 
+/** After a close, a node waits 500 ms for a polling client's last request, and 2 s for a WebSocket's. Some of that is left for the network. */
+const LAG_MAX_MS = { polling: 300, websocket: 1500 };
+
+/** Whether the trial's own process was too slow at this close for a node to wait for it. */
+export function hasLagged(record, { endedAt, transport }) {
+  const [start, end] = [endedAt - 2 * LAG_MAX_MS[transport], endedAt + LAG_MAX_MS[transport]];
+  return record.lags.reduce((sum, { from, to }) => sum + Math.max(0, Math.min(to, end) - Math.max(from, start)), 0) > LAG_MAX_MS[transport];
+}
+
 export function* requests(record, client) {
   const handlings = indexBy(record.handledOf(client.name), ({ n }) => n);
   const where = ({ source, at }) => `${source} at ${record.time(at)}`;
   for (const connection of client.connections) {
-    const isGraceful = record.endedGracefully(client, connection);
+    const isGraceful = record.endedGracefully(client, connection) && !hasLagged(record, connection);
     let previous;
-    for (const { n, at, written, ack } of connection.sent) {
+    for (const { n, at, writtenAt, ack } of connection.sent) {
       const [handled, again] = handlings(n);
       const violation = (kind, text) => ({ kind, at, text: `request ${n} ${text}` });
       if (again) yield violation("handled-twice", `was handled by ${where(handled)} and by ${where(again)}`);
@@ -21,7 +30,7 @@ export function* requests(record, client) {
       if (handled && isReliable && !record.isHit(handled.source, ["kill"], handled.at)) yield violation("no-ack", `was handled by ${where(handled)}`);
       if (handled || wentToKilledWorker(record, client, connection, at)) continue;
       if (isReliable) yield violation("not-handled", "reached no handler");
-      else if (isGraceful && written) yield violation("lost-at-close", `was written ${Math.round(connection.endedAt - at)} ms before the close`);
+      else if (isGraceful && writtenAt) yield violation("lost-at-close", `was written ${Math.round(connection.endedAt - writtenAt)} ms before the close`);
     }
   }
 }
